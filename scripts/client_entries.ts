@@ -19,3 +19,8 @@ export const CLIENT_ENTRIES = {
   "rate-limiter-flexible": "client/adapters/rate_limiter_flexible.ts",
   "unstorage": "client/adapters/unstorage.ts",
 } as const;
+
+/** The name of an entry point in the build that needs only `fetch`: `web`, `web/admin`. */
+export function webName(entry: string): string {
+  return entry === "client" ? "web" : `web/${entry}`;
+}

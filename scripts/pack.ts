@@ -4,9 +4,9 @@
  *
  * ```text
  *   dist/dkv-client-VERSION.tgz   dist/dkv-VERSION.tgz
- *     client, kv and the          bin/         the command
- *     adapters, each as .js,      lib/         the programs, and the module for Deno
- *     .cjs, .d.ts and .d.cts      index.js     the module for Node and Bun
+ *     each entry point as .js,    bin/         the command
+ *     .cjs, .d.ts and .d.cts      lib/         the programs, and the module for Deno
+ *     web/  the same over fetch   index.js     the module for Node and Bun
  *                                 config/nodes.json, deno.json
  * ```
  *
@@ -16,7 +16,7 @@
 import { parseArgs } from "@std/cli/parse-args";
 import { createHash } from "node:crypto";
 import { RELEASE } from "../base/version.ts";
-import { CLIENT_ENTRIES } from "./client_entries.ts";
+import { CLIENT_ENTRIES, webName } from "./client_entries.ts";
 import { BROWSER_PACKAGES } from "./generate/console_files.ts";
 
 const USAGE = `Usage: deno task pack [-- --out DIR]
@@ -54,17 +54,6 @@ const PEERS = {
   "@opentelemetry/api": "^1.4.0",
   "express-session": "^1.18.0",
   "rate-limiter-flexible": "^11.0.0",
-};
-/** The client over `fetch`. */
-const WEB = { types: "./client.d.ts", default: "./web.js" };
-/**
- * Jest with jsdom also has the condition `browser`, but neither `fetch` nor ECMAScript modules, so
- * its `require` gets the build for Node. Bundlers have the condition `module`, also for `require`.
- */
-const BROWSER = {
-  module: WEB,
-  require: { types: "./client.d.cts", default: "./client.cjs" },
-  default: WEB.default,
 };
 /** The permission sets of `deno.json` that the programs of `dkv` use. */
 const PERMISSION_SETS: readonly string[] = [
@@ -185,6 +174,9 @@ async function bundle(client: string, dkv: string): Promise<void> {
     "--allow-env",
     // esbuild is an executable whose path depends on its package.
     "--allow-run",
+    // Rollup chooses a native library for the system.
+    "--allow-ffi",
+    "--allow-sys",
     `--allow-write=${writable.join(",")}`,
     `${ROOT}scripts/pack/bundle.ts`,
     client,
@@ -205,19 +197,14 @@ function clientManifest({ license }: Project): object {
     types: "client.d.ts",
     exports: {
       ...Object.fromEntries(
-        Object.keys(CLIENT_ENTRIES).map((name) => [
-          name === "client" ? "." : `./${name}`,
-          conditionsOf(name),
+        Object.keys(CLIENT_ENTRIES).flatMap((name) => [
+          [name === "client" ? "." : `./${name}`, {
+            ...webConditions(name),
+            ...conditionsOf(name),
+          }],
+          [`./${webName(name)}`, conditionsOf(webName(name))],
         ]),
       ),
-      ".": {
-        workerd: WEB,
-        "edge-light": WEB,
-        browser: BROWSER,
-        ...conditionsOf("client"),
-      },
-      "./web": conditionsOf("web"),
-      "./users": conditionsOf("users"),
       // Only for the package dkv.
       "./errors": conditionsOf("errors"),
       "./package.json": "./package.json",
@@ -227,6 +214,22 @@ function clientManifest({ license }: Project): object {
     peerDependenciesMeta: Object.fromEntries(
       Object.keys(PEERS).map((name) => [name, { optional: true }]),
     ),
+  };
+}
+
+/** The files of an entry point for the runtimes that have only `fetch`. */
+function webConditions(name: string): object {
+  const web = { types: `./${name}.d.ts`, default: `./${webName(name)}.js` };
+  return {
+    workerd: web,
+    "edge-light": web,
+    // Jest with jsdom also has this condition, but neither `fetch` nor ECMAScript modules, so its
+    // `require` gets the build for Node. Bundlers have the condition `module`, also for `require`.
+    browser: {
+      module: web,
+      require: { types: `./${name}.d.cts`, default: `./${name}.cjs` },
+      default: web.default,
+    },
   };
 }
 
@@ -270,7 +273,7 @@ function dkvManifest({ license }: Project): object {
       },
       "./package.json": "./package.json",
     },
-    files: ["bin", "lib", "config", "deno.json", "index.*", "settings.*"],
+    files: ["bin", "lib", "config", "deno.json", "index.*"],
     dependencies: {
       deno: DENO_VERSION,
       ...Object.fromEntries(versions),

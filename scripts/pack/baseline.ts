@@ -106,7 +106,6 @@ function report(node: typescript.Node): void {
 const program = typescript.createProgram(
   [
     ...Object.values(CLIENT_ENTRIES),
-    "client/users.ts",
     "client/transport/web_runtime.ts",
   ]
     .map((path) => ROOT + path),

@@ -7,26 +7,25 @@
  */
 
 import { pathToFileURL } from "node:url";
-import { generateDtsBundle } from "dts-bundle-generator";
 import * as esbuild from "esbuild";
-import typescript from "typescript";
 import { assert } from "../../base/errors.ts";
 import { EXEC_CODE, EXEC_VARIABLE } from "../../cli/launch/exec.ts";
-import { CLIENT_ENTRIES } from "../client_entries.ts";
+import { CLIENT_ENTRIES, webName } from "../client_entries.ts";
 import config from "./deno.json" with { type: "json" };
+import { BARE_IMPORTS } from "./bare_imports.ts";
+import { Declarations } from "./declarations.ts";
 import { FALLBACKS } from "./fallback_options.ts";
 import { webBundle } from "./web_bundle.ts";
 
 const ROOT = decodeURIComponent(new URL("../..", import.meta.url).pathname);
-const { client: CLIENT, kv: KV } = CLIENT_ENTRIES;
 /**
  * The modules that `dkv` imports from `@dkv/client`, by their entry points. A copy of a class would
  * be another class.
  */
 const SHARED = {
-  "client": CLIENT,
+  "client": CLIENT_ENTRIES.client,
   "errors": "base/errors.ts",
-  "users": "client/users.ts",
+  "users": CLIENT_ENTRIES.users,
 } as const;
 const NODE_TARGET = "node20.5";
 const DENO_TARGET = "es2024";
@@ -107,32 +106,7 @@ async function main(): Promise<void> {
   await bundleBin(dkvDir);
   await bundleDkv(dkvDir);
   await bundleChildNode(dkvDir);
-  const [client = "", kv = "", settings = ""] = declarationsOf([
-    CLIENT,
-    KV,
-    "scripts/settings_entry.ts",
-  ]);
-  writeTypes(`${clientDir}/client`, client, "@dkv/client");
-  writeTypes(`${clientDir}/web`, 'export * from "./client.js";\n', "");
-  writeTypes(
-    `${clientDir}/errors`,
-    'export { DkvError } from "./client.js";\n',
-    "",
-  );
-  writeTypes(`${clientDir}/kv`, kv, "@dkv/client");
-  writeTypes(`${dkvDir}/settings`, settings, "dkv");
-  const index = ownTypesOf(MODULE).replaceAll(
-    "./base/config.ts",
-    "./settings.js",
-  )
-    .replace(/\.\/client\/(\w+)\.ts/g, (_, name: string) => specifierOf(name));
-  writeTypes(`${dkvDir}/index`, index, "dkv");
-  const users = ownTypesOf(SHARED.users).replace(
-    /"\.\/\w+\.ts"/g,
-    '"./client.js"',
-  );
-  writeTypes(`${clientDir}/users`, users, "dkv");
-  writeAdapterTypes(clientDir);
+  await bundleTypes(clientDir, dkvDir);
   await esbuild.stop();
 }
 
@@ -147,37 +121,35 @@ async function bundleClient(dir: string): Promise<void> {
       .map(([name, path]) => ({ in: path, out: name })),
     outdir: dir,
     splitting: true,
+    plugins: [BARE_IMPORTS],
     write: false,
   });
   for (const { path, text } of outputFiles) {
-    await writeBothFormats(path, withBareImports(text));
+    Deno.writeTextFileSync(path, text);
+    await writeCommonJs(path, text);
   }
 }
 
-/** Turns Deno's `npm:name@version/path` into `name/path`. The manifest has the version. */
-function withBareImports(text: string): string {
-  return text.replace(/from "npm:(@?[^@"]+)@[^/"]+/g, 'from "$1');
-}
-
-/** Writes an ECMAScript module, and the same module as CommonJS. */
-async function writeBothFormats(path: string, text: string): Promise<void> {
-  Deno.writeTextFileSync(path, text);
+/** Writes an ECMAScript module as CommonJS. `path` ends with `.js`, and the file with `.cjs`. */
+async function writeCommonJs(path: string, text: string): Promise<void> {
   const { code } = await esbuild.transform(text, {
     format: "cjs",
     platform: "node",
   });
   Deno.writeTextFileSync(
     path.replace(/js$/, "cjs"),
-    code.replace(/(require\("\.\/[\w-]+\.)js"/g, '$1cjs"'),
+    code.replace(/(require\("\.[\w./-]+\.)js"/g, '$1cjs"'),
   );
 }
 
-/** Writes the client over `fetch` in both formats, with source maps. */
+/** Writes each entry point over `fetch`: minified with source maps, and readable as CommonJS. */
 async function bundleWeb(dir: string): Promise<void> {
-  for (const files of await Promise.all([webBundle("esm"), webBundle("cjs")])) {
-    for (const [name, text] of Object.entries(files)) {
-      Deno.writeTextFileSync(`${dir}/${name}`, text);
-    }
+  Deno.mkdirSync(`${dir}/web`);
+  for (const [name, text] of await webBundle({ minify: true })) {
+    Deno.writeTextFileSync(`${dir}/${name}`, text);
+  }
+  for (const [name, text] of await webBundle({ minify: false })) {
+    await writeCommonJs(`${dir}/${name}`, text);
   }
 }
 
@@ -288,54 +260,44 @@ async function bundleDkv(dir: string): Promise<void> {
   );
 }
 
-/**
- * For each module, the declarations of its exports and of all that they refer to, except
- * `@internal` ones.
- */
-function declarationsOf(modules: readonly string[]): string[] {
-  const output = { noBanner: true, exportReferencedTypes: false };
-  return generateDtsBundle(
-    modules.map((path) => ({ filePath: `${ROOT}${path}`, output })),
-    // It turns off type checks, for which TypeScript would need the types of Deno.
-    { preferredConfigPath: `${ROOT}scripts/pack/declarations.json` },
+/** Writes the types of both packages. */
+async function bundleTypes(clientDir: string, dkvDir: string): Promise<void> {
+  const entries = Object.fromEntries(
+    Object.entries(CLIENT_ENTRIES).map(([name, path]) => [name, ROOT + path]),
   );
-}
-
-/**
- * The types of the adapters import the types of the client: a second copy of a class would be
- * another type.
- */
-function writeAdapterTypes(dir: string): void {
-  for (const { name } of Deno.readDirSync(`${ROOT}client/adapters`)) {
-    const text = ownTypesOf(`client/adapters/${name}`).replace(
-      /"\.\.?\/(\w+)\.ts"/g,
-      (_, file: string) => `"./${file.replaceAll("_", "-")}.js"`,
-    );
-    const file = name.replaceAll("_", "-").replace(/\.ts$/, "");
-    writeTypes(`${dir}/${file}`, withBareImports(text), "@dkv/client");
+  const declarations = new Declarations([
+    ROOT + MODULE,
+    ...Object.values(entries),
+  ]);
+  const client = await declarations.bundle(entries);
+  client.set("errors", 'export { DkvError } from "./client.js";\n');
+  for (const name of Object.keys(entries)) {
+    const folder = name === "client" ? "." : "..";
+    client.set(webName(name), `export * from "${folder}/${name}.js";\n`);
   }
+  writeTypes(clientDir, client);
+  const imported = new Map(
+    Object.entries(entries).map(([name, path]) => [path, specifierOf(name)]),
+  );
+  writeTypes(
+    dkvDir,
+    await declarations.bundle({ index: ROOT + MODULE }, imported),
+  );
 }
 
-/** The declarations of one module, with its imports. */
-function ownTypesOf(path: string): string {
-  const { outputText, diagnostics = [] } = typescript.transpileDeclaration(
-    Deno.readTextFileSync(ROOT + path),
-    { compilerOptions: { stripInternal: true } },
-  );
-  assert(diagnostics.length === 0, `${path} lacks a type`);
-  return outputText;
-}
-
-/** Writes the types of both kinds of modules. `path` has no extension. */
-function writeTypes(path: string, types: string, packageName: string): void {
-  // The examples in docstrings import `@dkv/dkv`.
-  const text = `/// <reference lib="esnext.disposable" />\n` +
-    types.replaceAll(`"@dkv/dkv`, `"${packageName}`);
-  Deno.writeTextFileSync(`${path}.d.ts`, text);
-  Deno.writeTextFileSync(
-    `${path}.d.cts`,
-    text.replace(/(from "\.\/[\w-]+\.)js"/g, '$1cjs"'),
-  );
+/** Writes declarations for both kinds of modules. The names have no extension. */
+function writeTypes(dir: string, files: ReadonlyMap<string, string>): void {
+  for (const [name, types] of files) {
+    const text = `/// <reference lib="esnext.disposable" />\n${types}`;
+    Deno.writeTextFileSync(`${dir}/${name}.d.ts`, text);
+    Deno.writeTextFileSync(
+      `${dir}/${name}.d.cts`,
+      text.replace(
+        /(?<=^(?:import|export) .*["']\.[\w./-]+\.)js(?=["'];$)/gm,
+        "cjs",
+      ),
+    );
+  }
 }
 
 await main();

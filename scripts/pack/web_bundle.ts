@@ -1,10 +1,13 @@
 /**
- * The client for browsers and edge runtimes, as one minified module with a source map.
+ * The entry points of the client for browsers and edge runtimes, which share one copy of the
+ * client.
  *
  * @module
  */
 
 import * as esbuild from "esbuild";
+import { CLIENT_ENTRIES, webName } from "../client_entries.ts";
+import { BARE_IMPORTS } from "./bare_imports.ts";
 import { FALLBACKS } from "./fallback_options.ts";
 
 const ROOT = decodeURIComponent(new URL("../..", import.meta.url).pathname);
@@ -41,37 +44,42 @@ const WEB_SOURCES: esbuild.Plugin = {
 };
 
 /**
- * Returns the texts of the module and of its source map, by the names of their files. It fails if
- * the client imports from `node:` outside of `client/transport/runtime.ts`.
+ * Returns the texts of the modules, by their paths in the package. Minified modules have source
+ * maps.
  */
 export async function webBundle(
-  format: "esm" | "cjs",
-): Promise<Record<string, string>> {
+  { minify }: { minify: boolean },
+): Promise<Map<string, string>> {
   const { outputFiles } = await esbuild.build({
     absWorkingDir: ROOT,
-    entryPoints: ["client/client.ts"],
-    outfile: format === "esm" ? "web.js" : "web.cjs",
+    entryPoints: Object.entries(CLIENT_ENTRIES).map(([name, path]) => ({
+      in: path,
+      out: webName(name),
+    })),
+    outdir: ".",
+    chunkNames: "web/chunk-[hash]",
     bundle: true,
-    format,
+    splitting: true,
+    format: "esm",
     platform: "browser",
     target: "es2023",
-    minify: true,
-    sourcemap: true,
+    minify,
+    sourcemap: minify,
     logLevel: "error",
     define: FALLBACKS.define,
     inject: [...FALLBACKS.inject, WORKER_REQUESTS],
-    external: ["@opentelemetry/api"],
+    packages: "external",
     write: false,
-    plugins: [WEB_SOURCES],
+    plugins: [BARE_IMPORTS, WEB_SOURCES],
   });
-  return Object.fromEntries(outputFiles.map(({ path, text }) => [
+  return new Map(outputFiles.map(({ path, text }) => [
     path.slice(ROOT.length),
     text.replace(PLACEHOLDER, IGNORED_IMPORT),
   ]));
 }
 
-// For tests: prints `web.js`.
+// For tests: prints the paths and texts as JSON.
 if (import.meta.main) {
-  console.log((await webBundle("esm"))["web.js"]!.trimEnd());
+  console.log(JSON.stringify([...await webBundle({ minify: true })]));
   await esbuild.stop();
 }

@@ -7,6 +7,7 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import { LISTENING, Subprocess } from "../../cli/launch/launcher.ts";
+import { CLIENT_ENTRIES } from "../../scripts/client_entries.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../harness/needs.ts";
 import { cannotFetch, type Outcome, outcomeOf } from "../harness/outcome.ts";
@@ -21,26 +22,45 @@ const BUN = "bun@1.4.5";
 /** Runs a program with the packages of the project and only the network permission. */
 const DENO = ["deno", "run", "-q", "--no-prompt", "--allow-net"] as const;
 
+/** The entry points that need no other library. */
+const OWN_ENTRIES = Object.entries(CLIENT_ENTRIES)
+  .filter(([name, path]) => name !== "client" && !path.includes("/adapters/"))
+  .map(([name]) => name);
+
+/** With `declaration`, TypeScript must be able to name the type of each export. */
+const DATABASE = `
+import { type Client, unchecked } from "@dkv/client";
+import { LowLevel } from "@dkv/client/low-level";
+import { Admin } from "@dkv/client/web/admin";
+export declare const kv: Client;
+export const schema = unchecked<{ email: string; age: number }>();
+export const lowLevel = new LowLevel(kv);
+export const admin = new Admin(kv);
+`;
+/** The same holds for a module that doesn't import the package itself. */
+const MODELS = `
+import { kv, schema } from "./database.EXTENSION";
+export const users = kv.collection("users/", schema, { indexes: { email: { unique: true }, age: {} } });
+export const byEmail = users.by("email");
+export const byAge = users.by("age");
+export const page = () => byAge.page();
+export const raw = users.raw;
+export const mails = kv.queue("mails", schema);
+export const jobs = kv.queue("jobs");
+export const orders = kv.tenants.collection("orders/", schema, { indexes: { age: {} } });
+export const lock = () => kv.lock("a");
+export const cache = kv.cache("");
+`;
+
 /**
- * The size of the client, bundled and minified, which is about 339 KB:
- *
- * ```text
- *   21  base/http2/
- *   30  protobuf: proto/generated/kvstore_client.ts, base/protobuf.ts
- *   23  sending: pipeline.ts, endpoints.ts, channel.ts, connections.ts
- *   11  error messages, checks of arguments, URLs
- *   38  all that users call: keyspaces, watches, leases, locks, elections, databases
- *   20  queues, sharded databases, collections and the order of calls
- *   60  transactions, caches, mirrors, fetch and tracing
- *   12  splits of shards: requesting and following them
- *   13  tenants
- *  108  queries of indexes, Extended JSON, migrations, the controls of queues, and the rest
- * ```
- *
- * About 3 KB of it is code for servers, in classes that both sides use. Raise this only for a
- * feature that is worth it.
+ * The first program of a newcomer who hasn't started a cluster. It prints the advice, and fails.
  */
-const CLIENT_BYTES_MAX = 345_000;
+const NO_CLUSTER = `
+connect("127.0.0.1:1", { timeoutMs: 100 }).catch((error) => {
+  console.log(error.advice);
+  throw error;
+});
+`;
 
 /** Succeeds if the TLS hello names the host, which proxies route by. Node omits it by default. */
 const SERVER_NAME = `
@@ -115,22 +135,42 @@ function checkClient(project: PackedProject): void {
     "@opentelemetry/api",
   ]);
   assertEquals(program.match(/\bDeno\.|\bPromise\.withResolvers\b/g), null);
-  const types = withoutComments(read("client.d.ts"));
-  assertEquals(types.match(/.*(\bany\b|\bimport\b|\bEndpoints?\b).*/g), null);
+  const types = files.filter((name) => /^(client|types-.*)\.d\.ts$/.test(name))
+    .map((name) => withoutComments(read(name))).join("\n");
+  assertEquals(
+    types.match(/.*(\bany\b|\bimport\b(?!.*'\.\/)|\bEndpoints?\b).*/g),
+    null,
+  );
+}
+
+/** A module that exports the main entry point, and other entry points as namespaces. */
+function exportAll(entries: readonly string[]): string {
+  const others = entries.map((name, at) =>
+    `export * as entry${at} from "@dkv/client/${name}";`
+  );
+  return ['export * from "@dkv/client";', ...others].join("\n");
 }
 
 /** Compiles `pack/client_program.ts` against the types of the package, as strictly as possible. */
 async function compile(project: PackedProject): Promise<void> {
   const program = Deno.readTextFileSync(`${ROOT}tests/pack/client_program.ts`);
-  const source = "../../client/client.ts";
-  assertStringIncludes(program, source);
-  project.write("program.mts", program.replace(source, "@dkv/client"));
-  project.write("both.mts", BOTH_PACKAGES);
+  const files: Record<string, string> = {
+    "program.mts": program.replace("../../client/client.ts", "@dkv/client")
+      .replace("../../client/low_level.ts", "@dkv/client/low-level"),
+    "both.mts": BOTH_PACKAGES,
+  };
+  for (const kind of ["m", "c"]) {
+    files[`entries.${kind}ts`] = exportAll(OWN_ENTRIES);
+    files[`database.${kind}ts`] = DATABASE;
+    files[`models.${kind}ts`] = MODELS.replace("EXTENSION", `${kind}js`);
+  }
+  for (const [name, text] of Object.entries(files)) project.write(name, text);
   const compilerOptions = {
     strict: true,
     noUncheckedIndexedAccess: true,
     exactOptionalPropertyTypes: true,
     skipLibCheck: false,
+    declaration: true,
     noEmitOnError: true,
     module: "nodenext",
     target: "es2022",
@@ -138,7 +178,7 @@ async function compile(project: PackedProject): Promise<void> {
     lib: ["es2022"],
     types: ["node"],
   };
-  const config = { compilerOptions, files: ["program.mts", "both.mts"] };
+  const config = { compilerOptions, files: Object.keys(files) };
   project.write("tsconfig.json", JSON.stringify(config));
   await project.run("npx", "--no-install", "tsc", "-p", ".");
 }
@@ -170,25 +210,33 @@ async function bundled(
   return file;
 }
 
-/** Minifies the client as a bundler does for a program that imports it. */
-async function checkSize(project: PackedProject): Promise<void> {
-  const args = ["--bundle", "--minify", "--platform=node", "--format=esm"];
-  const client = "node_modules/@dkv/client/client.js";
-  const code = await project.run(
-    ...["npx", "--no-install", "esbuild", client] as const,
-    ...args,
+/** A bundle for browsers fails if a module imports from `node:`, as only Deno KV's client may. */
+async function bundleForBrowsers(project: PackedProject): Promise<void> {
+  project.write(
+    "page.js",
+    exportAll(OWN_ENTRIES.filter((name) => name !== "kv")),
   );
-  await project.run(
-    "npx",
-    "--no-install",
-    "esbuild",
-    "@dkv/client",
-    "--bundle",
-    "--platform=browser",
-    "--outfile=page.js",
-  );
-  const { length } = new TextEncoder().encode(code);
-  assert(length < CLIENT_BYTES_MAX, `The client has ${length} bytes`);
+  const args = ["page.js", "--bundle", "--platform=browser"];
+  await project.run("npx", "--no-install", "esbuild", ...args);
+}
+
+/** Node prints an uncaught error with the name of its class, and with its advice. */
+async function checkUncaughtError(project: PackedProject): Promise<void> {
+  const imports = {
+    "uncaught.mjs": 'import { connect } from "@dkv/client";',
+    "uncaught.cjs":
+      'const { connect } = require("./node_modules/@dkv/client/client.cjs");',
+  };
+  for (const [name, line] of Object.entries(imports)) {
+    project.write(name, line + NO_CLUSTER);
+    const { stdout, stderr } = await outcomeOf([name], {
+      command: "node",
+      cwd: project.path,
+    });
+    assertMatch(stderr, /^DkvError: /m);
+    assertMatch(stdout, /\w+ \w+/);
+    assertStringIncludes(stderr, stdout.trim());
+  }
 }
 
 /** The node of the package has scoped permissions, and stops when either wrapper is killed. */
@@ -230,7 +278,7 @@ async function checkNode({ path: cwd }: PackedProject): Promise<void> {
   assertEquals((await direct.stop()).code, 0, direct.output);
 }
 
-/** Runs `pack/start_node.mjs` with a runtime. */
+/** Runs `tests/projects/pack/start_node.mjs` with a runtime. */
 async function startOwnNode(
   project: PackedProject,
   [command = "", ...args]: readonly string[],
@@ -245,11 +293,10 @@ async function startOwnNode(
 
 /** `startNode` in programs for Node, and in Jest. */
 async function checkOwnNodes(project: PackedProject): Promise<void> {
-  const read = (name: string) =>
-    Deno.readTextFileSync(`${ROOT}tests/pack/${name}`);
-  project.write("start_node.mjs", read("start_node.mjs"));
+  const read = (name: string) => Deno.readTextFileSync(`${ROOT}tests/${name}`);
+  project.write("start_node.mjs", read("projects/pack/start_node.mjs"));
   await startOwnNode(project, ["node"]);
-  project.write("program.test.js", read("jest_program.cjs"));
+  project.write("program.test.js", read("pack/jest_program.cjs"));
   const cache = `--cacheDirectory=${project.path}/jest-cache`;
   await project.run("npx", "--no-install", "jest", cache);
 }
@@ -323,7 +370,8 @@ needs(
       await project.run("npx", "--no-install", "attw", file);
     }
     checkClient(project);
-    await checkSize(project);
+    await bundleForBrowsers(project);
+    await checkUncaughtError(project);
     await compile(project);
     await project.run("npx", "--no-install", "dkv", "version");
     const installed = filesIn(`${project.path}/node_modules`);

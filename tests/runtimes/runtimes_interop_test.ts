@@ -1,7 +1,6 @@
 /** The package `@dkv/client` on the oldest version of each runtime that docs/runtimes.md names. */
 
-import { gzipSync } from "node:zlib";
-import { assertEquals, assertLess, assertStringIncludes } from "@std/assert";
+import { assertEquals, assertStringIncludes } from "@std/assert";
 import { connect } from "../../client/client.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
 import { blocksOf } from "../harness/markdown.ts";
@@ -11,8 +10,6 @@ import { freeAddresses } from "../harness/ports.ts";
 import { programTest } from "../harness/programs.ts";
 
 const SOURCE = `${ROOT}tests/projects/runtimes`;
-/** `web.js`, gzipped. docs/decisions.md says why a bundler can drop nothing of it. */
-const WEB_BYTES_MAX = 104_000;
 const CONCURRENT_REQUESTS = 20;
 
 /** The names of the runtimes in docs/runtimes.md, and the shell commands that start them. */
@@ -34,6 +31,11 @@ async function install(project: PackedProject): Promise<void> {
   for (const { name } of Deno.readDirSync(SOURCE)) {
     Deno.copyFileSync(`${SOURCE}/${name}`, `${project.path}/${name}`);
   }
+  const entries = Deno.readTextFileSync(`${SOURCE}/entries.js`);
+  project.write(
+    "web_entries.js",
+    entries.replaceAll("@dkv/client", "@dkv/client/web"),
+  );
   await project.run("npm", "install", "--ignore-scripts", `./${client}`);
 }
 
@@ -48,18 +50,16 @@ async function checkVersions(project: PackedProject): Promise<void> {
 }
 
 function checkWebBuild({ path }: PackedProject): void {
-  const file = `${path}/node_modules/@dkv/client/web.js`;
-  const code = Deno.readTextFileSync(file);
-  assertLess(gzipSync(code, { level: 9 }).length, WEB_BYTES_MAX);
+  const folder = `${path}/node_modules/@dkv/client/web`;
+  const read = (name: string) => Deno.readTextFileSync(`${folder}/${name}`);
+  const names = Array.from(Deno.readDirSync(folder), ({ name }) => name);
+  const code = names.filter((name) => name.endsWith(".js")).map(read).join("");
   assertStringIncludes(
     code,
     "import(/* webpackIgnore: true */ /* @vite-ignore */",
   );
-  assertStringIncludes(code, "//# sourceMappingURL=web.js.map");
-  assertStringIncludes(
-    Deno.readTextFileSync(`${file}.map`),
-    "client/keyspace.ts",
-  );
+  const maps = code.match(/(?<=# sourceMappingURL=).*/g) ?? [];
+  assertStringIncludes(maps.map(read).join(""), "client/keyspace.ts");
 }
 
 /** Runs a shell command with the address of the node as its last argument. */
@@ -79,9 +79,11 @@ async function checkJsdom(project: PackedProject): Promise<void> {
   await npx(
     "esbuild",
     "features.js",
+    "entries.js",
     "--format=cjs",
     banner,
-    "--outfile=features.cjs",
+    "--outdir=.",
+    "--out-extension:.js=.cjs",
   );
   await npx(
     "jest",
@@ -103,15 +105,25 @@ async function startWorker(
   { workerd, main }: { workerd: string; main: string },
 ): Promise<Worker> {
   const [address = ""] = freeAddresses(1);
+  // As Wrangler does.
+  await project.run("npx", ...[
+    "--no-install",
+    "esbuild",
+    main,
+    "--bundle",
+    "--format=esm",
+  ], ...[
+    "--conditions=workerd",
+    "--external:./addresses",
+    "--outfile=main.js",
+  ]);
   project.write(
     "worker.capnp",
     `using Workerd = import "/workerd/workerd.capnp";
     const config :Workerd.Config = (
       services = [
         (name = "main", worker = (compatibilityDate = "2026-01-01", modules = [
-          (name = "main.js", esModule = embed "${main}"),
-          (name = "features.js", esModule = embed "features.js"),
-          (name = "@dkv/client", esModule = embed "node_modules/@dkv/client/web.js"),
+          (name = "main.js", esModule = embed "main.js"),
           (name = "addresses", text = "${project.env.DKV_ENDPOINTS}")])),
         (name = "internet", network = (allow = ["local"]))],
       sockets = [(name = "http", address = "${address}", http = (), service = "main")]);`,

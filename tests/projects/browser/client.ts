@@ -11,6 +11,7 @@ import { encode, Reader } from "../../../base/protobuf.ts";
 import { type Client, connect } from "../../../client/client.ts";
 import { KEY_VALUE_GET } from "../../../proto/generated/kvstore_client.ts";
 import { TestCluster } from "../../harness/cluster.ts";
+import ENTRIES from "../runtimes/entries.js" with { type: "text" };
 import FEATURES from "../runtimes/features.js" with { type: "text" };
 import type { Browser } from "./browser.ts";
 
@@ -33,12 +34,17 @@ export async function runClient(browser: Browser): Promise<void> {
     stderr: "inherit",
   }).output();
   assert(success);
-  const code = new TextDecoder().decode(stdout);
+  const files = new Map<string, string>(
+    JSON.parse(new TextDecoder().decode(stdout)),
+  );
+  files.set("entries.js", ENTRIES.replace(/@dkv\/client([^"]*)/g, "/web$1.js"));
   await using site = Deno.serve(
     { hostname: "127.0.0.1", port: 0, onListen() {} },
     ({ url }) =>
       url.endsWith(".js")
-        ? new Response(code, { headers: { "content-type": "text/javascript" } })
+        ? new Response(files.get(new URL(url).pathname.slice(1)), {
+          headers: { "content-type": "text/javascript" },
+        })
         : new Response("", { headers: { "content-type": "text/html" } }),
   );
   const origin = `http://127.0.0.1:${site.addr.port}`;
@@ -66,7 +72,7 @@ async function inChromium(
   await page.evaluate(`(async () => {
     ${FEATURES.replace("export ", "")}
     const kv = await ${connecting(30_000)};
-    await useEveryFeature(kv);
+    await useEveryFeature(kv, await import("/entries.js"));
     await kv.close();
   })()`);
   const leader = await cluster.leader();

@@ -5,11 +5,17 @@
  * @module
  */
 
-/** Throws unless all features work. `kv` is a client that is connected to the default database. */
-export async function useEveryFeature(kv) {
+/**
+ * Throws unless all features work. `kv` is a client that is connected to the default database, and
+ * `classes` has the exports of the entry points that `entries.js` lists.
+ */
+export async function useEveryFeature(kv, classes) {
   const name = `runtime-${Math.random().toString(36).slice(2)}`;
-  for (const use of FEATURES) await use(kv.prefix(`${name}/${use.name}/`));
+  for (const use of FEATURES) {
+    await use(kv.prefix(`${name}/${use.name}/`), classes);
+  }
   await administration(kv, name);
+  await entryPoints(kv, classes);
 }
 
 const FEATURES = [
@@ -25,12 +31,14 @@ const FEATURES = [
   failedJobs,
 ];
 
-async function keys(kv) {
+async function keys(kv, { LowLevel }) {
   await kv.put(new TextEncoder().encode("é"), Uint8Array.of(0, 255));
   expect([...(await kv.get("é")).value], [0, 255]);
   await kv.put("large", new Uint8Array(300_000));
   expect((await kv.get("large")).value.length, 300_000);
-  await kv.batch(["a", "b"].map((key) => ({ type: "put", key, value: key })));
+  await new LowLevel(kv).batch(
+    ["a", "b"].map((key) => ({ type: "put", key, value: key })),
+  );
   await kv.putIfAbsent("a", "ignored");
   await kv.append("a", "!");
   await kv.rename("b", "c");
@@ -53,9 +61,9 @@ async function keys(kv) {
   );
 }
 
-async function transactions(kv) {
+async function transactions(kv, { LowLevel }) {
   expect((await kv.atomic().check("a", null).put("a", "1").commit()).ok, true);
-  await kv.transact({
+  await new LowLevel(kv).transact({
     compares: [{ key: "a", version: 1 }],
     then: [{ type: "put", key: "b", value: "2" }],
   });
@@ -76,16 +84,16 @@ async function watches(kv) {
   expect((await first(watch)).entry.text(), "changed");
 }
 
-async function leases(kv) {
+async function leases(kv, { LowLevel }) {
   const lease = await kv.lease({ ttlMs: 60_000 });
   await kv.put("a", "", { lease: lease.id });
-  await kv.keepAlive(lease.id);
+  await new LowLevel(kv).keepAlive(lease.id);
   // What `await using` calls, natively or as esbuild and Babel translate it.
   await lease[Symbol.asyncDispose ?? Symbol.for("Symbol.asyncDispose")]();
   expect(await kv.get("a"), null);
 }
 
-async function locks(kv) {
+async function locks(kv, { LowLevel }) {
   const stop = new AbortController();
   const lock = await kv.lock("a", { signal: stop.signal, ttlMs: 60_000 });
   expect(await kv.tryLock("a"), null);
@@ -96,7 +104,7 @@ async function locks(kv) {
   const lost = new Promise((resolve) =>
     lock.signal.addEventListener("abort", resolve)
   );
-  await kv.revoke(lock.lease);
+  await new LowLevel(kv).revoke(lock.lease);
   await lost;
   expect(lock.signal.reason.code, "LEASE_NOT_FOUND");
   await lock.release();
@@ -179,6 +187,13 @@ async function administration(kv, name) {
   expect((await kv.status()).leader !== "", true);
   await kv.databases.create(name);
   await kv.databases.delete(name);
+}
+
+/** The other entry points accept the client, and throw the errors of the main entry point. */
+async function entryPoints(kv, { Admin, DkvError, Users }) {
+  const error = await new Admin(kv).compact(2 ** 40).catch((error) => error);
+  expect(error instanceof DkvError, true);
+  expect((await new Users(kv).list()).users, []);
 }
 
 function expect(actual, expected) {

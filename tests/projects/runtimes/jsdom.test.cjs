@@ -14,7 +14,7 @@ const ADDRESS = process.env.DKV_ENDPOINTS;
 
 test("the client works", async () => {
   const kv = await connect(ADDRESS, { timeoutMs: 30_000 });
-  await useEveryFeature(kv);
+  await useEveryFeature(kv, require("./entries.cjs"));
   await kv.put(Buffer.from("jsdom"), Buffer.from("value"));
   expect((await kv.get("jsdom")).value).toBeInstanceOf(Uint8Array);
   await kv.collection("jsdom/").put("a", { bytes: Buffer.of(1) });

@@ -8,10 +8,10 @@ import { EdgeRuntime } from "edge-runtime";
 import { buildSync } from "esbuild";
 
 const contents = `
-  import { connect } from "@dkv/client";
+  import * as dkv from "./entries.js";
   import { useEveryFeature } from "./features.js";
-  globalThis.done = connect("${process.argv[2]}", { timeoutMs: 30_000 })
-    .then((kv) => useEveryFeature(kv).then(() => kv.close()));`;
+  globalThis.done = dkv.connect("${process.argv[2]}", { timeoutMs: 30_000 })
+    .then((kv) => useEveryFeature(kv, dkv).then(() => kv.close()));`;
 const { outputFiles: [{ text }] } = buildSync({
   stdin: { contents, resolveDir: "." },
   bundle: true,

@@ -1,10 +1,10 @@
 /** A Cloudflare Worker whose requests share one client. */
 
-import { connect } from "@dkv/client";
+import * as dkv from "./entries.js";
 import ADDRESSES from "./addresses";
 import { useEveryFeature } from "./features.js";
 
-const kv = await connect(ADDRESSES, { lazy: true, timeoutMs: 30_000 });
+const kv = await dkv.connect(ADDRESSES, { lazy: true, timeoutMs: 30_000 });
 const collection = kv.collection("worker/");
 
 const PAGES = {
@@ -25,7 +25,7 @@ const PAGES = {
     await kv.put("worker/locked", `${count + 1}`);
     await lock.release();
   },
-  features: () => useEveryFeature(kv),
+  features: () => useEveryFeature(kv, dkv),
 };
 
 export default {
