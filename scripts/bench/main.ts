@@ -23,6 +23,7 @@ import { queue } from "./queue.ts";
 import { replica } from "./replica.ts";
 import { schedules } from "./schedules.ts";
 import { shards } from "./shards.ts";
+import { size } from "./size.ts";
 import { stall } from "./stall.ts";
 import { summary } from "./summary.ts";
 import { tenants } from "./tenants.ts";
@@ -48,6 +49,7 @@ const BENCHMARKS = new Map(
     schedules,
     idle,
     auth,
+    size,
   }),
 );
 const USAGE = [
