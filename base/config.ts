@@ -236,17 +236,6 @@ const NODE = z.strictObject({
     .describe("Where to listen instead of address, such as 0.0.0.0:50051"),
   listenHttp: LISTEN.optional().describe("Where to listen instead of http"),
 });
-/**
- * The field `kvConnect.databases`, which dkv 0.3.0 has removed. A file that still has the field is
- * refused with instructions. The keys of such a database were in `default` under the prefix
- * `denokv/NAME/`, and keep that prefix in a database of their own, so export and import move them.
- */
-const REMOVED_DATABASES = z.never({
-  error:
-    "dkv 0.3.0 has no Deno KV databases in this file: remove the field. The database default needs no " +
-    "setting. For another one, run: dkv database create NAME; dkv export denokv/NAME/ | dkv import - " +
-    "--database NAME; dkv user add USER --deno-kv NAME",
-}).optional().describe("Removed in dkv 0.3.0: use dkv database create");
 
 /** What a configuration file may contain. `config/nodes.schema.json` is made from it. */
 export const CONFIG_FILE = z.strictObject({
@@ -264,7 +253,6 @@ export const CONFIG_FILE = z.strictObject({
     .describe("A directory with tzdata, used if it is newer than dkv's copy"),
   settings: integers(SETTINGS),
   kvConnect: z.strictObject({
-    databases: REMOVED_DATABASES,
     limits: integers(DENO_KV_LIMITS),
   }).prefault({}).describe("The limits of Deno KV"),
   insecure: z.boolean().default(false)

@@ -27,17 +27,15 @@ export const CLUSTER_VERSION_MAX = 7;
 /** The oldest cluster version whose backups this release reads. */
 const BACKUP_CLUSTER_VERSION_MIN = 4;
 
-/** The advice for an older backup. That commit reads all older formats of backups. */
-export const CONVERT_BACKUP_ADVICE =
-  "Restore the backup into a new cluster that runs dkv at commit a55531dc, and run dkv backup there";
+/** The advice for data that is older than the backups that this release reads. */
+export const COPY_KEYS_ADVICE =
+  `Read the keys from a cluster of the version that wrote them, and write them to a new cluster of dkv ${RELEASE}`;
 
 /** The advice for data and nodes with a cluster version below {@linkcode CLUSTER_VERSION_MIN}. */
 export function restoreAdvice(clusterVersion: number): string {
-  const backup = "Run dkv backup with the version of dkv that the cluster ran";
-  const restore = `run dkv restore on a new cluster of dkv ${RELEASE}`;
-  return clusterVersion >= BACKUP_CLUSTER_VERSION_MIN
-    ? `${backup}. Then ${restore}`
-    : `${backup}. ${CONVERT_BACKUP_ADVICE}. Then ${restore}`;
+  if (clusterVersion < BACKUP_CLUSTER_VERSION_MIN) return COPY_KEYS_ADVICE;
+  return "Run dkv backup with the version of dkv that the cluster ran. " +
+    `Then run dkv restore on a new cluster of dkv ${RELEASE}`;
 }
 
 /**

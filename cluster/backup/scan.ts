@@ -22,7 +22,7 @@ import {
   prefixCrc,
   type Section,
 } from "./frame.ts";
-import { CONVERT_BACKUP_ADVICE } from "../../base/version.ts";
+import { COPY_KEYS_ADVICE } from "../../base/version.ts";
 
 const SHA256_BYTES = 32;
 
@@ -158,7 +158,7 @@ async function readHeader(reader: FrameReader) {
   const header = parse<Header>(body, reader);
   if (header.format === FORMAT) return { header, prefix, body };
   const advice = header.format < FORMAT
-    ? CONVERT_BACKUP_ADVICE
+    ? COPY_KEYS_ADVICE
     : `Use dkv ${header.release} or newer`;
   throw new DkvError(
     "FORMAT_UNSUPPORTED",

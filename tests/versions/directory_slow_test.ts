@@ -8,19 +8,20 @@ import {
   assertNotEquals,
   assertStringIncludes,
 } from "@std/assert";
+import { COPY_KEYS_ADVICE } from "../../base/version.ts";
 import { run } from "../harness/dkv.ts";
 import { CLUSTER_NEEDS, needs, tempDir } from "../harness/needs.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { filesIn, unpackDirectory } from "./frozen.ts";
 
-/** By the folder with a packed directory: whether its backup must pass through another commit. */
-const NEEDS_CONVERSION = {
-  "0.2.0": true,
-  "0.3.0-preview": false,
-  b19c75b2: false,
+/** By the folder with a packed directory: the advice. A backup of 0.2.0 couldn't be restored. */
+const ADVICE = {
+  "0.2.0": COPY_KEYS_ADVICE,
+  "0.3.0-preview": "dkv restore",
+  b19c75b2: "dkv restore",
 };
 
-for (const [folder, needsConversion] of Object.entries(NEEDS_CONVERSION)) {
+for (const [folder, advice] of Object.entries(ADVICE)) {
   needs(
     CLUSTER_NEEDS,
     `versions: a node and an offline backup refuse a directory of ${folder}, and change nothing`,
@@ -31,8 +32,7 @@ for (const [folder, needsConversion] of Object.entries(NEEDS_CONVERSION)) {
       const refuses = async (args: string[], options = {}) => {
         const { code, err } = await run(args, options);
         assertNotEquals(code, 0);
-        assertStringIncludes(err, "dkv restore");
-        assertEquals(err.includes("a55531dc"), needsConversion);
+        assertStringIncludes(err, advice);
         assertEquals(filesIn(data), files);
       };
       const [address] = freeAddresses(1);

@@ -12,6 +12,7 @@ import {
   assertThrows,
 } from "@std/assert";
 import fc from "fast-check";
+import { COPY_KEYS_ADVICE } from "../../../base/version.ts";
 import "../../harness/seed.ts";
 import {
   Archive,
@@ -387,7 +388,7 @@ directoryTest(
         }),
     ];
     for (const read of readers) {
-      const { code } = await assertRejects(read, DkvError, "a55531dc");
+      const { code } = await assertRejects(read, DkvError, COPY_KEYS_ADVICE);
       assertEquals([code, filesIn(directory)], ["FORMAT_UNSUPPORTED", files]);
     }
   },

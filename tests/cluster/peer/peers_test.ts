@@ -5,6 +5,7 @@
  * @module
  */
 
+import { COPY_KEYS_ADVICE } from "../../../base/version.ts";
 import {
   type Hello,
   type SnapshotChunk,
@@ -433,7 +434,7 @@ const FOREIGN_HELLOS: readonly [string, Partial<Hello>, string][] = [
   [
     "a node of dkv 0.2.0",
     { protocolVersion: 3, protocolVersionMax: 3 },
-    "commit a55531dc",
+    COPY_KEYS_ADVICE,
   ],
   [
     "a node of a preview of dkv 0.3.0",
