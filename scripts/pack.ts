@@ -7,7 +7,7 @@
  *     each entry point as .js,    bin/         the command
  *     .cjs, .d.ts and .d.cts      lib/         the programs, and the module for Deno
  *     web/  the same over fetch   index.js     the module for Node and Bun
- *                                 config/nodes.json, deno.json
+ *                                 config/, docs/, deno.json
  * ```
  *
  * @module
@@ -123,9 +123,9 @@ async function build(out: string): Promise<string[]> {
     copy("scripts/pack/client_readme.md", `${client}/README.md`);
     copy("scripts/pack/dkv_readme.md", `${dkv}/README.md`);
     copy("cli/launch/exec.sh", `${dkv}/bin/exec.sh`);
-    Deno.mkdirSync(`${dkv}/config`);
-    copy("config/nodes.json", `${dkv}/config/nodes.json`);
-    copy("config/nodes.schema.json", `${dkv}/config/nodes.schema.json`);
+    copyFolder("config", `${dkv}/config`);
+    // Messages send operators to these pages.
+    copyFolder("docs", `${dkv}/docs`);
     const names: string[] = [];
     for (const dir of [client, dkv]) {
       copy("LICENSE", `${dir}/LICENSE`);
@@ -273,7 +273,7 @@ function dkvManifest({ license }: Project): object {
       },
       "./package.json": "./package.json",
     },
-    files: ["bin", "lib", "config", "deno.json", "index.*"],
+    files: ["bin", "lib", "config", "docs", "deno.json", "index.*"],
     dependencies: {
       deno: DENO_VERSION,
       ...Object.fromEntries(versions),
@@ -330,6 +330,14 @@ async function run(command: string, args: readonly string[]): Promise<string> {
 
 function copy(from: string, to: string): void {
   Deno.copyFileSync(`${ROOT}${from}`, to);
+}
+
+function copyFolder(from: string, to: string): void {
+  Deno.mkdirSync(to);
+  for (const { name, isDirectory } of Deno.readDirSync(ROOT + from)) {
+    if (isDirectory) copyFolder(`${from}/${name}`, `${to}/${name}`);
+    else copy(`${from}/${name}`, `${to}/${name}`);
+  }
 }
 
 function readJson<T>(path: string): T {

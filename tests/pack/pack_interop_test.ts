@@ -143,6 +143,17 @@ function checkClient(project: PackedProject): void {
   );
 }
 
+/** The package `dkv` has each page that its programs name. */
+function checkPages({ path }: PackedProject): void {
+  const dir = `${path}/node_modules/dkv`;
+  const pages = Array.from(Deno.readDirSync(`${dir}/lib`)).flatMap(({ name }) =>
+    Deno.readTextFileSync(`${dir}/lib/${name}`).match(/\bdocs\/[\w/]+\.md/g) ??
+      []
+  );
+  assert(pages.includes("docs/operations.md"));
+  for (const page of pages) Deno.statSync(`${dir}/${page}`);
+}
+
 /** A module that exports the main entry point, and other entry points as namespaces. */
 function exportAll(entries: readonly string[]): string {
   const others = entries.map((name, at) =>
@@ -370,6 +381,7 @@ needs(
       await project.run("npx", "--no-install", "attw", file);
     }
     checkClient(project);
+    checkPages(project);
     await bundleForBrowsers(project);
     await checkUncaughtError(project);
     await compile(project);
