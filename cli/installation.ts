@@ -34,17 +34,16 @@ export interface Program {
   readonly modules: readonly string[];
 }
 
-/** How to run the dkv at `root`, the absolute path of a checkout. Default: this installation. */
-export function programOf(root = pathOf("").slice(0, -1)): Program {
+/** How to run this installation. */
+export function installedProgram(): Program {
+  const root = pathOf("").slice(0, -1);
   const flags = [`--config=${root}/deno.json`];
   if (IS_PACKAGE) {
     const nodeMain = `${root}/lib/node_main.js`;
     return { main: `${root}/lib/main.js`, nodeMain, flags, modules: [] };
   }
   const main = `${root}/cli/main.ts`;
-  // The benchmarks also start older checkouts, which have only `cli/main.ts`.
-  const nodeOnly = `${root}/cli/node_main.ts`;
-  const nodeMain = existsSync(nodeOnly) ? nodeOnly : main;
+  const nodeMain = `${root}/cli/node_main.ts`;
   flags.push(`--lock=${root}/deno.lock`, "--frozen");
   // `cli/main.ts` imports the node dynamically. `deno cache` ignores failures in such imports, so
   // `node.ts` is listed as well.
@@ -70,8 +69,8 @@ export function executable(): string {
 }
 
 /** Downloads the packages that nodes need, before several of them start at the same time. */
-export async function fetchPackages(checkout?: string): Promise<void> {
-  const { flags, modules } = programOf(checkout);
+export async function fetchPackages(): Promise<void> {
+  const { flags, modules } = installedProgram();
   if (modules.length === 0) return;
   const { success, stderr } = await new Deno.Command(executable(), {
     args: ["cache", "--quiet", ...flags, ...modules],

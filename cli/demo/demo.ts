@@ -13,7 +13,7 @@ import { acceptsConnections } from "../connection.ts";
 import { EXIT } from "../exit.ts";
 import {
   defaultConfig,
-  programOf,
+  installedProgram,
   tempDirectory,
   typed,
 } from "../installation.ts";
@@ -66,7 +66,7 @@ export async function runDemo(
       const running = config ? await runningNodes(config) : others;
       return await run({ own, running, path: config?.path });
     }
-    const { flags, main } = programOf();
+    const { flags, main } = installedProgram();
     return await runInForeground([
       ...["run", "-q", ...flags, "--no-prompt", "-P=demo"],
       `--allow-net=${[...own, ...others]}`,

@@ -29,7 +29,7 @@ import { variableOf } from "../flags.ts";
 import {
   certificatesBeside,
   executable,
-  programOf,
+  installedProgram,
   readableFolders,
 } from "../installation.ts";
 import { signalTo } from "../terminal.ts";
@@ -82,8 +82,8 @@ export interface NodeSpec {
   readonly extraArgs?: readonly string[];
   /** Replaces `cli/node_main.ts` in tests of the launcher. */
   readonly program?: string | undefined;
-  /** The absolute path of another checkout of dkv, whose code the node runs. */
-  readonly checkout?: string | undefined;
+  /** Replaces the result of {@linkcode denoFlags}, for a `program` that needs other flags. */
+  readonly denoFlags?: readonly string[];
   /**
    * A command that starts the node, such as `strace -D`. The node must end up with the process id
    * of that command, so that signals reach it.
@@ -102,7 +102,6 @@ export function nodeFlags(spec: NodeSpec): string[] {
     ...readableFolders(),
     // On macOS, the directory is a symbolic link.
     ...new Set([config.zoneinfo, realPath(config.zoneinfo)]),
-    ...spec.checkout === undefined ? [] : [spec.checkout],
   ];
   return [
     `--allow-net=${permittedAddresses(config, spec.id).join(",")}`,
@@ -134,21 +133,17 @@ export function nodeArgs(spec: NodeSpec): string[] {
     ...["--data", realPath(dataDir), ...extraArgs],
   ];
   if (Deno.build.standalone) return command;
-  const { flags, nodeMain } = programOf(spec.checkout);
-  return [
-    ...["run", "--quiet", "--no-prompt", ...flags, "--cached-only"],
-    `--v8-flags=${v8FlagsOf(spec)}${heapFlag(spec.config)}`,
-    ...nodeFlags(spec),
-    spec.program ?? nodeMain,
-    ...command,
-  ];
+  const program = spec.program ?? installedProgram().nodeMain;
+  return ["run", ...spec.denoFlags ?? denoFlags(spec), program, ...command];
 }
 
-/** Another checkout runs with its own flags, or a benchmark against it would hide their effect. */
-function v8FlagsOf({ checkout }: NodeSpec): string {
-  if (checkout === undefined) return NODE_V8_FLAGS;
-  const tasks = Deno.readTextFileSync(`${checkout}/deno.json`);
-  return tasks.match(/--v8-flags=(\S+)/)?.[1] ?? NODE_V8_FLAGS;
+/** The flags of `deno run` for a node. */
+export function denoFlags(spec: NodeSpec): string[] {
+  return [
+    ...["--quiet", "--no-prompt", ...installedProgram().flags, "--cached-only"],
+    `--v8-flags=${NODE_V8_FLAGS}${heapFlag(spec.config)}`,
+    ...nodeFlags(spec),
+  ];
 }
 
 /** The size up to which V8 lets the heap grow by default, whatever the limit of the container. */

@@ -46,13 +46,27 @@ const DIALECT: Dialect = {
     events?.events.map(({ entry }) => entry!) ?? [],
 };
 
-/** Uses the client library. */
-export function librarySystem(kv: Client, name: SystemName = "dkv") {
+/** The options of a stale read, for the client library of a checkout. Default: this checkout. */
+function staleOptions(dir?: string): object {
+  const isOlder = dir !== undefined &&
+    !Deno.readTextFileSync(`${dir}/proto/kvstore.proto`).includes(
+      "allow_stale",
+    );
+  return isOlder ? { serializable: true } : { allowStale: true };
+}
+
+/** Uses the client library. `dir` is the checkout that the client comes from. */
+export function librarySystem(
+  kv: Client,
+  name: SystemName = "dkv",
+  { dir }: { dir?: string | undefined } = {},
+) {
+  const stale = staleOptions(dir);
   return {
     name,
     put: (key, value) => kv.put(key, value),
     get: (key) => kv.get(key),
-    getStale: (key) => kv.get(key, { allowStale: true }),
+    getStale: (key) => kv.get(key, stale),
     update: (key, value) => kv.update(key, () => value),
     cache() {
       const cache = kv.cache("");
@@ -98,7 +112,7 @@ export const deployDkv = (wrapper: readonly string[] = [], dir?: string) =>
       clients.push(stack.use(await open(cluster.addresses, { timeoutMs })));
     }
     const bulk: System[] = [{
-      ...librarySystem(kv, name),
+      ...librarySystem(kv, name, { dir }),
       updateFrom: (at, key, value) => clients[at]!.update(key, () => value),
     }];
     const etcd = unarySystem(
@@ -155,7 +169,7 @@ export const deployCheckout = (wrapper: readonly string[], dir?: string) =>
     await kv.databases.create("events", { shards: SHARDS });
     const options = { database: "events", timeoutMs };
     const events = stack.use(await open(cluster.addresses, options));
-    const bulk: System[] = [librarySystem(kv, name), {
+    const bulk: System[] = [librarySystem(kv, name, { dir }), {
       name: `${name}-shards`,
       // Without a slash, each key is its own shard key.
       put: (key, value) => events.put(key.replace("/", "-"), value),

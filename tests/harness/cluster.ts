@@ -30,6 +30,7 @@ import {
   type NodeSpec,
 } from "../../cli/launch/launcher.ts";
 import { CLUSTER_NEEDS, needs, type TempDir, tempDir } from "./needs.ts";
+import { fetchPackagesFor, inCheckout } from "./other_checkout.ts";
 import { freeAddresses, listenAnywhere } from "./ports.ts";
 import { type Direction, Proxy } from "./proxy.ts";
 import { InProcessNode } from "./in_process.ts";
@@ -567,7 +568,7 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
       this.ids.map((id) => this.#options.checkout?.(id)),
     );
     for (const checkout of checkouts) {
-      if (checkout) await fetchPackages(checkout);
+      if (checkout) await fetchPackagesFor(checkout);
     }
     await Promise.all(this.ids.map((id) => this.restart(id)));
     await eventually("a leader that all nodes agree on", async () => {
@@ -621,16 +622,17 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
   }
 
   #specOf(id: string): NodeSpec {
-    const { program, wrapper, checkout, extraArgs = [] } = this.#options;
-    return {
+    const { program, wrapper, extraArgs = [] } = this.#options;
+    const checkout = this.#options.checkout?.(id);
+    const spec = {
       config: readConfig(this.#configOf(id)),
       id,
       dataDir: this.dataDir(id),
       extraArgs,
       program,
       wrapper,
-      checkout: checkout?.(id),
     };
+    return checkout === undefined ? spec : inCheckout(spec, checkout);
   }
 
   #proxiesOf(id: string): Proxy[] {
