@@ -144,6 +144,11 @@ export function defaultConfig(): string {
   return IS_CHECKOUT || existsSync(CONFIG) ? CONFIG : pathOf(CONFIG);
 }
 
+/** The definition of dkv's API. The package and the binary have their own copy. */
+export function protoFile(): string {
+  return pathOf("proto/kvstore.proto");
+}
+
 /** A directory for temporary files. The folder of the package may be read-only. */
 export function tempDirectory(): string {
   if (IS_CHECKOUT) return pathOf(".tmp");

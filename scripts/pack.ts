@@ -7,7 +7,7 @@
  *     each entry point as .js,    bin/         the command
  *     .cjs, .d.ts and .d.cts      lib/         the programs, and the module for Deno
  *     web/  the same over fetch   index.js     the module for Node and Bun
- *                                 config/, docs/, deno.json
+ *                                 config/, docs/, proto/, deno.json
  * ```
  *
  * @module
@@ -36,6 +36,7 @@ const DENO_VERSION = "2.9.3";
 const SERVER_PACKAGES: readonly string[] = [
   ...BROWSER_PACKAGES,
   "@grpc/grpc-js",
+  "@grpc/proto-loader",
   "@peculiar/x509",
   "bcryptjs",
   "croner",
@@ -124,6 +125,8 @@ async function build(out: string): Promise<string[]> {
     copy("scripts/pack/dkv_readme.md", `${dkv}/README.md`);
     copy("cli/launch/exec.sh", `${dkv}/bin/exec.sh`);
     copyFolder("config", `${dkv}/config`);
+    Deno.mkdirSync(`${dkv}/proto`);
+    copy("proto/kvstore.proto", `${dkv}/proto/kvstore.proto`);
     // Messages send operators to these pages.
     copyFolder("docs", `${dkv}/docs`);
     const names: string[] = [];
@@ -273,7 +276,7 @@ function dkvManifest({ license }: Project): object {
       },
       "./package.json": "./package.json",
     },
-    files: ["bin", "lib", "config", "docs", "deno.json", "index.*"],
+    files: ["bin", "lib", "config", "docs", "proto", "deno.json", "index.*"],
     dependencies: {
       deno: DENO_VERSION,
       ...Object.fromEntries(versions),

@@ -14,6 +14,7 @@ import { type Client, connect, type NodeStatus } from "../../client/client.ts";
 import { tempDirectory } from "../installation.ts";
 import { ClusterLauncher } from "../launch/launcher.ts";
 import { STATUS_TIMEOUT_MS } from "../monitor.ts";
+import type { PlainClient } from "./plain_client.ts";
 
 /** A node of the cluster. */
 export interface DemoNode {
@@ -21,6 +22,8 @@ export interface DemoNode {
   readonly address: string;
   /** Connected to this node only. */
   readonly client: Client;
+  /** The same without the client library. */
+  readonly plain: PlainClient;
 }
 
 const WAIT_MS_MAX = 15_000;
@@ -86,7 +89,7 @@ export class DemoCluster {
     writeJson(`${this.#directory}/nodes.json`, { cluster: "demo", nodes });
     await Promise.all(nodes.map(({ id }) => this.launcher.restart(id)));
     for (const node of nodes) {
-      this.nodes.push({ ...node, client: await this.client([node.address]) });
+      await this.#add({ ...node, client: await this.client([node.address]) });
     }
   }
 
@@ -96,12 +99,19 @@ export class DemoCluster {
       const client = await this.client([address]);
       const { nodeId: id } = await client.status();
       if (this.nodes.every((node) => node.id !== id)) {
-        this.nodes.push({ id, address, client });
+        await this.#add({ id, address, client });
       }
     }
     this.#cleanup.defer(async () => {
       await this.at(0).client.delete({ prefix: this.prefix });
     });
+  }
+
+  async #add(node: Omit<DemoNode, "plain">): Promise<void> {
+    // Loaded only now: grpc-js reads environment variables that the demo's launcher may not read.
+    const { PlainClient } = await import("./plain_client.ts");
+    const plain = this.#cleanup.use(new PlainClient(node.address));
+    this.nodes.push({ ...node, plain });
   }
 
   /** Connects a client, which is closed together with the cluster. */

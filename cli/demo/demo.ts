@@ -9,6 +9,7 @@ import { type Config, readConfig } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
 import { parseAddresses } from "../../client/transport/addresses.ts";
 import { connect } from "../../client/client.ts";
+import manifest from "../../deno.json" with { type: "json" };
 import { acceptsConnections } from "../connection.ts";
 import { EXIT } from "../exit.ts";
 import {
@@ -21,6 +22,7 @@ import {
   freeAddresses,
   listed,
   onStop,
+  READABLE_VARIABLES,
   runInForeground,
 } from "../launch/launcher.ts";
 import { bold, dim, green, readVariable, red } from "../terminal.ts";
@@ -32,7 +34,7 @@ import {
   printTable,
   seconds,
   stepCount,
-  WrongResult,
+  StepFailed,
 } from "./report.ts";
 import * as steps from "./steps.ts";
 
@@ -70,12 +72,16 @@ export async function runDemo(
     return await runInForeground([
       ...["run", "-q", ...flags, "--no-prompt", "-P=demo"],
       `--allow-net=${[...own, ...others]}`,
+      `--allow-env=${[
+        ...READABLE_VARIABLES,
+        ...manifest.permissions.demo.env,
+      ]}`,
       `--allow-write=${listed([tempDirectory()])}`,
       ...[main, "demo", ...flagWords],
     ], { [ADDRESSES_VARIABLE]: own.join() });
   } catch (error) {
     if (!(error instanceof Error)) throw error;
-    const isKnown = error instanceof DkvError || error instanceof WrongResult;
+    const isKnown = error instanceof DkvError || error instanceof StepFailed;
     printFailure(`${isKnown ? "" : "internal error: "}${error.message}`);
     return 1;
   }

@@ -15,8 +15,8 @@ import {
   yellow,
 } from "../terminal.ts";
 
-/** A result differs from what dkv guarantees. */
-export class WrongResult extends Error {}
+/** A call has failed, or its result differs from what dkv guarantees. */
+export class StepFailed extends Error {}
 
 const BARS = "▁▂▃▄▅▆▇█";
 /** Fits a terminal of 80 columns. */
@@ -46,10 +46,10 @@ export function printTable(headings: string[], rows: string[][]): void {
  * Prints a verified statement.
  *
  * @param actual what was found instead, for the error.
- * @throws {WrongResult} if `holds` is false, which ends the demo.
+ * @throws {StepFailed} if `holds` is false, which ends the demo.
  */
 export function verify(holds: boolean, text: string, actual: string): void {
-  if (!holds) throw new WrongResult(`wrong result: ${text}: ${actual}`);
+  if (!holds) throw new StepFailed(`wrong result: ${text}: ${actual}`);
   print(`   ${green("✓")} ${text}`);
 }
 

@@ -41,25 +41,30 @@ const AGREE_MS = 5000;
 /** Puts test data through the first node and reads it from all nodes. */
 export async function putAndRead(cluster: DemoCluster): Promise<MadeChange[]> {
   const { prefix, nodes } = cluster;
-  const { id, client } = cluster.at(0);
+  const { id, plain } = cluster.at(0);
   printStep(`Put test data through ${id} and read it from every node`);
+  printNote(
+    "steps 1 and 2 use no library of dkv: only grpc-js and proto/kvstore.proto\n",
+  );
   const made = [];
   for (const [name, value] of PLANETS) {
     const key = `${prefix}planet/${name}`;
-    made.push({ key, value, ...await client.put(key, value) });
+    made.push({ key, value, ...await plain.put(key, value) });
   }
   const latest = [...new Map(made.map((put) => [put.key, put])).values()];
-  const found = await cluster.onAll((client) =>
-    Array.fromAsync(client.list({ prefix }))
+  const found = await Promise.all(
+    latest.map(({ key }) =>
+      Promise.all(nodes.map(({ plain }) => plain.get(key)))
+    ),
   );
-  let isRight = found.every((entries) => entries.length === latest.length);
-  const rows = latest.map(({ key, value, version, revision }) => {
-    const ticks = found.map((entries) => {
-      const entry = entries.find((entry) => entry.key === key);
-      const isSame = entry?.text() === value && entry.version === version &&
+  let isRight = true;
+  const rows = latest.map(({ key, value, version, revision }, at) => {
+    const ticks = found[at]!.map(({ entry }) => {
+      const text = entry?.value.toString();
+      const isSame = text === value && entry?.version === version &&
         entry.modRevision === revision;
       isRight &&= isSame;
-      return isSame ? green("✓") : red(entry?.text() ?? "missing");
+      return isSame ? green("✓") : red(text ?? "missing");
     });
     const name = bold(key.slice(prefix.length));
     return [name, value, `${version}`, `${revision}`, ...ticks];
@@ -73,12 +78,15 @@ export async function putAndRead(cluster: DemoCluster): Promise<MadeChange[]> {
 
 /** Deletes a key and reads it from all nodes, also at the revision before. */
 export async function deleteAndRead(cluster: DemoCluster): Promise<MadeChange> {
-  const { id, client } = cluster.at(1);
+  const { id, plain } = cluster.at(1);
   const key = `${cluster.prefix}planet/${DELETED}`;
   printStep(`Delete planet/${DELETED} through ${id}`);
-  const { revision, deleted } = await client.delete(key);
+  const { revision, deleted } = await plain.delete(key);
   const read = (options: { allowStale?: true; revision?: number }) =>
-    cluster.onAll(async (client) => (await client.get(key, options))?.text());
+    Promise.all(cluster.nodes.map(async ({ plain }) => {
+      const { entry } = await plain.get(key, options);
+      return entry?.value.toString();
+    }));
   const now = await read({});
   const local = await read({ allowStale: true });
   const before = await read({ revision: revision - 1 });
