@@ -16,6 +16,7 @@
 import { parseArgs } from "@std/cli/parse-args";
 import { createHash } from "node:crypto";
 import { RELEASE } from "../base/version.ts";
+import { quoteForShell } from "../cli/launch/exec.ts";
 import { CLIENT_ENTRIES, webName } from "./client_entries.ts";
 import { BROWSER_PACKAGES } from "./generate/console_files.ts";
 
@@ -60,7 +61,6 @@ const PEERS = {
 const PERMISSION_SETS: readonly string[] = [
   "cluster",
   "demo",
-  "demo-launcher",
   "dkv",
   "launch",
 ];
@@ -144,14 +144,12 @@ async function build(out: string): Promise<string[]> {
 async function compile(out: string): Promise<string> {
   const name = `dkv-${RELEASE}-${Deno.build.target}`;
   const { command } = readJson<Project>("deno.json").tasks.compile;
-  const args = command.split(" ").slice(1);
   // `deno task ok` checks the types.
-  await run(
-    "deno",
-    args.toSpliced(1, 0, "--no-check").map((arg) =>
-      arg === `${OUT}/dkv` ? `${out}/${name}` : arg
-    ),
+  const changed = command.replace(
+    `--output ${OUT}/dkv`,
+    () => `--no-check --output ${quoteForShell(`${out}/${name}`)}`,
   );
+  await run("deno", ["task", "--quiet", "--eval", changed]);
   return name;
 }
 

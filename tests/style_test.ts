@@ -613,10 +613,10 @@ needs(
       if (env === undefined || name === "test-runner") continue;
       const own = name === "test"
         ? ["OTEL_*", "REWRITE", "SEED", "TESTS_SHARED_DIR"]
-        : ["dkv", "compile"].includes(name)
+        : name === "dkv"
         ? ["DKV_*", "HOME", "TERM", "TMPDIR"]
         : ["DKV_*", "TERM", "TMPDIR"];
-      const runsNodes = ["test", "dkv", "compile"].includes(name);
+      const runsNodes = ["test", "dkv"].includes(name);
       assertEquals(env, [...runsNodes ? READABLE_VARIABLES : [], ...own], name);
     }
   },
@@ -629,7 +629,7 @@ needs(["read"], "style: only the command line may reach other machines", () => {
       net === true ||
       net.some((one) => !/^(127\.0\.0\.1|localhost)(:\d+)?$/.test(one))
     );
-  assertEquals(open.map(([name]) => name), ["dkv", "compile"]);
+  assertEquals(open.map(([name]) => name), ["dkv"]);
 });
 
 needs(["read"], "style: files are written durably, by base/files.ts", () => {

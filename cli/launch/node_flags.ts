@@ -1,10 +1,12 @@
 /**
  * The flags and environment variables with which a _wrapper_ starts a node. A wrapper is a process
  * that runs dkv as its child, such as the launcher or the command of the npm package. That command
- * runs on Node, so this module imports nothing.
+ * runs on Node, so this module imports no code.
  *
  * @module
  */
+
+import V8_FLAGS from "./v8_flags.txt" with { type: "text" };
 
 /**
  * Settings of glibc's allocator for a node: see mallopt(3). With more than two arenas, the
@@ -19,7 +21,7 @@ export const NODE_VARIABLES: Readonly<Record<string, string>> = {
 };
 
 /**
- * The flags of V8 for a node. The task `compile` and the npm package set the same flags. A node
+ * The flags of V8 for a node. They have a file of their own, which the tasks read, too. A node
  * that is embedded in a program runs with the flags of that program.
  *
  * - `heap-growing-percent` and `max-semi-space-size` limit how far the heap grows before V8
@@ -38,16 +40,7 @@ export const NODE_VARIABLES: Readonly<Record<string, string>> = {
  *   optimizer, TurboFan, ten times later. At 200 requests a second, a fresh node would otherwise
  *   run unoptimized code for minutes, and take a tenth more CPU time.
  */
-export const NODE_V8_FLAGS = [
-  "--heap-growing-percent=80",
-  "--max-semi-space-size=8",
-  "--no-parallel-scavenge",
-  "--no-allocation-site-pretenuring",
-  "--initial-old-space-size=80",
-  "--invocation-count-for-maglev=40",
-  "--minimum-invocations-after-ic-update=50",
-  "--invocation-count-for-turbofan=30000",
-].join();
+export const NODE_V8_FLAGS: string = V8_FLAGS.trim();
 
 /**
  * A wrapper sets this variable to its process id, or to 0 if it doesn't know it. See `parent.ts`.

@@ -37,7 +37,7 @@ declare const PACKAGE_ROOT: string;
  */
 const LAUNCHERS: ReadonlyMap<string, string> = new Map([
   ["cluster", "cluster"],
-  ["demo", "demo-launcher"],
+  ["demo", "demo"],
   ["node", "launch"],
 ]);
 

@@ -81,7 +81,7 @@ export class Machines implements AsyncDisposable {
     this.#runtime = [ROOT, denoDir].map((path) => `${path}:${path}:ro`);
     this.#runtime.push(`${deno}:/usr/local/bin/deno:ro`);
     // Like the binary, it runs a node in its own process.
-    const args = denoArgs([], { permissions: "compile" }).toSpliced(
+    const args = denoArgs([]).toSpliced(
       1,
       0,
       "--deny-run",

@@ -1,27 +1,17 @@
 /** What the single binary must hold: every file that the program opens beside its own modules. */
 
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
+import { Buffer } from "node:buffer";
 import { READABLE_VARIABLES } from "../../cli/launch/launcher.ts";
 import { NODE_V8_FLAGS } from "../../cli/launch/node_flags.ts";
-import { readableFolders } from "../../cli/installation.ts";
+import { protoFile, readableFolders } from "../../cli/installation.ts";
+import manifest from "../../deno.json" with { type: "json" };
 import { importsOf, resolved } from "../harness/imports.ts";
 import { needs, ROOT, tempDir } from "../harness/needs.ts";
 import { outcomeOf } from "../harness/outcome.ts";
 
 const FILE_REGEXP =
   /\$\{import\.meta\.dirname\}\/([\w./-]+)|new URL\(\s*"([\w./-]+)",\s*import\.meta\.url/g;
-
-interface Tasks {
-  readonly tasks: { readonly compile: { readonly command: string } };
-  readonly permissions: {
-    readonly compile: Readonly<Record<string, unknown>>;
-    readonly dkv: Readonly<Record<string, unknown>>;
-  };
-}
-
-function settings(): Tasks {
-  return JSON.parse(Deno.readTextFileSync(`${ROOT}deno.json`));
-}
 
 /** The program's modules: what is imported from `entry`, and from there on. */
 function modulesFrom(entry: string): Map<string, string> {
@@ -42,35 +32,31 @@ needs(
   async () => {
     await using dir = await tempDir();
     const binary = `${dir.path}/dkv`;
-    const [program, ...args] = settings().tasks.compile.command.split(" ");
-    assertEquals(program, "deno");
-    const output = args.indexOf("dist/dkv");
-    assert(output > 0, "the task writes dist/dkv");
-    args[output] = binary;
-    args.splice(1, 0, "--no-check"); // `deno check` covers the same modules.
+    const { command } = manifest.tasks.compile;
+    assertStringIncludes(command, "--output dist/dkv ");
+    // `deno check` covers the same modules.
+    const changed = command.replace("dist/dkv", `'${binary}' --no-check`);
+    const args = ["task", "-q", "--eval", changed];
     // The real one is downloaded, and differs from release to release.
     const env = { DENORT_BIN: "/bin/true", NO_COLOR: "1" };
     const { code, stderr } = await outcomeOf(args, { env });
     assertEquals({ code, stderr }, { code: 0, stderr: "" });
     // The program and its packages lie behind the base binary.
-    const { size } = Deno.statSync(binary);
-    assert(size > 1_000_000, `${size} bytes`);
+    const bytes = Buffer.from(Deno.readFileSync(binary).buffer);
+    assert(bytes.length > 1_000_000, `${bytes.length} bytes`);
+    const flags = JSON.stringify(NODE_V8_FLAGS.split(",")).slice(1, -1);
+    assert(bytes.includes(flags), "The binary lacks the flags of a node");
+    for (const path of [protoFile(), `${ROOT}config/nodes.json`]) {
+      assert(
+        bytes.includes(Deno.readTextFileSync(path)),
+        `The binary lacks ${path}`,
+      );
+    }
   },
 );
 
-needs(["read"], "compile: the binary has the flags of a node", () => {
-  assertStringIncludes(
-    settings().tasks.compile.command,
-    ` --v8-flags=${NODE_V8_FLAGS} `,
-  );
-});
-
 needs(["read"], "compile: the binary holds every file that it opens", () => {
-  const { command } = settings().tasks.compile;
-  const included = Array.from(
-    command.matchAll(/--include[ =](\S+)/g),
-    ([, path]) => path ?? "",
-  );
+  const included = manifest.compile.include;
   const modules = modulesFrom("cli/main.ts");
   assert(modules.has("node.ts"), "the node is not part of the program");
   const opened = [...modules].flatMap(([module, text]) =>
@@ -95,10 +81,10 @@ needs(
   ["read"],
   "compile: the binary is granted what the command line is, no more",
   () => {
-    const { compile, dkv } = settings().permissions;
+    assertStringIncludes(manifest.tasks.compile.command, " -P=dkv ");
     // Its addresses and directories are not known when it is built; what a command does not need,
     // `cli/main.ts` gives up before it begins.
-    assertEquals(compile, {
+    assertEquals(manifest.permissions.dkv, {
       read: true,
       write: true,
       run: true,
@@ -109,7 +95,6 @@ needs(
       ],
       sys: ["hostname", "statfs", "systemMemoryInfo"],
     });
-    assertEquals(dkv, compile);
   },
 );
 
@@ -117,7 +102,9 @@ needs(
   ["read", "run"],
   "workers: a node may read every module of its workers",
   () => {
-    const workers = settings().tasks.compile.command.match(/\S+_worker\.ts/g)!;
+    const workers = manifest.compile.include.filter((path) =>
+      path.endsWith("_worker.ts")
+    );
     const folders = readableFolders();
     const unreadable = workers.flatMap((path) => [...modulesFrom(path).keys()])
       .filter((path) =>

@@ -29,8 +29,8 @@ for (const [folder, advice] of Object.entries(ADVICE)) {
       await using dir = await tempDir();
       const data = `${dir.path}/node1`;
       const files = unpackDirectory(folder, data);
-      const refuses = async (args: string[], options = {}) => {
-        const { code, err } = await run(args, options);
+      const refuses = async (args: string[]) => {
+        const { code, err } = await run(args);
         assertNotEquals(code, 0);
         assertStringIncludes(err, advice);
         assertEquals(filesIn(data), files);
@@ -44,7 +44,6 @@ for (const [folder, advice] of Object.entries(ADVICE)) {
           `--nodes=node1=${address}`,
           `--data=${data}`,
         ],
-        { permissions: "compile" },
       );
       const backup = ["backup", `${dir.path}/all.backup`, "--data", data];
       await refuses(backup);

@@ -7,7 +7,6 @@ import {
   execScript,
 } from "../../../cli/launch/exec.ts";
 import { Subprocess } from "../../../cli/launch/launcher.ts";
-import { NODE_V8_FLAGS } from "../../../cli/launch/node_flags.ts";
 import manifest from "../../../deno.json" with { type: "json" };
 import { importsOf } from "../../harness/imports.ts";
 import { needs, ROOT } from "../../harness/needs.ts";
@@ -46,7 +45,10 @@ programTest(["bash"], "exec: other output is printed, not run", async () => {
 
 Deno.test("start: launchers have a node's flags, and so share its compiled code", () => {
   for (const { command } of [manifest.tasks.node, manifest.tasks.cluster]) {
-    assertStringIncludes(command, ` --v8-flags=${NODE_V8_FLAGS} `);
+    assertStringIncludes(
+      command,
+      " --v8-flags=$(cat cli/launch/v8_flags.txt) ",
+    );
   }
 });
 

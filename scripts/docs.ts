@@ -1,0 +1,20 @@
+/**
+ * `deno task docs`: writes the API reference of all entry points, from their docstrings. An
+ * argument replaces the directory `dist/docs`.
+ *
+ * @module
+ */
+
+import { CLIENT_ENTRIES } from "./client_entries.ts";
+
+const [out = "dist/docs"] = Deno.args.filter((arg) => arg !== "--");
+Deno.mkdirSync(out, { recursive: true });
+const { code } = await new Deno.Command("deno", {
+  args: [
+    ...["doc", "--quiet", "--html", "--name=dkv", `--output=${out}`],
+    // `mod.ts` exports the main entry point, and `startNode`.
+    ...Object.values({ ...CLIENT_ENTRIES, client: "mod.ts" }),
+  ],
+}).spawn().status;
+if (code === 0) console.log(`${out}/index.html`);
+Deno.exit(code);

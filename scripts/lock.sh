@@ -1,0 +1,21 @@
+# `deno task lock`: updates deno.lock after a change to imports.json, and the two lock files that
+# add their own packages to it.
+set -eu
+
+# The excluded files have their own packages, which no ordinary task should download.
+git ls-files -z --cached --others --exclude-standard '*.ts' \
+  ':!examples' ':!scripts/bench' ':!scripts/links' ':!scripts/pack' ':!tests/projects' \
+  ':!*/better_auth.ts' ':!*/langgraph.ts' |
+  xargs -0 deno cache --quiet --lock --frozen=false
+
+# Usage: extend LOCK_FILE MODULES
+extend() {
+  lock=$1
+  shift
+  cp deno.lock "$lock"
+  deno cache --quiet --lock="$lock" --frozen=false "$@"
+}
+
+extend scripts/bench/deno.lock scripts/bench/main.ts client/adapters/better_auth.ts \
+  npm:ioredis@5.11.1 npm:bullmq@6.9.0 npm:pg@8.23.1 npm:better-auth@1.7.30
+extend tests/projects/browser/deno.lock tests/projects/browser/main.ts
