@@ -31,7 +31,7 @@ const ROOT = decodeURIComponent(new URL("..", import.meta.url).pathname);
 const OUT = "dist";
 /** The first version with `Symbol.asyncDispose`. */
 const NODE_VERSION_MIN = "20.5.0";
-/** The version that runs `dkv`. Change it together with the one in README.md and `.ci/run`. */
+/** The version that runs `dkv`. Change it together with README.md, `.ci/run` and the workflows. */
 const DENO_VERSION = "2.9.3";
 /** What the server imports; `imports.json` pins the versions. */
 const SERVER_PACKAGES: readonly string[] = [
