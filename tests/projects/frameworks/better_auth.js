@@ -1,0 +1,42 @@
+/** A user signs up, in and out with Better Auth. The argument is a node's address. */
+
+import assert from "node:assert/strict";
+import { connect } from "@dkv/client";
+import { dkvAdapter } from "@dkv/client/better-auth";
+import { betterAuth } from "better-auth";
+
+await using client = await connect(Deno.args[0], { timeoutMs: 60_000 });
+const { api, $context } = betterAuth({
+  baseURL: "http://localhost",
+  secret: crypto.randomUUID(),
+  database: dkvAdapter({ client }),
+  emailAndPassword: { enabled: true },
+});
+const body = {
+  name: "Ann",
+  email: "ann@example.com",
+  password: "correct horse",
+};
+
+// Of two sign-ups at once with one address, the unique index lets one pass.
+const signUps = await Promise.allSettled(
+  [1, 2].map(() => api.signUpEmail({ body })),
+);
+assert.deepEqual(signUps.map(({ status }) => status).sort(), [
+  "fulfilled",
+  "rejected",
+]);
+const { adapter } = await $context;
+assert.equal(await adapter.count({ model: "user" }), 1);
+assert.equal(await adapter.count({ model: "account" }), 1);
+
+const response = await api.signInEmail({ body, asResponse: true });
+const cookies = response.headers.getSetCookie().map((text) =>
+  text.split(";")[0]
+);
+const headers = new Headers({ cookie: cookies.join("; ") });
+assert.equal((await api.getSession({ headers })).user.name, "Ann");
+
+await api.signOut({ headers });
+assert.equal(await api.getSession({ headers }), null);
+console.log("done");
