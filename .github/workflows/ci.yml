@@ -13,10 +13,10 @@ jobs:
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
-    # .ci/programs fetches packages of Debian 12. Tests leave orphans, which need an init process.
+    # .ci/programs fetches packages of Debian 12. Tests leave orphans, and mount small disks.
     container:
-      image: node:22-bookworm
-      options: --init
+      image: node:20-bookworm
+      options: --init --privileged
     steps:
       - uses: actions/checkout@v5
         with:

@@ -27,7 +27,7 @@ interface Message {
 
 const completeModules = new Map<Target, string>();
 
-/** The URL of a module with both halves of each codec. The saved module has only the used halves. */
+/** The URL of a module with both halves of each codec. A saved module has only the used half. */
 function completeModule(target: Target): string {
   const known = completeModules.get(target);
   if (known !== undefined) return known;

@@ -5,11 +5,11 @@ import { outputOf } from "../../harness/outcome.ts";
 import { programTest } from "../../harness/programs.ts";
 
 const PROJECT = "tests/projects/browser";
-const SCENARIO = "revert a deleted prefix";
+const SCENARIO = "create, edit with a conflict, and delete";
 
 programTest(
   ["chromium"],
-  "console: a person signs in and reverts a delete in Chromium",
+  "console: a person signs in and edits a key in Chromium",
   async () => {
     // Like `deno task console test`, but without its long type check.
     const output = await outputOf([
