@@ -564,9 +564,12 @@ export class NodeHost<N extends Network = Network> {
       clusterVersion: () => this.version.current,
       timeZones: this.#environment.timeZones,
       writeRefusal: () => this.maintenance.writeRefusal,
-      unfitReason: () => {
+      unfitReason: (role) => {
         if (this.#isStopping) return STOPPING;
-        if (this.#slowDisk.isSlow) return "its disk is slow";
+        const { mustHandOver, isSlow } = this.#slowDisk;
+        if (role === "leader" ? mustHandOver : isSlow) {
+          return "its disk is slow";
+        }
         return this.maintenance.isFilling ? "its disk was full lately" : null;
       },
       isDiskTight: () => this.maintenance.isTight,

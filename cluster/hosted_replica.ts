@@ -425,8 +425,8 @@ export class HostedReplica {
       rouse: options.rouse,
       hasChild: (handover) => children().hasChild(this, handover),
       standbyIndex: () => children().standbyIndex(this),
-      unfitReason: () =>
-        links.outputs.unfitReason() ??
+      unfitReason: (role) =>
+        links.outputs.unfitReason(role) ??
           (children().isStuck(this)
             ? "it can't copy a shard that splits"
             : null),

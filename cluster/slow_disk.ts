@@ -16,6 +16,11 @@ const SLOW_SHARE = 0.25;
  */
 const SLOW_TICKS = 4;
 /**
+ * A leader hands over only after this many such ticks. Large writes slow down the disks of all
+ * replicas together, and by then, the followers have reported that they are no better.
+ */
+const HAND_OVER_TICKS = 3 * SLOW_TICKS;
+/**
  * If the syncs between two ticks took this many election timeouts, the disk has stalled: the other
  * nodes will have taken this node for dead.
  */
@@ -36,6 +41,7 @@ export interface SlowDiskOptions {
 export class SlowDisk {
   readonly #options: SlowDiskOptions;
   #isSlow = false;
+  #mustHandOver = false;
   /** The number of syncs and their total duration in seconds, as of the last tick. */
   #before = { count: 0, sum: 0 };
   #slowTicks = 0;
@@ -47,8 +53,17 @@ export class SlowDisk {
     this.#options = options;
   }
 
+  /** True if the node shouldn't become a leader. */
   get isSlow(): boolean {
     return this.#isSlow;
+  }
+
+  /**
+   * True if the node shouldn't stay a leader. It begins later than {@linkcode isSlow} and ends
+   * earlier, so that no leader changes when all disks become slow together, or recover together.
+   */
+  get mustHandOver(): boolean {
+    return this.#mustHandOver;
   }
 
   /** For `dkv status`; empty if the disk is fine. */
@@ -79,7 +94,8 @@ export class SlowDisk {
     }
     if (syncMs >= SLOW_SHARE * electionTimeoutMs) {
       this.#ticksSinceSlow = 0;
-      if (++this.#slowTicks < SLOW_TICKS || this.#isSlow) return;
+      if (++this.#slowTicks >= HAND_OVER_TICKS) this.#mustHandOver = true;
+      if (this.#slowTicks < SLOW_TICKS || this.#isSlow) return;
       this.#isSlow = true;
       logger.warn(
         `the disk of ${directory} is slow: other nodes lead if they can`,
@@ -88,6 +104,7 @@ export class SlowDisk {
       return;
     }
     this.#slowTicks = 0;
+    if (this.#ticksSinceSlow >= RECOVERY_TICKS / 2) this.#mustHandOver = false;
     if (!this.#isSlow || this.#ticksSinceSlow < RECOVERY_TICKS) return;
     this.#isSlow = false;
     logger.info(`the disk of ${directory} is fast again`);

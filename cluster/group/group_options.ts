@@ -8,6 +8,7 @@ import type { RefusalCode } from "../../proto/generated/peer.ts";
 import type { GroupBudgets } from "../../base/resources.ts";
 import type { Priority, Step } from "../../base/scheduler.ts";
 import type { Settings } from "../../base/config.ts";
+import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { TimeZones } from "../../base/time_zone.ts";
@@ -100,7 +101,7 @@ export interface GroupOutputs {
   /**
    * Why another replica should lead, such as "its disk is slow"; null if this node is fit to lead.
    */
-  unfitReason(): string | null;
+  unfitReason(role: ReplicaStatus["role"]): string | null;
   /**
    * Why these members must not leave the cluster, because other groups need their nodes; null if
    * they may. Only the leader of `default` asks.

@@ -123,7 +123,7 @@ export class Leadership {
     if (this.#applyProgress.isOvertaken) {
       return "it is behind in applying the log";
     }
-    return outputs.unfitReason();
+    return outputs.unfitReason(this.#options.core.role);
   }
 
   /** On the leader: false if a member is behind in applying the log, or hasn't responded yet. */
@@ -211,7 +211,7 @@ export class Leadership {
     if (this.#unfitReason() === null) return reply;
     const isFull = outputs.writeRefusal() !== null;
     const canStandIn = !isFull && !stateCheck.isDiverged &&
-      outputs.unfitReason() !== STOPPING;
+      outputs.unfitReason(this.#options.core.role) !== STOPPING;
     return {
       ...reply,
       ...isFull && { diskFull: true },

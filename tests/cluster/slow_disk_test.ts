@@ -47,3 +47,24 @@ Deno.test("slow disk: a single stall causes a warning, but the node may still le
   run(1000, 1);
   assertEquals(disk.warning, "");
 });
+
+Deno.test("slow disk: a leader gives up later than a follower declines, and recovers earlier", () => {
+  const { disk, run } = newDisk();
+  const states = [[6, 200], [6, 200], [100, 1], [300, 1], [300, 1]].map(
+    ([ticks, syncMs]) => {
+      run(ticks!, syncMs!);
+      return disk.mustHandOver
+        ? "hands over"
+        : disk.isSlow
+        ? "declines"
+        : "fit";
+    },
+  );
+  assertEquals(states, [
+    "declines",
+    "hands over",
+    "hands over",
+    "declines",
+    "fit",
+  ]);
+});
