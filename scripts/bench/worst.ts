@@ -68,6 +68,10 @@ export async function worst(options: Options): Promise<never[]> {
   ).catch((error) => {
     throw withOutput(error, cluster);
   });
+  const logs = cluster.ids.flatMap((id) => cluster.node(id).lines);
+  console.log(
+    logs.filter((line) => line.includes("became leader")).sort().join("\n"),
+  );
   const peaks = await Promise.all(
     cluster.ids.map((id) => peakBytesOf(cluster.node(id).pid)),
   );
