@@ -51,7 +51,7 @@ import type { Entry } from "./result.ts";
 import type { Shard, ShardCall, Shards } from "./shards.ts";
 import type { Turn } from "./turns.ts";
 
-/** One operation of {@linkcode Client.batch}. */
+/** One operation of {@linkcode LowLevel.batch}. */
 export type BatchOperation = Extract<
   Operation,
   { readonly type: "put" | "get" | "delete" }
