@@ -9,10 +9,8 @@ import { format as formatBytes } from "@std/fmt/bytes";
 import { DkvError } from "../base/errors.ts";
 import { collectGarbage } from "../base/garbage.ts";
 import { counted, formatCount, formatTime } from "../base/text.ts";
-import { after } from "../base/timer.ts";
-import { type ClientCall, noResponse } from "../client/transport/channel.ts";
+import { Admin } from "../client/admin.ts";
 import type { Client } from "../client/client.ts";
-import type { Endpoint } from "../client/transport/endpoints.ts";
 import { isTransient } from "../client/transport/retry.ts";
 import { Archive } from "../cluster/backup/archive.ts";
 import { isBolt } from "../cluster/backup/bbolt.ts";
@@ -20,12 +18,9 @@ import type { Section } from "../cluster/backup/frame.ts";
 import { follow } from "../cluster/backup/follower.ts";
 import {
   type BackupRequest,
-  decodeBackupResponse,
-  encodeBackupRequest,
-  FULL_BACKUP,
+  toBackupMessage,
 } from "../cluster/backup/request.ts";
 import { copyBackup, saveBackup, type Saved } from "../cluster/backup/save.ts";
-import { CLUSTER_METHODS } from "../proto/generated/kvstore_client.ts";
 import type { Contents } from "../store/key_index/key_census.ts";
 import { connect } from "./connection.ts";
 import { CommandError } from "./exit.ts";
@@ -33,8 +28,6 @@ import { isPipe, streamOf } from "./input.ts";
 import type { Invocation } from "./invocation.ts";
 import { note, ProgressBar, StopSignals, table } from "./terminal.ts";
 
-/** Responses that may wait for the disk. Each has about 256 KiB. */
-const QUEUED_RESPONSES = 8;
 /**
  * How often `--follow` collects its garbage, which takes a few hundredths of a second. The command
  * keeps only about 11 MiB on its heap, but V8 by itself would let that heap grow to 90 MiB within
@@ -47,7 +40,7 @@ export async function saveCluster(cli: Invocation, path: string) {
   using stop = new StopSignals();
   await using client = await connect(cli, { stop });
   const signal = stop.abortSignal;
-  const chunks = fetchBackup(client, { request: FULL_BACKUP, signal });
+  const chunks = new Admin(client).backup({ signal });
   await save(chunks, { cli, path });
 }
 
@@ -212,57 +205,11 @@ interface Fetch {
 /**
  * Streams the bytes of a backup. If a node fails before its first response, the next node is tried.
  */
-export async function* fetchBackup(
+export function fetchBackup(
   client: Client,
   { request, signal }: Fetch,
 ): AsyncGenerator<Uint8Array> {
-  // A full backup is routed like a read, so that a follower can take the load off the leader.
-  // Incremental backups keep to the same node, because that node holds back compaction for them.
-  const read = request.cursors.size === 0 ? { allowStale: false } : undefined;
-  const responses = await client.retry(
-    (endpoint, limits) => startCall(endpoint, { request, ...limits }),
-    { signal, read, firstAttemptMs: Infinity },
-  );
-  for await (const response of responses) yield decodeBackupResponse(response);
-}
-
-/**
- * Starts the call for a backup, and resolves with the stream of its responses once the first
- * response has arrived. The timeout applies only to this wait. The node then sends only as fast as
- * the stream is read.
- */
-function startCall(
-  endpoint: Endpoint,
-  { request, signal, timeoutMs = Infinity }: Fetch & { timeoutMs?: number },
-): Promise<ReadableStream<Uint8Array>> {
-  const started = Promise.withResolvers<ReadableStream<Uint8Array>>();
-  let call: ClientCall;
-  const responses: ReadableStream<Uint8Array> = new ReadableStream({
-    start(queue) {
-      call = endpoint.open(CLUSTER_METHODS.Backup, {
-        onMessage(message) {
-          queue.enqueue(message);
-          if (queue.desiredSize! <= 0) call.pause();
-          started.resolve(responses);
-        },
-        onEnd(error) {
-          if (error === null) {
-            queue.close();
-            return started.resolve(responses);
-          }
-
-          queue.error(signal?.aborted ? signal.reason : error);
-          started.reject(error);
-        },
-      }, { signal });
-      call.send(encodeBackupRequest(request));
-      call.end();
-    },
-    pull: () => call.resume(),
-    cancel: () => call.cancel(),
-  }, { highWaterMark: QUEUED_RESPONSES });
-  const timer = after(timeoutMs, () => call.fail(noResponse(endpoint.address)));
-  return started.promise.finally(() => clearTimeout(timer));
+  return new Admin(client).backupAfter(toBackupMessage(request), { signal });
 }
 
 /**

@@ -7,22 +7,13 @@
 
 import { hasCode } from "../base/errors.ts";
 import { toLatin1 } from "../base/latin1.ts";
-import { NO_BYTES } from "../base/protobuf.ts";
 import { counted } from "../base/text.ts";
 import type { Client, Entry, ListOptions } from "../client/client.ts";
+import { BRIEFLY } from "../client/left_out.ts";
+import { LowLevel } from "../client/low_level.ts";
 import type { NodeStatus } from "../proto/formats/node_status.ts";
 import { shardKeyOf } from "../proto/formats/shard_key.ts";
-import {
-  currentName,
-  formatShardName,
-  layoutOf,
-  ownerOf,
-  type ShardName,
-} from "../proto/formats/shard_layout.ts";
-import { successorsAfter } from "./shard_successors.ts";
-import { KEY_VALUE_METHODS } from "../proto/generated/kvstore_client.ts";
 import type { KeyValueRecord } from "./json_lines.ts";
-import { BRIEFLY } from "./left_out.ts";
 import { note } from "./terminal.ts";
 
 /** How many expiry times an export asks for at once. */
@@ -42,11 +33,8 @@ interface Reading {
   readonly allowStale: boolean;
 }
 
-export class Exporter implements AsyncDisposable {
+export class Exporter {
   readonly #client: Client;
-  readonly #connectShard: (name: string) => Promise<Client>;
-  /** The connections to the shards that have keys with leases, by the name of the shard. */
-  readonly #shards = new Map<string, Promise<Client>>();
   /**
    * The Unix time at which each lease expires, by shard key and id. All keys of a lease get this
    * one time, so that they still expire together after an import.
@@ -57,10 +45,8 @@ export class Exporter implements AsyncDisposable {
   /** False once the cluster has failed to tell when a lease expires, which takes a majority. */
   #hasMajority = true;
 
-  /** `connectShard` connects to a shard of the database of `client`, such as `events#3`. */
-  constructor(client: Client, connectShard: (name: string) => Promise<Client>) {
+  constructor(client: Client) {
     this.#client = client;
-    this.#connectShard = connectShard;
   }
 
   /** Lists keys with their values and expiry times. */
@@ -100,14 +86,6 @@ export class Exporter implements AsyncDisposable {
     return phrases;
   }
 
-  async [Symbol.asyncDispose](): Promise<void> {
-    for (const shard of await Promise.allSettled(this.#shards.values())) {
-      if (shard.status === "fulfilled") {
-        await shard.value[Symbol.asyncDispose]();
-      }
-    }
-  }
-
   /** The Unix time at which a key expires; undefined if it never does, or nobody can tell. */
   #expiryOf(
     { keyBytes, lease, expiresAtMs }: Entry,
@@ -118,7 +96,7 @@ export class Exporter implements AsyncDisposable {
     const isSharded = reading.status.shards > 0;
     const id = `${lease} ${isSharded ? toLatin1(shardKeyOf(keyBytes)) : ""}`;
     const expiry = this.#expiries.get(id) ??
-      this.#readExpiry({ key: keyBytes, lease }, reading);
+      this.#readExpiry({ keyBytes, lease }, reading);
     this.#expiries.set(id, expiry);
     return expiry;
   }
@@ -128,20 +106,15 @@ export class Exporter implements AsyncDisposable {
    * lease, and would then be exported as a key that never expires.
    */
   async #readExpiry(
-    { key, lease }: { key: Uint8Array; lease: bigint },
-    { status, originMs, allowStale }: Reading,
+    entry: Pick<Entry, "keyBytes" | "lease">,
+    { originMs, allowStale }: Reading,
   ): Promise<number | undefined> {
     if (!this.#hasMajority) return undefined;
     const nowMs = () => Math.round(originMs + performance.now());
     try {
-      const { remainingMs } = await this.#withOwner(
-        { key, status },
-        (client) =>
-          client.request(
-            KEY_VALUE_METHODS.TimeToLive,
-            { lease, withKeys: false, key: NO_BYTES },
-            allowStale ? BRIEFLY : {},
-          ),
+      const remainingMs = await new LowLevel(this.#client).remainingMs(
+        entry,
+        allowStale ? BRIEFLY : {},
       );
       return nowMs() + remainingMs;
     } catch (error) {
@@ -150,34 +123,6 @@ export class Exporter implements AsyncDisposable {
       if (this.#hasMajority) note(LEASES_LEFT_OUT);
       this.#hasMajority = false;
     }
-  }
-
-  /** Makes a call in the shard that has a key, also if the shard has split since `status`. */
-  async #withOwner<Result>(
-    { key, status }: { key: Uint8Array; status: NodeStatus },
-    call: (client: Client) => Promise<Result>,
-  ): Promise<Result> {
-    const { database, shards, cuts = [] } = status;
-    if (shards === 0) return await call(this.#client);
-    const layout = layoutOf(shards, cuts);
-    let name: ShardName = currentName(layout, ownerOf(key, layout));
-    while (true) {
-      try {
-        return await call(
-          await this.#clientOf(formatShardName(database, name)),
-        );
-      } catch (error) {
-        const status = () => this.#client.status();
-        const successors = await successorsAfter(error, { name, status });
-        ({ name } = successors.find(({ owns }) => owns(key))!);
-      }
-    }
-  }
-
-  #clientOf(shard: string): Promise<Client> {
-    const client = this.#shards.get(shard) ?? this.#connectShard(shard);
-    this.#shards.set(shard, client);
-    return client;
   }
 }
 

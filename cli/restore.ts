@@ -10,6 +10,7 @@ import { errorOfStep, hasCode } from "../base/errors.ts";
 import { encode } from "../base/protobuf.ts";
 import { randomHex } from "../base/random.ts";
 import { counted, formatTime } from "../base/text.ts";
+import { Admin } from "../client/admin.ts";
 import { Users } from "../client/users.ts";
 import type { Backup } from "../cluster/backup/backup.ts";
 import { isSqlite, openDenoKvFile } from "../cluster/backup/denokv_file.ts";
@@ -22,7 +23,6 @@ import {
   revisionAfter,
 } from "../cluster/backup/restore.ts";
 import { readUser, writeRestoreStep } from "../proto/generated/entry.ts";
-import { KEY_VALUE_METHODS } from "../proto/generated/kvstore_client.ts";
 import { DEFAULT } from "../store/catalogue.ts";
 import { decodeRow } from "../store/decode_row.ts";
 import { ROOT_USER } from "../store/users.ts";
@@ -293,17 +293,14 @@ async function connectGroup(
       const marked = step.type === "load" || step.type === "commit"
         ? { ...step, needsHeadroom }
         : step;
-      const request = { step: encode(writeRestoreStep, marked) };
-      // A `load` step has a number, by which the store recognizes a repetition. The other steps are
-      // sent as writes, whose write ids do that.
+      const encoded = encode(writeRestoreStep, marked);
       const options = {
-        write: step.type !== "load",
+        isNumbered: step.type === "load",
         firstAttemptMs: ATTEMPT_MS,
       };
       for (let retries = SPACE_RETRIES.count;; retries--) {
         try {
-          await client.request(KEY_VALUE_METHODS.Restore, request, options);
-          return;
+          return await new Admin(client).restoreStep(encoded, options);
         } catch (error) {
           const mayWait = needsHeadroom && retries > 0;
           if (!mayWait || !hasCode(error, "DISK_FULL")) throw error;

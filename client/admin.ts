@@ -4,10 +4,19 @@
  * @module
  */
 
+import { compareBytes } from "../base/byte_order.ts";
 import {
-  CLUSTER_TRANSFER_LEADERSHIP,
   KEY_VALUE_COMPACT,
+  KEY_VALUE_LIST_LOCKS,
+  type LockQueue,
 } from "../proto/generated/kvstore_client.ts";
+import {
+  type BrowseOptions,
+  browseShards,
+  type TreePage,
+} from "./admin/browse.ts";
+import { ClusterAdmin } from "./admin/cluster.ts";
+import { compactShards } from "./admin/revisions.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
@@ -17,8 +26,26 @@ import {
 import { clearDatabase } from "./clear.ts";
 import type { Client } from "./client.ts";
 import { requestsOf } from "./key_reader.ts";
+import { type Key, toRange } from "./keys.ts";
 import type { Requests } from "./requests.ts";
 import type { Endpoints } from "./transport/endpoints.ts";
+
+export type {
+  ActivityEvent,
+  ActivitySample,
+  BusyKey,
+  LockCandidate,
+  LockQueue,
+  SlowOperation,
+  TreeNode,
+} from "../proto/generated/kvstore_client.ts";
+export type { BrowseOptions, TreePage } from "./admin/browse.ts";
+export type {
+  Activity,
+  ClusterAdmin,
+  JoinSettings,
+  Top,
+} from "./admin/cluster.ts";
 
 /** Options of {@linkcode Admin.compact}. */
 export interface CompactOptions extends CallOptions {
@@ -31,12 +58,13 @@ export interface CompactOptions extends CallOptions {
 }
 
 /** Maintains a client's database, and its cluster. */
-export class Admin {
+export class Admin extends ClusterAdmin {
   readonly #requests: Requests;
   readonly #endpoints: Endpoints;
 
   /** @throws {TypeError} for a client with a prefix, because these calls aren't limited to one. */
   constructor(client: Client) {
+    super(requestsOf(client).shards.endpoints);
     this.#requests = requestsOf(client);
     if (this.#requests.prefix.add("").length > 0) {
       throw new TypeError(
@@ -91,8 +119,8 @@ export class Admin {
    * ```
    *
    * @throws {DkvError} REVISION_COMPACTED if that has been done already; REVISION_FUTURE;
-   *   PERMISSION_DENIED unless the user has the role root. A sharded database needs a client for
-   *   each shard.
+   *   PERMISSION_DENIED unless the user has the role root. For a sharded database, use
+   *   `compactAll`.
    */
   async compact(revision: number, options: CompactOptions = {}): Promise<void> {
     checkArgument("revision", { kind: "integer", value: revision });
@@ -102,27 +130,68 @@ export class Admin {
   }
 
   /**
-   * Moves the leadership of the cluster to another node, for example before maintenance. Returns
-   * the id of the new leader. Default: the follower with the most recent log.
+   * Deletes the whole history, one shard after the other. Returns the revision up to which each
+   * shard was compacted.
+   *
+   * @throws {DkvError} PERMISSION_DENIED unless the user has the role root.
+   * @throws {OutcomeUnknownError} if it fails after a part has been deleted. Call it again then.
+   */
+  async compactAll(options: CallOptions = {}): Promise<number[]> {
+    checkOptions(options, CALL_OPTIONS);
+    return await compactShards(this.#requests, options);
+  }
+
+  /**
+   * Iterates over the keys and folders directly below a prefix, page by page. A folder is a prefix
+   * that ends in `/` or `:`. This is fast with any number of keys.
    *
    * ```ts
    * import { connect } from "@dkv/client";
    * import { Admin } from "@dkv/client/admin";
    *
    * await using kv = await connect("127.0.0.1:50051");
-   * console.log(`${await new Admin(kv).transferLeadership()} leads`);
+   * for await (const { nodes } of new Admin(kv).browse({ prefix: "user/" })) {
+   *   for (const { key, keys } of nodes) console.log(new TextDecoder().decode(key), keys);
+   * }
    * ```
    *
-   * @throws {DkvError} MEMBERSHIP_REFUSED if the node isn't a voter of the cluster;
-   * OUTCOME_UNKNOWN if the leadership didn't move in time, but still may.
+   * @throws {DkvError} PERMISSION_DENIED unless the user may read the prefix.
    */
-  async transferLeadership(
-    nodeId = "",
-    options: CallOptions = {},
-  ): Promise<string> {
-    checkArgument("nodeId", { kind: "text", value: nodeId });
-    checkOptions(options, CALL_OPTIONS);
-    const method = CLUSTER_TRANSFER_LEADERSHIP;
-    return (await this.#endpoints.write(method, { nodeId }, options)).leader;
+  browse(
+    options: BrowseOptions = {},
+  ): AsyncGenerator<TreePage, void, undefined> {
+    checkOptions(options, {
+      ...CALL_OPTIONS,
+      prefix: "bytes",
+      search: "bytes",
+      start: "bytes",
+      allowStale: "boolean",
+    });
+    return browseShards(this.#requests, options);
+  }
+
+  /**
+   * Returns the locks and elections whose names begin with a prefix, sorted by name, each with its
+   * holder and then its waiters. If there are too many, `isComplete` is false.
+   *
+   * @throws {DkvError} PERMISSION_DENIED unless the user may read the prefix.
+   */
+  async locks(
+    options: CallOptions & { readonly prefix?: Key } = {},
+  ): Promise<{ locks: LockQueue[]; isComplete: boolean }> {
+    checkOptions(options, { ...CALL_OPTIONS, prefix: "bytes" });
+    const { prefix = "" } = options;
+    const lists = await this.#requests.across(
+      toRange({ prefix }),
+      options,
+      ({ endpoints }, left) =>
+        endpoints.call(KEY_VALUE_LIST_LOCKS, { prefix }, left),
+    );
+    return {
+      locks: lists.flatMap(({ locks }) => locks).sort((a, b) =>
+        compareBytes(a.name, b.name)
+      ),
+      isComplete: !lists.some(({ more }) => more),
+    };
   }
 }

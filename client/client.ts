@@ -20,7 +20,6 @@
  */
 
 import { DkvError } from "../base/errors.ts";
-import type { ClientMethod } from "../base/protobuf.ts";
 import type { NodeStatus } from "../proto/formats/node_status.ts";
 import { CALL_OPTIONS, type CallOptions, checkOptions } from "./arguments.ts";
 import {
@@ -33,13 +32,8 @@ import {
   TLS_OPTIONS,
 } from "./transport/connect_target.ts";
 import { Connections } from "./transport/connections.ts";
-import type { CallLimits } from "./transport/channel.ts";
 import { Databases } from "./databases.ts";
-import {
-  type Endpoint,
-  Endpoints,
-  type RetryOptions,
-} from "./transport/endpoints.ts";
+import { Endpoints } from "./transport/endpoints.ts";
 import { Keyspace } from "./keyspace.ts";
 import { Requests } from "./requests.ts";
 import { Shards } from "./shards.ts";
@@ -408,33 +402,6 @@ export class Client extends Keyspace implements AsyncDisposable {
     } catch (error) {
       throw signal?.aborted ? signal.reason : error;
     }
-  }
-
-  /**
-   * Calls a gRPC method that has no method of its own in the client, with retries. With the option
-   * `write`, the request is applied only once, and an error says if it may have had an effect.
-   *
-   * @internal
-   */
-  request<Request, Response>(
-    method: ClientMethod<Request, Response>,
-    request: NoInfer<Request>,
-    options: RetryOptions = {},
-  ): Promise<Response> {
-    return this.#endpoints.call(method, request, options);
-  }
-
-  /**
-   * Calls `attempt` with one node after the other until it succeeds. This is for streaming methods,
-   * which `request` can't call.
-   *
-   * @internal
-   */
-  retry<Result>(
-    attempt: (endpoint: Endpoint, limits: CallLimits) => Promise<Result>,
-    options: RetryOptions,
-  ): Promise<Result> {
-    return this.#endpoints.retry(attempt, options);
   }
 
   /**

@@ -24,6 +24,7 @@ import {
   type TransactResult,
 } from "./operation.ts";
 import type { BatchOperation, Requests } from "./requests.ts";
+import type { Entry } from "./result.ts";
 import { IndexQueries } from "./untyped_queries.ts";
 
 export type {
@@ -214,6 +215,17 @@ export class LowLevel {
     const keys = all.filter((key) => prefix.includes(key))
       .map((key) => prefix.strip(key));
     return { lease, ttlMs, remainingMs, keys };
+  }
+
+  /** The milliseconds that the lease of an entry has left, in whichever shard. @internal */
+  async remainingMs(
+    { keyBytes, lease }: Pick<Entry, "keyBytes" | "lease">,
+    options: CallOptions,
+  ): Promise<number> {
+    const owner = this.#requests.ownerOf(this.#requests.prefix.key(keyBytes));
+    const request = { lease, withKeys: false, key: NO_BYTES };
+    return (await owner.call(KEY_VALUE_TIME_TO_LIVE, request, options))
+      .remainingMs;
   }
 }
 

@@ -17,7 +17,9 @@ import {
   checkOptions,
 } from "./arguments.ts";
 import type { Client } from "./client.ts";
+import { requestsOf } from "./key_reader.ts";
 import { checkTarget, KEYS, type Keys, toRange } from "./keys.ts";
+import type { Endpoints } from "./transport/endpoints.ts";
 
 /** What a role allows. */
 export type Access = "read" | "write" | "readWrite";
@@ -94,14 +96,14 @@ export interface UserList {
  * ```
  */
 export class Users {
-  readonly #client: Client;
+  readonly #endpoints: Endpoints;
   readonly #options: CallOptions;
 
   /** `options` apply to every change. */
   constructor(client: Client, options: CallOptions = {}) {
     checkArgument("client", { kind: "object", value: client });
     checkOptions(options, CALL_OPTIONS);
-    this.#client = client;
+    this.#endpoints = requestsOf(client).shards.endpoints;
     this.#options = options;
   }
 
@@ -222,7 +224,7 @@ export class Users {
   /** All users and roles, or one user with its roles, which that user may see as well. */
   async list(user = ""): Promise<UserList> {
     checkTexts({ user });
-    const { isAuthEnabled, users, roles } = await this.#client.request(
+    const { isAuthEnabled, users, roles } = await this.#endpoints.call(
       USERS_LIST_USERS,
       { user },
       this.#options,
@@ -245,7 +247,7 @@ export class Users {
   async #change(
     change: api.ChangeUsersRequest,
   ): Promise<api.ChangeUsersResponse> {
-    return await this.#client.request(USERS_CHANGE_USERS, change, {
+    return await this.#endpoints.call(USERS_CHANGE_USERS, change, {
       ...this.#options,
       write: true,
       // Hashing a password is slow, and may wait for other hashes. With the usual short first

@@ -7,6 +7,7 @@
 export const CLIENT_ENTRIES = {
   "client": "client/client.ts",
   "admin": "client/admin.ts",
+  "history": "client/history.ts",
   "low-level": "client/low_level.ts",
   "users": "client/users.ts",
   "kv": "client/denokv/kv.ts",

@@ -111,6 +111,8 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     "collections",
     "queues",
     "tenants",
+    "history",
+    "admin",
     "denokv",
     "adapters",
   ],

@@ -4,30 +4,19 @@
  * @module
  */
 
-import { hasCode } from "../../base/errors.ts";
-import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
 import { counted, formatTime, printable, shortened } from "../../base/text.ts";
 import { Admin } from "../../client/admin.ts";
 import type { Client } from "../../client/client.ts";
-import { rangeOf, type Target, toRange } from "../../client/keys.ts";
-import { LowLevel } from "../../client/low_level.ts";
-import { bytesField, Entry } from "../../client/result.ts";
-import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import {
-  beginningAt,
-  type RevertCalls,
-  Reverter,
-  type RevertProgress,
-} from "../../proto/formats/revert.ts";
-import { shardKeyOfRange } from "../../proto/formats/shard_key.ts";
-import {
+  type Diff,
   type Difference,
-  type Entry as EntryMessage,
-  HISTORY_METHODS,
-  type KeyVersion,
-  type Range,
-  type RevertRequest,
-} from "../../proto/generated/kvstore_client.ts";
+  History,
+  type RevertResult,
+  type Version,
+} from "../../client/history.ts";
+import type { Target } from "../../client/keys.ts";
+import { bytesField, type Entry } from "../../client/result.ts";
+import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import { command } from "../command.ts";
 import {
   BULK_TIMEOUT_MS,
@@ -40,13 +29,6 @@ import { EXIT, notFound, UsageError } from "../exit.ts";
 import { defined, moment, number, toggle, unixMsOf } from "../flags.ts";
 import type { Invocation } from "../invocation.ts";
 import { entryJson } from "../json_lines.ts";
-import {
-  countMigrations,
-  countQueues,
-  describeMigrations,
-  describeQueues,
-  type QueueCounts,
-} from "../left_out.ts";
 import { noteRefused, refusedJson } from "../refused_keys.ts";
 import {
   keyOf,
@@ -55,11 +37,12 @@ import {
   selectsAll,
   STATE_FLAGS,
 } from "../selection.ts";
-import { mapShards, type ShardVisit } from "../shards.ts";
 import { bold, dim, green, note, red, yellow } from "../terminal.ts";
 
 /** How much of a value a line shows. `--json` prints all of it. */
 const SHOWN_CHARACTERS = 60;
+const NEEDS_ONE_SHARD =
+  "Each shard has its own revisions, so this needs a prefix in one shard, such as ann/";
 
 export const history = command({
   usage: ["KEY"],
@@ -75,30 +58,22 @@ export const history = command({
   async run(cli) {
     const [word] = cli.expect("KEY");
     const { limit = Infinity } = cli.flags;
-    const key = Buffer.from(keyOf(word));
+    const key = keyOf(word);
+    await using client = await connect(cli);
     let count = 0;
-    let next = 0;
-    await mapShards(cli, async (shard) => {
-      for (let more = true; more && count < limit;) {
-        const request = { key, revision: next };
-        const page = await shard.request(HISTORY_METHODS.Versions, request);
-        for (const version of page.versions.slice(0, limit - count)) {
-          await printVersion(cli, version);
-          count++;
-          next = version.revision - 1;
-        }
-        ({ more } = page);
-      }
-    }, { key });
+    for await (const version of new History(client).versions(key)) {
+      await printVersion(cli, version);
+      if (++count === limit) break;
+    }
     if (count === 0) return notFound(`The history has no key ${word}`);
   },
 });
 
 function printVersion(
   cli: Invocation,
-  { revision, timeMs, entry }: KeyVersion,
+  { revision, timeMs, entry }: Version,
 ): Promise<void> {
-  const time = timeMs === 0 ? undefined : formatTime(timeMs);
+  const time = timeMs === null ? undefined : formatTime(timeMs);
   const expiry = entry?.lease ? ` (${expiryText(entry)})` : "";
   const change = entry
     ? `${green("put")}\t${shown(entry)}${expiry}`
@@ -133,27 +108,22 @@ export const diff = command({
   examples: ["dkv diff --prefix gre --revision 1"],
   flags: PERIOD_FLAGS,
   async run(cli) {
+    const target = checkedTarget(cli);
+    await using client = await connect(cli);
+    const diff = await selectedDiff(cli, { client, target });
     let count = 0;
-    await forEachShard(cli, async (shard, { period, progress }) => {
-      do {
-        const page = await diffPage(shard, period, fromLatin1(progress.start));
-        count += page.differences.length;
-        for (const difference of page.differences) {
-          await printDifference(cli, difference);
-        }
-        progress.start = toLatin1(page.next);
-      } while (progress.start !== "");
-    });
+    for await (const difference of diff?.list() ?? []) {
+      await printDifference(cli, difference);
+      count++;
+    }
     if (count === 0) return notFound("Nothing has changed");
   },
 });
 
 function printDifference(
   cli: Invocation,
-  { from, to, mayRevert }: Difference,
+  { type, keyBytes: key, from, to, mayRevert }: Difference,
 ): Promise<void> {
-  const { key } = (from ?? to)!;
-  const type = from === null ? "created" : to === null ? "deleted" : "changed";
   const paint = { created: green, deleted: red, changed: yellow }[type];
   const isExpiryChanged = from && to && from.lease !== to.lease;
   const values = [from, to].filter((entry) => entry !== null).map((entry) =>
@@ -168,6 +138,14 @@ function printDifference(
   }, `${paint(type)}\t${bold(shownKey(key))}\t${values.join(" -> ")}`);
 }
 
+const NOTHING_REVERTED: RevertResult = {
+  reverted: 0,
+  conflicts: 0,
+  skipped: 0,
+  refused: [],
+  leftOut: [],
+};
+
 export const revert = command({
   usage: PERIOD_USAGE,
   about: "undo the changes since a moment",
@@ -180,24 +158,15 @@ export const revert = command({
   flags: { ...PERIOD_FLAGS, "dry-run": toggle("only print what would happen") },
   async run(cli) {
     const { "dry-run": dryRun = false } = cli.flags;
-    const reverter = new Reverter();
-    const queues: (QueueCounts | null)[] = [];
-    const migrations: (number | null)[] = [];
-    await forEachShard(cli, async (shard, { period, progress, owns }) => {
-      const calls = revertCalls(shard, { period, dryRun, owns });
-      await reverter.revertShard(progress, calls);
-      const [ofQueues, ofMigrations] = await Promise.all([
-        countQueues(shard, period.range),
-        countMigrations(shard, period.range),
-      ]);
-      queues.push(ofQueues);
-      migrations.push(ofMigrations);
-    });
-    const { reverted, conflicts, skipped } = reverter;
-    const refused = Array.from(
-      reverter.refused,
-      ([key, error]) => ({ key: fromLatin1(key), error }),
-    );
+    const target = checkedTarget(cli);
+    await using client = await connect(cli);
+    const diff = await selectedDiff(cli, { client, target });
+    const result = await diff?.revert({ dryRun }) ?? NOTHING_REVERTED;
+    const { reverted, conflicts, skipped, leftOut } = result;
+    const refused = result.refused.map(({ keyBytes, error }) => ({
+      key: keyBytes,
+      error,
+    }));
     const parts = [
       `${counted(reverted, "key")} ${dryRun ? "would be " : ""}reverted`,
       conflicts > 0 && `${conflicts} left alone because of later changes`,
@@ -210,133 +179,48 @@ export const revert = command({
       parts.filter(Boolean).join("; "),
     );
     noteRefused(refused);
-    const untouched = [describeQueues(queues), describeMigrations(migrations)]
-      .filter(Boolean).join("; ");
+    const untouched = leftOut.map(({ description }) => description).join("; ");
     if (untouched !== "") note(`dkv: a revert leaves out ${untouched}`);
     return conflicts + refused.length > 0 ? EXIT.notFound : EXIT.done;
   },
 });
 
-function revertCalls(
-  shard: Client,
-  { period, dryRun, owns }: Pick<Visit, "period" | "owns"> & {
-    dryRun: boolean;
-  },
-): RevertCalls {
-  const revert = (fields: Pick<RevertRequest, "range" | "keys">) =>
-    shard.request(HISTORY_METHODS.Revert, { ...period, ...fields, dryRun }, {
-      write: !dryRun,
-    });
-  return {
-    owns: (key) => owns(fromLatin1(key)),
-    async revertPage(start) {
-      const range = { ...period.range, start: fromLatin1(start) };
-      const page = await revert({ range, keys: [] });
-      return { ...page, next: toLatin1(page.next) };
-    },
-    revertKeys: (keys) =>
-      revert({ range: period.range, keys: keys.map(fromLatin1) }),
-    async diffPage(start) {
-      const page = await diffPage(shard, period, fromLatin1(start));
-      const keys = page.differences
-        .map(({ from, to }) => toLatin1((from ?? to)!.key));
-      return { keys, next: toLatin1(page.next) };
-    },
-  };
-}
-
-/** The page of the differences that begins at the key `start`. */
-function diffPage(shard: Client, period: Period, start: Uint8Array) {
-  const range = { ...period.range, start };
-  const request = { ...period, range, countOnly: false };
-  return shard.request(HISTORY_METHODS.Diff, request);
-}
-
-/** The keys that `diff` compares, and `revert` changes. */
-function targetOf(cli: Invocation<typeof PERIOD_FLAGS>): Target {
+/** Checks the flags of `diff` or `revert`, and returns the keys that they select. */
+function checkedTarget(cli: Invocation<typeof PERIOD_FLAGS>): Target {
+  const { at, revision, last, prefix } = cli.flags;
   // Unlike for `del`, an empty prefix is allowed, because a revert can be reverted.
-  const isAll = cli.flags.prefix === "" && selectsAll(cli);
-  return isAll ? { prefix: "" } : selectedKeys(cli);
+  const target = prefix === "" && selectsAll(cli)
+    ? { prefix }
+    : selectedKeys(cli);
+  if ([at, revision, last].filter(Boolean).length === 1) return target;
+  throw new UsageError(`${cli.name} takes --at TIME, --revision N or --last`);
 }
 
-/** The keys that the flags select, and the revisions of both moments in one shard. */
-interface Period {
-  readonly range: Range;
-  readonly fromRevision: number;
-  readonly toRevision: number;
-}
-
-/** The work of `diff` or `revert` in one shard. */
-interface Visit extends ShardVisit<RevertProgress> {
-  readonly period: Period;
-}
-
-/**
- * Calls `take` for each shard that may have some of the keys, one shard after the other.
- *
- * The periods of all shards are fixed first, and the successors of a shard that splits inherit its
- * period. A period that ended only when its shard's turn came would include the writes that
- * programs have made meanwhile, and a revert would undo them. Also, if the history of any shard
- * lacks a moment, the command fails before it has changed anything.
- */
-async function forEachShard(
-  cli: Invocation<typeof PERIOD_FLAGS>,
-  take: (shard: Client, visit: Visit) => Promise<void>,
-): Promise<void> {
-  const { at: atMs, revision, last: isLast } = cli.flags;
-  const target = targetOf(cli);
-  if ([atMs, revision, isLast].filter(Boolean).length !== 1) {
-    throw new UsageError(`${cli.name} takes --at TIME, --revision N or --last`);
-  }
-  const { start, end } = boundsOf(target);
-  await using client = await connect(cli);
-  const isWide = atMs !== undefined && shardKeyOfRange(start, end) === null;
-  const key = isWide ? undefined : await keyInOneShard(client, target);
-  // The cluster's time is read only once, so that an age such as `10m` means the same moment in all
-  // shards.
-  const { timeMs: nowMs, shards } = await client.status();
+/** The differences between the moments that the flags select; null if `--last` finds no change. */
+async function selectedDiff(
+  { flags }: Invocation<typeof PERIOD_FLAGS>,
+  { client, target }: { client: Client; target: Target },
+): Promise<Diff | null> {
+  const history = new History(client);
+  const { timeMs: nowMs } = await client.status();
+  const toDate = (momentMs: number) => new Date(unixMsOf(momentMs, nowMs));
+  const isWide = !history.hasOneRevision(target);
+  if (isWide && flags.at === undefined) throw new UsageError(NEEDS_ONE_SHARD);
   // Reaching all shards can take seconds, so their newest revisions may be later than the start of
-  // the command. A single group needs no clock: the time 0 means its newest revision.
-  const { until: untilMs = isWide && shards > 0 ? nowMs : 0 } = cli.flags;
-  const selection = { cli, range: { start, end }, nowMs, untilMs };
-  const planned = await mapShards(cli, async (shard, visit) => {
-    const period = await periodIn(shard, selection);
-    if (period === null) return [];
-    return [{
-      ...visit,
-      progress: { ...beginningAt(toLatin1(start)), period },
-    }];
-  }, { client, key });
-  await mapShards(
-    cli,
-    (shard, visit) => take(shard, { ...visit, period: visit.progress.period }),
-    { client, key, resumed: planned.flat() },
-  );
-}
-
-/** The period that the flags select in one shard; null if `--last` finds no change. */
-async function periodIn(
-  shard: Client,
-  { cli, range, nowMs, untilMs }: {
-    cli: Invocation<typeof PERIOD_FLAGS>;
-    range: Range;
-    nowMs: number;
-    untilMs: number;
-  },
-): Promise<Period | null> {
-  const { at: atMs, revision } = cli.flags;
-  const fromRevision = atMs === undefined
-    ? revision
-    : await locate(shard, unixMsOf(atMs, nowMs));
-  const toRevision = await locate(shard, unixMsOf(untilMs, nowMs));
-  if (fromRevision !== undefined) return { range, fromRevision, toRevision };
-  const request = { range, revision: toRevision };
-  const last = await shard.request(HISTORY_METHODS.LastChange, request);
-  if (last.revision === 0) return null;
+  // the command. A single group needs no clock.
+  const untilMs = flags.until ?? (isWide ? nowMs : undefined);
+  const until = untilMs === undefined ? undefined : toDate(untilMs);
+  const since = flags.at === undefined ? flags.revision : toDate(flags.at);
+  if (since !== undefined) {
+    return await history.diff({ ...target, since, until });
+  }
+  const last = await history.lastChange({ ...target, until });
+  if (last === null) return null;
   // Tell the user the revision. Repeating an interrupted revert with `--last` would undo the
   // revert itself, which is the last change by then.
-  note(`The moment before the last change is --revision ${last.revision - 1}`);
-  return { range, fromRevision: last.revision - 1, toRevision };
+  const before = last.revision - 1;
+  note(`The moment before the last change is --revision ${before}`);
+  return await history.diff({ ...target, since: before, until: last.revision });
 }
 
 export const compact = command({
@@ -347,9 +231,8 @@ export const compact = command({
   examples: ["dkv compact"],
   flags: { ...DATABASE_FLAGS, timeout: timeoutFlag(BULK_TIMEOUT_MS) },
   async run(cli) {
-    const revisions = await mapShards(cli, compactAll, {
-      timeoutMs: BULK_TIMEOUT_MS,
-    });
+    await using client = await connect(cli, { timeoutMs: BULK_TIMEOUT_MS });
+    const revisions = await new Admin(client).compactAll();
     const [revision] = revisions;
     if (revisions.length === 1) {
       const text = `old versions before revision ${revision} deleted`;
@@ -359,38 +242,6 @@ export const compact = command({
     await cli.print({ revisions }, text);
   },
 });
-
-/**
- * Deletes all old versions in a database or shard. Returns the revision up to which it has
- * compacted.
- */
-async function compactAll(client: Client): Promise<number> {
-  // Get the current revision from a transaction. The status of a node could be behind.
-  const { revision } = await new LowLevel(client).transact({});
-  await new Admin(client).compact(revision).catch((error) => {
-    // REVISION_COMPACTED isn't an error here. It means that nothing has changed since the last
-    // compaction.
-    if (!hasCode(error, "REVISION_COMPACTED")) throw error;
-  });
-  return revision;
-}
-
-/**
- * A key by which to find the shard that has all keys of the target.
- *
- * @throws {UsageError} if the keys can be in several shards
- */
-async function keyInOneShard(
-  client: Client,
-  target: Target,
-): Promise<Uint8Array> {
-  const { start, end } = boundsOf(target);
-  if (shardKeyOfRange(start, end) !== null) return start;
-  if ((await client.status()).shards === 0) return start;
-  throw new UsageError(
-    "Each shard has its own revisions, so this needs a prefix in one shard, such as ann/",
-  );
-}
 
 /**
  * Converts `--at`, `--revision` and `--allow-stale` to the options of a read of `target`. With
@@ -407,32 +258,22 @@ export async function stateOf(
     throw new UsageError("--at and --revision exclude each other");
   }
   const atMs = unixMsOf(at, (await client.status()).timeMs);
-  const key = await keyInOneShard(client, target);
-  const [located] = await mapShards(cli, (shard) => locate(shard, atMs), {
-    client,
-    key,
-  });
+  const history = new History(client);
+  if (!history.hasOneRevision(target)) throw new UsageError(NEEDS_ONE_SHARD);
+  const located = await history.revisionAt(new Date(atMs), target);
   return defined({ revision: located, allowStale });
 }
 
-async function locate(client: Client, timeMs: number): Promise<number> {
-  return (await client.request(HISTORY_METHODS.Locate, { timeMs })).revision;
-}
-
-function boundsOf(target: Target): Range {
-  return "key" in target ? rangeOf(target.key) : toRange(target);
-}
-
-function shown({ key, value }: EntryMessage): string {
+function shown({ keyBytes: key, value }: Entry): string {
   const text = denoKvText(key, value)?.value ?? printable(value);
   return shortened(text, SHOWN_CHARACTERS);
 }
 
-function expiryText({ lease }: EntryMessage): string {
+function expiryText({ lease }: Entry): string {
   if (isDeadline(lease)) return `expires ${formatTime(deadlineOf(lease))}`;
   return lease === 0n ? "does not expire" : `lease ${lease}`;
 }
 
-function jsonOf(entry: EntryMessage | null): object | null {
-  return entry && entryJson(new Entry({ ...entry, keyBytes: entry.key }));
+function jsonOf(entry: Entry | null): object | null {
+  return entry && entryJson(entry);
 }

@@ -8,35 +8,24 @@
 import { errorOfStep, hasCode } from "../../base/errors.ts";
 import { replaceFile } from "../../base/files.ts";
 import { counted, formatCount } from "../../base/text.ts";
+import {
+  raiseUnusedShards,
+  shardStates,
+} from "../../client/admin/revisions.ts";
 import type { Client } from "../../client/client.ts";
 import { toRange } from "../../client/keys.ts";
-import { LowLevel } from "../../client/low_level.ts";
-import {
-  KEY_VALUE_METHODS,
-  type Range,
-} from "../../proto/generated/kvstore_client.ts";
+import { leftOutOfExport } from "../../client/left_out.ts";
+import type { Range } from "../../proto/generated/kvstore_client.ts";
 import { command } from "../command.ts";
 import { connect, DATABASE_FLAGS, timeoutFlag } from "../connection.ts";
 import { EXIT, exitCodeOf } from "../exit.ts";
 import { Exporter } from "../exporter.ts";
 import { defined, number, text, toggle } from "../flags.ts";
 import { BatchWriter, Source } from "../importer.ts";
-import type { Invocation } from "../invocation.ts";
 import { ExportChecksum, formatRecord } from "../json_lines.ts";
-import {
-  BRIEFLY,
-  countLocks,
-  countMigrations,
-  countQueues,
-  describeCluster,
-  describeIndexes,
-  describeLocks,
-  describeMigrations,
-  describeQueues,
-} from "../left_out.ts";
+import { describeCluster } from "../left_out.ts";
 import { noteRefused, refusedJson } from "../refused_keys.ts";
 import { KEYS_FLAGS, listedKeys, STATE_FLAGS } from "../selection.ts";
-import { keyOfOnlyShard, mapShards } from "../shards.ts";
 import { note, Output, ProgressBar, StopSignals } from "../terminal.ts";
 
 /** Long enough to outlast an election. */
@@ -77,25 +66,13 @@ export const exporting = command({
     const keys = listedKeys(cli);
     const range = toRange(keys);
     await using client = await connect(cli, PATIENT);
-    const stores = await mapShards(cli, async (shard) => {
-      const status = await shard.status();
-      if (allowStale) return status;
-      // Take the revision from an empty transaction. The node that has sent the status may be
-      // behind, or have no replica.
-      return {
-        ...status,
-        revision: (await new LowLevel(shard).transact({})).revision,
-      };
-    }, { client, ...PATIENT });
+    const stores = await shardStates(client, { allowStale });
     const current = Math.max(...stores.map(({ revision }) => revision));
     const count = stores.reduce((sum, { keys }) => sum + keys, 0);
     const total = isEverything(range) ? count : null;
     const isHidden = path === undefined && out.isTerminal;
     const progress = new ProgressBar("exporting", { isHidden });
-    await using exporter = new Exporter(
-      client,
-      (shard) => connect(cli, { ...PATIENT, shard }),
-    );
+    const exporter = new Exporter(client);
     let records = 0;
     await writeTo(path, out, async (target) => {
       const listed = { ...keys, ...defined({ revision, allowStale }) };
@@ -113,7 +90,7 @@ export const exporting = command({
       if (records > 0) await write(checksum.tail(current));
     });
     note(summary("exported", { records, seconds: progress.end() }));
-    await noteLeftOut(cli, { client, exporter, range });
+    await noteLeftOut(client, { exporter, range });
     return records > 0 ? EXIT.done : EXIT.notFound;
   },
 });
@@ -124,36 +101,14 @@ function isEverything({ start, end }: Range): boolean {
 
 /** Prints what an export of a range of keys doesn't contain, if there is anything. */
 async function noteLeftOut(
-  cli: Invocation,
-  { client, exporter, range }: {
-    client: Client;
-    exporter: Exporter;
-    range: Range;
-  },
+  client: Client,
+  { exporter, range }: { exporter: Exporter; range: Range },
 ): Promise<void> {
-  const count = (shard: Client) =>
-    Promise.all([
-      countQueues(shard, range, BRIEFLY),
-      countLocks(shard, range),
-      countMigrations(shard, range),
-    ]);
-  const [ofCluster, indexes, counts] = await Promise.all([
+  const described = await Promise.all([
     isEverything(range) ? describeCluster(client) : [],
-    describeIndexes(client, range),
-    mapShards(cli, count, {
-      client,
-      key: keyOfOnlyShard({ range }),
-      ...PATIENT,
-    }),
+    leftOutOfExport(client, range),
   ]);
-  const parts = [
-    ...ofCluster,
-    indexes,
-    describeQueues(counts.map(([queues]) => queues)),
-    describeLocks(counts.map(([, locks]) => locks)),
-    describeMigrations(counts.map(([, , migrations]) => migrations)),
-    ...exporter.describeLeftOut(),
-  ].filter((part) => part !== null);
+  const parts = [...described.flat(), ...exporter.describeLeftOut()];
   if (parts.length === 0) return;
   const own = (await client.status()).database || "default";
   const omitted = parts.join("; ");
@@ -226,7 +181,7 @@ export const importing = command({
       await using writer = new BatchWriter(client, { source, status });
       const progress = new ProgressBar("importing");
       await source.each(stop.abortSignal, async (record, line) => {
-        if (isFirst) await continueAfter(source.revision, { client, cli });
+        if (isFirst) await continueAfter(source.revision, client);
         isFirst = false;
         await writer.add(record, line);
         progress.update(writer.records, source.fraction);
@@ -263,26 +218,18 @@ export const importing = command({
  */
 async function continueAfter(
   exported: number,
-  { client, cli }: { client: Client; cli: Invocation },
+  client: Client,
 ): Promise<void> {
   if (exported === 0) return;
   const raised = exported + LATER_REVISIONS;
-  const selection = { client, ...PATIENT };
-  const revisions = await mapShards(
-    cli,
-    async (shard) => (await new LowLevel(shard).transact({})).revision,
-    selection,
-  );
+  const revisions = (await shardStates(client)).map(({ revision }) => revision);
   // An interrupted attempt of this import may have raised some of the shards.
   const isUnused = revisions.every((revision) =>
     revision === UNUSED_REVISION || revision === raised
   );
   let obstacle = "the database has been used before";
   try {
-    if (isUnused) {
-      await mapShards(cli, (shard) => raiseUnused(shard, raised), selection);
-      return;
-    }
+    if (isUnused) return await raiseUnusedShards(client, raised);
   } catch (error) {
     if (hasCode(error, "PERMISSION_DENIED")) {
       obstacle = "this user doesn't administer the cluster";
@@ -292,18 +239,4 @@ async function continueAfter(
   note(
     `dkv: ${obstacle}, so its revisions don't continue after the export's revisions: tokens of locks can recur`,
   );
-}
-
-/**
- * Raises the revision of an unused database or shard, unless that has been done already.
- *
- * @throws {DkvError} REVISION_FUTURE if a program has just written a key; PERMISSION_DENIED
- */
-async function raiseUnused(shard: Client, revision: number): Promise<void> {
-  const request = { revision, raise: false, raiseIfUnused: true };
-  try {
-    await shard.request(KEY_VALUE_METHODS.Compact, request, { write: true });
-  } catch (error) {
-    if (!hasCode(error, "REVISION_COMPACTED")) throw error;
-  }
 }

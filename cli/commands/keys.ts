@@ -4,19 +4,13 @@
  * @module
  */
 
-import { toLatin1 } from "../../base/latin1.ts";
-import { joinFolders } from "../../proto/formats/folder.ts";
+import { Admin, type TreeNode } from "../../client/admin.ts";
 import { format } from "@std/fmt/bytes";
 import { assert, DkvError, hasCode } from "../../base/errors.ts";
-import { NO_BYTES } from "../../base/protobuf.ts";
 import { formatCount, printable, shortened } from "../../base/text.ts";
 import type { Change, Client, Entry, Key } from "../../client/client.ts";
 import { bytesField } from "../../client/result.ts";
 import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
-import {
-  KEY_VALUE_METHODS,
-  type TreeNode,
-} from "../../proto/generated/kvstore_client.ts";
 import { command, operation } from "../command.ts";
 import { BULK_TIMEOUT_MS, connect, DATABASE_FLAGS } from "../connection.ts";
 import { denoKvText, shownKey } from "../denokv_text.ts";
@@ -45,7 +39,6 @@ import {
   selectsAll,
   STATE_FLAGS,
 } from "../selection.ts";
-import { keyOfOnlyShard, mapShards } from "../shards.ts";
 import {
   bold,
   dim,
@@ -404,32 +397,11 @@ export const browse = command({
       allowStale: cli.flags["allow-stale"],
     };
     let count = 0;
-    // Keys are assigned to shards by their part up to the first `/`. So a folder without a `/`,
-    // such as `sess:`, has keys in every shard. Such folders are added up here, and printed last.
-    const shared = new Map<string, TreeNode>();
-    await mapShards(cli, async (shard, visit) => {
-      const { progress } = visit;
-      const isSharded = visit.name !== null;
-      do {
-        const page = await shard.request(KEY_VALUE_METHODS.Browse, {
-          ...query,
-          start: progress.start,
-        });
-        count += page.nodes.length;
-        for (const node of page.nodes) {
-          const key = toLatin1(node.key);
-          if (isSharded && node.isFolder && !key.includes("/")) {
-            const known = shared.get(key);
-            shared.set(key, known ? joinFolders(known, node) : node);
-          } else await printNode(cli, node);
-        }
-        progress.start = page.next;
-      } while (progress.start.length > 0);
-    }, {
-      key: keyOfOnlyShard({ prefix: query.prefix }),
-      progress: { start: NO_BYTES },
-    });
-    for (const node of shared.values()) await printNode(cli, node);
+    await using client = await connect(cli);
+    for await (const { nodes } of new Admin(client).browse(query)) {
+      count += nodes.length;
+      for (const node of nodes) await printNode(cli, node);
+    }
     return count > 0 ? EXIT.done : EXIT.notFound;
   },
 });

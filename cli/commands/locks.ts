@@ -6,11 +6,11 @@
 
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { printable } from "../../base/text.ts";
+import { Admin } from "../../client/admin.ts";
 import type { Client, Entry, Keyspace, Lock } from "../../client/client.ts";
 import { LowLevel } from "../../client/low_level.ts";
 import { holderName } from "../../client/transport/runtime.ts";
 import { bytesField } from "../../client/result.ts";
-import { KEY_VALUE_METHODS } from "../../proto/generated/kvstore_client.ts";
 import { command } from "../command.ts";
 import { connect, DATABASE_FLAGS } from "../connection.ts";
 import { EXIT, notFound, UsageError } from "../exit.ts";
@@ -25,7 +25,6 @@ import {
 import { formsOf, type Invocation } from "../invocation.ts";
 import { entryJson } from "../json_lines.ts";
 import { prefixOf } from "../selection.ts";
-import { keyOfOnlyShard, mapShards } from "../shards.ts";
 import {
   bold,
   dim,
@@ -280,12 +279,10 @@ export const locks = command({
   flags: DATABASE_FLAGS,
   async run(cli) {
     const prefix = prefixOf(cli);
-    const lists = await mapShards(
-      cli,
-      (shard) => shard.request(KEY_VALUE_METHODS.ListLocks, { prefix }),
-      { key: keyOfOnlyShard({ prefix }) },
-    );
-    const all = lists.flatMap(({ locks }) => locks);
+    await using client = await connect(cli);
+    const { locks: all, isComplete } = await new Admin(client).locks({
+      prefix,
+    });
     for (const { name, candidates } of all) {
       for (const [at, { lease, revision, holder }] of candidates.entries()) {
         const who = holder.length > 0 ? printable(holder) : `lease ${lease}`;
@@ -302,7 +299,7 @@ export const locks = command({
         );
       }
     }
-    if (lists.some(({ more }) => more)) {
+    if (!isComplete) {
       note("dkv: This list is incomplete. Choose a longer prefix");
     }
     if (all.length === 0) return notFound("No lock is held");

@@ -8,16 +8,13 @@
 import { setTimeout as delay } from "node:timers/promises";
 import { DkvError } from "../../base/errors.ts";
 import { joinHostPort, splitHostPort } from "../../base/host_port.ts";
+import { Admin } from "../../client/admin.ts";
 import type { Client } from "../../client/client.ts";
 import {
   isLimited,
   type MemberCondition,
   membersOf,
 } from "../../proto/formats/cluster_summary.ts";
-import {
-  type ChangeMembersRequest,
-  CLUSTER_METHODS,
-} from "../../proto/generated/kvstore_client.ts";
 import { command } from "../command.ts";
 import { CLIENT_FLAGS, connect, timeoutFlag } from "../connection.ts";
 import { CommandError, UsageError } from "../exit.ts";
@@ -132,7 +129,7 @@ async function add(context: Context, [nodeId, address]: ActionWords) {
     const text = `${nodeId} is already a member`;
     return await context.cli.printNow({ nodeId, address }, text);
   }
-  await introduce(context, { nodeId, add: address });
+  await introduce(context, { nodeId, address, isNew: true });
   const [first, ...others] = members.filter((member) => member !== known);
   if (first === undefined || others.length > 0) return;
   note(
@@ -170,7 +167,7 @@ async function remove(context: Context, [nodeId]: ActionWords) {
   if (drains) await databases.drain(nodeId);
   const stuck = drains && await awaitDrain(context, nodeId);
   try {
-    await changeMembers(client, { nodeId, remove: true });
+    await new Admin(client).removeMember(nodeId);
   } catch (error) {
     const isUndone = error instanceof DkvError && error.noEffect && drains;
     if (isUndone && !wasDraining) await databases.drain(nodeId, false);
@@ -193,7 +190,11 @@ async function replaceStopped(context: Context, [nodeId, moved]: ActionWords) {
         typed("member", `replace ${nodeId} NEW_ID ${moved || "HOST:PORT"}`),
     );
   }
-  await introduce(context, { nodeId, move: moved || old.address });
+  await introduce(context, {
+    nodeId,
+    address: moved || old.address,
+    isNew: false,
+  });
 }
 
 /** Removes a node once its successor is ready. */
@@ -257,11 +258,16 @@ async function waitWhile(
 /** Adds or moves a node, and prints how to start it. */
 async function introduce(
   { cli, client }: Context,
-  change: ChangeMembersRequest,
+  { nodeId, address, isNew }: {
+    nodeId: string;
+    address: string;
+    isNew: boolean;
+  },
 ): Promise<void> {
-  const { nodeId, add, move = "" } = change;
-  const address = add ?? move;
-  const changed = await changeMembers(client, change);
+  const admin = new Admin(client);
+  const changed = isNew
+    ? await admin.addMember(nodeId, address)
+    : await admin.replaceMember(nodeId, address);
   const { nodeOptions, httpPort: port, httpHosts } = changed;
   const { host } = splitHostPort(address);
   // Suggest the usual HTTP port only if the new node has its machine to itself. Otherwise, another
@@ -273,7 +279,7 @@ async function introduce(
   const options = [`--id=${nodeId}`, ...nodeOptions];
   if (port && isAlone) options.push(`--http=${joinHostPort({ host, port })}`);
   const lines = [
-    add === undefined
+    !isNew
       ? `The cluster expects ${nodeId} at ${address}. Start it with its latest data directory, or an empty one:`
       : `${nodeId} was added. Start it with an empty data directory:`,
     `  ${typed("node", options.map(shellWord).join(" "))}`,
@@ -286,10 +292,6 @@ async function introduce(
   const advice = await provideCertificate(cli, owner);
   if (advice !== null) lines.push(advice);
   await cli.printNow({ nodeId, address, options }, lines);
-}
-
-function changeMembers(client: Client, change: ChangeMembersRequest) {
-  return client.request(CLUSTER_METHODS.ChangeMembers, change, { write: true });
 }
 
 async function membersIn(monitor: Monitor): Promise<MemberCondition[]> {

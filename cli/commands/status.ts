@@ -7,7 +7,7 @@
 import { format } from "@std/fmt/bytes";
 import { DkvError } from "../../base/errors.ts";
 import { formatTime } from "../../base/text.ts";
-import { Admin } from "../../client/admin.ts";
+import { type ActivityEvent, Admin } from "../../client/admin.ts";
 import type { NodeStatus } from "../../client/client.ts";
 import {
   hasReason,
@@ -19,10 +19,6 @@ import {
   UNREACHABLE,
   upgradeOf,
 } from "../../proto/formats/cluster_summary.ts";
-import {
-  type ActivityEvent,
-  CLUSTER_METHODS,
-} from "../../proto/generated/kvstore_client.ts";
 import { command } from "../command.ts";
 import {
   CLIENT_FLAGS,
@@ -321,9 +317,7 @@ export const events = command({
         continue;
       }
       await using client = await connect(cli, { endpoints: [address] });
-      const { events } = await client.request(CLUSTER_METHODS.Activity, {
-        sinceMs: 0,
-      });
+      const { events } = await new Admin(client).activity(status.nodeId);
       all.push(...events.map((event) => ({ nodeId: status.nodeId, ...event })));
     }
     if (rows.every(({ status }) => status === undefined)) {
@@ -395,11 +389,7 @@ export const upgrade = command({
   async run(cli) {
     const [finalizes] = cli.action(UPGRADE_ACTIONS);
     await using client = await connect(cli);
-    if (finalizes) {
-      await client.request(CLUSTER_METHODS.FinalizeUpgrade, {}, {
-        write: true,
-      });
-    }
+    if (finalizes) await new Admin(client).finalizeUpgrade();
     const { summary, ...json } = upgradeOf(await pollVersions(cli));
     const cells = json.nodes.map(({ nodeId, release, clusterVersionMax }) =>
       release === null

@@ -6,11 +6,11 @@
 
 import { formatCount, listed } from "../../base/text.ts";
 import {
+  Admin,
   type BusyKey,
-  CLUSTER_METHODS,
   type SlowOperation,
-  type TopResponse,
-} from "../../proto/generated/kvstore_client.ts";
+  type Top,
+} from "../../client/admin.ts";
 import { bytesField } from "../../client/result.ts";
 import { isOutage } from "../../client/transport/retry.ts";
 import { command } from "../command.ts";
@@ -48,8 +48,7 @@ export const top = command({
   flags: { once: toggle("print once, also in a terminal"), ...CLIENT_FLAGS },
   async run(cli) {
     await using client = await connect(cli);
-    const query = (signal?: AbortSignal) =>
-      client.request(CLUSTER_METHODS.Top, { onlyThisNode: false }, { signal });
+    const query = (signal?: AbortSignal) => new Admin(client).top({ signal });
     const hasScreen = cli.out.isTerminal && !isDumbTerminal();
     if (hasScreen && !cli.flags.once && !cli.isJson) {
       return await refresh(cli.out, query);
@@ -69,7 +68,7 @@ export const top = command({
 /** Redraws the screen until Ctrl-C. During an outage, it shows the error and goes on. */
 async function refresh(
   out: Output,
-  query: (signal: AbortSignal) => Promise<TopResponse>,
+  query: (signal: AbortSignal) => Promise<Top>,
 ): Promise<void> {
   using stop = new StopSignals();
   while (stop.received === null) {
@@ -87,7 +86,7 @@ async function refresh(
 }
 
 /** Cuts the tables to the height of the terminal, or the busiest keys would scroll out of sight. */
-function screenOf(response: TopResponse): string {
+function screenOf(response: Top): string {
   const { missingNodes } = response;
   const warning = missingNodes.length > 0
     ? yellow(missingText(missingNodes))
@@ -101,7 +100,7 @@ function missingText(nodeIds: readonly string[]): string {
 }
 
 function tablesOf(
-  { keys, prefixes, slowest }: TopResponse,
+  { keys, prefixes, slowest }: Top,
   rowsMax: number,
 ): string {
   return [

@@ -509,7 +509,7 @@ export class Endpoints {
   async call<Request, Response>(
     method: ClientMethod<Request, Response>,
     request: NoInfer<Request>,
-    options: RetryOptions,
+    options: RetryOptions = {},
   ): Promise<Response> {
     if (options.write) return await this.write(method, request, options);
     const call = callOf(method, request);

@@ -41,12 +41,16 @@ export function cursorOf(
   return cursors.size === 0 ? undefined : cursors.get(group) ?? ORIGIN;
 }
 
-export function encodeBackupRequest(request: BackupRequest): Uint8Array {
+export function toBackupMessage(request: BackupRequest): RequestMessage {
   const cursors = Array.from(
     request.cursors,
     ([group, cursor]) => ({ ...cursor, group }),
   );
-  return encode(writeBackupRequest, { ...request, cursors });
+  return { ...request, cursors };
+}
+
+export function encodeBackupRequest(request: BackupRequest): Uint8Array {
+  return encode(writeBackupRequest, toBackupMessage(request));
 }
 
 /** A `BackupResponse` in pieces, so that the data isn't copied. */

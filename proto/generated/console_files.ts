@@ -63,14 +63,13 @@ import base_work_ts from "../../base/work.ts" with { type: "text" };
 import client_arguments_ts from "../../client/arguments.ts" with { type: "text" };
 import client_contenders_ts from "../../client/contenders.ts" with { type: "text" };
 import client_deletes_ts from "../../client/deletes.ts" with { type: "text" };
-import client_every_shard_ts from "../../client/every_shard.ts" with { type: "text" };
 import client_index_query_ts from "../../client/index_query.ts" with { type: "text" };
-import client_indexes_ts from "../../client/indexes.ts" with { type: "text" };
 import client_keys_ts from "../../client/keys.ts" with { type: "text" };
 import client_list_ts from "../../client/list.ts" with { type: "text" };
 import client_operation_ts from "../../client/operation.ts" with { type: "text" };
 import client_owner_ts from "../../client/owner.ts" with { type: "text" };
 import client_prefix_ts from "../../client/prefix.ts" with { type: "text" };
+import client_query_delete_ts from "../../client/query_delete.ts" with { type: "text" };
 import client_queue_limits_ts from "../../client/queue_limits.ts" with { type: "text" };
 import client_queue_message_ts from "../../client/queue_message.ts" with { type: "text" };
 import client_requests_ts from "../../client/requests.ts" with { type: "text" };
@@ -105,6 +104,7 @@ import client_transport_session_ts from "../../client/transport/session.ts" with
 import client_transport_silence_ts from "../../client/transport/silence.ts" with { type: "text" };
 import client_transport_worker_requests_ts from "../../client/transport/worker_requests.ts" with { type: "text" };
 import client_turns_ts from "../../client/turns.ts" with { type: "text" };
+import client_untyped_queries_ts from "../../client/untyped_queries.ts" with { type: "text" };
 import proto_formats_api_version_ts from "../../proto/formats/api_version.ts" with { type: "text" };
 import proto_formats_bookkeeping_ts from "../../proto/formats/bookkeeping.ts" with { type: "text" };
 import proto_formats_case_folding_ts from "../../proto/formats/case_folding.ts" with { type: "text" };
@@ -193,14 +193,13 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/arguments.ts": client_arguments_ts,
   "client/contenders.ts": client_contenders_ts,
   "client/deletes.ts": client_deletes_ts,
-  "client/every_shard.ts": client_every_shard_ts,
   "client/index_query.ts": client_index_query_ts,
-  "client/indexes.ts": client_indexes_ts,
   "client/keys.ts": client_keys_ts,
   "client/list.ts": client_list_ts,
   "client/operation.ts": client_operation_ts,
   "client/owner.ts": client_owner_ts,
   "client/prefix.ts": client_prefix_ts,
+  "client/query_delete.ts": client_query_delete_ts,
   "client/queue_limits.ts": client_queue_limits_ts,
   "client/queue_message.ts": client_queue_message_ts,
   "client/requests.ts": client_requests_ts,
@@ -235,6 +234,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/transport/silence.ts": client_transport_silence_ts,
   "client/transport/worker_requests.ts": client_transport_worker_requests_ts,
   "client/turns.ts": client_turns_ts,
+  "client/untyped_queries.ts": client_untyped_queries_ts,
   "proto/formats/api_version.ts": proto_formats_api_version_ts,
   "proto/formats/bookkeeping.ts": proto_formats_bookkeeping_ts,
   "proto/formats/case_folding.ts": proto_formats_case_folding_ts,

@@ -22,6 +22,7 @@ import {
   type TestClusterOptions,
 } from "../harness/cluster.ts";
 import { createKinds, type TestDatabase } from "../harness/kinds.ts";
+import { rawCalls } from "../harness/raw_calls.ts";
 import { clusterSteps } from "../harness/steps.ts";
 
 const timeoutMs = 60_000;
@@ -117,7 +118,7 @@ export async function countCandidates(
   kv: Client,
   name: string,
 ): Promise<number> {
-  const { locks } = await kv.request(KEY_VALUE_METHODS.ListLocks, {
+  const { locks } = await rawCalls(kv).call(KEY_VALUE_METHODS.ListLocks, {
     prefix: `${name}/`,
   });
   return locks[0]?.candidates.length ?? 0;
@@ -130,6 +131,16 @@ export async function untilRenewed(kv: Keyspace, lease: bigint): Promise<void> {
     const { remainingMs } = await new LowLevel(kv).timeToLive(lease);
     return lastMs < (lastMs = remainingMs);
   });
+}
+
+/** A time after all earlier writes, and before all later writes. */
+export async function passedMoment(kv: Client): Promise<Date> {
+  const timeMs = (await kv.status()).timeMs + 1;
+  await eventually(
+    "a later time",
+    async () => (await kv.status()).timeMs > timeMs,
+  );
+  return new Date(timeMs);
 }
 
 /** Resolves with the reason when a signal is aborted. */

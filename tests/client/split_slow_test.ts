@@ -3,6 +3,7 @@
 import { assert, assertEquals, assertGreater } from "@std/assert";
 import { Admin } from "../../client/admin.ts";
 import { type Client, connect } from "../../client/client.ts";
+import { History } from "../../client/history.ts";
 import { LowLevel } from "../../client/low_level.ts";
 import {
   layoutOf,
@@ -14,6 +15,7 @@ import {
   clientSteps,
   create,
   keysOf,
+  passedMoment,
   rejectsWith,
   untilCandidates,
 } from "./helpers.ts";
@@ -117,6 +119,70 @@ clientSteps("split", {
     mayAnswer.resolve();
     assertEquals(await patient, 1);
     assertEquals((await events.get(LEAVES))?.text(), "1");
+  },
+
+  async "a program undoes a delete while its shard splits"(admin, cluster) {
+    await using events = await create(cluster, "undo", { shards: 1 });
+    await using outdated = await connectTo(cluster, "undo");
+    const notes = (kv: Client) => kv.tenants.of(LEAVES).collection("note/");
+    let split: Promise<void> | undefined;
+    await using proxy = proxyOf(cluster, async (method, forward) => {
+      if (method === "Revert") {
+        await (split ??= admin.databases.split("undo", { shards: 2 }));
+      }
+      return await forward();
+    });
+    await using web = await connectTo(proxy, "undo", { usesFetch: true });
+    await notes(events).put("7", { text: "Call Ann" });
+    // The second client has missed the split, and gets a revision of the new shard.
+    for (const kv of [web, outdated]) {
+      const { revision } = await notes(events).delete("7");
+      const { reverted } = await new History(notes(kv)).undo({
+        key: "7",
+        revision,
+      });
+      assertEquals([reverted, await notes(events).get("7")], [1, {
+        text: "Call Ann",
+      }]);
+    }
+    assertEquals((await events.status()).shards, 2);
+  },
+
+  async "a revert, a diff and a tree keep their progress"(admin, cluster) {
+    await using events = await create(cluster, "walk", { shards: 1 });
+    const keys = Array.from({ length: 450 }, (_, at) => `${1000 + at}`);
+    await Promise.all(keys.map((key) => events.put(key, "")));
+    const since = await passedMoment(events);
+    await events.delete({ prefix: "" });
+    // One more shard appears before the second page of each method.
+    const calls: Record<string, number> = { Diff: 0, Revert: 0, Browse: 0 };
+    let shards = 1;
+    await using proxy = proxyOf(cluster, async (method, forward) => {
+      if (method in calls && ++calls[method]! === 2) {
+        await admin.databases.split("walk", { shards: ++shards });
+      }
+      return await forward();
+    });
+    await using web = await connectTo(proxy, "walk", { usesFetch: true });
+    const diff = await new History(web).diff({ prefix: "", since });
+    assertEquals(
+      (await Array.fromAsync(diff.list(), ({ key }) => key)).sort(),
+      keys,
+    );
+    const { reverted, conflicts } = await new History(web).revert({
+      prefix: "",
+      since,
+    });
+    assertEquals([reverted, conflicts], [keys.length, 0]);
+    const pages = await Array.fromAsync(
+      new Admin(web).browse(),
+      ({ nodes }) => nodes,
+    );
+    assertEquals(
+      pages.flat().map(({ key }) => new TextDecoder().decode(key)),
+      keys,
+    );
+    assertEquals(shards, 4);
   },
 
   async "a list in progress keeps its revision"(admin, cluster) {

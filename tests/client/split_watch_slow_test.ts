@@ -13,6 +13,7 @@ import { KEY_VALUE_METHODS as CONSOLE_METHODS } from "../../proto/generated/cons
 import { HISTORY_METHODS } from "../../proto/generated/kvstore_client.ts";
 import { eventually, ONE_NODE } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
+import { rawCalls } from "../harness/raw_calls.ts";
 import { consoleApiAt } from "../service/console/api.ts";
 import { clientSteps, create, keysOf, rejectsWith } from "./helpers.ts";
 
@@ -267,7 +268,7 @@ clientSteps("split", {
       const own = KEYS.filter((key) => ownerOf(key, HALVES) === shard);
       assertEquals(await keysOf(part, {}), own);
       assertEquals(await keysOf(part, { revision }), own);
-      const { differences } = await part.request(HISTORY_METHODS.Diff, {
+      const { differences } = await rawCalls(part).call(HISTORY_METHODS.Diff, {
         range: { start: NO_BYTES, end: NO_BYTES },
         fromRevision: revision - 1,
         toRevision: 0,

@@ -19,6 +19,7 @@ import { Users } from "../../client/users.ts";
 import { HISTORY_METHODS } from "../../proto/generated/kvstore_client.ts";
 import { eventually } from "../harness/cluster.ts";
 import { endpoints, runHere } from "../harness/dkv.ts";
+import { rawCalls } from "../harness/raw_calls.ts";
 import { clientSteps, create, rejectsWith } from "./helpers.ts";
 
 const HOUR_MS = 3_600_000;
@@ -658,7 +659,7 @@ clientSteps("transactions", {
     const { revision } = await users.put("ann", { email: "a" });
     await users.put("ann", { email: "b" });
     const last = await users.put("eve", { email: "a" });
-    await kv.request(HISTORY_METHODS.Revert, {
+    await rawCalls(kv).call(HISTORY_METHODS.Revert, {
       range: toRange({ prefix: "user/" }),
       fromRevision: revision,
       toRevision: last.revision,

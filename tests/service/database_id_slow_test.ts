@@ -14,6 +14,7 @@ import { KEY_VALUE_METHODS } from "../../proto/generated/kvstore_client.ts";
 import { refusalOfDatabaseId } from "../../service/database_id.ts";
 import { rejectsWith } from "../client/helpers.ts";
 import { clusterTest, ONE_NODE, PATIENT } from "../harness/cluster.ts";
+import { rawCalls } from "../harness/raw_calls.ts";
 
 const PATIENTLY = { timeoutMs: 30_000 };
 
@@ -113,6 +114,8 @@ async function restoreDefault(kv: Client, revision: number): Promise<void> {
   ];
   for (const step of steps) {
     const request = { step: encode(writeRestoreStep, step) };
-    await kv.request(KEY_VALUE_METHODS.Restore, request, { write: true });
+    await rawCalls(kv).call(KEY_VALUE_METHODS.Restore, request, {
+      write: true,
+    });
   }
 }

@@ -10,6 +10,7 @@ import {
 import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
 import { Admin } from "../../client/admin.ts";
 import { encodeKey } from "../../proto/formats/denokv_key.ts";
+import { rawCalls } from "../harness/raw_calls.ts";
 import { Random } from "../sim/random.ts";
 import {
   HISTORY_METHODS,
@@ -100,7 +101,7 @@ async function checkTree(
   const pages = await pagesOf((
     start,
   ) =>
-    kv.request(KEY_VALUE_METHODS.Browse, {
+    rawCalls(kv).call(KEY_VALUE_METHODS.Browse, {
       ...request,
       start,
       allowStale: false,
@@ -127,7 +128,7 @@ async function checkDiff(
   const [pages, counts] = await Promise.all(
     [false, true].map((countOnly) =>
       pagesOf((start) =>
-        kv.request(HISTORY_METHODS.Diff, {
+        rawCalls(kv).call(HISTORY_METHODS.Diff, {
           range: { start, end: NONE },
           fromRevision,
           toRevision,
@@ -153,7 +154,7 @@ async function checkDiff(
 async function densitySince(kv: Client, fromMs: number): Promise<number> {
   const range = { start: NONE, end: NONE };
   const period = { range, fromMs, untilMs: (await kv.status()).timeMs + 1 };
-  const { keys } = await kv.request(HISTORY_METHODS.Density, period);
+  const { keys } = await rawCalls(kv).call(HISTORY_METHODS.Density, period);
   return keys.reduce((sum, count) => sum + count);
 }
 
@@ -163,7 +164,7 @@ async function checkVersions(
   states: State[],
   key: string,
 ): Promise<void> {
-  const { versions } = await kv.request(HISTORY_METHODS.Versions, {
+  const { versions } = await rawCalls(kv).call(HISTORY_METHODS.Versions, {
     key: fromLatin1(key),
     revision: 0,
   });
@@ -176,7 +177,7 @@ async function checkVersions(
   );
   const range = { start: fromLatin1(key), end: fromLatin1(`${key}\0`) };
   const lastChange = async (revision: number) =>
-    (await kv.request(HISTORY_METHODS.LastChange, {
+    (await rawCalls(kv).call(HISTORY_METHODS.LastChange, {
       range,
       revision,
     })).revision;
@@ -195,7 +196,7 @@ async function checkVersions(
     Math.ceil((timeMs - fromMs) / partMs) - 1
   );
   assertEquals(
-    (await kv.request(HISTORY_METHODS.Density, period)).keys,
+    (await rawCalls(kv).call(HISTORY_METHODS.Density, period)).keys,
     Array.from({ length: 60 }, (_, at) => Number(parts.includes(at))),
   );
   for (const { revision, timeMs, entry } of versions) {
@@ -204,7 +205,7 @@ async function checkVersions(
       states[revision]!.get(key),
     );
     const locate = (timeMs: number) =>
-      kv.request(HISTORY_METHODS.Locate, { timeMs });
+      rawCalls(kv).call(HISTORY_METHODS.Locate, { timeMs });
     assertLess(revision - 1, (await locate(timeMs)).revision);
     if (revision > 100) {
       assertLess((await locate(timeMs - 1)).revision, revision);
@@ -278,7 +279,7 @@ clusterTest(
     await kv.delete("deleted again");
     const revert = async (dryRun = false) => {
       const pages = await pagesOf((start) =>
-        kv.request(HISTORY_METHODS.Revert, {
+        rawCalls(kv).call(HISTORY_METHODS.Revert, {
           range: { start, end: NONE },
           fromRevision,
           toRevision,
@@ -393,14 +394,14 @@ clusterTest(
     ]);
     await eventually("the first TTLs end", async () => !await kv.get("ended"));
     const { revision: beforeRename } =
-      (await kv.request(HISTORY_METHODS.Versions, {
+      (await rawCalls(kv).call(HISTORY_METHODS.Versions, {
         key: bytes("renamed"),
         revision: 0,
       })).versions[0]!;
     await kv.delete("deleted");
     await cluster.stop("node1");
     await cluster.restart("node1");
-    await kv.request(HISTORY_METHODS.Revert, {
+    await rawCalls(kv).call(HISTORY_METHODS.Revert, {
       range: { start: NONE, end: NONE },
       fromRevision: beforeRename - 1,
       toRevision: 0,
@@ -418,7 +419,7 @@ clusterTest(
       return { revision, timeMs };
     };
     const locate = async ({ timeMs }: { timeMs: number }) =>
-      (await kv.request(HISTORY_METHODS.Locate, { timeMs })).revision;
+      (await rawCalls(kv).call(HISTORY_METHODS.Locate, { timeMs })).revision;
     const jump = async (signal: Deno.Signal) => {
       const offsetMs = async () => (await kv.status()).timeMs - Date.now();
       const oldMs = await offsetMs();
@@ -481,12 +482,13 @@ clusterTest(
     const timeMs = Date.now() - 100;
     await kv.delete("a");
     assertEquals(
-      (await kv.request(HISTORY_METHODS.Locate, { timeMs }))
+      (await rawCalls(kv).call(HISTORY_METHODS.Locate, { timeMs }))
         .revision,
       revision,
     );
     const error = await assertRejects(
-      () => kv.request(HISTORY_METHODS.Locate, { timeMs: startMs - 1000 }),
+      () =>
+        rawCalls(kv).call(HISTORY_METHODS.Locate, { timeMs: startMs - 1000 }),
       DkvError,
     );
     assertEquals(error.code, "REVISION_COMPACTED");
@@ -567,7 +569,7 @@ clusterTest(
     const huge = `k${"a".repeat(1_000_000)}`;
     await kv.put(huge, "v");
     const { revision } = await kv.put("kept", "v");
-    const { next, nodes } = await kv.request(KEY_VALUE_METHODS.Browse, {
+    const { next, nodes } = await rawCalls(kv).call(KEY_VALUE_METHODS.Browse, {
       prefix: NONE,
       start: NONE,
       search: bytes("a".repeat(3000)),
@@ -662,7 +664,7 @@ clusterTest(
     try {
       await kv.put("during", "");
       const locate = () =>
-        kv.request(HISTORY_METHODS.Locate, { timeMs: now() });
+        rawCalls(kv).call(HISTORY_METHODS.Locate, { timeMs: now() });
       assert(await kv.get("session"));
       const { code } = await assertRejects(locate, DkvError);
       assertEquals(code, "TIME_AMBIGUOUS");

@@ -6,6 +6,7 @@ import { type Client, type Tx, unchecked } from "../../../client/client.ts";
 import { LowLevel } from "../../../client/low_level.ts";
 import { INDEXES_DELETE_MATCHES } from "../../../proto/generated/kvstore_client.ts";
 import { smallerLimits } from "../../harness/limits.ts";
+import { rawCalls } from "../../harness/raw_calls.ts";
 import { clientSteps, create, inEachKind, rejectsWith } from "../helpers.ts";
 
 const Ticket = z.object({
@@ -155,10 +156,13 @@ clientSteps("queries of collections", {
     const range = { index, equals: ['"new"'] };
     const batch = async (sequence: number) => {
       const writeId = { client: new Uint8Array(16), sequence, doneBelow: 1 };
-      const { deleted, more } = await kv.request(INDEXES_DELETE_MATCHES, {
-        range,
-        writeId,
-      });
+      const { deleted, more } = await rawCalls(kv).call(
+        INDEXES_DELETE_MATCHES,
+        {
+          range,
+          writeId,
+        },
+      );
       return [deleted, more, await keysOf(tickets.list())];
     };
     // A ticket has three entries.

@@ -27,7 +27,7 @@ const FAULTS: Record<"socket" | "fetch", readonly Fault[]> = {
   }],
 };
 /** Requests that only read. They can change the outcome of a call only by failing for good. */
-const READS = /\/(List|Get|Count)\w*$/;
+const READS = /\/(List|Get|Count|Locate)\w*$/;
 
 interface Setup {
   readonly client: Client;

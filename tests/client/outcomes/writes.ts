@@ -22,10 +22,12 @@ import {
 } from "../../../client/client.ts";
 import { Kv } from "../../../client/denokv/kv.ts";
 import { defaultSerializer } from "../../../client/denokv/serializer.ts";
+import { History } from "../../../client/history.ts";
 import { LowLevel } from "../../../client/low_level.ts";
 import { Users } from "../../../client/users.ts";
 import { KEY_VALUE_LIST_LEASES } from "../../../proto/generated/kvstore_client.ts";
 import { smallerLimits } from "../../harness/limits.ts";
+import { rawCalls } from "../../harness/raw_calls.ts";
 
 /** What one run of a scenario may use. */
 export interface Stage {
@@ -180,7 +182,7 @@ const ERASING = scenarios(async ({ client, kv, cleanup }) => {
 
 const LEASES = scenarios(async ({ kv, client, cleanup }) => {
   const count = async () =>
-    (await client.request(KEY_VALUE_LIST_LEASES, {})).leases.length;
+    (await rawCalls(client).call(KEY_VALUE_LIST_LEASES, {})).leases.length;
   const others = await count();
   return [
     cleanup.use(await kv.lease({ ttlMs })),
@@ -600,8 +602,50 @@ const HISTORY = scenarios(async ({ kv }) => {
 }, {
   "Admin.compact": (revision, { client }) =>
     new Admin(client).compact(revision),
-  "Admin.transferLeadership leaves no trace": (_, { client }) =>
+  "Admin.compactAll": (_, { client }) => new Admin(client).compactAll(),
+  "ClusterAdmin.finalizeUpgrade leaves no trace": (_, { client }) =>
+    new Admin(client).finalizeUpgrade(),
+  "ClusterAdmin.transferLeadership leaves no trace": (_, { client }) =>
     new Admin(client).transferLeadership("node1"),
+});
+
+function deletedKeys(length: number) {
+  return async ({ kv }: Stage): Promise<[number, () => Promise<unknown>]> => {
+    await Promise.all(Array.from({ length }, (_, at) => kv.put(`${at}`, "")));
+    return [(await kv.delete({ prefix: "" })).revision, () => keysOf(kv)];
+  };
+}
+
+const REVERTS = [
+  // One key more than a page has.
+  ...scenarios(deletedKeys(101), {
+    "History.undo": (revision, { kv }) =>
+      new History(kv).undo({ prefix: "", revision }),
+  }),
+  ...scenarios(deletedKeys(1), {
+    "History.revert": (revision, { kv }) =>
+      new History(kv).revert({ prefix: "", since: revision - 1 }),
+    "Diff.revert": async (revision, { kv }) =>
+      (await new History(kv).diff({ prefix: "", since: revision - 1 }))
+        .revert(),
+  }),
+];
+
+/** A member that was added, and is never started. */
+const MEMBERS = scenarios(async ({ client, cleanup }) => {
+  const admin = new Admin(client);
+  const others = async () =>
+    (await client.status()).members.filter(({ nodeId }) => nodeId !== "node1");
+  await admin.addMember("node2", "127.0.0.1:2");
+  cleanup.defer(async () => {
+    for (const { nodeId } of await others()) await admin.removeMember(nodeId);
+  });
+  return [admin, async () => (await others()).map(({ address }) => address)];
+}, {
+  "ClusterAdmin.addMember": (admin) => admin.addMember("node3", "127.0.0.1:3"),
+  "ClusterAdmin.replaceMember": (admin) =>
+    admin.replaceMember("node2", "127.0.0.1:3"),
+  "ClusterAdmin.removeMember": (admin) => admin.removeMember("node2"),
 });
 
 /**
@@ -613,6 +657,7 @@ export const WRITES: readonly (readonly [string, Scenario])[] = [
   // First, because the requests of `clear` depend on what the database contains.
   ...CLEARING,
   ...HISTORY,
+  ...REVERTS,
   ...KEYS,
   ...COLLECTIONS,
   ...MIGRATION,
@@ -633,6 +678,7 @@ export const WRITES: readonly (readonly [string, Scenario])[] = [
   ...DECLARED_INDEXES,
   ...ADAPTERS,
   ...DATABASES,
+  ...MEMBERS,
   ...USERS,
   ...PASSWORDS,
   ...scenarios(authentication({ isEnabled: false }), {

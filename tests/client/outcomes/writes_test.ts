@@ -9,6 +9,10 @@ import { WRITES } from "./writes.ts";
 /** The public methods without a scenario, by reason and class. */
 const EXEMPT: Record<string, Record<string, string>> = {
   "only reads, or sends nothing": {
+    Admin: "browse locks",
+    ClusterAdmin: "activity top backup",
+    Diff: "list count",
+    History: "versions diff lastChange revisionAt",
     Cache: "get close",
     Client: "status",
     Databases: "list",

@@ -7,6 +7,7 @@ import { isolation, runIsolated } from "../../../client/queues/isolation.ts";
 import { encode } from "../../../base/protobuf.ts";
 import { QUEUES_LISTEN } from "../../../proto/generated/kvstore_client.ts";
 import { clusterTest, eventually, ONE_NODE } from "../../harness/cluster.ts";
+import { rawCalls } from "../../harness/raw_calls.ts";
 
 clusterTest(
   "isolation: while a suspect runs, a suspect of another queue waits in the store, where no crash counts against it",
@@ -26,7 +27,7 @@ clusterTest(
           holder: "",
         };
         const request = encode(QUEUES_LISTEN.writeRequest, listen);
-        const call = await kv.retry((endpoint) =>
+        const call = await rawCalls(kv).retry((endpoint) =>
           Promise.resolve(
             endpoint.open(QUEUES_LISTEN, { onMessage() {}, onEnd() {} }),
           ), {});

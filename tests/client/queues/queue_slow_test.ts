@@ -14,6 +14,7 @@ import { QUEUES_GET_QUEUE } from "../../../proto/generated/kvstore_client.ts";
 import { eventually } from "../../harness/cluster.ts";
 import { runOn } from "../../harness/dkv.ts";
 import { ETCD_API, GrpcClient } from "../../harness/grpc_client.ts";
+import { rawCalls } from "../../harness/raw_calls.ts";
 import { aborted, clientSteps, create, open, rejectsWith } from "../helpers.ts";
 
 const quiet = { onError: () => {} };
@@ -85,7 +86,7 @@ clientSteps("queue", {
     await gone.close();
     const queue = kv.queue("restart");
     await eventually("the node has noticed", async () => {
-      const { listeners } = await kv.request(QUEUES_GET_QUEUE, {
+      const { listeners } = await rawCalls(kv).call(QUEUES_GET_QUEUE, {
         queue: queue[QUEUE_PATH],
       });
       return listeners[0]?.concurrency === 0;

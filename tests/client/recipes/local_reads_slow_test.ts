@@ -21,6 +21,7 @@ import { Users } from "../../../client/users.ts";
 import { HISTORY_METHODS } from "../../../proto/generated/kvstore_client.ts";
 import { eventually } from "../../harness/cluster.ts";
 import { Proxy } from "../../harness/proxy.ts";
+import { rawCalls } from "../../harness/raw_calls.ts";
 import { clientSteps, create, inEachKind, rejectsWith } from "../helpers.ts";
 
 /** Too long for a regular confirmation to hide a missing one. */
@@ -234,7 +235,7 @@ clientSteps("local reads", {
     await cached(cache, "a");
     const range = toRange({ prefix: "f/" });
     const revert = { range, fromRevision, toRevision };
-    await kv.request(HISTORY_METHODS.Revert, revert, { write: true });
+    await rawCalls(kv).call(HISTORY_METHODS.Revert, revert, { write: true });
     assertEquals(mirror.get("a")?.text(), "old");
     assertEquals((await cache.get("a"))?.text(), "old");
   },

@@ -12,6 +12,7 @@ import { Users } from "../../../client/users.ts";
 import { layoutOf, ownerOf } from "../../../proto/formats/shard_layout.ts";
 import { QUEUES_LISTEN } from "../../../proto/generated/kvstore_client.ts";
 import { eventually } from "../../harness/cluster.ts";
+import { rawCalls } from "../../harness/raw_calls.ts";
 import { aborted, clientSteps, create, rejectsWith } from "../helpers.ts";
 
 const TENANTS = ["ann", "bob", "cat", "dan", "eve", "fay", "gus", "\ufeffhäl"];
@@ -29,7 +30,7 @@ async function loseMessage(kv: Client, queue: Queue): Promise<void> {
     concurrency: 1,
     holder: "",
   };
-  const call = await kv.retry(
+  const call = await rawCalls(kv).retry(
     (endpoint) =>
       Promise.resolve(
         endpoint.open(QUEUES_LISTEN, { onMessage() {}, onEnd() {} }),

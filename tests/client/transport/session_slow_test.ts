@@ -25,6 +25,7 @@ import {
 import { smallerLimits } from "../../harness/limits.ts";
 import { CLUSTER_NEEDS, needs } from "../../harness/needs.ts";
 import { Proxy } from "../../harness/proxy.ts";
+import { rawCalls } from "../../harness/raw_calls.ts";
 import { rejectsWith } from "../helpers.ts";
 
 /** Runs a write, and breaks its connection instead of passing on the first response. */
@@ -163,7 +164,7 @@ async function retriedWritesOfKeys(direct: Client, lose: Lose): Promise<void> {
   const range = { start: encode("job/"), end: encode("job0") };
   const revert = { range, fromRevision, toRevision: deleted.revision };
   const { reverted, next } = await lose((kv) =>
-    kv.request(HISTORY_METHODS.Revert, revert, { write: true })
+    rawCalls(kv).call(HISTORY_METHODS.Revert, revert, { write: true })
   );
   assertEquals([reverted, next], [2, NO_BYTES]);
 }
@@ -208,7 +209,7 @@ async function lateCopies(kv: Client, address: string): Promise<void> {
   const add = callOf(ChangeMembers, { nodeId: "n2", add: "127.0.0.1:1" });
   await node.call(add, { writeId: "ab/2/1" });
   const removal = { nodeId: "n2", remove: true };
-  await kv.request(ChangeMembers, removal, { write: true });
+  await rawCalls(kv).call(ChangeMembers, removal, { write: true });
   await node.call(add, { writeId: "ab/2/1" });
   assertEquals((await kv.status()).members.length, 1);
 

@@ -18,6 +18,7 @@ import {
   type TestCluster,
 } from "../../harness/cluster.ts";
 import { createKinds } from "../../harness/kinds.ts";
+import { rawCalls } from "../../harness/raw_calls.ts";
 import { ownedValues, savedKeys } from "./contents.ts";
 
 const PATIENT = { timeoutMs: 30_000 };
@@ -96,7 +97,9 @@ async function restoreEvents(
   const send = async (database: string, step: RestoreStep) => {
     await using kv = await connect(addresses, { ...PATIENT, database });
     const request = { step: encode(writeRestoreStep, step) };
-    await kv.request(KEY_VALUE_METHODS.Restore, request, { write: true });
+    await rawCalls(kv).call(KEY_VALUE_METHODS.Restore, request, {
+      write: true,
+    });
   };
   const events = {
     name: "events",

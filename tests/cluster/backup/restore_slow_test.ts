@@ -14,6 +14,7 @@ import {
 } from "../../../cluster/backup/restore.ts";
 import { writeRestoreStep } from "../../../proto/generated/entry.ts";
 import { KEY_VALUE_METHODS } from "../../../proto/generated/kvstore_client.ts";
+import { rawCalls } from "../../harness/raw_calls.ts";
 import { TOKEN } from "../../service/denokv/process.ts";
 import { Wire } from "../../service/denokv/wire.ts";
 import {
@@ -112,7 +113,7 @@ async function restoreSlowly(
           const isLast = step.type === "commit" && name === "default";
           if (isLast) await pause();
           await using client = await open(cluster, name, isLast ? ROOT : login);
-          await client.request(KEY_VALUE_METHODS.Restore, {
+          await rawCalls(client).call(KEY_VALUE_METHODS.Restore, {
             step: encode(writeRestoreStep, step),
           });
         },

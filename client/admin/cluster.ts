@@ -1,0 +1,216 @@
+/**
+ * The calls of {@linkcode Admin} that are about the whole cluster. They have a module of their own,
+ * so that the console's first page needn't load the code for keys and queues.
+ *
+ * @module
+ */
+
+import type * as api from "../../proto/generated/kvstore_client.ts";
+import {
+  CLUSTER_ACTIVITY,
+  CLUSTER_BACKUP,
+  CLUSTER_CHANGE_MEMBERS,
+  CLUSTER_FINALIZE_UPGRADE,
+  CLUSTER_TOP,
+  CLUSTER_TRANSFER_LEADERSHIP,
+  KEY_VALUE_RESTORE,
+} from "../../proto/generated/kvstore_client.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  checkArgument,
+  checkOptions,
+  checkPresent,
+} from "../arguments.ts";
+import { callOf, type Endpoints } from "../transport/endpoints.ts";
+import { openStream } from "./response_stream.ts";
+
+/** One node's requests of the last five minutes, and the last 200 lines of its log. */
+export type Activity = Omit<api.ActivityResponse, "header">;
+
+/** The busiest keys and prefixes, and the slowest requests, of the last 20 seconds. */
+export type Top = Omit<api.TopResponse, "header">;
+
+/** What a new or moved member must be started with. */
+export type JoinSettings = Omit<api.ChangeMembersResponse, "header">;
+
+/**
+ * Maintains a cluster. Every {@linkcode Admin} has these methods. All but `top` throw
+ * PERMISSION_DENIED unless the user has the role root.
+ */
+export class ClusterAdmin {
+  readonly #endpoints: Endpoints;
+
+  /** @internal */
+  constructor(endpoints: Endpoints) {
+    this.#endpoints = endpoints;
+  }
+
+  /**
+   * Moves the leadership of the cluster to another node, for example before maintenance. Returns
+   * the id of the new leader. Default: the follower with the most recent log.
+   *
+   * ```ts
+   * import { connect } from "@dkv/client";
+   * import { Admin } from "@dkv/client/admin";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * console.log(`${await new Admin(kv).transferLeadership()} leads`);
+   * ```
+   *
+   * @throws {DkvError} MEMBERSHIP_REFUSED if the node isn't a voter of the cluster;
+   * OUTCOME_UNKNOWN if the leadership didn't move in time, but still may.
+   */
+  async transferLeadership(
+    nodeId = "",
+    options: CallOptions = {},
+  ): Promise<string> {
+    checkArgument("nodeId", { kind: "text", value: nodeId });
+    checkOptions(options, CALL_OPTIONS);
+    const method = CLUSTER_TRANSFER_LEADERSHIP;
+    return (await this.#endpoints.write(method, { nodeId }, options)).leader;
+  }
+
+  /**
+   * Adds a node at `host:port`, which joins when it is started. `status` lists the members.
+   *
+   * @throws {DkvError} MEMBERSHIP_REFUSED if the id or the address is taken.
+   */
+  addMember(
+    nodeId: string,
+    address: string,
+    options: CallOptions = {},
+  ): Promise<JoinSettings> {
+    return this.#changeMembers({ nodeId, add: address }, options);
+  }
+
+  /**
+   * Gives the id of a stopped node to a disk or machine at `host:port`.
+   *
+   * @throws {DkvError} MEMBERSHIP_REFUSED if the node is unknown, or can't be replaced safely.
+   */
+  replaceMember(
+    nodeId: string,
+    address: string,
+    options: CallOptions = {},
+  ): Promise<JoinSettings> {
+    return this.#changeMembers({ nodeId, move: address }, options);
+  }
+
+  /**
+   * Removes a node with all its replicas. For a running node, call `databases.drain` first.
+   *
+   * @throws {DkvError} MEMBERSHIP_REFUSED if the cluster can't do without the node.
+   */
+  async removeMember(nodeId: string, options: CallOptions = {}): Promise<void> {
+    await this.#changeMembers({ nodeId, remove: true }, options);
+  }
+
+  /** Turns on the formats of a new release, which all members must run. It can't be undone. */
+  async finalizeUpgrade(options: CallOptions = {}): Promise<void> {
+    checkOptions(options, CALL_OPTIONS);
+    await this.#endpoints.write(CLUSTER_FINALIZE_UPGRADE, {}, options);
+  }
+
+  /** Returns what a node has done lately, or since a Unix time. It needs no majority. */
+  async activity(
+    nodeId: string,
+    options: CallOptions & { readonly sinceMs?: number } = {},
+  ): Promise<Activity> {
+    checkArgument("nodeId", { kind: "name", value: nodeId });
+    checkOptions(options, { ...CALL_OPTIONS, sinceMs: "size" });
+    const call = callOf(CLUSTER_ACTIVITY, { sinceMs: options.sinceMs ?? 0 });
+    const { samples, events } = await this.#endpoints.retry(
+      (endpoint, limits) => endpoint.call(call, { ...limits, nodeId }),
+      options,
+    );
+    return { samples, events };
+  }
+
+  /** Returns where the load of all nodes comes from, as far as the user may read the keys. */
+  async top(options: CallOptions = {}): Promise<Top> {
+    checkOptions(options, CALL_OPTIONS);
+    const request = { onlyThisNode: false };
+    const { header: _, ...top } = await this.#endpoints.call(
+      CLUSTER_TOP,
+      request,
+      options,
+    );
+    return top;
+  }
+
+  /**
+   * Iterates over the bytes of a backup of all databases, which `dkv restore` loads. The timeout
+   * applies until the first bytes. If the iteration throws, the backup is incomplete.
+   *
+   * ```ts
+   * import { connect } from "@dkv/client";
+   * import { Admin } from "@dkv/client/admin";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * let bytes = 0;
+   * for await (const chunk of new Admin(kv).backup()) bytes += chunk.length;
+   * console.log(bytes);
+   * ```
+   */
+  backup(
+    options: CallOptions = {},
+  ): AsyncGenerator<Uint8Array, void, undefined> {
+    checkOptions(options, CALL_OPTIONS);
+    return this.backupAfter(
+      { cursors: [], clusterId: "", round: 0, group: "" },
+      options,
+    );
+  }
+
+  /** Like `backup`, for the changes after the cursors of `dkv backup --follow`. @internal */
+  async *backupAfter(
+    request: api.BackupRequest,
+    options: CallOptions,
+  ): AsyncGenerator<Uint8Array, void, undefined> {
+    // A full backup is routed like a read, so that a follower can take the load off the leader.
+    // Incremental backups keep to the same node, because that node holds back compaction for them.
+    const read = request.cursors.length === 0
+      ? { allowStale: false }
+      : undefined;
+    const call = callOf(CLUSTER_BACKUP, request);
+    const responses = await this.#endpoints.retry(
+      (endpoint, limits) => openStream(endpoint, { ...call, ...limits }),
+      { ...options, read, firstAttemptMs: Infinity },
+    );
+    for await (const { data } of responses) yield data;
+  }
+
+  /**
+   * Sends an encoded step of `dkv restore` to the client's database or shard. The store recognizes
+   * a repeated step by its number if it has one, and otherwise by its write id.
+   *
+   * @internal
+   */
+  async restoreStep(
+    step: Uint8Array,
+    { isNumbered, firstAttemptMs }: {
+      isNumbered: boolean;
+      firstAttemptMs: number;
+    },
+  ): Promise<void> {
+    await this.#endpoints.call(KEY_VALUE_RESTORE, { step }, {
+      write: !isNumbered,
+      firstAttemptMs,
+    });
+  }
+
+  async #changeMembers(
+    change: api.ChangeMembersRequest,
+    options: CallOptions,
+  ): Promise<JoinSettings> {
+    checkPresent(change, { nodeId: "name", add: "name", move: "name" });
+    checkOptions(options, CALL_OPTIONS);
+    const { header: _, ...settings } = await this.#endpoints.write(
+      CLUSTER_CHANGE_MEMBERS,
+      change,
+      options,
+    );
+    return settings;
+  }
+}

@@ -1,0 +1,370 @@
+/**
+ * The entry point `history`: the earlier versions of keys, what has changed, and undoing it.
+ *
+ * @module
+ */
+
+import { DkvError } from "../base/errors.ts";
+import type * as api from "../proto/generated/kvstore_client.ts";
+import {
+  HISTORY_DENSITY,
+  HISTORY_LAST_CHANGE,
+  HISTORY_LOCATE,
+  HISTORY_VERSIONS,
+} from "../proto/generated/kvstore_client.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  checkArgument,
+  checkBytes,
+  checkOptions,
+  describe,
+  type Kinds,
+} from "./arguments.ts";
+import { Diff, type DiffPlan, type RevertResult } from "./history/diff.ts";
+import {
+  REVERT_OPTIONS,
+  Reverter,
+  type RevertOptions,
+  type UndoResult,
+} from "./history/reverter.ts";
+import { type KeyReader, requestsOf } from "./key_reader.ts";
+import { checkTarget, type Key, rangeOf, TARGET, type Target } from "./keys.ts";
+import type { Requests } from "./requests.ts";
+import type { Entry } from "./result.ts";
+import type { Shard } from "./shards.ts";
+
+export type { Diff, Difference, RevertResult } from "./history/diff.ts";
+export type {
+  RefusedKey,
+  RevertOptions,
+  UndoResult,
+} from "./history/reverter.ts";
+export type { LeftOut } from "./left_out.ts";
+
+/**
+ * A state of the store: a time by the cluster's clock, or a number, which is always a revision.
+ * Each shard has its own revisions, so a revision needs keys with one shard key.
+ */
+export type Moment = Date | number;
+
+/** A `key`, a `prefix` or a `range`, and two moments. */
+export type DiffOptions = Target & CallOptions & {
+  /** The earlier state. The write that has made this revision is no part of the diff. */
+  readonly since: Moment;
+  /** The later state. Default: now. */
+  readonly until?: Moment | undefined;
+};
+
+/** When something was written. */
+export interface WriteTime {
+  /** The revision of the write. */
+  readonly revision: number;
+  /** Its Unix time in milliseconds; null if that is no longer known. */
+  readonly timeMs: number | null;
+}
+
+/** One put or delete of a key. */
+export interface Version extends WriteTime {
+  /** What was put; null for a delete. */
+  readonly entry: Entry | null;
+}
+
+const MOMENTS = { since: "any", until: "any" } as const;
+
+/**
+ * The recent past of keys, by default their last hour. Like a list, each method sees the writes
+ * that were awaited, and goes on while shards split.
+ *
+ * Besides the errors of every call, the methods throw REVISION_COMPACTED or REVISION_FUTURE if the
+ * history lacks a moment, TIME_AMBIGUOUS for a time around a jump of the clocks, and CROSS_SHARD
+ * for a revision of keys that can be in different shards.
+ */
+export class History {
+  readonly #requests: Requests;
+
+  /** Takes a client or a collection. Keys don't include its prefix, and no others are reached. */
+  constructor(keys: KeyReader | { readonly raw: KeyReader }) {
+    checkArgument("client", { kind: "object", value: keys });
+    this.#requests = requestsOf("raw" in keys ? keys.raw : keys);
+  }
+
+  /**
+   * Iterates over the puts and deletes of a key, the newest first. With `revision`, it begins with
+   * the version that was current then.
+   *
+   * ```ts
+   * import { connect } from "@dkv/client";
+   * import { History } from "@dkv/client/history";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * await kv.put("color", "red");
+   * for await (const { revision, entry } of new History(kv).versions("color")) {
+   *   console.log(revision, entry?.text() ?? "deleted");
+   * }
+   * ```
+   */
+  async *versions(
+    key: Key,
+    options: CallOptions & { readonly revision?: number | undefined } = {},
+  ): AsyncGenerator<Version, void, undefined> {
+    checkBytes("key", key);
+    checkOptions(options, { ...CALL_OPTIONS, revision: "size" });
+    const { prefix } = this.#requests;
+    const request = { key: prefix.key(key), revision: options.revision ?? 0 };
+    const owner = this.#requests.ownerOf(request.key);
+    for (let more = true; more;) {
+      const page = await owner.call(HISTORY_VERSIONS, request, options);
+      for (const { revision, timeMs, entry } of page.versions) {
+        yield {
+          revision,
+          timeMs: timeMs || null,
+          entry: entry && prefix.entry(entry),
+        };
+        request.revision = revision - 1;
+      }
+      ({ more } = page);
+    }
+  }
+
+  /**
+   * Undoes what one write has done to some keys. `revision` is from the result of that write. It
+   * reverts the changes between the previous revision and that revision, so a key that has changed
+   * again stays as it is, and a second call changes nothing.
+   *
+   * ```ts
+   * import { connect } from "@dkv/client";
+   * import { History } from "@dkv/client/history";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * await kv.put("note/7", "Call Ann");
+   * const { revision } = await kv.delete("note/7");
+   * const { reverted } = await new History(kv).undo({ key: "note/7", revision });
+   * console.log(reverted); // 1
+   * ```
+   *
+   * @throws {TypeError} for the revision 0 of a delete that took several writes. Use `revert` with
+   *   a time instead.
+   * @throws {OutcomeUnknownError} if some keys may have been reverted. Call it again then.
+   */
+  async undo(
+    options: Target & CallOptions & { readonly revision: number },
+  ): Promise<UndoResult> {
+    const range = this.#checkedRange(options, { revision: "any" });
+    const { revision, timeoutMs, signal } = options;
+    checkArgument("revision", { kind: "count", value: revision });
+    // The revision 1 is the empty store, which no write has made.
+    const moments = { since: Math.max(1, revision - 1), until: revision };
+    const { visits } = await this.#plan(range, { ...options, ...moments });
+    return await new Reverter(this.#requests, { range, timeoutMs, signal }).run(
+      visits,
+    );
+  }
+
+  /**
+   * Compares keys at two moments. The result lists, counts and reverts the differences.
+   *
+   * ```ts
+   * import { connect } from "@dkv/client";
+   * import { History } from "@dkv/client/history";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const { revision } = await kv.put("price/pear", "2");
+   * await kv.put("price/pear", "200");
+   * const diff = await new History(kv).diff({ prefix: "price/", since: revision });
+   * for await (const { key, from, to } of diff.list()) console.log(key, from?.text(), to?.text());
+   * ```
+   */
+  async diff(options: DiffOptions): Promise<Diff> {
+    const range = this.#checkedRange(options, MOMENTS);
+    return new Diff(this.#requests, await this.#plan(range, options));
+  }
+
+  /**
+   * Gives keys the values and expiry times that they had at `since`, and deletes the keys that were
+   * created later. It makes new writes of up to 100 keys each, so a revert can be reverted. Indexes
+   * follow; queues, locks and the progress of migrations don't. A key that changes after `until`,
+   * or during the call, stays as it is. The result tells all that was left alone.
+   *
+   * ```ts
+   * import { connect } from "@dkv/client";
+   * import { History } from "@dkv/client/history";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const { revision } = await kv.put("price/plum", "3");
+   * await kv.delete({ prefix: "price/" });
+   * console.log(await new History(kv).revert({ prefix: "price/", since: revision }));
+   * ```
+   *
+   * @throws {OutcomeUnknownError} if some keys may have been reverted. Call it again, with the
+   *   start of the first call as `until`.
+   * @throws {DkvError} PERMISSION_DENIED unless the user may read and write the keys;
+   *   REVISION_INVALID if `since` is later than `until`.
+   */
+  async revert(options: DiffOptions & RevertOptions): Promise<RevertResult> {
+    const range = this.#checkedRange(options, {
+      ...MOMENTS,
+      ...REVERT_OPTIONS,
+    });
+    const { dryRun, onProgress, timeoutMs, signal } = options;
+    const diff = new Diff(this.#requests, await this.#plan(range, options));
+    return await diff.revert({ dryRun, onProgress, timeoutMs, signal });
+  }
+
+  /**
+   * Finds the last write to some keys, up to `until`; null if the history has none. Its revision is
+   * 0 if the keys can be in different shards.
+   */
+  async lastChange(
+    options: Target & CallOptions & Pick<DiffOptions, "until">,
+  ): Promise<WriteTime | null> {
+    const range = this.#checkedRange(options, { until: "any" });
+    const { until } = options;
+    if (until !== undefined) this.#checkMoment(until, range);
+    const changes = await this.#requests.across(
+      range,
+      options,
+      async (shard, left) => {
+        const { revision } = await locate(shard, { ...left, moment: until });
+        return await shard.endpoints.call(HISTORY_LAST_CHANGE, {
+          range,
+          revision,
+        }, left);
+      },
+    );
+    const [last] = changes.filter(({ revision }) => revision > 0).sort((a, b) =>
+      b.timeMs - a.timeMs
+    );
+    if (last === undefined) return null;
+    const revision = this.#hasOneRevision(range) ? last.revision : 0;
+    return { revision, timeMs: last.timeMs || null };
+  }
+
+  /** Returns the revision at which `get` and `list` show some keys as they were at a time. */
+  async revisionAt(time: Date, options: Target & CallOptions): Promise<number> {
+    const range = this.#checkedRange(options, {});
+    this.#checkMoment(time, range);
+    this.#requests.shards.checkShardKeys([range]);
+    const [located] = await this.#requests.across(
+      range,
+      options,
+      (shard, left) => locate(shard, { ...left, moment: time }),
+    );
+    return located!.revision;
+  }
+
+  /** True if one revision describes all these keys, whatever splits there are. @internal */
+  hasOneRevision(target: Target): boolean {
+    return this.#hasOneRevision(this.#checkedRange(target, {}));
+  }
+
+  /** The Unix times that the history of some keys covers; `oldestMs` is 0 if none. @internal */
+  async bounds(
+    options: Target & CallOptions,
+  ): Promise<{ oldestMs: number; nowMs: number }> {
+    const all = await this.#requests.across(
+      this.#checkedRange(options, {}),
+      options,
+      locate,
+    );
+    const oldestMs = Math.max(...all.map((shard) => shard.oldestMs));
+    return { oldestMs, nowMs: all[0]!.nowMs };
+  }
+
+  /** How many keys have changed in each of the equal parts of a period. @internal */
+  async density(
+    period: { fromMs: number; untilMs: number },
+    options: Target & CallOptions,
+  ): Promise<readonly number[]> {
+    const range = this.#checkedRange(options, {});
+    const all = await this.#requests.across(
+      range,
+      options,
+      ({ endpoints }, left) =>
+        endpoints.call(HISTORY_DENSITY, { ...period, range }, left),
+    );
+    return all.map(({ keys }) => keys).reduce((a, b) =>
+      a.map((keys, at) => keys + b[at]!)
+    );
+  }
+
+  /**
+   * Fixes the periods of all shards before any work. A period that ended only when its shard's turn
+   * came would include the writes that programs have made meanwhile, and a revert would undo them.
+   * Also, if the history of any shard lacks a time, a revert fails before it has changed anything.
+   */
+  async #plan(
+    range: api.Range,
+    { since, until, timeoutMs, signal }: DiffOptions,
+  ): Promise<DiffPlan> {
+    this.#checkMoment(since, range);
+    if (until !== undefined) this.#checkMoment(until, range);
+    const planIn = async (shard: Shard, left: CallOptions) => {
+      const fromRevision = typeof since === "number"
+        ? since
+        : (await locate(shard, { ...left, moment: since })).revision;
+      const { revision: toRevision, nowMs } = await locate(shard, {
+        ...left,
+        moment: until,
+      });
+      return {
+        shard,
+        nowMs,
+        progress: { fromRevision, toRevision, rest: range },
+      };
+    };
+    const visits = await this.#requests.across(
+      range,
+      { timeoutMs, signal },
+      planIn,
+    );
+    return { range, visits, nowMs: visits[0]!.nowMs };
+  }
+
+  /** Checks options with a target and with `others`, and returns the keys with their prefix. */
+  #checkedRange(options: Target, others: Kinds): api.Range {
+    checkOptions(options, { ...TARGET, ...CALL_OPTIONS, ...others });
+    checkTarget(options);
+    const { prefix } = this.#requests;
+    return "key" in options
+      ? rangeOf(prefix.key(options.key))
+      : prefix.range(options);
+  }
+
+  #checkMoment(moment: Moment, range: api.Range): void {
+    if (moment instanceof Date && !Number.isNaN(moment.getTime())) return;
+    if (!Number.isSafeInteger(moment) || Number(moment) < 1) {
+      throw new TypeError(
+        `A moment must be a valid Date or a revision from 1 on, not ${
+          describe(moment)
+        }`,
+      );
+    }
+    if (this.#hasOneRevision(range)) return;
+    throw new DkvError(
+      "CROSS_SHARD",
+      `Each shard has its own revisions, so revision ${moment} needs keys in one shard`,
+      { advice: "pass a Date, or select a key or a prefix such as ann/" },
+    );
+  }
+
+  #hasOneRevision(range: api.Range): boolean {
+    return this.#requests.shards.hashOf(range) !== null;
+  }
+}
+
+/**
+ * Finds the revision of a moment in a shard, by default of the present. Even a revision takes a
+ * call, which a shard refuses if it has split: the revision may be from one of its successors.
+ */
+async function locate(
+  { endpoints }: Shard,
+  { moment, ...limits }: CallOptions & { moment?: Moment | undefined },
+): Promise<api.LocateResponse> {
+  // For the node, the time 0 means now.
+  const timeMs = moment instanceof Date ? Math.max(1, moment.getTime()) : 0;
+  const located = await endpoints.call(HISTORY_LOCATE, { timeMs }, limits);
+  return typeof moment === "number"
+    ? { ...located, revision: moment }
+    : located;
+}

@@ -1,0 +1,152 @@
+/**
+ * The differences between two moments, for {@linkcode History.diff}.
+ *
+ * @module
+ */
+
+import type * as api from "../../proto/generated/kvstore_client.ts";
+import { CALL_OPTIONS, type CallOptions, checkOptions } from "../arguments.ts";
+import { type LeftOut, leftOutOfRevert } from "../left_out.ts";
+import { list, type ListOptions, merge } from "../list.ts";
+import type { Requests } from "../requests.ts";
+import type { Entry } from "../result.ts";
+import { type ShardVisit, ShardWalk } from "../shard_walk.ts";
+import { type Period, readPage, turnPage } from "./period.ts";
+import {
+  REVERT_OPTIONS,
+  Reverter,
+  type RevertOptions,
+  type UndoResult,
+} from "./reverter.ts";
+
+/** A key whose value, lease or expiry differs between two moments. */
+export interface Difference {
+  /** What has happened to the key. */
+  readonly type: "created" | "changed" | "deleted";
+  /** The key as text. */
+  readonly key: string;
+  /** The key as bytes. */
+  readonly keyBytes: Uint8Array;
+  /** The entry at the first moment; null if the key was created later. */
+  readonly from: Entry | null;
+  /** The entry at the second moment; null if the key was deleted. */
+  readonly to: Entry | null;
+  /** False if a revert skips the key: it has a lease, its old TTL has ended, or it is too large. */
+  readonly mayRevert: boolean;
+}
+
+/** What a revert has done, and what it hasn't. */
+export interface RevertResult extends UndoResult {
+  /** The queues and named migrations among these keys. A revert never changes them. */
+  readonly leftOut: readonly LeftOut[];
+}
+
+/** The keys of a diff, with the prefix of its client, and its period in each shard. @internal */
+export interface DiffPlan {
+  readonly range: api.Range;
+  readonly visits: readonly ShardVisit<Period>[];
+  /** The cluster's Unix time when the plan was made. */
+  readonly nowMs: number;
+}
+
+/**
+ * The differences between two fixed moments. Later writes don't change them, so `revert` undoes no
+ * more than `list` has shown. Each method reads one page at a time, with the timeout for each page,
+ * and throws REVISION_COMPACTED once the history no longer has the first moment.
+ */
+export class Diff {
+  readonly #requests: Requests;
+  readonly #plan: DiffPlan;
+
+  /** @internal */
+  constructor(requests: Requests, plan: DiffPlan) {
+    this.#requests = requests;
+    this.#plan = plan;
+  }
+
+  /** The cluster's Unix time when the diff was made. @internal */
+  get madeAtMs(): number {
+    return this.#plan.nowMs;
+  }
+
+  /** True if the first moment is after the second, which a revert refuses. @internal */
+  get isBackward(): boolean {
+    return this.#plan.visits.some(({ progress }) =>
+      progress.fromRevision > progress.toRevision
+    );
+  }
+
+  /** Iterates over the differences in key order, one shard after the other. */
+  async *list(
+    options: CallOptions = {},
+  ): AsyncGenerator<Difference, void, undefined> {
+    checkOptions(options, CALL_OPTIONS);
+    const { prefix } = this.#requests;
+    for await (const { differences } of this.#pages(options)) {
+      for (const { mayRevert, ...entries } of differences) {
+        const from = entries.from && prefix.entry(entries.from);
+        const to = entries.to && prefix.entry(entries.to);
+        const { key, keyBytes } = (from ?? to)!;
+        const type = from === null
+          ? "created"
+          : to === null
+          ? "deleted"
+          : "changed";
+        yield { type, key, keyBytes, from, to, mayRevert };
+      }
+    }
+  }
+
+  /** Counts the differences of each type, without fetching their values. */
+  async count(
+    options: CallOptions = {},
+  ): Promise<Record<Difference["type"], number>> {
+    checkOptions(options, CALL_OPTIONS);
+    const sums = { created: 0, changed: 0, deleted: 0 };
+    for await (const page of this.#pages({ ...options, countOnly: true })) {
+      sums.created += page.created;
+      sums.changed += page.changed;
+      sums.deleted += page.deleted;
+    }
+    return sums;
+  }
+
+  /** Undoes these differences, as {@linkcode History.revert} describes. It can be repeated. */
+  async revert(options: RevertOptions = {}): Promise<RevertResult> {
+    checkOptions(options, REVERT_OPTIONS);
+    const { range, visits } = this.#plan;
+    // This comes first, so that nothing can fail after the last write.
+    const leftOut = await leftOutOfRevert(this.#requests, {
+      ...options,
+      range,
+    });
+    const reverter = new Reverter(this.#requests, { ...options, range });
+    return { ...await reverter.run(visits), leftOut };
+  }
+
+  /** Lists all the selected keys as they were at the first moment. @internal */
+  entriesBefore(
+    options: Pick<ListOptions, "limit" | "keysOnly" | "signal">,
+  ): AsyncGenerator<Entry, void, undefined> {
+    const { range, visits } = this.#plan;
+    const scan = { ...options, range, prefix: this.#requests.prefix };
+    // A shard that has split still shows its earlier revisions.
+    const lists = visits.map(({ shard, progress }) =>
+      list(shard.endpoints, { ...scan, revision: progress.fromRevision })
+    );
+    return merge(lists, options);
+  }
+
+  #pages(
+    options: CallOptions & { countOnly?: boolean },
+  ): AsyncIterable<api.DiffResponse> {
+    const walk = new ShardWalk(this.#requests.shards, this.#plan);
+    return walk.inTurn(options, async function* (visit) {
+      while (visit.progress.rest !== null) {
+        const page = await readPage(visit, options);
+        turnPage(visit.progress, page.next);
+        yield page;
+      }
+    });
+  }
+}

@@ -1,0 +1,183 @@
+/**
+ * Runs one revert. One call of the method `Revert` undoes one page of keys. If an index refuses a
+ * page, its keys are reverted in smaller transactions, or at the end (`base/refused_writes.ts`).
+ *
+ * @module
+ */
+
+import { DkvError, OutcomeUnknownError } from "../../base/errors.ts";
+import { fromLatin1, textOfKey, toLatin1 } from "../../base/latin1.ts";
+import {
+  mayAcceptPart,
+  writeAccepted,
+  writeRefused,
+} from "../../base/refused_writes.ts";
+import { counted } from "../../base/text.ts";
+import type * as api from "../../proto/generated/kvstore_client.ts";
+import { HISTORY_REVERT } from "../../proto/generated/kvstore_client.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  type OptionKinds,
+} from "../arguments.ts";
+import type { Requests } from "../requests.ts";
+import { type ShardVisit, ShardWalk } from "../shard_walk.ts";
+import { type Period, readPage, turnPage } from "./period.ts";
+
+/** Options of a revert. The timeout applies to each of its calls. */
+export interface RevertOptions extends CallOptions {
+  /** Only count what would happen. That doesn't find the keys that an index would refuse. */
+  readonly dryRun?: boolean | undefined;
+  /** Gets the number of keys that have been reverted so far, after each batch. */
+  readonly onProgress?: ((reverted: number) => void) | undefined;
+}
+
+/** A key that keeps its present state, because an index doesn't accept its old value. */
+export interface RefusedKey {
+  /** The key as text. */
+  readonly key: string;
+  /** The key as bytes. */
+  readonly keyBytes: Uint8Array;
+  /** The reason, such as UNIQUE_VIOLATION. */
+  readonly error: DkvError;
+}
+
+/** What became of the keys that had changed. A key that is as it was already counts nowhere. */
+export interface UndoResult {
+  /** How many keys have their old state back. */
+  readonly reverted: number;
+  /** How many keys were left alone, because they have changed again since. */
+  readonly conflicts: number;
+  /** How many keys were left alone because of a lease, a TTL that has ended, or their size. */
+  readonly skipped: number;
+  /** The keys that were left alone because of an index. */
+  readonly refused: readonly RefusedKey[];
+}
+
+/** @internal */
+export const REVERT_OPTIONS = {
+  ...CALL_OPTIONS,
+  dryRun: "boolean",
+  onProgress: "callback",
+} as const satisfies OptionKinds<RevertOptions>;
+
+/** A revert holds only one page in memory, and at most this many keys that indexes have refused. */
+const REFUSED_KEYS_MAX = 100_000;
+
+interface Progress extends Period {
+  /** The keys that an index has refused, as latin1. They are tried again after the last page. */
+  readonly postponed: Set<string>;
+}
+
+/** @internal */
+export class Reverter {
+  readonly #requests: Requests;
+  readonly #range: api.Range;
+  readonly #options: RevertOptions;
+  readonly #counts = { reverted: 0, conflicts: 0, skipped: 0 };
+  readonly #refused: RefusedKey[] = [];
+
+  constructor(
+    requests: Requests,
+    { range, ...options }: RevertOptions & { range: api.Range },
+  ) {
+    this.#requests = requests;
+    this.#range = range;
+    this.#options = options;
+  }
+
+  /** Reverts one shard after the other. */
+  async run(periods: readonly ShardVisit<Period>[]): Promise<UndoResult> {
+    const visits = periods.map(({ shard, progress }) => (
+      { shard, progress: { ...progress, postponed: new Set<string>() } }
+    ));
+    const walk = new ShardWalk(this.#requests.shards, {
+      range: this.#range,
+      visits,
+    });
+    const refusals = walk.inTurn(
+      this.#options,
+      (visit) => this.#revertShard(visit),
+    );
+    try {
+      for await (const refusal of refusals) this.#refused.push(refusal);
+    } catch (error) {
+      const { reverted } = this.#counts;
+      if (reverted === 0 || this.#options.dryRun) throw error;
+      const known = `The revert has stopped after at least ${
+        counted(reverted, "key")
+      }`;
+      throw new OutcomeUnknownError(error, known);
+    }
+    return { ...this.#counts, refused: this.#refused };
+  }
+
+  /** Yields the keys that indexes refuse in any order. */
+  async *#revertShard(visit: ShardVisit<Progress>): AsyncGenerator<RefusedKey> {
+    const { shards, prefix } = this.#requests;
+    const { shard, progress } = visit;
+    while (progress.rest !== null) {
+      turnPage(progress, await this.#revertPage(visit));
+    }
+    // After a split, some postponed keys belong to the other successor.
+    const own = [...progress.postponed]
+      .filter((key) => shards.has(shard, shards.hashOf(fromLatin1(key))!));
+    const refused = await writeRefused(
+      own,
+      (keys) => this.#revertKeys(visit, keys),
+    );
+    progress.postponed.clear();
+    for (const [key, error] of refused) {
+      const keyBytes = prefix.strip(fromLatin1(key));
+      yield { key: textOfKey(toLatin1(keyBytes)), keyBytes, error };
+    }
+  }
+
+  /** Returns where the next page begins. */
+  async #revertPage(visit: ShardVisit<Progress>): Promise<Uint8Array> {
+    const { rest, postponed } = visit.progress;
+    try {
+      return (await this.#send(visit, { range: rest })).next;
+    } catch (error) {
+      if (!mayAcceptPart(error)) throw error;
+    }
+    const { differences, next } = await readPage(visit, this.#options);
+    const keys = differences.map(({ from, to }) => toLatin1((from ?? to)!.key));
+    const refused = await writeAccepted(
+      keys,
+      (some) => this.#revertKeys(visit, some),
+    );
+    for (const key of refused) postponed.add(key);
+    if (postponed.size + this.#refused.length <= REFUSED_KEYS_MAX) return next;
+    throw new DkvError(
+      "TOO_MANY_OPERATIONS",
+      `Indexes have refused the old values of more than ${REFUSED_KEYS_MAX} keys`,
+      {
+        advice: "drop the index, repeat the revert, and create the index again",
+      },
+    );
+  }
+
+  async #revertKeys(
+    visit: ShardVisit<Progress>,
+    keys: readonly string[],
+  ): Promise<void> {
+    await this.#send(visit, { range: this.#range, keys: keys.map(fromLatin1) });
+    for (const key of keys) visit.progress.postponed.delete(key);
+  }
+
+  async #send(
+    { shard, progress: { fromRevision, toRevision } }: ShardVisit<Progress>,
+    keys: Pick<api.RevertRequest, "range" | "keys">,
+  ): Promise<api.RevertResponse> {
+    const { dryRun, onProgress, ...limits } = this.#options;
+    const request = { ...keys, fromRevision, toRevision, dryRun };
+    const call = { ...limits, write: !dryRun };
+    const response = await shard.endpoints.call(HISTORY_REVERT, request, call);
+    this.#counts.reverted += response.reverted;
+    this.#counts.conflicts += response.conflicts;
+    this.#counts.skipped += response.skipped;
+    onProgress?.(this.#counts.reverted);
+    return response;
+  }
+}

@@ -1,0 +1,102 @@
+/** `split_slow_test.ts` has the history during splits. */
+
+import { assertEquals, assertRejects } from "@std/assert";
+import { History } from "../../client/history.ts";
+import {
+  clientSteps,
+  create,
+  inEachKind,
+  keysOf,
+  passedMoment,
+  rejectsWith,
+} from "./helpers.ts";
+
+const NOTHING = { reverted: 0, conflicts: 0, skipped: 0, refused: [] };
+
+clientSteps("history", {
+  "a tenant sees and reverts only its own keys": inEachKind(async (kv) => {
+    const ann = kv.tenants.of("ann");
+    const history = new History(ann);
+    await Promise.all([kv.put("bob/a", "1"), ann.put("a", "1")]);
+    const since = await passedMoment(kv);
+    await kv.delete({ prefix: "" });
+    const { revision } = await ann.put("b", "2");
+    assertEquals(
+      (await history.lastChange({ prefix: "" }))?.revision,
+      revision,
+    );
+    const diff = await history.diff({ range: {}, since });
+    await ann.put("later", "");
+    assertEquals(
+      await Array.fromAsync(diff.list(), ({ type, key }) => `${type} ${key}`),
+      ["deleted a", "created b"],
+    );
+    assertEquals(await diff.count(), { created: 1, changed: 0, deleted: 1 });
+    for (const dryRun of [true, false]) {
+      assertEquals(await diff.revert({ dryRun }), {
+        ...NOTHING,
+        reverted: 2,
+        leftOut: [],
+      });
+    }
+    assertEquals(await keysOf(kv, ""), ["ann/a", "ann/later"]);
+    assertEquals(
+      await Array.fromAsync(history.versions("a"), ({ entry }) => entry?.key),
+      ["a", undefined, "a"],
+    );
+  }),
+
+  async "an undo spares later writes, and reports a duplicate"(kv) {
+    const users = kv.collection("user/");
+    await kv.indexes.create({ prefix: "user/", name: "email", unique: true });
+    await users.put("ann", { email: "a" });
+    const { revision } = await users.delete("ann");
+    const undo = () => new History(users).undo({ key: "ann", revision });
+    await users.put("bob", { email: "a" });
+    assertEquals(
+      (await undo()).refused.map(({ key, error }) => [key, error.code]),
+      [["ann", "UNIQUE_VIOLATION"]],
+    );
+    await users.delete("bob");
+    assertEquals(await undo(), { ...NOTHING, reverted: 1 });
+    assertEquals(await undo(), NOTHING);
+    await users.put("ann", { email: "b" });
+    assertEquals(await undo(), { ...NOTHING, conflicts: 1 });
+  },
+
+  "a revert names the queues and migrations that it leaves out": inEachKind(
+    async (kv) => {
+      const fares = kv.collection<number>("bus/");
+      const { revision: since } = await fares.put("OSL", 2);
+      await fares.migrate((euros) => 10 * euros, { name: "cents" });
+      await kv.prefix("bus/").queue("mail").enqueue("");
+      const { leftOut } = await new History(fares).revert({
+        prefix: "",
+        since,
+      });
+      assertEquals(leftOut.map(({ kind }) => kind), ["queues", "migrations"]);
+      assertEquals(await fares.get("OSL"), 2);
+    },
+  ),
+
+  async "unclear keys and moments are refused"(_, cluster) {
+    await using kv = await create(cluster, "unclear", { shards: 1 });
+    const history = new History(kv);
+    await rejectsWith("CROSS_SHARD", history.revert({ prefix: "", since: 1 }));
+    await rejectsWith(
+      "REVISION_FUTURE",
+      history.revert({ key: "a", since: Date.now() }),
+    );
+    await assertRejects(
+      () => history.undo({ key: "a", revision: 0 }),
+      TypeError,
+    );
+    const wrong = [{ since: 1 }, { key: "a" }, { key: undefined, since: 1 }, {
+      key: "a",
+      since: new Date(NaN),
+    }];
+    for (const options of wrong) {
+      await assertRejects(() => history.revert(options as never), TypeError);
+    }
+  },
+});
