@@ -4133,3 +4133,4 @@ export function writeDrainNode(writer: pb.Writer, message: DrainNode): void {
     writer.boolean(2, message.isDraining);
   }
 }
+

@@ -1327,97 +1327,97 @@ export function readOperationResult(reader: pb.Reader): OperationResult {
     switch (tag) {
       case 10: {
         const outer = reader.enter();
-        $result = readOperationResult_put(reader);
+        $result = readPutResponseInOneof(reader, "put");
         reader.leave(outer);
         break;
       }
       case 18: {
         const outer = reader.enter();
-        $result = readOperationResult_get(reader);
+        $result = readGetResponseInOneof(reader, "get");
         reader.leave(outer);
         break;
       }
       case 26: {
         const outer = reader.enter();
-        $result = readOperationResult_delete(reader);
+        $result = readDeleteResponseInOneof(reader, "delete");
         reader.leave(outer);
         break;
       }
       case 34: {
         const outer = reader.enter();
-        $result = readOperationResult_list(reader);
+        $result = readListResponseInOneof(reader, "list");
         reader.leave(outer);
         break;
       }
       case 42: {
         const outer = reader.enter();
-        $result = readOperationResult_modify(reader);
+        $result = readModifyResponseInOneof(reader, "modify");
         reader.leave(outer);
         break;
       }
       case 50: {
         const outer = reader.enter();
-        $result = readOperationResult_range(reader);
+        $result = readRangeResponseInOneof(reader, "range");
         reader.leave(outer);
         break;
       }
       case 58: {
         const outer = reader.enter();
-        $result = readOperationResult_transact(reader);
+        $result = readTransactResponseInOneof(reader, "transact");
         reader.leave(outer);
         break;
       }
       case 66: {
         const outer = reader.enter();
-        $result = readOperationResult_rename(reader);
+        $result = readRenameResponseInOneof(reader, "rename");
         reader.leave(outer);
         break;
       }
       case 74: {
         const outer = reader.enter();
-        $result = readOperationResult_enqueue(reader);
+        $result = readEnqueueResponseInOneof(reader, "enqueue");
         reader.leave(outer);
         break;
       }
       case 82: {
         const outer = reader.enter();
-        $result = readOperationResult_finish(reader);
+        $result = readQueueChangeResponseInOneof(reader, "finish");
         reader.leave(outer);
         break;
       }
       case 90: {
         const outer = reader.enter();
-        $result = readOperationResult_changeMessages(reader);
+        $result = readQueueChangeResponseInOneof(reader, "changeMessages");
         reader.leave(outer);
         break;
       }
       case 98: {
         const outer = reader.enter();
-        $result = readOperationResult_stopListening(reader);
+        $result = readQueueChangeResponseInOneof(reader, "stopListening");
         reader.leave(outer);
         break;
       }
       case 106: {
         const outer = reader.enter();
-        $result = readOperationResult_schedule(reader);
+        $result = readQueueChangeResponseInOneof(reader, "schedule");
         reader.leave(outer);
         break;
       }
       case 114: {
         const outer = reader.enter();
-        $result = readOperationResult_query(reader);
+        $result = readQueryResponseInOneof(reader, "query");
         reader.leave(outer);
         break;
       }
       case 122: {
         const outer = reader.enter();
-        $result = readOperationResult_report(reader);
+        $result = readQueueChangeResponseInOneof(reader, "report");
         reader.leave(outer);
         break;
       }
       case 130: {
         const outer = reader.enter();
-        $result = readOperationResult_configureQueue(reader);
+        $result = readQueueChangeResponseInOneof(reader, "configureQueue");
         reader.leave(outer);
         break;
       }
@@ -1426,446 +1426,6 @@ export function readOperationResult(reader: pb.Reader): OperationResult {
   }
   if ($result === null) throw reader.malformed("OperationResult is empty, or has an unknown result");
   return $result;
-}
-
-function readOperationResult_put(reader: pb.Reader) {
-  let $header: PutResponse["header"] | null = null;
-  let $revision: PutResponse["revision"] = 0;
-  let $version: PutResponse["version"] = 0;
-  let $previous: PutResponse["previous"] | null = null;
-  let $createRevision: PutResponse["createRevision"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 24: {
-        $version = reader.int64("version");
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $previous = readEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 40: {
-        $createRevision = reader.int64("createRevision");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { type: "put" as const, header: $header, revision: $revision, version: $version, previous: $previous, createRevision: $createRevision };
-}
-
-function readOperationResult_get(reader: pb.Reader) {
-  let $header: GetResponse["header"] | null = null;
-  let $entry: GetResponse["entry"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $entry = readEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "get" as const, header: $header, entry: $entry };
-}
-
-function readOperationResult_delete(reader: pb.Reader) {
-  let $header: DeleteResponse["header"] | null = null;
-  let $revision: DeleteResponse["revision"] = 0;
-  let $deleted: DeleteResponse["deleted"] = 0;
-  const $previous: DeleteResponse["previous"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 24: {
-        $deleted = reader.int64("deleted");
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        reader.countElement($previous);
-        $previous.push(readEntry(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "delete" as const, header: $header, revision: $revision, deleted: $deleted, previous: $previous };
-}
-
-function readOperationResult_list(reader: pb.Reader) {
-  let $header: ListResponse["header"] | null = null;
-  let $revision: ListResponse["revision"] = 0;
-  const $entries: ListResponse["entries"][number][] = [];
-  let $more: ListResponse["more"] = false;
-  let $hiddenUntilMs: ListResponse["hiddenUntilMs"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($entries);
-        $entries.push(readEntry(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 32: {
-        $more = reader.bool();
-        break;
-      }
-      case 40: {
-        $hiddenUntilMs = reader.int64("hiddenUntilMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { type: "list" as const, header: $header, revision: $revision, entries: $entries, more: $more, hiddenUntilMs: $hiddenUntilMs };
-}
-
-function readOperationResult_modify(reader: pb.Reader) {
-  let $header: ModifyResponse["header"] | null = null;
-  let $revision: ModifyResponse["revision"] = 0;
-  let $version: ModifyResponse["version"] = 0;
-  let $value: ModifyResponse["value"] = "";
-  let $previous: ModifyResponse["previous"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 24: {
-        $version = reader.int64("version");
-        break;
-      }
-      case 34: {
-        $value = reader.latin1();
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        $previous = readEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { type: "modify" as const, header: $header, revision: $revision, version: $version, value: $value, previous: $previous };
-}
-
-function readOperationResult_range(reader: pb.Reader) {
-  let $revision: RangeResponse["revision"] = 0;
-  const $entries: RangeResponse["entries"][number][] = [];
-  let $more: RangeResponse["more"] = false;
-  let $count: RangeResponse["count"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 16: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($entries);
-        $entries.push(readEntry(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 32: {
-        $more = reader.bool();
-        break;
-      }
-      case 40: {
-        $count = reader.int64("count");
-        break;
-      }
-      default: reader.skipUnknown(tag, [2, 3, 4, 5]);
-    }
-  }
-  return { type: "range" as const, revision: $revision, entries: $entries, more: $more, count: $count };
-}
-
-function readOperationResult_transact(reader: pb.Reader) {
-  let $header: TransactResponse["header"] | null = null;
-  let $revision: TransactResponse["revision"] = 0;
-  let $succeeded: TransactResponse["succeeded"] = false;
-  const $results: TransactResponse["results"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 24: {
-        $succeeded = reader.bool();
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        reader.countElement($results);
-        $results.push(readOperationResult(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "transact" as const, header: $header, revision: $revision, succeeded: $succeeded, results: $results };
-}
-
-function readOperationResult_rename(reader: pb.Reader) {
-  let $revision: RenameResponse["revision"] = 0;
-  let $version: RenameResponse["version"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 16: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 24: {
-        $version = reader.int64("version");
-        break;
-      }
-      default: reader.skipUnknown(tag, [2, 3]);
-    }
-  }
-  return { type: "rename" as const, revision: $revision, version: $version };
-}
-
-function readOperationResult_enqueue(reader: pb.Reader) {
-  let $id: EnqueueResponse["id"] = "";
-  let $isNew: EnqueueResponse["isNew"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $id = reader.string();
-        break;
-      }
-      case 16: {
-        $isNew = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "enqueue" as const, id: $id, isNew: $isNew };
-}
-
-function readOperationResult_finish(reader: pb.Reader) {
-  let $count: QueueChangeResponse["count"] = 0;
-  let $next: QueueChangeResponse["next"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $count = reader.int64("count");
-        break;
-      }
-      case 18: {
-        $next = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "finish" as const, count: $count, next: $next };
-}
-
-function readOperationResult_changeMessages(reader: pb.Reader) {
-  let $count: QueueChangeResponse["count"] = 0;
-  let $next: QueueChangeResponse["next"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $count = reader.int64("count");
-        break;
-      }
-      case 18: {
-        $next = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "changeMessages" as const, count: $count, next: $next };
-}
-
-function readOperationResult_stopListening(reader: pb.Reader) {
-  let $count: QueueChangeResponse["count"] = 0;
-  let $next: QueueChangeResponse["next"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $count = reader.int64("count");
-        break;
-      }
-      case 18: {
-        $next = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "stopListening" as const, count: $count, next: $next };
-}
-
-function readOperationResult_schedule(reader: pb.Reader) {
-  let $count: QueueChangeResponse["count"] = 0;
-  let $next: QueueChangeResponse["next"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $count = reader.int64("count");
-        break;
-      }
-      case 18: {
-        $next = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "schedule" as const, count: $count, next: $next };
-}
-
-function readOperationResult_query(reader: pb.Reader) {
-  let $header: QueryResponse["header"] | null = null;
-  let $revision: QueryResponse["revision"] = 0;
-  const $entries: QueryResponse["entries"][number][] = [];
-  const $positions: QueryResponse["positions"][number][] = [];
-  let $more: QueryResponse["more"] = false;
-  let $count: QueryResponse["count"] = 0;
-  let $hiddenUntilMs: QueryResponse["hiddenUntilMs"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($entries);
-        $entries.push(readEntry(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        reader.countElement($positions);
-        $positions.push(reader.latin1());
-        break;
-      }
-      case 40: {
-        $more = reader.bool();
-        break;
-      }
-      case 48: {
-        $count = reader.int64("count");
-        break;
-      }
-      case 56: {
-        $hiddenUntilMs = reader.int64("hiddenUntilMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
-    }
-  }
-  return { type: "query" as const, header: $header, revision: $revision, entries: $entries, positions: $positions, more: $more, count: $count, hiddenUntilMs: $hiddenUntilMs };
-}
-
-function readOperationResult_report(reader: pb.Reader) {
-  let $count: QueueChangeResponse["count"] = 0;
-  let $next: QueueChangeResponse["next"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $count = reader.int64("count");
-        break;
-      }
-      case 18: {
-        $next = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "report" as const, count: $count, next: $next };
-}
-
-function readOperationResult_configureQueue(reader: pb.Reader) {
-  let $count: QueueChangeResponse["count"] = 0;
-  let $next: QueueChangeResponse["next"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $count = reader.int64("count");
-        break;
-      }
-      case 18: {
-        $next = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "configureQueue" as const, count: $count, next: $next };
 }
 
 export interface TransactRequest {
@@ -2147,25 +1707,25 @@ export function readWatchResponse(reader: pb.Reader): WatchResponse {
       }
       case 26: {
         const outer = reader.enter();
-        $response = readWatchResponse_created(reader);
+        $response = readWatchCreatedInOneof(reader, "created");
         reader.leave(outer);
         break;
       }
       case 34: {
         const outer = reader.enter();
-        $response = readWatchResponse_events(reader);
+        $response = readWatchEventsInOneof(reader, "events");
         reader.leave(outer);
         break;
       }
       case 42: {
         const outer = reader.enter();
-        $response = readWatchResponse_cancelled(reader);
+        $response = readWatchCancelledInOneof(reader, "cancelled");
         reader.leave(outer);
         break;
       }
       case 50: {
         const outer = reader.enter();
-        $response = readWatchResponse_confirmed(reader);
+        $response = readWatchConfirmedInOneof(reader, "confirmed");
         reader.leave(outer);
         break;
       }
@@ -2174,87 +1734,6 @@ export function readWatchResponse(reader: pb.Reader): WatchResponse {
   }
   $header ??= reader.absent(readHeader);
   return { header: $header, watchId: $watchId, response: $response };
-}
-
-function readWatchResponse_created(reader: pb.Reader) {
-  let $fromRevision: WatchCreated["fromRevision"] = 0;
-  let $clusterId: WatchCreated["clusterId"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $fromRevision = reader.int64("fromRevision");
-        break;
-      }
-      case 18: {
-        $clusterId = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "created" as const, fromRevision: $fromRevision, clusterId: $clusterId };
-}
-
-function readWatchResponse_events(reader: pb.Reader) {
-  const $events: WatchEvents["events"][number][] = [];
-  let $throughRevision: WatchEvents["throughRevision"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($events);
-        $events.push(readEvent(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $throughRevision = reader.int64("throughRevision");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "events" as const, events: $events, throughRevision: $throughRevision };
-}
-
-function readWatchResponse_cancelled(reader: pb.Reader) {
-  let $error: WatchCancelled["error"] | null = null;
-  let $compactRevision: WatchCancelled["compactRevision"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $error = readError(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $compactRevision = reader.int64("compactRevision");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "cancelled" as const, error: $error, compactRevision: $compactRevision };
-}
-
-function readWatchResponse_confirmed(reader: pb.Reader) {
-  let $isCurrent: WatchConfirmed["isCurrent"] = false;
-  let $wallMs: WatchConfirmed["wallMs"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $isCurrent = reader.bool();
-        break;
-      }
-      case 16: {
-        $wallMs = reader.int64("wallMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "confirmed" as const, isCurrent: $isCurrent, wallMs: $wallMs };
 }
 
 /** The first response of every watch that could be created. */
@@ -6144,5 +5623,431 @@ export interface DrainNode {
   readonly node: string;
   /** False: the node can get replicas again. */
   readonly isDraining: boolean;
+}
+
+function readPutResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $header: PutResponse["header"] | null = null;
+  let $revision: PutResponse["revision"] = 0;
+  let $version: PutResponse["version"] = 0;
+  let $previous: PutResponse["previous"] | null = null;
+  let $createRevision: PutResponse["createRevision"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.int64("revision");
+        break;
+      }
+      case 24: {
+        $version = reader.int64("version");
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        $previous = readEntry(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 40: {
+        $createRevision = reader.int64("createRevision");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { type, header: $header, revision: $revision, version: $version, previous: $previous, createRevision: $createRevision };
+}
+
+function readGetResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $header: GetResponse["header"] | null = null;
+  let $entry: GetResponse["entry"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $entry = readEntry(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, header: $header, entry: $entry };
+}
+
+function readDeleteResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $header: DeleteResponse["header"] | null = null;
+  let $revision: DeleteResponse["revision"] = 0;
+  let $deleted: DeleteResponse["deleted"] = 0;
+  const $previous: DeleteResponse["previous"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.int64("revision");
+        break;
+      }
+      case 24: {
+        $deleted = reader.int64("deleted");
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        reader.countElement($previous);
+        $previous.push(readEntry(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type, header: $header, revision: $revision, deleted: $deleted, previous: $previous };
+}
+
+function readListResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $header: ListResponse["header"] | null = null;
+  let $revision: ListResponse["revision"] = 0;
+  const $entries: ListResponse["entries"][number][] = [];
+  let $more: ListResponse["more"] = false;
+  let $hiddenUntilMs: ListResponse["hiddenUntilMs"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.int64("revision");
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        reader.countElement($entries);
+        $entries.push(readEntry(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 32: {
+        $more = reader.bool();
+        break;
+      }
+      case 40: {
+        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { type, header: $header, revision: $revision, entries: $entries, more: $more, hiddenUntilMs: $hiddenUntilMs };
+}
+
+function readModifyResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $header: ModifyResponse["header"] | null = null;
+  let $revision: ModifyResponse["revision"] = 0;
+  let $version: ModifyResponse["version"] = 0;
+  let $value: ModifyResponse["value"] = "";
+  let $previous: ModifyResponse["previous"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.int64("revision");
+        break;
+      }
+      case 24: {
+        $version = reader.int64("version");
+        break;
+      }
+      case 34: {
+        $value = reader.latin1();
+        break;
+      }
+      case 42: {
+        const outer = reader.enter();
+        $previous = readEntry(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { type, header: $header, revision: $revision, version: $version, value: $value, previous: $previous };
+}
+
+function readRangeResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $revision: RangeResponse["revision"] = 0;
+  const $entries: RangeResponse["entries"][number][] = [];
+  let $more: RangeResponse["more"] = false;
+  let $count: RangeResponse["count"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 16: {
+        $revision = reader.int64("revision");
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        reader.countElement($entries);
+        $entries.push(readEntry(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 32: {
+        $more = reader.bool();
+        break;
+      }
+      case 40: {
+        $count = reader.int64("count");
+        break;
+      }
+      default: reader.skipUnknown(tag, [2, 3, 4, 5]);
+    }
+  }
+  return { type, revision: $revision, entries: $entries, more: $more, count: $count };
+}
+
+function readTransactResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $header: TransactResponse["header"] | null = null;
+  let $revision: TransactResponse["revision"] = 0;
+  let $succeeded: TransactResponse["succeeded"] = false;
+  const $results: TransactResponse["results"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.int64("revision");
+        break;
+      }
+      case 24: {
+        $succeeded = reader.bool();
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        reader.countElement($results);
+        $results.push(readOperationResult(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type, header: $header, revision: $revision, succeeded: $succeeded, results: $results };
+}
+
+function readRenameResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $revision: RenameResponse["revision"] = 0;
+  let $version: RenameResponse["version"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 16: {
+        $revision = reader.int64("revision");
+        break;
+      }
+      case 24: {
+        $version = reader.int64("version");
+        break;
+      }
+      default: reader.skipUnknown(tag, [2, 3]);
+    }
+  }
+  return { type, revision: $revision, version: $version };
+}
+
+function readEnqueueResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $id: EnqueueResponse["id"] = "";
+  let $isNew: EnqueueResponse["isNew"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $id = reader.string();
+        break;
+      }
+      case 16: {
+        $isNew = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, id: $id, isNew: $isNew };
+}
+
+function readQueueChangeResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $count: QueueChangeResponse["count"] = 0;
+  let $next: QueueChangeResponse["next"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $count = reader.int64("count");
+        break;
+      }
+      case 18: {
+        $next = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, count: $count, next: $next };
+}
+
+function readQueryResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $header: QueryResponse["header"] | null = null;
+  let $revision: QueryResponse["revision"] = 0;
+  const $entries: QueryResponse["entries"][number][] = [];
+  const $positions: QueryResponse["positions"][number][] = [];
+  let $more: QueryResponse["more"] = false;
+  let $count: QueryResponse["count"] = 0;
+  let $hiddenUntilMs: QueryResponse["hiddenUntilMs"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.int64("revision");
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        reader.countElement($entries);
+        $entries.push(readEntry(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 34: {
+        reader.countElement($positions);
+        $positions.push(reader.latin1());
+        break;
+      }
+      case 40: {
+        $more = reader.bool();
+        break;
+      }
+      case 48: {
+        $count = reader.int64("count");
+        break;
+      }
+      case 56: {
+        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+    }
+  }
+  return { type, header: $header, revision: $revision, entries: $entries, positions: $positions, more: $more, count: $count, hiddenUntilMs: $hiddenUntilMs };
+}
+
+function readWatchCreatedInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $fromRevision: WatchCreated["fromRevision"] = 0;
+  let $clusterId: WatchCreated["clusterId"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $fromRevision = reader.int64("fromRevision");
+        break;
+      }
+      case 18: {
+        $clusterId = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, fromRevision: $fromRevision, clusterId: $clusterId };
+}
+
+function readWatchEventsInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  const $events: WatchEvents["events"][number][] = [];
+  let $throughRevision: WatchEvents["throughRevision"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        reader.countElement($events);
+        $events.push(readEvent(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $throughRevision = reader.int64("throughRevision");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, events: $events, throughRevision: $throughRevision };
+}
+
+function readWatchCancelledInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $error: WatchCancelled["error"] | null = null;
+  let $compactRevision: WatchCancelled["compactRevision"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $error = readError(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $compactRevision = reader.int64("compactRevision");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, error: $error, compactRevision: $compactRevision };
+}
+
+function readWatchConfirmedInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $isCurrent: WatchConfirmed["isCurrent"] = false;
+  let $wallMs: WatchConfirmed["wallMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $isCurrent = reader.bool();
+        break;
+      }
+      case 16: {
+        $wallMs = reader.int64("wallMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, isCurrent: $isCurrent, wallMs: $wallMs };
 }
 

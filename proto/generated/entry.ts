@@ -140,151 +140,151 @@ export function readCommand(reader: pb.Reader): Command {
       }
       case 50: {
         const outer = reader.enter();
-        $request = readCommand_put(reader);
+        $request = imported_readPutRequestInOneof(reader, "put");
         reader.leave(outer);
         break;
       }
       case 58: {
         const outer = reader.enter();
-        $request = readCommand_delete(reader);
+        $request = imported_readDeleteRequestInOneof(reader, "delete");
         reader.leave(outer);
         break;
       }
       case 66: {
         const outer = reader.enter();
-        $request = readCommand_transact(reader);
+        $request = imported_readTransactRequestInOneof(reader, "transact");
         reader.leave(outer);
         break;
       }
       case 74: {
         const outer = reader.enter();
-        $request = readCommand_grant(reader);
+        $request = imported_readGrantRequestInOneof(reader, "grant");
         reader.leave(outer);
         break;
       }
       case 82: {
         const outer = reader.enter();
-        $request = readCommand_revoke(reader);
+        $request = readRevokeInOneof(reader, "revoke");
         reader.leave(outer);
         break;
       }
       case 90: {
         const outer = reader.enter();
-        $request = readCommand_keepAlive(reader);
+        $request = imported_readKeepAliveRequestInOneof(reader, "keepAlive");
         reader.leave(outer);
         break;
       }
       case 98: {
         const outer = reader.enter();
-        $request = readCommand_compact(reader);
+        $request = imported_readCompactRequestInOneof(reader, "compact");
         reader.leave(outer);
         break;
       }
       case 106: {
         const outer = reader.enter();
-        $request = readCommand_identify(reader);
+        $request = readIdentifyInOneof(reader, "identify");
         reader.leave(outer);
         break;
       }
       case 234: {
         const outer = reader.enter();
-        $request = readCommand_enqueue(reader);
+        $request = imported_readEnqueueRequestInOneof(reader, "enqueue");
         reader.leave(outer);
         break;
       }
       case 130: {
         const outer = reader.enter();
-        $request = readCommand_changeCatalogue(reader);
+        $request = readChangeCatalogueInOneof(reader, "changeCatalogue");
         reader.leave(outer);
         break;
       }
       case 138: {
         const outer = reader.enter();
-        $request = readCommand_restore(reader);
+        $request = readRestoreInOneof(reader, "restore");
         reader.leave(outer);
         break;
       }
       case 162: {
         const outer = reader.enter();
-        $request = readCommand_atomicWrite(reader);
+        $request = readAtomicWriteInOneof(reader, "atomicWrite");
         reader.leave(outer);
         break;
       }
       case 170: {
         const outer = reader.enter();
-        $request = readCommand_changeUsers(reader);
+        $request = readChangeUsersInOneof(reader, "changeUsers");
         reader.leave(outer);
         break;
       }
       case 178: {
         const outer = reader.enter();
-        $request = readCommand_endSessions(reader);
+        $request = readEndSessionsInOneof(reader, "endSessions");
         reader.leave(outer);
         break;
       }
       case 242: {
         const outer = reader.enter();
-        $request = readCommand_listen(reader);
+        $request = readListenInOneof(reader, "listen");
         reader.leave(outer);
         break;
       }
       case 250: {
         const outer = reader.enter();
-        $request = readCommand_pauseListener(reader);
+        $request = readPauseListenerInOneof(reader, "pauseListener");
         reader.leave(outer);
         break;
       }
       case 258: {
         const outer = reader.enter();
-        $request = readCommand_planSchedules(reader);
+        $request = readPlanSchedulesInOneof(reader, "planSchedules");
         reader.leave(outer);
         break;
       }
       case 322: {
         const outer = reader.enter();
-        $request = readCommand_createIndexes(reader);
+        $request = imported_readCreateIndexesRequestInOneof(reader, "createIndexes");
         reader.leave(outer);
         break;
       }
       case 330: {
         const outer = reader.enter();
-        $request = readCommand_dropIndex(reader);
+        $request = imported_readDropIndexRequestInOneof(reader, "dropIndex");
         reader.leave(outer);
         break;
       }
       case 338: {
         const outer = reader.enter();
-        $request = readCommand_advanceIndexes(reader);
+        $request = readAdvanceIndexesInOneof(reader, "advanceIndexes");
         reader.leave(outer);
         break;
       }
       case 346: {
         const outer = reader.enter();
-        $request = readCommand_deleteMatches(reader);
+        $request = imported_readDeleteMatchesRequestInOneof(reader, "deleteMatches");
         reader.leave(outer);
         break;
       }
       case 402: {
         const outer = reader.enter();
-        $request = readCommand_split(reader);
+        $request = readSplitInOneof(reader, "split");
         reader.leave(outer);
         break;
       }
       case 410: {
         const outer = reader.enter();
-        $request = readCommand_trimShard(reader);
+        $request = readTrimShardInOneof(reader, "trimShard");
         reader.leave(outer);
         break;
       }
       case 418: {
         const outer = reader.enter();
-        $request = readCommand_revert(reader);
+        $request = readRevertInOneof(reader, "revert");
         reader.leave(outer);
         break;
       }
       case 482: {
         const outer = reader.enter();
-        $request = readCommand_eraseTenant(reader);
+        $request = imported_readEraseTenantRequestInOneof(reader, "eraseTenant");
         reader.leave(outer);
         break;
       }
@@ -473,657 +473,6 @@ export function writeCommand(writer: pb.Writer, message: Command): void {
   }
 }
 
-function readCommand_put(reader: pb.Reader) {
-  let $expiresAtMs: number | undefined;
-  let $key: imported.PutRequest["key"] = "";
-  let $value: imported.PutRequest["value"] = pb.NO_BYTES;
-  let $lease: imported.PutRequest["lease"] = 0n;
-  let $returnPrevious: imported.PutRequest["returnPrevious"] = false;
-  let $writeId: imported.PutRequest["writeId"];
-  let $ttlMs: imported.PutRequest["ttlMs"];
-  let $returnCreateRevision: imported.PutRequest["returnCreateRevision"];
-  let $requiredIndexes: NonNullable<imported.PutRequest["requiredIndexes"]>[number][] | undefined;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 18: {
-        $value = reader.bytes();
-        break;
-      }
-      case 24: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 32: {
-        $returnPrevious = reader.bool();
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        $writeId = imported.readWriteId(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 48: {
-        $ttlMs = reader.int64("ttlMs");
-        break;
-      }
-      case 56: {
-        $expiresAtMs = reader.int64("expiresAtMs");
-        break;
-      }
-      case 64: {
-        $returnCreateRevision = reader.bool();
-        break;
-      }
-      case 74: {
-        const outer = reader.enter();
-        reader.countElement($requiredIndexes ??= []);
-        $requiredIndexes.push(imported.readIndex(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
-    }
-  }
-  return { type: "put" as const, key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs, returnCreateRevision: $returnCreateRevision, requiredIndexes: $requiredIndexes };
-}
-
-function readCommand_delete(reader: pb.Reader) {
-  let $key: imported.DeleteRequest["key"];
-  let $range: imported.DeleteRequest["range"];
-  let $returnPrevious: imported.DeleteRequest["returnPrevious"] = false;
-  let $writeId: imported.DeleteRequest["writeId"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        $range = undefined;
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $range = imported.readRange(reader);
-        $key = undefined;
-        reader.leave(outer);
-        break;
-      }
-      case 24: {
-        $returnPrevious = reader.bool();
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $writeId = imported.readWriteId(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "delete" as const, key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId };
-}
-
-function readCommand_transact(reader: pb.Reader) {
-  const $compares: imported.TransactRequest["compares"][number][] = [];
-  const $then: imported.TransactRequest["then"][number][] = [];
-  const $else: imported.TransactRequest["else"][number][] = [];
-  let $writeId: imported.TransactRequest["writeId"];
-  let $isSnapshot: imported.TransactRequest["isSnapshot"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($compares);
-        $compares.push(imported.readCompare(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($then);
-        $then.push(imported.readOperation(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($else);
-        $else.push(imported.readOperation(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $writeId = imported.readWriteId(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 40: {
-        $isSnapshot = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { type: "transact" as const, compares: $compares, then: $then, else: $else, writeId: $writeId, isSnapshot: $isSnapshot };
-}
-
-function readCommand_grant(reader: pb.Reader) {
-  let $ttlMs: imported.GrantRequest["ttlMs"] = 0;
-  let $lease: imported.GrantRequest["lease"] = 0n;
-  let $key: imported.GrantRequest["key"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $ttlMs = reader.int64("ttlMs");
-        break;
-      }
-      case 16: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 26: {
-        $key = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "grant" as const, ttlMs: $ttlMs, lease: $lease, key: $key };
-}
-
-function readCommand_revoke(reader: pb.Reader) {
-  let $lease: Revoke["lease"] = 0n;
-  let $writable: Revoke["writable"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 9: {
-        $lease = reader.sfixed64();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $writable = readRanges(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "revoke" as const, lease: $lease, writable: $writable };
-}
-
-function readCommand_keepAlive(reader: pb.Reader) {
-  let $lease: imported.KeepAliveRequest["lease"] = 0n;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $lease = reader.bigint();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "keepAlive" as const, lease: $lease };
-}
-
-function readCommand_compact(reader: pb.Reader) {
-  let $revision: imported.CompactRequest["revision"] = 0;
-  let $raise: imported.CompactRequest["raise"] = false;
-  let $isAutomatic: imported.CompactRequest["isAutomatic"];
-  let $raiseIfUnused: imported.CompactRequest["raiseIfUnused"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 16: {
-        $raise = reader.bool();
-        break;
-      }
-      case 24: {
-        $isAutomatic = reader.bool();
-        break;
-      }
-      case 32: {
-        $raiseIfUnused = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "compact" as const, revision: $revision, raise: $raise, isAutomatic: $isAutomatic, raiseIfUnused: $raiseIfUnused };
-}
-
-function readCommand_identify(reader: pb.Reader) {
-  let $clusterId: Identify["clusterId"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $clusterId = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "identify" as const, clusterId: $clusterId };
-}
-
-function readCommand_enqueue(reader: pb.Reader) {
-  let $queue: imported.EnqueueRequest["queue"] = "";
-  let $value: imported.EnqueueRequest["value"] = pb.NO_BYTES;
-  let $id: imported.EnqueueRequest["id"] = "";
-  let $delayMs: imported.EnqueueRequest["delayMs"] = 0;
-  let $priority: imported.EnqueueRequest["priority"];
-  let $orderingKey: imported.EnqueueRequest["orderingKey"] = "";
-  let $backoff: imported.EnqueueRequest["backoff"] | null = null;
-  let $keepIdMs: imported.EnqueueRequest["keepIdMs"];
-  const $keysIfUndelivered: imported.EnqueueRequest["keysIfUndelivered"][number][] = [];
-  let $timeoutMs: imported.EnqueueRequest["timeoutMs"];
-  let $rerun: imported.EnqueueRequest["rerun"];
-  let $traceParent: imported.EnqueueRequest["traceParent"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.latin1();
-        break;
-      }
-      case 18: {
-        $value = reader.bytes();
-        break;
-      }
-      case 26: {
-        $id = reader.utf8();
-        break;
-      }
-      case 32: {
-        $delayMs = reader.int64("delayMs");
-        break;
-      }
-      case 40: {
-        $priority = reader.int64("priority");
-        break;
-      }
-      case 50: {
-        $orderingKey = reader.utf8();
-        break;
-      }
-      case 58: {
-        const outer = reader.enter();
-        $backoff = imported.readBackoff(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 64: {
-        $keepIdMs = reader.int64("keepIdMs");
-        break;
-      }
-      case 74: {
-        reader.countElement($keysIfUndelivered);
-        $keysIfUndelivered.push(reader.latin1());
-        break;
-      }
-      case 80: {
-        $timeoutMs = reader.int64("timeoutMs");
-        break;
-      }
-      case 88: {
-        $rerun = reader.bool();
-        break;
-      }
-      case 122: {
-        $traceParent = reader.utf8();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 15]);
-    }
-  }
-  return { type: "enqueue" as const, queue: $queue, value: $value, id: $id, delayMs: $delayMs, priority: $priority, orderingKey: $orderingKey, backoff: $backoff, keepIdMs: $keepIdMs, keysIfUndelivered: $keysIfUndelivered, timeoutMs: $timeoutMs, rerun: $rerun, traceParent: $traceParent };
-}
-
-function readCommand_changeCatalogue(reader: pb.Reader) {
-  let $change: ChangeCatalogue["change"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $change = readCatalogueChange(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  $change ??= reader.absent(readCatalogueChange);
-  return { type: "changeCatalogue" as const, change: $change };
-}
-
-function readCommand_restore(reader: pb.Reader) {
-  let $step: Restore["step"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $step = readRestoreStep(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  $step ??= reader.absent(readRestoreStep);
-  return { type: "restore" as const, step: $step };
-}
-
-function readCommand_atomicWrite(reader: pb.Reader) {
-  let $database: AtomicWrite["database"] = "";
-  const $checks: AtomicWrite["checks"][number][] = [];
-  const $mutations: AtomicWrite["mutations"][number][] = [];
-  let $enqueues: NonNullable<AtomicWrite["enqueues"]>[number][] | undefined;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $database = reader.latin1();
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($checks);
-        $checks.push(imported.readAtomicCheck(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        reader.countElement($mutations);
-        $mutations.push(readMutation(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 82: {
-        const outer = reader.enter();
-        reader.countElement($enqueues ??= []);
-        $enqueues.push(imported.readEnqueueRequest(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 3, 4, 10]);
-    }
-  }
-  return { type: "atomicWrite" as const, database: $database, checks: $checks, mutations: $mutations, enqueues: $enqueues };
-}
-
-function readCommand_changeUsers(reader: pb.Reader) {
-  let $change: ChangeUsers["change"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $change = readUserChange(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  $change ??= reader.absent(readUserChange);
-  return { type: "changeUsers" as const, change: $change };
-}
-
-function readCommand_endSessions(reader: pb.Reader) {
-  const $clients: EndSessions["clients"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        reader.countElement($clients);
-        $clients.push(reader.latin1());
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "endSessions" as const, clients: $clients };
-}
-
-function readCommand_listen(reader: pb.Reader) {
-  let $request: Listen["request"] | null = null;
-  let $stream: Listen["stream"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $request = imported.readListenRequest(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $stream = reader.int64("stream");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  $request ??= reader.absent(imported.readListenRequest);
-  return { type: "listen" as const, request: $request, stream: $stream };
-}
-
-function readCommand_pauseListener(reader: pb.Reader) {
-  let $queue: PauseListener["queue"] = "";
-  let $lease: PauseListener["lease"] = 0n;
-  let $stream: PauseListener["stream"] = 0;
-  let $sentThrough: PauseListener["sentThrough"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.latin1();
-        break;
-      }
-      case 17: {
-        $lease = reader.sfixed64();
-        break;
-      }
-      case 24: {
-        $stream = reader.int64("stream");
-        break;
-      }
-      case 32: {
-        $sentThrough = reader.int64("sentThrough");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "pauseListener" as const, queue: $queue, lease: $lease, stream: $stream, sentThrough: $sentThrough };
-}
-
-function readCommand_planSchedules(reader: pb.Reader) {
-  const $occurrences: PlanSchedules["occurrences"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($occurrences);
-        $occurrences.push(readPlannedOccurrence(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "planSchedules" as const, occurrences: $occurrences };
-}
-
-function readCommand_createIndexes(reader: pb.Reader) {
-  const $indexes: imported.CreateIndexesRequest["indexes"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($indexes);
-        $indexes.push(imported.readIndex(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "createIndexes" as const, indexes: $indexes };
-}
-
-function readCommand_dropIndex(reader: pb.Reader) {
-  let $index: imported.DropIndexRequest["index"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $index = imported.readIndex(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  $index ??= reader.absent(imported.readIndex);
-  return { type: "dropIndex" as const, index: $index };
-}
-
-function readCommand_advanceIndexes(reader: pb.Reader) {
-  let $pauseReason: AdvanceIndexes["pauseReason"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $pauseReason = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "advanceIndexes" as const, pauseReason: $pauseReason };
-}
-
-function readCommand_deleteMatches(reader: pb.Reader) {
-  let $range: imported.DeleteMatchesRequest["range"] | null = null;
-  let $writeId: imported.DeleteMatchesRequest["writeId"];
-  let $all: imported.DeleteMatchesRequest["all"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $range = imported.readIndexRange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $writeId = imported.readWriteId(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 24: {
-        $all = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  $range ??= reader.absent(imported.readIndexRange);
-  return { type: "deleteMatches" as const, range: $range, writeId: $writeId, all: $all };
-}
-
-function readCommand_split(reader: pb.Reader) {
-  let $cut: Split["cut"] = 0;
-  let $child: Split["child"] = 0;
-  let $group: Split["group"] = "";
-  const $founders: Split["founders"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $cut = reader.int64("cut");
-        break;
-      }
-      case 16: {
-        $child = reader.int64("child");
-        break;
-      }
-      case 26: {
-        $group = reader.string();
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        reader.countElement($founders);
-        $founders.push(readReplica(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "split" as const, cut: $cut, child: $child, group: $group, founders: $founders };
-}
-
-function readCommand_trimShard(reader: pb.Reader) {
-  let $shardsMin: TrimShard["shardsMin"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $shardsMin = reader.int64("shardsMin");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "trimShard" as const, shardsMin: $shardsMin };
-}
-
-function readCommand_revert(reader: pb.Reader) {
-  let $transaction: Revert["transaction"] | null = null;
-  let $toRevision: Revert["toRevision"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $transaction = imported.readTransactRequest(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $toRevision = reader.int64("toRevision");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  $transaction ??= reader.absent(imported.readTransactRequest);
-  return { type: "revert" as const, transaction: $transaction, toRevision: $toRevision };
-}
-
-function readCommand_eraseTenant(reader: pb.Reader) {
-  let $tenant: imported.EraseTenantRequest["tenant"] = "";
-  let $writeId: imported.EraseTenantRequest["writeId"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $tenant = reader.latin1();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $writeId = imported.readWriteId(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "eraseTenant" as const, tenant: $tenant, writeId: $writeId };
-}
-
 /**
  * One page of a revert. Unlike the transaction of a client, it may change the keys of many shard
  * keys, because each key is reverted independently of the others.
@@ -1234,19 +583,19 @@ export function readCaller(reader: pb.Reader): Caller {
     switch (tag) {
       case 10: {
         const outer = reader.enter();
-        $caller = readCaller_anonymous(reader);
+        $caller = readAnonymousInOneof(reader, "anonymous");
         reader.leave(outer);
         break;
       }
       case 18: {
         const outer = reader.enter();
-        $caller = readCaller_user(reader);
+        $caller = readLoginInOneof(reader, "user");
         reader.leave(outer);
         break;
       }
       case 26: {
         const outer = reader.enter();
-        $caller = readCaller_trusted(reader);
+        $caller = readNothingInOneof(reader, "trusted");
         reader.leave(outer);
         break;
       }
@@ -1278,53 +627,6 @@ export function writeCaller(writer: pb.Writer, message: Caller): void {
       break;
     }
   }
-}
-
-function readCaller_anonymous(reader: pb.Reader) {
-  let $knownShards: Anonymous["knownShards"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $knownShards = reader.int64("knownShards");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "anonymous" as const, knownShards: $knownShards };
-}
-
-function readCaller_user(reader: pb.Reader) {
-  let $name: Login["name"] = "";
-  let $credential: Login["credential"] = 0;
-  let $knownShards: Login["knownShards"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.latin1();
-        break;
-      }
-      case 16: {
-        $credential = reader.int64("credential");
-        break;
-      }
-      case 24: {
-        $knownShards = reader.int64("knownShards");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "user" as const, name: $name, credential: $credential, knownShards: $knownShards };
-}
-
-function readCaller_trusted(reader: pb.Reader) {
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      default: reader.skipUnknown(tag, []);
-    }
-  }
-  return { type: "trusted" as const,  };
 }
 
 /** A client that hasn't logged in. */
@@ -1484,37 +786,37 @@ export function readMutation(reader: pb.Reader): Mutation {
     switch (tag) {
       case 10: {
         const outer = reader.enter();
-        $mutation = readMutation_set(reader);
+        $mutation = readSetMutationInOneof(reader, "set");
         reader.leave(outer);
         break;
       }
       case 18: {
         const outer = reader.enter();
-        $mutation = readMutation_setSuffixed(reader);
+        $mutation = readSetMutationInOneof(reader, "setSuffixed");
         reader.leave(outer);
         break;
       }
       case 26: {
         const outer = reader.enter();
-        $mutation = readMutation_delete(reader);
+        $mutation = readDeleteMutationInOneof(reader, "delete");
         reader.leave(outer);
         break;
       }
       case 34: {
         const outer = reader.enter();
-        $mutation = readMutation_sum(reader);
+        $mutation = readSumMutationInOneof(reader, "sum");
         reader.leave(outer);
         break;
       }
       case 42: {
         const outer = reader.enter();
-        $mutation = readMutation_min(reader);
+        $mutation = readBoundMutationInOneof(reader, "min");
         reader.leave(outer);
         break;
       }
       case 50: {
         const outer = reader.enter();
-        $mutation = readMutation_max(reader);
+        $mutation = readBoundMutationInOneof(reader, "max");
         reader.leave(outer);
         break;
       }
@@ -1564,155 +866,6 @@ export function writeMutation(writer: pb.Writer, message: Mutation): void {
       break;
     }
   }
-}
-
-function readMutation_set(reader: pb.Reader) {
-  let $key: SetMutation["key"] = "";
-  let $value: SetMutation["value"] | null = null;
-  let $expireAtMs: SetMutation["expireAtMs"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $value = readDenoKvValue(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 24: {
-        $expireAtMs = reader.int64("expireAtMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  $value ??= reader.absent(readDenoKvValue);
-  return { type: "set" as const, key: $key, value: $value, expireAtMs: $expireAtMs };
-}
-
-function readMutation_setSuffixed(reader: pb.Reader) {
-  let $key: SetMutation["key"] = "";
-  let $value: SetMutation["value"] | null = null;
-  let $expireAtMs: SetMutation["expireAtMs"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $value = readDenoKvValue(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 24: {
-        $expireAtMs = reader.int64("expireAtMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  $value ??= reader.absent(readDenoKvValue);
-  return { type: "setSuffixed" as const, key: $key, value: $value, expireAtMs: $expireAtMs };
-}
-
-function readMutation_delete(reader: pb.Reader) {
-  let $key: DeleteMutation["key"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "delete" as const, key: $key };
-}
-
-function readMutation_sum(reader: pb.Reader) {
-  let $key: SumMutation["key"] = "";
-  let $value: SumMutation["value"] | null = null;
-  let $min: SumMutation["min"] = pb.NO_BYTES;
-  let $max: SumMutation["max"] = pb.NO_BYTES;
-  let $clamp: SumMutation["clamp"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $value = readDenoKvValue(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        $min = reader.bytes();
-        break;
-      }
-      case 34: {
-        $max = reader.bytes();
-        break;
-      }
-      case 40: {
-        $clamp = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  $value ??= reader.absent(readDenoKvValue);
-  return { type: "sum" as const, key: $key, value: $value, min: $min, max: $max, clamp: $clamp };
-}
-
-function readMutation_min(reader: pb.Reader) {
-  let $key: BoundMutation["key"] = "";
-  let $value: BoundMutation["value"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $value = readDenoKvValue(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  $value ??= reader.absent(readDenoKvValue);
-  return { type: "min" as const, key: $key, value: $value };
-}
-
-function readMutation_max(reader: pb.Reader) {
-  let $key: BoundMutation["key"] = "";
-  let $value: BoundMutation["value"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $value = readDenoKvValue(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  $value ??= reader.absent(readDenoKvValue);
-  return { type: "max" as const, key: $key, value: $value };
 }
 
 /** A value of Deno KV. */
@@ -1884,73 +1037,73 @@ export function readUserChange(reader: pb.Reader): UserChange {
     switch (tag) {
       case 10: {
         const outer = reader.enter();
-        $change = readUserChange_addUser(reader);
+        $change = readUserWithPasswordInOneof(reader, "addUser");
         reader.leave(outer);
         break;
       }
       case 18: {
         const outer = reader.enter();
-        $change = readUserChange_setPassword(reader);
+        $change = readUserWithPasswordInOneof(reader, "setPassword");
         reader.leave(outer);
         break;
       }
       case 26: {
         const outer = reader.enter();
-        $change = readUserChange_deleteUser(reader);
+        $change = readUserNameInOneof(reader, "deleteUser");
         reader.leave(outer);
         break;
       }
       case 34: {
         const outer = reader.enter();
-        $change = readUserChange_grantRole(reader);
+        $change = imported_readChangeUsersRequestMembershipInOneof(reader, "grantRole");
         reader.leave(outer);
         break;
       }
       case 42: {
         const outer = reader.enter();
-        $change = readUserChange_revokeRole(reader);
+        $change = imported_readChangeUsersRequestMembershipInOneof(reader, "revokeRole");
         reader.leave(outer);
         break;
       }
       case 50: {
         const outer = reader.enter();
-        $change = readUserChange_addRole(reader);
+        $change = readRoleNameInOneof(reader, "addRole");
         reader.leave(outer);
         break;
       }
       case 58: {
         const outer = reader.enter();
-        $change = readUserChange_deleteRole(reader);
+        $change = readRoleNameInOneof(reader, "deleteRole");
         reader.leave(outer);
         break;
       }
       case 66: {
         const outer = reader.enter();
-        $change = readUserChange_grantPermission(reader);
+        $change = readRolePermissionInOneof(reader, "grantPermission");
         reader.leave(outer);
         break;
       }
       case 74: {
         const outer = reader.enter();
-        $change = readUserChange_revokePermission(reader);
+        $change = readRoleRangeInOneof(reader, "revokePermission");
         reader.leave(outer);
         break;
       }
       case 82: {
         const outer = reader.enter();
-        $change = readUserChange_enableAuth(reader);
+        $change = readEnableAuthInOneof(reader, "enableAuth");
         reader.leave(outer);
         break;
       }
       case 90: {
         const outer = reader.enter();
-        $change = readUserChange_disableAuth(reader);
+        $change = readDisableAuthInOneof(reader, "disableAuth");
         reader.leave(outer);
         break;
       }
       case 98: {
         const outer = reader.enter();
-        $change = readUserChange_addTokenUser(reader);
+        $change = readTokenUserInOneof(reader, "addTokenUser");
         reader.leave(outer);
         break;
       }
@@ -2036,235 +1189,6 @@ export function writeUserChange(writer: pb.Writer, message: UserChange): void {
       break;
     }
   }
-}
-
-function readUserChange_addUser(reader: pb.Reader) {
-  let $user: UserWithPassword["user"] = "";
-  let $password: UserWithPassword["password"] = "";
-  let $database: UserWithPassword["database"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $user = reader.latin1();
-        break;
-      }
-      case 18: {
-        $password = reader.latin1();
-        break;
-      }
-      case 26: {
-        $database = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "addUser" as const, user: $user, password: $password, database: $database };
-}
-
-function readUserChange_setPassword(reader: pb.Reader) {
-  let $user: UserWithPassword["user"] = "";
-  let $password: UserWithPassword["password"] = "";
-  let $database: UserWithPassword["database"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $user = reader.latin1();
-        break;
-      }
-      case 18: {
-        $password = reader.latin1();
-        break;
-      }
-      case 26: {
-        $database = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "setPassword" as const, user: $user, password: $password, database: $database };
-}
-
-function readUserChange_deleteUser(reader: pb.Reader) {
-  let $user: UserName["user"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $user = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "deleteUser" as const, user: $user };
-}
-
-function readUserChange_grantRole(reader: pb.Reader) {
-  let $user: imported.ChangeUsersRequestMembership["user"] = "";
-  let $role: imported.ChangeUsersRequestMembership["role"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $user = reader.latin1();
-        break;
-      }
-      case 18: {
-        $role = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "grantRole" as const, user: $user, role: $role };
-}
-
-function readUserChange_revokeRole(reader: pb.Reader) {
-  let $user: imported.ChangeUsersRequestMembership["user"] = "";
-  let $role: imported.ChangeUsersRequestMembership["role"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $user = reader.latin1();
-        break;
-      }
-      case 18: {
-        $role = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "revokeRole" as const, user: $user, role: $role };
-}
-
-function readUserChange_addRole(reader: pb.Reader) {
-  let $role: RoleName["role"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $role = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "addRole" as const, role: $role };
-}
-
-function readUserChange_deleteRole(reader: pb.Reader) {
-  let $role: RoleName["role"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $role = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "deleteRole" as const, role: $role };
-}
-
-function readUserChange_grantPermission(reader: pb.Reader) {
-  let $role: RolePermission["role"] = "";
-  let $permission: RolePermission["permission"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $role = reader.latin1();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $permission = readPermission(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  $permission ??= reader.absent(readPermission);
-  return { type: "grantPermission" as const, role: $role, permission: $permission };
-}
-
-function readUserChange_revokePermission(reader: pb.Reader) {
-  let $role: RoleRange["role"] = "";
-  let $key: RoleRange["key"] = "";
-  let $rangeEnd: RoleRange["rangeEnd"] = "";
-  let $database: RoleRange["database"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $role = reader.latin1();
-        break;
-      }
-      case 18: {
-        $key = reader.latin1();
-        break;
-      }
-      case 26: {
-        $rangeEnd = reader.latin1();
-        break;
-      }
-      case 34: {
-        $database = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "revokePermission" as const, role: $role, key: $key, rangeEnd: $rangeEnd, database: $database };
-}
-
-function readUserChange_enableAuth(reader: pb.Reader) {
-  let $secret: EnableAuth["secret"] = "";
-  let $addRoot: EnableAuth["addRoot"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $secret = reader.latin1();
-        break;
-      }
-      case 16: {
-        $addRoot = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "enableAuth" as const, secret: $secret, addRoot: $addRoot };
-}
-
-function readUserChange_disableAuth(reader: pb.Reader) {
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      default: reader.skipUnknown(tag, []);
-    }
-  }
-  return { type: "disableAuth" as const,  };
-}
-
-function readUserChange_addTokenUser(reader: pb.Reader) {
-  let $user: TokenUser["user"] = "";
-  let $access: TokenUser["access"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $user = reader.latin1();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $access = readDatabaseAccess(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  $access ??= reader.absent(readDatabaseAccess);
-  return { type: "addTokenUser" as const, user: $user, access: $access };
 }
 
 /** A user and its new password. */
@@ -2559,67 +1483,67 @@ export function readCatalogueChange(reader: pb.Reader): CatalogueChange {
     switch (tag) {
       case 10: {
         const outer = reader.enter();
-        $change = readCatalogueChange_createDatabase(reader);
+        $change = readNewDatabaseInOneof(reader, "createDatabase");
         reader.leave(outer);
         break;
       }
       case 18: {
         const outer = reader.enter();
-        $change = readCatalogueChange_deleteDatabase(reader);
+        $change = readDatabaseNameInOneof(reader, "deleteDatabase");
         reader.leave(outer);
         break;
       }
       case 26: {
         const outer = reader.enter();
-        $change = readCatalogueChange_setQuota(reader);
+        $change = imported_readSetQuotaInOneof(reader, "setQuota");
         reader.leave(outer);
         break;
       }
       case 34: {
         const outer = reader.enter();
-        $change = readCatalogueChange_drainNode(reader);
+        $change = imported_readDrainNodeInOneof(reader, "drainNode");
         reader.leave(outer);
         break;
       }
       case 42: {
         const outer = reader.enter();
-        $change = readCatalogueChange_placeGroup(reader);
+        $change = readPlaceGroupInOneof(reader, "placeGroup");
         reader.leave(outer);
         break;
       }
       case 50: {
         const outer = reader.enter();
-        $change = readCatalogueChange_settleGroup(reader);
+        $change = readSettleGroupInOneof(reader, "settleGroup");
         reader.leave(outer);
         break;
       }
       case 58: {
         const outer = reader.enter();
-        $change = readCatalogueChange_setAlarm(reader);
+        $change = readSetAlarmInOneof(reader, "setAlarm");
         reader.leave(outer);
         break;
       }
       case 66: {
         const outer = reader.enter();
-        $change = readCatalogueChange_placeLeaders(reader);
+        $change = imported_readPlaceLeadersInOneof(reader, "placeLeaders");
         reader.leave(outer);
         break;
       }
       case 74: {
         const outer = reader.enter();
-        $change = readCatalogueChange_beginSplit(reader);
+        $change = imported_readSplitShardInOneof(reader, "beginSplit");
         reader.leave(outer);
         break;
       }
       case 82: {
         const outer = reader.enter();
-        $change = readCatalogueChange_advanceSplit(reader);
+        $change = readSplitStepInOneof(reader, "advanceSplit");
         reader.leave(outer);
         break;
       }
       case 90: {
         const outer = reader.enter();
-        $change = readCatalogueChange_setShardsMax(reader);
+        $change = imported_readSetShardsMaxInOneof(reader, "setShardsMax");
         reader.leave(outer);
         break;
       }
@@ -2699,288 +1623,6 @@ export function writeCatalogueChange(writer: pb.Writer, message: CatalogueChange
       break;
     }
   }
-}
-
-function readCatalogueChange_createDatabase(reader: pb.Reader) {
-  let $name: NewDatabase["name"] = "";
-  let $isSharded: NewDatabase["isSharded"] = false;
-  let $replicas: NewDatabase["replicas"] = 0;
-  let $quota: NewDatabase["quota"] | null = null;
-  const $shards: NewDatabase["shards"][number][] = [];
-  let $cuts: NonNullable<NewDatabase["cuts"]>[number][] | undefined;
-  let $shardsMax: NewDatabase["shardsMax"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 16: {
-        $isSharded = reader.bool();
-        break;
-      }
-      case 24: {
-        $replicas = reader.int64("replicas");
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $quota = imported.readQuota(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        reader.countElement($shards);
-        $shards.push(readHosts(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 48: {
-        reader.countElement($cuts ??= []);
-        $cuts.push(reader.int64("cuts"));
-        break;
-      }
-      case 50: {
-        const outer = reader.enter();
-        while (reader.more) {
-          reader.countElement($cuts ??= []);
-          $cuts.push(reader.int64("cuts"));
-        }
-        reader.leave(outer);
-        break;
-      }
-      case 56: {
-        $shardsMax = reader.int64("shardsMax");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
-    }
-  }
-  $quota ??= reader.absent(imported.readQuota);
-  return { type: "createDatabase" as const, name: $name, isSharded: $isSharded, replicas: $replicas, quota: $quota, shards: $shards, cuts: $cuts, shardsMax: $shardsMax };
-}
-
-function readCatalogueChange_deleteDatabase(reader: pb.Reader) {
-  let $name: DatabaseName["name"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "deleteDatabase" as const, name: $name };
-}
-
-function readCatalogueChange_setQuota(reader: pb.Reader) {
-  let $name: imported.SetQuota["name"] = "";
-  let $quota: imported.SetQuota["quota"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $quota = imported.readQuota(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  $quota ??= reader.absent(imported.readQuota);
-  return { type: "setQuota" as const, name: $name, quota: $quota };
-}
-
-function readCatalogueChange_drainNode(reader: pb.Reader) {
-  let $node: imported.DrainNode["node"] = "";
-  let $isDraining: imported.DrainNode["isDraining"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $node = reader.string();
-        break;
-      }
-      case 16: {
-        $isDraining = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "drainNode" as const, node: $node, isDraining: $isDraining };
-}
-
-function readCatalogueChange_placeGroup(reader: pb.Reader) {
-  let $group: PlaceGroup["group"] = "";
-  const $hosts: PlaceGroup["hosts"][number][] = [];
-  let $epoch: PlaceGroup["epoch"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $group = reader.string();
-        break;
-      }
-      case 18: {
-        reader.countElement($hosts);
-        $hosts.push(reader.string());
-        break;
-      }
-      case 24: {
-        $epoch = reader.int64("epoch");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "placeGroup" as const, group: $group, hosts: $hosts, epoch: $epoch };
-}
-
-function readCatalogueChange_settleGroup(reader: pb.Reader) {
-  let $group: SettleGroup["group"] = "";
-  const $members: SettleGroup["members"][number][] = [];
-  let $epoch: SettleGroup["epoch"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $group = reader.string();
-        break;
-      }
-      case 18: {
-        reader.countElement($members);
-        $members.push(reader.string());
-        break;
-      }
-      case 24: {
-        $epoch = reader.int64("epoch");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "settleGroup" as const, group: $group, members: $members, epoch: $epoch };
-}
-
-function readCatalogueChange_setAlarm(reader: pb.Reader) {
-  let $name: SetAlarm["name"] = "";
-  let $isRaised: SetAlarm["isRaised"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 16: {
-        $isRaised = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "setAlarm" as const, name: $name, isRaised: $isRaised };
-}
-
-function readCatalogueChange_placeLeaders(reader: pb.Reader) {
-  let $name: imported.PlaceLeaders["name"] = "";
-  let $place: imported.PlaceLeaders["place"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 18: {
-        $place = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "placeLeaders" as const, name: $name, place: $place };
-}
-
-function readCatalogueChange_beginSplit(reader: pb.Reader) {
-  let $name: imported.SplitShard["name"] = "";
-  let $cut: imported.SplitShard["cut"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 16: {
-        $cut = reader.int64("cut");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "beginSplit" as const, name: $name, cut: $cut };
-}
-
-function readCatalogueChange_advanceSplit(reader: pb.Reader) {
-  let $database: SplitStep["database"] = "";
-  let $group: SplitStep["group"] = "";
-  let $step: SplitStep["step"] = "ready";
-  let $host: SplitStep["host"];
-  let $index: SplitStep["index"];
-  let $error: SplitStep["error"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $database = reader.string();
-        break;
-      }
-      case 18: {
-        $group = reader.string();
-        break;
-      }
-      case 24: {
-        $step = readSplitStepStep(reader);
-        break;
-      }
-      case 34: {
-        $host = reader.string();
-        break;
-      }
-      case 40: {
-        $index = reader.int64("index");
-        break;
-      }
-      case 50: {
-        const outer = reader.enter();
-        $error = imported.readError(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
-    }
-  }
-  return { type: "advanceSplit" as const, database: $database, group: $group, step: $step, host: $host, index: $index, error: $error };
-}
-
-function readCatalogueChange_setShardsMax(reader: pb.Reader) {
-  let $name: imported.SetShardsMax["name"] = "";
-  let $shardsMax: imported.SetShardsMax["shardsMax"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 16: {
-        $shardsMax = reader.int64("shardsMax");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "setShardsMax" as const, name: $name, shardsMax: $shardsMax };
 }
 
 /** A step of a split. store/catalogue_splits.ts describes their order. */
@@ -4647,31 +3289,31 @@ export function readRestoreStep(reader: pb.Reader): RestoreStep {
     switch (tag) {
       case 10: {
         const outer = reader.enter();
-        $step = readRestoreStep_begin(reader);
+        $step = readRestoreBeginInOneof(reader, "begin");
         reader.leave(outer);
         break;
       }
       case 18: {
         const outer = reader.enter();
-        $step = readRestoreStep_load(reader);
+        $step = readRestoreLoadInOneof(reader, "load");
         reader.leave(outer);
         break;
       }
       case 26: {
         const outer = reader.enter();
-        $step = readRestoreStep_addUsers(reader);
+        $step = readRestoreUsersInOneof(reader, "addUsers");
         reader.leave(outer);
         break;
       }
       case 34: {
         const outer = reader.enter();
-        $step = readRestoreStep_commit(reader);
+        $step = readRestoreCommitInOneof(reader, "commit");
         reader.leave(outer);
         break;
       }
       case 42: {
         const outer = reader.enter();
-        $step = readRestoreStep_cancel(reader);
+        $step = readRestoreCancelInOneof(reader, "cancel");
         reader.leave(outer);
         break;
       }
@@ -4715,159 +3357,6 @@ export function writeRestoreStep(writer: pb.Writer, message: RestoreStep): void 
       break;
     }
   }
-}
-
-function readRestoreStep_begin(reader: pb.Reader) {
-  let $id: RestoreBegin["id"] = "";
-  let $revision: RestoreBegin["revision"];
-  const $databases: RestoreBegin["databases"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $id = reader.latin1();
-        break;
-      }
-      case 16: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($databases);
-        $databases.push(readNewDatabase(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "begin" as const, id: $id, revision: $revision, databases: $databases };
-}
-
-function readRestoreStep_load(reader: pb.Reader) {
-  let $id: RestoreLoad["id"] = "";
-  let $block: RestoreLoad["block"] = 0;
-  let $value: RestoreLoad["value"] = pb.NO_BYTES;
-  const $leases: RestoreLoad["leases"][number][] = [];
-  const $messages: RestoreLoad["messages"][number][] = [];
-  let $needsHeadroom: RestoreLoad["needsHeadroom"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $id = reader.latin1();
-        break;
-      }
-      case 16: {
-        $block = reader.int64("block");
-        break;
-      }
-      case 26: {
-        $value = reader.bytes();
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        reader.countElement($leases);
-        $leases.push(readRestoredLease(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        reader.countElement($messages);
-        $messages.push(readMessageRow(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 48: {
-        $needsHeadroom = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
-    }
-  }
-  return { type: "load" as const, id: $id, block: $block, value: $value, leases: $leases, messages: $messages, needsHeadroom: $needsHeadroom };
-}
-
-function readRestoreStep_addUsers(reader: pb.Reader) {
-  const $users: RestoreUsers["users"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($users);
-        $users.push(readUserRow(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "addUsers" as const, users: $users };
-}
-
-function readRestoreStep_commit(reader: pb.Reader) {
-  let $id: RestoreCommit["id"] = "";
-  let $blocks: RestoreCommit["blocks"];
-  const $databases: RestoreCommit["databases"][number][] = [];
-  const $users: RestoreCommit["users"][number][] = [];
-  let $secret: RestoreCommit["secret"] = "";
-  let $quota: RestoreCommit["quota"] | null = null;
-  let $needsHeadroom: RestoreCommit["needsHeadroom"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $id = reader.latin1();
-        break;
-      }
-      case 16: {
-        $blocks = reader.int64("blocks");
-        break;
-      }
-      case 26: {
-        reader.countElement($databases);
-        $databases.push(reader.string());
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        reader.countElement($users);
-        $users.push(readUserRow(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 42: {
-        $secret = reader.latin1();
-        break;
-      }
-      case 50: {
-        const outer = reader.enter();
-        $quota = imported.readQuota(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 56: {
-        $needsHeadroom = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
-    }
-  }
-  return { type: "commit" as const, id: $id, blocks: $blocks, databases: $databases, users: $users, secret: $secret, quota: $quota, needsHeadroom: $needsHeadroom };
-}
-
-function readRestoreStep_cancel(reader: pb.Reader) {
-  let $failedId: RestoreCancel["failedId"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $failedId = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "cancel" as const, failedId: $failedId };
 }
 
 /** Begins a restore, and discards unfinished ones of the same databases. */
@@ -5755,73 +4244,73 @@ export function readResult(reader: pb.Reader): Result {
     switch (tag) {
       case 10: {
         const outer = reader.enter();
-        $result = readResult_put(reader);
+        $result = imported_readPutResponseInOneof(reader, "put");
         reader.leave(outer);
         break;
       }
       case 18: {
         const outer = reader.enter();
-        $result = readResult_delete(reader);
+        $result = imported_readDeleteResponseInOneof(reader, "delete");
         reader.leave(outer);
         break;
       }
       case 26: {
         const outer = reader.enter();
-        $result = readResult_transact(reader);
+        $result = imported_readTransactResponseInOneof(reader, "transact");
         reader.leave(outer);
         break;
       }
       case 34: {
         const outer = reader.enter();
-        $result = readResult_lease(reader);
+        $result = imported_readGrantResponseInOneof(reader, "lease");
         reader.leave(outer);
         break;
       }
       case 42: {
         const outer = reader.enter();
-        $result = readResult_revoked(reader);
+        $result = readRevokedResultInOneof(reader, "revoked");
         reader.leave(outer);
         break;
       }
       case 50: {
         const outer = reader.enter();
-        $result = readResult_done(reader);
+        $result = readNothingInOneof(reader, "done");
         reader.leave(outer);
         break;
       }
       case 58: {
         const outer = reader.enter();
-        $result = readResult_error(reader);
+        $result = imported_readErrorInOneof(reader, "error");
         reader.leave(outer);
         break;
       }
       case 66: {
         const outer = reader.enter();
-        $result = readResult_atomicWrite(reader);
+        $result = readAtomicWriteResultInOneof(reader, "atomicWrite");
         reader.leave(outer);
         break;
       }
       case 74: {
         const outer = reader.enter();
-        $result = readResult_enqueue(reader);
+        $result = imported_readEnqueueResponseInOneof(reader, "enqueue");
         reader.leave(outer);
         break;
       }
       case 162: {
         const outer = reader.enter();
-        $result = readResult_createIndexes(reader);
+        $result = imported_readCreateIndexesResponseInOneof(reader, "createIndexes");
         reader.leave(outer);
         break;
       }
       case 170: {
         const outer = reader.enter();
-        $result = readResult_deleteMatches(reader);
+        $result = imported_readDeleteMatchesResponseInOneof(reader, "deleteMatches");
         reader.leave(outer);
         break;
       }
       case 242: {
         const outer = reader.enter();
-        $result = readResult_eraseTenant(reader);
+        $result = imported_readEraseTenantResponseInOneof(reader, "eraseTenant");
         reader.leave(outer);
         break;
       }
@@ -5909,331 +4398,6 @@ export function writeResult(writer: pb.Writer, message: Result): void {
   }
 }
 
-function readResult_put(reader: pb.Reader) {
-  let $header: imported.PutResponse["header"];
-  let $revision: imported.PutResponse["revision"] = 0;
-  let $version: imported.PutResponse["version"] = 0;
-  let $previous: imported.PutResponse["previous"] | null = null;
-  let $createRevision: imported.PutResponse["createRevision"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = imported.readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 24: {
-        $version = reader.int64("version");
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $previous = imported.readEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 40: {
-        $createRevision = reader.revision("createRevision");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { type: "put" as const, header: $header, revision: $revision, version: $version, previous: $previous, createRevision: $createRevision };
-}
-
-function readResult_delete(reader: pb.Reader) {
-  let $header: imported.DeleteResponse["header"];
-  let $revision: imported.DeleteResponse["revision"] = 0;
-  let $deleted: imported.DeleteResponse["deleted"] = 0;
-  const $previous: imported.DeleteResponse["previous"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = imported.readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 24: {
-        $deleted = reader.int64("deleted");
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        reader.countElement($previous);
-        $previous.push(imported.readEntry(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "delete" as const, header: $header, revision: $revision, deleted: $deleted, previous: $previous };
-}
-
-function readResult_transact(reader: pb.Reader) {
-  let $header: imported.TransactResponse["header"];
-  let $revision: imported.TransactResponse["revision"] = 0;
-  let $succeeded: imported.TransactResponse["succeeded"] = false;
-  const $results: imported.TransactResponse["results"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = imported.readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 24: {
-        $succeeded = reader.bool();
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        reader.countElement($results);
-        $results.push(imported.readOperationResult(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "transact" as const, header: $header, revision: $revision, succeeded: $succeeded, results: $results };
-}
-
-function readResult_lease(reader: pb.Reader) {
-  let $header: imported.GrantResponse["header"];
-  let $lease: imported.GrantResponse["lease"] = 0n;
-  let $ttlMs: imported.GrantResponse["ttlMs"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = imported.readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 24: {
-        $ttlMs = reader.int64("ttlMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "lease" as const, header: $header, lease: $lease, ttlMs: $ttlMs };
-}
-
-function readResult_revoked(reader: pb.Reader) {
-  let $revision: RevokedResult["revision"] = 0;
-  let $deleted: RevokedResult["deleted"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 16: {
-        $deleted = reader.int64("deleted");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "revoked" as const, revision: $revision, deleted: $deleted };
-}
-
-function readResult_done(reader: pb.Reader) {
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      default: reader.skipUnknown(tag, []);
-    }
-  }
-  return { type: "done" as const,  };
-}
-
-function readResult_error(reader: pb.Reader) {
-  let $code: imported.Error["code"] = "";
-  let $message: imported.Error["message"] = "";
-  let $violation: imported.Error["violation"];
-  let $isStored: imported.Error["isStored"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $code = reader.string();
-        break;
-      }
-      case 18: {
-        $message = reader.string();
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        $violation = imported.readIndexViolation(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 32: {
-        $isStored = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "error" as const, code: $code, message: $message, violation: $violation, isStored: $isStored };
-}
-
-function readResult_atomicWrite(reader: pb.Reader) {
-  let $revision: AtomicWriteResult["revision"] = 0;
-  const $failedChecks: AtomicWriteResult["failedChecks"][number][] = [];
-  let $stampCount: AtomicWriteResult["stampCount"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $revision = reader.int64("revision");
-        break;
-      }
-      case 16: {
-        reader.countElement($failedChecks);
-        $failedChecks.push(reader.int64("failedChecks"));
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        while (reader.more) {
-          reader.countElement($failedChecks);
-          $failedChecks.push(reader.int64("failedChecks"));
-        }
-        reader.leave(outer);
-        break;
-      }
-      case 24: {
-        $stampCount = reader.int64("stampCount");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "atomicWrite" as const, revision: $revision, failedChecks: $failedChecks, stampCount: $stampCount };
-}
-
-function readResult_enqueue(reader: pb.Reader) {
-  let $id: imported.EnqueueResponse["id"] = "";
-  let $isNew: imported.EnqueueResponse["isNew"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $id = reader.utf8();
-        break;
-      }
-      case 16: {
-        $isNew = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "enqueue" as const, id: $id, isNew: $isNew };
-}
-
-function readResult_createIndexes(reader: pb.Reader) {
-  let $header: imported.CreateIndexesResponse["header"];
-  const $indexes: imported.CreateIndexesResponse["indexes"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = imported.readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($indexes);
-        $indexes.push(imported.readIndexInfo(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "createIndexes" as const, header: $header, indexes: $indexes };
-}
-
-function readResult_deleteMatches(reader: pb.Reader) {
-  let $header: imported.DeleteMatchesResponse["header"];
-  let $revision: imported.DeleteMatchesResponse["revision"] = 0;
-  let $deleted: imported.DeleteMatchesResponse["deleted"] = 0;
-  let $more: imported.DeleteMatchesResponse["more"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = imported.readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 24: {
-        $deleted = reader.int64("deleted");
-        break;
-      }
-      case 32: {
-        $more = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "deleteMatches" as const, header: $header, revision: $revision, deleted: $deleted, more: $more };
-}
-
-function readResult_eraseTenant(reader: pb.Reader) {
-  let $header: imported.EraseTenantResponse["header"];
-  let $deleted: imported.EraseTenantResponse["deleted"] = 0;
-  let $more: imported.EraseTenantResponse["more"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = imported.readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $deleted = reader.int64("deleted");
-        break;
-      }
-      case 24: {
-        $more = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "eraseTenant" as const, header: $header, deleted: $deleted, more: $more };
-}
-
 /** The result of revoking a lease. */
 export interface RevokedResult {
   /** The revision in which the keys were deleted, or the current revision if there were none. */
@@ -6275,4 +4439,1725 @@ export function writeAtomicWriteResult(writer: pb.Writer, message: AtomicWriteRe
   if (message.stampCount !== undefined) {
     writer.int64(3, message.stampCount);
   }
+}
+
+function imported_readPutRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $expiresAtMs: number | undefined;
+  let $key: imported.PutRequest["key"] = "";
+  let $value: imported.PutRequest["value"] = pb.NO_BYTES;
+  let $lease: imported.PutRequest["lease"] = 0n;
+  let $returnPrevious: imported.PutRequest["returnPrevious"] = false;
+  let $writeId: imported.PutRequest["writeId"];
+  let $ttlMs: imported.PutRequest["ttlMs"];
+  let $returnCreateRevision: imported.PutRequest["returnCreateRevision"];
+  let $requiredIndexes: NonNullable<imported.PutRequest["requiredIndexes"]>[number][] | undefined;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.latin1();
+        break;
+      }
+      case 18: {
+        $value = reader.bytes();
+        break;
+      }
+      case 24: {
+        $lease = reader.bigint();
+        break;
+      }
+      case 32: {
+        $returnPrevious = reader.bool();
+        break;
+      }
+      case 42: {
+        const outer = reader.enter();
+        $writeId = imported.readWriteId(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 48: {
+        $ttlMs = reader.int64("ttlMs");
+        break;
+      }
+      case 56: {
+        $expiresAtMs = reader.int64("expiresAtMs");
+        break;
+      }
+      case 64: {
+        $returnCreateRevision = reader.bool();
+        break;
+      }
+      case 74: {
+        const outer = reader.enter();
+        reader.countElement($requiredIndexes ??= []);
+        $requiredIndexes.push(imported.readIndex(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
+    }
+  }
+  return { type, key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs, returnCreateRevision: $returnCreateRevision, requiredIndexes: $requiredIndexes };
+}
+
+function imported_readDeleteRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $key: imported.DeleteRequest["key"];
+  let $range: imported.DeleteRequest["range"];
+  let $returnPrevious: imported.DeleteRequest["returnPrevious"] = false;
+  let $writeId: imported.DeleteRequest["writeId"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.latin1();
+        $range = undefined;
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $range = imported.readRange(reader);
+        $key = undefined;
+        reader.leave(outer);
+        break;
+      }
+      case 24: {
+        $returnPrevious = reader.bool();
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        $writeId = imported.readWriteId(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type, key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId };
+}
+
+function imported_readTransactRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  const $compares: imported.TransactRequest["compares"][number][] = [];
+  const $then: imported.TransactRequest["then"][number][] = [];
+  const $else: imported.TransactRequest["else"][number][] = [];
+  let $writeId: imported.TransactRequest["writeId"];
+  let $isSnapshot: imported.TransactRequest["isSnapshot"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        reader.countElement($compares);
+        $compares.push(imported.readCompare(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        reader.countElement($then);
+        $then.push(imported.readOperation(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        reader.countElement($else);
+        $else.push(imported.readOperation(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        $writeId = imported.readWriteId(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 40: {
+        $isSnapshot = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { type, compares: $compares, then: $then, else: $else, writeId: $writeId, isSnapshot: $isSnapshot };
+}
+
+function imported_readGrantRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $ttlMs: imported.GrantRequest["ttlMs"] = 0;
+  let $lease: imported.GrantRequest["lease"] = 0n;
+  let $key: imported.GrantRequest["key"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $ttlMs = reader.int64("ttlMs");
+        break;
+      }
+      case 16: {
+        $lease = reader.bigint();
+        break;
+      }
+      case 26: {
+        $key = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { type, ttlMs: $ttlMs, lease: $lease, key: $key };
+}
+
+function readRevokeInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $lease: Revoke["lease"] = 0n;
+  let $writable: Revoke["writable"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 9: {
+        $lease = reader.sfixed64();
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $writable = readRanges(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, lease: $lease, writable: $writable };
+}
+
+function imported_readKeepAliveRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $lease: imported.KeepAliveRequest["lease"] = 0n;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $lease = reader.bigint();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type, lease: $lease };
+}
+
+function imported_readCompactRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $revision: imported.CompactRequest["revision"] = 0;
+  let $raise: imported.CompactRequest["raise"] = false;
+  let $isAutomatic: imported.CompactRequest["isAutomatic"];
+  let $raiseIfUnused: imported.CompactRequest["raiseIfUnused"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $revision = reader.revision("revision");
+        break;
+      }
+      case 16: {
+        $raise = reader.bool();
+        break;
+      }
+      case 24: {
+        $isAutomatic = reader.bool();
+        break;
+      }
+      case 32: {
+        $raiseIfUnused = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type, revision: $revision, raise: $raise, isAutomatic: $isAutomatic, raiseIfUnused: $raiseIfUnused };
+}
+
+function readIdentifyInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $clusterId: Identify["clusterId"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $clusterId = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type, clusterId: $clusterId };
+}
+
+function imported_readEnqueueRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $queue: imported.EnqueueRequest["queue"] = "";
+  let $value: imported.EnqueueRequest["value"] = pb.NO_BYTES;
+  let $id: imported.EnqueueRequest["id"] = "";
+  let $delayMs: imported.EnqueueRequest["delayMs"] = 0;
+  let $priority: imported.EnqueueRequest["priority"];
+  let $orderingKey: imported.EnqueueRequest["orderingKey"] = "";
+  let $backoff: imported.EnqueueRequest["backoff"] | null = null;
+  let $keepIdMs: imported.EnqueueRequest["keepIdMs"];
+  const $keysIfUndelivered: imported.EnqueueRequest["keysIfUndelivered"][number][] = [];
+  let $timeoutMs: imported.EnqueueRequest["timeoutMs"];
+  let $rerun: imported.EnqueueRequest["rerun"];
+  let $traceParent: imported.EnqueueRequest["traceParent"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.latin1();
+        break;
+      }
+      case 18: {
+        $value = reader.bytes();
+        break;
+      }
+      case 26: {
+        $id = reader.utf8();
+        break;
+      }
+      case 32: {
+        $delayMs = reader.int64("delayMs");
+        break;
+      }
+      case 40: {
+        $priority = reader.int64("priority");
+        break;
+      }
+      case 50: {
+        $orderingKey = reader.utf8();
+        break;
+      }
+      case 58: {
+        const outer = reader.enter();
+        $backoff = imported.readBackoff(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 64: {
+        $keepIdMs = reader.int64("keepIdMs");
+        break;
+      }
+      case 74: {
+        reader.countElement($keysIfUndelivered);
+        $keysIfUndelivered.push(reader.latin1());
+        break;
+      }
+      case 80: {
+        $timeoutMs = reader.int64("timeoutMs");
+        break;
+      }
+      case 88: {
+        $rerun = reader.bool();
+        break;
+      }
+      case 122: {
+        $traceParent = reader.utf8();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 15]);
+    }
+  }
+  return { type, queue: $queue, value: $value, id: $id, delayMs: $delayMs, priority: $priority, orderingKey: $orderingKey, backoff: $backoff, keepIdMs: $keepIdMs, keysIfUndelivered: $keysIfUndelivered, timeoutMs: $timeoutMs, rerun: $rerun, traceParent: $traceParent };
+}
+
+function readChangeCatalogueInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $change: ChangeCatalogue["change"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $change = readCatalogueChange(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  $change ??= reader.absent(readCatalogueChange);
+  return { type, change: $change };
+}
+
+function readRestoreInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $step: Restore["step"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $step = readRestoreStep(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  $step ??= reader.absent(readRestoreStep);
+  return { type, step: $step };
+}
+
+function readAtomicWriteInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $database: AtomicWrite["database"] = "";
+  const $checks: AtomicWrite["checks"][number][] = [];
+  const $mutations: AtomicWrite["mutations"][number][] = [];
+  let $enqueues: NonNullable<AtomicWrite["enqueues"]>[number][] | undefined;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $database = reader.latin1();
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        reader.countElement($checks);
+        $checks.push(imported.readAtomicCheck(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        reader.countElement($mutations);
+        $mutations.push(readMutation(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 82: {
+        const outer = reader.enter();
+        reader.countElement($enqueues ??= []);
+        $enqueues.push(imported.readEnqueueRequest(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 3, 4, 10]);
+    }
+  }
+  return { type, database: $database, checks: $checks, mutations: $mutations, enqueues: $enqueues };
+}
+
+function readChangeUsersInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $change: ChangeUsers["change"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $change = readUserChange(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  $change ??= reader.absent(readUserChange);
+  return { type, change: $change };
+}
+
+function readEndSessionsInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  const $clients: EndSessions["clients"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        reader.countElement($clients);
+        $clients.push(reader.latin1());
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type, clients: $clients };
+}
+
+function readListenInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $request: Listen["request"] | null = null;
+  let $stream: Listen["stream"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $request = imported.readListenRequest(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $stream = reader.int64("stream");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  $request ??= reader.absent(imported.readListenRequest);
+  return { type, request: $request, stream: $stream };
+}
+
+function readPauseListenerInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $queue: PauseListener["queue"] = "";
+  let $lease: PauseListener["lease"] = 0n;
+  let $stream: PauseListener["stream"] = 0;
+  let $sentThrough: PauseListener["sentThrough"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.latin1();
+        break;
+      }
+      case 17: {
+        $lease = reader.sfixed64();
+        break;
+      }
+      case 24: {
+        $stream = reader.int64("stream");
+        break;
+      }
+      case 32: {
+        $sentThrough = reader.int64("sentThrough");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type, queue: $queue, lease: $lease, stream: $stream, sentThrough: $sentThrough };
+}
+
+function readPlanSchedulesInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  const $occurrences: PlanSchedules["occurrences"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        reader.countElement($occurrences);
+        $occurrences.push(readPlannedOccurrence(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type, occurrences: $occurrences };
+}
+
+function imported_readCreateIndexesRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  const $indexes: imported.CreateIndexesRequest["indexes"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        reader.countElement($indexes);
+        $indexes.push(imported.readIndex(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type, indexes: $indexes };
+}
+
+function imported_readDropIndexRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $index: imported.DropIndexRequest["index"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $index = imported.readIndex(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  $index ??= reader.absent(imported.readIndex);
+  return { type, index: $index };
+}
+
+function readAdvanceIndexesInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $pauseReason: AdvanceIndexes["pauseReason"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $pauseReason = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type, pauseReason: $pauseReason };
+}
+
+function imported_readDeleteMatchesRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $range: imported.DeleteMatchesRequest["range"] | null = null;
+  let $writeId: imported.DeleteMatchesRequest["writeId"];
+  let $all: imported.DeleteMatchesRequest["all"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $range = imported.readIndexRange(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $writeId = imported.readWriteId(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 24: {
+        $all = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  $range ??= reader.absent(imported.readIndexRange);
+  return { type, range: $range, writeId: $writeId, all: $all };
+}
+
+function readSplitInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $cut: Split["cut"] = 0;
+  let $child: Split["child"] = 0;
+  let $group: Split["group"] = "";
+  const $founders: Split["founders"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $cut = reader.int64("cut");
+        break;
+      }
+      case 16: {
+        $child = reader.int64("child");
+        break;
+      }
+      case 26: {
+        $group = reader.string();
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        reader.countElement($founders);
+        $founders.push(readReplica(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type, cut: $cut, child: $child, group: $group, founders: $founders };
+}
+
+function readTrimShardInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $shardsMin: TrimShard["shardsMin"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $shardsMin = reader.int64("shardsMin");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type, shardsMin: $shardsMin };
+}
+
+function readRevertInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $transaction: Revert["transaction"] | null = null;
+  let $toRevision: Revert["toRevision"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $transaction = imported.readTransactRequest(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $toRevision = reader.int64("toRevision");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  $transaction ??= reader.absent(imported.readTransactRequest);
+  return { type, transaction: $transaction, toRevision: $toRevision };
+}
+
+function imported_readEraseTenantRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $tenant: imported.EraseTenantRequest["tenant"] = "";
+  let $writeId: imported.EraseTenantRequest["writeId"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $tenant = reader.latin1();
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $writeId = imported.readWriteId(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, tenant: $tenant, writeId: $writeId };
+}
+
+function readAnonymousInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $knownShards: Anonymous["knownShards"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $knownShards = reader.int64("knownShards");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type, knownShards: $knownShards };
+}
+
+function readLoginInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $name: Login["name"] = "";
+  let $credential: Login["credential"] = 0;
+  let $knownShards: Login["knownShards"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.latin1();
+        break;
+      }
+      case 16: {
+        $credential = reader.int64("credential");
+        break;
+      }
+      case 24: {
+        $knownShards = reader.int64("knownShards");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { type, name: $name, credential: $credential, knownShards: $knownShards };
+}
+
+function readNothingInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      default: reader.skipUnknown(tag, []);
+    }
+  }
+  return { type,  };
+}
+
+function readSetMutationInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $key: SetMutation["key"] = "";
+  let $value: SetMutation["value"] | null = null;
+  let $expireAtMs: SetMutation["expireAtMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.latin1();
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $value = readDenoKvValue(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 24: {
+        $expireAtMs = reader.int64("expireAtMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  $value ??= reader.absent(readDenoKvValue);
+  return { type, key: $key, value: $value, expireAtMs: $expireAtMs };
+}
+
+function readDeleteMutationInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $key: DeleteMutation["key"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type, key: $key };
+}
+
+function readSumMutationInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $key: SumMutation["key"] = "";
+  let $value: SumMutation["value"] | null = null;
+  let $min: SumMutation["min"] = pb.NO_BYTES;
+  let $max: SumMutation["max"] = pb.NO_BYTES;
+  let $clamp: SumMutation["clamp"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.latin1();
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $value = readDenoKvValue(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 26: {
+        $min = reader.bytes();
+        break;
+      }
+      case 34: {
+        $max = reader.bytes();
+        break;
+      }
+      case 40: {
+        $clamp = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  $value ??= reader.absent(readDenoKvValue);
+  return { type, key: $key, value: $value, min: $min, max: $max, clamp: $clamp };
+}
+
+function readBoundMutationInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $key: BoundMutation["key"] = "";
+  let $value: BoundMutation["value"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.latin1();
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $value = readDenoKvValue(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  $value ??= reader.absent(readDenoKvValue);
+  return { type, key: $key, value: $value };
+}
+
+function readUserWithPasswordInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $user: UserWithPassword["user"] = "";
+  let $password: UserWithPassword["password"] = "";
+  let $database: UserWithPassword["database"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $user = reader.latin1();
+        break;
+      }
+      case 18: {
+        $password = reader.latin1();
+        break;
+      }
+      case 26: {
+        $database = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { type, user: $user, password: $password, database: $database };
+}
+
+function readUserNameInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $user: UserName["user"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $user = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type, user: $user };
+}
+
+function imported_readChangeUsersRequestMembershipInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $user: imported.ChangeUsersRequestMembership["user"] = "";
+  let $role: imported.ChangeUsersRequestMembership["role"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $user = reader.latin1();
+        break;
+      }
+      case 18: {
+        $role = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, user: $user, role: $role };
+}
+
+function readRoleNameInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $role: RoleName["role"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $role = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type, role: $role };
+}
+
+function readRolePermissionInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $role: RolePermission["role"] = "";
+  let $permission: RolePermission["permission"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $role = reader.latin1();
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $permission = readPermission(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  $permission ??= reader.absent(readPermission);
+  return { type, role: $role, permission: $permission };
+}
+
+function readRoleRangeInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $role: RoleRange["role"] = "";
+  let $key: RoleRange["key"] = "";
+  let $rangeEnd: RoleRange["rangeEnd"] = "";
+  let $database: RoleRange["database"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $role = reader.latin1();
+        break;
+      }
+      case 18: {
+        $key = reader.latin1();
+        break;
+      }
+      case 26: {
+        $rangeEnd = reader.latin1();
+        break;
+      }
+      case 34: {
+        $database = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type, role: $role, key: $key, rangeEnd: $rangeEnd, database: $database };
+}
+
+function readEnableAuthInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $secret: EnableAuth["secret"] = "";
+  let $addRoot: EnableAuth["addRoot"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $secret = reader.latin1();
+        break;
+      }
+      case 16: {
+        $addRoot = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, secret: $secret, addRoot: $addRoot };
+}
+
+function readDisableAuthInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      default: reader.skipUnknown(tag, []);
+    }
+  }
+  return { type,  };
+}
+
+function readTokenUserInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $user: TokenUser["user"] = "";
+  let $access: TokenUser["access"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $user = reader.latin1();
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $access = readDatabaseAccess(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  $access ??= reader.absent(readDatabaseAccess);
+  return { type, user: $user, access: $access };
+}
+
+function readNewDatabaseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $name: NewDatabase["name"] = "";
+  let $isSharded: NewDatabase["isSharded"] = false;
+  let $replicas: NewDatabase["replicas"] = 0;
+  let $quota: NewDatabase["quota"] | null = null;
+  const $shards: NewDatabase["shards"][number][] = [];
+  let $cuts: NonNullable<NewDatabase["cuts"]>[number][] | undefined;
+  let $shardsMax: NewDatabase["shardsMax"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 16: {
+        $isSharded = reader.bool();
+        break;
+      }
+      case 24: {
+        $replicas = reader.int64("replicas");
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        $quota = imported.readQuota(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 42: {
+        const outer = reader.enter();
+        reader.countElement($shards);
+        $shards.push(readHosts(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 48: {
+        reader.countElement($cuts ??= []);
+        $cuts.push(reader.int64("cuts"));
+        break;
+      }
+      case 50: {
+        const outer = reader.enter();
+        while (reader.more) {
+          reader.countElement($cuts ??= []);
+          $cuts.push(reader.int64("cuts"));
+        }
+        reader.leave(outer);
+        break;
+      }
+      case 56: {
+        $shardsMax = reader.int64("shardsMax");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+    }
+  }
+  $quota ??= reader.absent(imported.readQuota);
+  return { type, name: $name, isSharded: $isSharded, replicas: $replicas, quota: $quota, shards: $shards, cuts: $cuts, shardsMax: $shardsMax };
+}
+
+function readDatabaseNameInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $name: DatabaseName["name"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type, name: $name };
+}
+
+function imported_readSetQuotaInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $name: imported.SetQuota["name"] = "";
+  let $quota: imported.SetQuota["quota"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $quota = imported.readQuota(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  $quota ??= reader.absent(imported.readQuota);
+  return { type, name: $name, quota: $quota };
+}
+
+function imported_readDrainNodeInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $node: imported.DrainNode["node"] = "";
+  let $isDraining: imported.DrainNode["isDraining"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $node = reader.string();
+        break;
+      }
+      case 16: {
+        $isDraining = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, node: $node, isDraining: $isDraining };
+}
+
+function readPlaceGroupInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $group: PlaceGroup["group"] = "";
+  const $hosts: PlaceGroup["hosts"][number][] = [];
+  let $epoch: PlaceGroup["epoch"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $group = reader.string();
+        break;
+      }
+      case 18: {
+        reader.countElement($hosts);
+        $hosts.push(reader.string());
+        break;
+      }
+      case 24: {
+        $epoch = reader.int64("epoch");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { type, group: $group, hosts: $hosts, epoch: $epoch };
+}
+
+function readSettleGroupInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $group: SettleGroup["group"] = "";
+  const $members: SettleGroup["members"][number][] = [];
+  let $epoch: SettleGroup["epoch"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $group = reader.string();
+        break;
+      }
+      case 18: {
+        reader.countElement($members);
+        $members.push(reader.string());
+        break;
+      }
+      case 24: {
+        $epoch = reader.int64("epoch");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { type, group: $group, members: $members, epoch: $epoch };
+}
+
+function readSetAlarmInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $name: SetAlarm["name"] = "";
+  let $isRaised: SetAlarm["isRaised"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 16: {
+        $isRaised = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, name: $name, isRaised: $isRaised };
+}
+
+function imported_readPlaceLeadersInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $name: imported.PlaceLeaders["name"] = "";
+  let $place: imported.PlaceLeaders["place"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 18: {
+        $place = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, name: $name, place: $place };
+}
+
+function imported_readSplitShardInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $name: imported.SplitShard["name"] = "";
+  let $cut: imported.SplitShard["cut"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 16: {
+        $cut = reader.int64("cut");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, name: $name, cut: $cut };
+}
+
+function readSplitStepInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $database: SplitStep["database"] = "";
+  let $group: SplitStep["group"] = "";
+  let $step: SplitStep["step"] = "ready";
+  let $host: SplitStep["host"];
+  let $index: SplitStep["index"];
+  let $error: SplitStep["error"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $database = reader.string();
+        break;
+      }
+      case 18: {
+        $group = reader.string();
+        break;
+      }
+      case 24: {
+        $step = readSplitStepStep(reader);
+        break;
+      }
+      case 34: {
+        $host = reader.string();
+        break;
+      }
+      case 40: {
+        $index = reader.int64("index");
+        break;
+      }
+      case 50: {
+        const outer = reader.enter();
+        $error = imported.readError(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+    }
+  }
+  return { type, database: $database, group: $group, step: $step, host: $host, index: $index, error: $error };
+}
+
+function imported_readSetShardsMaxInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $name: imported.SetShardsMax["name"] = "";
+  let $shardsMax: imported.SetShardsMax["shardsMax"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 16: {
+        $shardsMax = reader.int64("shardsMax");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, name: $name, shardsMax: $shardsMax };
+}
+
+function readRestoreBeginInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $id: RestoreBegin["id"] = "";
+  let $revision: RestoreBegin["revision"];
+  const $databases: RestoreBegin["databases"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $id = reader.latin1();
+        break;
+      }
+      case 16: {
+        $revision = reader.int64("revision");
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        reader.countElement($databases);
+        $databases.push(readNewDatabase(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { type, id: $id, revision: $revision, databases: $databases };
+}
+
+function readRestoreLoadInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $id: RestoreLoad["id"] = "";
+  let $block: RestoreLoad["block"] = 0;
+  let $value: RestoreLoad["value"] = pb.NO_BYTES;
+  const $leases: RestoreLoad["leases"][number][] = [];
+  const $messages: RestoreLoad["messages"][number][] = [];
+  let $needsHeadroom: RestoreLoad["needsHeadroom"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $id = reader.latin1();
+        break;
+      }
+      case 16: {
+        $block = reader.int64("block");
+        break;
+      }
+      case 26: {
+        $value = reader.bytes();
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        reader.countElement($leases);
+        $leases.push(readRestoredLease(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 42: {
+        const outer = reader.enter();
+        reader.countElement($messages);
+        $messages.push(readMessageRow(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 48: {
+        $needsHeadroom = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+    }
+  }
+  return { type, id: $id, block: $block, value: $value, leases: $leases, messages: $messages, needsHeadroom: $needsHeadroom };
+}
+
+function readRestoreUsersInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  const $users: RestoreUsers["users"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        reader.countElement($users);
+        $users.push(readUserRow(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type, users: $users };
+}
+
+function readRestoreCommitInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $id: RestoreCommit["id"] = "";
+  let $blocks: RestoreCommit["blocks"];
+  const $databases: RestoreCommit["databases"][number][] = [];
+  const $users: RestoreCommit["users"][number][] = [];
+  let $secret: RestoreCommit["secret"] = "";
+  let $quota: RestoreCommit["quota"] | null = null;
+  let $needsHeadroom: RestoreCommit["needsHeadroom"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $id = reader.latin1();
+        break;
+      }
+      case 16: {
+        $blocks = reader.int64("blocks");
+        break;
+      }
+      case 26: {
+        reader.countElement($databases);
+        $databases.push(reader.string());
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        reader.countElement($users);
+        $users.push(readUserRow(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 42: {
+        $secret = reader.latin1();
+        break;
+      }
+      case 50: {
+        const outer = reader.enter();
+        $quota = imported.readQuota(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 56: {
+        $needsHeadroom = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+    }
+  }
+  return { type, id: $id, blocks: $blocks, databases: $databases, users: $users, secret: $secret, quota: $quota, needsHeadroom: $needsHeadroom };
+}
+
+function readRestoreCancelInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $failedId: RestoreCancel["failedId"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $failedId = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type, failedId: $failedId };
+}
+
+function imported_readPutResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $header: imported.PutResponse["header"];
+  let $revision: imported.PutResponse["revision"] = 0;
+  let $version: imported.PutResponse["version"] = 0;
+  let $previous: imported.PutResponse["previous"] | null = null;
+  let $createRevision: imported.PutResponse["createRevision"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = imported.readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.revision("revision");
+        break;
+      }
+      case 24: {
+        $version = reader.int64("version");
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        $previous = imported.readEntry(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 40: {
+        $createRevision = reader.revision("createRevision");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { type, header: $header, revision: $revision, version: $version, previous: $previous, createRevision: $createRevision };
+}
+
+function imported_readDeleteResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $header: imported.DeleteResponse["header"];
+  let $revision: imported.DeleteResponse["revision"] = 0;
+  let $deleted: imported.DeleteResponse["deleted"] = 0;
+  const $previous: imported.DeleteResponse["previous"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = imported.readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.revision("revision");
+        break;
+      }
+      case 24: {
+        $deleted = reader.int64("deleted");
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        reader.countElement($previous);
+        $previous.push(imported.readEntry(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type, header: $header, revision: $revision, deleted: $deleted, previous: $previous };
+}
+
+function imported_readTransactResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $header: imported.TransactResponse["header"];
+  let $revision: imported.TransactResponse["revision"] = 0;
+  let $succeeded: imported.TransactResponse["succeeded"] = false;
+  const $results: imported.TransactResponse["results"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = imported.readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.revision("revision");
+        break;
+      }
+      case 24: {
+        $succeeded = reader.bool();
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        reader.countElement($results);
+        $results.push(imported.readOperationResult(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type, header: $header, revision: $revision, succeeded: $succeeded, results: $results };
+}
+
+function imported_readGrantResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $header: imported.GrantResponse["header"];
+  let $lease: imported.GrantResponse["lease"] = 0n;
+  let $ttlMs: imported.GrantResponse["ttlMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = imported.readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $lease = reader.bigint();
+        break;
+      }
+      case 24: {
+        $ttlMs = reader.int64("ttlMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { type, header: $header, lease: $lease, ttlMs: $ttlMs };
+}
+
+function readRevokedResultInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $revision: RevokedResult["revision"] = 0;
+  let $deleted: RevokedResult["deleted"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $revision = reader.int64("revision");
+        break;
+      }
+      case 16: {
+        $deleted = reader.int64("deleted");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, revision: $revision, deleted: $deleted };
+}
+
+function imported_readErrorInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $code: imported.Error["code"] = "";
+  let $message: imported.Error["message"] = "";
+  let $violation: imported.Error["violation"];
+  let $isStored: imported.Error["isStored"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $code = reader.string();
+        break;
+      }
+      case 18: {
+        $message = reader.string();
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        $violation = imported.readIndexViolation(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 32: {
+        $isStored = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type, code: $code, message: $message, violation: $violation, isStored: $isStored };
+}
+
+function readAtomicWriteResultInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $revision: AtomicWriteResult["revision"] = 0;
+  const $failedChecks: AtomicWriteResult["failedChecks"][number][] = [];
+  let $stampCount: AtomicWriteResult["stampCount"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $revision = reader.int64("revision");
+        break;
+      }
+      case 16: {
+        reader.countElement($failedChecks);
+        $failedChecks.push(reader.int64("failedChecks"));
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        while (reader.more) {
+          reader.countElement($failedChecks);
+          $failedChecks.push(reader.int64("failedChecks"));
+        }
+        reader.leave(outer);
+        break;
+      }
+      case 24: {
+        $stampCount = reader.int64("stampCount");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { type, revision: $revision, failedChecks: $failedChecks, stampCount: $stampCount };
+}
+
+function imported_readEnqueueResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $id: imported.EnqueueResponse["id"] = "";
+  let $isNew: imported.EnqueueResponse["isNew"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $id = reader.utf8();
+        break;
+      }
+      case 16: {
+        $isNew = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, id: $id, isNew: $isNew };
+}
+
+function imported_readCreateIndexesResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $header: imported.CreateIndexesResponse["header"];
+  const $indexes: imported.CreateIndexesResponse["indexes"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = imported.readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        reader.countElement($indexes);
+        $indexes.push(imported.readIndexInfo(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, header: $header, indexes: $indexes };
+}
+
+function imported_readDeleteMatchesResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $header: imported.DeleteMatchesResponse["header"];
+  let $revision: imported.DeleteMatchesResponse["revision"] = 0;
+  let $deleted: imported.DeleteMatchesResponse["deleted"] = 0;
+  let $more: imported.DeleteMatchesResponse["more"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = imported.readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.revision("revision");
+        break;
+      }
+      case 24: {
+        $deleted = reader.int64("deleted");
+        break;
+      }
+      case 32: {
+        $more = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type, header: $header, revision: $revision, deleted: $deleted, more: $more };
+}
+
+function imported_readEraseTenantResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $header: imported.EraseTenantResponse["header"];
+  let $deleted: imported.EraseTenantResponse["deleted"] = 0;
+  let $more: imported.EraseTenantResponse["more"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = imported.readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $deleted = reader.int64("deleted");
+        break;
+      }
+      case 24: {
+        $more = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { type, header: $header, deleted: $deleted, more: $more };
 }

@@ -797,25 +797,25 @@ export function readRequestOp(reader: pb.Reader): RequestOp {
     switch (tag) {
       case 10: {
         const outer = reader.enter();
-        $request = readRequestOp_requestRange(reader);
+        $request = readRangeRequestInOneof(reader, "requestRange");
         reader.leave(outer);
         break;
       }
       case 18: {
         const outer = reader.enter();
-        $request = readRequestOp_requestPut(reader);
+        $request = readPutRequestInOneof(reader, "requestPut");
         reader.leave(outer);
         break;
       }
       case 26: {
         const outer = reader.enter();
-        $request = readRequestOp_requestDeleteRange(reader);
+        $request = readDeleteRangeRequestInOneof(reader, "requestDeleteRange");
         reader.leave(outer);
         break;
       }
       case 34: {
         const outer = reader.enter();
-        $request = readRequestOp_requestTxn(reader);
+        $request = readTxnRequestInOneof(reader, "requestTxn");
         reader.leave(outer);
         break;
       }
@@ -823,176 +823,6 @@ export function readRequestOp(reader: pb.Reader): RequestOp {
     }
   }
   return { request: $request };
-}
-
-function readRequestOp_requestRange(reader: pb.Reader) {
-  let $key: RangeRequest["key"] = "";
-  let $rangeEnd: RangeRequest["rangeEnd"] = "";
-  let $limit: RangeRequest["limit"] = 0;
-  let $revision: RangeRequest["revision"] = 0;
-  let $sortOrder: RangeRequest["sortOrder"] = "none";
-  let $sortTarget: RangeRequest["sortTarget"] = "key";
-  let $serializable: RangeRequest["serializable"] = false;
-  let $keysOnly: RangeRequest["keysOnly"] = false;
-  let $countOnly: RangeRequest["countOnly"] = false;
-  let $minModRevision: RangeRequest["minModRevision"] = 0;
-  let $maxModRevision: RangeRequest["maxModRevision"] = 0;
-  let $minCreateRevision: RangeRequest["minCreateRevision"] = 0;
-  let $maxCreateRevision: RangeRequest["maxCreateRevision"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 18: {
-        $rangeEnd = reader.latin1();
-        break;
-      }
-      case 24: {
-        $limit = reader.clamped();
-        break;
-      }
-      case 32: {
-        $revision = reader.clamped();
-        break;
-      }
-      case 40: {
-        $sortOrder = readRangeRequestSortOrder(reader);
-        break;
-      }
-      case 48: {
-        $sortTarget = readRangeRequestSortTarget(reader);
-        break;
-      }
-      case 56: {
-        $serializable = reader.bool();
-        break;
-      }
-      case 64: {
-        $keysOnly = reader.bool();
-        break;
-      }
-      case 72: {
-        $countOnly = reader.bool();
-        break;
-      }
-      case 80: {
-        $minModRevision = reader.clamped();
-        break;
-      }
-      case 88: {
-        $maxModRevision = reader.clamped();
-        break;
-      }
-      case 96: {
-        $minCreateRevision = reader.clamped();
-        break;
-      }
-      case 104: {
-        $maxCreateRevision = reader.clamped();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13]);
-    }
-  }
-  return { type: "requestRange" as const, key: $key, rangeEnd: $rangeEnd, limit: $limit, revision: $revision, sortOrder: $sortOrder, sortTarget: $sortTarget, serializable: $serializable, keysOnly: $keysOnly, countOnly: $countOnly, minModRevision: $minModRevision, maxModRevision: $maxModRevision, minCreateRevision: $minCreateRevision, maxCreateRevision: $maxCreateRevision };
-}
-
-function readRequestOp_requestPut(reader: pb.Reader) {
-  let $key: PutRequest["key"] = "";
-  let $value: PutRequest["value"] = pb.NO_BYTES;
-  let $lease: PutRequest["lease"] = 0n;
-  let $prevKv: PutRequest["prevKv"] = false;
-  let $ignoreValue: PutRequest["ignoreValue"] = false;
-  let $ignoreLease: PutRequest["ignoreLease"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 18: {
-        $value = reader.bytes();
-        break;
-      }
-      case 24: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 32: {
-        $prevKv = reader.bool();
-        break;
-      }
-      case 40: {
-        $ignoreValue = reader.bool();
-        break;
-      }
-      case 48: {
-        $ignoreLease = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
-    }
-  }
-  return { type: "requestPut" as const, key: $key, value: $value, lease: $lease, prevKv: $prevKv, ignoreValue: $ignoreValue, ignoreLease: $ignoreLease };
-}
-
-function readRequestOp_requestDeleteRange(reader: pb.Reader) {
-  let $key: DeleteRangeRequest["key"] = "";
-  let $rangeEnd: DeleteRangeRequest["rangeEnd"] = "";
-  let $prevKv: DeleteRangeRequest["prevKv"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 18: {
-        $rangeEnd = reader.latin1();
-        break;
-      }
-      case 24: {
-        $prevKv = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "requestDeleteRange" as const, key: $key, rangeEnd: $rangeEnd, prevKv: $prevKv };
-}
-
-function readRequestOp_requestTxn(reader: pb.Reader) {
-  const $compare: TxnRequest["compare"][number][] = [];
-  const $success: TxnRequest["success"][number][] = [];
-  const $failure: TxnRequest["failure"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($compare);
-        $compare.push(readCompare(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($success);
-        $success.push(readRequestOp(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($failure);
-        $failure.push(readRequestOp(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "requestTxn" as const, compare: $compare, success: $success, failure: $failure };
 }
 
 /** The response to a request in a transaction. */
@@ -1381,19 +1211,19 @@ export function readWatchRequest(reader: pb.Reader): WatchRequest {
     switch (tag) {
       case 10: {
         const outer = reader.enter();
-        $requestUnion = readWatchRequest_createRequest(reader);
+        $requestUnion = readWatchCreateRequestInOneof(reader, "createRequest");
         reader.leave(outer);
         break;
       }
       case 18: {
         const outer = reader.enter();
-        $requestUnion = readWatchRequest_cancelRequest(reader);
+        $requestUnion = readWatchCancelRequestInOneof(reader, "cancelRequest");
         reader.leave(outer);
         break;
       }
       case 26: {
         const outer = reader.enter();
-        $requestUnion = readWatchRequest_progressRequest(reader);
+        $requestUnion = readWatchProgressRequestInOneof(reader, "progressRequest");
         reader.leave(outer);
         break;
       }
@@ -1401,88 +1231,6 @@ export function readWatchRequest(reader: pb.Reader): WatchRequest {
     }
   }
   return { requestUnion: $requestUnion };
-}
-
-function readWatchRequest_createRequest(reader: pb.Reader) {
-  let $key: WatchCreateRequest["key"] = "";
-  let $rangeEnd: WatchCreateRequest["rangeEnd"] = "";
-  let $startRevision: WatchCreateRequest["startRevision"] = 0;
-  let $progressNotify: WatchCreateRequest["progressNotify"] = false;
-  const $filters: WatchCreateRequest["filters"][number][] = [];
-  let $prevKv: WatchCreateRequest["prevKv"] = false;
-  let $watchId: WatchCreateRequest["watchId"] = 0;
-  let $fragment: WatchCreateRequest["fragment"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 18: {
-        $rangeEnd = reader.latin1();
-        break;
-      }
-      case 24: {
-        $startRevision = reader.clamped();
-        break;
-      }
-      case 32: {
-        $progressNotify = reader.bool();
-        break;
-      }
-      case 40: {
-        reader.countElement($filters);
-        $filters.push(readWatchCreateRequestFilterType(reader));
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        while (reader.more) {
-          reader.countElement($filters);
-          $filters.push(readWatchCreateRequestFilterType(reader));
-        }
-        reader.leave(outer);
-        break;
-      }
-      case 48: {
-        $prevKv = reader.bool();
-        break;
-      }
-      case 56: {
-        $watchId = reader.wide();
-        break;
-      }
-      case 64: {
-        $fragment = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
-    }
-  }
-  return { type: "createRequest" as const, key: $key, rangeEnd: $rangeEnd, startRevision: $startRevision, progressNotify: $progressNotify, filters: $filters, prevKv: $prevKv, watchId: $watchId, fragment: $fragment };
-}
-
-function readWatchRequest_cancelRequest(reader: pb.Reader) {
-  let $watchId: WatchCancelRequest["watchId"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $watchId = reader.wide();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "cancelRequest" as const, watchId: $watchId };
-}
-
-function readWatchRequest_progressRequest(reader: pb.Reader) {
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      default: reader.skipUnknown(tag, []);
-    }
-  }
-  return { type: "progressRequest" as const,  };
 }
 
 export interface WatchCreateRequest {
@@ -3513,4 +3261,256 @@ export function writeProclaimResponse(writer: pb.Writer, message: ProclaimRespon
     writeResponseHeader(writer, message.header);
     writer.close(opened);
   }
+}
+
+function readRangeRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $key: RangeRequest["key"] = "";
+  let $rangeEnd: RangeRequest["rangeEnd"] = "";
+  let $limit: RangeRequest["limit"] = 0;
+  let $revision: RangeRequest["revision"] = 0;
+  let $sortOrder: RangeRequest["sortOrder"] = "none";
+  let $sortTarget: RangeRequest["sortTarget"] = "key";
+  let $serializable: RangeRequest["serializable"] = false;
+  let $keysOnly: RangeRequest["keysOnly"] = false;
+  let $countOnly: RangeRequest["countOnly"] = false;
+  let $minModRevision: RangeRequest["minModRevision"] = 0;
+  let $maxModRevision: RangeRequest["maxModRevision"] = 0;
+  let $minCreateRevision: RangeRequest["minCreateRevision"] = 0;
+  let $maxCreateRevision: RangeRequest["maxCreateRevision"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.latin1();
+        break;
+      }
+      case 18: {
+        $rangeEnd = reader.latin1();
+        break;
+      }
+      case 24: {
+        $limit = reader.clamped();
+        break;
+      }
+      case 32: {
+        $revision = reader.clamped();
+        break;
+      }
+      case 40: {
+        $sortOrder = readRangeRequestSortOrder(reader);
+        break;
+      }
+      case 48: {
+        $sortTarget = readRangeRequestSortTarget(reader);
+        break;
+      }
+      case 56: {
+        $serializable = reader.bool();
+        break;
+      }
+      case 64: {
+        $keysOnly = reader.bool();
+        break;
+      }
+      case 72: {
+        $countOnly = reader.bool();
+        break;
+      }
+      case 80: {
+        $minModRevision = reader.clamped();
+        break;
+      }
+      case 88: {
+        $maxModRevision = reader.clamped();
+        break;
+      }
+      case 96: {
+        $minCreateRevision = reader.clamped();
+        break;
+      }
+      case 104: {
+        $maxCreateRevision = reader.clamped();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13]);
+    }
+  }
+  return { type, key: $key, rangeEnd: $rangeEnd, limit: $limit, revision: $revision, sortOrder: $sortOrder, sortTarget: $sortTarget, serializable: $serializable, keysOnly: $keysOnly, countOnly: $countOnly, minModRevision: $minModRevision, maxModRevision: $maxModRevision, minCreateRevision: $minCreateRevision, maxCreateRevision: $maxCreateRevision };
+}
+
+function readPutRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $key: PutRequest["key"] = "";
+  let $value: PutRequest["value"] = pb.NO_BYTES;
+  let $lease: PutRequest["lease"] = 0n;
+  let $prevKv: PutRequest["prevKv"] = false;
+  let $ignoreValue: PutRequest["ignoreValue"] = false;
+  let $ignoreLease: PutRequest["ignoreLease"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.latin1();
+        break;
+      }
+      case 18: {
+        $value = reader.bytes();
+        break;
+      }
+      case 24: {
+        $lease = reader.bigint();
+        break;
+      }
+      case 32: {
+        $prevKv = reader.bool();
+        break;
+      }
+      case 40: {
+        $ignoreValue = reader.bool();
+        break;
+      }
+      case 48: {
+        $ignoreLease = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+    }
+  }
+  return { type, key: $key, value: $value, lease: $lease, prevKv: $prevKv, ignoreValue: $ignoreValue, ignoreLease: $ignoreLease };
+}
+
+function readDeleteRangeRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $key: DeleteRangeRequest["key"] = "";
+  let $rangeEnd: DeleteRangeRequest["rangeEnd"] = "";
+  let $prevKv: DeleteRangeRequest["prevKv"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.latin1();
+        break;
+      }
+      case 18: {
+        $rangeEnd = reader.latin1();
+        break;
+      }
+      case 24: {
+        $prevKv = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { type, key: $key, rangeEnd: $rangeEnd, prevKv: $prevKv };
+}
+
+function readTxnRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  const $compare: TxnRequest["compare"][number][] = [];
+  const $success: TxnRequest["success"][number][] = [];
+  const $failure: TxnRequest["failure"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        reader.countElement($compare);
+        $compare.push(readCompare(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        reader.countElement($success);
+        $success.push(readRequestOp(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        reader.countElement($failure);
+        $failure.push(readRequestOp(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { type, compare: $compare, success: $success, failure: $failure };
+}
+
+function readWatchCreateRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $key: WatchCreateRequest["key"] = "";
+  let $rangeEnd: WatchCreateRequest["rangeEnd"] = "";
+  let $startRevision: WatchCreateRequest["startRevision"] = 0;
+  let $progressNotify: WatchCreateRequest["progressNotify"] = false;
+  const $filters: WatchCreateRequest["filters"][number][] = [];
+  let $prevKv: WatchCreateRequest["prevKv"] = false;
+  let $watchId: WatchCreateRequest["watchId"] = 0;
+  let $fragment: WatchCreateRequest["fragment"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.latin1();
+        break;
+      }
+      case 18: {
+        $rangeEnd = reader.latin1();
+        break;
+      }
+      case 24: {
+        $startRevision = reader.clamped();
+        break;
+      }
+      case 32: {
+        $progressNotify = reader.bool();
+        break;
+      }
+      case 40: {
+        reader.countElement($filters);
+        $filters.push(readWatchCreateRequestFilterType(reader));
+        break;
+      }
+      case 42: {
+        const outer = reader.enter();
+        while (reader.more) {
+          reader.countElement($filters);
+          $filters.push(readWatchCreateRequestFilterType(reader));
+        }
+        reader.leave(outer);
+        break;
+      }
+      case 48: {
+        $prevKv = reader.bool();
+        break;
+      }
+      case 56: {
+        $watchId = reader.wide();
+        break;
+      }
+      case 64: {
+        $fragment = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
+    }
+  }
+  return { type, key: $key, rangeEnd: $rangeEnd, startRevision: $startRevision, progressNotify: $progressNotify, filters: $filters, prevKv: $prevKv, watchId: $watchId, fragment: $fragment };
+}
+
+function readWatchCancelRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $watchId: WatchCancelRequest["watchId"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $watchId = reader.wide();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type, watchId: $watchId };
+}
+
+function readWatchProgressRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      default: reader.skipUnknown(tag, []);
+    }
+  }
+  return { type,  };
 }

@@ -52,25 +52,25 @@ export function readJournalRecord(reader: pb.Reader): JournalRecord {
       }
       case 18: {
         const outer = reader.enter();
-        $change = readJournalRecord_state(reader);
+        $change = readStateInJournalRecord(reader, "state");
         reader.leave(outer);
         break;
       }
       case 26: {
         const outer = reader.enter();
-        $change = readJournalRecord_truncate(reader);
+        $change = readTruncateInJournalRecord(reader, "truncate");
         reader.leave(outer);
         break;
       }
       case 34: {
         const outer = reader.enter();
-        $change = readJournalRecord_entry(reader);
+        $change = readAppendEntryInJournalRecord(reader, "entry");
         reader.leave(outer);
         break;
       }
       case 42: {
         const outer = reader.enter();
-        $change = readJournalRecord_lastUse(reader);
+        $change = readSegmentUseInJournalRecord(reader, "lastUse");
         reader.leave(outer);
         break;
       }
@@ -112,80 +112,6 @@ export function writeJournalRecord(writer: pb.Writer, message: JournalRecord): v
       break;
     }
   }
-}
-
-function readJournalRecord_state(reader: pb.Reader) {
-  let $term: State["term"] = 0;
-  let $vote: State["vote"];
-  let $commit: State["commit"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $term = reader.uint64("term");
-        break;
-      }
-      case 18: {
-        $vote = reader.string();
-        break;
-      }
-      case 24: {
-        $commit = reader.uint64("commit");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "state" as const, group: "", term: $term, vote: $vote, commit: $commit };
-}
-
-function readJournalRecord_truncate(reader: pb.Reader) {
-  let $index: Truncate["index"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $index = reader.uint64("index");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "truncate" as const, group: "", index: $index };
-}
-
-function readJournalRecord_entry(reader: pb.Reader) {
-  let $entry: AppendEntry["entry"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $entry = imported.readEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  $entry ??= reader.absent(imported.readEntry);
-  return { type: "entry" as const, group: "", entry: $entry };
-}
-
-function readJournalRecord_lastUse(reader: pb.Reader) {
-  let $frame: SegmentUse["frame"] = 0;
-  let $index: SegmentUse["index"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $frame = reader.uint64("frame");
-        break;
-      }
-      case 16: {
-        $index = reader.uint64("index");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "lastUse" as const, group: "", frame: $frame, index: $index };
 }
 
 /** The state that Raft must keep across restarts, besides its log. */
@@ -251,4 +177,78 @@ export function writeSegmentUse(writer: pb.Writer, message: SegmentUse): void {
   if (message.index !== 0) {
     writer.uint64(2, message.index);
   }
+}
+
+function readStateInJournalRecord<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $term: State["term"] = 0;
+  let $vote: State["vote"];
+  let $commit: State["commit"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $term = reader.uint64("term");
+        break;
+      }
+      case 18: {
+        $vote = reader.string();
+        break;
+      }
+      case 24: {
+        $commit = reader.uint64("commit");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { type, group: "", term: $term, vote: $vote, commit: $commit };
+}
+
+function readTruncateInJournalRecord<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $index: Truncate["index"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $index = reader.uint64("index");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type, group: "", index: $index };
+}
+
+function readAppendEntryInJournalRecord<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $entry: AppendEntry["entry"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $entry = imported.readEntry(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  $entry ??= reader.absent(imported.readEntry);
+  return { type, group: "", entry: $entry };
+}
+
+function readSegmentUseInJournalRecord<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $frame: SegmentUse["frame"] = 0;
+  let $index: SegmentUse["index"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $frame = reader.uint64("frame");
+        break;
+      }
+      case 16: {
+        $index = reader.uint64("index");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, group: "", frame: $frame, index: $index };
 }

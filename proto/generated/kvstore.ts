@@ -2175,97 +2175,97 @@ export function readOperation(reader: pb.Reader): Operation {
     switch (tag) {
       case 10: {
         const outer = reader.enter();
-        $operation = readOperation_put(reader);
+        $operation = readPutRequestInOneof(reader, "put");
         reader.leave(outer);
         break;
       }
       case 18: {
         const outer = reader.enter();
-        $operation = readOperation_get(reader);
+        $operation = readGetRequestInOneof(reader, "get");
         reader.leave(outer);
         break;
       }
       case 26: {
         const outer = reader.enter();
-        $operation = readOperation_delete(reader);
+        $operation = readDeleteRequestInOneof(reader, "delete");
         reader.leave(outer);
         break;
       }
       case 34: {
         const outer = reader.enter();
-        $operation = readOperation_list(reader);
+        $operation = readListRequestInOneof(reader, "list");
         reader.leave(outer);
         break;
       }
       case 42: {
         const outer = reader.enter();
-        $operation = readOperation_modify(reader);
+        $operation = readModifyRequestInOneof(reader, "modify");
         reader.leave(outer);
         break;
       }
       case 50: {
         const outer = reader.enter();
-        $operation = readOperation_range(reader);
+        $operation = readRangeRequestInOneof(reader, "range");
         reader.leave(outer);
         break;
       }
       case 58: {
         const outer = reader.enter();
-        $operation = readOperation_transact(reader);
+        $operation = readTransactRequestInOneof(reader, "transact");
         reader.leave(outer);
         break;
       }
       case 66: {
         const outer = reader.enter();
-        $operation = readOperation_rename(reader);
+        $operation = readRenameRequestInOneof(reader, "rename");
         reader.leave(outer);
         break;
       }
       case 74: {
         const outer = reader.enter();
-        $operation = readOperation_enqueue(reader);
+        $operation = readEnqueueRequestInOneof(reader, "enqueue");
         reader.leave(outer);
         break;
       }
       case 82: {
         const outer = reader.enter();
-        $operation = readOperation_finish(reader);
+        $operation = readFinishRequestInOneof(reader, "finish");
         reader.leave(outer);
         break;
       }
       case 90: {
         const outer = reader.enter();
-        $operation = readOperation_changeMessages(reader);
+        $operation = readChangeMessagesRequestInOneof(reader, "changeMessages");
         reader.leave(outer);
         break;
       }
       case 98: {
         const outer = reader.enter();
-        $operation = readOperation_stopListening(reader);
+        $operation = readStopListeningRequestInOneof(reader, "stopListening");
         reader.leave(outer);
         break;
       }
       case 106: {
         const outer = reader.enter();
-        $operation = readOperation_schedule(reader);
+        $operation = readScheduleRequestInOneof(reader, "schedule");
         reader.leave(outer);
         break;
       }
       case 114: {
         const outer = reader.enter();
-        $operation = readOperation_query(reader);
+        $operation = readQueryRequestInOneof(reader, "query");
         reader.leave(outer);
         break;
       }
       case 122: {
         const outer = reader.enter();
-        $operation = readOperation_report(reader);
+        $operation = readReportRequestInOneof(reader, "report");
         reader.leave(outer);
         break;
       }
       case 130: {
         const outer = reader.enter();
-        $operation = readOperation_configureQueue(reader);
+        $operation = readConfigureQueueRequestInOneof(reader, "configureQueue");
         reader.leave(outer);
         break;
       }
@@ -2377,744 +2377,6 @@ export function writeOperation(writer: pb.Writer, message: Operation): void {
   }
 }
 
-function readOperation_put(reader: pb.Reader) {
-  let $expiresAtMs: number | undefined;
-  let $key: PutRequest["key"] = "";
-  let $value: PutRequest["value"] = pb.NO_BYTES;
-  let $lease: PutRequest["lease"] = 0n;
-  let $returnPrevious: PutRequest["returnPrevious"] = false;
-  let $writeId: PutRequest["writeId"];
-  let $ttlMs: PutRequest["ttlMs"];
-  let $returnCreateRevision: PutRequest["returnCreateRevision"];
-  let $requiredIndexes: NonNullable<PutRequest["requiredIndexes"]>[number][] | undefined;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 18: {
-        $value = reader.bytes();
-        break;
-      }
-      case 24: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 32: {
-        $returnPrevious = reader.bool();
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        $writeId = readWriteId(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 48: {
-        $ttlMs = reader.int64("ttlMs");
-        break;
-      }
-      case 56: {
-        $expiresAtMs = reader.int64("expiresAtMs");
-        break;
-      }
-      case 64: {
-        $returnCreateRevision = reader.bool();
-        break;
-      }
-      case 74: {
-        const outer = reader.enter();
-        reader.countElement($requiredIndexes ??= []);
-        $requiredIndexes.push(readIndex(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
-    }
-  }
-  return { type: "put" as const, key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs, returnCreateRevision: $returnCreateRevision, requiredIndexes: $requiredIndexes };
-}
-
-function readOperation_get(reader: pb.Reader) {
-  let $key: GetRequest["key"] = "";
-  let $revision: GetRequest["revision"] = 0;
-  let $allowStale: GetRequest["allowStale"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 24: {
-        $allowStale = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "get" as const, key: $key, revision: $revision, allowStale: $allowStale };
-}
-
-function readOperation_delete(reader: pb.Reader) {
-  let $key: DeleteRequest["key"];
-  let $range: DeleteRequest["range"];
-  let $returnPrevious: DeleteRequest["returnPrevious"] = false;
-  let $writeId: DeleteRequest["writeId"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        $range = undefined;
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        $key = undefined;
-        reader.leave(outer);
-        break;
-      }
-      case 24: {
-        $returnPrevious = reader.bool();
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $writeId = readWriteId(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "delete" as const, key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId };
-}
-
-function readOperation_list(reader: pb.Reader) {
-  let $range: ListRequest["range"] | null = null;
-  let $revision: ListRequest["revision"] = 0;
-  let $limit: ListRequest["limit"] = 0;
-  let $keysOnly: ListRequest["keysOnly"] = false;
-  let $reverse: ListRequest["reverse"] = false;
-  let $allowStale: ListRequest["allowStale"] = false;
-  let $hiddenUntilMs: ListRequest["hiddenUntilMs"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 24: {
-        $limit = reader.int64("limit");
-        break;
-      }
-      case 32: {
-        $keysOnly = reader.bool();
-        break;
-      }
-      case 40: {
-        $reverse = reader.bool();
-        break;
-      }
-      case 48: {
-        $allowStale = reader.bool();
-        break;
-      }
-      case 56: {
-        $hiddenUntilMs = reader.int64("hiddenUntilMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
-    }
-  }
-  $range ??= reader.absent(readRange);
-  return { type: "list" as const, range: $range, revision: $revision, limit: $limit, keysOnly: $keysOnly, reverse: $reverse, allowStale: $allowStale, hiddenUntilMs: $hiddenUntilMs };
-}
-
-function readOperation_modify(reader: pb.Reader) {
-  let $expiresAtMs: number | undefined;
-  let $key: ModifyRequest["key"] = "";
-  let $function: ModifyRequest["function"] = "add";
-  let $encoding: ModifyRequest["encoding"] = "decimal";
-  let $operand: ModifyRequest["operand"] = pb.NO_BYTES;
-  let $lease: ModifyRequest["lease"];
-  let $returnPrevious: ModifyRequest["returnPrevious"] = false;
-  let $ttlMs: ModifyRequest["ttlMs"];
-  let $requiredIndexes: NonNullable<ModifyRequest["requiredIndexes"]>[number][] | undefined;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 16: {
-        $function = readModifyRequestFunction(reader);
-        break;
-      }
-      case 24: {
-        $encoding = readModifyRequestEncoding(reader);
-        break;
-      }
-      case 34: {
-        $operand = reader.bytes();
-        break;
-      }
-      case 40: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 48: {
-        $returnPrevious = reader.bool();
-        break;
-      }
-      case 56: {
-        $ttlMs = reader.int64("ttlMs");
-        break;
-      }
-      case 64: {
-        $expiresAtMs = reader.int64("expiresAtMs");
-        break;
-      }
-      case 74: {
-        const outer = reader.enter();
-        reader.countElement($requiredIndexes ??= []);
-        $requiredIndexes.push(readIndex(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
-    }
-  }
-  return { type: "modify" as const, key: $key, function: $function, encoding: $encoding, operand: $operand, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, ttlMs: $ttlMs, requiredIndexes: $requiredIndexes };
-}
-
-function readOperation_range(reader: pb.Reader) {
-  let $range: RangeRequest["range"] | null = null;
-  let $revision: RangeRequest["revision"] = 0;
-  let $limit: RangeRequest["limit"] = 0;
-  let $sortOrder: RangeRequest["sortOrder"] = "none";
-  let $sortTarget: RangeRequest["sortTarget"] = "key";
-  let $keysOnly: RangeRequest["keysOnly"] = false;
-  let $countOnly: RangeRequest["countOnly"] = false;
-  let $modRevisionMin: RangeRequest["modRevisionMin"] = 0;
-  let $modRevisionMax: RangeRequest["modRevisionMax"] = 0;
-  let $createRevisionMin: RangeRequest["createRevisionMin"] = 0;
-  let $createRevisionMax: RangeRequest["createRevisionMax"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 24: {
-        $limit = reader.int64("limit");
-        break;
-      }
-      case 32: {
-        $sortOrder = readRangeRequestOrder(reader);
-        break;
-      }
-      case 40: {
-        $sortTarget = readRangeRequestTarget(reader);
-        break;
-      }
-      case 48: {
-        $keysOnly = reader.bool();
-        break;
-      }
-      case 56: {
-        $countOnly = reader.bool();
-        break;
-      }
-      case 64: {
-        $modRevisionMin = reader.revision("modRevisionMin");
-        break;
-      }
-      case 72: {
-        $modRevisionMax = reader.revision("modRevisionMax");
-        break;
-      }
-      case 80: {
-        $createRevisionMin = reader.revision("createRevisionMin");
-        break;
-      }
-      case 88: {
-        $createRevisionMax = reader.revision("createRevisionMax");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
-    }
-  }
-  $range ??= reader.absent(readRange);
-  return { type: "range" as const, range: $range, revision: $revision, limit: $limit, sortOrder: $sortOrder, sortTarget: $sortTarget, keysOnly: $keysOnly, countOnly: $countOnly, modRevisionMin: $modRevisionMin, modRevisionMax: $modRevisionMax, createRevisionMin: $createRevisionMin, createRevisionMax: $createRevisionMax };
-}
-
-function readOperation_transact(reader: pb.Reader) {
-  const $compares: TransactRequest["compares"][number][] = [];
-  const $then: TransactRequest["then"][number][] = [];
-  const $else: TransactRequest["else"][number][] = [];
-  let $writeId: TransactRequest["writeId"];
-  let $isSnapshot: TransactRequest["isSnapshot"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($compares);
-        $compares.push(readCompare(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($then);
-        $then.push(readOperation(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($else);
-        $else.push(readOperation(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $writeId = readWriteId(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 40: {
-        $isSnapshot = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { type: "transact" as const, compares: $compares, then: $then, else: $else, writeId: $writeId, isSnapshot: $isSnapshot };
-}
-
-function readOperation_rename(reader: pb.Reader) {
-  let $from: RenameRequest["from"] = "";
-  let $to: RenameRequest["to"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $from = reader.latin1();
-        break;
-      }
-      case 18: {
-        $to = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "rename" as const, from: $from, to: $to };
-}
-
-function readOperation_enqueue(reader: pb.Reader) {
-  let $queue: EnqueueRequest["queue"] = "";
-  let $value: EnqueueRequest["value"] = pb.NO_BYTES;
-  let $id: EnqueueRequest["id"] = "";
-  let $delayMs: EnqueueRequest["delayMs"] = 0;
-  let $priority: EnqueueRequest["priority"];
-  let $orderingKey: EnqueueRequest["orderingKey"] = "";
-  let $backoff: EnqueueRequest["backoff"] | null = null;
-  let $keepIdMs: EnqueueRequest["keepIdMs"];
-  const $keysIfUndelivered: EnqueueRequest["keysIfUndelivered"][number][] = [];
-  let $timeoutMs: EnqueueRequest["timeoutMs"];
-  let $rerun: EnqueueRequest["rerun"];
-  let $traceParent: EnqueueRequest["traceParent"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.latin1();
-        break;
-      }
-      case 18: {
-        $value = reader.bytes();
-        break;
-      }
-      case 26: {
-        $id = reader.utf8();
-        break;
-      }
-      case 32: {
-        $delayMs = reader.int64("delayMs");
-        break;
-      }
-      case 40: {
-        $priority = reader.int64("priority");
-        break;
-      }
-      case 50: {
-        $orderingKey = reader.utf8();
-        break;
-      }
-      case 58: {
-        const outer = reader.enter();
-        $backoff = readBackoff(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 64: {
-        $keepIdMs = reader.int64("keepIdMs");
-        break;
-      }
-      case 74: {
-        reader.countElement($keysIfUndelivered);
-        $keysIfUndelivered.push(reader.latin1());
-        break;
-      }
-      case 80: {
-        $timeoutMs = reader.int64("timeoutMs");
-        break;
-      }
-      case 88: {
-        $rerun = reader.bool();
-        break;
-      }
-      case 122: {
-        $traceParent = reader.utf8();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 15]);
-    }
-  }
-  return { type: "enqueue" as const, queue: $queue, value: $value, id: $id, delayMs: $delayMs, priority: $priority, orderingKey: $orderingKey, backoff: $backoff, keepIdMs: $keepIdMs, keysIfUndelivered: $keysIfUndelivered, timeoutMs: $timeoutMs, rerun: $rerun, traceParent: $traceParent };
-}
-
-function readOperation_finish(reader: pb.Reader) {
-  let $queue: FinishRequest["queue"] = "";
-  let $lease: FinishRequest["lease"] = 0n;
-  let $id: FinishRequest["id"] = "";
-  let $delivery: FinishRequest["delivery"] = 0;
-  const $errors: FinishRequest["errors"][number][] = [];
-  let $giveUp: FinishRequest["giveUp"];
-  let $retryAfterMs: FinishRequest["retryAfterMs"];
-  let $result: FinishRequest["result"];
-  let $isUnstarted: FinishRequest["isUnstarted"];
-  let $waitedMs: FinishRequest["waitedMs"];
-  let $goesOn: FinishRequest["goesOn"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.latin1();
-        break;
-      }
-      case 16: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 26: {
-        $id = reader.utf8();
-        break;
-      }
-      case 32: {
-        $delivery = reader.int64("delivery");
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        reader.countElement($errors);
-        $errors.push(readFailure(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 48: {
-        $giveUp = reader.bool();
-        break;
-      }
-      case 56: {
-        $retryAfterMs = reader.int64("retryAfterMs");
-        break;
-      }
-      case 66: {
-        $result = reader.bytes();
-        break;
-      }
-      case 80: {
-        $waitedMs = reader.int64("waitedMs");
-        break;
-      }
-      case 72: {
-        $isUnstarted = reader.bool();
-        break;
-      }
-      case 88: {
-        $goesOn = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 10, 9, 11]);
-    }
-  }
-  return { type: "finish" as const, queue: $queue, lease: $lease, id: $id, delivery: $delivery, errors: $errors, giveUp: $giveUp, retryAfterMs: $retryAfterMs, result: $result, isUnstarted: $isUnstarted, waitedMs: $waitedMs, goesOn: $goesOn };
-}
-
-function readOperation_changeMessages(reader: pb.Reader) {
-  let $queue: ChangeMessagesRequest["queue"] = "";
-  let $action: ChangeMessagesRequest["action"] = "cancel";
-  let $id: ChangeMessagesRequest["id"] = "";
-  let $allThrough: ChangeMessagesRequest["allThrough"] = 0;
-  let $start: ChangeMessagesRequest["start"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.latin1();
-        break;
-      }
-      case 16: {
-        $action = readChangeMessagesRequestAction(reader);
-        break;
-      }
-      case 26: {
-        $id = reader.utf8();
-        break;
-      }
-      case 32: {
-        $allThrough = reader.int64("allThrough");
-        break;
-      }
-      case 42: {
-        $start = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { type: "changeMessages" as const, queue: $queue, action: $action, id: $id, allThrough: $allThrough, start: $start };
-}
-
-function readOperation_stopListening(reader: pb.Reader) {
-  let $queue: StopListeningRequest["queue"] = "";
-  let $lease: StopListeningRequest["lease"] = 0n;
-  let $leave: StopListeningRequest["leave"] = false;
-  const $startedDeliveries: StopListeningRequest["startedDeliveries"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.latin1();
-        break;
-      }
-      case 16: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 40: {
-        reader.countElement($startedDeliveries);
-        $startedDeliveries.push(reader.int64("startedDeliveries"));
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        while (reader.more) {
-          reader.countElement($startedDeliveries);
-          $startedDeliveries.push(reader.int64("startedDeliveries"));
-        }
-        reader.leave(outer);
-        break;
-      }
-      case 32: {
-        $leave = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 5, 4]);
-    }
-  }
-  return { type: "stopListening" as const, queue: $queue, lease: $lease, leave: $leave, startedDeliveries: $startedDeliveries };
-}
-
-function readOperation_schedule(reader: pb.Reader) {
-  let $message: ScheduleRequest["message"] | null = null;
-  let $name: ScheduleRequest["name"] = "";
-  let $everyMs: ScheduleRequest["everyMs"] = 0;
-  let $cron: ScheduleRequest["cron"] = "";
-  let $timeZone: ScheduleRequest["timeZone"] = "";
-  let $pileUp: ScheduleRequest["pileUp"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $message = readEnqueueRequest(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        $name = reader.utf8();
-        break;
-      }
-      case 24: {
-        $everyMs = reader.int64("everyMs");
-        break;
-      }
-      case 34: {
-        $cron = reader.string();
-        break;
-      }
-      case 42: {
-        $timeZone = reader.string();
-        break;
-      }
-      case 48: {
-        $pileUp = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
-    }
-  }
-  $message ??= reader.absent(readEnqueueRequest);
-  return { type: "schedule" as const, message: $message, name: $name, everyMs: $everyMs, cron: $cron, timeZone: $timeZone, pileUp: $pileUp };
-}
-
-function readOperation_query(reader: pb.Reader) {
-  let $range: QueryRequest["range"] | null = null;
-  let $limit: QueryRequest["limit"] = 0;
-  let $reverse: QueryRequest["reverse"] = false;
-  let $cursor: QueryRequest["cursor"] = "";
-  let $revision: QueryRequest["revision"] = 0;
-  let $allowStale: QueryRequest["allowStale"] = false;
-  let $countOnly: QueryRequest["countOnly"] = false;
-  let $hiddenUntilMs: QueryRequest["hiddenUntilMs"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $range = readIndexRange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $limit = reader.int64("limit");
-        break;
-      }
-      case 24: {
-        $reverse = reader.bool();
-        break;
-      }
-      case 34: {
-        $cursor = reader.latin1();
-        break;
-      }
-      case 40: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 48: {
-        $allowStale = reader.bool();
-        break;
-      }
-      case 56: {
-        $countOnly = reader.bool();
-        break;
-      }
-      case 64: {
-        $hiddenUntilMs = reader.int64("hiddenUntilMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
-    }
-  }
-  $range ??= reader.absent(readIndexRange);
-  return { type: "query" as const, range: $range, limit: $limit, reverse: $reverse, cursor: $cursor, revision: $revision, allowStale: $allowStale, countOnly: $countOnly, hiddenUntilMs: $hiddenUntilMs };
-}
-
-function readOperation_report(reader: pb.Reader) {
-  let $queue: ReportRequest["queue"] = "";
-  let $lease: ReportRequest["lease"] = 0n;
-  let $id: ReportRequest["id"] = "";
-  let $delivery: ReportRequest["delivery"] = 0;
-  let $progress: ReportRequest["progress"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.latin1();
-        break;
-      }
-      case 16: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 26: {
-        $id = reader.utf8();
-        break;
-      }
-      case 32: {
-        $delivery = reader.int64("delivery");
-        break;
-      }
-      case 42: {
-        $progress = reader.bytes();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { type: "report" as const, queue: $queue, lease: $lease, id: $id, delivery: $delivery, progress: $progress };
-}
-
-function readOperation_configureQueue(reader: pb.Reader) {
-  let $queue: ConfigureQueueRequest["queue"] = "";
-  let $isPaused: ConfigureQueueRequest["isPaused"];
-  let $rateLimit: ConfigureQueueRequest["rateLimit"] | null = null;
-  let $defaults: ConfigureQueueRequest["defaults"] | null = null;
-  let $keep: ConfigureQueueRequest["keep"] | null = null;
-  let $undeclare: ConfigureQueueRequest["undeclare"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.latin1();
-        break;
-      }
-      case 16: {
-        $isPaused = reader.bool();
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        $rateLimit = readRateLimit(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $defaults = readMessageDefaults(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        $keep = readRetention(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 48: {
-        $undeclare = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
-    }
-  }
-  return { type: "configureQueue" as const, queue: $queue, isPaused: $isPaused, rateLimit: $rateLimit, defaults: $defaults, keep: $keep, undeclare: $undeclare };
-}
-
 export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse | { readonly type: "range" } & RangeResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "rename" } & RenameResponse | { readonly type: "enqueue" } & EnqueueResponse | { readonly type: "finish" } & QueueChangeResponse | { readonly type: "changeMessages" } & QueueChangeResponse | { readonly type: "stopListening" } & QueueChangeResponse | { readonly type: "schedule" } & QueueChangeResponse | { readonly type: "query" } & QueryResponse | { readonly type: "report" } & QueueChangeResponse | { readonly type: "configureQueue" } & QueueChangeResponse;
 
 export function readOperationResult(reader: pb.Reader): OperationResult {
@@ -3123,97 +2385,97 @@ export function readOperationResult(reader: pb.Reader): OperationResult {
     switch (tag) {
       case 10: {
         const outer = reader.enter();
-        $result = readOperationResult_put(reader);
+        $result = readPutResponseInOneof(reader, "put");
         reader.leave(outer);
         break;
       }
       case 18: {
         const outer = reader.enter();
-        $result = readOperationResult_get(reader);
+        $result = readGetResponseInOneof(reader, "get");
         reader.leave(outer);
         break;
       }
       case 26: {
         const outer = reader.enter();
-        $result = readOperationResult_delete(reader);
+        $result = readDeleteResponseInOneof(reader, "delete");
         reader.leave(outer);
         break;
       }
       case 34: {
         const outer = reader.enter();
-        $result = readOperationResult_list(reader);
+        $result = readListResponseInOneof(reader, "list");
         reader.leave(outer);
         break;
       }
       case 42: {
         const outer = reader.enter();
-        $result = readOperationResult_modify(reader);
+        $result = readModifyResponseInOneof(reader, "modify");
         reader.leave(outer);
         break;
       }
       case 50: {
         const outer = reader.enter();
-        $result = readOperationResult_range(reader);
+        $result = readRangeResponseInOneof(reader, "range");
         reader.leave(outer);
         break;
       }
       case 58: {
         const outer = reader.enter();
-        $result = readOperationResult_transact(reader);
+        $result = readTransactResponseInOneof(reader, "transact");
         reader.leave(outer);
         break;
       }
       case 66: {
         const outer = reader.enter();
-        $result = readOperationResult_rename(reader);
+        $result = readRenameResponseInOneof(reader, "rename");
         reader.leave(outer);
         break;
       }
       case 74: {
         const outer = reader.enter();
-        $result = readOperationResult_enqueue(reader);
+        $result = readEnqueueResponseInOneof(reader, "enqueue");
         reader.leave(outer);
         break;
       }
       case 82: {
         const outer = reader.enter();
-        $result = readOperationResult_finish(reader);
+        $result = readQueueChangeResponseInOneof(reader, "finish");
         reader.leave(outer);
         break;
       }
       case 90: {
         const outer = reader.enter();
-        $result = readOperationResult_changeMessages(reader);
+        $result = readQueueChangeResponseInOneof(reader, "changeMessages");
         reader.leave(outer);
         break;
       }
       case 98: {
         const outer = reader.enter();
-        $result = readOperationResult_stopListening(reader);
+        $result = readQueueChangeResponseInOneof(reader, "stopListening");
         reader.leave(outer);
         break;
       }
       case 106: {
         const outer = reader.enter();
-        $result = readOperationResult_schedule(reader);
+        $result = readQueueChangeResponseInOneof(reader, "schedule");
         reader.leave(outer);
         break;
       }
       case 114: {
         const outer = reader.enter();
-        $result = readOperationResult_query(reader);
+        $result = readQueryResponseInOneof(reader, "query");
         reader.leave(outer);
         break;
       }
       case 122: {
         const outer = reader.enter();
-        $result = readOperationResult_report(reader);
+        $result = readQueueChangeResponseInOneof(reader, "report");
         reader.leave(outer);
         break;
       }
       case 130: {
         const outer = reader.enter();
-        $result = readOperationResult_configureQueue(reader);
+        $result = readQueueChangeResponseInOneof(reader, "configureQueue");
         reader.leave(outer);
         break;
       }
@@ -3323,446 +2585,6 @@ export function writeOperationResult(writer: pb.Writer, message: OperationResult
       break;
     }
   }
-}
-
-function readOperationResult_put(reader: pb.Reader) {
-  let $header: PutResponse["header"];
-  let $revision: PutResponse["revision"] = 0;
-  let $version: PutResponse["version"] = 0;
-  let $previous: PutResponse["previous"] | null = null;
-  let $createRevision: PutResponse["createRevision"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 24: {
-        $version = reader.int64("version");
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $previous = readEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 40: {
-        $createRevision = reader.revision("createRevision");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { type: "put" as const, header: $header, revision: $revision, version: $version, previous: $previous, createRevision: $createRevision };
-}
-
-function readOperationResult_get(reader: pb.Reader) {
-  let $header: GetResponse["header"];
-  let $entry: GetResponse["entry"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $entry = readEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "get" as const, header: $header, entry: $entry };
-}
-
-function readOperationResult_delete(reader: pb.Reader) {
-  let $header: DeleteResponse["header"];
-  let $revision: DeleteResponse["revision"] = 0;
-  let $deleted: DeleteResponse["deleted"] = 0;
-  const $previous: DeleteResponse["previous"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 24: {
-        $deleted = reader.int64("deleted");
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        reader.countElement($previous);
-        $previous.push(readEntry(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "delete" as const, header: $header, revision: $revision, deleted: $deleted, previous: $previous };
-}
-
-function readOperationResult_list(reader: pb.Reader) {
-  let $header: ListResponse["header"];
-  let $revision: ListResponse["revision"] = 0;
-  const $entries: ListResponse["entries"][number][] = [];
-  let $more: ListResponse["more"] = false;
-  let $hiddenUntilMs: ListResponse["hiddenUntilMs"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($entries);
-        $entries.push(readEntry(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 32: {
-        $more = reader.bool();
-        break;
-      }
-      case 40: {
-        $hiddenUntilMs = reader.int64("hiddenUntilMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { type: "list" as const, header: $header, revision: $revision, entries: $entries, more: $more, hiddenUntilMs: $hiddenUntilMs };
-}
-
-function readOperationResult_modify(reader: pb.Reader) {
-  let $header: ModifyResponse["header"];
-  let $revision: ModifyResponse["revision"] = 0;
-  let $version: ModifyResponse["version"] = 0;
-  let $value: ModifyResponse["value"] = pb.NO_BYTES;
-  let $previous: ModifyResponse["previous"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 24: {
-        $version = reader.int64("version");
-        break;
-      }
-      case 34: {
-        $value = reader.bytes();
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        $previous = readEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { type: "modify" as const, header: $header, revision: $revision, version: $version, value: $value, previous: $previous };
-}
-
-function readOperationResult_range(reader: pb.Reader) {
-  let $revision: RangeResponse["revision"] = 0;
-  const $entries: RangeResponse["entries"][number][] = [];
-  let $more: RangeResponse["more"] = false;
-  let $count: RangeResponse["count"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($entries);
-        $entries.push(readEntry(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 32: {
-        $more = reader.bool();
-        break;
-      }
-      case 40: {
-        $count = reader.int64("count");
-        break;
-      }
-      default: reader.skipUnknown(tag, [2, 3, 4, 5]);
-    }
-  }
-  return { type: "range" as const, revision: $revision, entries: $entries, more: $more, count: $count };
-}
-
-function readOperationResult_transact(reader: pb.Reader) {
-  let $header: TransactResponse["header"];
-  let $revision: TransactResponse["revision"] = 0;
-  let $succeeded: TransactResponse["succeeded"] = false;
-  const $results: TransactResponse["results"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 24: {
-        $succeeded = reader.bool();
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        reader.countElement($results);
-        $results.push(readOperationResult(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "transact" as const, header: $header, revision: $revision, succeeded: $succeeded, results: $results };
-}
-
-function readOperationResult_rename(reader: pb.Reader) {
-  let $revision: RenameResponse["revision"] = 0;
-  let $version: RenameResponse["version"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 24: {
-        $version = reader.int64("version");
-        break;
-      }
-      default: reader.skipUnknown(tag, [2, 3]);
-    }
-  }
-  return { type: "rename" as const, revision: $revision, version: $version };
-}
-
-function readOperationResult_enqueue(reader: pb.Reader) {
-  let $id: EnqueueResponse["id"] = "";
-  let $isNew: EnqueueResponse["isNew"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $id = reader.utf8();
-        break;
-      }
-      case 16: {
-        $isNew = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "enqueue" as const, id: $id, isNew: $isNew };
-}
-
-function readOperationResult_finish(reader: pb.Reader) {
-  let $count: QueueChangeResponse["count"] = 0;
-  let $next: QueueChangeResponse["next"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $count = reader.int64("count");
-        break;
-      }
-      case 18: {
-        $next = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "finish" as const, count: $count, next: $next };
-}
-
-function readOperationResult_changeMessages(reader: pb.Reader) {
-  let $count: QueueChangeResponse["count"] = 0;
-  let $next: QueueChangeResponse["next"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $count = reader.int64("count");
-        break;
-      }
-      case 18: {
-        $next = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "changeMessages" as const, count: $count, next: $next };
-}
-
-function readOperationResult_stopListening(reader: pb.Reader) {
-  let $count: QueueChangeResponse["count"] = 0;
-  let $next: QueueChangeResponse["next"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $count = reader.int64("count");
-        break;
-      }
-      case 18: {
-        $next = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "stopListening" as const, count: $count, next: $next };
-}
-
-function readOperationResult_schedule(reader: pb.Reader) {
-  let $count: QueueChangeResponse["count"] = 0;
-  let $next: QueueChangeResponse["next"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $count = reader.int64("count");
-        break;
-      }
-      case 18: {
-        $next = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "schedule" as const, count: $count, next: $next };
-}
-
-function readOperationResult_query(reader: pb.Reader) {
-  let $header: QueryResponse["header"];
-  let $revision: QueryResponse["revision"] = 0;
-  const $entries: QueryResponse["entries"][number][] = [];
-  const $positions: QueryResponse["positions"][number][] = [];
-  let $more: QueryResponse["more"] = false;
-  let $count: QueryResponse["count"] = 0;
-  let $hiddenUntilMs: QueryResponse["hiddenUntilMs"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($entries);
-        $entries.push(readEntry(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        reader.countElement($positions);
-        $positions.push(reader.latin1());
-        break;
-      }
-      case 40: {
-        $more = reader.bool();
-        break;
-      }
-      case 48: {
-        $count = reader.int64("count");
-        break;
-      }
-      case 56: {
-        $hiddenUntilMs = reader.int64("hiddenUntilMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
-    }
-  }
-  return { type: "query" as const, header: $header, revision: $revision, entries: $entries, positions: $positions, more: $more, count: $count, hiddenUntilMs: $hiddenUntilMs };
-}
-
-function readOperationResult_report(reader: pb.Reader) {
-  let $count: QueueChangeResponse["count"] = 0;
-  let $next: QueueChangeResponse["next"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $count = reader.int64("count");
-        break;
-      }
-      case 18: {
-        $next = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "report" as const, count: $count, next: $next };
-}
-
-function readOperationResult_configureQueue(reader: pb.Reader) {
-  let $count: QueueChangeResponse["count"] = 0;
-  let $next: QueueChangeResponse["next"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $count = reader.int64("count");
-        break;
-      }
-      case 18: {
-        $next = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "configureQueue" as const, count: $count, next: $next };
 }
 
 export interface TransactRequest {
@@ -3889,19 +2711,19 @@ export function readWatchRequest(reader: pb.Reader): WatchRequest {
     switch (tag) {
       case 10: {
         const outer = reader.enter();
-        $request = readWatchRequest_create(reader);
+        $request = readCreateWatchInOneof(reader, "create");
         reader.leave(outer);
         break;
       }
       case 18: {
         const outer = reader.enter();
-        $request = readWatchRequest_cancel(reader);
+        $request = readCancelWatchInOneof(reader, "cancel");
         reader.leave(outer);
         break;
       }
       case 26: {
         const outer = reader.enter();
-        $request = readWatchRequest_confirm(reader);
+        $request = readConfirmWatchInOneof(reader, "confirm");
         reader.leave(outer);
         break;
       }
@@ -3910,97 +2732,6 @@ export function readWatchRequest(reader: pb.Reader): WatchRequest {
   }
   if ($request === null) throw reader.malformed("WatchRequest is empty, or has an unknown request");
   return $request;
-}
-
-function readWatchRequest_create(reader: pb.Reader) {
-  let $watchId: CreateWatch["watchId"] = 0;
-  let $key: CreateWatch["key"];
-  let $range: CreateWatch["range"];
-  let $fromRevision: CreateWatch["fromRevision"] = 0;
-  let $withPrevious: CreateWatch["withPrevious"] = false;
-  let $noPuts: CreateWatch["noPuts"] = false;
-  let $noDeletes: CreateWatch["noDeletes"] = false;
-  let $skipEvents: CreateWatch["skipEvents"] = 0;
-  let $andConfirm: CreateWatch["andConfirm"];
-  let $keysOnly: CreateWatch["keysOnly"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $watchId = reader.wide();
-        break;
-      }
-      case 18: {
-        $key = reader.latin1();
-        $range = undefined;
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        $key = undefined;
-        reader.leave(outer);
-        break;
-      }
-      case 32: {
-        $fromRevision = reader.wide();
-        break;
-      }
-      case 40: {
-        $withPrevious = reader.bool();
-        break;
-      }
-      case 48: {
-        $noPuts = reader.bool();
-        break;
-      }
-      case 56: {
-        $noDeletes = reader.bool();
-        break;
-      }
-      case 64: {
-        $skipEvents = reader.int64("skipEvents");
-        break;
-      }
-      case 72: {
-        $andConfirm = reader.bool();
-        break;
-      }
-      case 80: {
-        $keysOnly = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
-    }
-  }
-  return { type: "create" as const, watchId: $watchId, key: $key, range: $range, fromRevision: $fromRevision, withPrevious: $withPrevious, noPuts: $noPuts, noDeletes: $noDeletes, skipEvents: $skipEvents, andConfirm: $andConfirm, keysOnly: $keysOnly };
-}
-
-function readWatchRequest_cancel(reader: pb.Reader) {
-  let $watchId: CancelWatch["watchId"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $watchId = reader.wide();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "cancel" as const, watchId: $watchId };
-}
-
-function readWatchRequest_confirm(reader: pb.Reader) {
-  let $watchId: ConfirmWatch["watchId"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $watchId = reader.wide();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "confirm" as const, watchId: $watchId };
 }
 
 export interface CreateWatch {
@@ -4438,43 +3169,43 @@ export function readPipelineOperation(reader: pb.Reader): PipelineOperation {
       }
       case 34: {
         const outer = reader.enter();
-        $operation = readPipelineOperation_put(reader);
+        $operation = readPutRequestInOneof(reader, "put");
         reader.leave(outer);
         break;
       }
       case 42: {
         const outer = reader.enter();
-        $operation = readPipelineOperation_get(reader);
+        $operation = readGetRequestInOneof(reader, "get");
         reader.leave(outer);
         break;
       }
       case 50: {
         const outer = reader.enter();
-        $operation = readPipelineOperation_delete(reader);
+        $operation = readDeleteRequestInOneof(reader, "delete");
         reader.leave(outer);
         break;
       }
       case 58: {
         const outer = reader.enter();
-        $operation = readPipelineOperation_transact(reader);
+        $operation = readTransactRequestInOneof(reader, "transact");
         reader.leave(outer);
         break;
       }
       case 74: {
         const outer = reader.enter();
-        $operation = readPipelineOperation_atomicWrite(reader);
+        $operation = readAtomicWriteRequestInOneof(reader, "atomicWrite");
         reader.leave(outer);
         break;
       }
       case 82: {
         const outer = reader.enter();
-        $operation = readPipelineOperation_query(reader);
+        $operation = readQueryRequestInOneof(reader, "query");
         reader.leave(outer);
         break;
       }
       case 90: {
         const outer = reader.enter();
-        $operation = readPipelineOperation_enqueue(reader);
+        $operation = readEnqueueRequestInOneof(reader, "enqueue");
         reader.leave(outer);
         break;
       }
@@ -4492,331 +3223,6 @@ export function readPipelineOperation(reader: pb.Reader): PipelineOperation {
     }
   }
   return { id: $id, sequence: $sequence, timeoutMs: $timeoutMs, operation: $operation, after: $after, alsoAfter: $alsoAfter };
-}
-
-function readPipelineOperation_put(reader: pb.Reader) {
-  let $expiresAtMs: number | undefined;
-  let $key: PutRequest["key"] = "";
-  let $value: PutRequest["value"] = pb.NO_BYTES;
-  let $lease: PutRequest["lease"] = 0n;
-  let $returnPrevious: PutRequest["returnPrevious"] = false;
-  let $writeId: PutRequest["writeId"];
-  let $ttlMs: PutRequest["ttlMs"];
-  let $returnCreateRevision: PutRequest["returnCreateRevision"];
-  let $requiredIndexes: NonNullable<PutRequest["requiredIndexes"]>[number][] | undefined;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 18: {
-        $value = reader.bytes();
-        break;
-      }
-      case 24: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 32: {
-        $returnPrevious = reader.bool();
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        $writeId = readWriteId(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 48: {
-        $ttlMs = reader.int64("ttlMs");
-        break;
-      }
-      case 56: {
-        $expiresAtMs = reader.int64("expiresAtMs");
-        break;
-      }
-      case 64: {
-        $returnCreateRevision = reader.bool();
-        break;
-      }
-      case 74: {
-        const outer = reader.enter();
-        reader.countElement($requiredIndexes ??= []);
-        $requiredIndexes.push(readIndex(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
-    }
-  }
-  return { type: "put" as const, key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs, returnCreateRevision: $returnCreateRevision, requiredIndexes: $requiredIndexes };
-}
-
-function readPipelineOperation_get(reader: pb.Reader) {
-  let $key: GetRequest["key"] = "";
-  let $revision: GetRequest["revision"] = 0;
-  let $allowStale: GetRequest["allowStale"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 24: {
-        $allowStale = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "get" as const, key: $key, revision: $revision, allowStale: $allowStale };
-}
-
-function readPipelineOperation_delete(reader: pb.Reader) {
-  let $key: DeleteRequest["key"];
-  let $range: DeleteRequest["range"];
-  let $returnPrevious: DeleteRequest["returnPrevious"] = false;
-  let $writeId: DeleteRequest["writeId"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        $range = undefined;
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        $key = undefined;
-        reader.leave(outer);
-        break;
-      }
-      case 24: {
-        $returnPrevious = reader.bool();
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $writeId = readWriteId(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "delete" as const, key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId };
-}
-
-function readPipelineOperation_transact(reader: pb.Reader) {
-  const $compares: TransactRequest["compares"][number][] = [];
-  const $then: TransactRequest["then"][number][] = [];
-  const $else: TransactRequest["else"][number][] = [];
-  let $writeId: TransactRequest["writeId"];
-  let $isSnapshot: TransactRequest["isSnapshot"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($compares);
-        $compares.push(readCompare(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($then);
-        $then.push(readOperation(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($else);
-        $else.push(readOperation(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $writeId = readWriteId(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 40: {
-        $isSnapshot = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { type: "transact" as const, compares: $compares, then: $then, else: $else, writeId: $writeId, isSnapshot: $isSnapshot };
-}
-
-function readPipelineOperation_atomicWrite(reader: pb.Reader) {
-  let $database: AtomicWriteRequest["database"] = "";
-  const $checks: AtomicWriteRequest["checks"][number][] = [];
-  const $mutations: AtomicWriteRequest["mutations"][number][] = [];
-  let $enqueues: NonNullable<AtomicWriteRequest["enqueues"]>[number][] | undefined;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $database = reader.utf8();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($checks);
-        $checks.push(readAtomicCheck(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($mutations);
-        $mutations.push(readAtomicMutation(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        reader.countElement($enqueues ??= []);
-        $enqueues.push(readEnqueueRequest(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "atomicWrite" as const, database: $database, checks: $checks, mutations: $mutations, enqueues: $enqueues };
-}
-
-function readPipelineOperation_query(reader: pb.Reader) {
-  let $range: QueryRequest["range"] | null = null;
-  let $limit: QueryRequest["limit"] = 0;
-  let $reverse: QueryRequest["reverse"] = false;
-  let $cursor: QueryRequest["cursor"] = "";
-  let $revision: QueryRequest["revision"] = 0;
-  let $allowStale: QueryRequest["allowStale"] = false;
-  let $countOnly: QueryRequest["countOnly"] = false;
-  let $hiddenUntilMs: QueryRequest["hiddenUntilMs"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $range = readIndexRange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $limit = reader.int64("limit");
-        break;
-      }
-      case 24: {
-        $reverse = reader.bool();
-        break;
-      }
-      case 34: {
-        $cursor = reader.latin1();
-        break;
-      }
-      case 40: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 48: {
-        $allowStale = reader.bool();
-        break;
-      }
-      case 56: {
-        $countOnly = reader.bool();
-        break;
-      }
-      case 64: {
-        $hiddenUntilMs = reader.int64("hiddenUntilMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
-    }
-  }
-  $range ??= reader.absent(readIndexRange);
-  return { type: "query" as const, range: $range, limit: $limit, reverse: $reverse, cursor: $cursor, revision: $revision, allowStale: $allowStale, countOnly: $countOnly, hiddenUntilMs: $hiddenUntilMs };
-}
-
-function readPipelineOperation_enqueue(reader: pb.Reader) {
-  let $queue: EnqueueRequest["queue"] = "";
-  let $value: EnqueueRequest["value"] = pb.NO_BYTES;
-  let $id: EnqueueRequest["id"] = "";
-  let $delayMs: EnqueueRequest["delayMs"] = 0;
-  let $priority: EnqueueRequest["priority"];
-  let $orderingKey: EnqueueRequest["orderingKey"] = "";
-  let $backoff: EnqueueRequest["backoff"] | null = null;
-  let $keepIdMs: EnqueueRequest["keepIdMs"];
-  const $keysIfUndelivered: EnqueueRequest["keysIfUndelivered"][number][] = [];
-  let $timeoutMs: EnqueueRequest["timeoutMs"];
-  let $rerun: EnqueueRequest["rerun"];
-  let $traceParent: EnqueueRequest["traceParent"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.latin1();
-        break;
-      }
-      case 18: {
-        $value = reader.bytes();
-        break;
-      }
-      case 26: {
-        $id = reader.utf8();
-        break;
-      }
-      case 32: {
-        $delayMs = reader.int64("delayMs");
-        break;
-      }
-      case 40: {
-        $priority = reader.int64("priority");
-        break;
-      }
-      case 50: {
-        $orderingKey = reader.utf8();
-        break;
-      }
-      case 58: {
-        const outer = reader.enter();
-        $backoff = readBackoff(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 64: {
-        $keepIdMs = reader.int64("keepIdMs");
-        break;
-      }
-      case 74: {
-        reader.countElement($keysIfUndelivered);
-        $keysIfUndelivered.push(reader.latin1());
-        break;
-      }
-      case 80: {
-        $timeoutMs = reader.int64("timeoutMs");
-        break;
-      }
-      case 88: {
-        $rerun = reader.bool();
-        break;
-      }
-      case 122: {
-        $traceParent = reader.utf8();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 15]);
-    }
-  }
-  return { type: "enqueue" as const, queue: $queue, value: $value, id: $id, delayMs: $delayMs, priority: $priority, orderingKey: $orderingKey, backoff: $backoff, keepIdMs: $keepIdMs, keysIfUndelivered: $keysIfUndelivered, timeoutMs: $timeoutMs, rerun: $rerun, traceParent: $traceParent };
 }
 
 /** An atomic write of Deno KV, as in kvconnect.proto, except that it is applied only once. */
@@ -10165,13 +8571,13 @@ export function readChangeUsersRequest(reader: pb.Reader): ChangeUsersRequest {
     switch (tag) {
       case 10: {
         const outer = reader.enter();
-        $change = readChangeUsersRequest_addUser(reader);
+        $change = readChangeUsersRequestAddUserInOneof(reader, "addUser");
         reader.leave(outer);
         break;
       }
       case 18: {
         const outer = reader.enter();
-        $change = readChangeUsersRequest_setPassword(reader);
+        $change = readChangeUsersRequestAddUserInOneof(reader, "setPassword");
         reader.leave(outer);
         break;
       }
@@ -10181,13 +8587,13 @@ export function readChangeUsersRequest(reader: pb.Reader): ChangeUsersRequest {
       }
       case 34: {
         const outer = reader.enter();
-        $change = readChangeUsersRequest_grantRole(reader);
+        $change = readChangeUsersRequestMembershipInOneof(reader, "grantRole");
         reader.leave(outer);
         break;
       }
       case 42: {
         const outer = reader.enter();
-        $change = readChangeUsersRequest_revokeRole(reader);
+        $change = readChangeUsersRequestMembershipInOneof(reader, "revokeRole");
         reader.leave(outer);
         break;
       }
@@ -10201,13 +8607,13 @@ export function readChangeUsersRequest(reader: pb.Reader): ChangeUsersRequest {
       }
       case 66: {
         const outer = reader.enter();
-        $change = readChangeUsersRequest_grantPermission(reader);
+        $change = readChangeUsersRequestRolePermissionInOneof(reader, "grantPermission");
         reader.leave(outer);
         break;
       }
       case 74: {
         const outer = reader.enter();
-        $change = readChangeUsersRequest_revokePermission(reader);
+        $change = readChangeUsersRequestRolePermissionInOneof(reader, "revokePermission");
         reader.leave(outer);
         break;
       }
@@ -10221,7 +8627,7 @@ export function readChangeUsersRequest(reader: pb.Reader): ChangeUsersRequest {
       }
       case 98: {
         const outer = reader.enter();
-        $change = readChangeUsersRequest_addTokenUser(reader);
+        $change = readChangeUsersRequestAddTokenUserInOneof(reader, "addTokenUser");
         reader.leave(outer);
         break;
       }
@@ -10230,163 +8636,6 @@ export function readChangeUsersRequest(reader: pb.Reader): ChangeUsersRequest {
   }
   if ($change === null) throw reader.malformed("ChangeUsersRequest is empty, or has an unknown change");
   return $change;
-}
-
-function readChangeUsersRequest_addUser(reader: pb.Reader) {
-  let $user: ChangeUsersRequestAddUser["user"] = "";
-  let $password: ChangeUsersRequestAddUser["password"];
-  let $database: ChangeUsersRequestAddUser["database"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $user = reader.utf8();
-        break;
-      }
-      case 18: {
-        $password = reader.string();
-        break;
-      }
-      case 26: {
-        $database = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "addUser" as const, user: $user, password: $password, database: $database };
-}
-
-function readChangeUsersRequest_setPassword(reader: pb.Reader) {
-  let $user: ChangeUsersRequestAddUser["user"] = "";
-  let $password: ChangeUsersRequestAddUser["password"];
-  let $database: ChangeUsersRequestAddUser["database"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $user = reader.utf8();
-        break;
-      }
-      case 18: {
-        $password = reader.string();
-        break;
-      }
-      case 26: {
-        $database = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "setPassword" as const, user: $user, password: $password, database: $database };
-}
-
-function readChangeUsersRequest_grantRole(reader: pb.Reader) {
-  let $user: ChangeUsersRequestMembership["user"] = "";
-  let $role: ChangeUsersRequestMembership["role"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $user = reader.latin1();
-        break;
-      }
-      case 18: {
-        $role = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "grantRole" as const, user: $user, role: $role };
-}
-
-function readChangeUsersRequest_revokeRole(reader: pb.Reader) {
-  let $user: ChangeUsersRequestMembership["user"] = "";
-  let $role: ChangeUsersRequestMembership["role"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $user = reader.latin1();
-        break;
-      }
-      case 18: {
-        $role = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "revokeRole" as const, user: $user, role: $role };
-}
-
-function readChangeUsersRequest_grantPermission(reader: pb.Reader) {
-  let $role: ChangeUsersRequestRolePermission["role"] = "";
-  let $permission: ChangeUsersRequestRolePermission["permission"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $role = reader.utf8();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $permission = readPermission(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "grantPermission" as const, role: $role, permission: $permission };
-}
-
-function readChangeUsersRequest_revokePermission(reader: pb.Reader) {
-  let $role: ChangeUsersRequestRolePermission["role"] = "";
-  let $permission: ChangeUsersRequestRolePermission["permission"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $role = reader.utf8();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $permission = readPermission(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "revokePermission" as const, role: $role, permission: $permission };
-}
-
-function readChangeUsersRequest_addTokenUser(reader: pb.Reader) {
-  let $user: ChangeUsersRequestAddTokenUser["user"] = "";
-  let $database: ChangeUsersRequestAddTokenUser["database"] = "";
-  let $isReadOnly: ChangeUsersRequestAddTokenUser["isReadOnly"] = false;
-  let $secret: ChangeUsersRequestAddTokenUser["secret"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $user = reader.utf8();
-        break;
-      }
-      case 18: {
-        $database = reader.string();
-        break;
-      }
-      case 24: {
-        $isReadOnly = reader.bool();
-        break;
-      }
-      case 34: {
-        $secret = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "addTokenUser" as const, user: $user, database: $database, isReadOnly: $isReadOnly, secret: $secret };
 }
 
 /** A user and its password. */
@@ -10912,7 +9161,7 @@ export function readChangeDatabasesRequest(reader: pb.Reader): ChangeDatabasesRe
     switch (tag) {
       case 10: {
         const outer = reader.enter();
-        $change = readChangeDatabasesRequest_create(reader);
+        $change = readCreateDatabaseInOneof(reader, "create");
         reader.leave(outer);
         break;
       }
@@ -10922,31 +9171,31 @@ export function readChangeDatabasesRequest(reader: pb.Reader): ChangeDatabasesRe
       }
       case 26: {
         const outer = reader.enter();
-        $change = readChangeDatabasesRequest_setQuota(reader);
+        $change = readSetQuotaInOneof(reader, "setQuota");
         reader.leave(outer);
         break;
       }
       case 34: {
         const outer = reader.enter();
-        $change = readChangeDatabasesRequest_drain(reader);
+        $change = readDrainNodeInOneof(reader, "drain");
         reader.leave(outer);
         break;
       }
       case 42: {
         const outer = reader.enter();
-        $change = readChangeDatabasesRequest_placeLeaders(reader);
+        $change = readPlaceLeadersInOneof(reader, "placeLeaders");
         reader.leave(outer);
         break;
       }
       case 50: {
         const outer = reader.enter();
-        $change = readChangeDatabasesRequest_split(reader);
+        $change = readSplitShardInOneof(reader, "split");
         reader.leave(outer);
         break;
       }
       case 58: {
         const outer = reader.enter();
-        $change = readChangeDatabasesRequest_setShardsMax(reader);
+        $change = readSetShardsMaxInOneof(reader, "setShardsMax");
         reader.leave(outer);
         break;
       }
@@ -10955,136 +9204,6 @@ export function readChangeDatabasesRequest(reader: pb.Reader): ChangeDatabasesRe
   }
   if ($change === null) throw reader.malformed("ChangeDatabasesRequest is empty, or has an unknown change");
   return $change;
-}
-
-function readChangeDatabasesRequest_create(reader: pb.Reader) {
-  let $name: CreateDatabase["name"] = "";
-  let $shards: CreateDatabase["shards"] = 0;
-  let $replicas: CreateDatabase["replicas"] = 0;
-  let $quota: CreateDatabase["quota"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 16: {
-        $shards = reader.int64("shards");
-        break;
-      }
-      case 24: {
-        $replicas = reader.int64("replicas");
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $quota = readQuota(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  $quota ??= reader.absent(readQuota);
-  return { type: "create" as const, name: $name, shards: $shards, replicas: $replicas, quota: $quota };
-}
-
-function readChangeDatabasesRequest_setQuota(reader: pb.Reader) {
-  let $name: SetQuota["name"] = "";
-  let $quota: SetQuota["quota"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $quota = readQuota(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  $quota ??= reader.absent(readQuota);
-  return { type: "setQuota" as const, name: $name, quota: $quota };
-}
-
-function readChangeDatabasesRequest_drain(reader: pb.Reader) {
-  let $node: DrainNode["node"] = "";
-  let $isDraining: DrainNode["isDraining"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $node = reader.string();
-        break;
-      }
-      case 16: {
-        $isDraining = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "drain" as const, node: $node, isDraining: $isDraining };
-}
-
-function readChangeDatabasesRequest_placeLeaders(reader: pb.Reader) {
-  let $name: PlaceLeaders["name"] = "";
-  let $place: PlaceLeaders["place"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 18: {
-        $place = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "placeLeaders" as const, name: $name, place: $place };
-}
-
-function readChangeDatabasesRequest_split(reader: pb.Reader) {
-  let $name: SplitShard["name"] = "";
-  let $cut: SplitShard["cut"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 16: {
-        $cut = reader.int64("cut");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "split" as const, name: $name, cut: $cut };
-}
-
-function readChangeDatabasesRequest_setShardsMax(reader: pb.Reader) {
-  let $name: SetShardsMax["name"] = "";
-  let $shardsMax: SetShardsMax["shardsMax"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 16: {
-        $shardsMax = reader.int64("shardsMax");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "setShardsMax" as const, name: $name, shardsMax: $shardsMax };
 }
 
 export interface ChangeDatabasesResponse {
@@ -11200,4 +9319,1439 @@ export function writeDrainNode(writer: pb.Writer, message: DrainNode): void {
   if (message.isDraining !== false) {
     writer.boolean(2, message.isDraining);
   }
+}
+
+function readPutRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $expiresAtMs: number | undefined;
+  let $key: PutRequest["key"] = "";
+  let $value: PutRequest["value"] = pb.NO_BYTES;
+  let $lease: PutRequest["lease"] = 0n;
+  let $returnPrevious: PutRequest["returnPrevious"] = false;
+  let $writeId: PutRequest["writeId"];
+  let $ttlMs: PutRequest["ttlMs"];
+  let $returnCreateRevision: PutRequest["returnCreateRevision"];
+  let $requiredIndexes: NonNullable<PutRequest["requiredIndexes"]>[number][] | undefined;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.latin1();
+        break;
+      }
+      case 18: {
+        $value = reader.bytes();
+        break;
+      }
+      case 24: {
+        $lease = reader.bigint();
+        break;
+      }
+      case 32: {
+        $returnPrevious = reader.bool();
+        break;
+      }
+      case 42: {
+        const outer = reader.enter();
+        $writeId = readWriteId(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 48: {
+        $ttlMs = reader.int64("ttlMs");
+        break;
+      }
+      case 56: {
+        $expiresAtMs = reader.int64("expiresAtMs");
+        break;
+      }
+      case 64: {
+        $returnCreateRevision = reader.bool();
+        break;
+      }
+      case 74: {
+        const outer = reader.enter();
+        reader.countElement($requiredIndexes ??= []);
+        $requiredIndexes.push(readIndex(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
+    }
+  }
+  return { type, key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs, returnCreateRevision: $returnCreateRevision, requiredIndexes: $requiredIndexes };
+}
+
+function readGetRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $key: GetRequest["key"] = "";
+  let $revision: GetRequest["revision"] = 0;
+  let $allowStale: GetRequest["allowStale"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.latin1();
+        break;
+      }
+      case 16: {
+        $revision = reader.revision("revision");
+        break;
+      }
+      case 24: {
+        $allowStale = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { type, key: $key, revision: $revision, allowStale: $allowStale };
+}
+
+function readDeleteRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $key: DeleteRequest["key"];
+  let $range: DeleteRequest["range"];
+  let $returnPrevious: DeleteRequest["returnPrevious"] = false;
+  let $writeId: DeleteRequest["writeId"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.latin1();
+        $range = undefined;
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $range = readRange(reader);
+        $key = undefined;
+        reader.leave(outer);
+        break;
+      }
+      case 24: {
+        $returnPrevious = reader.bool();
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        $writeId = readWriteId(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type, key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId };
+}
+
+function readListRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $range: ListRequest["range"] | null = null;
+  let $revision: ListRequest["revision"] = 0;
+  let $limit: ListRequest["limit"] = 0;
+  let $keysOnly: ListRequest["keysOnly"] = false;
+  let $reverse: ListRequest["reverse"] = false;
+  let $allowStale: ListRequest["allowStale"] = false;
+  let $hiddenUntilMs: ListRequest["hiddenUntilMs"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $range = readRange(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.revision("revision");
+        break;
+      }
+      case 24: {
+        $limit = reader.int64("limit");
+        break;
+      }
+      case 32: {
+        $keysOnly = reader.bool();
+        break;
+      }
+      case 40: {
+        $reverse = reader.bool();
+        break;
+      }
+      case 48: {
+        $allowStale = reader.bool();
+        break;
+      }
+      case 56: {
+        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+    }
+  }
+  $range ??= reader.absent(readRange);
+  return { type, range: $range, revision: $revision, limit: $limit, keysOnly: $keysOnly, reverse: $reverse, allowStale: $allowStale, hiddenUntilMs: $hiddenUntilMs };
+}
+
+function readModifyRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $expiresAtMs: number | undefined;
+  let $key: ModifyRequest["key"] = "";
+  let $function: ModifyRequest["function"] = "add";
+  let $encoding: ModifyRequest["encoding"] = "decimal";
+  let $operand: ModifyRequest["operand"] = pb.NO_BYTES;
+  let $lease: ModifyRequest["lease"];
+  let $returnPrevious: ModifyRequest["returnPrevious"] = false;
+  let $ttlMs: ModifyRequest["ttlMs"];
+  let $requiredIndexes: NonNullable<ModifyRequest["requiredIndexes"]>[number][] | undefined;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.latin1();
+        break;
+      }
+      case 16: {
+        $function = readModifyRequestFunction(reader);
+        break;
+      }
+      case 24: {
+        $encoding = readModifyRequestEncoding(reader);
+        break;
+      }
+      case 34: {
+        $operand = reader.bytes();
+        break;
+      }
+      case 40: {
+        $lease = reader.bigint();
+        break;
+      }
+      case 48: {
+        $returnPrevious = reader.bool();
+        break;
+      }
+      case 56: {
+        $ttlMs = reader.int64("ttlMs");
+        break;
+      }
+      case 64: {
+        $expiresAtMs = reader.int64("expiresAtMs");
+        break;
+      }
+      case 74: {
+        const outer = reader.enter();
+        reader.countElement($requiredIndexes ??= []);
+        $requiredIndexes.push(readIndex(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
+    }
+  }
+  return { type, key: $key, function: $function, encoding: $encoding, operand: $operand, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, ttlMs: $ttlMs, requiredIndexes: $requiredIndexes };
+}
+
+function readRangeRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $range: RangeRequest["range"] | null = null;
+  let $revision: RangeRequest["revision"] = 0;
+  let $limit: RangeRequest["limit"] = 0;
+  let $sortOrder: RangeRequest["sortOrder"] = "none";
+  let $sortTarget: RangeRequest["sortTarget"] = "key";
+  let $keysOnly: RangeRequest["keysOnly"] = false;
+  let $countOnly: RangeRequest["countOnly"] = false;
+  let $modRevisionMin: RangeRequest["modRevisionMin"] = 0;
+  let $modRevisionMax: RangeRequest["modRevisionMax"] = 0;
+  let $createRevisionMin: RangeRequest["createRevisionMin"] = 0;
+  let $createRevisionMax: RangeRequest["createRevisionMax"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $range = readRange(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.revision("revision");
+        break;
+      }
+      case 24: {
+        $limit = reader.int64("limit");
+        break;
+      }
+      case 32: {
+        $sortOrder = readRangeRequestOrder(reader);
+        break;
+      }
+      case 40: {
+        $sortTarget = readRangeRequestTarget(reader);
+        break;
+      }
+      case 48: {
+        $keysOnly = reader.bool();
+        break;
+      }
+      case 56: {
+        $countOnly = reader.bool();
+        break;
+      }
+      case 64: {
+        $modRevisionMin = reader.revision("modRevisionMin");
+        break;
+      }
+      case 72: {
+        $modRevisionMax = reader.revision("modRevisionMax");
+        break;
+      }
+      case 80: {
+        $createRevisionMin = reader.revision("createRevisionMin");
+        break;
+      }
+      case 88: {
+        $createRevisionMax = reader.revision("createRevisionMax");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
+    }
+  }
+  $range ??= reader.absent(readRange);
+  return { type, range: $range, revision: $revision, limit: $limit, sortOrder: $sortOrder, sortTarget: $sortTarget, keysOnly: $keysOnly, countOnly: $countOnly, modRevisionMin: $modRevisionMin, modRevisionMax: $modRevisionMax, createRevisionMin: $createRevisionMin, createRevisionMax: $createRevisionMax };
+}
+
+function readTransactRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  const $compares: TransactRequest["compares"][number][] = [];
+  const $then: TransactRequest["then"][number][] = [];
+  const $else: TransactRequest["else"][number][] = [];
+  let $writeId: TransactRequest["writeId"];
+  let $isSnapshot: TransactRequest["isSnapshot"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        reader.countElement($compares);
+        $compares.push(readCompare(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        reader.countElement($then);
+        $then.push(readOperation(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        reader.countElement($else);
+        $else.push(readOperation(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        $writeId = readWriteId(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 40: {
+        $isSnapshot = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { type, compares: $compares, then: $then, else: $else, writeId: $writeId, isSnapshot: $isSnapshot };
+}
+
+function readRenameRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $from: RenameRequest["from"] = "";
+  let $to: RenameRequest["to"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $from = reader.latin1();
+        break;
+      }
+      case 18: {
+        $to = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, from: $from, to: $to };
+}
+
+function readEnqueueRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $queue: EnqueueRequest["queue"] = "";
+  let $value: EnqueueRequest["value"] = pb.NO_BYTES;
+  let $id: EnqueueRequest["id"] = "";
+  let $delayMs: EnqueueRequest["delayMs"] = 0;
+  let $priority: EnqueueRequest["priority"];
+  let $orderingKey: EnqueueRequest["orderingKey"] = "";
+  let $backoff: EnqueueRequest["backoff"] | null = null;
+  let $keepIdMs: EnqueueRequest["keepIdMs"];
+  const $keysIfUndelivered: EnqueueRequest["keysIfUndelivered"][number][] = [];
+  let $timeoutMs: EnqueueRequest["timeoutMs"];
+  let $rerun: EnqueueRequest["rerun"];
+  let $traceParent: EnqueueRequest["traceParent"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.latin1();
+        break;
+      }
+      case 18: {
+        $value = reader.bytes();
+        break;
+      }
+      case 26: {
+        $id = reader.utf8();
+        break;
+      }
+      case 32: {
+        $delayMs = reader.int64("delayMs");
+        break;
+      }
+      case 40: {
+        $priority = reader.int64("priority");
+        break;
+      }
+      case 50: {
+        $orderingKey = reader.utf8();
+        break;
+      }
+      case 58: {
+        const outer = reader.enter();
+        $backoff = readBackoff(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 64: {
+        $keepIdMs = reader.int64("keepIdMs");
+        break;
+      }
+      case 74: {
+        reader.countElement($keysIfUndelivered);
+        $keysIfUndelivered.push(reader.latin1());
+        break;
+      }
+      case 80: {
+        $timeoutMs = reader.int64("timeoutMs");
+        break;
+      }
+      case 88: {
+        $rerun = reader.bool();
+        break;
+      }
+      case 122: {
+        $traceParent = reader.utf8();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 15]);
+    }
+  }
+  return { type, queue: $queue, value: $value, id: $id, delayMs: $delayMs, priority: $priority, orderingKey: $orderingKey, backoff: $backoff, keepIdMs: $keepIdMs, keysIfUndelivered: $keysIfUndelivered, timeoutMs: $timeoutMs, rerun: $rerun, traceParent: $traceParent };
+}
+
+function readFinishRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $queue: FinishRequest["queue"] = "";
+  let $lease: FinishRequest["lease"] = 0n;
+  let $id: FinishRequest["id"] = "";
+  let $delivery: FinishRequest["delivery"] = 0;
+  const $errors: FinishRequest["errors"][number][] = [];
+  let $giveUp: FinishRequest["giveUp"];
+  let $retryAfterMs: FinishRequest["retryAfterMs"];
+  let $result: FinishRequest["result"];
+  let $isUnstarted: FinishRequest["isUnstarted"];
+  let $waitedMs: FinishRequest["waitedMs"];
+  let $goesOn: FinishRequest["goesOn"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.latin1();
+        break;
+      }
+      case 16: {
+        $lease = reader.bigint();
+        break;
+      }
+      case 26: {
+        $id = reader.utf8();
+        break;
+      }
+      case 32: {
+        $delivery = reader.int64("delivery");
+        break;
+      }
+      case 42: {
+        const outer = reader.enter();
+        reader.countElement($errors);
+        $errors.push(readFailure(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 48: {
+        $giveUp = reader.bool();
+        break;
+      }
+      case 56: {
+        $retryAfterMs = reader.int64("retryAfterMs");
+        break;
+      }
+      case 66: {
+        $result = reader.bytes();
+        break;
+      }
+      case 80: {
+        $waitedMs = reader.int64("waitedMs");
+        break;
+      }
+      case 72: {
+        $isUnstarted = reader.bool();
+        break;
+      }
+      case 88: {
+        $goesOn = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 10, 9, 11]);
+    }
+  }
+  return { type, queue: $queue, lease: $lease, id: $id, delivery: $delivery, errors: $errors, giveUp: $giveUp, retryAfterMs: $retryAfterMs, result: $result, isUnstarted: $isUnstarted, waitedMs: $waitedMs, goesOn: $goesOn };
+}
+
+function readChangeMessagesRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $queue: ChangeMessagesRequest["queue"] = "";
+  let $action: ChangeMessagesRequest["action"] = "cancel";
+  let $id: ChangeMessagesRequest["id"] = "";
+  let $allThrough: ChangeMessagesRequest["allThrough"] = 0;
+  let $start: ChangeMessagesRequest["start"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.latin1();
+        break;
+      }
+      case 16: {
+        $action = readChangeMessagesRequestAction(reader);
+        break;
+      }
+      case 26: {
+        $id = reader.utf8();
+        break;
+      }
+      case 32: {
+        $allThrough = reader.int64("allThrough");
+        break;
+      }
+      case 42: {
+        $start = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { type, queue: $queue, action: $action, id: $id, allThrough: $allThrough, start: $start };
+}
+
+function readStopListeningRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $queue: StopListeningRequest["queue"] = "";
+  let $lease: StopListeningRequest["lease"] = 0n;
+  let $leave: StopListeningRequest["leave"] = false;
+  const $startedDeliveries: StopListeningRequest["startedDeliveries"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.latin1();
+        break;
+      }
+      case 16: {
+        $lease = reader.bigint();
+        break;
+      }
+      case 40: {
+        reader.countElement($startedDeliveries);
+        $startedDeliveries.push(reader.int64("startedDeliveries"));
+        break;
+      }
+      case 42: {
+        const outer = reader.enter();
+        while (reader.more) {
+          reader.countElement($startedDeliveries);
+          $startedDeliveries.push(reader.int64("startedDeliveries"));
+        }
+        reader.leave(outer);
+        break;
+      }
+      case 32: {
+        $leave = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 5, 4]);
+    }
+  }
+  return { type, queue: $queue, lease: $lease, leave: $leave, startedDeliveries: $startedDeliveries };
+}
+
+function readScheduleRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $message: ScheduleRequest["message"] | null = null;
+  let $name: ScheduleRequest["name"] = "";
+  let $everyMs: ScheduleRequest["everyMs"] = 0;
+  let $cron: ScheduleRequest["cron"] = "";
+  let $timeZone: ScheduleRequest["timeZone"] = "";
+  let $pileUp: ScheduleRequest["pileUp"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $message = readEnqueueRequest(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        $name = reader.utf8();
+        break;
+      }
+      case 24: {
+        $everyMs = reader.int64("everyMs");
+        break;
+      }
+      case 34: {
+        $cron = reader.string();
+        break;
+      }
+      case 42: {
+        $timeZone = reader.string();
+        break;
+      }
+      case 48: {
+        $pileUp = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+    }
+  }
+  $message ??= reader.absent(readEnqueueRequest);
+  return { type, message: $message, name: $name, everyMs: $everyMs, cron: $cron, timeZone: $timeZone, pileUp: $pileUp };
+}
+
+function readQueryRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $range: QueryRequest["range"] | null = null;
+  let $limit: QueryRequest["limit"] = 0;
+  let $reverse: QueryRequest["reverse"] = false;
+  let $cursor: QueryRequest["cursor"] = "";
+  let $revision: QueryRequest["revision"] = 0;
+  let $allowStale: QueryRequest["allowStale"] = false;
+  let $countOnly: QueryRequest["countOnly"] = false;
+  let $hiddenUntilMs: QueryRequest["hiddenUntilMs"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $range = readIndexRange(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $limit = reader.int64("limit");
+        break;
+      }
+      case 24: {
+        $reverse = reader.bool();
+        break;
+      }
+      case 34: {
+        $cursor = reader.latin1();
+        break;
+      }
+      case 40: {
+        $revision = reader.revision("revision");
+        break;
+      }
+      case 48: {
+        $allowStale = reader.bool();
+        break;
+      }
+      case 56: {
+        $countOnly = reader.bool();
+        break;
+      }
+      case 64: {
+        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
+    }
+  }
+  $range ??= reader.absent(readIndexRange);
+  return { type, range: $range, limit: $limit, reverse: $reverse, cursor: $cursor, revision: $revision, allowStale: $allowStale, countOnly: $countOnly, hiddenUntilMs: $hiddenUntilMs };
+}
+
+function readReportRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $queue: ReportRequest["queue"] = "";
+  let $lease: ReportRequest["lease"] = 0n;
+  let $id: ReportRequest["id"] = "";
+  let $delivery: ReportRequest["delivery"] = 0;
+  let $progress: ReportRequest["progress"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.latin1();
+        break;
+      }
+      case 16: {
+        $lease = reader.bigint();
+        break;
+      }
+      case 26: {
+        $id = reader.utf8();
+        break;
+      }
+      case 32: {
+        $delivery = reader.int64("delivery");
+        break;
+      }
+      case 42: {
+        $progress = reader.bytes();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { type, queue: $queue, lease: $lease, id: $id, delivery: $delivery, progress: $progress };
+}
+
+function readConfigureQueueRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $queue: ConfigureQueueRequest["queue"] = "";
+  let $isPaused: ConfigureQueueRequest["isPaused"];
+  let $rateLimit: ConfigureQueueRequest["rateLimit"] | null = null;
+  let $defaults: ConfigureQueueRequest["defaults"] | null = null;
+  let $keep: ConfigureQueueRequest["keep"] | null = null;
+  let $undeclare: ConfigureQueueRequest["undeclare"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.latin1();
+        break;
+      }
+      case 16: {
+        $isPaused = reader.bool();
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        $rateLimit = readRateLimit(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        $defaults = readMessageDefaults(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 42: {
+        const outer = reader.enter();
+        $keep = readRetention(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 48: {
+        $undeclare = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+    }
+  }
+  return { type, queue: $queue, isPaused: $isPaused, rateLimit: $rateLimit, defaults: $defaults, keep: $keep, undeclare: $undeclare };
+}
+
+function readPutResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $header: PutResponse["header"];
+  let $revision: PutResponse["revision"] = 0;
+  let $version: PutResponse["version"] = 0;
+  let $previous: PutResponse["previous"] | null = null;
+  let $createRevision: PutResponse["createRevision"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.revision("revision");
+        break;
+      }
+      case 24: {
+        $version = reader.int64("version");
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        $previous = readEntry(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 40: {
+        $createRevision = reader.revision("createRevision");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { type, header: $header, revision: $revision, version: $version, previous: $previous, createRevision: $createRevision };
+}
+
+function readGetResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $header: GetResponse["header"];
+  let $entry: GetResponse["entry"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $entry = readEntry(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, header: $header, entry: $entry };
+}
+
+function readDeleteResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $header: DeleteResponse["header"];
+  let $revision: DeleteResponse["revision"] = 0;
+  let $deleted: DeleteResponse["deleted"] = 0;
+  const $previous: DeleteResponse["previous"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.revision("revision");
+        break;
+      }
+      case 24: {
+        $deleted = reader.int64("deleted");
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        reader.countElement($previous);
+        $previous.push(readEntry(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type, header: $header, revision: $revision, deleted: $deleted, previous: $previous };
+}
+
+function readListResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $header: ListResponse["header"];
+  let $revision: ListResponse["revision"] = 0;
+  const $entries: ListResponse["entries"][number][] = [];
+  let $more: ListResponse["more"] = false;
+  let $hiddenUntilMs: ListResponse["hiddenUntilMs"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.revision("revision");
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        reader.countElement($entries);
+        $entries.push(readEntry(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 32: {
+        $more = reader.bool();
+        break;
+      }
+      case 40: {
+        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { type, header: $header, revision: $revision, entries: $entries, more: $more, hiddenUntilMs: $hiddenUntilMs };
+}
+
+function readModifyResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $header: ModifyResponse["header"];
+  let $revision: ModifyResponse["revision"] = 0;
+  let $version: ModifyResponse["version"] = 0;
+  let $value: ModifyResponse["value"] = pb.NO_BYTES;
+  let $previous: ModifyResponse["previous"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.revision("revision");
+        break;
+      }
+      case 24: {
+        $version = reader.int64("version");
+        break;
+      }
+      case 34: {
+        $value = reader.bytes();
+        break;
+      }
+      case 42: {
+        const outer = reader.enter();
+        $previous = readEntry(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { type, header: $header, revision: $revision, version: $version, value: $value, previous: $previous };
+}
+
+function readRangeResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $revision: RangeResponse["revision"] = 0;
+  const $entries: RangeResponse["entries"][number][] = [];
+  let $more: RangeResponse["more"] = false;
+  let $count: RangeResponse["count"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 16: {
+        $revision = reader.revision("revision");
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        reader.countElement($entries);
+        $entries.push(readEntry(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 32: {
+        $more = reader.bool();
+        break;
+      }
+      case 40: {
+        $count = reader.int64("count");
+        break;
+      }
+      default: reader.skipUnknown(tag, [2, 3, 4, 5]);
+    }
+  }
+  return { type, revision: $revision, entries: $entries, more: $more, count: $count };
+}
+
+function readTransactResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $header: TransactResponse["header"];
+  let $revision: TransactResponse["revision"] = 0;
+  let $succeeded: TransactResponse["succeeded"] = false;
+  const $results: TransactResponse["results"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.revision("revision");
+        break;
+      }
+      case 24: {
+        $succeeded = reader.bool();
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        reader.countElement($results);
+        $results.push(readOperationResult(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type, header: $header, revision: $revision, succeeded: $succeeded, results: $results };
+}
+
+function readRenameResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $revision: RenameResponse["revision"] = 0;
+  let $version: RenameResponse["version"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 16: {
+        $revision = reader.revision("revision");
+        break;
+      }
+      case 24: {
+        $version = reader.int64("version");
+        break;
+      }
+      default: reader.skipUnknown(tag, [2, 3]);
+    }
+  }
+  return { type, revision: $revision, version: $version };
+}
+
+function readEnqueueResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $id: EnqueueResponse["id"] = "";
+  let $isNew: EnqueueResponse["isNew"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $id = reader.utf8();
+        break;
+      }
+      case 16: {
+        $isNew = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, id: $id, isNew: $isNew };
+}
+
+function readQueueChangeResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $count: QueueChangeResponse["count"] = 0;
+  let $next: QueueChangeResponse["next"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $count = reader.int64("count");
+        break;
+      }
+      case 18: {
+        $next = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, count: $count, next: $next };
+}
+
+function readQueryResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $header: QueryResponse["header"];
+  let $revision: QueryResponse["revision"] = 0;
+  const $entries: QueryResponse["entries"][number][] = [];
+  const $positions: QueryResponse["positions"][number][] = [];
+  let $more: QueryResponse["more"] = false;
+  let $count: QueryResponse["count"] = 0;
+  let $hiddenUntilMs: QueryResponse["hiddenUntilMs"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.revision("revision");
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        reader.countElement($entries);
+        $entries.push(readEntry(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 34: {
+        reader.countElement($positions);
+        $positions.push(reader.latin1());
+        break;
+      }
+      case 40: {
+        $more = reader.bool();
+        break;
+      }
+      case 48: {
+        $count = reader.int64("count");
+        break;
+      }
+      case 56: {
+        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+    }
+  }
+  return { type, header: $header, revision: $revision, entries: $entries, positions: $positions, more: $more, count: $count, hiddenUntilMs: $hiddenUntilMs };
+}
+
+function readCreateWatchInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $watchId: CreateWatch["watchId"] = 0;
+  let $key: CreateWatch["key"];
+  let $range: CreateWatch["range"];
+  let $fromRevision: CreateWatch["fromRevision"] = 0;
+  let $withPrevious: CreateWatch["withPrevious"] = false;
+  let $noPuts: CreateWatch["noPuts"] = false;
+  let $noDeletes: CreateWatch["noDeletes"] = false;
+  let $skipEvents: CreateWatch["skipEvents"] = 0;
+  let $andConfirm: CreateWatch["andConfirm"];
+  let $keysOnly: CreateWatch["keysOnly"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $watchId = reader.wide();
+        break;
+      }
+      case 18: {
+        $key = reader.latin1();
+        $range = undefined;
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        $range = readRange(reader);
+        $key = undefined;
+        reader.leave(outer);
+        break;
+      }
+      case 32: {
+        $fromRevision = reader.wide();
+        break;
+      }
+      case 40: {
+        $withPrevious = reader.bool();
+        break;
+      }
+      case 48: {
+        $noPuts = reader.bool();
+        break;
+      }
+      case 56: {
+        $noDeletes = reader.bool();
+        break;
+      }
+      case 64: {
+        $skipEvents = reader.int64("skipEvents");
+        break;
+      }
+      case 72: {
+        $andConfirm = reader.bool();
+        break;
+      }
+      case 80: {
+        $keysOnly = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
+    }
+  }
+  return { type, watchId: $watchId, key: $key, range: $range, fromRevision: $fromRevision, withPrevious: $withPrevious, noPuts: $noPuts, noDeletes: $noDeletes, skipEvents: $skipEvents, andConfirm: $andConfirm, keysOnly: $keysOnly };
+}
+
+function readCancelWatchInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $watchId: CancelWatch["watchId"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $watchId = reader.wide();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type, watchId: $watchId };
+}
+
+function readConfirmWatchInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $watchId: ConfirmWatch["watchId"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $watchId = reader.wide();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type, watchId: $watchId };
+}
+
+function readAtomicWriteRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $database: AtomicWriteRequest["database"] = "";
+  const $checks: AtomicWriteRequest["checks"][number][] = [];
+  const $mutations: AtomicWriteRequest["mutations"][number][] = [];
+  let $enqueues: NonNullable<AtomicWriteRequest["enqueues"]>[number][] | undefined;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $database = reader.utf8();
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        reader.countElement($checks);
+        $checks.push(readAtomicCheck(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        reader.countElement($mutations);
+        $mutations.push(readAtomicMutation(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        reader.countElement($enqueues ??= []);
+        $enqueues.push(readEnqueueRequest(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type, database: $database, checks: $checks, mutations: $mutations, enqueues: $enqueues };
+}
+
+function readChangeUsersRequestAddUserInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $user: ChangeUsersRequestAddUser["user"] = "";
+  let $password: ChangeUsersRequestAddUser["password"];
+  let $database: ChangeUsersRequestAddUser["database"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $user = reader.utf8();
+        break;
+      }
+      case 18: {
+        $password = reader.string();
+        break;
+      }
+      case 26: {
+        $database = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { type, user: $user, password: $password, database: $database };
+}
+
+function readChangeUsersRequestMembershipInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $user: ChangeUsersRequestMembership["user"] = "";
+  let $role: ChangeUsersRequestMembership["role"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $user = reader.latin1();
+        break;
+      }
+      case 18: {
+        $role = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, user: $user, role: $role };
+}
+
+function readChangeUsersRequestRolePermissionInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $role: ChangeUsersRequestRolePermission["role"] = "";
+  let $permission: ChangeUsersRequestRolePermission["permission"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $role = reader.utf8();
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $permission = readPermission(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, role: $role, permission: $permission };
+}
+
+function readChangeUsersRequestAddTokenUserInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $user: ChangeUsersRequestAddTokenUser["user"] = "";
+  let $database: ChangeUsersRequestAddTokenUser["database"] = "";
+  let $isReadOnly: ChangeUsersRequestAddTokenUser["isReadOnly"] = false;
+  let $secret: ChangeUsersRequestAddTokenUser["secret"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $user = reader.utf8();
+        break;
+      }
+      case 18: {
+        $database = reader.string();
+        break;
+      }
+      case 24: {
+        $isReadOnly = reader.bool();
+        break;
+      }
+      case 34: {
+        $secret = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type, user: $user, database: $database, isReadOnly: $isReadOnly, secret: $secret };
+}
+
+function readCreateDatabaseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $name: CreateDatabase["name"] = "";
+  let $shards: CreateDatabase["shards"] = 0;
+  let $replicas: CreateDatabase["replicas"] = 0;
+  let $quota: CreateDatabase["quota"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 16: {
+        $shards = reader.int64("shards");
+        break;
+      }
+      case 24: {
+        $replicas = reader.int64("replicas");
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        $quota = readQuota(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  $quota ??= reader.absent(readQuota);
+  return { type, name: $name, shards: $shards, replicas: $replicas, quota: $quota };
+}
+
+function readSetQuotaInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $name: SetQuota["name"] = "";
+  let $quota: SetQuota["quota"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $quota = readQuota(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  $quota ??= reader.absent(readQuota);
+  return { type, name: $name, quota: $quota };
+}
+
+function readDrainNodeInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $node: DrainNode["node"] = "";
+  let $isDraining: DrainNode["isDraining"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $node = reader.string();
+        break;
+      }
+      case 16: {
+        $isDraining = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, node: $node, isDraining: $isDraining };
+}
+
+function readPlaceLeadersInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $name: PlaceLeaders["name"] = "";
+  let $place: PlaceLeaders["place"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 18: {
+        $place = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, name: $name, place: $place };
+}
+
+function readSplitShardInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $name: SplitShard["name"] = "";
+  let $cut: SplitShard["cut"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 16: {
+        $cut = reader.int64("cut");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, name: $name, cut: $cut };
+}
+
+function readSetShardsMaxInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $name: SetShardsMax["name"] = "";
+  let $shardsMax: SetShardsMax["shardsMax"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 16: {
+        $shardsMax = reader.int64("shardsMax");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, name: $name, shardsMax: $shardsMax };
 }

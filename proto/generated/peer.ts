@@ -269,25 +269,25 @@ export function readFrame(reader: pb.Reader): Frame {
     switch (tag) {
       case 10: {
         const outer = reader.enter();
-        $content = readFrame_hello(reader);
+        $content = readHelloInOneof(reader, "hello");
         reader.leave(outer);
         break;
       }
       case 18: {
         const outer = reader.enter();
-        $content = readFrame_messages(reader);
+        $content = readMessagesInOneof(reader, "messages");
         reader.leave(outer);
         break;
       }
       case 26: {
         const outer = reader.enter();
-        $content = readFrame_ping(reader);
+        $content = readPingInOneof(reader, "ping");
         reader.leave(outer);
         break;
       }
       case 34: {
         const outer = reader.enter();
-        $content = readFrame_goodbye(reader);
+        $content = readGoodbyeInOneof(reader, "goodbye");
         reader.leave(outer);
         break;
       }
@@ -325,130 +325,6 @@ export function writeFrame(writer: pb.Writer, message: Frame): void {
       break;
     }
   }
-}
-
-function readFrame_hello(reader: pb.Reader) {
-  let $protocolVersion: Hello["protocolVersion"] = 0;
-  let $clusterName: Hello["clusterName"] = "";
-  let $fingerprint: Hello["fingerprint"] = "";
-  let $clusterId: Hello["clusterId"] = "";
-  let $nodeId: Hello["nodeId"] = "";
-  let $memberId: Hello["memberId"] = "";
-  let $incarnation: Hello["incarnation"] = "";
-  let $softwareVersion: Hello["softwareVersion"] = "";
-  let $address: Hello["address"] = "";
-  let $position: Hello["position"] = 0;
-  let $protocolVersionMax: Hello["protocolVersionMax"];
-  let $zone: Hello["zone"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $protocolVersion = reader.uint64("protocolVersion");
-        break;
-      }
-      case 18: {
-        $clusterName = reader.string();
-        break;
-      }
-      case 26: {
-        $fingerprint = reader.string();
-        break;
-      }
-      case 34: {
-        $clusterId = reader.string();
-        break;
-      }
-      case 42: {
-        $nodeId = reader.string();
-        break;
-      }
-      case 50: {
-        $memberId = reader.string();
-        break;
-      }
-      case 58: {
-        $incarnation = reader.string();
-        break;
-      }
-      case 66: {
-        $softwareVersion = reader.string();
-        break;
-      }
-      case 74: {
-        $address = reader.string();
-        break;
-      }
-      case 114: {
-        $zone = reader.string();
-        break;
-      }
-      case 80: {
-        $position = reader.uint64("position");
-        break;
-      }
-      case 88: {
-        $protocolVersionMax = reader.uint64("protocolVersionMax");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 10, 11]);
-    }
-  }
-  return { type: "hello" as const, protocolVersion: $protocolVersion, clusterName: $clusterName, fingerprint: $fingerprint, clusterId: $clusterId, nodeId: $nodeId, memberId: $memberId, incarnation: $incarnation, softwareVersion: $softwareVersion, address: $address, position: $position, protocolVersionMax: $protocolVersionMax, zone: $zone };
-}
-
-function readFrame_messages(reader: pb.Reader) {
-  const $envelopes: Messages["envelopes"][number][] = [];
-  let $position: Messages["position"] = 0;
-  let $clusterVersion: Messages["clusterVersion"];
-  let $wallMs: Messages["wallMs"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($envelopes);
-        $envelopes.push(readEnvelope(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $position = reader.uint64("position");
-        break;
-      }
-      case 24: {
-        $clusterVersion = reader.uint64("clusterVersion");
-        break;
-      }
-      case 32: {
-        $wallMs = reader.uint64("wallMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "messages" as const, envelopes: $envelopes, position: $position, clusterVersion: $clusterVersion, wallMs: $wallMs };
-}
-
-function readFrame_ping(reader: pb.Reader) {
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      default: reader.skipUnknown(tag, []);
-    }
-  }
-  return { type: "ping" as const,  };
-}
-
-function readFrame_goodbye(reader: pb.Reader) {
-  let $reason: Goodbye["reason"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $reason = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "goodbye" as const, reason: $reason };
 }
 
 /** The messages in one frame. */
@@ -699,13 +575,13 @@ export function readFrameReply(reader: pb.Reader): FrameReply {
     switch (tag) {
       case 10: {
         const outer = reader.enter();
-        $content = readFrameReply_welcome(reader);
+        $content = readHelloInOneof(reader, "welcome");
         reader.leave(outer);
         break;
       }
       case 18: {
         const outer = reader.enter();
-        $content = readFrameReply_acknowledge(reader);
+        $content = readAcknowledgementInOneof(reader, "acknowledge");
         reader.leave(outer);
         break;
       }
@@ -731,89 +607,6 @@ export function writeFrameReply(writer: pb.Writer, message: FrameReply): void {
       break;
     }
   }
-}
-
-function readFrameReply_welcome(reader: pb.Reader) {
-  let $protocolVersion: Hello["protocolVersion"] = 0;
-  let $clusterName: Hello["clusterName"] = "";
-  let $fingerprint: Hello["fingerprint"] = "";
-  let $clusterId: Hello["clusterId"] = "";
-  let $nodeId: Hello["nodeId"] = "";
-  let $memberId: Hello["memberId"] = "";
-  let $incarnation: Hello["incarnation"] = "";
-  let $softwareVersion: Hello["softwareVersion"] = "";
-  let $address: Hello["address"] = "";
-  let $position: Hello["position"] = 0;
-  let $protocolVersionMax: Hello["protocolVersionMax"];
-  let $zone: Hello["zone"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $protocolVersion = reader.uint64("protocolVersion");
-        break;
-      }
-      case 18: {
-        $clusterName = reader.string();
-        break;
-      }
-      case 26: {
-        $fingerprint = reader.string();
-        break;
-      }
-      case 34: {
-        $clusterId = reader.string();
-        break;
-      }
-      case 42: {
-        $nodeId = reader.string();
-        break;
-      }
-      case 50: {
-        $memberId = reader.string();
-        break;
-      }
-      case 58: {
-        $incarnation = reader.string();
-        break;
-      }
-      case 66: {
-        $softwareVersion = reader.string();
-        break;
-      }
-      case 74: {
-        $address = reader.string();
-        break;
-      }
-      case 114: {
-        $zone = reader.string();
-        break;
-      }
-      case 80: {
-        $position = reader.uint64("position");
-        break;
-      }
-      case 88: {
-        $protocolVersionMax = reader.uint64("protocolVersionMax");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 10, 11]);
-    }
-  }
-  return { type: "welcome" as const, protocolVersion: $protocolVersion, clusterName: $clusterName, fingerprint: $fingerprint, clusterId: $clusterId, nodeId: $nodeId, memberId: $memberId, incarnation: $incarnation, softwareVersion: $softwareVersion, address: $address, position: $position, protocolVersionMax: $protocolVersionMax, zone: $zone };
-}
-
-function readFrameReply_acknowledge(reader: pb.Reader) {
-  let $bytes: Acknowledgement["bytes"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $bytes = reader.uint64("bytes");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "acknowledge" as const, bytes: $bytes };
 }
 
 /** Confirms the frames so far. */
@@ -855,139 +648,139 @@ export function readMessage(reader: pb.Reader): Message {
       }
       case 34: {
         const outer = reader.enter();
-        $body = readMessage_append(reader);
+        $body = readAppendInMessage(reader, "append");
         reader.leave(outer);
         break;
       }
       case 42: {
         const outer = reader.enter();
-        $body = readMessage_appendReply(reader);
+        $body = readAppendReplyInMessage(reader, "appendReply");
         reader.leave(outer);
         break;
       }
       case 50: {
         const outer = reader.enter();
-        $body = readMessage_appendReject(reader);
+        $body = readAppendRejectInMessage(reader, "appendReject");
         reader.leave(outer);
         break;
       }
       case 58: {
         const outer = reader.enter();
-        $body = readMessage_heartbeat(reader);
+        $body = readHeartbeatInMessage(reader, "heartbeat");
         reader.leave(outer);
         break;
       }
       case 66: {
         const outer = reader.enter();
-        $body = readMessage_heartbeatReply(reader);
+        $body = readHeartbeatReplyInMessage(reader, "heartbeatReply");
         reader.leave(outer);
         break;
       }
       case 74: {
         const outer = reader.enter();
-        $body = readMessage_vote(reader);
+        $body = readVoteInMessage(reader, "vote");
         reader.leave(outer);
         break;
       }
       case 82: {
         const outer = reader.enter();
-        $body = readMessage_voteReply(reader);
+        $body = readVoteReplyInMessage(reader, "voteReply");
         reader.leave(outer);
         break;
       }
       case 90: {
         const outer = reader.enter();
-        $body = readMessage_timeoutNow(reader);
+        $body = readTimeoutNowInMessage(reader, "timeoutNow");
         reader.leave(outer);
         break;
       }
       case 98: {
         const outer = reader.enter();
-        $body = readMessage_readIndex(reader);
+        $body = readReadIndexInMessage(reader, "readIndex");
         reader.leave(outer);
         break;
       }
       case 106: {
         const outer = reader.enter();
-        $body = readMessage_readIndexReply(reader);
+        $body = readReadIndexReplyInMessage(reader, "readIndexReply");
         reader.leave(outer);
         break;
       }
       case 114: {
         const outer = reader.enter();
-        $body = readMessage_snapshot(reader);
+        $body = readSnapshotInMessage(reader, "snapshot");
         reader.leave(outer);
         break;
       }
       case 122: {
         const outer = reader.enter();
-        $body = readMessage_forward(reader);
+        $body = readForwardInMessage(reader, "forward");
         reader.leave(outer);
         break;
       }
       case 130: {
         const outer = reader.enter();
-        $body = readMessage_forwardRefused(reader);
+        $body = readForwardRefusedInMessage(reader, "forwardRefused");
         reader.leave(outer);
         break;
       }
       case 138: {
         const outer = reader.enter();
-        $body = readMessage_transferLeadership(reader);
+        $body = readTransferLeadershipInMessage(reader, "transferLeadership");
         reader.leave(outer);
         break;
       }
       case 146: {
         const outer = reader.enter();
-        $body = readMessage_configure(reader);
+        $body = readConfigureInMessage(reader, "configure");
         reader.leave(outer);
         break;
       }
       case 154: {
         const outer = reader.enter();
-        $body = readMessage_configureRefused(reader);
+        $body = readConfigureRefusedInMessage(reader, "configureRefused");
         reader.leave(outer);
         break;
       }
       case 162: {
         const outer = reader.enter();
-        $body = readMessage_stateHash(reader);
+        $body = readStateHashInMessage(reader, "stateHash");
         reader.leave(outer);
         break;
       }
       case 170: {
         const outer = reader.enter();
-        $body = readMessage_sleep(reader);
+        $body = readSleepInMessage(reader, "sleep");
         reader.leave(outer);
         break;
       }
       case 178: {
         const outer = reader.enter();
-        $body = readMessage_load(reader);
+        $body = readLoadInMessage(reader, "load");
         reader.leave(outer);
         break;
       }
       case 234: {
         const outer = reader.enter();
-        $body = readMessage_alive(reader);
+        $body = readEmptyInMessage(reader, "alive");
         reader.leave(outer);
         break;
       }
       case 322: {
         const outer = reader.enter();
-        $body = readMessage_snapshotOffer(reader);
+        $body = readSnapshotOfferInMessage(reader, "snapshotOffer");
         reader.leave(outer);
         break;
       }
       case 330: {
         const outer = reader.enter();
-        $body = readMessage_snapshotAnswer(reader);
+        $body = readSnapshotAnswerInMessage(reader, "snapshotAnswer");
         reader.leave(outer);
         break;
       }
       case 338: {
         const outer = reader.enter();
-        $body = readMessage_keepLog(reader);
+        $body = readKeepLogInMessage(reader, "keepLog");
         reader.leave(outer);
         break;
       }
@@ -1151,557 +944,6 @@ export function writeMessage(writer: pb.Writer, message: Message): void {
       break;
     }
   }
-}
-
-function readMessage_append(reader: pb.Reader) {
-  let $previousIndex: Append["previousIndex"] = 0;
-  let $previousTerm: Append["previousTerm"] = 0;
-  const $entries: Append["entries"][number][] = [];
-  let $commit: Append["commit"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $previousIndex = reader.uint64("previousIndex");
-        break;
-      }
-      case 16: {
-        $previousTerm = reader.uint64("previousTerm");
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($entries);
-        $entries.push(readEntry(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 32: {
-        $commit = reader.uint64("commit");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "append" as const, from: "", to: "", term: 0, previousIndex: $previousIndex, previousTerm: $previousTerm, entries: $entries, commit: $commit };
-}
-
-function readMessage_appendReply(reader: pb.Reader) {
-  let $index: AppendReply["index"] = 0;
-  let $awaitsCommit: AppendReply["awaitsCommit"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $index = reader.uint64("index");
-        break;
-      }
-      case 16: {
-        $awaitsCommit = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "appendReply" as const, from: "", to: "", term: 0, index: $index, awaitsCommit: $awaitsCommit };
-}
-
-function readMessage_appendReject(reader: pb.Reader) {
-  let $index: AppendReject["index"] = 0;
-  let $hintIndex: AppendReject["hintIndex"] = 0;
-  let $hintTerm: AppendReject["hintTerm"] = 0;
-  let $lastIndex: AppendReject["lastIndex"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $index = reader.uint64("index");
-        break;
-      }
-      case 16: {
-        $hintIndex = reader.uint64("hintIndex");
-        break;
-      }
-      case 24: {
-        $hintTerm = reader.uint64("hintTerm");
-        break;
-      }
-      case 32: {
-        $lastIndex = reader.uint64("lastIndex");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "appendReject" as const, from: "", to: "", term: 0, index: $index, hintIndex: $hintIndex, hintTerm: $hintTerm, lastIndex: $lastIndex };
-}
-
-function readMessage_heartbeat(reader: pb.Reader) {
-  let $commit: Heartbeat["commit"] = 0;
-  let $readRound: Heartbeat["readRound"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $commit = reader.uint64("commit");
-        break;
-      }
-      case 16: {
-        $readRound = reader.uint64("readRound");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "heartbeat" as const, from: "", to: "", term: 0, commit: $commit, readRound: $readRound };
-}
-
-function readMessage_heartbeatReply(reader: pb.Reader) {
-  let $readRound: HeartbeatReply["readRound"] = 0;
-  let $diskFull: HeartbeatReply["diskFull"];
-  let $unfit: HeartbeatReply["unfit"];
-  let $reserveLow: HeartbeatReply["reserveLow"];
-  let $canStandIn: HeartbeatReply["canStandIn"];
-  let $applied: HeartbeatReply["applied"];
-  let $headroomRefusal: HeartbeatReply["headroomRefusal"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $readRound = reader.uint64("readRound");
-        break;
-      }
-      case 16: {
-        $diskFull = reader.bool();
-        break;
-      }
-      case 24: {
-        $unfit = reader.bool();
-        break;
-      }
-      case 56: {
-        $reserveLow = reader.bool();
-        break;
-      }
-      case 64: {
-        $canStandIn = reader.bool();
-        break;
-      }
-      case 72: {
-        $applied = reader.uint64("applied");
-        break;
-      }
-      case 96: {
-        $headroomRefusal = readRefusalCode(reader);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 7, 8, 9, 12]);
-    }
-  }
-  return { type: "heartbeatReply" as const, from: "", to: "", term: 0, readRound: $readRound, diskFull: $diskFull, unfit: $unfit, reserveLow: $reserveLow, canStandIn: $canStandIn, applied: $applied, headroomRefusal: $headroomRefusal };
-}
-
-function readMessage_vote(reader: pb.Reader) {
-  let $preVote: Vote["preVote"] = false;
-  let $lastIndex: Vote["lastIndex"] = 0;
-  let $lastTerm: Vote["lastTerm"] = 0;
-  let $transfer: Vote["transfer"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $preVote = reader.bool();
-        break;
-      }
-      case 16: {
-        $lastIndex = reader.uint64("lastIndex");
-        break;
-      }
-      case 24: {
-        $lastTerm = reader.uint64("lastTerm");
-        break;
-      }
-      case 32: {
-        $transfer = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "vote" as const, from: "", to: "", term: 0, preVote: $preVote, lastIndex: $lastIndex, lastTerm: $lastTerm, transfer: $transfer };
-}
-
-function readMessage_voteReply(reader: pb.Reader) {
-  let $preVote: VoteReply["preVote"] = false;
-  let $granted: VoteReply["granted"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $preVote = reader.bool();
-        break;
-      }
-      case 16: {
-        $granted = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "voteReply" as const, from: "", to: "", term: 0, preVote: $preVote, granted: $granted };
-}
-
-function readMessage_timeoutNow(reader: pb.Reader) {
-  let $reason: TimeoutNow["reason"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $reason = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "timeoutNow" as const, from: "", to: "", term: 0, reason: $reason };
-}
-
-function readMessage_readIndex(reader: pb.Reader) {
-  let $id: ReadIndex["id"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $id = reader.uint64("id");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "readIndex" as const, from: "", to: "", term: 0, id: $id };
-}
-
-function readMessage_readIndexReply(reader: pb.Reader) {
-  let $id: ReadIndexReply["id"] = 0;
-  let $index: ReadIndexReply["index"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $id = reader.uint64("id");
-        break;
-      }
-      case 16: {
-        $index = reader.uint64("index");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "readIndexReply" as const, from: "", to: "", term: 0, id: $id, index: $index };
-}
-
-function readMessage_snapshot(reader: pb.Reader) {
-  let $meta: Snapshot["meta"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $meta = readSnapshotMeta(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  $meta ??= reader.absent(readSnapshotMeta);
-  return { type: "snapshot" as const, from: "", to: "", term: 0, meta: $meta };
-}
-
-function readMessage_forward(reader: pb.Reader) {
-  let $origin: Forward["origin"] = 0;
-  let $settledBelow: Forward["settledBelow"] = 0;
-  const $commands: Forward["commands"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $origin = reader.uint64("origin");
-        break;
-      }
-      case 16: {
-        $settledBelow = reader.uint64("settledBelow");
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($commands);
-        $commands.push(readForwardedCommand(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "forward" as const, from: "", to: "", term: 0, origin: $origin, settledBelow: $settledBelow, commands: $commands };
-}
-
-function readMessage_forwardRefused(reader: pb.Reader) {
-  let $origin: ForwardRefused["origin"] = 0;
-  const $ids: ForwardRefused["ids"][number][] = [];
-  let $code: ForwardRefused["code"] = "overloaded";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $origin = reader.uint64("origin");
-        break;
-      }
-      case 16: {
-        reader.countElement($ids);
-        $ids.push(reader.uint64("ids"));
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        while (reader.more) {
-          reader.countElement($ids);
-          $ids.push(reader.uint64("ids"));
-        }
-        reader.leave(outer);
-        break;
-      }
-      case 24: {
-        $code = readRefusalCode(reader);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "forwardRefused" as const, from: "", to: "", term: 0, origin: $origin, ids: $ids, code: $code };
-}
-
-function readMessage_transferLeadership(reader: pb.Reader) {
-  let $target: TransferLeadership["target"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $target = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "transferLeadership" as const, from: "", to: "", term: 0, target: $target };
-}
-
-function readMessage_configure(reader: pb.Reader) {
-  let $change: Configure["change"] | null = null;
-  let $id: Configure["id"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $change = readConfigurationChange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $id = reader.uint64("id");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  $change ??= reader.absent(readConfigurationChange);
-  return { type: "configure" as const, from: "", to: "", term: 0, change: $change, id: $id };
-}
-
-function readMessage_configureRefused(reader: pb.Reader) {
-  let $id: ConfigureRefused["id"] = 0;
-  let $reason: ConfigureRefused["reason"] = "";
-  let $isBusy: ConfigureRefused["isBusy"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $id = reader.uint64("id");
-        break;
-      }
-      case 18: {
-        $reason = reader.string();
-        break;
-      }
-      case 24: {
-        $isBusy = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "configureRefused" as const, from: "", to: "", term: 0, id: $id, reason: $reason, isBusy: $isBusy };
-}
-
-function readMessage_stateHash(reader: pb.Reader) {
-  let $index: StateHash["index"] = 0;
-  let $hash: StateHash["hash"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $index = reader.uint64("index");
-        break;
-      }
-      case 16: {
-        $hash = reader.uint64("hash");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "stateHash" as const, from: "", to: "", term: 0, index: $index, hash: $hash };
-}
-
-function readMessage_sleep(reader: pb.Reader) {
-  let $index: Sleep["index"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $index = reader.uint64("index");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "sleep" as const, from: "", to: "", term: 0, index: $index };
-}
-
-function readMessage_load(reader: pb.Reader) {
-  let $isDiskFull: Load["isDiskFull"] = false;
-  const $groups: Load["groups"][number][] = [];
-  let $epoch: Load["epoch"] = 0;
-  const $notVoting: Load["notVoting"][number][] = [];
-  let $isFull: Load["isFull"] = false;
-  const $followers: Load["followers"][number][] = [];
-  let $lacksHeadroom: Load["lacksHeadroom"] = false;
-  let $isComplete: Load["isComplete"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $isDiskFull = reader.bool();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($groups);
-        $groups.push(readGroupLoad(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 24: {
-        $epoch = reader.uint64("epoch");
-        break;
-      }
-      case 34: {
-        reader.countElement($notVoting);
-        $notVoting.push(reader.string());
-        break;
-      }
-      case 80: {
-        $isFull = reader.bool();
-        break;
-      }
-      case 90: {
-        const outer = reader.enter();
-        reader.countElement($followers);
-        $followers.push(readFollowerReport(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 96: {
-        $lacksHeadroom = reader.bool();
-        break;
-      }
-      case 104: {
-        $isComplete = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 10, 11, 12, 13]);
-    }
-  }
-  return { type: "load" as const, from: "", to: "", term: 0, isDiskFull: $isDiskFull, groups: $groups, epoch: $epoch, notVoting: $notVoting, isFull: $isFull, followers: $followers, lacksHeadroom: $lacksHeadroom, isComplete: $isComplete };
-}
-
-function readMessage_alive(reader: pb.Reader) {
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      default: reader.skipUnknown(tag, []);
-    }
-  }
-  return { type: "alive" as const, from: "", to: "", term: 0,  };
-}
-
-function readMessage_snapshotOffer(reader: pb.Reader) {
-  let $id: SnapshotOffer["id"] = "";
-  let $bytes: SnapshotOffer["bytes"] = 0;
-  let $index: SnapshotOffer["index"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $id = reader.string();
-        break;
-      }
-      case 16: {
-        $bytes = reader.uint64("bytes");
-        break;
-      }
-      case 24: {
-        $index = reader.uint64("index");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "snapshotOffer" as const, from: "", to: "", term: 0, id: $id, bytes: $bytes, index: $index };
-}
-
-function readMessage_snapshotAnswer(reader: pb.Reader) {
-  let $id: SnapshotAnswer["id"] = "";
-  let $verdict: SnapshotAnswer["verdict"] = "accepted";
-  let $reason: SnapshotAnswer["reason"] = "";
-  let $receivedBytes: SnapshotAnswer["receivedBytes"] = 0;
-  let $commit: SnapshotAnswer["commit"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $id = reader.string();
-        break;
-      }
-      case 16: {
-        $verdict = readSnapshotVerdict(reader);
-        break;
-      }
-      case 26: {
-        $reason = reader.string();
-        break;
-      }
-      case 32: {
-        $receivedBytes = reader.uint64("receivedBytes");
-        break;
-      }
-      case 40: {
-        $commit = reader.uint64("commit");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { type: "snapshotAnswer" as const, from: "", to: "", term: 0, id: $id, verdict: $verdict, reason: $reason, receivedBytes: $receivedBytes, commit: $commit };
-}
-
-function readMessage_keepLog(reader: pb.Reader) {
-  let $member: KeepLog["member"] = "";
-  let $index: KeepLog["index"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $member = reader.string();
-        break;
-      }
-      case 16: {
-        $index = reader.uint64("index");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "keepLog" as const, from: "", to: "", term: 0, member: $member, index: $index };
 }
 
 /** Leader to follower: appends entries to the log. */
@@ -2843,19 +2085,19 @@ export function readEntry(reader: pb.Reader): Entry {
       }
       case 26: {
         const outer = reader.enter();
-        $payload = readEntry_empty(reader);
+        $payload = readEmptyInEntry(reader, "empty");
         reader.leave(outer);
         break;
       }
       case 34: {
         const outer = reader.enter();
-        $payload = readEntry_batch(reader);
+        $payload = readBatchInEntry(reader, "batch");
         reader.leave(outer);
         break;
       }
       case 42: {
         const outer = reader.enter();
-        $payload = readEntry_configuration(reader);
+        $payload = readNewConfigurationInEntry(reader, "configuration");
         reader.leave(outer);
         break;
       }
@@ -2895,46 +2137,6 @@ export function writeEntry(writer: pb.Writer, message: Entry): void {
       break;
     }
   }
-}
-
-function readEntry_empty(reader: pb.Reader) {
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      default: reader.skipUnknown(tag, []);
-    }
-  }
-  return { type: "empty" as const, index: 0, term: 0,  };
-}
-
-function readEntry_batch(reader: pb.Reader) {
-  let $data: Batch["data"] = pb.NO_BYTES;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $data = reader.bytes();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "batch" as const, index: 0, term: 0, data: $data };
-}
-
-function readEntry_configuration(reader: pb.Reader) {
-  let $configuration: NewConfiguration["configuration"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $configuration = readConfiguration(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  $configuration ??= reader.absent(readConfiguration);
-  return { type: "configuration" as const, index: 0, term: 0, configuration: $configuration };
 }
 
 /** Has no fields. */
@@ -3072,13 +2274,13 @@ export function readSnapshotChunk(reader: pb.Reader): SnapshotChunk {
     switch (tag) {
       case 10: {
         const outer = reader.enter();
-        $content = readSnapshotChunk_header(reader);
+        $content = readSnapshotHeaderInOneof(reader, "header");
         reader.leave(outer);
         break;
       }
       case 18: {
         const outer = reader.enter();
-        $content = readSnapshotChunk_data(reader);
+        $content = readSnapshotDataInOneof(reader, "data");
         reader.leave(outer);
         break;
       }
@@ -3104,70 +2306,6 @@ export function writeSnapshotChunk(writer: pb.Writer, message: SnapshotChunk): v
       break;
     }
   }
-}
-
-function readSnapshotChunk_header(reader: pb.Reader) {
-  let $hello: SnapshotHeader["hello"] | null = null;
-  let $group: SnapshotHeader["group"] = "";
-  let $message: SnapshotHeader["message"] | null = null;
-  let $bytes: SnapshotHeader["bytes"] = 0;
-  let $id: SnapshotHeader["id"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $hello = readHello(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        $group = reader.string();
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        $message = readMessage(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 32: {
-        $bytes = reader.uint64("bytes");
-        break;
-      }
-      case 42: {
-        $id = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  $hello ??= reader.absent(readHello);
-  $message ??= reader.absent(readMessage);
-  return { type: "header" as const, hello: $hello, group: $group, message: $message, bytes: $bytes, id: $id };
-}
-
-function readSnapshotChunk_data(reader: pb.Reader) {
-  let $offset: SnapshotData["offset"] = 0;
-  let $data: SnapshotData["data"] = pb.NO_BYTES;
-  let $checksum: SnapshotData["checksum"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $offset = reader.uint64("offset");
-        break;
-      }
-      case 18: {
-        $data = reader.bytes();
-        break;
-      }
-      case 24: {
-        $checksum = reader.uint64("checksum");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "data" as const, offset: $offset, data: $data, checksum: $checksum };
 }
 
 /** A part of a snapshot. */
@@ -3237,13 +2375,13 @@ export function readSnapshotReply(reader: pb.Reader): SnapshotReply {
     switch (tag) {
       case 10: {
         const outer = reader.enter();
-        $content = readSnapshotReply_welcome(reader);
+        $content = readHelloInOneof(reader, "welcome");
         reader.leave(outer);
         break;
       }
       case 18: {
         const outer = reader.enter();
-        $content = readSnapshotReply_written(reader);
+        $content = readSnapshotProgressInOneof(reader, "written");
         reader.leave(outer);
         break;
       }
@@ -3271,7 +2409,19 @@ export function writeSnapshotReply(writer: pb.Writer, message: SnapshotReply): v
   }
 }
 
-function readSnapshotReply_welcome(reader: pb.Reader) {
+/** How far the receiver of a snapshot has come. */
+export interface SnapshotProgress {
+  /** How many bytes of the snapshot are written. */
+  readonly bytes: number;
+}
+
+export function writeSnapshotProgress(writer: pb.Writer, message: SnapshotProgress): void {
+  if (message.bytes !== 0) {
+    writer.uint64(1, message.bytes);
+  }
+}
+
+function readHelloInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
   let $protocolVersion: Hello["protocolVersion"] = 0;
   let $clusterName: Hello["clusterName"] = "";
   let $fingerprint: Hello["fingerprint"] = "";
@@ -3337,10 +2487,734 @@ function readSnapshotReply_welcome(reader: pb.Reader) {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 10, 11]);
     }
   }
-  return { type: "welcome" as const, protocolVersion: $protocolVersion, clusterName: $clusterName, fingerprint: $fingerprint, clusterId: $clusterId, nodeId: $nodeId, memberId: $memberId, incarnation: $incarnation, softwareVersion: $softwareVersion, address: $address, position: $position, protocolVersionMax: $protocolVersionMax, zone: $zone };
+  return { type, protocolVersion: $protocolVersion, clusterName: $clusterName, fingerprint: $fingerprint, clusterId: $clusterId, nodeId: $nodeId, memberId: $memberId, incarnation: $incarnation, softwareVersion: $softwareVersion, address: $address, position: $position, protocolVersionMax: $protocolVersionMax, zone: $zone };
 }
 
-function readSnapshotReply_written(reader: pb.Reader) {
+function readMessagesInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  const $envelopes: Messages["envelopes"][number][] = [];
+  let $position: Messages["position"] = 0;
+  let $clusterVersion: Messages["clusterVersion"];
+  let $wallMs: Messages["wallMs"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        reader.countElement($envelopes);
+        $envelopes.push(readEnvelope(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $position = reader.uint64("position");
+        break;
+      }
+      case 24: {
+        $clusterVersion = reader.uint64("clusterVersion");
+        break;
+      }
+      case 32: {
+        $wallMs = reader.uint64("wallMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type, envelopes: $envelopes, position: $position, clusterVersion: $clusterVersion, wallMs: $wallMs };
+}
+
+function readPingInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      default: reader.skipUnknown(tag, []);
+    }
+  }
+  return { type,  };
+}
+
+function readGoodbyeInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $reason: Goodbye["reason"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $reason = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type, reason: $reason };
+}
+
+function readAcknowledgementInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $bytes: Acknowledgement["bytes"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $bytes = reader.uint64("bytes");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type, bytes: $bytes };
+}
+
+function readAppendInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $previousIndex: Append["previousIndex"] = 0;
+  let $previousTerm: Append["previousTerm"] = 0;
+  const $entries: Append["entries"][number][] = [];
+  let $commit: Append["commit"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $previousIndex = reader.uint64("previousIndex");
+        break;
+      }
+      case 16: {
+        $previousTerm = reader.uint64("previousTerm");
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        reader.countElement($entries);
+        $entries.push(readEntry(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 32: {
+        $commit = reader.uint64("commit");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type, from: "", to: "", term: 0, previousIndex: $previousIndex, previousTerm: $previousTerm, entries: $entries, commit: $commit };
+}
+
+function readAppendReplyInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $index: AppendReply["index"] = 0;
+  let $awaitsCommit: AppendReply["awaitsCommit"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $index = reader.uint64("index");
+        break;
+      }
+      case 16: {
+        $awaitsCommit = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, from: "", to: "", term: 0, index: $index, awaitsCommit: $awaitsCommit };
+}
+
+function readAppendRejectInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $index: AppendReject["index"] = 0;
+  let $hintIndex: AppendReject["hintIndex"] = 0;
+  let $hintTerm: AppendReject["hintTerm"] = 0;
+  let $lastIndex: AppendReject["lastIndex"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $index = reader.uint64("index");
+        break;
+      }
+      case 16: {
+        $hintIndex = reader.uint64("hintIndex");
+        break;
+      }
+      case 24: {
+        $hintTerm = reader.uint64("hintTerm");
+        break;
+      }
+      case 32: {
+        $lastIndex = reader.uint64("lastIndex");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type, from: "", to: "", term: 0, index: $index, hintIndex: $hintIndex, hintTerm: $hintTerm, lastIndex: $lastIndex };
+}
+
+function readHeartbeatInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $commit: Heartbeat["commit"] = 0;
+  let $readRound: Heartbeat["readRound"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $commit = reader.uint64("commit");
+        break;
+      }
+      case 16: {
+        $readRound = reader.uint64("readRound");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, from: "", to: "", term: 0, commit: $commit, readRound: $readRound };
+}
+
+function readHeartbeatReplyInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $readRound: HeartbeatReply["readRound"] = 0;
+  let $diskFull: HeartbeatReply["diskFull"];
+  let $unfit: HeartbeatReply["unfit"];
+  let $reserveLow: HeartbeatReply["reserveLow"];
+  let $canStandIn: HeartbeatReply["canStandIn"];
+  let $applied: HeartbeatReply["applied"];
+  let $headroomRefusal: HeartbeatReply["headroomRefusal"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $readRound = reader.uint64("readRound");
+        break;
+      }
+      case 16: {
+        $diskFull = reader.bool();
+        break;
+      }
+      case 24: {
+        $unfit = reader.bool();
+        break;
+      }
+      case 56: {
+        $reserveLow = reader.bool();
+        break;
+      }
+      case 64: {
+        $canStandIn = reader.bool();
+        break;
+      }
+      case 72: {
+        $applied = reader.uint64("applied");
+        break;
+      }
+      case 96: {
+        $headroomRefusal = readRefusalCode(reader);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 7, 8, 9, 12]);
+    }
+  }
+  return { type, from: "", to: "", term: 0, readRound: $readRound, diskFull: $diskFull, unfit: $unfit, reserveLow: $reserveLow, canStandIn: $canStandIn, applied: $applied, headroomRefusal: $headroomRefusal };
+}
+
+function readVoteInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $preVote: Vote["preVote"] = false;
+  let $lastIndex: Vote["lastIndex"] = 0;
+  let $lastTerm: Vote["lastTerm"] = 0;
+  let $transfer: Vote["transfer"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $preVote = reader.bool();
+        break;
+      }
+      case 16: {
+        $lastIndex = reader.uint64("lastIndex");
+        break;
+      }
+      case 24: {
+        $lastTerm = reader.uint64("lastTerm");
+        break;
+      }
+      case 32: {
+        $transfer = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type, from: "", to: "", term: 0, preVote: $preVote, lastIndex: $lastIndex, lastTerm: $lastTerm, transfer: $transfer };
+}
+
+function readVoteReplyInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $preVote: VoteReply["preVote"] = false;
+  let $granted: VoteReply["granted"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $preVote = reader.bool();
+        break;
+      }
+      case 16: {
+        $granted = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, from: "", to: "", term: 0, preVote: $preVote, granted: $granted };
+}
+
+function readTimeoutNowInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $reason: TimeoutNow["reason"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $reason = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type, from: "", to: "", term: 0, reason: $reason };
+}
+
+function readReadIndexInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $id: ReadIndex["id"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $id = reader.uint64("id");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type, from: "", to: "", term: 0, id: $id };
+}
+
+function readReadIndexReplyInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $id: ReadIndexReply["id"] = 0;
+  let $index: ReadIndexReply["index"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $id = reader.uint64("id");
+        break;
+      }
+      case 16: {
+        $index = reader.uint64("index");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, from: "", to: "", term: 0, id: $id, index: $index };
+}
+
+function readSnapshotInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $meta: Snapshot["meta"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $meta = readSnapshotMeta(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  $meta ??= reader.absent(readSnapshotMeta);
+  return { type, from: "", to: "", term: 0, meta: $meta };
+}
+
+function readForwardInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $origin: Forward["origin"] = 0;
+  let $settledBelow: Forward["settledBelow"] = 0;
+  const $commands: Forward["commands"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $origin = reader.uint64("origin");
+        break;
+      }
+      case 16: {
+        $settledBelow = reader.uint64("settledBelow");
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        reader.countElement($commands);
+        $commands.push(readForwardedCommand(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { type, from: "", to: "", term: 0, origin: $origin, settledBelow: $settledBelow, commands: $commands };
+}
+
+function readForwardRefusedInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $origin: ForwardRefused["origin"] = 0;
+  const $ids: ForwardRefused["ids"][number][] = [];
+  let $code: ForwardRefused["code"] = "overloaded";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $origin = reader.uint64("origin");
+        break;
+      }
+      case 16: {
+        reader.countElement($ids);
+        $ids.push(reader.uint64("ids"));
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        while (reader.more) {
+          reader.countElement($ids);
+          $ids.push(reader.uint64("ids"));
+        }
+        reader.leave(outer);
+        break;
+      }
+      case 24: {
+        $code = readRefusalCode(reader);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { type, from: "", to: "", term: 0, origin: $origin, ids: $ids, code: $code };
+}
+
+function readTransferLeadershipInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $target: TransferLeadership["target"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $target = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type, from: "", to: "", term: 0, target: $target };
+}
+
+function readConfigureInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $change: Configure["change"] | null = null;
+  let $id: Configure["id"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $change = readConfigurationChange(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $id = reader.uint64("id");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  $change ??= reader.absent(readConfigurationChange);
+  return { type, from: "", to: "", term: 0, change: $change, id: $id };
+}
+
+function readConfigureRefusedInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $id: ConfigureRefused["id"] = 0;
+  let $reason: ConfigureRefused["reason"] = "";
+  let $isBusy: ConfigureRefused["isBusy"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $id = reader.uint64("id");
+        break;
+      }
+      case 18: {
+        $reason = reader.string();
+        break;
+      }
+      case 24: {
+        $isBusy = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { type, from: "", to: "", term: 0, id: $id, reason: $reason, isBusy: $isBusy };
+}
+
+function readStateHashInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $index: StateHash["index"] = 0;
+  let $hash: StateHash["hash"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $index = reader.uint64("index");
+        break;
+      }
+      case 16: {
+        $hash = reader.uint64("hash");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, from: "", to: "", term: 0, index: $index, hash: $hash };
+}
+
+function readSleepInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $index: Sleep["index"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $index = reader.uint64("index");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type, from: "", to: "", term: 0, index: $index };
+}
+
+function readLoadInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $isDiskFull: Load["isDiskFull"] = false;
+  const $groups: Load["groups"][number][] = [];
+  let $epoch: Load["epoch"] = 0;
+  const $notVoting: Load["notVoting"][number][] = [];
+  let $isFull: Load["isFull"] = false;
+  const $followers: Load["followers"][number][] = [];
+  let $lacksHeadroom: Load["lacksHeadroom"] = false;
+  let $isComplete: Load["isComplete"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $isDiskFull = reader.bool();
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        reader.countElement($groups);
+        $groups.push(readGroupLoad(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 24: {
+        $epoch = reader.uint64("epoch");
+        break;
+      }
+      case 34: {
+        reader.countElement($notVoting);
+        $notVoting.push(reader.string());
+        break;
+      }
+      case 80: {
+        $isFull = reader.bool();
+        break;
+      }
+      case 90: {
+        const outer = reader.enter();
+        reader.countElement($followers);
+        $followers.push(readFollowerReport(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 96: {
+        $lacksHeadroom = reader.bool();
+        break;
+      }
+      case 104: {
+        $isComplete = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 10, 11, 12, 13]);
+    }
+  }
+  return { type, from: "", to: "", term: 0, isDiskFull: $isDiskFull, groups: $groups, epoch: $epoch, notVoting: $notVoting, isFull: $isFull, followers: $followers, lacksHeadroom: $lacksHeadroom, isComplete: $isComplete };
+}
+
+function readEmptyInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      default: reader.skipUnknown(tag, []);
+    }
+  }
+  return { type, from: "", to: "", term: 0,  };
+}
+
+function readSnapshotOfferInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $id: SnapshotOffer["id"] = "";
+  let $bytes: SnapshotOffer["bytes"] = 0;
+  let $index: SnapshotOffer["index"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $id = reader.string();
+        break;
+      }
+      case 16: {
+        $bytes = reader.uint64("bytes");
+        break;
+      }
+      case 24: {
+        $index = reader.uint64("index");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { type, from: "", to: "", term: 0, id: $id, bytes: $bytes, index: $index };
+}
+
+function readSnapshotAnswerInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $id: SnapshotAnswer["id"] = "";
+  let $verdict: SnapshotAnswer["verdict"] = "accepted";
+  let $reason: SnapshotAnswer["reason"] = "";
+  let $receivedBytes: SnapshotAnswer["receivedBytes"] = 0;
+  let $commit: SnapshotAnswer["commit"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $id = reader.string();
+        break;
+      }
+      case 16: {
+        $verdict = readSnapshotVerdict(reader);
+        break;
+      }
+      case 26: {
+        $reason = reader.string();
+        break;
+      }
+      case 32: {
+        $receivedBytes = reader.uint64("receivedBytes");
+        break;
+      }
+      case 40: {
+        $commit = reader.uint64("commit");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  return { type, from: "", to: "", term: 0, id: $id, verdict: $verdict, reason: $reason, receivedBytes: $receivedBytes, commit: $commit };
+}
+
+function readKeepLogInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $member: KeepLog["member"] = "";
+  let $index: KeepLog["index"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $member = reader.string();
+        break;
+      }
+      case 16: {
+        $index = reader.uint64("index");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, from: "", to: "", term: 0, member: $member, index: $index };
+}
+
+function readEmptyInEntry<Tag extends string>(reader: pb.Reader, type: Tag) {
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      default: reader.skipUnknown(tag, []);
+    }
+  }
+  return { type, index: 0, term: 0,  };
+}
+
+function readBatchInEntry<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $data: Batch["data"] = pb.NO_BYTES;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $data = reader.bytes();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type, index: 0, term: 0, data: $data };
+}
+
+function readNewConfigurationInEntry<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $configuration: NewConfiguration["configuration"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $configuration = readConfiguration(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  $configuration ??= reader.absent(readConfiguration);
+  return { type, index: 0, term: 0, configuration: $configuration };
+}
+
+function readSnapshotHeaderInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $hello: SnapshotHeader["hello"] | null = null;
+  let $group: SnapshotHeader["group"] = "";
+  let $message: SnapshotHeader["message"] | null = null;
+  let $bytes: SnapshotHeader["bytes"] = 0;
+  let $id: SnapshotHeader["id"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $hello = readHello(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        $group = reader.string();
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        $message = readMessage(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 32: {
+        $bytes = reader.uint64("bytes");
+        break;
+      }
+      case 42: {
+        $id = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  $hello ??= reader.absent(readHello);
+  $message ??= reader.absent(readMessage);
+  return { type, hello: $hello, group: $group, message: $message, bytes: $bytes, id: $id };
+}
+
+function readSnapshotDataInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $offset: SnapshotData["offset"] = 0;
+  let $data: SnapshotData["data"] = pb.NO_BYTES;
+  let $checksum: SnapshotData["checksum"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $offset = reader.uint64("offset");
+        break;
+      }
+      case 18: {
+        $data = reader.bytes();
+        break;
+      }
+      case 24: {
+        $checksum = reader.uint64("checksum");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { type, offset: $offset, data: $data, checksum: $checksum };
+}
+
+function readSnapshotProgressInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
   let $bytes: SnapshotProgress["bytes"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
@@ -3351,17 +3225,5 @@ function readSnapshotReply_written(reader: pb.Reader) {
       default: reader.skipUnknown(tag, [1]);
     }
   }
-  return { type: "written" as const, bytes: $bytes };
-}
-
-/** How far the receiver of a snapshot has come. */
-export interface SnapshotProgress {
-  /** How many bytes of the snapshot are written. */
-  readonly bytes: number;
-}
-
-export function writeSnapshotProgress(writer: pb.Writer, message: SnapshotProgress): void {
-  if (message.bytes !== 0) {
-    writer.uint64(1, message.bytes);
-  }
+  return { type, bytes: $bytes };
 }

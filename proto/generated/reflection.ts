@@ -184,25 +184,25 @@ export function readServerReflectionResponse(reader: pb.Reader): ServerReflectio
       }
       case 34: {
         const outer = reader.enter();
-        $messageResponse = readServerReflectionResponse_fileDescriptorResponse(reader);
+        $messageResponse = readFileDescriptorResponseInOneof(reader, "fileDescriptorResponse");
         reader.leave(outer);
         break;
       }
       case 42: {
         const outer = reader.enter();
-        $messageResponse = readServerReflectionResponse_allExtensionNumbersResponse(reader);
+        $messageResponse = readExtensionNumberResponseInOneof(reader, "allExtensionNumbersResponse");
         reader.leave(outer);
         break;
       }
       case 50: {
         const outer = reader.enter();
-        $messageResponse = readServerReflectionResponse_listServicesResponse(reader);
+        $messageResponse = readListServiceResponseInOneof(reader, "listServicesResponse");
         reader.leave(outer);
         break;
       }
       case 58: {
         const outer = reader.enter();
-        $messageResponse = readServerReflectionResponse_errorResponse(reader);
+        $messageResponse = readErrorResponseInOneof(reader, "errorResponse");
         reader.leave(outer);
         break;
       }
@@ -247,86 +247,6 @@ export function writeServerReflectionResponse(writer: pb.Writer, message: Server
       break;
     }
   }
-}
-
-function readServerReflectionResponse_fileDescriptorResponse(reader: pb.Reader) {
-  const $fileDescriptorProto: FileDescriptorResponse["fileDescriptorProto"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        reader.countElement($fileDescriptorProto);
-        $fileDescriptorProto.push(reader.bytes());
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "fileDescriptorResponse" as const, fileDescriptorProto: $fileDescriptorProto };
-}
-
-function readServerReflectionResponse_allExtensionNumbersResponse(reader: pb.Reader) {
-  let $baseTypeName: ExtensionNumberResponse["baseTypeName"] = "";
-  const $extensionNumber: ExtensionNumberResponse["extensionNumber"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $baseTypeName = reader.string();
-        break;
-      }
-      case 16: {
-        reader.countElement($extensionNumber);
-        $extensionNumber.push(reader.int64("extensionNumber"));
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        while (reader.more) {
-          reader.countElement($extensionNumber);
-          $extensionNumber.push(reader.int64("extensionNumber"));
-        }
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "allExtensionNumbersResponse" as const, baseTypeName: $baseTypeName, extensionNumber: $extensionNumber };
-}
-
-function readServerReflectionResponse_listServicesResponse(reader: pb.Reader) {
-  const $service: ListServiceResponse["service"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($service);
-        $service.push(readServiceResponse(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "listServicesResponse" as const, service: $service };
-}
-
-function readServerReflectionResponse_errorResponse(reader: pb.Reader) {
-  let $errorCode: ErrorResponse["errorCode"] = 0;
-  let $errorMessage: ErrorResponse["errorMessage"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $errorCode = reader.int64("errorCode");
-        break;
-      }
-      case 18: {
-        $errorMessage = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "errorResponse" as const, errorCode: $errorCode, errorMessage: $errorMessage };
 }
 
 /** The requested file, followed by the files that it imports, directly or not. */
@@ -417,4 +337,84 @@ export function writeErrorResponse(writer: pb.Writer, message: ErrorResponse): v
   if (message.errorMessage !== "") {
     writer.string(2, message.errorMessage);
   }
+}
+
+function readFileDescriptorResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  const $fileDescriptorProto: FileDescriptorResponse["fileDescriptorProto"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        reader.countElement($fileDescriptorProto);
+        $fileDescriptorProto.push(reader.bytes());
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type, fileDescriptorProto: $fileDescriptorProto };
+}
+
+function readExtensionNumberResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $baseTypeName: ExtensionNumberResponse["baseTypeName"] = "";
+  const $extensionNumber: ExtensionNumberResponse["extensionNumber"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $baseTypeName = reader.string();
+        break;
+      }
+      case 16: {
+        reader.countElement($extensionNumber);
+        $extensionNumber.push(reader.int64("extensionNumber"));
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        while (reader.more) {
+          reader.countElement($extensionNumber);
+          $extensionNumber.push(reader.int64("extensionNumber"));
+        }
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, baseTypeName: $baseTypeName, extensionNumber: $extensionNumber };
+}
+
+function readListServiceResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  const $service: ListServiceResponse["service"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        reader.countElement($service);
+        $service.push(readServiceResponse(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type, service: $service };
+}
+
+function readErrorResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $errorCode: ErrorResponse["errorCode"] = 0;
+  let $errorMessage: ErrorResponse["errorMessage"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $errorCode = reader.int64("errorCode");
+        break;
+      }
+      case 18: {
+        $errorMessage = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type, errorCode: $errorCode, errorMessage: $errorMessage };
 }

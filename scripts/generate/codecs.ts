@@ -48,9 +48,6 @@ export function messageCodec(message: protobuf.Type, schema: Schema): string[] {
   const name = schema.nameOf(message);
   const properties = schema.propertiesOf(message);
   const union = schema.unionOf(message);
-  const common = schema.commonOf(message).map((field) =>
-    `${field.name}: ${defaultOf(schema.kindOf(field))}, `
-  ).join("");
   const unused = properties.length === 0 ? "_" : "";
   return [
     `export function read${name}(reader: pb.Reader): ${name} {`,
@@ -66,22 +63,48 @@ export function messageCodec(message: protobuf.Type, schema: Schema): string[] {
     ),
     "}",
     "",
-    // Adding `type` to a message afterwards would copy the message.
-    ...properties.flatMap((property) =>
-      property instanceof protobuf.OneOf ? property.fieldsArray : []
-    ).flatMap((member) => {
-      const spread = schema.spreadOf(member);
-      return spread === null ? [] : [
-        `function read${name}_${member.name}(reader: pb.Reader) {`,
-        ...readerBody(spread, {
-          schema,
-          tag: `type: "${member.name}" as const, ${common}`,
-        }),
-        "}",
-        "",
-      ];
-    }),
   ];
+}
+
+/**
+ * The functions that read a member of a oneof together with its `type`. Adding `type` to a message
+ * afterwards would copy the message. Members that hold the same message share a function.
+ */
+export function memberReaders(schema: Schema): string[] {
+  const members = schema.definitions
+    .filter((definition) => definition instanceof protobuf.Type)
+    .flatMap((message) => schema.propertiesOf(message))
+    .flatMap((property) =>
+      property instanceof protobuf.OneOf ? property.fieldsArray : []
+    )
+    .filter((member) => schema.spreadOf(member) !== null);
+  const byName = new Map(
+    members.map((member) => [memberReaderName(member, schema), member]),
+  );
+  return [...byName].flatMap(([name, member]) => {
+    const common = schema.commonOf(member.parent as protobuf.Type)
+      .map((field) => `${field.name}: ${defaultOf(schema.kindOf(field))}, `)
+      .join("");
+    return [
+      `function ${name}<Tag extends string>(reader: pb.Reader, type: Tag) {`,
+      ...readerBody(schema.spreadOf(member)!, {
+        schema,
+        tag: `type, ${common}`,
+      }),
+      "}",
+      "",
+    ];
+  });
+}
+
+/** A member that also gets the other fields of its outer message is read for that message alone. */
+function memberReaderName(member: protobuf.Field, schema: Schema): string {
+  const outer = member.parent as protobuf.Type;
+  const place = schema.commonOf(outer).length === 0
+    ? "Oneof"
+    : schema.nameOf(outer);
+  const read = schema.nameOf(schema.spreadOf(member)!, "read");
+  return `${read.replace(".", "_")}In${place}`;
 }
 
 // ------------------------------------------------------------------ reading
@@ -207,7 +230,7 @@ function assignmentsOf(field: protobuf.Field, schema: Schema): string[] {
   if (partOf !== null && schema.propertiesOf(message).includes(partOf)) {
     const member = schema.spreadOf(field) === null
       ? `{ type: "${name}", value: ${value} }`
-      : `${schema.nameOf(message, "read")}_${name}(reader)`;
+      : `${memberReaderName(field, schema)}(reader, "${name}")`;
     return [`${localOf(partOf)} = ${member};`];
   }
   // The last member of a oneof counts.

@@ -5,7 +5,7 @@
  */
 
 import protobuf from "protobufjs";
-import { enumCodec, messageCodec } from "./codecs.ts";
+import { enumCodec, memberReaders, messageCodec } from "./codecs.ts";
 import { type Property, SCALARS, Schema, valuesOf } from "./schema.ts";
 import type { Target } from "./targets.ts";
 
@@ -31,7 +31,7 @@ export function moduleText(target: Target): string {
     return [...messageType(message, schema), ...messageCodec(message, schema)];
   });
   const files = target.files.map((file) => `\`proto/${file}\``).join(", ");
-  const code = indented(body);
+  const code = indented([...body, ...memberReaders(schema)]);
   return [
     "/**",
     ...commentLines(
