@@ -7,14 +7,19 @@
  * @module
  */
 
-export const KIB = 1024;
-export const MIB = 1024 * KIB;
+import {
+  CLIENT_LIMITS,
+  COMMAND_BYTES,
+  KIB,
+  MIB,
+  REQUEST_BYTES,
+  REQUEST_MARGIN_BYTES,
+} from "./client_limits.ts";
+
+export { KIB, MIB };
+
 const HOUR_MS = 3_600_000;
 
-/** The default and the highest value of the setting `requestBytesMax`. */
-const REQUEST_BYTES = 8 * MIB;
-const REQUEST_MARGIN_BYTES = 64 * KIB;
-const COMMAND_BYTES = REQUEST_BYTES + REQUEST_MARGIN_BYTES;
 /** The size at which a log entry takes no more commands. */
 const BATCH_BYTES = 1 * MIB;
 /**
@@ -28,7 +33,7 @@ export const LIMITS = {
   // -------------------------------- Sizes and counts that are refused
 
   /** A value, also after an `append`. */
-  valueBytesMax: REQUEST_BYTES,
+  valueBytesMax: CLIENT_LIMITS.valueBytesMax,
   /**
    * How far an encoded request may exceed the setting `requestBytesMax`. Without this room for its
    * key and options, a value of that size could be neither put nor reverted.
@@ -43,12 +48,13 @@ export const LIMITS = {
    * The comparisons of a transaction, its `then` operations, and its `else` operations, each. The
    * setting of the same name can lower this limit.
    */
-  transactionOperationsMax: 10_000,
+  transactionOperationsMax: CLIENT_LIMITS.transactionOperationsMax,
   /**
    * The lowest value of the setting `transactionOperationsMax`. Work that needn't be atomic, such
    * as an import, goes in transactions of this size, which every cluster accepts.
    */
-  transactionOperationsSettingMin: 128,
+  transactionOperationsSettingMin:
+    CLIENT_LIMITS.transactionOperationsSettingMin,
   /** The comparisons and operations of a transaction and all its nested transactions together. */
   nestedOperationsMax: 30_000,
   /**
@@ -81,9 +87,9 @@ export const LIMITS = {
   /** The id that a client sends so that its retried writes are recognized. */
   clientIdBytesMax: 32,
   /** The shortest TTL of a lease. A shorter lease could expire during an election. */
-  leaseTtlMsMin: 1000,
+  leaseTtlMsMin: CLIENT_LIMITS.leaseTtlMsMin,
   /** The longest TTL of a lease: 285 years, as in etcd. */
-  leaseTtlMsMax: 9_000_000_000_000,
+  leaseTtlMsMax: CLIENT_LIMITS.leaseTtlMsMax,
   /** Leases of a database or shard, not counting the leases of keys with a TTL. */
   leasesMax: 1_000_000,
   /** The name of a queue, with its prefix. */
@@ -119,7 +125,7 @@ export const LIMITS = {
   /** The id of a message, its ordering key, and the name of its holder. */
   messageIdBytesMax: 255,
   /** The priority of a message, above or below 0. */
-  messagePriorityMax: 1_000_000,
+  messagePriorityMax: CLIENT_LIMITS.messagePriorityMax,
   /** The retries of a message. */
   messageRetriesMax: 100,
   /** The errors that are stored with a failed message: the error itself and its causes. */
@@ -135,7 +141,7 @@ export const LIMITS = {
    */
   undeliveredBytesMax: 8 * MIB,
   /** The queue messages that one listener may hold at the same time, prefetched ones included. */
-  listenerConcurrencyMax: 10_000,
+  listenerConcurrencyMax: CLIENT_LIMITS.listenerConcurrencyMax,
   /** The name of a schedule. The name and the time of an occurrence form the id of its message. */
   scheduleNameBytesMax: 200,
   /** The shortest interval of a schedule. */
@@ -162,17 +168,17 @@ export const LIMITS = {
    * The objects, arrays and commas in the JSON of a record that an index covers. Every replica
    * parses the record, and megabytes of empty objects would exhaust a small node.
    */
-  indexedJsonPartsMax: 1_000_000,
+  indexedJsonPartsMax: CLIENT_LIMITS.indexedJsonPartsMax,
   /** The values in one entry of an index. The entries of all indexes are kept in memory. */
-  indexTupleBytesMax: 4 * KIB,
+  indexTupleBytesMax: CLIENT_LIMITS.indexTupleBytesMax,
   /** The entries of one record in one index: the different elements of an array. */
-  indexEntriesPerRecordMax: 1000,
+  indexEntriesPerRecordMax: CLIENT_LIMITS.indexEntriesPerRecordMax,
   /** The entries of one record in one index. Each counts its values, the key, and 64 bytes. */
   indexBytesPerRecordMax: 512 * KIB,
   /** The alternatives of one query of an index, in `anyOf`. */
-  indexQueryAlternativesMax: 1000,
+  indexQueryAlternativesMax: CLIENT_LIMITS.indexQueryAlternativesMax,
   /** The values of one query. The values outside of `anyOf` count once for each alternative. */
-  indexQueryBytesMax: 1 * MIB,
+  indexQueryBytesMax: CLIENT_LIMITS.indexQueryBytesMax,
   /** The records with arrays that one query remembers. It reads further records to count them. */
   indexQueryRecordsSeenMax: 200_000,
   /** The records that one step of the build of an index reads. Writes wait for such a step. */
@@ -192,7 +198,7 @@ export const LIMITS = {
   /** Databases, including `default`. */
   databasesMax: 1000,
   /** The shards of one database. */
-  shardsMax: 1024,
+  shardsMax: CLIENT_LIMITS.shardsMax,
   /** The Raft groups of all databases together. Each shard has one group. */
   groupsMax: 10_000,
   /** The replicas of one group. */
@@ -220,7 +226,7 @@ export const LIMITS = {
   /** The body of a frame in a backup. */
   backupFrameBytesMax: 16 * MIB,
   /** An encoded command. */
-  commandBytesMax: COMMAND_BYTES,
+  commandBytesMax: CLIENT_LIMITS.commandBytesMax,
   /**
    * One command of a restore. It must hold the largest put that any cluster accepts, together with
    * the put's revisions.

@@ -6,7 +6,7 @@
 
 import { DkvError } from "../base/errors.ts";
 import { toLatin1 } from "../base/latin1.ts";
-import { LIMITS } from "../base/limits.ts";
+import { CLIENT_LIMITS } from "../base/client_limits.ts";
 import { shardKeyOf } from "../proto/formats/shard_key.ts";
 import { checkBytes } from "./arguments.ts";
 import { allDeleted, sumOf } from "./deletes.ts";
@@ -45,7 +45,7 @@ export async function getMany(
       // Finds a revision at which to read all keys. Each transaction names its keys in comparisons
       // whose results don't matter: that puts it behind this client's earlier writes of the keys,
       // so that the revision includes these writes.
-      const keysMax = LIMITS.transactionOperationsSettingMin;
+      const keysMax = CLIENT_LIMITS.transactionOperationsSettingMin;
       const revisions = await Promise.all(
         partsOf(group, { prefix: requests.prefix, keysMax }).map(
           async (part) => {
@@ -73,7 +73,7 @@ export function deleteMany(
   keys: readonly Key[],
   { returnPrevious = false, ...call }: DeleteOptions,
 ): Promise<DeleteResult> {
-  const keysMax = LIMITS.transactionOperationsMax;
+  const keysMax = CLIENT_LIMITS.transactionOperationsMax;
   const divide = (group: Key[]) =>
     partsOf(group, { prefix: requests.prefix, keysMax });
   const parts = groupsOf(requests, keys).flatMap(divide).map(async (keys) => {
@@ -113,7 +113,7 @@ function partsOf(
     const bytes = OPERATION_OVERHEAD_BYTES + nameOf(prefix.add(key)).length;
     if (bytes > bytesLeft || parts.at(-1)!.length === keysMax) {
       parts.push([]);
-      bytesLeft = LIMITS.valueBytesMax;
+      bytesLeft = CLIENT_LIMITS.valueBytesMax;
     }
     parts.at(-1)!.push(key);
     bytesLeft -= bytes;

@@ -7,7 +7,7 @@
  */
 
 import { DkvError } from "../base/errors.ts";
-import { LIMITS } from "../base/limits.ts";
+import { CLIENT_LIMITS } from "../base/client_limits.ts";
 
 /** @throws {DkvError} MALFORMED, as the store would, if the option is outside of its bounds. */
 export function checkBetween(
@@ -20,10 +20,10 @@ export function checkBetween(
   throw new DkvError("MALFORMED", text);
 }
 
-const DURATION_MS = [0, LIMITS.leaseTtlMsMax] as const;
+const DURATION_MS = [0, CLIENT_LIMITS.leaseTtlMsMax] as const;
 const PRIORITY = [
-  -LIMITS.messagePriorityMax,
-  LIMITS.messagePriorityMax,
+  -CLIENT_LIMITS.messagePriorityMax,
+  CLIENT_LIMITS.messagePriorityMax,
 ] as const;
 
 /** Checks a duration, and rounds it up to whole milliseconds. */

@@ -14,7 +14,7 @@ import {
   lastFailureOf,
   OutcomeUnknownError,
 } from "../base/errors.ts";
-import { LIMITS } from "../base/limits.ts";
+import { CLIENT_LIMITS } from "../base/client_limits.ts";
 import { counted } from "../base/text.ts";
 import { delay } from "../base/timer.ts";
 import {
@@ -69,9 +69,9 @@ export class Splitter {
   /** Splits shards until the database has this many. */
   async raiseTo(shards: number): Promise<void> {
     const name = this.#name;
-    if (shards > LIMITS.shardsMax) {
+    if (shards > CLIENT_LIMITS.shardsMax) {
       const text =
-        `Database ${name} can't have ${shards} shards, at most ${LIMITS.shardsMax}`;
+        `Database ${name} can't have ${shards} shards, at most ${CLIENT_LIMITS.shardsMax}`;
       throw new DkvError("DATABASE_LIMIT", text);
     }
     let layout = layoutIn(await this.#idleState());

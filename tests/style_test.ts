@@ -596,7 +596,9 @@ needs(["read"], "style: the repository speaks of no machine", () => {
 });
 
 needs(["read"], "style: every limit is enforced somewhere", () => {
-  const code = modules().map(({ text }) => text).join("\n");
+  const code = modules().map(({ text }) => text).join("\n")
+    // The table only passes these values on.
+    .replace(/^ {2}(\w+):\s+CLIENT_LIMITS\.\1,$/gm, "");
   const unused = Object.keys(LIMITS).filter((name) =>
     !code.includes(`LIMITS.${name}`)
   );

@@ -5,7 +5,7 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import { LIMITS } from "../../base/limits.ts";
+import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import { CALL_OPTIONS, checkOptions, describe } from "../arguments.ts";
 import {
   checkDefined,
@@ -206,7 +206,7 @@ export class TxIndexSource implements IndexSource {
       checkHasFilter(query);
       const keys: Uint8Array[] = [];
       // No node accepts more writes. Reading on could use up the memory, or the timeout.
-      const max = LIMITS.transactionOperationsMax;
+      const max = CLIENT_LIMITS.transactionOperationsMax;
       for await (const { entry } of this.matches(query, Infinity)) {
         if (keys.length === max) {
           throw new DkvError(

@@ -12,7 +12,7 @@
  * @module
  */
 
-import { LIMITS } from "../../base/limits.ts";
+import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 
 /** A delivery may start this much later than a prompt delivery. */
@@ -58,7 +58,7 @@ export class DeliveryAges {
     if (lagMs <= this.#baseMs + TOLERANCE_MS) return true;
     this.#lateLagsMs.set(id, [...lagsMs, lagMs - waitedMs]);
     // Messages that went on to other listeners would stay here for ever.
-    if (this.#lateLagsMs.size > LIMITS.listenerConcurrencyMax) {
+    if (this.#lateLagsMs.size > CLIENT_LIMITS.listenerConcurrencyMax) {
       const [oldest] = this.#lateLagsMs.keys();
       this.#lateLagsMs.delete(oldest!);
     }

@@ -4,7 +4,7 @@
  * @module
  */
 
-import { LIMITS } from "../../base/limits.ts";
+import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import { checkArgument } from "../arguments.ts";
 
 /**
@@ -35,7 +35,7 @@ export class RetryAfterError extends Error {
   constructor(delayMs: number, options?: ErrorOptions) {
     super(`Retry after ${delayMs} ms`, options);
     checkArgument("delayMs", { kind: "duration", value: delayMs });
-    const max = LIMITS.leaseTtlMsMax;
+    const max = CLIENT_LIMITS.leaseTtlMsMax;
     if (delayMs > max) {
       throw new RangeError(`delayMs must be at most ${max}, not ${delayMs}`);
     }

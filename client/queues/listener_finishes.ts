@@ -7,7 +7,7 @@
  */
 
 import { hasClass, hasCode, lastFailureOf } from "../../base/errors.ts";
-import { LIMITS } from "../../base/limits.ts";
+import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import { delay } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import type { Requests } from "../requests.ts";
@@ -62,7 +62,7 @@ export class Finishes {
       for (const batch of batches) {
         while (batch.length > 0) {
           void this.#send(
-            batch.splice(0, LIMITS.transactionOperationsSettingMin),
+            batch.splice(0, CLIENT_LIMITS.transactionOperationsSettingMin),
           );
         }
       }

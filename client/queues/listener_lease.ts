@@ -19,7 +19,7 @@
  */
 
 import { DkvError, hasCode } from "../../base/errors.ts";
-import { LIMITS } from "../../base/limits.ts";
+import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import { after } from "../../base/timer.ts";
 import { KEY_VALUE_KEEP_ALIVE } from "../../proto/generated/kvstore_client.ts";
 import type { Owner } from "../owner.ts";
@@ -41,7 +41,7 @@ export function grantedTtlMs(leaseTtlMs: number): number {
 }
 
 /** The largest `leaseTtlMs` for which the store accepts the result of `grantedTtlMs`. */
-export const LEASE_TTL_MS_MAX = LIMITS.leaseTtlMsMax * 3 / 4;
+export const LEASE_TTL_MS_MAX = CLIENT_LIMITS.leaseTtlMsMax * 3 / 4;
 
 export interface ListenerLeaseOptions {
   readonly id: bigint;

@@ -15,7 +15,7 @@ import {
   hasCode,
   lastFailureOf,
 } from "../../base/errors.ts";
-import { LIMITS } from "../../base/limits.ts";
+import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import { LeftoverError } from "../../base/outcome.ts";
 import { encode } from "../../base/protobuf.ts";
 import { after, delay } from "../../base/timer.ts";
@@ -171,7 +171,7 @@ export class QueueListener implements AsyncDisposable {
     options.signal?.throwIfAborted();
     const { signal, leaseTtlMs: timeoutMs = LEASE_TTL_MS } = options;
     const { concurrency = 1, prefetch = 0 } = options;
-    const { listenerConcurrencyMax: heldMax, leaseTtlMsMin } = LIMITS;
+    const { listenerConcurrencyMax: heldMax, leaseTtlMsMin } = CLIENT_LIMITS;
     checkBetween("concurrency", concurrency, [1, heldMax]);
     checkBetween("prefetch", prefetch, [0, heldMax - concurrency]);
     if (timeoutMs < leaseTtlMsMin || timeoutMs > LEASE_TTL_MS_MAX) {

@@ -6,7 +6,7 @@
  * @module
  */
 
-import { LIMITS } from "../../base/limits.ts";
+import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import type { RateLimit } from "../../proto/generated/kvstore_client.ts";
 import { TOLERANCE_MS } from "./delivery_ages.ts";
 
@@ -50,7 +50,7 @@ export class StartsByTenant {
     let starts = this.#current.get(tenant);
     if (starts !== undefined) return starts;
     starts = this.#previous.get(tenant) ?? new RecentStarts();
-    if (this.#current.size === LIMITS.listenerConcurrencyMax) {
+    if (this.#current.size === CLIENT_LIMITS.listenerConcurrencyMax) {
       this.#previous = this.#current;
       this.#current = new Map();
     }

@@ -20,7 +20,7 @@
  */
 
 import { DkvError, hasCode } from "../../base/errors.ts";
-import { LIMITS } from "../../base/limits.ts";
+import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import { after, delay } from "../../base/timer.ts";
 import { pathOfBytes } from "../../proto/formats/bookkeeping.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
@@ -107,7 +107,7 @@ const STALE_MS_DEFAULT = 2000;
  * A feed buffers at least this much of one revision, whatever `bytesMax` is, so that the largest
  * transaction fits, with the overhead of its changes.
  */
-const REVISION_BYTES_MIN = 1.5 * LIMITS.commandBytesMax;
+const REVISION_BYTES_MIN = 1.5 * CLIENT_LIMITS.commandBytesMax;
 /**
  * How many confirmations a feed asks for within `staleMsMax`. With several, one that is late or
  * fails doesn't make the copy stale.

@@ -6,7 +6,7 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import { LIMITS, MIB } from "../../base/limits.ts";
+import { CLIENT_LIMITS, MIB } from "../../base/client_limits.ts";
 import { encode, type Writer } from "../../base/protobuf.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { writePipelineOperation } from "../../proto/generated/kvstore_client.ts";
@@ -292,8 +292,8 @@ function writeJoined(writer: Writer, parts: readonly Uint8Array[]): void {
 export function encodeOperation(operation: api.PipelineOperation): Uint8Array {
   const bytes = encode(writePipelineOperation, operation);
   const size = bytes.length + OPERATION_HEAD_BYTES;
-  if (size <= LIMITS.commandBytesMax) return bytes;
+  if (size <= CLIENT_LIMITS.commandBytesMax) return bytes;
   const text =
-    `The request is too large: ${size} bytes, at most ${LIMITS.valueBytesMax} (the highest requestBytesMax)`;
+    `The request is too large: ${size} bytes, at most ${CLIENT_LIMITS.valueBytesMax} (the highest requestBytesMax)`;
   throw new DkvError("REQUEST_TOO_LARGE", text);
 }

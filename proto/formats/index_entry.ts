@@ -21,7 +21,7 @@
 
 import { DkvError } from "../../base/errors.ts";
 import type { Key } from "../../base/latin1.ts";
-import { LIMITS } from "../../base/limits.ts";
+import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { type Meter, WORK } from "../../base/work.ts";
 import { isNullAt, valueEnd } from "./index_value.ts";
@@ -69,7 +69,7 @@ export const INDEX_FORMAT = 1;
 const NO_TUPLES: readonly Tuple[] = [];
 const TOO_MANY_PARTS: Unindexable = {
   reason:
-    `its JSON has more than ${LIMITS.indexedJsonPartsMax} objects, arrays and commas (indexedJsonPartsMax)`,
+    `its JSON has more than ${CLIENT_LIMITS.indexedJsonPartsMax} objects, arrays and commas (indexedJsonPartsMax)`,
 };
 /** A value of a query with more parts isn't parsed. The wrappers of Extended JSON have up to 3. */
 const QUERY_VALUE_PARTS_MAX = 1000;
@@ -108,7 +108,7 @@ export function* tuplesOf(
     const tuples = yield* tuplesByRules(record, ofIndex);
     all.push(tuples);
     const count = isUnindexable(tuples)
-      ? LIMITS.indexEntriesPerRecordMax
+      ? CLIENT_LIMITS.indexEntriesPerRecordMax
       : tuples.length;
     if (record.isStepOver(count * WORK.visit)) yield;
   }
@@ -144,14 +144,18 @@ function* tuplesByRules(
       const names = `${quoted(arrayPath)} and ${quoted(path)}`;
       return { reason: `the fields ${names} are both arrays` };
     }
-    if (found.length > LIMITS.indexEntriesPerRecordMax) return tooMany(path);
+    if (found.length > CLIENT_LIMITS.indexEntriesPerRecordMax) {
+      return tooMany(path);
+    }
     elements = found;
     arrayPath = path;
   }
   const tuples = elements?.map((element) => before + element + after) ??
     [before];
   for (const { length } of tuples) {
-    if (length > LIMITS.indexTupleBytesMax) return tooLarge(paths, length);
+    if (length > CLIENT_LIMITS.indexTupleBytesMax) {
+      return tooLarge(paths, length);
+    }
   }
   return tuples;
 }
@@ -211,7 +215,7 @@ export function encodeJson(
     const value = parseExactly(text);
     // No entry has so long a text, so the rest can't change how the text compares with entries.
     const cut = typeof value === "string"
-      ? value.slice(0, 2 * LIMITS.indexTupleBytesMax)
+      ? value.slice(0, 2 * CLIENT_LIMITS.indexTupleBytesMax)
       : value;
     return encodeField(cut, collation);
   } catch (error) {
@@ -227,7 +231,7 @@ function notIndexable(path: Path): Unindexable {
 }
 
 function tooMany(path: Path): Unindexable {
-  const max = LIMITS.indexEntriesPerRecordMax;
+  const max = CLIENT_LIMITS.indexEntriesPerRecordMax;
   return {
     reason: `the field ${
       quoted(path)
@@ -239,7 +243,7 @@ function tooLarge(paths: readonly Path[], bytes: number): Unindexable {
   const names = paths.map(quoted).join(", ");
   return {
     reason:
-      `the values of ${names} take ${bytes} bytes, at most ${LIMITS.indexTupleBytesMax} (indexTupleBytesMax)`,
+      `the values of ${names} take ${bytes} bytes, at most ${CLIENT_LIMITS.indexTupleBytesMax} (indexTupleBytesMax)`,
   };
 }
 

@@ -14,7 +14,7 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { type Key, prefixEnd } from "../../base/latin1.ts";
-import { LIMITS } from "../../base/limits.ts";
+import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { type Meter, WORK } from "../../base/work.ts";
 import { type IndexMessage, variantOf } from "./index_definition.ts";
@@ -142,7 +142,9 @@ export class IndexSelection {
 export function rangesOf(filter: Filter, index: IndexShape): PositionRange[] {
   // Encoding can't pause. Twice the limit leaves room for the quotes and escapes of JSON.
   const characters = charactersOf(filter);
-  if (characters > 2 * LIMITS.indexQueryBytesMax) throw tooLarge(characters);
+  if (characters > 2 * CLIENT_LIMITS.indexQueryBytesMax) {
+    throw tooLarge(characters);
+  }
   const bounds = boundsOf(filter, index);
   const alternatives = alternativesOf(filter);
   const used = filter.equals.length + (alternatives[0]?.length ?? 0) +
@@ -157,7 +159,9 @@ export function rangesOf(filter: Filter, index: IndexShape): PositionRange[] {
   const encode = (texts: readonly string[]) => {
     const encoded = texts.map((text) => encodeQueryValue(text, index)).join("");
     encodedBytes += encoded.length;
-    if (encodedBytes > LIMITS.indexQueryBytesMax) throw tooLarge(encodedBytes);
+    if (encodedBytes > CLIENT_LIMITS.indexQueryBytesMax) {
+      throw tooLarge(encodedBytes);
+    }
     return encoded;
   };
   const common = encode(filter.equals);
@@ -169,7 +173,7 @@ export function rangesOf(filter: Filter, index: IndexShape): PositionRange[] {
       ? { start: head, end: prefixEnd(head) || "\xff" }
       : { start: head + bounds.start, end: head + bounds.end };
     bytes += Math.max(range.start.length, range.end.length);
-    if (bytes > LIMITS.indexQueryBytesMax) throw tooLarge(bytes);
+    if (bytes > CLIENT_LIMITS.indexQueryBytesMax) throw tooLarge(bytes);
     return range;
   });
 }
@@ -187,14 +191,14 @@ export function charactersOf(filter: Filter): number {
 
 function tooLarge(bytes: number): DkvError {
   return invalid(
-    `The values of the query take ${bytes} bytes or more, at most ${LIMITS.indexQueryBytesMax} (indexQueryBytesMax)`,
+    `The values of the query take ${bytes} bytes or more, at most ${CLIENT_LIMITS.indexQueryBytesMax} (indexQueryBytesMax)`,
   );
 }
 
 /** The values of each alternative. A filter without `anyOf` has one alternative without values. */
 function alternativesOf({ anyOf }: Filter): (readonly string[])[] {
   const all = anyOf?.alternatives.map(({ equals }) => equals) ?? [[]];
-  const max = LIMITS.indexQueryAlternativesMax;
+  const max = CLIENT_LIMITS.indexQueryAlternativesMax;
   if (all.length > max) {
     throw invalid(`The query has ${all.length} alternatives, at most ${max}`);
   }

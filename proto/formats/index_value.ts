@@ -17,7 +17,7 @@
  */
 
 import { toLatin1 } from "../../base/latin1.ts";
-import { LIMITS } from "../../base/limits.ts";
+import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import { isPlainObject } from "./extended_json.ts";
 import { binaryOf, decimalOf, objectIdOf, unwrap } from "./json_wrappers.ts";
 
@@ -153,7 +153,8 @@ function terminated(bytes: string): string {
 }
 
 function isLongText(value: unknown): boolean {
-  return typeof value === "string" && value.length > LIMITS.indexTupleBytesMax;
+  return typeof value === "string" &&
+    value.length > CLIENT_LIMITS.indexTupleBytesMax;
 }
 
 /** Encodes a number by its shortest decimal form, which is what `JSON.stringify` writes. */

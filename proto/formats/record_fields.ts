@@ -13,7 +13,7 @@
  * @module
  */
 
-import { LIMITS } from "../../base/limits.ts";
+import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { type Meter, WORK } from "../../base/work.ts";
 import { foldCase } from "./case_folding.ts";
@@ -122,7 +122,7 @@ export class RecordFields {
     try {
       const text = decoder.decode(value);
       const parts = countParts(text);
-      if (parts > LIMITS.indexedJsonPartsMax) return "tooManyParts";
+      if (parts > CLIENT_LIMITS.indexedJsonPartsMax) return "tooManyParts";
       if (parts > PARTS_AT_ONCE_MAX || MAY_HAVE_LONG_INTEGER.test(text)) {
         const { names } = this.#askedFor();
         // Listing a million fields of one object couldn't pause, so objects lose unused fields.
@@ -163,8 +163,8 @@ export class RecordFields {
       if (encoded === null) return column[form] = null;
       found.add(encoded);
       if (
-        found.size > LIMITS.indexEntriesPerRecordMax ||
-        encoded.length > LIMITS.indexTupleBytesMax
+        found.size > CLIENT_LIMITS.indexEntriesPerRecordMax ||
+        encoded.length > CLIENT_LIMITS.indexTupleBytesMax
       ) break;
     }
     const sorted = [...found].sort();
@@ -310,7 +310,8 @@ function oversizedTextOf(value: unknown): string | null {
   const text = isObject(value) && isObject(value.$binary)
     ? value.$binary.base64
     : value;
-  return typeof text === "string" && text.length > 2 * LIMITS.indexTupleBytesMax
+  return typeof text === "string" &&
+      text.length > 2 * CLIENT_LIMITS.indexTupleBytesMax
     ? text
     : null;
 }

@@ -43,6 +43,7 @@ export const PACKAGES: Readonly<Record<string, string>> = {
 
 import base_buffer_pool_ts from "../../base/buffer_pool.ts" with { type: "text" };
 import base_byte_order_ts from "../../base/byte_order.ts" with { type: "text" };
+import base_client_limits_ts from "../../base/client_limits.ts" with { type: "text" };
 import base_error_table_ts from "../../base/error_table.ts" with { type: "text" };
 import base_errors_ts from "../../base/errors.ts" with { type: "text" };
 import base_host_port_ts from "../../base/host_port.ts" with { type: "text" };
@@ -51,7 +52,6 @@ import base_http2_headers_ts from "../../base/http2/headers.ts" with { type: "te
 import base_http2_message_reader_ts from "../../base/http2/message_reader.ts" with { type: "text" };
 import base_is_bytes_ts from "../../base/is_bytes.ts" with { type: "text" };
 import base_latin1_ts from "../../base/latin1.ts" with { type: "text" };
-import base_limits_ts from "../../base/limits.ts" with { type: "text" };
 import base_outcome_ts from "../../base/outcome.ts" with { type: "text" };
 import base_protobuf_ts from "../../base/protobuf.ts" with { type: "text" };
 import base_refused_writes_ts from "../../base/refused_writes.ts" with { type: "text" };
@@ -173,6 +173,7 @@ import service_console_view_ts from "../../service/console/view.ts" with { type:
 export const MODULES: Readonly<Record<string, string>> = {
   "base/buffer_pool.ts": base_buffer_pool_ts,
   "base/byte_order.ts": base_byte_order_ts,
+  "base/client_limits.ts": base_client_limits_ts,
   "base/error_table.ts": base_error_table_ts,
   "base/errors.ts": base_errors_ts,
   "base/host_port.ts": base_host_port_ts,
@@ -181,7 +182,6 @@ export const MODULES: Readonly<Record<string, string>> = {
   "base/http2/message_reader.ts": base_http2_message_reader_ts,
   "base/is_bytes.ts": base_is_bytes_ts,
   "base/latin1.ts": base_latin1_ts,
-  "base/limits.ts": base_limits_ts,
   "base/outcome.ts": base_outcome_ts,
   "base/protobuf.ts": base_protobuf_ts,
   "base/refused_writes.ts": base_refused_writes_ts,

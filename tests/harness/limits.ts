@@ -4,6 +4,7 @@
  * @module
  */
 
+import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import { SETTINGS } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
 
@@ -18,6 +19,14 @@ export function smallerLimits(
   changes: { readonly [Name in keyof typeof LIMITS]?: number },
 ): Disposable {
   const before = { ...LIMITS };
-  Object.assign(LIMITS, changes);
-  return { [Symbol.dispose]: () => void Object.assign(LIMITS, before) };
+  setLimits(changes);
+  return { [Symbol.dispose]: () => setLimits(before) };
+}
+
+function setLimits(values: object): void {
+  Object.assign(LIMITS, values);
+  const shared = Object.entries(values).filter(([name]) =>
+    name in CLIENT_LIMITS
+  );
+  Object.assign(CLIENT_LIMITS, Object.fromEntries(shared));
 }

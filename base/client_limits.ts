@@ -1,0 +1,33 @@
+/**
+ * The values of the few limits that the client library needs. `limits.ts` explains them, with all
+ * other limits. A bundler can't leave out a part of a table, so with that module, every bundled
+ * program would have all limits of a node.
+ *
+ * @module
+ */
+
+export const KIB = 1024;
+export const MIB = 1024 * KIB;
+
+/** The default and the highest value of the setting `requestBytesMax`. */
+export const REQUEST_BYTES = 8 * MIB;
+export const REQUEST_MARGIN_BYTES = 64 * KIB;
+export const COMMAND_BYTES = REQUEST_BYTES + REQUEST_MARGIN_BYTES;
+
+/** Each name has the same value in `LIMITS`. */
+export const CLIENT_LIMITS = {
+  valueBytesMax: REQUEST_BYTES,
+  commandBytesMax: COMMAND_BYTES,
+  transactionOperationsMax: 10_000,
+  transactionOperationsSettingMin: 128,
+  leaseTtlMsMin: 1000,
+  leaseTtlMsMax: 9_000_000_000_000,
+  messagePriorityMax: 1_000_000,
+  listenerConcurrencyMax: 10_000,
+  indexedJsonPartsMax: 1_000_000,
+  indexTupleBytesMax: 4 * KIB,
+  indexEntriesPerRecordMax: 1000,
+  indexQueryAlternativesMax: 1000,
+  indexQueryBytesMax: 1 * MIB,
+  shardsMax: 1024,
+} as const;
