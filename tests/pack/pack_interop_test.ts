@@ -10,7 +10,12 @@ import { LISTENING, Subprocess } from "../../cli/launch/launcher.ts";
 import { CLIENT_ENTRIES } from "../../scripts/client_entries.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../harness/needs.ts";
-import { cannotFetch, type Outcome, outcomeOf } from "../harness/outcome.ts";
+import {
+  cannotFetch,
+  type Outcome,
+  outcomeOf,
+  outputOf,
+} from "../harness/outcome.ts";
 import { BUNDLER, PackedProject } from "../harness/packed.ts";
 import { blocksOf } from "../harness/markdown.ts";
 
@@ -478,5 +483,18 @@ needs(
     );
     assertEquals(errors, []);
     assert(success, stderr);
+  },
+);
+
+needs(
+  ["read", "write", "run"],
+  "pack: the API reference has every entry point",
+  async () => {
+    await using dir = await tempDir();
+    await outputOf(["task", "-q", "docs", dir.path]);
+    const symbols = Deno.readTextFileSync(`${dir.path}/all_symbols.html`);
+    for (const path of Object.values({ ...CLIENT_ENTRIES, client: "mod.ts" })) {
+      assertStringIncludes(symbols.replaceAll("&#x2F;", "/"), `${path}/~/`);
+    }
   },
 );
