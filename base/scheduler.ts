@@ -78,14 +78,14 @@ const POLICIES = {
   /** Long work that somebody waits for: a large read, or loading a replica. */
   bulk: { sliceMs: 2, pauseMs: unlimited },
   /** Work that nobody waits for. */
-  background: { sliceMs: 2, pauseMs: share(25) },
+  background: { sliceMs: 2, pauseMs: /* @__PURE__ */ share(25) },
   /**
    * A full backup on a busy node. The share is small because sending the pages, which happens
    * outside the slices, takes about twice as long as reading them.
    */
-  backup: { sliceMs: 2, pauseMs: share(4) },
+  backup: { sliceMs: 2, pauseMs: /* @__PURE__ */ share(4) },
   /** All work for connections without a valid login. */
-  unauthenticated: { sliceMs: 1, pauseMs: share(10) },
+  unauthenticated: { sliceMs: 1, pauseMs: /* @__PURE__ */ share(10) },
 } satisfies Record<string, Policy>;
 
 export type Priority = keyof typeof POLICIES;
