@@ -5,7 +5,6 @@
  */
 
 import * as pb from "../../base/protobuf.ts";
-import * as deadline from "../formats/deadline.ts";
 
 /**
  * Returns a backup of all databases, users and roles, or their changes since an earlier backup.

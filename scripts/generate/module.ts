@@ -42,11 +42,9 @@ export function moduleText(target: Target): string {
     " */",
     "",
     'import * as pb from "../../base/protobuf.ts";',
-    .../\bdeadline\.\w+\(/.test(code)
-      ? ['import * as deadline from "../formats/deadline.ts";']
-      : [],
-    ...code.includes("imported.")
-      ? [`import * as imported from "./${target.imports?.name}.ts";`]
+    'import * as deadline from "../formats/deadline.ts";',
+    ...target.imports
+      ? [`import * as imported from "./${target.imports.name}.ts";`]
       : [],
     "",
     code,

@@ -34,7 +34,7 @@ export function generateModules(): Map<string, string> {
       ),
     ];
     const text = withoutUnused(moduleText(target), new Set(imported));
-    modules.set(target.name, withWrappedComments(text));
+    modules.set(target.name, withWrappedComments(withoutUnusedImports(text)));
   }
   return modules;
 }
@@ -83,5 +83,13 @@ function withoutUnused(text: string, imported: ReadonlySet<string>): string {
   return text.replace(
     DECLARATION_REGEXP,
     (code, name) => used.has(name) ? code : "",
+  );
+}
+
+function withoutUnusedImports(text: string): string {
+  return text.replace(
+    /^import \* as (\w+) .*\n/gm,
+    (line, name) =>
+      new RegExp(`\\b${name}\\.(?!ts\\b)\\w`).test(text) ? line : "",
   );
 }
