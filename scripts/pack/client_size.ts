@@ -20,7 +20,10 @@ const [checkout = ""] = Deno.args;
 const WEB_RUNTIME: esbuild.Plugin = {
   name: "runtime for the web",
   setup: (build) =>
-    build.onResolve({ filter: /\/runtime\.ts$/ }, () => ({ path: `${checkout}/client/transport/web_runtime.ts` })),
+    build.onResolve(
+      { filter: /\/runtime\.ts$/ },
+      () => ({ path: `${checkout}/client/transport/web_runtime.ts` }),
+    ),
 };
 
 async function bundle(platform: "node" | "browser"): Promise<string> {
@@ -38,5 +41,10 @@ async function bundle(platform: "node" | "browser"): Promise<string> {
   return outputFiles[0]!.text;
 }
 
-console.log(JSON.stringify({ Node: await bundle("node"), Browsers: await bundle("browser") }));
+console.log(
+  JSON.stringify({
+    Node: await bundle("node"),
+    Browsers: await bundle("browser"),
+  }),
+);
 await esbuild.stop();

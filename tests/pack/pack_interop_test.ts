@@ -140,8 +140,13 @@ function checkClient(project: PackedProject): void {
     "@opentelemetry/api",
   ]);
   assertEquals(program.match(/\bDeno\.|\bPromise\.withResolvers\b/g), null);
-  const types = files.filter((name) => /^(client|types-.*)\.d\.ts$/.test(name))
-    .map((name) => withoutComments(read(name))).join("\n");
+  const declarations = new Set(["client.d.ts"]);
+  for (const name of declarations) {
+    for (const [, shared] of read(name).matchAll(/'\.\/(.*)\.js';$/gm)) {
+      declarations.add(`${shared}.d.ts`);
+    }
+  }
+  const types = withoutComments([...declarations].map(read).join("\n"));
   assertEquals(
     types.match(/.*(\bany\b|\bimport\b(?!.*'\.\/)|\bEndpoints?\b).*/g),
     null,

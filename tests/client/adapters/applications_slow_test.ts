@@ -5,7 +5,7 @@
 
 import { assertEquals } from "@std/assert";
 import { clusterTest, ONE_NODE } from "../../harness/cluster.ts";
-import { cannotFetch, outcomeOf } from "../../harness/outcome.ts";
+import { outcomeOf } from "../../harness/outcome.ts";
 
 const PROJECT = "tests/projects/frameworks";
 const CONFIG = ["-q", `--config=${PROJECT}/deno.json`, "--frozen"];
@@ -15,11 +15,8 @@ const SCENARIOS = {
 };
 
 for (const [file, name] of Object.entries(SCENARIOS)) {
-  clusterTest(`applications: ${name}`, ONE_NODE, async (cluster, t) => {
+  clusterTest(`applications: ${name}`, ONE_NODE, async (cluster) => {
     const program = `${PROJECT}/${file}`;
-    if (await cannotFetch(t, await outcomeOf(["cache", ...CONFIG, program]))) {
-      return;
-    }
     const { code, stdout, stderr } = await outcomeOf([
       ...["run", ...CONFIG, "--no-prompt", "-RES", "--allow-net=127.0.0.1"],
       ...[program, cluster.address("node1")],
