@@ -112,7 +112,11 @@ export type {
 } from "./queue_message.ts";
 export type { ListQueuesOptions } from "./queues/queue_list.ts";
 export type { ResultOptions } from "./queues/queue_result.ts";
-export type { CompletedMessage, TypedResults } from "./queues/result_types.ts";
+export type {
+  CompletedMessage,
+  PlainResults,
+  TypedResults,
+} from "./queues/result_types.ts";
 export type {
   MessageDefaults,
   QueueConfiguration,
