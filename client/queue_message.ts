@@ -73,6 +73,7 @@ export const MESSAGE_OPTIONS = {
 
 /** The keys of the members of a queue that only the library uses. */
 export const QUEUE_PATH: unique symbol = Symbol("path");
+/** The key of the method with which a queue turns a job into bytes. */
 export const ENCODE: unique symbol = Symbol("encode");
 
 /** What a transaction needs of a {@linkcode Queue}. */

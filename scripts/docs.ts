@@ -14,6 +14,7 @@ const { code } = await new Deno.Command("deno", {
     ...["doc", "--quiet", "--html", "--name=dkv", `--output=${out}`],
     // `mod.ts` exports the main entry point, and `startNode`.
     ...Object.values({ ...CLIENT_ENTRIES, client: "mod.ts" }),
+    "scripts/referenced_types.ts",
   ],
 }).spawn().status;
 if (code === 0) console.log(`${out}/index.html`);

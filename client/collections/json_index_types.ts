@@ -51,6 +51,7 @@ export interface IndexOptions {
 
 /** The indexes of a collection, as a type: their declarations by name. */
 export interface IndexDeclarations {
+  /** The options of the index with this name. */
   readonly [name: string]: IndexOptions;
 }
 

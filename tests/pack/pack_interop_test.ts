@@ -49,7 +49,6 @@ export const users = kv.collection("users/", schema, { indexes: { email: { uniqu
 export const byEmail = users.by("email");
 export const byAge = users.by("age");
 export const page = () => byAge.page();
-export const raw = users.raw;
 export const mails = kv.queue("mails", schema);
 export const jobs = kv.queue("jobs");
 export const orders = kv.tenants.collection("orders/", schema, { indexes: { age: {} } });
@@ -482,7 +481,12 @@ needs(
   ["read", "run"],
   "pack: all exports of mod.ts are documented",
   async () => {
-    const { success, stderr } = await deno("doc", "--lint", "mod.ts");
+    const { success, stderr } = await deno(...[
+      "doc",
+      "--lint",
+      "mod.ts",
+      CLIENT_ENTRIES["low-level"],
+    ], "scripts/referenced_types.ts");
     const errors = stderr.split("\n\n").filter((text) =>
       text.includes("error[")
     );
@@ -497,9 +501,13 @@ needs(
   async () => {
     await using dir = await tempDir();
     await outputOf(["task", "-q", "docs", dir.path]);
-    const symbols = Deno.readTextFileSync(`${dir.path}/all_symbols.html`);
-    for (const path of Object.values({ ...CLIENT_ENTRIES, client: "mod.ts" })) {
-      assertStringIncludes(symbols.replaceAll("&#x2F;", "/"), `${path}/~/`);
+    const pages = filesIn(dir.path).join("\n");
+    for (const name of Object.keys(CLIENT_ENTRIES)) {
+      assertStringIncludes(
+        pages,
+        name === "client" ? "/~/connect.html" : `/${name}/~/`,
+      );
     }
+    assertStringIncludes(pages, "/KeyValue.prototype.put.html");
   },
 );

@@ -1,0 +1,59 @@
+/**
+ * The types that the public types extend or refer to. Programs can't import them, but use their
+ * members: a client gets `put` from {@linkcode KeyValue}, and `get` from {@linkcode KeyReader}.
+ * Only the API reference reads this module.
+ *
+ * @module
+ */
+
+export type { ERROR_TABLE } from "../base/error_table.ts";
+export type {
+  CheckedIndex,
+  CheckedIndexes,
+  CheckedOptions,
+  CheckedPath,
+  ElementOf,
+  Equals,
+  EqualsOption,
+  IndexedAs,
+  IndexEquals,
+  IndexValues,
+  LeadingValues,
+  NativeValue,
+  NextValues,
+  NullAt,
+  QueryValue,
+  ValidIndexes,
+  ValueAt,
+} from "../client/collections/json_index_types.ts";
+export type {
+  CollectionReader,
+  IndexCountOptions,
+  IndexNamed,
+  NoReadOptions,
+} from "../client/collections/json_records.ts";
+export type { SchemaResult } from "../client/collections/json_schema.ts";
+export type { KeyReader } from "../client/key_reader.ts";
+export type { KeyValue, NumberLike } from "../client/key_value.ts";
+export type {
+  Increment,
+  KeyProperty,
+  ListingOptions,
+  Relation,
+} from "../client/operation.ts";
+export type {
+  ENCODE,
+  QUEUE_PATH,
+  QueueTarget,
+} from "../client/queue_message.ts";
+export type { OccurrenceOptions } from "../client/queues/queue.ts";
+export type { ResultTypes } from "../client/queues/result_types.ts";
+export type { Holding, WaitOptions } from "../client/recipes/candidate.ts";
+export type { LocalOptions } from "../client/recipes/feed.ts";
+export type {
+  Copy,
+  Header,
+  IndexCounts,
+  Shard,
+  StatusResponse,
+} from "../proto/generated/kvstore_client.ts";
