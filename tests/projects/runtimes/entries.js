@@ -2,5 +2,7 @@
 
 export * from "@dkv/client";
 export * from "@dkv/client/admin";
+export * from "@dkv/client/express-rate-limit";
+export * from "@dkv/client/history";
 export * from "@dkv/client/low-level";
 export * from "@dkv/client/users";

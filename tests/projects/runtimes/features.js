@@ -29,6 +29,8 @@ const FEATURES = [
   copies,
   queues,
   failedJobs,
+  history,
+  rateLimits,
 ];
 
 async function keys(kv, { LowLevel }) {
@@ -181,6 +183,20 @@ async function failedJobs(kv) {
   await listener.stop();
   const [{ error }] = await all(queue.messages("dead"));
   expect(error.name, "TimeoutError");
+}
+
+async function history(kv, { History }) {
+  await kv.put("a", "kept");
+  const { revision } = await kv.delete("a");
+  await new History(kv).undo({ key: "a", revision });
+  expect((await kv.get("a")).text(), "kept");
+}
+
+async function rateLimits(kv, { DkvRateLimitStore }) {
+  const store = new DkvRateLimitStore({ client: kv });
+  store.init({ windowMs: 600_000 });
+  await store.increment("ann");
+  expect((await store.increment("ann")).totalHits, 2);
 }
 
 async function administration(kv, name) {
