@@ -77,7 +77,9 @@ clientSteps("handler_run", {
 
   "a handler beyond its time limit keeps its key and its id until it settles":
     async (kv) => {
-      for (const shared of [{ key: "ann" }, { id: "page", rerun: true }]) {
+      for (
+        const shared of [{ orderingKey: "ann" }, { id: "page", rerun: true }]
+      ) {
         const queue = kv.queue("copies");
         await queue.enqueue("old", {
           ...shared,
