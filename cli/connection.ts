@@ -8,7 +8,7 @@ import { DkvError, hasCode } from "../base/errors.ts";
 import { splitHostPort } from "../base/host_port.ts";
 import { DEFAULT_ENDPOINTS } from "../client/transport/addresses.ts";
 import type { Client, NodeStatus } from "../client/client.ts";
-import { STALLED } from "../proto/formats/cluster_summary.ts";
+import { STALLED } from "../client/admin/cluster_summary.ts";
 import { defined, duration, text } from "./flags.ts";
 import {
   IDENTITY_FLAGS,

@@ -15,12 +15,12 @@ import type {
 import {
   hasReason,
   inOneCluster,
-  isLimited,
   membersOf,
   type Row,
   summaryOf,
   UNREACHABLE,
-} from "../proto/formats/cluster_summary.ts";
+} from "../client/admin/cluster_summary.ts";
+import { isLimited } from "../proto/formats/node_status.ts";
 import { acceptsConnections, ConnectError } from "./connection.ts";
 import { identityOf, targetOf } from "./identity.ts";
 import type { Invocation } from "./invocation.ts";

@@ -11,7 +11,7 @@ import { NO_BYTES } from "../base/protobuf.ts";
 import { delay } from "../base/timer.ts";
 import { decodeExtendedJson } from "../proto/formats/extended_json.ts";
 import { variantOf } from "../proto/formats/index_definition.ts";
-import { combineIndexLists } from "../proto/formats/index_totals.ts";
+import { combineIndexLists } from "./index_totals.ts";
 import { isDeclaration } from "../proto/formats/tenant.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import {

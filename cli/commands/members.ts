@@ -11,10 +11,10 @@ import { joinHostPort, splitHostPort } from "../../base/host_port.ts";
 import { Admin } from "../../client/admin.ts";
 import type { Client } from "../../client/client.ts";
 import {
-  isLimited,
   type MemberCondition,
   membersOf,
-} from "../../proto/formats/cluster_summary.ts";
+} from "../../client/admin/cluster_summary.ts";
+import { isLimited } from "../../proto/formats/node_status.ts";
 import { command } from "../command.ts";
 import { CLIENT_FLAGS, connect, timeoutFlag } from "../connection.ts";
 import { CommandError, UsageError } from "../exit.ts";

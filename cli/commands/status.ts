@@ -11,14 +11,14 @@ import { type ActivityEvent, Admin } from "../../client/admin.ts";
 import type { NodeStatus } from "../../client/client.ts";
 import {
   hasReason,
-  isLimited,
   type Row,
   STALLED,
   summaryOf,
   timeZoneWarningOf,
   UNREACHABLE,
   upgradeOf,
-} from "../../proto/formats/cluster_summary.ts";
+} from "../../client/admin/cluster_summary.ts";
+import { isLimited } from "../../proto/formats/node_status.ts";
 import { command } from "../command.ts";
 import {
   CLIENT_FLAGS,

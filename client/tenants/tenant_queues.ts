@@ -6,7 +6,7 @@
 
 import { textOfKey, toLatin1 } from "../../base/latin1.ts";
 import { queuePath } from "../../proto/formats/queue_path.ts";
-import { byUrgency, sumOfStatuses } from "../../proto/formats/queue_totals.ts";
+import { byUrgency, sumOfStatuses } from "../queues/queue_totals.ts";
 import { tenantPrefixOf } from "../../proto/formats/tenant.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {

@@ -21,8 +21,8 @@
 import { DkvError, hasClass, hasCode } from "../../base/errors.ts";
 import { type ClientMethod, encode } from "../../base/protobuf.ts";
 import { delay } from "../../base/timer.ts";
-import { isLimited } from "../../proto/formats/cluster_summary.ts";
 import {
+  isLimited,
   type NodeStatus,
   nodeStatusOf,
 } from "../../proto/formats/node_status.ts";

@@ -25,3 +25,8 @@ export function nodeStatusOf(
 ): NodeStatus {
   return { ...status, nodeId: header.nodeId, revision: header.revision };
 }
+
+/** True if the node reported only its role and its health, as it does without a login. */
+export function isLimited({ members }: NodeStatus): boolean {
+  return members.length === 0;
+}

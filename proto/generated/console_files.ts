@@ -108,7 +108,7 @@ import client_untyped_queries_ts from "../../client/untyped_queries.ts" with { t
 import proto_formats_api_version_ts from "../../proto/formats/api_version.ts" with { type: "text" };
 import proto_formats_bookkeeping_ts from "../../proto/formats/bookkeeping.ts" with { type: "text" };
 import proto_formats_case_folding_ts from "../../proto/formats/case_folding.ts" with { type: "text" };
-import proto_formats_cluster_summary_ts from "../../proto/formats/cluster_summary.ts" with { type: "text" };
+import proto_formats_cluster_summary_ts from "../../client/admin/cluster_summary.ts" with { type: "text" };
 import proto_formats_deadline_ts from "../../proto/formats/deadline.ts" with { type: "text" };
 import proto_formats_denokv_key_ts from "../../proto/formats/denokv_key.ts" with { type: "text" };
 import proto_formats_denokv_key_text_ts from "../../proto/formats/denokv_key_text.ts" with { type: "text" };
@@ -121,14 +121,14 @@ import proto_formats_index_definition_ts from "../../proto/formats/index_definit
 import proto_formats_index_entry_ts from "../../proto/formats/index_entry.ts" with { type: "text" };
 import proto_formats_index_selection_ts from "../../proto/formats/index_selection.ts" with { type: "text" };
 import proto_formats_index_text_ts from "../../proto/formats/index_text.ts" with { type: "text" };
-import proto_formats_index_totals_ts from "../../proto/formats/index_totals.ts" with { type: "text" };
+import proto_formats_index_totals_ts from "../../client/index_totals.ts" with { type: "text" };
 import proto_formats_index_value_ts from "../../proto/formats/index_value.ts" with { type: "text" };
 import proto_formats_json_parser_ts from "../../proto/formats/json_parser.ts" with { type: "text" };
 import proto_formats_json_text_ts from "../../proto/formats/json_text.ts" with { type: "text" };
 import proto_formats_json_wrappers_ts from "../../proto/formats/json_wrappers.ts" with { type: "text" };
 import proto_formats_node_status_ts from "../../proto/formats/node_status.ts" with { type: "text" };
 import proto_formats_queue_path_ts from "../../proto/formats/queue_path.ts" with { type: "text" };
-import proto_formats_queue_totals_ts from "../../proto/formats/queue_totals.ts" with { type: "text" };
+import proto_formats_queue_totals_ts from "../../client/queues/queue_totals.ts" with { type: "text" };
 import proto_formats_record_fields_ts from "../../proto/formats/record_fields.ts" with { type: "text" };
 import proto_formats_revert_ts from "../../proto/formats/revert.ts" with { type: "text" };
 import proto_formats_shard_key_ts from "../../proto/formats/shard_key.ts" with { type: "text" };
@@ -238,7 +238,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/api_version.ts": proto_formats_api_version_ts,
   "proto/formats/bookkeeping.ts": proto_formats_bookkeeping_ts,
   "proto/formats/case_folding.ts": proto_formats_case_folding_ts,
-  "proto/formats/cluster_summary.ts": proto_formats_cluster_summary_ts,
+  "client/admin/cluster_summary.ts": proto_formats_cluster_summary_ts,
   "proto/formats/deadline.ts": proto_formats_deadline_ts,
   "proto/formats/denokv_key.ts": proto_formats_denokv_key_ts,
   "proto/formats/denokv_key_text.ts": proto_formats_denokv_key_text_ts,
@@ -251,14 +251,14 @@ export const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/index_entry.ts": proto_formats_index_entry_ts,
   "proto/formats/index_selection.ts": proto_formats_index_selection_ts,
   "proto/formats/index_text.ts": proto_formats_index_text_ts,
-  "proto/formats/index_totals.ts": proto_formats_index_totals_ts,
+  "client/index_totals.ts": proto_formats_index_totals_ts,
   "proto/formats/index_value.ts": proto_formats_index_value_ts,
   "proto/formats/json_parser.ts": proto_formats_json_parser_ts,
   "proto/formats/json_text.ts": proto_formats_json_text_ts,
   "proto/formats/json_wrappers.ts": proto_formats_json_wrappers_ts,
   "proto/formats/node_status.ts": proto_formats_node_status_ts,
   "proto/formats/queue_path.ts": proto_formats_queue_path_ts,
-  "proto/formats/queue_totals.ts": proto_formats_queue_totals_ts,
+  "client/queues/queue_totals.ts": proto_formats_queue_totals_ts,
   "proto/formats/record_fields.ts": proto_formats_record_fields_ts,
   "proto/formats/revert.ts": proto_formats_revert_ts,
   "proto/formats/shard_key.ts": proto_formats_shard_key_ts,

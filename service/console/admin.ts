@@ -12,7 +12,7 @@ import { Splitter } from "../../client/splitter.ts";
 import type {
   MemberCondition,
   Row,
-} from "../../proto/formats/cluster_summary.ts";
+} from "../../client/admin/cluster_summary.ts";
 import { folderRange } from "../../proto/formats/folder.ts";
 import {
   CLUSTER_METHODS,

@@ -16,7 +16,7 @@ import {
   typedCondition,
   typedFields,
 } from "../../proto/formats/index_text.ts";
-import { combineIndexLists } from "../../proto/formats/index_totals.ts";
+import { combineIndexLists } from "../../client/index_totals.ts";
 import {
   EVERY_TENANT,
   isDeclaration,

@@ -10,7 +10,6 @@ import { useRef } from "preact/hooks";
 import { hasCode } from "../../base/errors.ts";
 import { formatCount, listed } from "../../base/text.ts";
 import {
-  isLimited,
   type MemberCondition,
   membersOf,
   type Row,
@@ -18,8 +17,9 @@ import {
   timeZoneWarningOf,
   UNREACHABLE,
   upgradeOf,
-} from "../../proto/formats/cluster_summary.ts";
+} from "../../client/admin/cluster_summary.ts";
 import {
+  isLimited,
   type NodeStatus,
   nodeStatusOf,
 } from "../../proto/formats/node_status.ts";

@@ -7,7 +7,7 @@
 import { type ComponentChildren, h, type VNode } from "preact";
 import { useRef } from "preact/hooks";
 import { formatCount } from "../../base/text.ts";
-import { byUrgency, sumOfStatuses } from "../../proto/formats/queue_totals.ts";
+import { byUrgency, sumOfStatuses } from "../../client/queues/queue_totals.ts";
 import { isDeclaration } from "../../proto/formats/tenant.ts";
 import type { Database } from "../../proto/generated/console.ts";
 import {

@@ -8,7 +8,7 @@ import { type ComponentChildren, h } from "preact";
 import { useState } from "preact/hooks";
 import { formatCount } from "../../base/text.ts";
 import { folderRange } from "../../proto/formats/folder.ts";
-import { sumOfStatuses } from "../../proto/formats/queue_totals.ts";
+import { sumOfStatuses } from "../../client/queues/queue_totals.ts";
 import { isDeclaration } from "../../proto/formats/tenant.ts";
 import { QUEUES_METHODS } from "../../proto/generated/console_data.ts";
 import { type Bytes, callShards, shardsOf } from "./api.ts";

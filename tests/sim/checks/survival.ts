@@ -8,7 +8,7 @@
 
 import { NO_BYTES, Reader } from "../../../base/protobuf.ts";
 import { statusOf } from "../../../cluster/status.ts";
-import { type Row, summaryOf } from "../../../proto/formats/cluster_summary.ts";
+import { type Row, summaryOf } from "../../../client/admin/cluster_summary.ts";
 import { nodeStatusOf } from "../../../proto/formats/node_status.ts";
 import { readStatusResponse } from "../../../proto/generated/kvstore_client.ts";
 import type { Cluster } from "../cluster.ts";

@@ -1,7 +1,7 @@
 /** The first line of `dkv status`. */
 
 import { assertEquals } from "@std/assert";
-import { type Row, summaryOf } from "../../../proto/formats/cluster_summary.ts";
+import { type Row, summaryOf } from "../../../client/admin/cluster_summary.ts";
 import { NO_BYTES, Reader } from "../../../base/protobuf.ts";
 import { readStatusResponse } from "../../../proto/generated/kvstore_client.ts";
 import {

@@ -5,7 +5,11 @@
  * @module
  */
 
-import type { MemberStatus, NodeStatus } from "./node_status.ts";
+import {
+  isLimited,
+  type MemberStatus,
+  type NodeStatus,
+} from "../../proto/formats/node_status.ts";
 import { counted, listed } from "../../base/text.ts";
 
 /** The status of one node, or the reason why it is unknown. */
@@ -142,11 +146,6 @@ export function membersOf(rows: readonly Row[]): MemberCondition[] {
     conditionOf(member, { rows, view })
   );
   return withoutCutLinks(members ?? [], statuses);
-}
-
-/** True if the node reported only its role and its health, as it does without a login. */
-export function isLimited({ members }: NodeStatus): boolean {
-  return members.length === 0;
 }
 
 /**

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { isDeclaration } from "./tenant.ts";
+import { isDeclaration } from "../proto/formats/tenant.ts";
 
 /** The message `IndexInfo` of `proto/kvstore.proto`. */
 interface Info {

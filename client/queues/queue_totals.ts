@@ -5,7 +5,7 @@
  * @module
  */
 
-import type { QueueStatus } from "../generated/kvstore_client.ts";
+import type { QueueStatus } from "../../proto/generated/kvstore_client.ts";
 
 /** The client and the console have different types for the path of a queue. */
 type Counts = Omit<QueueStatus, "queue">;
