@@ -5,32 +5,23 @@
  * @module
  */
 
+import { variantOf } from "../proto/formats/index_definition.ts";
 import { isDeclaration } from "../proto/formats/tenant.ts";
-
-/** The message `IndexInfo` of `proto/kvstore.proto`. */
-interface Info {
-  readonly index: { readonly prefix: string; readonly name: string };
-  readonly state: "building" | "ready" | "failed";
-  readonly entries: number;
-  readonly progress: number;
-  readonly error?:
-    | { readonly code: string; readonly message: string }
-    | undefined;
-}
+import type { IndexInfo } from "../proto/generated/kvstore_client.ts";
 
 /**
- * Takes one list for each shard, and returns all indexes, each declaration once. `idOf` identifies
- * an index. A declaration that some shards lack counts as failed, with INDEX_NOT_FOUND.
+ * Takes one list for each shard, and returns all indexes, each declaration once. A
+ * declaration that some shards lack counts as failed, with INDEX_NOT_FOUND.
  */
-export function combineIndexLists<Item extends Info>(
-  lists: readonly (readonly Item[])[],
-  idOf: (index: Item["index"]) => string,
-): Item[] {
-  const all: Item[] = [];
-  const declared = new Map<string, Item[]>();
+export function combineIndexLists(
+  lists: readonly (readonly IndexInfo[])[],
+): IndexInfo[] {
+  const all: IndexInfo[] = [];
+  const declared = new Map<string, IndexInfo[]>();
   for (const info of lists.flat()) {
     if (isDeclaration(info.index.prefix)) {
-      const id = idOf(info.index);
+      const { prefix, name } = info.index;
+      const id = JSON.stringify([prefix, name, variantOf(info.index)]);
       declared.set(id, [...declared.get(id) ?? [], info]);
     } else all.push(info);
   }
@@ -38,10 +29,10 @@ export function combineIndexLists<Item extends Info>(
   return all;
 }
 
-function totalOf<Item extends Info>(
-  parts: readonly Item[],
+function totalOf(
+  parts: readonly IndexInfo[],
   shards: number,
-): Item {
+): IndexInfo {
   const building = parts.filter(({ state }) => state === "building");
   // A build with an error is paused.
   const leastReady = building.find(({ error }) => error) ?? building[0] ??

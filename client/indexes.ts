@@ -10,7 +10,6 @@ import { afterChange, LeftoverError } from "../base/outcome.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import { delay } from "../base/timer.ts";
 import { decodeExtendedJson } from "../proto/formats/extended_json.ts";
-import { variantOf } from "../proto/formats/index_definition.ts";
 import { combineIndexLists } from "./index_totals.ts";
 import { isDeclaration } from "../proto/formats/tenant.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
@@ -167,7 +166,7 @@ export class Indexes {
       call,
       (shard, left) => shard.write(INDEXES_CREATE_INDEXES, { indexes }, left),
     );
-    return combineIndexLists(responses.map(({ indexes }) => indexes), idOf)
+    return combineIndexLists(responses.map(({ indexes }) => indexes))
       .map((info) => this.#infoOf(info));
   }
 
@@ -254,7 +253,7 @@ export class Indexes {
           return [];
         },
       ));
-    const all = combineIndexLists(lists, idOf).sort((
+    const all = combineIndexLists(lists).sort((
       { index: a },
       { index: b },
     ) => Number(a.prefix > b.prefix) - Number(a.prefix < b.prefix));
@@ -286,10 +285,6 @@ export class Indexes {
       error: error && errorOf(error),
     };
   }
-}
-
-function idOf(index: api.Index): string {
-  return JSON.stringify([index.prefix, index.name, variantOf(index)]);
 }
 
 async function listShard(

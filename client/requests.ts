@@ -234,6 +234,8 @@ export class Requests {
   query(
     query: QueryOperation & QueryConsistency & CallOptions,
   ): Promise<QueryResult> {
+    // The pipeline would retry.
+    if (this.connections.readOnce) return this.#queryCurrentNode(query);
     const request = definitionOf(query).request(query, this.prefix);
     return this.#submit(request, {
       write: false,

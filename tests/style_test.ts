@@ -118,6 +118,10 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   ],
 };
 
+/** The modules with which code could call a gRPC method, or find the successors of a shard. */
+const CALLING_MODULES_REGEXP =
+  /^(proto\/generated\/(kvstore|etcd)\w*|proto\/formats\/shard_layout|client\/(requests|shards|shard_walk|owner|every_shard|admin\/response_stream|transport\/(\w*channel|connections|endpoints|pipeline)))\.ts$/;
+
 /** Every area may import these areas. */
 const SHARED_AREAS: readonly string[] = ["base", "proto"];
 
@@ -383,6 +387,30 @@ needs(["read"], "style: modules import only what their area may", () => {
   }
   assertEquals(wrong, []);
 });
+
+needs(
+  ["read"],
+  "style: only the library calls gRPC methods and follows splits",
+  () => {
+    // The demo's plain client shows that dkv needs no library.
+    const programs = modules()
+      .filter(({ path }) =>
+        /^(cli|service\/console)\//.test(path) &&
+        path !== "cli/demo/plain_client.ts"
+      )
+      .map(({ path, text }) => ({ path, text: withoutComments(text) }));
+    const imports = programs.flatMap(({ path, text }) =>
+      importsOf(path, text).filter((target) =>
+        CALLING_MODULES_REGEXP.test(target)
+      ).map((target) => `${path} imports ${target}`)
+    );
+    assertEquals(imports, []);
+    assertEquals(
+      hits(programs, /\brequestsOf\b|WRONG_SHARD|["']@grpc\/|\/kvstore\.v1\./),
+      [],
+    );
+  },
+);
 
 needs(["read"], "style: subfolders import in one direction", () => {
   const wrong: string[] = [];

@@ -15,7 +15,6 @@ import {
 import type { Client } from "../../client/client.ts";
 import { toRange } from "../../client/keys.ts";
 import { leftOutOfExport } from "../../client/left_out.ts";
-import type { Range } from "../../proto/generated/kvstore_client.ts";
 import { command } from "../command.ts";
 import { connect, DATABASE_FLAGS, timeoutFlag } from "../connection.ts";
 import { EXIT, exitCodeOf } from "../exit.ts";
@@ -27,6 +26,8 @@ import { describeCluster } from "../left_out.ts";
 import { noteRefused, refusedJson } from "../refused_keys.ts";
 import { KEYS_FLAGS, listedKeys, STATE_FLAGS } from "../selection.ts";
 import { note, Output, ProgressBar, StopSignals } from "../terminal.ts";
+
+type Range = ReturnType<typeof toRange>;
 
 /** Long enough to outlast an election. */
 const TIMEOUT_MS = 30_000;

@@ -1,20 +1,16 @@
 /**
- * Combines what the shards report about a queue that is declared for all tenants, for the client
- * library and the console.
+ * Combines what the shards report about a queue that is declared for all tenants.
  *
  * @module
  */
 
 import type { QueueStatus } from "../../proto/generated/kvstore_client.ts";
 
-/** The client and the console have different types for the path of a queue. */
-type Counts = Omit<QueueStatus, "queue">;
-
 /** The status of a declaration in two shards together. */
-export function sumOfStatuses<Status extends Counts>(
-  a: Status,
-  b: Status,
-): Status {
+export function sumOfStatuses(
+  a: QueueStatus,
+  b: QueueStatus,
+): QueueStatus {
   return {
     ...a,
     ready: a.ready + b.ready,
@@ -36,6 +32,6 @@ export function sumOfStatuses<Status extends Counts>(
 }
 
 /** Sorts the queues of tenants: the most dead letters first, and then the longest wait. */
-export function byUrgency(a: Counts, b: Counts): number {
+export function byUrgency(a: QueueStatus, b: QueueStatus): number {
   return b.dead - a.dead || b.ageMs - a.ageMs;
 }

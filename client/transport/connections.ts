@@ -169,6 +169,10 @@ export class Connections {
   readonly dependents: Set<{ close(): void }> = new Set();
   /** Null unless the program uses OpenTelemetry. */
   tracing: Tracing | null = null;
+  /** If set, it runs the only attempt of each read without a timeout (`admin/single_node.ts`). */
+  declare readOnce?: <Result>(
+    attempt: () => Promise<Result>,
+  ) => Promise<Result>;
   /** True once the client takes no more calls. */
   isClosing = false;
   #isClosed = false;

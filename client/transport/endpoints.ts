@@ -442,6 +442,13 @@ export class Endpoints {
     const { timeoutMs: totalMs = this.connections.timeoutMs } = options;
     const { firstAttemptMs = ATTEMPT_MS } = options;
     if (this.connections.isClosing && !options.hasTurn) throw closedError();
+    const { readOnce } = this.connections;
+    if (readOnce && !isWrite && !options.timeoutMs) {
+      return await readOnce(() => {
+        signal?.throwIfAborted();
+        return attempt(this.all[0]!, { signal });
+      });
+    }
     const deadlineMs = performance.now() + totalMs;
     const leftMs = () => Math.max(1, deadlineMs - performance.now());
     let maybeApplied = false;

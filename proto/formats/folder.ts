@@ -37,14 +37,6 @@ export function folderRange(prefix: Key): { start: Key; end: Key } {
     : { start: prefix, end: prefixEnd(prefix) };
 }
 
-/** Adds up the counts that two shards have reported for the same folder. */
-export function joinFolders<
-  Folder extends { keys: number; bytes: number; isEstimate: boolean },
->(a: Folder, b: Folder): Folder {
-  const isEstimate = a.isEstimate || b.isEstimate;
-  return { ...a, keys: a.keys + b.keys, bytes: a.bytes + b.bytes, isEstimate };
-}
-
 /**
  * The folder directly below `prefix` that contains the key. Returns null if the key is directly
  * below the prefix, and so in no subfolder.

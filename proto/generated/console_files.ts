@@ -56,34 +56,116 @@ import base_outcome_ts from "../../base/outcome.ts" with { type: "text" };
 import base_protobuf_ts from "../../base/protobuf.ts" with { type: "text" };
 import base_refused_writes_ts from "../../base/refused_writes.ts" with { type: "text" };
 import base_scheduler_ts from "../../base/scheduler.ts" with { type: "text" };
+import base_segmented_map_ts from "../../base/segmented_map.ts" with { type: "text" };
 import base_sliding_map_ts from "../../base/sliding_map.ts" with { type: "text" };
 import base_text_ts from "../../base/text.ts" with { type: "text" };
 import base_timer_ts from "../../base/timer.ts" with { type: "text" };
 import base_work_ts from "../../base/work.ts" with { type: "text" };
+import client_admin_ts from "../../client/admin.ts" with { type: "text" };
+import client_admin_browse_ts from "../../client/admin/browse.ts" with { type: "text" };
+import client_admin_change_poller_ts from "../../client/admin/change_poller.ts" with { type: "text" };
+import client_admin_cluster_ts from "../../client/admin/cluster.ts" with { type: "text" };
+import client_admin_cluster_summary_ts from "../../client/admin/cluster_summary.ts" with { type: "text" };
+import client_admin_queue_overview_ts from "../../client/admin/queue_overview.ts" with { type: "text" };
+import client_admin_response_stream_ts from "../../client/admin/response_stream.ts" with { type: "text" };
+import client_admin_revisions_ts from "../../client/admin/revisions.ts" with { type: "text" };
+import client_admin_single_node_ts from "../../client/admin/single_node.ts" with { type: "text" };
 import client_arguments_ts from "../../client/arguments.ts" with { type: "text" };
+import client_batch_ts from "../../client/batch.ts" with { type: "text" };
+import client_clear_ts from "../../client/clear.ts" with { type: "text" };
+import client_client_ts from "../../client/client.ts" with { type: "text" };
+import client_collections_collection_ts from "../../client/collections/collection.ts" with { type: "text" };
+import client_collections_json_difference_ts from "../../client/collections/json_difference.ts" with { type: "text" };
+import client_collections_json_edit_ts from "../../client/collections/json_edit.ts" with { type: "text" };
+import client_collections_json_index_ts from "../../client/collections/json_index.ts" with { type: "text" };
+import client_collections_json_migration_ts from "../../client/collections/json_migration.ts" with { type: "text" };
+import client_collections_json_query_ts from "../../client/collections/json_query.ts" with { type: "text" };
+import client_collections_json_records_ts from "../../client/collections/json_records.ts" with { type: "text" };
+import client_collections_json_results_ts from "../../client/collections/json_results.ts" with { type: "text" };
+import client_collections_json_rewrite_ts from "../../client/collections/json_rewrite.ts" with { type: "text" };
+import client_collections_json_rounding_ts from "../../client/collections/json_rounding.ts" with { type: "text" };
+import client_collections_json_schema_ts from "../../client/collections/json_schema.ts" with { type: "text" };
+import client_collections_json_unknown_fields_ts from "../../client/collections/json_unknown_fields.ts" with { type: "text" };
+import client_collections_migration_checkpoint_ts from "../../client/collections/migration_checkpoint.ts" with { type: "text" };
+import client_condition_ts from "../../client/condition.ts" with { type: "text" };
 import client_contenders_ts from "../../client/contenders.ts" with { type: "text" };
+import client_databases_ts from "../../client/databases.ts" with { type: "text" };
 import client_deletes_ts from "../../client/deletes.ts" with { type: "text" };
+import client_every_shard_ts from "../../client/every_shard.ts" with { type: "text" };
+import client_history_ts from "../../client/history.ts" with { type: "text" };
+import client_history_diff_ts from "../../client/history/diff.ts" with { type: "text" };
+import client_history_period_ts from "../../client/history/period.ts" with { type: "text" };
+import client_history_reverter_ts from "../../client/history/reverter.ts" with { type: "text" };
 import client_index_query_ts from "../../client/index_query.ts" with { type: "text" };
+import client_index_totals_ts from "../../client/index_totals.ts" with { type: "text" };
+import client_indexes_ts from "../../client/indexes.ts" with { type: "text" };
+import client_key_reader_ts from "../../client/key_reader.ts" with { type: "text" };
+import client_key_value_ts from "../../client/key_value.ts" with { type: "text" };
 import client_keys_ts from "../../client/keys.ts" with { type: "text" };
+import client_keyspace_ts from "../../client/keyspace.ts" with { type: "text" };
+import client_lease_ts from "../../client/lease.ts" with { type: "text" };
+import client_lease_calls_ts from "../../client/lease_calls.ts" with { type: "text" };
+import client_left_out_ts from "../../client/left_out.ts" with { type: "text" };
 import client_list_ts from "../../client/list.ts" with { type: "text" };
+import client_low_level_ts from "../../client/low_level.ts" with { type: "text" };
 import client_operation_ts from "../../client/operation.ts" with { type: "text" };
 import client_owner_ts from "../../client/owner.ts" with { type: "text" };
+import client_pending_increment_ts from "../../client/pending_increment.ts" with { type: "text" };
 import client_prefix_ts from "../../client/prefix.ts" with { type: "text" };
 import client_query_delete_ts from "../../client/query_delete.ts" with { type: "text" };
 import client_queue_limits_ts from "../../client/queue_limits.ts" with { type: "text" };
 import client_queue_message_ts from "../../client/queue_message.ts" with { type: "text" };
+import client_queues_delivery_ages_ts from "../../client/queues/delivery_ages.ts" with { type: "text" };
+import client_queues_handler_errors_ts from "../../client/queues/handler_errors.ts" with { type: "text" };
+import client_queues_handler_pool_ts from "../../client/queues/handler_pool.ts" with { type: "text" };
+import client_queues_handler_run_ts from "../../client/queues/handler_run.ts" with { type: "text" };
+import client_queues_isolation_ts from "../../client/queues/isolation.ts" with { type: "text" };
+import client_queues_listener_finishes_ts from "../../client/queues/listener_finishes.ts" with { type: "text" };
+import client_queues_listener_lease_ts from "../../client/queues/listener_lease.ts" with { type: "text" };
+import client_queues_listener_route_ts from "../../client/queues/listener_route.ts" with { type: "text" };
+import client_queues_listener_session_ts from "../../client/queues/listener_session.ts" with { type: "text" };
+import client_queues_queue_ts from "../../client/queues/queue.ts" with { type: "text" };
+import client_queues_queue_list_ts from "../../client/queues/queue_list.ts" with { type: "text" };
+import client_queues_queue_listener_ts from "../../client/queues/queue_listener.ts" with { type: "text" };
+import client_queues_queue_result_ts from "../../client/queues/queue_result.ts" with { type: "text" };
+import client_queues_queue_schemas_ts from "../../client/queues/queue_schemas.ts" with { type: "text" };
+import client_queues_queue_settings_ts from "../../client/queues/queue_settings.ts" with { type: "text" };
+import client_queues_queue_totals_ts from "../../client/queues/queue_totals.ts" with { type: "text" };
+import client_queues_recent_starts_ts from "../../client/queues/recent_starts.ts" with { type: "text" };
+import client_queues_refused_messages_ts from "../../client/queues/refused_messages.ts" with { type: "text" };
+import client_queues_running_handlers_ts from "../../client/queues/running_handlers.ts" with { type: "text" };
+import client_queues_turn_budget_ts from "../../client/queues/turn_budget.ts" with { type: "text" };
+import client_recipes_cache_ts from "../../client/recipes/cache.ts" with { type: "text" };
+import client_recipes_candidate_ts from "../../client/recipes/candidate.ts" with { type: "text" };
+import client_recipes_election_ts from "../../client/recipes/election.ts" with { type: "text" };
+import client_recipes_feed_ts from "../../client/recipes/feed.ts" with { type: "text" };
+import client_recipes_lock_ts from "../../client/recipes/lock.ts" with { type: "text" };
+import client_recipes_mirror_ts from "../../client/recipes/mirror.ts" with { type: "text" };
+import client_recipes_shared_read_ts from "../../client/recipes/shared_read.ts" with { type: "text" };
 import client_requests_ts from "../../client/requests.ts" with { type: "text" };
 import client_required_indexes_ts from "../../client/required_indexes.ts" with { type: "text" };
 import client_rerouting_ts from "../../client/rerouting.ts" with { type: "text" };
 import client_result_ts from "../../client/result.ts" with { type: "text" };
+import client_shard_walk_ts from "../../client/shard_walk.ts" with { type: "text" };
 import client_shards_ts from "../../client/shards.ts" with { type: "text" };
+import client_signals_ts from "../../client/signals.ts" with { type: "text" };
 import client_span_ts from "../../client/span.ts" with { type: "text" };
 import client_splitter_ts from "../../client/splitter.ts" with { type: "text" };
+import client_tenants_shard_route_ts from "../../client/tenants/shard_route.ts" with { type: "text" };
+import client_tenants_tenant_collections_ts from "../../client/tenants/tenant_collections.ts" with { type: "text" };
+import client_tenants_tenant_indexes_ts from "../../client/tenants/tenant_indexes.ts" with { type: "text" };
+import client_tenants_tenant_queues_ts from "../../client/tenants/tenant_queues.ts" with { type: "text" };
+import client_tenants_tenant_requests_ts from "../../client/tenants/tenant_requests.ts" with { type: "text" };
+import client_tenants_tenants_ts from "../../client/tenants/tenants.ts" with { type: "text" };
+import client_transaction_ts from "../../client/transaction.ts" with { type: "text" };
+import client_transaction_query_ts from "../../client/transaction_query.ts" with { type: "text" };
+import client_transaction_run_ts from "../../client/transaction_run.ts" with { type: "text" };
 import client_transport_addresses_ts from "../../client/transport/addresses.ts" with { type: "text" };
 import client_transport_call_order_ts from "../../client/transport/call_order.ts" with { type: "text" };
 import client_transport_caller_ts from "../../client/transport/caller.ts" with { type: "text" };
 import client_transport_channel_ts from "../../client/transport/channel.ts" with { type: "text" };
 import client_transport_cluster_choice_ts from "../../client/transport/cluster_choice.ts" with { type: "text" };
+import client_transport_connect_target_ts from "../../client/transport/connect_target.ts" with { type: "text" };
 import client_transport_connections_ts from "../../client/transport/connections.ts" with { type: "text" };
 import client_transport_deadline_ts from "../../client/transport/deadline.ts" with { type: "text" };
 import client_transport_deadline_watcher_ts from "../../client/transport/deadline_watcher.ts" with { type: "text" };
@@ -102,14 +184,21 @@ import client_transport_web_runtime_ts from "../../client/transport/web_runtime.
 import client_transport_send_queue_ts from "../../client/transport/send_queue.ts" with { type: "text" };
 import client_transport_session_ts from "../../client/transport/session.ts" with { type: "text" };
 import client_transport_silence_ts from "../../client/transport/silence.ts" with { type: "text" };
+import client_transport_tracing_ts from "../../client/transport/tracing.ts" with { type: "text" };
 import client_transport_worker_requests_ts from "../../client/transport/worker_requests.ts" with { type: "text" };
 import client_turns_ts from "../../client/turns.ts" with { type: "text" };
 import client_untyped_queries_ts from "../../client/untyped_queries.ts" with { type: "text" };
+import client_update_ts from "../../client/update.ts" with { type: "text" };
+import client_update_queue_ts from "../../client/update_queue.ts" with { type: "text" };
+import client_users_ts from "../../client/users.ts" with { type: "text" };
+import client_watch_ts from "../../client/watch.ts" with { type: "text" };
+import client_watch_token_ts from "../../client/watch_token.ts" with { type: "text" };
+import client_written_keys_ts from "../../client/written_keys.ts" with { type: "text" };
 import proto_formats_api_version_ts from "../../proto/formats/api_version.ts" with { type: "text" };
 import proto_formats_bookkeeping_ts from "../../proto/formats/bookkeeping.ts" with { type: "text" };
 import proto_formats_case_folding_ts from "../../proto/formats/case_folding.ts" with { type: "text" };
-import proto_formats_cluster_summary_ts from "../../client/admin/cluster_summary.ts" with { type: "text" };
 import proto_formats_deadline_ts from "../../proto/formats/deadline.ts" with { type: "text" };
+import proto_formats_decimal_ts from "../../proto/formats/decimal.ts" with { type: "text" };
 import proto_formats_denokv_key_ts from "../../proto/formats/denokv_key.ts" with { type: "text" };
 import proto_formats_denokv_key_text_ts from "../../proto/formats/denokv_key_text.ts" with { type: "text" };
 import proto_formats_denokv_keys_ts from "../../proto/formats/denokv_keys.ts" with { type: "text" };
@@ -121,23 +210,19 @@ import proto_formats_index_definition_ts from "../../proto/formats/index_definit
 import proto_formats_index_entry_ts from "../../proto/formats/index_entry.ts" with { type: "text" };
 import proto_formats_index_selection_ts from "../../proto/formats/index_selection.ts" with { type: "text" };
 import proto_formats_index_text_ts from "../../proto/formats/index_text.ts" with { type: "text" };
-import proto_formats_index_totals_ts from "../../client/index_totals.ts" with { type: "text" };
 import proto_formats_index_value_ts from "../../proto/formats/index_value.ts" with { type: "text" };
 import proto_formats_json_parser_ts from "../../proto/formats/json_parser.ts" with { type: "text" };
 import proto_formats_json_text_ts from "../../proto/formats/json_text.ts" with { type: "text" };
 import proto_formats_json_wrappers_ts from "../../proto/formats/json_wrappers.ts" with { type: "text" };
+import proto_formats_lock_key_ts from "../../proto/formats/lock_key.ts" with { type: "text" };
 import proto_formats_node_status_ts from "../../proto/formats/node_status.ts" with { type: "text" };
 import proto_formats_queue_path_ts from "../../proto/formats/queue_path.ts" with { type: "text" };
-import proto_formats_queue_totals_ts from "../../client/queues/queue_totals.ts" with { type: "text" };
 import proto_formats_record_fields_ts from "../../proto/formats/record_fields.ts" with { type: "text" };
-import proto_formats_revert_ts from "../../proto/formats/revert.ts" with { type: "text" };
 import proto_formats_shard_key_ts from "../../proto/formats/shard_key.ts" with { type: "text" };
 import proto_formats_shard_layout_ts from "../../proto/formats/shard_layout.ts" with { type: "text" };
 import proto_formats_tenant_ts from "../../proto/formats/tenant.ts" with { type: "text" };
 import proto_formats_violation_trailer_ts from "../../proto/formats/violation_trailer.ts" with { type: "text" };
 import proto_formats_write_id_ts from "../../proto/formats/write_id.ts" with { type: "text" };
-import proto_generated_console_ts from "../../proto/generated/console.ts" with { type: "text" };
-import proto_generated_console_data_ts from "../../proto/generated/console_data.ts" with { type: "text" };
 import proto_generated_kvstore_client_ts from "../../proto/generated/kvstore_client.ts" with { type: "text" };
 import service_console_action_ts from "../../service/console/action.ts" with { type: "text" };
 import service_console_admin_ts from "../../service/console/admin.ts" with { type: "text" };
@@ -148,6 +233,7 @@ import service_console_code_editor_ts from "../../service/console/code_editor.ts
 import service_console_display_ts from "../../service/console/display.ts" with { type: "text" };
 import service_console_editor_ts from "../../service/console/editor.ts" with { type: "text" };
 import service_console_history_ts from "../../service/console/history.ts" with { type: "text" };
+import service_console_index_form_ts from "../../service/console/index_form.ts" with { type: "text" };
 import service_console_indexes_ts from "../../service/console/indexes.ts" with { type: "text" };
 import service_console_keys_ts from "../../service/console/keys.ts" with { type: "text" };
 import service_console_live_ts from "../../service/console/live.ts" with { type: "text" };
@@ -186,34 +272,116 @@ export const MODULES: Readonly<Record<string, string>> = {
   "base/protobuf.ts": base_protobuf_ts,
   "base/refused_writes.ts": base_refused_writes_ts,
   "base/scheduler.ts": base_scheduler_ts,
+  "base/segmented_map.ts": base_segmented_map_ts,
   "base/sliding_map.ts": base_sliding_map_ts,
   "base/text.ts": base_text_ts,
   "base/timer.ts": base_timer_ts,
   "base/work.ts": base_work_ts,
+  "client/admin.ts": client_admin_ts,
+  "client/admin/browse.ts": client_admin_browse_ts,
+  "client/admin/change_poller.ts": client_admin_change_poller_ts,
+  "client/admin/cluster.ts": client_admin_cluster_ts,
+  "client/admin/cluster_summary.ts": client_admin_cluster_summary_ts,
+  "client/admin/queue_overview.ts": client_admin_queue_overview_ts,
+  "client/admin/response_stream.ts": client_admin_response_stream_ts,
+  "client/admin/revisions.ts": client_admin_revisions_ts,
+  "client/admin/single_node.ts": client_admin_single_node_ts,
   "client/arguments.ts": client_arguments_ts,
+  "client/batch.ts": client_batch_ts,
+  "client/clear.ts": client_clear_ts,
+  "client/client.ts": client_client_ts,
+  "client/collections/collection.ts": client_collections_collection_ts,
+  "client/collections/json_difference.ts": client_collections_json_difference_ts,
+  "client/collections/json_edit.ts": client_collections_json_edit_ts,
+  "client/collections/json_index.ts": client_collections_json_index_ts,
+  "client/collections/json_migration.ts": client_collections_json_migration_ts,
+  "client/collections/json_query.ts": client_collections_json_query_ts,
+  "client/collections/json_records.ts": client_collections_json_records_ts,
+  "client/collections/json_results.ts": client_collections_json_results_ts,
+  "client/collections/json_rewrite.ts": client_collections_json_rewrite_ts,
+  "client/collections/json_rounding.ts": client_collections_json_rounding_ts,
+  "client/collections/json_schema.ts": client_collections_json_schema_ts,
+  "client/collections/json_unknown_fields.ts": client_collections_json_unknown_fields_ts,
+  "client/collections/migration_checkpoint.ts": client_collections_migration_checkpoint_ts,
+  "client/condition.ts": client_condition_ts,
   "client/contenders.ts": client_contenders_ts,
+  "client/databases.ts": client_databases_ts,
   "client/deletes.ts": client_deletes_ts,
+  "client/every_shard.ts": client_every_shard_ts,
+  "client/history.ts": client_history_ts,
+  "client/history/diff.ts": client_history_diff_ts,
+  "client/history/period.ts": client_history_period_ts,
+  "client/history/reverter.ts": client_history_reverter_ts,
   "client/index_query.ts": client_index_query_ts,
+  "client/index_totals.ts": client_index_totals_ts,
+  "client/indexes.ts": client_indexes_ts,
+  "client/key_reader.ts": client_key_reader_ts,
+  "client/key_value.ts": client_key_value_ts,
   "client/keys.ts": client_keys_ts,
+  "client/keyspace.ts": client_keyspace_ts,
+  "client/lease.ts": client_lease_ts,
+  "client/lease_calls.ts": client_lease_calls_ts,
+  "client/left_out.ts": client_left_out_ts,
   "client/list.ts": client_list_ts,
+  "client/low_level.ts": client_low_level_ts,
   "client/operation.ts": client_operation_ts,
   "client/owner.ts": client_owner_ts,
+  "client/pending_increment.ts": client_pending_increment_ts,
   "client/prefix.ts": client_prefix_ts,
   "client/query_delete.ts": client_query_delete_ts,
   "client/queue_limits.ts": client_queue_limits_ts,
   "client/queue_message.ts": client_queue_message_ts,
+  "client/queues/delivery_ages.ts": client_queues_delivery_ages_ts,
+  "client/queues/handler_errors.ts": client_queues_handler_errors_ts,
+  "client/queues/handler_pool.ts": client_queues_handler_pool_ts,
+  "client/queues/handler_run.ts": client_queues_handler_run_ts,
+  "client/queues/isolation.ts": client_queues_isolation_ts,
+  "client/queues/listener_finishes.ts": client_queues_listener_finishes_ts,
+  "client/queues/listener_lease.ts": client_queues_listener_lease_ts,
+  "client/queues/listener_route.ts": client_queues_listener_route_ts,
+  "client/queues/listener_session.ts": client_queues_listener_session_ts,
+  "client/queues/queue.ts": client_queues_queue_ts,
+  "client/queues/queue_list.ts": client_queues_queue_list_ts,
+  "client/queues/queue_listener.ts": client_queues_queue_listener_ts,
+  "client/queues/queue_result.ts": client_queues_queue_result_ts,
+  "client/queues/queue_schemas.ts": client_queues_queue_schemas_ts,
+  "client/queues/queue_settings.ts": client_queues_queue_settings_ts,
+  "client/queues/queue_totals.ts": client_queues_queue_totals_ts,
+  "client/queues/recent_starts.ts": client_queues_recent_starts_ts,
+  "client/queues/refused_messages.ts": client_queues_refused_messages_ts,
+  "client/queues/running_handlers.ts": client_queues_running_handlers_ts,
+  "client/queues/turn_budget.ts": client_queues_turn_budget_ts,
+  "client/recipes/cache.ts": client_recipes_cache_ts,
+  "client/recipes/candidate.ts": client_recipes_candidate_ts,
+  "client/recipes/election.ts": client_recipes_election_ts,
+  "client/recipes/feed.ts": client_recipes_feed_ts,
+  "client/recipes/lock.ts": client_recipes_lock_ts,
+  "client/recipes/mirror.ts": client_recipes_mirror_ts,
+  "client/recipes/shared_read.ts": client_recipes_shared_read_ts,
   "client/requests.ts": client_requests_ts,
   "client/required_indexes.ts": client_required_indexes_ts,
   "client/rerouting.ts": client_rerouting_ts,
   "client/result.ts": client_result_ts,
+  "client/shard_walk.ts": client_shard_walk_ts,
   "client/shards.ts": client_shards_ts,
+  "client/signals.ts": client_signals_ts,
   "client/span.ts": client_span_ts,
   "client/splitter.ts": client_splitter_ts,
+  "client/tenants/shard_route.ts": client_tenants_shard_route_ts,
+  "client/tenants/tenant_collections.ts": client_tenants_tenant_collections_ts,
+  "client/tenants/tenant_indexes.ts": client_tenants_tenant_indexes_ts,
+  "client/tenants/tenant_queues.ts": client_tenants_tenant_queues_ts,
+  "client/tenants/tenant_requests.ts": client_tenants_tenant_requests_ts,
+  "client/tenants/tenants.ts": client_tenants_tenants_ts,
+  "client/transaction.ts": client_transaction_ts,
+  "client/transaction_query.ts": client_transaction_query_ts,
+  "client/transaction_run.ts": client_transaction_run_ts,
   "client/transport/addresses.ts": client_transport_addresses_ts,
   "client/transport/call_order.ts": client_transport_call_order_ts,
   "client/transport/caller.ts": client_transport_caller_ts,
   "client/transport/channel.ts": client_transport_channel_ts,
   "client/transport/cluster_choice.ts": client_transport_cluster_choice_ts,
+  "client/transport/connect_target.ts": client_transport_connect_target_ts,
   "client/transport/connections.ts": client_transport_connections_ts,
   "client/transport/deadline.ts": client_transport_deadline_ts,
   "client/transport/deadline_watcher.ts": client_transport_deadline_watcher_ts,
@@ -232,14 +400,21 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/transport/send_queue.ts": client_transport_send_queue_ts,
   "client/transport/session.ts": client_transport_session_ts,
   "client/transport/silence.ts": client_transport_silence_ts,
+  "client/transport/tracing.ts": client_transport_tracing_ts,
   "client/transport/worker_requests.ts": client_transport_worker_requests_ts,
   "client/turns.ts": client_turns_ts,
   "client/untyped_queries.ts": client_untyped_queries_ts,
+  "client/update.ts": client_update_ts,
+  "client/update_queue.ts": client_update_queue_ts,
+  "client/users.ts": client_users_ts,
+  "client/watch.ts": client_watch_ts,
+  "client/watch_token.ts": client_watch_token_ts,
+  "client/written_keys.ts": client_written_keys_ts,
   "proto/formats/api_version.ts": proto_formats_api_version_ts,
   "proto/formats/bookkeeping.ts": proto_formats_bookkeeping_ts,
   "proto/formats/case_folding.ts": proto_formats_case_folding_ts,
-  "client/admin/cluster_summary.ts": proto_formats_cluster_summary_ts,
   "proto/formats/deadline.ts": proto_formats_deadline_ts,
+  "proto/formats/decimal.ts": proto_formats_decimal_ts,
   "proto/formats/denokv_key.ts": proto_formats_denokv_key_ts,
   "proto/formats/denokv_key_text.ts": proto_formats_denokv_key_text_ts,
   "proto/formats/denokv_keys.ts": proto_formats_denokv_keys_ts,
@@ -251,23 +426,19 @@ export const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/index_entry.ts": proto_formats_index_entry_ts,
   "proto/formats/index_selection.ts": proto_formats_index_selection_ts,
   "proto/formats/index_text.ts": proto_formats_index_text_ts,
-  "client/index_totals.ts": proto_formats_index_totals_ts,
   "proto/formats/index_value.ts": proto_formats_index_value_ts,
   "proto/formats/json_parser.ts": proto_formats_json_parser_ts,
   "proto/formats/json_text.ts": proto_formats_json_text_ts,
   "proto/formats/json_wrappers.ts": proto_formats_json_wrappers_ts,
+  "proto/formats/lock_key.ts": proto_formats_lock_key_ts,
   "proto/formats/node_status.ts": proto_formats_node_status_ts,
   "proto/formats/queue_path.ts": proto_formats_queue_path_ts,
-  "client/queues/queue_totals.ts": proto_formats_queue_totals_ts,
   "proto/formats/record_fields.ts": proto_formats_record_fields_ts,
-  "proto/formats/revert.ts": proto_formats_revert_ts,
   "proto/formats/shard_key.ts": proto_formats_shard_key_ts,
   "proto/formats/shard_layout.ts": proto_formats_shard_layout_ts,
   "proto/formats/tenant.ts": proto_formats_tenant_ts,
   "proto/formats/violation_trailer.ts": proto_formats_violation_trailer_ts,
   "proto/formats/write_id.ts": proto_formats_write_id_ts,
-  "proto/generated/console.ts": proto_generated_console_ts,
-  "proto/generated/console_data.ts": proto_generated_console_data_ts,
   "proto/generated/kvstore_client.ts": proto_generated_kvstore_client_ts,
   "service/console/action.ts": service_console_action_ts,
   "service/console/admin.ts": service_console_admin_ts,
@@ -278,6 +449,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "service/console/display.ts": service_console_display_ts,
   "service/console/editor.ts": service_console_editor_ts,
   "service/console/history.ts": service_console_history_ts,
+  "service/console/index_form.ts": service_console_index_form_ts,
   "service/console/indexes.ts": service_console_indexes_ts,
   "service/console/keys.ts": service_console_keys_ts,
   "service/console/live.ts": service_console_live_ts,

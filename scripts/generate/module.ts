@@ -147,9 +147,7 @@ function methodTable(service: protobuf.Service, schema: Schema): string[] {
   const [forRequest, forResponse] = isServer
     ? ["read", "write"]
     : ["write", "read"];
-  const offered = service.methodsArray.filter(({ fullName }) =>
-    schema.target.methods?.test(fullName) ?? true
-  );
+  const offered = service.methodsArray;
   if (offered.length === 0) return [];
   const methods = offered.map((method) => {
     const request = (verb = "") =>

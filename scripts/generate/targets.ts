@@ -20,11 +20,6 @@ export interface Target {
   readonly imports?: Target;
   /** Which end of its services the module is for. */
   readonly side: "server" | "client";
-  /**
-   * If set, the module has only these methods, by `.package.Service.Method`, and only the code that
-   * they need.
-   */
-  readonly methods?: RegExp;
   /** Other types for fields of a type of protobuf. The first rule that matches counts. */
   readonly scalars?: readonly (readonly [type: string, RegExp, Scalar])[];
   /** Messages and oneofs that are never null. An absent message is read like an empty message. */
@@ -94,23 +89,6 @@ const PEER: Target = {
   flat: /^(Message|Entry)\./,
 };
 
-/**
- * The console has a module about the cluster, and a module about keys, indexes and queues. So a
- * browser needn't download the second module for the first page.
- */
-const FOR_BROWSERS: Omit<Target, "name"> = {
-  files: ["kvstore.proto"],
-  side: "client",
-  scalars: [["bytes", /./, "latin1"], ["int64", /\.lease$/, "bigint"], [
-    "uint64",
-    /Id$/,
-    "bigint",
-  ]],
-  required:
-    /^((Status|Watch)Response\.header|Event\.entry|Database\.quota|Permission\.range|GetQueueResponse\.(status|settings)|Index(Info|Range)\.index)$/,
-  optional: /^(\w+Request|Compare|CreateDatabase|AddUser)\.|^Index\.where$/,
-};
-
 export const TARGETS: readonly Target[] = [
   KVSTORE,
   {
@@ -131,17 +109,6 @@ export const TARGETS: readonly Target[] = [
       /^((Status|Watch|Pipeline)Response\.header|PipelineResult\.result|Event\.entry|Database\.quota|(Permission|ListRequest|QueryRequest|QueriedRange)\.range|GetQueueResponse\.status|Index(Info|Range)\.index)$/,
     optional:
       /\.(writeId|where|enqueues|cuts|requiredIndexes)$|^RevertRequest\.keys$/,
-  },
-  {
-    ...FOR_BROWSERS,
-    name: "console",
-    methods: /\.v1\.(Users|Databases|Cluster\.(?!Finalize))/,
-  },
-  {
-    ...FOR_BROWSERS,
-    name: "console_data",
-    methods:
-      /\.v1\.(History|Indexes\.(?!Delete)|Queues\.(?!Listen|Watch)|KeyValue\.(Get|Delete|List|Transact|Count|Browse|Watch$))/,
   },
   {
     name: "entry",

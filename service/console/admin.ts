@@ -5,25 +5,18 @@
  */
 
 import type { ComponentChildren, VNode } from "preact";
-import { fromLatin1, prefixEnd } from "../../base/latin1.ts";
-import type { ClientMethod } from "../../base/protobuf.ts";
+import { prefixEnd, toLatin1 } from "../../base/latin1.ts";
 import { counted, formatCount } from "../../base/text.ts";
-import { Splitter } from "../../client/splitter.ts";
+import { Admin } from "../../client/admin.ts";
+import type { DatabaseInfo, Databases } from "../../client/databases.ts";
 import type {
   MemberCondition,
   Row,
 } from "../../client/admin/cluster_summary.ts";
+import { type Permission, type UserList, Users } from "../../client/users.ts";
 import { folderRange } from "../../proto/formats/folder.ts";
-import {
-  CLUSTER_METHODS,
-  type Database,
-  DATABASES_METHODS,
-  type ListUsersResponse,
-  type Permission,
-  USERS_METHODS,
-} from "../../proto/generated/console.ts";
 import { type Action, actionButton, commandLine } from "./action.ts";
-import { call, type CallOptions, stream } from "./api.ts";
+import { keysIn, node } from "./api.ts";
 import { bytesOf, commandText, lineOf, quoted } from "./display.ts";
 import { capitalized, sizeText } from "./units.ts";
 import { href } from "./location.ts";
@@ -37,7 +30,6 @@ import {
   note,
   type PageProps,
   tags,
-  useCall,
   useLoad,
   when,
 } from "./view.ts";
@@ -50,7 +42,10 @@ export function Administration(
   const members = useLoad(pollMembers, [], POLL);
   const memberTable = (rows: readonly Row[]) =>
     nodeTable(rows, (member) => memberActions(member, { rows, drainingNodes }));
-  const users = useCall(USERS_METHODS.ListUsers, {});
+  const users = useLoad(
+    async (signal) => new Users(await node.client(), { signal }).list(),
+    [],
+  );
   const adder = (action: Action) => actionButton(action.title, action, "");
   const about =
     "One file with all databases, users and roles. dkv restore loads it into any cluster.";
@@ -74,20 +69,17 @@ export function Administration(
   ];
 }
 
-/** A function that calls a method, and drops the response: the dialog has nothing to show. */
-function changer<Request extends object>(
-  method: ClientMethod<Request, unknown>,
-  options: CallOptions = {},
-): (request: Request) => Promise<void> {
-  return async (request) => void await call(method, request, options);
+async function withDatabases(change: (all: Databases) => Promise<void>) {
+  await change((await node.client()).databases);
 }
 
-const changeDatabases = changer(DATABASES_METHODS.ChangeDatabases);
-const changeMembers = changer(CLUSTER_METHODS.ChangeMembers);
-const changeUsers = changer(USERS_METHODS.ChangeUsers);
-const transfer = changer(CLUSTER_METHODS.TransferLeadership, {
-  database: "default",
-});
+async function withUsers(change: (users: Users) => Promise<void>) {
+  await change(new Users(await node.client()));
+}
+
+async function clusterAdmin(): Promise<Admin> {
+  return new Admin(await node.client("default"));
+}
 
 // ------------------------------------------------------------------ databases
 
@@ -105,17 +97,17 @@ const CREATE_DATABASE: Action = {
       replicas: answer("Replicas") || false,
     }),
   run: (answer) =>
-    changeDatabases({
-      type: "create",
-      name: answer("Name"),
-      shards: Number(answer("Shards")),
-      replicas: Number(answer("Replicas")),
-    }),
+    withDatabases((all) =>
+      all.create(answer("Name"), {
+        ...answer("Shards") && { shards: Number(answer("Shards")) },
+        ...answer("Replicas") && { replicas: Number(answer("Replicas")) },
+      })
+    ),
 };
 
 const RATE = "Requests per second";
 
-function quotaAction({ name, quota }: Database): Action {
+function quotaAction({ name, quota }: DatabaseInfo): Action {
   const limits = {
     Bytes: quota.bytes,
     Keys: quota.keys,
@@ -137,17 +129,15 @@ function quotaAction({ name, quota }: Database): Action {
     run(answer) {
       const [bytes, keys] = [Number(answer("Bytes")), Number(answer("Keys"))];
       const quota = { bytes, keys, requestsPerSecond: Number(answer(RATE)) };
-      return changeDatabases({ type: "setQuota", name, quota });
+      return withDatabases((all) => all.setQuota(name, quota));
     },
   };
 }
 
-/** The time limit of each call that a split makes. */
-const SPLIT_CALL_TIMEOUT_MS = 10_000;
 const ALL_SHARDS = "Shards in total";
 
 /** Raises the number of shards of a database, or splits one of its shards. */
-function splitAction({ name, shards }: Database, shard?: number): Action {
+function splitAction({ name, shards }: DatabaseInfo, shard?: number): Action {
   const isOneShard = shard !== undefined;
   const value = String(2 * shards.length);
   return {
@@ -164,20 +154,16 @@ function splitAction({ name, shards }: Database, shard?: number): Action {
         isOneShard ? { shard: String(shard) } : { shards: answer(ALL_SHARDS) },
       ),
     run(answer, { signal }) {
-      const splitter = new Splitter(name, { signal }, {
-        timeoutMs: SPLIT_CALL_TIMEOUT_MS,
-        list: () => call(DATABASES_METHODS.ListDatabases, {}, { signal }),
-        begin: (cut) => changeDatabases({ type: "split", name, cut }),
-      });
-      return isOneShard
-        ? splitter.halve(shard)
-        : splitter.raiseTo(Number(answer(ALL_SHARDS)));
+      const goal = isOneShard
+        ? { shard }
+        : { shards: Number(answer(ALL_SHARDS)) };
+      return withDatabases((all) => all.split(name, { ...goal, signal }));
     },
   };
 }
 
 /** A paragraph for each shard that is too busy or too large, with a button if a split helps. */
-function splitAdviceOf(database: Database): VNode[] {
+function splitAdviceOf(database: DatabaseInfo): VNode[] {
   return database.shards.flatMap(({ splitAdvice, hotShardKey }, shard) => {
     if (splitAdvice === undefined) return [];
     return p(
@@ -190,7 +176,7 @@ function splitAdviceOf(database: Database): VNode[] {
   });
 }
 
-function databaseTable(databases: readonly Database[]): VNode {
+function databaseTable(databases: readonly DatabaseInfo[]): VNode {
   const rows = databases.map((database) => {
     const { name, shards, quota } = database;
     const size = sizeText(shards.reduce((sum, { bytes }) => sum + bytes, 0));
@@ -208,7 +194,7 @@ function databaseTable(databases: readonly Database[]): VNode {
       isDestructive: true,
       confirmation: name,
       command: () => commandText("database del", [name], { yes: true }),
-      run: () => changeDatabases({ type: "delete", value: name }),
+      run: () => withDatabases((all) => all.delete(name)),
     };
     return [
       a({ href: href("keys", { database: name }) }, name),
@@ -216,7 +202,7 @@ function databaseTable(databases: readonly Database[]): VNode {
         database.splittingShard !== undefined && [badge("splitting"), " "],
         Math.max(1, shards.length),
       ],
-      shards[0]?.replicas.length ?? "all nodes",
+      shards[0]?.nodes.length ?? "all nodes",
       formatCount(database.keys),
       formatCount(database.messages),
       shards.length > 0 ? size : "–",
@@ -251,11 +237,14 @@ const ADD_MEMBER: Action = {
   command: (answer) =>
     commandText("member add", [answer("Id"), answer("Host and port")]),
   async run(answer) {
-    const request = { nodeId: answer("Id"), add: answer("Host and port") };
-    const { nodeOptions } = await call(CLUSTER_METHODS.ChangeMembers, request);
+    const admin = await clusterAdmin();
+    const { nodeOptions } = await admin.addMember(
+      answer("Id"),
+      answer("Host and port"),
+    );
     return [
       p(null, "The node joins when you start it:"),
-      commandLine(`dkv node --id ${quoted([request.nodeId, ...nodeOptions])}`),
+      commandLine(`dkv node --id ${quoted([answer("Id"), ...nodeOptions])}`),
     ];
   },
 };
@@ -274,7 +263,9 @@ function memberActions(
     verb: "Transfer",
     about: "Writes to the database default pause for a moment.",
     command: () => commandText("transfer-leader", [nodeId]),
-    run: () => transfer({ nodeId }),
+    async run() {
+      await (await clusterAdmin()).transferLeadership(nodeId);
+    },
   };
   const drain: Action = {
     title: `${verb} ${nodeId}`,
@@ -283,8 +274,7 @@ function memberActions(
       ? "The node can get replicas again."
       : "The replicas of all databases except default move to other nodes, if there are enough of them.",
     command: () => commandText("member drain", [nodeId], { undo: isDraining }),
-    run: () =>
-      changeDatabases({ type: "drain", node: nodeId, isDraining: !isDraining }),
+    run: () => withDatabases((all) => all.drain(nodeId, !isDraining)),
   };
   const remove: Action = {
     title: `Remove ${nodeId}`,
@@ -294,7 +284,7 @@ function memberActions(
     isDestructive: true,
     confirmation: nodeId,
     command: () => commandText("member remove", [nodeId]),
-    run: () => changeMembers({ nodeId, remove: true }),
+    run: async () => (await clusterAdmin()).removeMember(nodeId),
   };
   return [
     isDraining && badge("draining", "warn"),
@@ -312,11 +302,7 @@ const ADD_USER: Action = {
   questions: [{ name: "Name" }, { name: "Password", kind: "password" }],
   command: (answer) => commandText("user add", [answer("Name")]),
   run: (answer) =>
-    changeUsers({
-      type: "addUser",
-      user: answer("Name"),
-      password: answer("Password"),
-    }),
+    withUsers((users) => users.add(answer("Name"), answer("Password"))),
 };
 
 const ADD_ROLE: Action = {
@@ -324,11 +310,11 @@ const ADD_ROLE: Action = {
   verb: "Create",
   questions: [{ name: "Name" }],
   command: (answer) => commandText("role add", [answer("Name")]),
-  run: (answer) => changeUsers({ type: "addRole", value: answer("Name") }),
+  run: (answer) => withUsers((users) => users.addRole(answer("Name"))),
 };
 
 function deleteButton(kind: "user" | "role", name: string): VNode {
-  const type = kind === "user" ? "deleteUser" : "deleteRole";
+  const method = kind === "user" ? "delete" : "deleteRole";
   return actionButton("Delete", {
     title: `Delete the ${kind} ${name}`,
     verb: "Delete",
@@ -337,7 +323,7 @@ function deleteButton(kind: "user" | "role", name: string): VNode {
       : `All users lose what ${name} allows.`,
     isDestructive: true,
     command: () => commandText(`${kind} del`, [name]),
-    run: () => changeUsers({ type, value: name }),
+    run: () => withUsers((users) => users[method](name)),
   });
 }
 
@@ -354,12 +340,12 @@ function roleButton(
     questions: [{ name: "Role", kind: roles }],
     command: (answer) => commandText(`user ${verb}`, [user, answer("Role")]),
     run: (answer) =>
-      changeUsers({ type: `${verb}Role`, user, role: answer("Role") }),
+      withUsers((users) => users[`${verb}Role`](user, answer("Role"))),
   });
 }
 
 function userTable(
-  { users, roles, isAuthEnabled }: ListUsersResponse,
+  { users, roles, isAuthEnabled }: UserList,
 ): ComponentChildren {
   const all = [...new Set([...roles.map(({ name }) => name), "root"])];
   const rows = users.map(({ name: user, roles: own, denoKvDatabase }) => {
@@ -373,7 +359,7 @@ function userTable(
       questions: [{ name, kind: "password" }],
       command: () => commandText("user password", [user]),
       run: (answer) =>
-        changeUsers({ type: "setPassword", user, password: answer(name) }),
+        withUsers((users) => users.setPassword(user, answer(name))),
     };
     return [user, own.join(", ") || "none", [
       roleButton("grant", {
@@ -396,7 +382,7 @@ function userTable(
 /** The kinds of access, as the command line spells them. */
 const ACCESS_WORDS = { read: "read", write: "write", readWrite: "read-write" };
 
-function grantAction(role: string, databases: readonly Database[]): Action {
+function grantAction(role: string, databases: readonly DatabaseInfo[]): Action {
   return {
     title: `Grant a permission to ${role}`,
     verb: "Grant",
@@ -411,20 +397,21 @@ function grantAction(role: string, databases: readonly Database[]): Action {
         database: answer("Database"),
       }),
     run(answer) {
-      const access = answer("Access");
-      const permission = {
-        access: access === "read" || access === "write" ? access : "readWrite",
-        database: answer("Database"),
-        range: folderRange(bytesOf(answer("Prefix of the keys"))),
-      } as const;
-      return changeUsers({ type: "grantPermission", role, permission });
+      const word = answer("Access");
+      const access = word === "read" || word === "write" ? word : "readWrite";
+      const keys = keysIn(folderRange(bytesOf(answer("Prefix of the keys"))));
+      const database = answer("Database");
+      return withUsers((users) =>
+        users.grantPermission(role, access, keys, { database })
+      );
     },
   };
 }
 
-function permissionLine(role: string, given: Permission): VNode {
-  const permission = { ...given, database: given.database || "default" };
-  const { access, database, range: { start, end } } = permission;
+function permissionLine(role: string, permission: Permission): VNode {
+  const { access } = permission;
+  const database = permission.database || "default";
+  const [start, end] = [toLatin1(permission.start), toLatin1(permission.end)];
   const [from, to] = [lineOf(start), lineOf(end)];
   const [text, keys] = end === prefixEnd(start)
     ? [`${from}…`, { prefix: from }]
@@ -438,15 +425,18 @@ function permissionLine(role: string, given: Permission): VNode {
       `The users of ${role} lose their access to ${text} in the database ${database}.`,
     isDestructive: true,
     command: () => commandText("role revoke", [role], { ...keys, database }),
-    run: () => changeUsers({ type: "revokePermission", role, permission }),
+    run: () =>
+      withUsers((users) =>
+        users.revokePermission(role, keysIn({ start, end }), { database })
+      ),
   });
   const place = database === "default" ? " " : ` in ${database} `;
   return div(null, `${ACCESS_WORDS[access]} `, code(null, text), place, revoke);
 }
 
 function roleTable(
-  { roles }: ListUsersResponse,
-  databases: readonly Database[],
+  { roles }: UserList,
+  databases: readonly DatabaseInfo[],
 ): VNode {
   const rows = roles.map(({ name: role, permissions }) => {
     if (role === "root") return [role, "everything", null];
@@ -473,9 +463,8 @@ const BACKUP: Action = {
     // fit in memory.
     const parts: Blob[] = [];
     let bytes = 0;
-    const chunks = stream(CLUSTER_METHODS.Backup, { cursors: [] }, { signal });
-    for await (const { data } of chunks) {
-      parts.push(new Blob([fromLatin1(data)]));
+    for await (const data of (await clusterAdmin()).backup({ signal })) {
+      parts.push(new Blob([data.slice()]));
       report(sizeText(bytes += data.length));
     }
     const name = `dkv-${new Date().toJSON().replace(/[-:]|\.\d+/g, "")}.backup`;

@@ -13,14 +13,10 @@ import {
 } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { hasCode } from "../../base/errors.ts";
+import type { DatabaseInfo } from "../../client/databases.ts";
 import type { NodeStatus } from "../../proto/formats/node_status.ts";
-import {
-  type Database,
-  DATABASES_METHODS,
-  USERS_METHODS,
-} from "../../proto/generated/console.ts";
 import { Dialog } from "./action.ts";
-import { call, session } from "./api.ts";
+import { node, session } from "./api.ts";
 import { currentPlace, href, type Place } from "./location.ts";
 import { Overview, statusOf } from "./overview.ts";
 import { timeText } from "./units.ts";
@@ -32,7 +28,6 @@ import {
   quietButton,
   tags,
   useAttempt,
-  useCall,
   useLoad,
   when,
 } from "./view.ts";
@@ -70,15 +65,14 @@ const TITLES = new Map([
  */
 async function loadPage(page: string): Promise<FunctionComponent<PageProps>> {
   if (page === "keys") return (await import("./keys.ts")).Keys;
-  if (page === "history") return (await import("./history.ts")).History;
+  if (page === "history") return (await import("./history.ts")).HistoryPage;
   if (page === "live") return (await import("./live.ts")).Live;
   if (page === "queues") return (await import("./queues.ts")).Queues;
   if (page === "admin") return (await import("./admin.ts")).Administration;
   return Overview;
 }
 
-const DEFAULT: Database = {
-  cuts: [],
+const DEFAULT: DatabaseInfo = {
   name: "default",
   isSharded: false,
   quota: { bytes: 0, keys: 0, requestsPerSecond: 0 },
@@ -96,7 +90,9 @@ function App(): VNode {
     [],
   );
   const status = useLoad((signal) => statusOf({ signal }), [], STATUS_POLL);
-  const list = useCall(DATABASES_METHODS.ListDatabases, {}, { everyMs: 5000 });
+  const list = useLoad((signal) => node.databases.list({ signal }), [], {
+    everyMs: 5000,
+  });
   const { cluster = "", nodeId = "", notReady = "" } = status.data ?? {};
   const needsLogin = hasCode(list.error, "AUTH_REQUIRED", "AUTH_TOKEN_INVALID");
   const title = needsLogin ? "Sign in" : TITLES.get(place.page);
@@ -177,7 +173,7 @@ function doubtOf(
   return cause ? `${cause}. What it shows may be outdated. ${databases}` : "";
 }
 
-function withoutLeaders(database: Database): Database {
+function withoutLeaders(database: DatabaseInfo): DatabaseInfo {
   const shards = database.shards.map((shard) => ({ ...shard, leader: "" }));
   return { ...database, shards };
 }
@@ -214,7 +210,7 @@ function SignIn(
     const fields = new FormData(target as HTMLFormElement);
     const user = String(fields.get("user"));
     const password = String(fields.get("password"));
-    const { token } = await call(USERS_METHODS.LogIn, { user, password })
+    const token = await node.logIn(user, password)
       .catch((error) =>
         Promise.reject(hasCode(error, "AUTH_DISABLED") ? refusal : error)
       );

@@ -18,8 +18,8 @@ import { parseEntryKey } from "../../proto/formats/denokv_keys.ts";
 import { denoKvParts } from "../../proto/formats/folder.ts";
 import { conditionText } from "../../proto/formats/index_text.ts";
 import { inTenant, isDeclaration } from "../../proto/formats/tenant.ts";
-import type { Entry, Index } from "../../proto/generated/console_data.ts";
-import type { Bytes } from "./api.ts";
+import type { Bytes, ShownEntry } from "./api.ts";
+import type { Index } from "./index_form.ts";
 import { currentPlace, href } from "./location.ts";
 import { durationText } from "./units.ts";
 import { v8Text } from "./v8_text.ts";
@@ -116,7 +116,7 @@ export function keyWord(key: Bytes): string {
  * decoded.
  */
 export function denoKvText(
-  { key, value }: Pick<Entry, "key" | "value">,
+  { key, value }: Pick<ShownEntry, "key" | "value">,
 ): string | null {
   if (denoKvParts(key).length === 0) return null;
   const stored = decodeStoredValue(fromLatin1(value));
@@ -131,7 +131,7 @@ export function denoKvText(
 }
 
 /** The beginning of a value in one line. */
-export function preview(entry: Pick<Entry, "key" | "value">): string {
+export function preview(entry: Pick<ShownEntry, "key" | "value">): string {
   const text = denoKvText(entry)?.replace(/\n */g, " ");
   return text
     ? shortened(text, PREVIEW_CHARACTERS_MAX)
@@ -155,9 +155,8 @@ export function quoted(words: readonly string[]): string {
 
 /**
  * Formats a `dkv` command. An option that is false is left out, and an option that is true has no
- * value. An array repeats its option. The option `database` may name a shard, and is printed as its
- * database. Pass it even for `default`, because the user who runs the command may have another
- * default database.
+ * value. An array repeats its option. Pass the option `database` even for `default`, because the
+ * user who runs the command may have another default database.
  */
 export function commandText(
   name: string,
@@ -166,10 +165,9 @@ export function commandText(
 ): string {
   const flags = Object.entries(options).flatMap(([name, given]) => {
     if (typeof given === "boolean") return given ? `--${name}` : [];
-    return [given].flat().flatMap((text) => {
-      const value = name === "database" ? databaseOf(text) : text;
-      return /^[^-]/.test(value) ? [`--${name}`, value] : `--${name}=${value}`;
-    });
+    return [given].flat().flatMap((value) =>
+      /^[^-]/.test(value) ? [`--${name}`, value] : `--${name}=${value}`
+    );
   });
   const isAmbiguous = operands.some((operand) => operand.startsWith("-"));
   const words = isAmbiguous ? [flags, "--", operands] : [operands, flags];
@@ -192,8 +190,4 @@ export function indexCommand(
     where: where.map(conditionText),
     ...options,
   });
-}
-
-export function databaseOf(shard: string): string {
-  return shard.split("#")[0]!;
 }

@@ -6,40 +6,30 @@
  */
 
 import { type ComponentChildren, h, type VNode } from "preact";
-import { useState } from "preact/hooks";
+import { useMemo, useState } from "preact/hooks";
+import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
 import { counted, formatCount } from "../../base/text.ts";
+import {
+  type Diff,
+  type Difference,
+  History,
+  type Moment,
+  type RevertResult,
+  type Version,
+} from "../../client/history.ts";
 import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import { folderRange } from "../../proto/formats/folder.ts";
-import {
-  beginningAt,
-  type RevertCalls,
-  Reverter,
-  type RevertProgress,
-} from "../../proto/formats/revert.ts";
-import {
-  type Difference,
-  type DiffResponse,
-  HISTORY_METHODS,
-  KEY_VALUE_METHODS,
-  type Range,
-} from "../../proto/generated/console_data.ts";
 import { type Action, actionButton } from "./action.ts";
 import {
   type Bytes,
-  call,
-  callAcross,
-  callShards,
-  hasOneRevision,
-  inTurn,
   keyRange,
-  shardsOf,
-  stream,
-  type Successor,
-  successorsWith,
+  keysIn,
+  node,
+  type Range,
+  toShown,
 } from "./api.ts";
 import {
   commandText,
-  databaseOf,
   keyField,
   keyText,
   keyView,
@@ -63,16 +53,15 @@ import {
   quietButton,
   tags,
   useAttempt,
-  useCall,
   useLoad,
   when,
 } from "./view.ts";
 
 const { a, button, code, details, div, li, section, span, summary, ul } = tags;
-const { Diff, LastChange, Locate, Revert, Versions } = HISTORY_METHODS;
-const { List } = KEY_VALUE_METHODS;
 
 const PAGE_KEYS = 100;
+/** A page of versions also ends at this size of its values. */
+const PAGE_BYTES = 1024 * 1024;
 const REFUSED_KEYS_SHOWN = 10;
 
 /** The keys and moments that the URL selects. Times are in Unix milliseconds. */
@@ -81,9 +70,7 @@ interface Selection {
   readonly key: Bytes | undefined;
   readonly prefix: Bytes;
   readonly range: Range;
-  readonly shards: readonly string[];
-  /** True if a moment can be named by a revision, which needs keys that no split can separate. */
-  readonly isInOneShard: boolean;
+  readonly database: string;
   readonly atMs: number;
   /** The revision of the first state; 0 if `atMs` selects that state instead. */
   readonly revision: number;
@@ -93,66 +80,69 @@ interface Selection {
 
 /** A selection whose two moments have been resolved to revisions. */
 interface Span extends Selection {
-  /** For each shard, its revisions at both moments. */
-  readonly revisions: readonly {
-    database: string;
-    fromRevision: number;
-    toRevision: number;
-  }[];
+  readonly diff: Diff;
   /** The time of the second state. Unlike in a selection, it is never 0. */
   readonly untilMs: number;
 }
 
-export function History(
-  { parameters, database }: PageProps,
+export function HistoryPage(
+  { parameters, database: { name: database } }: PageProps,
 ): ComponentChildren {
   const { key, prefix = "", view } = parameters;
   const range = key === undefined ? folderRange(prefix) : keyRange(key);
-  const shards = shardsOf(database, range);
   const bounds = useLoad(async (signal): Promise<Ends> => {
-    const all = await callShards(Locate, { timeMs: 0 }, { shards, signal });
-    return [Math.max(...all.map((shard) => shard.oldestMs)), all[0]!.nowMs];
+    const history = await historyIn(database);
+    const { oldestMs, nowMs } = await history.bounds({
+      ...keysIn(range),
+      signal,
+    });
+    return [oldestMs, nowMs];
   }, [range]);
   const [, nowMs = 0] = bounds.data ?? [];
   const hasMoment = !!(parameters["at"] ?? parameters["revision"]);
-  const isInOneShard = hasOneRevision(database, range);
   const selection: Selection = {
-    ...{ key, prefix, range, shards, isInOneShard },
+    ...{ key, prefix, range, database },
     atMs: Number(parameters["at"]) || nowMs,
-    revision: isInOneShard && Number(parameters["revision"]) || 0,
+    revision: Number(parameters["revision"]) || 0,
     untilMs: Number(parameters["until"]) || 0,
   };
   const loaded = useLoad(async (signal) => {
     if (bounds.data === undefined) return;
-    const span = await spanOf(selection, signal);
+
     // If the URL names no moment, the page shows the last change.
-    return !hasMoment && await stepBack(span, { signal }) ? undefined : span;
+    if (!hasMoment && await stepBack(selection, { signal })) return;
+    return await resolve(selection, signal);
   }, [selection, nowMs, hasMoment]);
   const View = view === "state" ? State : Changes;
   const main = bounds.data && when(loaded, (span) => span && h(View, { span }));
   const versions = key !== undefined &&
-    h(KeyVersions, { key, selected: key, shard: shards[0]! });
+    h(KeyVersions, { key, selected: key, database });
   return [
     controls(selection, { bounds, span: loaded.data }),
     versions ? columns(versions, main) : main,
   ];
 }
 
-async function spanOf(
+async function historyIn(database: string): Promise<History> {
+  return new History(await node.client(database));
+}
+
+function firstMoment({ revision, atMs }: Selection): Moment {
+  return revision || new Date(atMs);
+}
+
+async function resolve(
   selection: Selection,
   signal: AbortSignal,
 ): Promise<Span> {
-  const { shards, atMs, revision, untilMs } = selection;
-  const locate = (timeMs: number) =>
-    callShards(Locate, { timeMs }, { shards, signal });
-  const from = await locate(revision ? 0 : atMs);
-  const to = await locate(untilMs);
-  const revisions = shards.map((database, at) => ({
-    database,
-    fromRevision: revision || from[at]!.revision,
-    toRevision: to[at]!.revision,
-  }));
-  return { ...selection, revisions, untilMs: untilMs || to[0]!.nowMs };
+  const { database, range, untilMs } = selection;
+  const diff = await (await historyIn(database)).diff({
+    ...keysIn(range),
+    since: firstMoment(selection),
+    until: untilMs ? new Date(untilMs) : undefined,
+    signal,
+  });
+  return { ...selection, diff, untilMs: untilMs || diff.madeAtMs };
 }
 
 function fromText({ revision, atMs }: Span): string {
@@ -163,23 +153,20 @@ function fromText({ revision, atMs }: Span): string {
  * Moves the first moment to just before the previous change of the keys. False if there is none.
  */
 async function stepBack(
-  { range, isInOneShard, revisions }: Span,
+  selection: Selection,
   options: { signal?: AbortSignal } = {},
 ): Promise<boolean> {
-  const changes = (await Promise.all(
-    revisions.map(({ database, fromRevision: revision }) =>
-      callAcross(LastChange, { range, revision }, {
-        ...options,
-        shards: [database],
-        range,
-      })
-    ),
-  )).flat();
-  const { revision, timeMs } = changes.sort((a, b) => b.timeMs - a.timeMs)[0]!;
-  if ((isInOneShard ? revision : timeMs) === 0) return false;
+  const history = await historyIn(selection.database);
+  const last = await history.lastChange({
+    ...keysIn(selection.range),
+    ...options,
+    until: firstMoment(selection),
+  });
+  const { revision, timeMs } = last ?? {};
+  if (!revision && !timeMs) return false;
   location.replace(hrefWith({
     at: timeMs ? String(timeMs - 1) : undefined,
-    revision: isInOneShard ? String(revision - 1) : undefined,
+    revision: revision ? String(revision - 1) : undefined,
   }));
   return true;
 }
@@ -224,43 +211,30 @@ function viewSwitch(current: "state" | undefined): VNode {
   return div({ class: "switch" }, links);
 }
 
-interface Paging {
-  readonly span: Span;
-  readonly signal: AbortSignal;
-}
-
-/** Yields all pages of the differences in all shards. */
-async function* diffPages(
-  { span, signal, countOnly = false }: Paging & { countOnly?: boolean },
-): AsyncGenerator<DiffResponse> {
-  for (const { database, ...revisions } of span.revisions) {
-    let { start } = span.range;
-    do {
-      const range = { ...span.range, start };
-      const request = { ...revisions, range, countOnly };
-      const page = await call(Diff, request, { database, signal });
-      yield page;
-      start = page.next;
-    } while (start !== "");
+/** The first items, at most `limit`. */
+async function take<Item>(
+  items: AsyncIterable<Item>,
+  limit: number,
+): Promise<Item[]> {
+  const taken: Item[] = [];
+  for await (const item of items) {
+    if (taken.push(item) === limit) break;
   }
+  return taken;
 }
 
 function Changes({ span }: { span: Span }): VNode {
   const [limit, setLimit] = useState(PAGE_KEYS);
-  const inputs = [span.range, span.revisions];
-  const list = useLoad(async (signal) => {
-    const all: Difference[] = [];
-    for await (const page of diffPages({ span, signal })) {
-      if (all.push(...page.differences) >= limit) break;
-    }
-    return all;
-  }, [...inputs, limit]);
-  const { data: counts, error } = useLoad(
-    (signal) => countChanges(span, signal),
-    inputs,
-  );
+  const { diff } = span;
+  const list = useLoad((signal) => take(diff.list({ signal }), limit), [
+    span,
+    limit,
+  ]);
+  const { data: counts, error } = useLoad((signal) => diff.count({ signal }), [
+    span,
+  ]);
   const total = counts ? counts.created + counts.changed + counts.deleted : 0;
-  if (span.revisions.some((shard) => shard.fromRevision > shard.toRevision)) {
+  if (diff.isBackward) {
     return card("Changes", null, empty("From must not be later than Until."));
   }
   const tools = [
@@ -278,8 +252,8 @@ function Changes({ span }: { span: Span }): VNode {
     return [
       span.key === undefined && note(sums.join(", ")),
       all.map((difference, at) => {
-        const { key } = (difference.from ?? difference.to)!;
-        return h(DifferenceRow, { ...difference, key, isOpen: at === 0 });
+        const key = toLatin1(difference.keyBytes);
+        return h(DifferenceRow, { difference, key, isOpen: at === 0 });
       }),
       total > all.length &&
       quietButton("Show more", () => setLimit(all.length + PAGE_KEYS)),
@@ -287,24 +261,19 @@ function Changes({ span }: { span: Span }): VNode {
   });
 }
 
-async function countChanges(span: Span, signal: AbortSignal) {
-  const sums = { created: 0, changed: 0, deleted: 0 };
-  for await (const page of diffPages({ span, signal, countOnly: true })) {
-    sums.created += page.created;
-    sums.changed += page.changed;
-    sums.deleted += page.deleted;
-  }
-  return sums;
-}
+const TONES = { created: "good", changed: "warn", deleted: "bad" } as const;
 
 function DifferenceRow(
-  { from, to, mayRevert, isOpen }: Difference & { isOpen: boolean },
+  { difference, isOpen }: { difference: Difference; isOpen: boolean },
 ): VNode {
   const [open, setOpen] = useState(isOpen);
+  const { type, mayRevert } = difference;
+  const { from, to } = useMemo(() => ({
+    from: difference.from && toShown(difference.from),
+    to: difference.to && toShown(difference.to),
+  }), [difference]);
   const entry = (to ?? from)!;
-  const kind = from && to
-    ? badge("changed", "warn")
-    : badge(to ? "created" : "deleted", to ? "good" : "bad");
+  const kind = badge(type, TONES[type]);
   const text = mayRevert
     ? preview(entry)
     : "can't be reverted: it has a lease or an ended TTL, or is too large";
@@ -329,14 +298,14 @@ function endText(lease: bigint): string {
 }
 
 function revertAction(span: Span): Action {
-  const { key, prefix, shards, atMs, revision, untilMs } = span;
+  const { key, prefix, database, atMs, revision, untilMs } = span;
   const operands = key === undefined ? [] : [keyWord(key)];
   const options = {
     prefix: key === undefined && keyWord(prefix),
     revision: revision > 0 && String(revision),
     at: revision === 0 && new Date(atMs).toJSON(),
     until: new Date(untilMs).toJSON(),
-    database: shards[0]!,
+    database,
   };
   return {
     title: `Revert to ${fromText(span)}`,
@@ -346,7 +315,9 @@ function revertAction(span: Span): Action {
     ...span.range.start === "" && { confirmation: "all" },
     command: () => commandText("revert", operands, options),
     run: (_, { signal, report }) =>
-      revert({ span, signal }, report).then(outcomeView),
+      span.diff.revert({ signal, onProgress: inWords(report) }).then(
+        outcomeView,
+      ),
   };
 }
 
@@ -354,84 +325,26 @@ function RevertPreview({ span }: { span: Span }): ComponentChildren {
   const [progress, report] = useState("");
   const { data, error } = useLoad(
     (signal) =>
-      revert({ span, signal, dryRun: true }, report)
+      span.diff.revert({ signal, dryRun: true, onProgress: inWords(report) })
         .then((outcome) => outcomeText(outcome, "will be reverted")),
     [],
   );
   const text = error?.message ?? data ?? `counting… ${progress}`;
-  const { key, prefix, shards } = span;
+  const { key, prefix, database } = span;
   const folder = prefix
     ? `the keys that start with ${keyText(prefix)}`
     : "all keys";
   const keys = key === undefined ? folder : keyText(key);
-  const untouched = key === undefined ? " Queues stay as they are." : "";
-  return `For ${keys} in ${databaseOf(shards[0]!)}: ${text}${
-    data ? untouched : ""
-  }`;
+  return `For ${keys} in ${database}: ${text}`;
 }
 
-/** Reverts the changes in all shards, or with `dryRun` only counts them. */
-async function revert(
-  { span, signal, ...fields }: Paging & { dryRun?: true },
-  report: (progress: string) => void,
-): Promise<Reverter> {
-  const reverter = new Reverter((reverted) =>
-    report(`${counted(reverted, "key")} so far`)
-  );
-  const { range } = span;
-  const revertIn = async (shard: Shard, progress: RevertProgress) => {
-    try {
-      await reverter.revertShard(
-        progress,
-        revertCalls(shard, { span, signal, ...fields }),
-      );
-    } catch (error) {
-      const successors = await successorsWith(error, {
-        shard: shard.database,
-        range,
-      });
-      // Both successors have the history of the shard up to its split, so the revisions still hold.
-      for (const successor of successors) {
-        await revertIn({ ...shard, ...successor }, structuredClone(progress));
-      }
-    }
-  };
-  for (const shard of span.revisions) {
-    await revertIn({ ...shard, owns: () => true }, beginningAt(range.start));
-  }
-  return reverter;
-}
-
-/** A shard, with its revisions at both moments of a span. */
-type Shard = Successor & Span["revisions"][number];
-
-function revertCalls(
-  { database, owns, ...revisions }: Shard,
-  { span, signal, ...fields }: Paging & { dryRun?: true },
-): RevertCalls {
-  const options = { database, signal };
-  const from = (start: Bytes) => ({
-    ...revisions,
-    range: { ...span.range, start },
-  });
-  return {
-    owns,
-    revertPage: (start) => call(Revert, { ...from(start), ...fields }, options),
-    revertKeys: (keys) =>
-      inTurn(() =>
-        call(Revert, { ...from(span.range.start), ...fields, keys }, options)
-      ),
-    async diffPage(start) {
-      const { differences, next } = await call(Diff, from(start), options);
-      const keys = differences.map(({ from, to }) => (from ?? to)!.key);
-      return { keys, next };
-    },
-  };
+function inWords(report: (progress: string) => void) {
+  return (reverted: number) => report(`${counted(reverted, "key")} so far`);
 }
 
 /** The numbers of a revert in words. `verb` completes the first sentence. */
 function outcomeText(
-  { reverted, conflicts, skipped, refused }: Reverter,
+  { reverted, conflicts, skipped, refused, leftOut }: RevertResult,
   verb: string,
 ): string {
   return [
@@ -439,32 +352,33 @@ function outcomeText(
     conflicts > 0 && `${conflicts} left alone because of later changes.`,
     skipped > 0 &&
     `${skipped} left alone because of a lease, a TTL or their size.`,
-    refused.size > 0 && `${refused.size} left alone because of an index:`,
+    ...leftOut.map(({ description }) => `A revert leaves out ${description}.`),
+    refused.length > 0 && `${refused.length} left alone because of an index:`,
   ].filter(Boolean).join(" ");
 }
 
 /** What a revert has done, with the first keys that an index has refused. */
-function outcomeView(reverter: Reverter): ComponentChildren {
-  const items = [...reverter.refused].slice(0, REFUSED_KEYS_SHOWN)
-    .map(([key, { message }]) => li(null, keyView(key), `: ${message}`));
+function outcomeView(result: RevertResult): ComponentChildren {
+  const items = result.refused.slice(0, REFUSED_KEYS_SHOWN)
+    .map(({ keyBytes, error }) =>
+      li(null, keyView(toLatin1(keyBytes)), `: ${error.message}`)
+    );
   return [
-    outcomeText(reverter, "reverted"),
+    outcomeText(result, "reverted"),
     items.length > 0 && ul(null, items),
   ];
 }
 
 function State({ span }: { span: Span }): VNode {
   const [limit, setLimit] = useState(PAGE_KEYS);
-  const loaded = useLoad(async (signal) => {
-    const { range, revisions } = span;
-    const query = { range, limit: limit + 1, keysOnly: span.key === undefined };
-    const lists = revisions.map(({ database, fromRevision: revision }) => {
-      const pages = stream(List, { ...query, revision }, { database, signal });
-      return Array.fromAsync(pages, (page) => page.entries);
-    });
-    const entries = (await Promise.all(lists)).flat(2);
-    return entries.sort((a, b) => a.key < b.key ? -1 : 1);
-  }, [span.range, span.revisions, limit]);
+  const loaded = useLoad((signal) => {
+    const query = {
+      limit: limit + 1,
+      keysOnly: span.key === undefined,
+      signal,
+    };
+    return Array.fromAsync(span.diff.entriesBefore(query), toShown);
+  }, [span, limit]);
   const title = `As it was at ${fromText(span)}`;
   return cardOf({ title, tools: viewSwitch("state") }, loaded, (all) => {
     if (span.key !== undefined) {
@@ -484,22 +398,39 @@ function State({ span }: { span: Span }): VNode {
   });
 }
 
+/** One page of versions, each with the beginning of its value; null for a delete. */
+async function versionPage(all: AsyncIterable<Version>) {
+  const versions = [];
+  let bytes = 0;
+  for await (const { entry, ...time } of all) {
+    if (versions.length === PAGE_KEYS || bytes > PAGE_BYTES) {
+      return { versions, more: true };
+    }
+    versions.push({ ...time, text: entry && preview(toShown(entry)) });
+    bytes += entry?.value.length ?? 0;
+  }
+  return { versions, more: false };
+}
+
 function KeyVersions(
-  { selected: key, shard: database }: { selected: Bytes; shard: string },
+  { selected: key, database }: { selected: Bytes; database: string },
 ): VNode {
   const [revision, showFrom] = useState(0);
-  const loaded = useCall(Versions, { key, revision }, { database });
+  const loaded = useLoad(async (signal) => {
+    const history = await historyIn(database);
+    return versionPage(history.versions(fromLatin1(key), { revision, signal }));
+  }, [key, revision]);
   const tools = a(
     { class: "button", href: href("keys", { key }) },
     "Current value",
   );
   return cardOf({ title: "Versions", tools }, loaded, ({ versions, more }) => {
-    const rows = versions.map(({ revision, timeMs, entry }) => {
+    const rows = versions.map(({ revision, timeMs, text }) => {
       const at = timeMs ? String(timeMs) : undefined;
       return [
         a({ href: hrefWith({ revision: String(revision), at }) }, revision),
         timeMs ? timeText(timeMs) : "earlier",
-        entry ? code(null, preview(entry)) : badge("deleted", "bad"),
+        text === null ? badge("deleted", "bad") : code(null, text),
       ];
     });
     const none = "The history has no such key.";

@@ -7,37 +7,25 @@
 
 import { type ComponentChildren, h } from "preact";
 import { hasCode } from "../../base/errors.ts";
-import { prefixEnd } from "../../base/latin1.ts";
-import type { ClientMethod } from "../../base/protobuf.ts";
+import { fromLatin1 } from "../../base/latin1.ts";
 import { formatCount } from "../../base/text.ts";
+import type { DatabaseInfo } from "../../client/databases.ts";
+import type { IndexInfo } from "../../client/indexes.ts";
 import {
   optionTexts,
   stateText,
   typedCondition,
   typedFields,
 } from "../../proto/formats/index_text.ts";
-import { combineIndexLists } from "../../client/index_totals.ts";
 import {
   EVERY_TENANT,
   isDeclaration,
   shownPath,
 } from "../../proto/formats/tenant.ts";
-import type { Database } from "../../proto/generated/console.ts";
-import {
-  type Index,
-  INDEXES_METHODS,
-  type IndexInfo,
-} from "../../proto/generated/console_data.ts";
 import { type Action, actionButton, type Answers } from "./action.ts";
-import {
-  type Bytes,
-  call,
-  callAcross,
-  callOwner,
-  inTurn,
-  shardsOf,
-} from "./api.ts";
+import { type Bytes, node } from "./api.ts";
 import { bytesOf, indexCommand, keyText, keyView, lineOf } from "./display.ts";
+import { fromDefinition, type Index, toDefinition } from "./index_form.ts";
 import { currentPlace, href, selectionHref } from "./location.ts";
 import type { QueryProps } from "./query.ts";
 import {
@@ -51,7 +39,6 @@ import {
 } from "./view.ts";
 
 const { a, code, div, p } = tags;
-const { CreateIndexes, DropIndex, ListIndexes } = INDEXES_METHODS;
 
 /** The list shows at most this many indexes. A longer prefix leads to the others. */
 const SHOWN_INDEXES_MAX = 100;
@@ -60,10 +47,7 @@ const TONES = { ready: "good", building: "warn", failed: "bad" } as const;
 
 export type IndexesProps = PageProps & { readonly prefix: Bytes };
 
-/** The shards that may have an index whose prefix begins with `prefix`. */
-function shardsWith(database: Database, prefix: Bytes): string[] {
-  return shardsOf(database, { start: prefix, end: prefixEnd(prefix) });
-}
+export type ListedIndex = IndexInfo & { readonly index: Index };
 
 /** Identifies an index in the URL. */
 function idOf(index: Index): Bytes {
@@ -82,34 +66,26 @@ function queryHref(index?: Bytes): string {
 async function listIndexes(
   { database, prefix, isStale: allowStale }: IndexesProps,
   signal: AbortSignal,
-): Promise<IndexInfo[]> {
-  const lists = shardsWith(database, prefix).map(async (database) => {
-    const found: IndexInfo[] = [];
-    let cursor = "";
-    do {
-      const request = { prefix, cursor, allowStale };
-      const page = await inTurn(() =>
-        call(ListIndexes, request, { database, signal })
-      );
-      found.push(...page.indexes);
-      ({ cursor } = page);
-    } while (cursor !== "" && found.length <= SHOWN_INDEXES_MAX);
-    return found;
-  });
-  // A shard refuses the list if it has no index that the user may read.
+): Promise<ListedIndex[]> {
+  const { indexes } = await node.client(database.name);
+  // The list is refused if it has no index that the user may read.
   const none = (error: unknown) =>
     hasCode(error, "PERMISSION_DENIED") ? [] : Promise.reject(error);
-  const all = await Promise.all(lists.map((list) => list.catch(none)));
-  return combineIndexLists(all, idOf).sort((a, b) =>
-    idOf(a.index) < idOf(b.index) ? -1 : 1
-  );
+  const all = await indexes.list({
+    prefix: fromLatin1(prefix),
+    allowStale,
+    signal,
+  }).catch(none);
+  return all.map((info) => ({ ...info, index: fromDefinition(info) })).sort((
+    a,
+    b,
+  ) => idOf(a.index) < idOf(b.index) ? -1 : 1);
 }
 
 export function Indexes(props: IndexesProps): ComponentChildren {
   const { database, prefix, isStale, parameters } = props;
   const load = (signal: AbortSignal) => listIndexes(props, signal);
   const loaded = useLoad(load, [prefix, isStale], POLL);
-  const shardOf = (index: Index) => shardsWith(database, index.prefix)[0]!;
   const tools = actionButton("New index", createAction(database, prefix), "");
   const list = cardOf({ title: "Indexes", tools }, loaded, (all) => {
     const shown = all.slice(0, SHOWN_INDEXES_MAX);
@@ -131,13 +107,11 @@ export function Indexes(props: IndexesProps): ComponentChildren {
   const key = parameters["index"];
   const { index } = loaded.data?.find(({ index }) => idOf(index) === key) ?? {};
   if (key === undefined || loaded.data === undefined) return [list];
-  const query = index
-    ? h(LoadedQuery, { ...props, key, index, shard: shardOf(index) })
-    : p(
-      { class: "state" },
-      "The selected index isn't in the list. ",
-      a({ href: queryHref() }, "Close the query"),
-    );
+  const query = index ? h(LoadedQuery, { ...props, key, index }) : p(
+    { class: "state" },
+    "The selected index isn't in the list. ",
+    a({ href: queryHref() }, "Close the query"),
+  );
   return [list, div({ class: "wide" }, query)];
 }
 
@@ -146,7 +120,7 @@ function LoadedQuery(props: QueryProps): ComponentChildren {
   return when(module, ({ QueryCard }) => h(QueryCard, props));
 }
 
-function rowOf(info: IndexInfo, database: Database): ComponentChildren[] {
+function rowOf(info: ListedIndex, database: DatabaseInfo): ComponentChildren[] {
   const { index, state, entries, isInherited } = info;
   const isDeclared = isDeclaration(index.prefix);
   const hasQuery = state === "ready" && !isDeclared;
@@ -166,7 +140,7 @@ function rowOf(info: IndexInfo, database: Database): ComponentChildren[] {
   ];
 }
 
-function createAction(database: Database, prefix: Bytes): Action {
+function createAction(database: DatabaseInfo, prefix: Bytes): Action {
   const shown = lineOf(prefix);
   const conditionsOf = (answer: Answers) =>
     answer("Conditions").split("\n").filter((line) => line.trim()).map(
@@ -206,13 +180,8 @@ function createAction(database: Database, prefix: Bytes): Action {
         throw new Error("Write each condition as FIELD=VALUE.");
       }
       const index = indexOf(answer);
-      const changes = change(CreateIndexes, { indexes: [index] }, {
-        database,
-        index,
-      });
-      for (const { indexes: [info] } of (await Promise.all(changes)).flat()) {
-        if (info?.error) throw new Error(info.error.message);
-      }
+      const { indexes } = await node.client(database.name);
+      await indexes.create(toDefinition(index), { wait: false });
       // The list has only the indexes of the open prefix.
       if (index.prefix.startsWith(prefix)) return;
       location.assign(
@@ -225,7 +194,7 @@ function createAction(database: Database, prefix: Bytes): Action {
   };
 }
 
-function dropAction(index: Index, database: Database): Action {
+function dropAction(index: Index, database: DatabaseInfo): Action {
   const keys = index.prefix === ""
     ? "all keys"
     : keyText(shownPath(index.prefix));
@@ -239,30 +208,8 @@ function dropAction(index: Index, database: Database): Action {
     confirmation: index.name,
     command: () => indexCommand("drop", index, { database: database.name }),
     async run() {
-      // After an interrupted call, only some shards have a declaration.
-      const ignoreMissing = (error: unknown) => {
-        if (
-          !isDeclaration(index.prefix) || !hasCode(error, "INDEX_NOT_FOUND")
-        ) throw error;
-      };
-      const changes = change(DropIndex, { index }, { database, index });
-      await Promise.all(changes.map((done) => done.catch(ignoreMissing)));
+      const { indexes } = await node.client(database.name);
+      await indexes.drop(toDefinition(index));
     },
   };
-}
-
-/** Makes a call in the shard of an index, or for a declaration, in every shard. */
-function change<Request extends object, Response>(
-  method: ClientMethod<Request, Response>,
-  request: NoInfer<Request>,
-  { database, index: { prefix } }: { database: Database; index: Index },
-): Promise<Response | Response[]>[] {
-  if (!isDeclaration(prefix)) {
-    const owner = { database: shardsWith(database, prefix)[0]!, key: prefix };
-    return [callOwner(method, request, owner)];
-  }
-  const range = { start: "", end: "" };
-  return shardsOf(database, range).map((shard) =>
-    callAcross(method, request, { shards: [shard], range })
-  );
 }

@@ -8,37 +8,27 @@
 import { type ComponentChildren, h, type VNode } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { hasCode } from "../../base/errors.ts";
-import { prefixEnd } from "../../base/latin1.ts";
+import { fromLatin1, prefixEnd, toLatin1 } from "../../base/latin1.ts";
 import { counted, formatCount } from "../../base/text.ts";
-import {
-  denoKvParts,
-  folderRange,
-  joinFolders,
-} from "../../proto/formats/folder.ts";
-import { type Database, USERS_METHODS } from "../../proto/generated/console.ts";
-import {
-  type Entry,
-  KEY_VALUE_METHODS,
-  type Range,
-  type TreeNode,
-} from "../../proto/generated/console_data.ts";
+import { Admin, type TreeNode } from "../../client/admin.ts";
+import type { Client, Entry, ListOptions } from "../../client/client.ts";
+import type { DatabaseInfo } from "../../client/databases.ts";
+import { LowLevel, type Transaction } from "../../client/low_level.ts";
+import { Users } from "../../client/users.ts";
+import { denoKvParts, folderRange } from "../../proto/formats/folder.ts";
 import { type Action, actionButton, type Question } from "./action.ts";
 import {
   type Bytes,
-  call,
-  callAcross,
-  hasOneRevision,
-  inTurn,
   keyRange,
+  keysIn,
+  node,
   session,
-  type ShardOptions,
-  shardsOf,
-  writeIf,
+  type ShownEntry,
+  toShown,
 } from "./api.ts";
 import {
   bytesOf,
   commandText,
-  databaseOf,
   expiryText,
   keyField,
   keyOf,
@@ -73,7 +63,9 @@ import {
 } from "./view.ts";
 
 const { a, button, code, dd, div, dl, dt, li, p, section, span, ul } = tags;
-const { Browse, Count, Delete, Get, List } = KEY_VALUE_METHODS;
+
+/** A key or folder in the tree. */
+type Item = Omit<TreeNode, "key"> & { readonly key: Bytes };
 
 interface Query {
   readonly prefix: Bytes;
@@ -82,7 +74,6 @@ interface Query {
   readonly start?: Bytes;
 }
 
-const PAGE_NODES = 200;
 /** The table of a folder shows only the size of a larger value, and doesn't download it. */
 const TABLE_VALUE_BYTES_MAX = 512 * 1024;
 /**
@@ -92,7 +83,7 @@ const TABLE_VALUE_BYTES_MAX = 512 * 1024;
 const POLL = { everyMs: 2000 };
 const SEARCH_POLL = { everyMs: 20_000 };
 
-function idOf({ isFolder, key }: TreeNode): string {
+function idOf({ isFolder, key }: Item): string {
   return `${isFolder}${key}`;
 }
 
@@ -101,29 +92,29 @@ async function browse(
   { database, isStale }: Pick<PageProps, "database" | "isStale">,
   query: Query,
   signal: AbortSignal,
-): Promise<{ nodes: TreeNode[]; next: Bytes }> {
-  const pages = await Promise.all(
-    shardsOf(database, folderRange(query.prefix)).map(async (database) => {
-      let page = { nodes: [] as readonly TreeNode[], next: query.start ?? "" };
-      do {
-        const request = { ...query, start: page.next, allowStale: isStale };
-        page = await inTurn(() => call(Browse, request, { database, signal }));
-      } while (page.nodes.length === 0 && page.next !== "");
-      return page;
-    }),
-  );
-  // Merge the folders that several shards have listed. A folder without a `/`, such as `sess:`, has
-  // keys in every shard.
-  const parts = Map.groupBy(pages.flatMap(({ nodes }) => nodes), idOf);
-  const nodes = Array.from(parts.values(), (all) => all.reduce(joinFolders))
-    .sort((a, b) => a.key < b.key ? -1 : 1);
-  // The merged page ends where the first of the shards' pages ends, or after `PAGE_NODES` nodes.
-  // Beyond that point, the keys of some shard may be missing.
-  const [next = ""] = [
-    ...pages.map(({ next }) => next),
-    nodes[PAGE_NODES]?.key ?? "",
-  ].filter(Boolean).sort();
-  return { nodes: nodes.filter(({ key }) => next === "" || key < next), next };
+): Promise<{ nodes: Item[]; next: Bytes }> {
+  const { prefix, search = "", start = "" } = query;
+  const pages = new Admin(await node.client(database.name)).browse({
+    prefix: fromLatin1(prefix),
+    search: fromLatin1(search),
+    start: fromLatin1(start),
+    allowStale: isStale,
+    signal,
+  });
+  const { nodes = [], next } = (await pages.next()).value ?? {};
+  return {
+    nodes: nodes.map((item) => ({ ...item, key: toLatin1(item.key) })),
+    next: next ? toLatin1(next) : "",
+  };
+}
+
+/** Unlike `get`, a list has only one attempt, and can leave out the value. */
+async function readEntry(
+  kv: Client,
+  { key, ...options }: ListOptions & { key: Bytes },
+): Promise<Entry | null> {
+  const entries = kv.list({ ...keysIn(keyRange(key)), ...options });
+  return (await entries.next()).value ?? null;
 }
 
 /**
@@ -131,22 +122,23 @@ async function browse(
  * the user may not browse the whole database.
  */
 async function permitted(
-  { name }: Database,
+  { name }: DatabaseInfo,
   signal: AbortSignal,
-): Promise<TreeNode[]> {
-  const { user } = session;
-  const { roles } = await call(USERS_METHODS.ListUsers, { user }, { signal });
+): Promise<Item[]> {
+  const users = new Users(await node.client(name), { signal });
+  const { roles } = await users.list(session.user);
   const ranges = roles.flatMap(({ permissions }) => permissions)
     .filter(({ access, database }) =>
       access !== "write" && (database || "default") === name
     );
-  const nodes = ranges.flatMap(({ range: { start: key, end } }) => {
+  const nodes = ranges.flatMap((range) => {
+    const [key, end] = [toLatin1(range.start), toLatin1(range.end)];
     const isFolder = end === prefixEnd(key);
     return isFolder || end === `${key}\0`
       ? { key, isFolder, keys: 0, bytes: 0, isEstimate: false, lease: 0n }
       : [];
   });
-  return [...new Map(nodes.map((node) => [node.key, node])).values()];
+  return [...new Map(nodes.map((item) => [item.key, item])).values()];
 }
 
 export function Keys(props: PageProps): ComponentChildren {
@@ -220,7 +212,7 @@ function Level(props: LevelProps): ComponentChildren {
   }
   const parent = isTop ? "" : prefix;
   return [
-    nodes.map((node) => h(Branch, { ...props, key: idOf(node), node, parent })),
+    nodes.map((item) => h(Branch, { ...props, key: idOf(item), item, parent })),
     next !== "" &&
     (extended === id
       ? h(Level, { ...props, start: next })
@@ -229,34 +221,34 @@ function Level(props: LevelProps): ComponentChildren {
 }
 
 function Branch(
-  { node, parent, ...props }: LevelProps & { node: TreeNode; parent: Bytes },
+  { item, parent, ...props }: LevelProps & { item: Item; parent: Bytes },
 ): VNode {
   const { key, folder } = props.parameters;
   const selected = key ?? folder ?? "";
-  const hasSelection = node.isFolder && selected.startsWith(node.key);
+  const hasSelection = item.isFolder && selected.startsWith(item.key);
   const [isOpen, setOpen] = useState(hasSelection);
   // A row of the table can select something within a closed folder.
   useEffect(() => setOpen((isOpen) => isOpen || hasSelection), [selected]);
-  const name = keyText(node.key, parent) || "(this prefix)";
-  const expiry = expiryText(node.lease);
-  const kind = node.isFolder ? "folder" : "key";
-  const count = node.isFolder && node.keys > 0 && counted(node.keys, "key");
-  const size = `${node.isEstimate ? "~" : ""}${sizeText(node.bytes)}`;
-  const isCurrent = node.key === props.parameters[kind];
+  const name = keyText(item.key, parent) || "(this prefix)";
+  const expiry = expiryText(item.lease);
+  const kind = item.isFolder ? "folder" : "key";
+  const count = item.isFolder && item.keys > 0 && counted(item.keys, "key");
+  const size = `${item.isEstimate ? "~" : ""}${sizeText(item.bytes)}`;
+  const isCurrent = item.key === props.parameters[kind];
   const onClick = () => setOpen(!isOpen || !isCurrent);
   const row = a(
     {
-      href: selectionHref(kind, node.key),
+      href: selectionHref(kind, item.key),
       "aria-current": isCurrent,
       ref: isCurrent ? reveal : null,
-      ...node.isFolder && { "aria-expanded": isOpen, onClick },
+      ...item.isFolder && { "aria-expanded": isOpen, onClick },
     },
     code(null, name),
     expiry && badge(expiry),
     span({ class: "note count" }, count),
-    span({ class: "note size" }, node.keys > 0 && size),
+    span({ class: "note size" }, item.keys > 0 && size),
   );
-  const below = { ...props, prefix: node.key, start: "", isTop: false };
+  const below = { ...props, prefix: item.key, start: "", isTop: false };
   return li(null, row, isOpen && ul(null, h(Level, below)));
 }
 
@@ -272,33 +264,33 @@ function reveal(row: HTMLElement | null): void {
 function useEntry(
   key: Bytes,
   { database, allowStale }: { database: string; allowStale: boolean },
-): Loaded<Entry | null> {
-  const last = useRef<Entry | null>(null);
+): Loaded<ShownEntry | null> {
+  const last = useRef<ShownEntry | null>(null);
   const load = async (signal: AbortSignal) => {
-    const options = { database, signal };
+    const kv = await node.client(database);
+    const options = { key, allowStale, signal };
     if (last.current !== null) {
       const { value, modRevision } = last.current;
-      const list = { range: keyRange(key), keysOnly: true, allowStale };
-      const [now] = (await call(List, list, options)).entries;
-      if (now?.modRevision === modRevision) return { ...now, value };
+      const now = await readEntry(kv, { ...options, keysOnly: true });
+      if (now?.modRevision === modRevision) return { ...toShown(now), value };
     }
-    const get = { key, allowStale };
-    const { entry } = await call(Get, get, options);
-    return last.current = entry;
+    const entry = await readEntry(kv, options);
+    return last.current = entry && toShown(entry);
   };
   return useLoad(load, [database], POLL);
 }
 
 function KeyPanel(
-  { database, isStale, selected: key }: PageProps & { selected: Bytes },
+  { database: { name: database }, isStale, selected: key }: PageProps & {
+    selected: Bytes;
+  },
 ): VNode {
   /**
    * The entry that is being edited. Null before the first edit; false after an edit, which returns
    * the focus to the button "Edit".
    */
-  const [edited, edit] = useState<Entry | false | null>(null);
-  const [shard = ""] = shardsOf(database, keyRange(key));
-  const loaded = useEntry(key, { database: shard, allowStale: isStale });
+  const [edited, edit] = useState<ShownEntry | false | null>(null);
+  const loaded = useEntry(key, { database, allowStale: isStale });
   const entry = loaded.data;
   const isLarge = (entry?.value.length ?? 0) > EDITED_BYTES_MAX;
   const ref = edited === false ? focus : null;
@@ -306,15 +298,19 @@ function KeyPanel(
     entry && !isLarge && button({ onClick: () => edit(entry), ref }, "Edit"),
     a({ class: "button", href: href("history", { key }) }, "History"),
     entry && [
-      actionButton("TTL", expireAction(entry, shard), ""),
-      actionButton("Rename", renameAction(entry, shard), ""),
-      actionButton("Delete", deleteKeyAction(entry, shard), ""),
+      actionButton("TTL", expireAction(entry, database), ""),
+      actionButton("Rename", renameAction(entry, database), ""),
+      actionButton("Delete", deleteKeyAction(entry, database), ""),
     ],
   ];
   const title = keyView(key);
   const onClose = () => edit(false);
   if (edited) {
-    return card(title, null, h(ValueEditor, { entry: edited, shard, onClose }));
+    return card(
+      title,
+      null,
+      h(ValueEditor, { entry: edited, database, onClose }),
+    );
   }
   return cardOf({ title, tools }, loaded, (entry) => {
     if (entry === null) {
@@ -335,17 +331,6 @@ function KeyPanel(
   });
 }
 
-async function countKeys(
-  range: Range,
-  { allowStale = false, ...options }: ShardOptions & {
-    allowStale?: boolean;
-  },
-): Promise<number> {
-  const request = { range, allowStale };
-  const counts = await callAcross(Count, request, { ...options, range });
-  return counts.reduce((sum, { count }) => sum + count, 0);
-}
-
 /** One page of the keys and subfolders that are directly in a folder. */
 async function folderRows(
   props: PageProps,
@@ -353,8 +338,9 @@ async function folderRows(
   signal: AbortSignal,
 ): Promise<RowPage> {
   const { nodes, next } = await browse(props, query, signal);
-  const rowsOf = async (node: TreeNode): Promise<Row[]> => {
-    const { key, isFolder, keys, bytes } = node;
+  const kv = await node.client(props.database.name);
+  const rowsOf = async (item: Item): Promise<Row[]> => {
+    const { key, isFolder, keys, bytes } = item;
     if (isFolder) {
       return [{
         kind: "folder",
@@ -365,9 +351,11 @@ async function folderRows(
     if (bytes > TABLE_VALUE_BYTES_MAX) {
       return [{ kind: "key", key, content: `Value of ${sizeText(bytes)}` }];
     }
-    const [database = ""] = shardsOf(props.database, keyRange(key));
-    const get = { key, allowStale: props.isStale };
-    const { entry } = await inTurn(() => call(Get, get, { database, signal }));
+    const entry = await readEntry(kv, {
+      key,
+      allowStale: props.isStale,
+      signal,
+    });
     return entry === null ? [] : [entryRow(entry)];
   };
   const rows = await Promise.all(nodes.slice(0, PAGE_ROWS).map(rowsOf));
@@ -380,10 +368,14 @@ function FolderPanel(props: PageProps & { selected: Bytes }): VNode {
   const loadPage = (signal: AbortSignal) =>
     folderRows(props, { prefix, start }, signal);
   const page = useLoad(loadPage, [start, isStale]);
-  const range = folderRange(prefix);
-  const shards = shardsOf(database, range);
-  const load = (signal: AbortSignal) =>
-    countKeys(range, { shards, allowStale: isStale, signal });
+  const load = async (signal: AbortSignal) => {
+    const kv = await node.client(database.name);
+    return kv.count({
+      ...keysIn(folderRange(prefix)),
+      allowStale: isStale,
+      signal,
+    });
+  };
   const loaded = useLoad(load, [prefix, isStale], POLL);
   const { data: keys = 0 } = loaded;
   const tools = [
@@ -407,11 +399,22 @@ const TTL: Question = {
   isOptional: true,
 };
 
-function ttlMsOf(seconds: string): number | undefined {
-  return Math.ceil(1000 * Number(seconds)) || undefined;
+/** The option for a typed TTL, which may be empty. */
+function ttlOption(seconds: string): { ttlMs?: number } {
+  const ttlMs = Math.ceil(1000 * Number(seconds));
+  return ttlMs ? { ttlMs } : {};
 }
 
-function createAction(database: Database, prefix: Bytes): Action {
+/** Throws an error with the text `refusal` unless the comparisons hold. */
+async function writeIf(
+  transaction: Transaction,
+  { database, refusal }: { database: string; refusal: string },
+): Promise<void> {
+  const store = new LowLevel(await node.client(database));
+  if (!(await store.transact(transaction)).succeeded) throw new Error(refusal);
+}
+
+function createAction(database: DatabaseInfo, prefix: Bytes): Action {
   const shown = lineOf(prefix);
   return {
     title: "New key",
@@ -427,23 +430,25 @@ function createAction(database: Database, prefix: Bytes): Action {
         database: database.name,
       }),
     async run(answer) {
-      const key = bytesOf(answer("Key"));
-      const ttlMs = ttlMsOf(answer(TTL.name));
-      const value = bytesOf(answer("Value"));
-      const put = { type: "put", key, value, ttlMs } as const;
-      await writeIf([{ key, version: 0 }], [put], {
-        database: shardsOf(database, keyRange(key))[0]!,
-        key,
+      const [key, value] = [answer("Key"), answer("Value")];
+      await writeIf({
+        compares: [{ key, version: 0 }],
+        then: [{ type: "put", key, value, ...ttlOption(answer(TTL.name)) }],
+      }, {
+        database: database.name,
         refusal: "This key already exists. Select it to edit its value.",
       });
-      location.assign(selectionHref("key", key));
+      location.assign(selectionHref("key", bytesOf(key)));
     },
   };
 }
 
 const CHANGED = "Somebody has changed this key since you opened this dialog.";
 
-function expireAction({ key, modRevision }: Entry, database: string): Action {
+function expireAction(
+  { key, modRevision }: ShownEntry,
+  database: string,
+): Action {
   return {
     title: "Change the TTL",
     verb: "Change",
@@ -455,15 +460,24 @@ function expireAction({ key, modRevision }: Entry, database: string): Action {
       return commandText("expire", [keyWord(key), time], { database });
     },
     run(answer) {
-      const ttlMs = ttlMsOf(answer(TTL.name));
-      return writeIf([{ key, modRevision }], [
-        { type: "modify", function: "touch", key, lease: 0n, ttlMs },
-      ], { database, key, refusal: CHANGED });
+      const expiry = { lease: 0n, ...ttlOption(answer(TTL.name)) };
+      return writeIf({
+        compares: [{ key: fromLatin1(key), modRevision }],
+        then: [{
+          type: "modify",
+          function: "keep",
+          key: fromLatin1(key),
+          ...expiry,
+        }],
+      }, { database, refusal: CHANGED });
     },
   };
 }
 
-function renameAction({ key, modRevision }: Entry, database: string): Action {
+function renameAction(
+  { key, modRevision }: ShownEntry,
+  database: string,
+): Action {
   const name = "New name";
   return {
     title: "Rename this key",
@@ -474,22 +488,23 @@ function renameAction({ key, modRevision }: Entry, database: string): Action {
       commandText("rename", [keyWord(key), answer(name)], { database }),
     async run(answer) {
       const isDenoKv = denoKvParts(key).length > 0;
-      const to = isDenoKv && keyOf(answer(name)) || bytesOf(answer(name));
-      await writeIf([{ key, modRevision }, { key: to, version: 0 }], [
-        { type: "rename", from: key, to },
-      ], {
+      const newKey = isDenoKv && keyOf(answer(name)) || bytesOf(answer(name));
+      const [from, to] = [fromLatin1(key), fromLatin1(newKey)];
+      await writeIf({
+        compares: [{ key: from, modRevision }, { key: to, version: 0 }],
+        then: [{ type: "rename", from, to }],
+      }, {
         database,
-        key,
         refusal: "The new name is taken, or somebody has changed this key.",
       });
-      location.assign(selectionHref("key", to));
+      location.assign(selectionHref("key", newKey));
     },
   };
 }
 
-function deleteKeyAction(entry: Entry, database: string): Action {
+function deleteKeyAction(entry: ShownEntry, database: string): Action {
   const { key, modRevision } = entry;
-  const place = `the database ${databaseOf(database)}`;
+  const place = `the database ${database}`;
   return {
     title: "Delete this key",
     verb: "Delete",
@@ -497,11 +512,10 @@ function deleteKeyAction(entry: Entry, database: string): Action {
     isDestructive: true,
     command: () => commandText("del", [keyWord(key)], { database }),
     run: () =>
-      writeIf([{ key, modRevision }], [{ type: "delete", key }], {
-        database,
-        key,
-        refusal: CHANGED,
-      }),
+      writeIf({
+        compares: [{ key: fromLatin1(key), modRevision }],
+        then: [{ type: "delete", key: fromLatin1(key) }],
+      }, { database, refusal: CHANGED }),
   };
 }
 
@@ -512,8 +526,7 @@ function deleteFolderAction(
   prefix: Bytes,
   { database, keys }: Pick<PageProps, "database"> & { keys: number },
 ): Action {
-  const range = folderRange(prefix);
-  const shards = shardsOf(database, range);
+  const folder = keysIn(folderRange(prefix));
   const which = `all keys that start with ${keyText(prefix)}`;
   return {
     title: "Delete this folder",
@@ -526,21 +539,18 @@ function deleteFolderAction(
         database: database.name,
       }),
     async run(_, { signal }) {
-      const now = await countKeys(range, { shards, signal });
-      const refusal = `Not deleted: the folder has grown to ${
-        counted(now, "key")
-      }.`;
-      if (now > 2 * keys) throw new Error(refusal);
-      const results = await callAcross(Delete, { range }, {
-        shards,
-        range,
+      const kv = await node.client(database.name);
+      const now = await kv.count({ ...folder, signal });
+      if (now > 2 * keys) {
+        const size = counted(now, "key");
+        throw new Error(`Not deleted: the folder has grown to ${size}.`);
+      }
+      const { deleted, revision } = await kv.delete(folder, {
         timeoutMs: DELETE_TIMEOUT_MS,
       });
-      const deleted = results.reduce((sum, { deleted }) => sum + deleted, 0);
-      const before = String(results[0]!.revision - 1);
       const place = {
         prefix,
-        ...hasOneRevision(database, range) && { revision: before },
+        ...revision > 0 && { revision: String(revision - 1) },
       };
       const link = a({ href: href("history", place) }, "the history");
       const text = `${counted(deleted, "key")} deleted.`;

@@ -9,6 +9,11 @@ import { type ComponentChildren, h, type VNode } from "preact";
 import { useRef } from "preact/hooks";
 import { hasCode } from "../../base/errors.ts";
 import { formatCount, listed } from "../../base/text.ts";
+import type {
+  Activity,
+  ActivityEvent,
+  ActivitySample,
+} from "../../client/admin.ts";
 import {
   type MemberCondition,
   membersOf,
@@ -18,20 +23,10 @@ import {
   UNREACHABLE,
   upgradeOf,
 } from "../../client/admin/cluster_summary.ts";
-import {
-  isLimited,
-  type NodeStatus,
-  nodeStatusOf,
-} from "../../proto/formats/node_status.ts";
-import {
-  type ActivityEvent,
-  type ActivityResponse,
-  type ActivitySample,
-  CLUSTER_METHODS,
-  type Database,
-  type Shard,
-} from "../../proto/generated/console.ts";
-import { call, type CallOptions } from "./api.ts";
+import type { StatusOptions } from "../../client/admin/single_node.ts";
+import type { DatabaseInfo, ShardPlace } from "../../client/databases.ts";
+import { isLimited, type NodeStatus } from "../../proto/formats/node_status.ts";
+import { node } from "./api.ts";
 import { Chart } from "./chart.ts";
 import { Top } from "./top.ts";
 import {
@@ -56,9 +51,6 @@ import {
 
 const { div, h1, li, ol, p, span, strong, time } = tags;
 
-/** The recent activity of one node. */
-type Activity = Omit<ActivityResponse, "header">;
-
 /** How long to wait for a node's response, as in `dkv status`. */
 const TIMEOUT_MS = 2000;
 export const POLL = { everyMs: 2000 };
@@ -75,10 +67,10 @@ function soon(signal: AbortSignal): AbortSignal {
 }
 
 export async function statusOf(
-  { signal, ...target }: CallOptions & { signal: AbortSignal },
+  { signal, ...target }: StatusOptions & { signal: AbortSignal },
 ): Promise<NodeStatus> {
   const options = { ...target, signal: soon(signal) };
-  return nodeStatusOf(await call(CLUSTER_METHODS.Status, {}, options));
+  return await node.status(options);
 }
 
 /** The status of all members, as `dkv status` polls it. */
@@ -152,8 +144,8 @@ async function addActivity(
     const { samples = [], events = [] } = known.get(nodeId) ?? {};
     const sinceMs = samples.at(-1)?.timeMs ?? 0;
     const isOlder = ({ timeMs }: { timeMs: number }) => timeMs < sinceMs;
-    const options = { nodeId, signal: soon(signal) };
-    const added = await call(CLUSTER_METHODS.Activity, { sinceMs }, options);
+    const options = { sinceMs, signal: soon(signal) };
+    const added = await node.cluster.activity(nodeId, options);
     known.set(nodeId, {
       samples: [...samples.filter(isOlder), ...added.samples].slice(-WINDOW_S),
       events: [...events.filter(isOlder), ...added.events].slice(-EVENTS_MAX),
@@ -269,16 +261,23 @@ function legend(): ComponentChildren {
  */
 function replicaMap(
   rows: readonly Row[],
-  databases: readonly Database[],
+  databases: readonly DatabaseInfo[],
 ): VNode {
   const nodes = membersOf(rows).map(({ nodeId }) => nodeId);
   const down = downOf(rows);
   const replicas = membersOf(rows).flatMap((member) =>
     member.isVoter ? member.nodeId : []
   );
-  const main = { replicas, unavailable: down, leader: leaderOf(rows) ?? "" };
-  type Group = Pick<Shard, keyof typeof main>;
-  const kindOf = ({ replicas, unavailable, leader }: Group, node: string) => {
+  const main = {
+    nodes: replicas,
+    unavailable: down,
+    leader: leaderOf(rows) ?? "",
+  };
+  type Group = Pick<ShardPlace, keyof typeof main>;
+  const kindOf = (
+    { nodes: replicas, unavailable, leader }: Group,
+    node: string,
+  ) => {
     const missing = [...down, ...unavailable];
     const up = replicas.filter((replica) => !missing.includes(replica));
     if (!up.includes(node)) return "missing";
@@ -288,7 +287,7 @@ function replicaMap(
     return node === leader ? "leader" : "follower";
   };
   const cell = (groups: readonly Group[], node: string) => {
-    const kinds = groups.filter(({ replicas }) => replicas.includes(node))
+    const kinds = groups.filter(({ nodes }) => nodes.includes(node))
       .map((group) => kindOf(group, node));
     const counts = Array.from(
       Map.groupBy(kinds, (kind) => kind),

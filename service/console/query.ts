@@ -10,24 +10,12 @@ import { h, type VNode } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
 import { fromLatin1 } from "../../base/latin1.ts";
 import { counted } from "../../base/text.ts";
-import {
-  type FieldValue,
-  type IndexDefinition,
-  type IndexFilter,
-  toIndexRange,
-} from "../../client/index_query.ts";
-import { Prefix } from "../../client/prefix.ts";
-import { Requests } from "../../client/requests.ts";
-import { IndexQueries } from "../../client/untyped_queries.ts";
-import { decodeExtendedJson } from "../../proto/formats/extended_json.ts";
-import { typedValueJson } from "../../proto/formats/index_text.ts";
-import {
-  type Index,
-  INDEXES_METHODS,
-} from "../../proto/generated/console_data.ts";
+import type { IndexFilter } from "../../client/index_query.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import { type Action, actionButton, commandLine } from "./action.ts";
-import { call, clientOf } from "./api.ts";
-import { bytesOf, databaseOf, indexCommand } from "./display.ts";
+import { node } from "./api.ts";
+import { bytesOf, indexCommand } from "./display.ts";
+import { type Index, toDefinition, typedValue } from "./index_form.ts";
 import { href, hrefWith, type Parameters } from "./location.ts";
 import { entryRow, PAGE_ROWS, Records } from "./records.ts";
 import {
@@ -41,12 +29,9 @@ import {
 } from "./view.ts";
 
 const { a, button, div, form, input, option, p, select, textarea } = tags;
-const { Query } = INDEXES_METHODS;
 
 export interface QueryProps extends PageProps {
   readonly index: Index;
-  /** The database or shard with the index. */
-  readonly shard: string;
 }
 
 /** What the user has entered, as the options of `dkv index query`. False is an empty field. */
@@ -73,11 +58,6 @@ function wordsOf({ index, parameters }: QueryProps): Words {
   };
 }
 
-/** The library refuses a value that is no `FieldValue`. */
-function valueOf(word: string): FieldValue {
-  return decodeExtendedJson(typedValueJson(word)) as FieldValue;
-}
-
 /** The table and the deletion both use this filter, so that they select the same records. */
 function filterOf(props: QueryProps): IndexFilter {
   const { equals, "any-of": anyOf, "starts-with": startsWith, from, to } =
@@ -87,48 +67,37 @@ function filterOf(props: QueryProps): IndexFilter {
     throw new Error(`Enter ${skipped}, too: the index sorts by it first.`);
   }
   return {
-    equals: equals.map(valueOf),
-    ...anyOf.length > 0 && { anyOf: anyOf.map(valueOf) },
+    equals: equals.map(typedValue),
+    ...anyOf.length > 0 && { anyOf: anyOf.map(typedValue) },
     ...startsWith && { startsWith },
     range: {
-      ...from && { start: valueOf(from) },
-      ...to && { end: valueOf(to) },
+      ...from && { start: typedValue(from) },
+      ...to && { end: typedValue(to) },
     },
   };
 }
 
-function definitionOf({ prefix, where = [], ...rest }: Index): IndexDefinition {
-  const conditions = where.map(({ field, equals }) => [field, valueOf(equals)]);
-  return {
-    ...rest,
-    prefix: fromLatin1(prefix),
-    where: Object.fromEntries(conditions),
-  };
-}
-
 export function QueryCard(props: QueryProps): VNode {
-  const { index, shard: database, isStale, parameters } = props;
+  const { index, database: { name: database }, isStale, parameters } = props;
   const { start = "", order } = parameters;
   const words = wordsOf(props);
   const reverse = order === "descending";
-  const request = () => {
-    const query = { ...filterOf(props), index: definitionOf(index) };
-    return {
-      range: toIndexRange(query, new Prefix("")),
-      allowStale: isStale,
-    };
-  };
   const page = useLoad(async (signal) => {
-    const { entries, positions, more } = await call(
-      Query,
-      { ...request(), reverse, cursor: start, limit: PAGE_ROWS },
-      { database, signal },
-    );
-    return { rows: entries.map(entryRow), next: more ? positions.at(-1)! : "" };
+    const { indexes } = new LowLevel(await node.client(database));
+    const { entries, cursor } = await indexes.page(toDefinition(index), {
+      ...filterOf(props),
+      reverse,
+      cursor: start,
+      limit: PAGE_ROWS,
+      allowStale: isStale,
+      signal,
+    });
+    return { rows: entries.map(entryRow), next: cursor ?? "" };
   }, [words, reverse, start, isStale]);
   const { data: count = 0 } = useLoad(async (signal) => {
-    const counting = { ...request(), countOnly: true };
-    return (await call(Query, counting, { database, signal })).count;
+    const { indexes } = new LowLevel(await node.client(database));
+    const options = { ...filterOf(props), allowStale: isStale, signal };
+    return indexes.count(toDefinition(index), options);
   }, [words, isStale]);
   return card(
     `Query ${index.name}`,
@@ -191,7 +160,7 @@ function QueryForm({ index, parameters }: QueryProps): VNode {
 
 /** `count` is the number of records that the user has been shown. */
 function deleteAction(props: QueryProps, count: number): Action {
-  const { index, shard: database } = props;
+  const { index, database: { name: database } } = props;
   const words = wordsOf(props);
   const all = !Object.values(words).flat().some(Boolean);
   const which = all
@@ -200,16 +169,14 @@ function deleteAction(props: QueryProps, count: number): Action {
   return {
     title: "Delete these records",
     verb: `Delete ${counted(count, "record")}`,
-    about: `This removes ${which} from the database ${
-      databaseOf(database)
-    }. It works in batches, and stops if you close this dialog.`,
+    about:
+      `This removes ${which} from the database ${database}. It works in batches, and stops if you close this dialog.`,
     isDestructive: true,
     ...all && { confirmation: "all" },
     command: () => indexCommand("del", index, { ...words, all, database }),
     async run(_, { signal }) {
-      const shards = await clientOf({ database, signal });
-      const indexes = new IndexQueries(new Requests(shards));
-      const definition = definitionOf(index);
+      const { indexes } = new LowLevel(await node.client(database));
+      const definition = toDefinition(index);
       const options = { ...filterOf(props), signal };
       const now = await indexes.count(definition, options);
       if (now > 2 * count) {

@@ -6,21 +6,20 @@
  */
 
 import type { VNode } from "preact";
-import { allWrites } from "../../base/outcome.ts";
+import {
+  type ListedQueue,
+  QueueOverview,
+} from "../../client/admin/queue_overview.ts";
+import type {
+  Queue,
+  QueueConfiguration,
+  QueueSettings,
+} from "../../client/client.ts";
 import { shownQueue } from "../../proto/formats/queue_path.ts";
 import { isDeclaration } from "../../proto/formats/tenant.ts";
-import {
-  type ConfigureQueueRequest,
-  KEY_VALUE_METHODS,
-  type Operation,
-  type QueueChangeResponse,
-  QUEUES_METHODS,
-  type QueueSettings,
-  type QueueStatus,
-} from "../../proto/generated/console_data.ts";
 import { actionButton, type Answers } from "./action.ts";
-import { type Bytes, callAcross, callOwner, type OwnerOptions } from "./api.ts";
-import { bytesOf, commandText, lineOf } from "./display.ts";
+import { node } from "./api.ts";
+import { commandText, lineOf } from "./display.ts";
 import { nameOf, type Place } from "./queue_text.ts";
 import { capitalized } from "./units.ts";
 
@@ -33,7 +32,6 @@ const KEPT_BYTES = 16 * MIB;
 
 /** Without an id, the button changes all messages that `verb` applies to. */
 export function changeButton(verb: Verb, place: Place, id = ""): VNode {
-  const { queue, database } = place;
   const kind = verb === "cancel" ? "ready, blocked and delayed" : "dead";
   const effect = verb === "retry" ? "enqueues again" : "removes";
   const target = id ? `the message ${id}` : `all ${kind} messages`;
@@ -47,20 +45,9 @@ export function changeButton(verb: Verb, place: Place, id = ""): VNode {
     ...verb !== "retry" && { isDestructive: true },
     command: () => commandFor(place, [verb, ...id ? [id] : []], { all: !id }),
     async run(_, { signal }) {
-      const options = { database, key: queue, signal };
-      const { GetQueue } = QUEUES_METHODS;
-      const which = id ? { id } : {
-        allThrough: (await callOwner(GetQueue, { queue }, options)).sequence,
-      };
-      const request = { type: "changeMessages", queue, action: verb } as const;
-      for (let start: Bytes | undefined = ""; start !== undefined;) {
-        const { count, next }: QueueChangeResponse = await write(
-          { ...request, ...which, start },
-          options,
-        );
-        if (id && count === 0) throw new Error("This message has moved on.");
-        start = next;
-      }
+      const queue = await queueAt(place);
+      const count = await queue[verb](id || { all: true }, { signal });
+      if (id && count === 0) throw new Error("This message has moved on.");
     },
   });
 }
@@ -68,7 +55,7 @@ export function changeButton(verb: Verb, place: Place, id = ""): VNode {
 /** Pauses a queue, or resumes it if it is paused. */
 export function pauseButton(
   place: Place,
-  { isPaused }: QueueStatus,
+  { isPaused }: ListedQueue,
   style = "quiet",
 ): VNode {
   const verb = isPaused ? "Resume" : "Pause";
@@ -79,12 +66,16 @@ export function pauseButton(
       ? "The listeners get messages again."
       : "The listeners get no more messages, and finish their running jobs. Programs can still enqueue.",
     command: () => commandFor(place, [verb.toLowerCase()]),
-    run: () => configure(place, { isPaused: !isPaused }),
+    async run() {
+      const queue = (await queuesIn(place.database)).queueOrDeclaration(
+        place.queue,
+      );
+      await (isPaused ? queue.resume() : queue.pause());
+    },
   }, style);
 }
 
 export function addButton(place: Place): VNode {
-  const { queue, database } = place;
   return actionButton("Add a message", {
     title: "Add a message",
     verb: "Add",
@@ -92,8 +83,7 @@ export function addButton(place: Place): VNode {
     questions: [{ name: "Value", kind: "lines" }],
     command: (answer) => commandFor(place, ["add", answer("Value")]),
     async run(answer) {
-      const value = bytesOf(answer("Value"));
-      await write({ type: "enqueue", queue, value }, { database, key: queue });
+      await (await queueAt(place)).enqueue(answer("Value"));
     },
   }, "");
 }
@@ -120,8 +110,8 @@ export function rateLimitButton(
       }),
     run(answer) {
       const count = Number(answer(COUNT));
-      const perMs = count === 0 ? 0 : Number(answer(PERIOD));
-      return configure(place, { rateLimit: { count, perMs } });
+      const perMs = Number(answer(PERIOD));
+      return configure(place, { rateLimit: count ? { count, perMs } : null });
     },
   }, "");
 }
@@ -146,18 +136,19 @@ export function keepButton(place: Place, { keep }: QueueSettings): VNode {
       }),
     run(answer) {
       const ageMs = 1000 * Number(answer(AGE));
-      const bytes = isOff(answer) ? 0 : Number(answer(SIZE));
-      return configure(place, { keep: { ageMs, bytes } });
+      const bytes = Number(answer(SIZE));
+      return configure(place, {
+        keep: isOff(answer) ? null : { ageMs, bytes },
+      });
     },
   }, "");
 }
 
 /** The buttons beside the schedule `name`. */
 export function scheduleButtons(place: Place, name: string): VNode[] {
-  const { queue, database } = place;
-  const change = async (operation: Operation) => {
-    const { count } = await write(operation, { database, key: queue });
-    if (count === 0) throw new Error("This schedule is gone.");
+  const change = async (method: "runSchedule" | "unschedule") => {
+    const queue = await queueAt(place);
+    if (!await queue[method](name)) throw new Error("This schedule is gone.");
   };
   const run = actionButton("Run now", {
     title: `Run now ${name}`,
@@ -165,13 +156,7 @@ export function scheduleButtons(place: Place, name: string): VNode[] {
     about:
       "This enqueues the message of the schedule once. The time of its next run stays.",
     command: () => commandFor(place, ["run", name]),
-    run: () =>
-      change({
-        type: "changeMessages",
-        queue,
-        action: "runSchedule",
-        id: name,
-      }),
+    run: () => change("runSchedule"),
   });
   const remove = actionButton("Remove", {
     title: `Remove the schedule ${name}`,
@@ -180,44 +165,26 @@ export function scheduleButtons(place: Place, name: string): VNode[] {
       "The messages that it has enqueued stay. A program that declares the schedule creates it again.",
     isDestructive: true,
     command: () => commandFor(place, ["unschedule", name]),
-    run: () => change({ type: "schedule", message: { queue }, name }),
+    run: () => change("unschedule"),
   });
   return [run, remove];
 }
 
-async function configure(
-  { queue, database, shards }: Place,
-  settings: Partial<ConfigureQueueRequest>,
-): Promise<void> {
-  const operation = { type: "configureQueue", ...settings, queue } as const;
-  if (!isDeclaration(queue)) {
-    return void await write(operation, { database, key: queue });
-  }
-  const request = { compares: [], then: [operation], else: [] };
-  const range = { start: "", end: "" };
-  await allWrites(
-    shards.map((shard) =>
-      callAcross(KEY_VALUE_METHODS.Transact, request, {
-        shards: [shard],
-        range,
-      })
-    ),
-  );
+export async function queuesIn(database: string): Promise<QueueOverview> {
+  return new QueueOverview(await node.client(database));
 }
 
-/** Runs one operation. The count is 0 for an operation that reports none, such as an enqueue. */
-async function write(
-  operation: Operation,
-  options: OwnerOptions,
-): Promise<QueueChangeResponse> {
-  const request = { compares: [], then: [operation], else: [] };
-  const { results } = await callOwner(
-    KEY_VALUE_METHODS.Transact,
-    request,
-    options,
+export async function queueAt({ database, queue }: Place): Promise<Queue> {
+  return (await queuesIn(database)).queue(queue);
+}
+
+async function configure(
+  { database, queue }: Place,
+  settings: QueueConfiguration,
+): Promise<void> {
+  await (await queuesIn(database)).queueOrDeclaration(queue).configure(
+    settings,
   );
-  const [result] = results;
-  return result && "count" in result ? result : { count: 0 };
 }
 
 /** Formats `dkv queue ACTION NAME WORDS…` for a queue. */

@@ -5,18 +5,15 @@
  */
 
 import { type ComponentChildren, h, type VNode } from "preact";
-import { fromLatin1 } from "../../base/latin1.ts";
+import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
 import { formatCount, shortened } from "../../base/text.ts";
+import type { ListedQueue } from "../../client/admin/queue_overview.ts";
+import type { QueueMessage } from "../../client/queue_message.ts";
 import { DENO_KV_QUEUE, shownQueue } from "../../proto/formats/queue_path.ts";
-import {
-  type QueueMessage,
-  QUEUES_METHODS,
-  type QueueStatus,
-} from "../../proto/generated/console_data.ts";
 import type { Bytes } from "./api.ts";
 import { bytesOf, keyField, lineOf } from "./display.ts";
 import { hrefWith, type Parameters } from "./location.ts";
-import { changeButton, type Verb } from "./queue_actions.ts";
+import { changeButton, queueAt, queuesIn, type Verb } from "./queue_actions.ts";
 import {
   factList,
   type Place,
@@ -28,11 +25,11 @@ import {
 } from "./queue_text.ts";
 import { capitalized, timeText } from "./units.ts";
 import { ValueView } from "./value.ts";
-import { card, cardOf, empty, grid, tags, useCall, when } from "./view.ts";
+import { card, cardOf, empty, grid, tags, useLoad, when } from "./view.ts";
 
 const { a, code, div, h3, pre, span } = tags;
 
-const POLL_MS = 2000;
+const POLL = { everyMs: 2000 };
 const PAGE_MESSAGES = 20;
 const PREVIEW_CHARACTERS = 100;
 /** A value of Deno KV can be decoded only if it is whole, so a preview reads more than it shows. */
@@ -60,8 +57,9 @@ const CELLS = {
   "#Ran": runTimeOf,
   Progress: ({ progress }) => progressView(progress),
   Listener: ({ holder }) => holder,
-  Result: ({ result = "" }) => code(null, lineOf(result, PREVIEW_CHARACTERS)),
-  "Last error": ({ errors }) => shortened(errors[0]?.message ?? "", 200),
+  Result: ({ result }) =>
+    result && code(null, lineOf(toLatin1(result), PREVIEW_CHARACTERS)),
+  "Last error": ({ error }) => shortened(error?.message ?? "", 200),
 } satisfies Record<string, (message: QueueMessage) => ComponentChildren>;
 
 /** The columns that the list of each state has, besides the id and the value. */
@@ -76,7 +74,7 @@ const COLUMNS: Readonly<Record<State, readonly (keyof typeof CELLS)[]>> = {
 
 interface MessagesProps {
   readonly place: Place;
-  readonly status: QueueStatus;
+  readonly status: ListedQueue;
   /** True if the queue keeps completed messages. */
   readonly isKeeping: boolean;
   readonly state: State;
@@ -89,11 +87,10 @@ export function Messages(props: MessagesProps): VNode {
   const { place, status, state, start } = props;
   const { queue, database } = place;
   const page = { start, limit: PAGE_MESSAGES, valueBytesMax: PREVIEW_BYTES };
-  const loaded = useCall(
-    QUEUES_METHODS.ListMessages,
-    { queue, state, ...page, newestFirst: hasEnded(state) },
-    { database, everyMs: POLL_MS },
-  );
+  const request = { queue, state, ...page, newestFirst: hasEnded(state) };
+  const load = async (signal: AbortSignal) =>
+    (await queuesIn(database)).messages(request, { signal });
+  const loaded = useLoad(load, [request], POLL);
   const tabs = STATES.map((tab) =>
     a(
       {
@@ -139,34 +136,41 @@ export function Messages(props: MessagesProps): VNode {
 
 /** Everything about one message. `id` is the id as UTF-8. */
 export function Message({ place, id }: { place: Place; id: Bytes }): VNode {
-  const { queue, database } = place;
-  const request = { queue, id: new TextDecoder().decode(fromLatin1(id)) };
-  const options = { database, everyMs: POLL_MS };
-  const loaded = useCall(QUEUES_METHODS.GetMessage, request, options);
-  const state = loaded.data?.message?.state;
+  const { queue } = place;
+  const name = new TextDecoder().decode(fromLatin1(id));
+  const load = async (signal: AbortSignal) =>
+    (await queueAt(place)).get(name, { signal });
+  const loaded = useLoad(load, [place, id], POLL);
+  const state = loaded.data?.state;
   const tools = [
-    state && VERBS[state].map((verb) => changeButton(verb, place, request.id)),
+    state && VERBS[state].map((verb) => changeButton(verb, place, name)),
     link("Hide", { id: undefined }),
   ];
-  const title = ["Message ", code({ ref: reveal }, request.id)];
-  return cardOf({ title, tools }, loaded, ({ message }) => {
+  const title = ["Message ", code({ ref: reveal }, name)];
+  return cardOf({ title, tools }, loaded, (message) => {
     if (message === null) return empty("The queue has no such message.");
-    const { value, result, errors } = message;
-    const stacks = errors.map(({ stack, message }) => stack || message);
+    const { value, result, error } = message;
     const isDenoKv = shownQueue(queue).name === DENO_KV_QUEUE;
     return [
       factsOf(message),
       h3(null, "Value"),
       isDenoKv ? block(valueText(queue, value)) : dataView(value),
-      result !== undefined && [h3(null, "Result"), dataView(result)],
-      stacks.length > 0 &&
-      [h3(null, "Last error"), block(stacks.join("\nCaused by: "))],
+      result && [h3(null, "Result"), dataView(result)],
+      error &&
+      [h3(null, "Last error"), block(stackText(error))],
     ];
   });
 }
 
+function stackText({ stack, message, cause }: Error): string {
+  const causes = cause instanceof Error
+    ? `\nCaused by: ${stackText(cause)}`
+    : "";
+  return (stack || message) + causes;
+}
+
 function factsOf(message: QueueMessage): ComponentChildren {
-  const { state, timeoutMs } = message;
+  const { state, timeLimitMs } = message;
   return factList({
     State: state,
     Enqueued: timeText(message.enqueuedAtMs),
@@ -177,7 +181,7 @@ function factsOf(message: QueueMessage): ComponentChildren {
     Listener: message.holder,
     Waited: waitTimeOf(message),
     Ran: runTimeOf(message),
-    "Time limit": timeoutMs ? spanText(timeoutMs) : null,
+    "Time limit": timeLimitMs ? spanText(timeLimitMs) : null,
     Progress: progressView(message.progress),
   });
 }
@@ -202,8 +206,8 @@ function runTimeOf({ state, deliveredAtMs, dueAtMs }: QueueMessage): string {
   return spanText((state === "running" ? Date.now() : dueAtMs) - deliveredAtMs);
 }
 
-function dataView(value: Bytes): ComponentChildren {
-  return h(ValueView, { entry: { key: "", value } });
+function dataView(value: Uint8Array): ComponentChildren {
+  return h(ValueView, { entry: { key: "", value: toLatin1(value) } });
 }
 
 function block(text: string): VNode {

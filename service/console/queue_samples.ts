@@ -5,11 +5,11 @@
  * @module
  */
 
-import type { QueueStatus } from "../../proto/generated/console_data.ts";
+import type { ListedQueue } from "../../client/admin/queue_overview.ts";
 
 /** The part of a queue's status from which the curves are made. */
 export type Figures = Pick<
-  QueueStatus,
+  ListedQueue,
   "queue" | "ageMs" | "enqueuedTotal" | "completedTotal" | "failedTotal"
 >;
 

@@ -6,20 +6,11 @@
 
 import type { ComponentChildren } from "preact";
 import { counted, formatCount } from "../../base/text.ts";
-import { folderRange } from "../../proto/formats/folder.ts";
-import { isDeclaration } from "../../proto/formats/tenant.ts";
-import type { Database } from "../../proto/generated/console.ts";
-import type { QueueStatus } from "../../proto/generated/console_data.ts";
-import { type Bytes, shardsOf } from "./api.ts";
+import type { ListedQueue } from "../../client/admin/queue_overview.ts";
+import type { DatabaseInfo } from "../../client/databases.ts";
 import { href } from "./location.ts";
 import { pauseButton } from "./queue_actions.ts";
-import {
-  nameOf,
-  type Place,
-  spanText,
-  stateBadge,
-  STATES,
-} from "./queue_text.ts";
+import { nameOf, spanText, stateBadge, STATES } from "./queue_text.ts";
 import { capitalized } from "./units.ts";
 import { badge, grid, tags } from "./view.ts";
 
@@ -34,25 +25,20 @@ const HEADINGS = [
   "_Actions",
 ];
 
-export function placeOf(database: Database, queue: Bytes): Place {
-  const shards = shardsOf(
-    database,
-    folderRange(isDeclaration(queue) ? "" : queue),
-  );
-  return { queue, database: shards[0] ?? "", shards };
-}
-
 /** `none` is the text for an empty table. */
 export function queueTable(
-  queues: readonly QueueStatus[],
-  { database, none }: { database: Database; none: string },
+  queues: readonly ListedQueue[],
+  { database, none }: { database: DatabaseInfo; none: string },
 ): ComponentChildren {
   return grid(HEADINGS, queues.map((status) => rowOf(database, status)), {
     none,
   });
 }
 
-function rowOf(database: Database, status: QueueStatus): ComponentChildren[] {
+function rowOf(
+  database: DatabaseInfo,
+  status: ListedQueue,
+): ComponentChildren[] {
   const { queue, ageMs, listeners, tenants } = status;
   const counts = STATES.map((state) =>
     status[state] === 0 ? "0" : a({
@@ -76,12 +62,12 @@ function rowOf(database: Database, status: QueueStatus): ComponentChildren[] {
     ...counts,
     ageMs === 0 ? "–" : spanText(ageMs),
     formatCount(listeners),
-    pauseButton(placeOf(database, queue), status),
+    pauseButton({ database: database.name, queue }, status),
   ];
 }
 
 /** A bar that shows which share of the messages is in each state. */
-function shareBar(status: QueueStatus): ComponentChildren {
+function shareBar(status: ListedQueue): ComponentChildren {
   const parts = STATES.filter((state) => status[state] > 0).map((state) =>
     span({
       class: state,

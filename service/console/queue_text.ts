@@ -5,13 +5,11 @@
  */
 
 import type { ComponentChildren } from "preact";
-import { fromLatin1 } from "../../base/latin1.ts";
+import { toLatin1 } from "../../base/latin1.ts";
+import type { ListedQueue } from "../../client/admin/queue_overview.ts";
+import type { QueueMessage } from "../../client/queue_message.ts";
 import { DENO_KV_QUEUE, shownQueue } from "../../proto/formats/queue_path.ts";
 import { shownPath } from "../../proto/formats/tenant.ts";
-import type {
-  QueueMessage,
-  QueueStatus,
-} from "../../proto/generated/console_data.ts";
 import type { Bytes } from "./api.ts";
 import { lineOf } from "./display.ts";
 import { v8Text } from "./v8_text.ts";
@@ -31,12 +29,10 @@ export const STATES: readonly State[] = [
   "dead",
 ];
 
-/** A queue, and its database or shard. */
+/** A queue, and its database. */
 export interface Place {
   readonly queue: Bytes;
   readonly database: string;
-  /** All shards that have the queue. Only a declaration has more shards than `database`. */
-  readonly shards: readonly string[];
 }
 
 const PROGRESS_CHARACTERS_MAX = 60;
@@ -48,7 +44,7 @@ export function nameOf(queue: Bytes): string {
 }
 
 /** Says why the ready messages of a queue don't run, if they don't. */
-export function stateBadge(status: QueueStatus): ComponentChildren {
+export function stateBadge(status: ListedQueue): ComponentChildren {
   if (status.isPaused) return badge("paused", "warn");
   const isDeserted = status.ready > 0 && status.listeners === 0 &&
     !status.isDeclared;
@@ -56,14 +52,15 @@ export function stateBadge(status: QueueStatus): ComponentChildren {
 }
 
 /** A value in one line. The queue of Deno KV has values in V8's format, which are decoded. */
-export function valueText(queue: Bytes, value: Bytes): string {
+export function valueText(queue: Bytes, value: Uint8Array): string {
   const isDenoKv = shownQueue(queue).name === DENO_KV_QUEUE;
-  return isDenoKv && v8Text(fromLatin1(value)) || lineOf(value);
+  return isDenoKv && v8Text(value) || lineOf(toLatin1(value));
 }
 
 /** A bar if the progress is a percentage, such as `40` or `40%`; otherwise its text. */
-export function progressView(progress: Bytes | undefined): ComponentChildren {
-  if (progress === undefined) return null;
+export function progressView(bytes: Uint8Array | null): ComponentChildren {
+  if (bytes === null) return null;
+  const progress = toLatin1(bytes);
   const value = Number(progress.match(/^(\d+(?:\.\d+)?) ?%?$/)?.[1]);
   if (!(value <= 100)) {
     return code(null, lineOf(progress, PROGRESS_CHARACTERS_MAX));

@@ -7,24 +7,23 @@
 import { type ComponentChildren, h, type VNode } from "preact";
 import { useRef } from "preact/hooks";
 import { formatCount } from "../../base/text.ts";
-import { byUrgency, sumOfStatuses } from "../../client/queues/queue_totals.ts";
+import type {
+  ListedQueue,
+  QueueDetails,
+} from "../../client/admin/queue_overview.ts";
+import type {
+  ListenerStatus,
+  MessageDefaults,
+  Schedule,
+} from "../../client/client.ts";
+import type { DatabaseInfo } from "../../client/databases.ts";
 import { isDeclaration } from "../../proto/formats/tenant.ts";
-import type { Database } from "../../proto/generated/console.ts";
-import {
-  type GetQueueResponse,
-  type MessageDefaults,
-  type QueueListener,
-  QUEUES_METHODS,
-  type QueueSchedule,
-  type QueueStatus,
-} from "../../proto/generated/console_data.ts";
-import { call, callShards } from "./api.ts";
-import { databaseOf } from "./display.ts";
 import { href, type Parameters } from "./location.ts";
 import {
   addButton,
   keepButton,
   pauseButton,
+  queuesIn,
   rateLimitButton,
   scheduleButtons,
 } from "./queue_actions.ts";
@@ -59,19 +58,22 @@ const URGENCY: readonly State[] = [
   "completed",
 ];
 
+/** Polls a queue or a declaration, and takes a sample for its charts each time. */
+function useDetails({ database, queue }: Place) {
+  const samples = samplesOf("queue", database, queue);
+  const load = async (signal: AbortSignal) => {
+    const details = await (await queuesIn(database)).details(queue, { signal });
+    samples.add([details.status], Date.now());
+    return details;
+  };
+  return { loaded: useLoad(load, [], POLL), samples };
+}
+
 export function QueueView(
   { place, parameters }: { place: Place; parameters: Parameters },
 ): ComponentChildren {
-  const { queue, database } = place;
   const { state: given, start = "", id } = parameters;
-  const samples = samplesOf("queue", databaseOf(database), queue);
-  const load = async (signal: AbortSignal) => {
-    const options = { database, signal };
-    const response = await call(QUEUES_METHODS.GetQueue, { queue }, options);
-    samples.add([response.status], Date.now());
-    return response;
-  };
-  const loaded = useLoad(load, [], POLL);
+  const { loaded, samples } = useDetails(place);
   // Chosen only once, so that the list doesn't jump to another state while somebody reads it.
   const firstState = useRef<State>();
   return when(loaded, (response) => {
@@ -95,44 +97,28 @@ export function QueueView(
 
 /** A queue that is declared for all tenants. Its messages are in the views of the tenants. */
 export function DeclarationView(
-  { place, database }: { place: Place; database: Database },
+  { place, database }: { place: Place; database: DatabaseInfo },
 ): ComponentChildren {
-  const { queue, shards } = place;
-  const samples = samplesOf("queue", database.name, queue);
-  const load = async (signal: AbortSignal): Promise<GetQueueResponse> => {
-    const parts = await callShards(QUEUES_METHODS.GetQueue, { queue }, {
-      shards,
-      signal,
-    });
-    const status = parts.map(({ status }) => status).reduce(sumOfStatuses);
-    samples.add([status], Date.now());
-    return {
-      ...parts[0]!,
-      status,
-      listeners: parts.flatMap(({ listeners }) => listeners),
-      backlogs: parts.flatMap(({ backlogs }) => backlogs).sort(byUrgency).slice(
-        0,
-        TENANTS_MAX,
-      ),
-    };
-  };
+  const { loaded, samples } = useDetails(place);
   const none = "No tenant has dead letters or ready messages.";
-  return when(useLoad(load, [], POLL), (response) => [
+  return when(loaded, (response) => [
     summary(place, response),
     queueCharts(samples),
     card(
       "Tenants with dead letters or the longest waits",
       null,
-      queueTable(response.backlogs, { database, none }),
+      queueTable(response.backlogs.slice(0, TENANTS_MAX), { database, none }),
     ),
     listenerCard(
       response.listeners,
-      shards.length > 1 ? "Listeners, once for each shard" : "Listeners",
+      database.shards.length > 1
+        ? "Listeners, once for each shard"
+        : "Listeners",
     ),
   ]);
 }
 
-function summary(place: Place, { status, settings }: GetQueueResponse): VNode {
+function summary(place: Place, { status, settings }: QueueDetails): VNode {
   const { rateLimit, keep, defaults } = settings;
   const title = [
     a({ href: href("queues") }, "All queues"),
@@ -161,7 +147,7 @@ function summary(place: Place, { status, settings }: GetQueueResponse): VNode {
   return card(title, tools, facts);
 }
 
-function totalsOf(status: QueueStatus): Record<string, string> {
+function totalsOf(status: ListedQueue): Record<string, string> {
   return {
     Enqueued: formatCount(status.enqueuedTotal),
     Completed: formatCount(status.completedTotal),
@@ -170,20 +156,20 @@ function totalsOf(status: QueueStatus): Record<string, string> {
 }
 
 function defaultsOf(
-  { backoff, priority, timeoutMs, keepIdMs }: MessageDefaults,
+  { backoffMs, priority, timeLimitMs, keepIdMs }: MessageDefaults,
 ): Record<string, ComponentChildren> {
-  const pauses = backoff?.pausesMs.map(spanText).join(", ");
+  const pauses = backoffMs?.map(spanText).join(", ");
   return {
     "Default backoff": pauses === "" ? "no retries" : pauses,
     "Default priority": priority,
-    "Default time limit": timeoutMs ? spanText(timeoutMs) : null,
+    "Default time limit": timeLimitMs ? spanText(timeLimitMs) : null,
     "Keeps ids": keepIdMs !== undefined && spanText(keepIdMs),
   };
 }
 
 function scheduleCard(
   place: Place,
-  schedules: readonly QueueSchedule[],
+  schedules: readonly Schedule[],
 ): VNode {
   const rows = schedules.map(({ name, everyMs, cron, timeZone, nextAtMs }) => [
     code(null, name),
@@ -207,7 +193,7 @@ function nextRunView(nextAtMs: number): ComponentChildren {
 }
 
 function listenerCard(
-  listeners: readonly QueueListener[],
+  listeners: readonly ListenerStatus[],
   title: string,
 ): VNode {
   const rows = listeners.map(({ holder, running, concurrency, prefetch }) => [

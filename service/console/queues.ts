@@ -7,16 +7,14 @@
 import { type ComponentChildren, h } from "preact";
 import { useState } from "preact/hooks";
 import { formatCount } from "../../base/text.ts";
-import { folderRange } from "../../proto/formats/folder.ts";
-import { sumOfStatuses } from "../../client/queues/queue_totals.ts";
 import { isDeclaration } from "../../proto/formats/tenant.ts";
-import { QUEUES_METHODS } from "../../proto/generated/console_data.ts";
-import { type Bytes, callShards, shardsOf } from "./api.ts";
+import type { Bytes } from "./api.ts";
 import { keyField } from "./display.ts";
 import { href } from "./location.ts";
+import { queuesIn } from "./queue_actions.ts";
 import { queueCharts } from "./queue_charts.ts";
 import { samplesOf } from "./queue_samples.ts";
-import { placeOf, queueTable } from "./queue_table.ts";
+import { queueTable } from "./queue_table.ts";
 import { DeclarationView, QueueView } from "./queue_view.ts";
 import {
   card,
@@ -42,7 +40,7 @@ export function Queues(props: PageProps): ComponentChildren {
   if (queue === undefined) {
     return h(QueueList, { ...props, prefix, key: prefix });
   }
-  const place = placeOf(database, queue);
+  const place = { database: database.name, queue };
   if (isDeclaration(queue)) {
     return h(DeclarationView, { place, database, key: queue });
   }
@@ -54,33 +52,21 @@ function QueueList(props: PageProps & { prefix: Bytes }): ComponentChildren {
   const { database, prefix } = props;
   const [shownMax, setShownMax] = useState(PAGE_QUEUES);
   const samples = samplesOf("prefix", database.name, prefix);
-  const shards = shardsOf(database, folderRange(prefix));
   const load = async (signal: AbortSignal) => {
-    const { ListQueues } = QUEUES_METHODS;
-    const request = { prefix, skipDeclared: prefix === "" };
-    const pages = await callShards(ListQueues, request, { shards, signal });
-    // Every shard lists each declaration.
-    const byPath = Map.groupBy(
-      pages.flatMap(({ queues }) => queues),
-      ({ queue }) => queue,
-    );
-    const queues = Array.from(
-      byPath.values(),
-      (parts) => parts.reduce(sumOfStatuses),
-    )
-      .sort((a, b) =>
-        Number(isDeclaration(b.queue)) - Number(isDeclaration(a.queue)) ||
-        (a.queue < b.queue ? -1 : 1)
-      );
+    const overview = await queuesIn(database.name);
+    const { queues, isComplete } = await overview.list(prefix, { signal });
     const nowMs = Date.now();
     samples.add(queues, nowMs);
     // The charts of a single queue then already have a past when the user opens that queue.
     for (const status of queues.slice(0, PAGE_QUEUES)) {
       samplesOf("queue", database.name, status.queue).add([status], nowMs);
     }
-    return { queues, isComplete: pages.every(({ next }) => next === "") };
+    return { queues, isComplete };
   };
-  const everyMs = Math.max(PAUSE_MS_MIN, SHARD_PAUSE_MS * shards.length);
+  const everyMs = Math.max(
+    PAUSE_MS_MIN,
+    SHARD_PAUSE_MS * database.shards.length,
+  );
   const loaded = useLoad(load, [], { everyMs });
   const list = when(loaded, ({ queues, isComplete }) => [
     queueTable(queues.slice(0, shownMax), {

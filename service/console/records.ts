@@ -7,8 +7,8 @@
 import type { ComponentChildren, VNode } from "preact";
 import { useMemo, useState } from "preact/hooks";
 import { counted } from "../../base/text.ts";
-import type { Entry } from "../../proto/generated/console_data.ts";
-import type { Bytes } from "./api.ts";
+import type { Entry } from "../../client/result.ts";
+import { type Bytes, toShown } from "./api.ts";
 import { keyText, preview } from "./display.ts";
 import { hrefWith, selectionHref } from "./location.ts";
 import { cellLine, cellOf, fieldsOf } from "./record_text.ts";
@@ -33,7 +33,8 @@ export interface RowPage {
   readonly next: Bytes;
 }
 
-export function entryRow(entry: Entry): Row {
+export function entryRow(stored: Entry): Row {
+  const entry = toShown(stored);
   const fields = fieldsOf(entry.value);
   const content = fields?.size ? fields : preview(entry);
   return { kind: "key", key: entry.key, content };

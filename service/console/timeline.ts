@@ -9,25 +9,21 @@
 import type { ComponentChildren, JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { counted } from "../../base/text.ts";
-import {
-  HISTORY_METHODS,
-  type Range,
-} from "../../proto/generated/console_data.ts";
-import { callShards } from "./api.ts";
+import { History } from "../../client/history.ts";
+import { keysIn, node, type Range } from "./api.ts";
 import { hrefWith } from "./location.ts";
 import { eventList, notableEvents } from "./overview.ts";
 import { timeText } from "./units.ts";
 import { note, tags, useLoad } from "./view.ts";
 
 const { details, div, input, output, span, summary } = tags;
-const { Density } = HISTORY_METHODS;
 
 /** From and until, in Unix milliseconds. */
 export type Ends = readonly [number, number];
 
 interface TimelineProps {
   readonly range: Range;
-  readonly shards: readonly string[];
+  readonly database: string;
   /** From the start of the history until now. */
   readonly whole: Ends;
   readonly picked: Ends;
@@ -42,12 +38,11 @@ interface TimelineProps {
 const GRIP_PX = 12;
 
 export function Timeline(props: TimelineProps): ComponentChildren {
-  const { range, shards, whole: [fromMs, untilMs], picked, revision } = props;
-  const request = { range, fromMs, untilMs };
-  const density = useLoad(
-    (signal) => callShards(Density, request, { shards, signal }),
-    [request, shards],
-  );
+  const { range, database, whole: [fromMs, untilMs], picked, revision } = props;
+  const density = useLoad(async (signal) => {
+    const history = new History(await node.client(database));
+    return history.density({ fromMs, untilMs }, { ...keysIn(range), signal });
+  }, [range, fromMs, untilMs]);
   const { data: events = [] } = useLoad(notableEvents, [untilMs]);
   const [dragged, drag] = useState<Ends | null>(null);
   useEffect(() => drag(null), [...picked]);
@@ -80,7 +75,7 @@ export function Timeline(props: TimelineProps): ComponentChildren {
     note(density.error?.message ?? "Click a moment, or drag over a span."),
     div(
       { class: "timeline", onPointerDown: (down) => follow(down, props, drag) },
-      density.data && bars(density.data.map(({ keys }) => keys)),
+      density.data && bars(density.data),
       span({ class: "picked", style: { inset } }),
       marks,
       sliders,
@@ -99,8 +94,7 @@ export function Timeline(props: TimelineProps): ComponentChildren {
  * The bars of the timeline: the changed keys of all shards in each interval. The height follows the
  * square root of the number, so that a single change stays visible beside thousands.
  */
-function bars(shards: readonly (readonly number[])[]): ComponentChildren {
-  const sums = shards.reduce((a, b) => a.map((keys, at) => keys + b[at]!));
+function bars(sums: readonly number[]): ComponentChildren {
   return sums.map((keys) => {
     const height = keys && `${8 + 80 * Math.sqrt(keys / Math.max(...sums))}%`;
     return div({ title: `${counted(keys, "key")} changed`, style: { height } });

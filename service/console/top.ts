@@ -5,13 +5,10 @@
  */
 
 import type { ComponentChildren } from "preact";
-import { fromLatin1 } from "../../base/latin1.ts";
+import { toLatin1 } from "../../base/latin1.ts";
 import { formatCount, listed, printable } from "../../base/text.ts";
-import {
-  type BusyKey,
-  CLUSTER_METHODS,
-} from "../../proto/generated/console.ts";
-import { call } from "./api.ts";
+import type { BusyKey } from "../../client/admin.ts";
+import { node } from "./api.ts";
 import { href } from "./location.ts";
 import { card, columns, grid, note, tags, useLoad, when } from "./view.ts";
 import { latencyText } from "./units.ts";
@@ -26,11 +23,12 @@ const NONE = { none: "No requests in the last 20 seconds." };
  * download of the first page.
  */
 async function loadTop(signal: AbortSignal) {
-  const top = await call(CLUSTER_METHODS.Top, {}, { signal });
+  const top = await node.cluster.top({ signal });
   const rows = [...top.keys, ...top.prefixes, ...top.slowest];
-  const nameOf = rows.some(({ key }) => key.startsWith("denokv/"))
-    ? (await import("./display.ts")).keyText
-    : (key: string) => printable(fromLatin1(key));
+  const hasDenoKv = rows.some(({ key }) => toLatin1(key).startsWith("denokv/"));
+  const display = hasDenoKv ? await import("./display.ts") : null;
+  const nameOf = (key: Uint8Array) =>
+    display?.keyText(toLatin1(key)) ?? printable(key);
   return { ...top, nameOf };
 }
 
@@ -44,7 +42,10 @@ export function Top(): ComponentChildren {
     );
     const busy = (kind: "Key" | "Prefix", rows: readonly BusyKey[]) => {
       const cells = rows.map(({ key, database, reads, writes }) => {
-        const place = { database, [kind === "Key" ? "key" : "folder"]: key };
+        const place = {
+          database,
+          [kind === "Key" ? "key" : "folder"]: toLatin1(key),
+        };
         const link = a({ href: href("keys", place) }, code(null, nameOf(key)));
         return [link, database, formatCount(reads), formatCount(writes)];
       });

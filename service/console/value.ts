@@ -8,12 +8,9 @@ import { h, type VNode } from "preact";
 import { useState } from "preact/hooks";
 import { fromLatin1 } from "../../base/latin1.ts";
 import { decodeUtf8, printable } from "../../base/text.ts";
-import {
-  type Entry,
-  KEY_VALUE_METHODS,
-} from "../../proto/generated/console_data.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import { commandLine } from "./action.ts";
-import { type Bytes, callOwner } from "./api.ts";
+import { type Bytes, node, type ShownEntry, toShown } from "./api.ts";
 import {
   bytesOf,
   commandText,
@@ -44,7 +41,7 @@ import {
 
 const { button, div, form, p, pre, span, strong } = tags;
 
-type Value = Pick<Entry, "key" | "value">;
+type Value = Pick<ShownEntry, "key" | "value">;
 
 /** Only this much of a value is shown, because more would make the page slow. */
 const SHOWN_BYTES_MAX = 64 * 1024;
@@ -140,38 +137,39 @@ export function ValueDiff(
 
 interface Conflict {
   /** Null if the key was deleted. */
-  readonly current: Entry | null;
+  readonly current: ShownEntry | null;
   readonly mine: Value;
 }
 
 interface EditorProps {
   /** The entry as the user saw it when the edit began. */
-  readonly entry: Entry;
-  /** The database or shard with the key. */
-  readonly shard: string;
+  readonly entry: ShownEntry;
+  readonly database: string;
   readonly onClose: () => void;
 }
 
 /** Writes a value, unless the key has changed since it was `seen`. */
 async function save(
   mine: Value,
-  { seen, database }: { seen: Entry | null; database: string },
+  { seen, database }: { seen: ShownEntry | null; database: string },
 ): Promise<Conflict | null> {
-  const { key, value } = mine;
+  const [key, value] = [fromLatin1(mine.key), fromLatin1(mine.value)];
   const compares = [{ key, modRevision: seen?.modRevision ?? 0 }];
   // For an existing key, `modify` keeps its lease or TTL, which a put would remove.
   const write = seen
     ? { type: "modify", key, function: "set", operand: value } as const
     : { type: "put", key, value } as const;
-  const { results: [read] } = await callOwner(
-    KEY_VALUE_METHODS.Transact,
-    { compares, then: [write], else: [{ type: "get", key }] },
-    { database, key },
-  );
-  return read?.type === "get" ? { current: read.entry, mine } : null;
+  const store = new LowLevel(await node.client(database));
+  const { results: [read] } = await store.transact({
+    compares,
+    then: [write],
+    else: [{ type: "get", key }],
+  });
+  if (read?.type !== "get") return null;
+  return { current: read.entry && toShown(read.entry), mine };
 }
 
-export function ValueEditor({ entry, shard, onClose }: EditorProps): VNode {
+export function ValueEditor({ entry, database, onClose }: EditorProps): VNode {
   const library = useLoad(() => import("./code_editor.ts"), []);
   const [original] = useState(() => editable(entry.value));
   const [text, setText] = useState(original.text);
@@ -188,7 +186,7 @@ export function ValueEditor({ entry, shard, onClose }: EditorProps): VNode {
     if (isJson && !isWarned && jsonProblem(text)) return setWarned(text);
     const mine = { key: entry.key, value: original.decode(text) };
     checkDenoKv(entry, mine);
-    const refusal = await save(mine, { seen, database: shard });
+    const refusal = await save(mine, { seen, database });
     if (refusal === null) close();
     else setConflict(refusal);
   });
@@ -213,7 +211,7 @@ export function ValueEditor({ entry, shard, onClose }: EditorProps): VNode {
       p({ class: "banner", role: "alert" }, warning, jsonProblem(text)),
     conflict && conflictView(conflict),
     alert,
-    commandLine(saveCommand(entry.key, { value, seen, shard })),
+    commandLine(saveCommand(entry.key, { value, seen, database })),
     div(
       { class: "buttons" },
       /^\s*[[{]/.test(text) &&
@@ -238,7 +236,11 @@ function checkDenoKv(before: Value, after: Value): void {
 
 function saveCommand(
   key: Bytes,
-  { value, seen, shard }: { value: string; seen: Entry | null; shard: string },
+  { value, seen, database }: {
+    value: string;
+    seen: ShownEntry | null;
+    database: string;
+  },
 ): string {
   const word = (text: string) =>
     /^[\w./:-]+$/.test(text) ? text : JSON.stringify(text);
@@ -249,7 +251,7 @@ function saveCommand(
   return commandText("txn", [], {
     if: `modRevision(${name}) = ${seen?.modRevision ?? 0}`,
     then: `put ${name} ${word(value)}${lease}`,
-    database: shard,
+    database,
   });
 }
 

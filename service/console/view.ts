@@ -15,10 +15,8 @@ import {
   type VNode,
 } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { hasClass, hasCode } from "../../base/errors.ts";
-import type { ClientMethod } from "../../base/protobuf.ts";
-import type { Database } from "../../proto/generated/console.ts";
-import { call } from "./api.ts";
+import { attemptText, DkvError, hasClass, hasCode } from "../../base/errors.ts";
+import type { DatabaseInfo } from "../../client/databases.ts";
 import { currentPlace, href, type Parameters } from "./location.ts";
 
 type Tag<Name extends keyof JSX.IntrinsicElements> = (
@@ -40,12 +38,12 @@ const { button, div, h2, label, p, section, span, strong } = tags;
 export interface PageProps {
   readonly parameters: Parameters;
   /** The selected database. */
-  readonly database: Database;
+  readonly database: DatabaseInfo;
   /**
    * The last list of databases that the node has sent. While the list may be outdated, the `leader`
    * of each shard is empty.
    */
-  readonly databases: readonly Database[];
+  readonly databases: readonly DatabaseInfo[];
   readonly drainingNodes: readonly string[];
   /** True while the node can only show its own copy of the data, which may be outdated. */
   readonly isStale: boolean;
@@ -63,16 +61,14 @@ export interface Loaded<T> {
 }
 
 const RETRY_MS = 3000;
-const SPLIT_RETRY_MS = 500;
 
 /**
  * True for errors that may go away by themselves, so that a retry makes sense: the errors of an
- * outage, the error of a shard that has just split, and the TypeError with which a module fails to
- * download.
+ * outage, and the TypeError with which a module fails to download.
  */
-export function isPassing(error: unknown): boolean {
+function isPassing(error: unknown): boolean {
   return error instanceof TypeError ||
-    hasClass(error, "unavailable", "timeout") || hasCode(error, "WRONG_SHARD");
+    hasClass(error, "unavailable", "timeout");
 }
 
 const changes = new EventTarget();
@@ -111,11 +107,7 @@ export function useLoad<T>(
     };
     load(signal).then(
       (data) => settle({ data, error: undefined, atMs: Date.now() }),
-      (error) => {
-        if (!hasCode(error, "WRONG_SHARD")) return settle({ error });
-        // A shard has just split. The view stays as it is until the list of databases has that.
-        if (!signal.aborted) timer = setTimeout(poll, SPLIT_RETRY_MS);
-      },
+      (error) => settle({ error: explained(error) }),
     );
     return () => {
       stop.abort();
@@ -125,15 +117,12 @@ export function useLoad<T>(
   return state.id === id ? state : {};
 }
 
-/** Makes a call whenever the request or its options change. */
-export function useCall<Request extends object, Response>(
-  method: ClientMethod<Request, Response>,
-  request: NoInfer<Request>,
-  options: { database?: string; everyMs?: number } = {},
-): Loaded<Response> {
-  const load = (signal: AbortSignal) =>
-    call(method, request, { ...options, signal });
-  return useLoad(load, [request, options], options);
+/** If the node is unreachable, the error says where else to go. */
+function explained(error: Error): Error {
+  if (!hasCode(error, "UNREACHABLE")) return error;
+  const text =
+    "This node doesn't respond. Every other node has the same console";
+  return new DkvError("UNREACHABLE", `${text}. ${attemptText(error)}`);
 }
 
 /**
@@ -156,7 +145,7 @@ export function useAttempt(firstProblem = "") {
 /** The message of an error. After a duplicate, a link opens the other key in a new tab. */
 function problemOf(error: Error): ComponentChildren {
   const key = hasCode(error, "UNIQUE_VIOLATION") && error.violation?.otherKey;
-  if (!key) return error.message;
+  if (!key) return explained(error).message;
   const link = { href: href("keys", { key }), target: "_blank" };
   return [error.message, " ", tags.a(link, "Show the other key")];
 }

@@ -2,6 +2,8 @@
 
 import { assertEquals } from "@std/assert";
 import { NO_BYTES } from "../../base/protobuf.ts";
+import { ChangePoller } from "../../client/admin/change_poller.ts";
+import { SingleNode } from "../../client/admin/single_node.ts";
 import {
   type Change,
   type Client,
@@ -9,12 +11,10 @@ import {
   type Watch,
 } from "../../client/client.ts";
 import { INITIAL_WIDTH, ownerOf } from "../../proto/formats/shard_layout.ts";
-import { KEY_VALUE_METHODS as CONSOLE_METHODS } from "../../proto/generated/console_data.ts";
 import { HISTORY_METHODS } from "../../proto/generated/kvstore_client.ts";
 import { eventually, ONE_NODE } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
 import { rawCalls } from "../harness/raw_calls.ts";
-import { consoleApiAt } from "../service/console/api.ts";
 import { clientSteps, create, keysOf, rejectsWith } from "./helpers.ts";
 
 const USERS = ["ann", "bob", "cat", "dan", "eve", "fay", "gus", "hal"];
@@ -207,27 +207,23 @@ clientSteps("split", {
   ) {
     const database = "console";
     await using kv = await create(cluster, database, { shards: 1 });
+    const openPage = () =>
+      new SingleNode(`http://${cluster.addresses[0]}`, "").client(database);
+    await using writer = await openPage();
+    await using reader = await openPage();
+    const poller = new ChangePoller(reader, { prefix: "" });
+    const seen: string[] = [];
+    const poll = () =>
+      poller.poll((changes) => seen.push(...changes.map(({ key }) => key)), {});
+    await poll();
     await admin.databases.split(database, { shards: 4 });
-    const api = await consoleApiAt(`http://${cluster.addresses[0]}`);
-    const stale = `${database}#0/1/1`;
     for (const key of KEYS) {
-      const put = { type: "put", key, value: "v" } as const;
-      await api.writeIf([{ key, version: 0 }], [put], {
-        database: stale,
-        key,
-        refusal: "applied twice",
-      });
+      assertEquals((await writer.put(key, "v")).version, 1);
     }
     assertEquals(await keysOf(kv, {}), KEYS);
-    const range = { start: "", end: "" };
-    const counts = await api.callAcross(CONSOLE_METHODS.Count, { range }, {
-      shards: [stale],
-      range,
-    });
-    assertEquals(
-      counts.reduce((sum, { count }) => sum + count, 0),
-      KEYS.length,
-    );
+    assertEquals(await reader.count(), KEYS.length);
+    await poll();
+    assertEquals(seen.sort(), KEYS);
   },
 
   async "a split ends the stream of a queue"(admin, cluster) {

@@ -2,7 +2,9 @@
 
 import { assertEquals, assertLess } from "@std/assert";
 import { fetchBackup } from "../../../cli/backup.ts";
+import { openStream } from "../../../client/admin/response_stream.ts";
 import { type Client, connect } from "../../../client/client.ts";
+import { rangeOf } from "../../../client/keys.ts";
 import { LowLevel } from "../../../client/low_level.ts";
 import type { Channel } from "../../../client/transport/channel.ts";
 import { NodeConnection } from "../../../client/transport/connections.ts";
@@ -10,13 +12,12 @@ import { callOf, Endpoint } from "../../../client/transport/endpoints.ts";
 import { FULL_BACKUP } from "../../../cluster/backup/request.ts";
 import { ORIGIN } from "../../../cluster/disk/timeline_block.ts";
 import { shardOf } from "../../../proto/formats/shard_key.ts";
-import { KEY_VALUE_METHODS } from "../../../proto/generated/console_data.ts";
 import {
   KEY_VALUE_LOCK,
   KEY_VALUE_WATCH,
+  KEY_VALUE_WATCH_KEYS,
 } from "../../../proto/generated/kvstore_client.ts";
 import { clusterTest, eventually, PATIENT } from "../../harness/cluster.ts";
-import { consoleApiAt } from "../../service/console/api.ts";
 import { rejectsWith } from "../helpers.ts";
 
 const timeoutMs = 60_000;
@@ -144,20 +145,20 @@ clusterTest(
       .findIndex(({ nodes }) => nodes.includes(victim));
     const key = [..."abcdefghijkl"].find((key) => shardOf(key, 3) === shard)!;
     /** Opens a watch as the console does, and waits until it has begun. */
-    const watchAt = async (id: string) => {
-      const api = await consoleApiAt(`http://${cluster.address(id)}`);
+    const watchAt = (id: string) => {
+      const connection = new NodeConnection(`http://${cluster.address(id)}`, {
+        tls: null,
+        token: "",
+      });
       const request = {
-        type: "create",
-        range: api.keyRange(key),
+        range: rangeOf(key),
         ...{ watchId: 1, fromRevision: 0, skipEvents: 0, withPrevious: false },
         ...{ noPuts: false, noDeletes: false },
       } as const;
-      const responses = api.stream(KEY_VALUE_METHODS.Watch, request, {
-        database: `spread#${shard}`,
+      return openStream(new Endpoint(connection, `spread#${shard}`), {
+        ...callOf(KEY_VALUE_WATCH_KEYS, request),
         signal: AbortSignal.timeout(timeoutMs),
       });
-      await responses.next();
-      return responses;
     };
     const watches = [await watchAt(victim), await watchAt(other)];
 

@@ -7,6 +7,7 @@
 import { serialize } from "node:v8";
 import { assert, assertEquals, assertLess, assertMatch } from "@std/assert";
 import { LIMITS } from "../../../base/limits.ts";
+import { Admin } from "../../../client/admin.ts";
 import { encodeKey } from "../../../proto/formats/denokv_key.ts";
 import { encodeStoredValue } from "../../../proto/formats/denokv_value.ts";
 import { type Client, connect } from "../../../client/client.ts";
@@ -399,7 +400,7 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.act("Delete this folder", "Delete 450 keys");
     await tab.press("Close");
     assertEquals(await kv.count({ prefix: "many/" }), 0);
-    await kv.transferLeadership();
+    await new Admin(kv).transferLeadership();
     await tab.go("history?prefix=many/");
     await tab.see("0 created, 0 changed, 450 deleted");
     await tab.press("One change earlier");
@@ -441,6 +442,19 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.go("history?key=many/007");
     await tab.see("written after the preview");
     await tab.assertAccessible();
+  },
+
+  async "a revert says that it leaves out a migration"({ kv, tab }) {
+    const fares = kv.collection<number>("fares/");
+    const { revision } = await fares.put("OSL", 2);
+    await fares.migrate((euros) => 10 * euros, { name: "cents" });
+    await tab.go(`history?prefix=fares/&revision=${revision}`);
+    await tab.press(`Revert to revision ${revision}`);
+    await tab.see(/will be reverted.* 1 named migration/, tab.dialog);
+    await tab.press("Revert", tab.dialog);
+    await tab.see(/1 key reverted.* 1 named migration/, tab.dialog);
+    await tab.press("Close");
+    assertEquals(await fares.get("OSL"), 2);
   },
 
   async "changes and locks"({ kv, tab }) {

@@ -5,6 +5,7 @@
  */
 
 import { setTimeout as delay } from "node:timers/promises";
+import { Admin } from "../../../client/admin.ts";
 import { type Client, connect, json } from "../../../client/client.ts";
 import { eventually, TestCluster } from "../../harness/cluster.ts";
 import { runOn } from "../../harness/dkv.ts";
@@ -149,7 +150,7 @@ export async function takeScreenshots(
   ];
   await delay(25_000);
   const atMs = Date.now();
-  await kv.transferLeadership();
+  await new Admin(kv).transferLeadership();
   await kv.put(
     "config/checkout",
     json({ ...CHECKOUT, freeShippingFrom: 5, retries: 0 }),

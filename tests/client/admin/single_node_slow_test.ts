@@ -2,13 +2,11 @@
 
 import { assertEquals } from "@std/assert";
 import { hasCode } from "../../../base/errors.ts";
-import { connect } from "../../../client/client.ts";
-import { KEY_VALUE_METHODS } from "../../../proto/generated/console_data.ts";
-import type { CallOptions } from "../../../service/console/api.ts";
+import { SingleNode } from "../../../client/admin/single_node.ts";
+import { type CallOptions, connect } from "../../../client/client.ts";
 import { clusterTest, ONE_NODE, PATIENT } from "../../harness/cluster.ts";
 import { smallerLimits } from "../../harness/limits.ts";
-import { consoleApiAt } from "./api.ts";
-import { rejectsWith } from "../../client/helpers.ts";
+import { rejectsWith } from "../helpers.ts";
 
 type Send = () => Promise<Response>;
 
@@ -53,13 +51,14 @@ clusterTest(
     const [address = ""] = cluster.addresses;
     await using kv = await connect(address, { timeoutMs: 30_000 });
     await using proxy = new WriteProxy(address);
-    const api = await consoleApiAt(proxy.url);
-    const put = (value: string, options: CallOptions = {}) =>
-      api.callOwner(KEY_VALUE_METHODS.Transact, {
-        compares: [],
-        then: [{ type: "put", key: "price", value }],
-        else: [],
-      }, { database: "default", key: "price", ...options });
+    const node = new SingleNode(proxy.url, "");
+    await using clients = new AsyncDisposableStack();
+    const put = async (
+      value: string,
+      { database = "default", ...options }: CallOptions & {
+        database?: string;
+      } = {},
+    ) => clients.use(await node.client(database)).put("price", value, options);
     const timedOut = () => new Response("timed out", { status: 504 });
     /** Gives up a put while the proxy has it. Returns the function that delivers the put. */
     const delayedPut = async (value: string) => {
@@ -79,10 +78,14 @@ clusterTest(
     await put("retried");
     assertEquals((await kv.get("price"))?.version, 1);
 
+    // A read isn't retried, so that the page shows an outage at once.
+    proxy.onNextWrite = () => Promise.resolve(timedOut());
+    await rejectsWith("UNREACHABLE", (await node.client("default")).count());
+
     // The page outlives a database, and writes to the next database with that name.
     for (const options of [{}, { shards: 2 }]) {
       await kv.databases.create("shop", options);
-      assertEquals((await put("new", { database: "shop" })).succeeded, true);
+      assertEquals((await put("new", { database: "shop" })).version, 1);
       await kv.databases.delete("shop");
     }
 

@@ -1,0 +1,147 @@
+/**
+ * Queues by their paths, as a page that polls needs them: a whole table, or all about one queue,
+ * with one call to each shard. The methods of `Queue` would take a call for each row or part. All
+ * paths and cursors here are latin1.
+ *
+ * @module
+ */
+
+import { fromLatin1, textOfKey, toLatin1 } from "../../base/latin1.ts";
+import { shownQueue } from "../../proto/formats/queue_path.ts";
+import { isDeclaration } from "../../proto/formats/tenant.ts";
+import type * as api from "../../proto/generated/kvstore_client.ts";
+import {
+  QUEUES_GET_QUEUE,
+  QUEUES_LIST_MESSAGES,
+  QUEUES_LIST_QUEUES,
+} from "../../proto/generated/kvstore_client.ts";
+import type { CallOptions } from "../arguments.ts";
+import type { Client } from "../client.ts";
+import { ALL_KEYS } from "../every_shard.ts";
+import { requestsOf } from "../key_reader.ts";
+import { rangeOf, toRange } from "../keys.ts";
+import { QueueMessage } from "../queue_message.ts";
+import {
+  type ListenerStatus,
+  Queue,
+  type QueueStatus,
+  type Schedule,
+} from "../queues/queue.ts";
+import { type QueueSettings, settingsOf } from "../queues/queue_settings.ts";
+import { byUrgency, sumOfStatuses } from "../queues/queue_totals.ts";
+import type { Requests } from "../requests.ts";
+import type { TenantQueues } from "../tenants/tenant_queues.ts";
+
+/** The status of a queue, or of a declaration in all shards. */
+export interface ListedQueue extends QueueStatus {
+  /** The path. */
+  readonly queue: string;
+}
+
+/** What the methods of the same names return for a queue or a declaration. */
+export interface QueueDetails {
+  readonly status: ListedQueue;
+  readonly settings: QueueSettings;
+  readonly listeners: readonly ListenerStatus[];
+  readonly schedules: readonly Schedule[];
+  readonly backlogs: readonly ListedQueue[];
+}
+
+/** @internal */
+export class QueueOverview {
+  readonly #client: Client;
+  readonly #requests: Requests;
+
+  constructor(client: Client) {
+    this.#client = client;
+    this.#requests = requestsOf(client);
+  }
+
+  queue(path: string): Queue {
+    const name = textOfKey(shownQueue(path).name);
+    return new Queue(this.#requests, { name, path: fromLatin1(path) });
+  }
+
+  queueOrDeclaration(path: string): Queue | TenantQueues {
+    const queue = this.queue(path);
+    return isDeclaration(path) ? this.#client.tenants.queue(queue.name) : queue;
+  }
+
+  /**
+   * The first queues of each shard whose paths begin with a prefix, sorted by path. Without a
+   * prefix, the declarations come first, and stand for the queues of their tenants.
+   */
+  async list(
+    prefix: string,
+    options: CallOptions,
+  ): Promise<{ queues: ListedQueue[]; isComplete: boolean }> {
+    const request = {
+      prefix: fromLatin1(prefix),
+      start: "",
+      skipDeclared: prefix === "",
+    };
+    const pages = await this.#requests.across(
+      toRange(request),
+      options,
+      ({ endpoints }, left) =>
+        endpoints.call(QUEUES_LIST_QUEUES, request, left),
+    );
+    // Every shard lists each declaration.
+    const totals = new Map<string, api.QueueStatus>();
+    for (const status of pages.flatMap(({ queues }) => queues)) {
+      const path = toLatin1(status.queue);
+      const known = totals.get(path);
+      totals.set(path, known ? sumOfStatuses(known, status) : status);
+    }
+    const queues = Array.from(totals.values(), toListed).sort((a, b) =>
+      Number(isDeclaration(b.queue)) - Number(isDeclaration(a.queue)) ||
+      (a.queue < b.queue ? -1 : 1)
+    );
+    return { queues, isComplete: pages.every(({ next }) => next.length === 0) };
+  }
+
+  async details(path: string, options: CallOptions): Promise<QueueDetails> {
+    const queue = fromLatin1(path);
+    const range = isDeclaration(path) ? ALL_KEYS : rangeOf(queue);
+    const parts = await this.#requests.across(
+      range,
+      options,
+      ({ endpoints }, left) =>
+        endpoints.call(QUEUES_GET_QUEUE, { queue }, left),
+    );
+    return {
+      status: toListed(parts.map(({ status }) => status).reduce(sumOfStatuses)),
+      settings: settingsOf(parts[0]!.settings),
+      listeners: parts.flatMap(({ listeners }) => listeners),
+      schedules: parts[0]!.schedules,
+      backlogs: parts.flatMap(({ backlogs }) => backlogs).sort(byUrgency).map(
+        toListed,
+      ),
+    };
+  }
+
+  /** One page of the messages in a state. `next` is empty after the last page. */
+  async messages(
+    page: Omit<api.ListMessagesRequest, "queue" | "start"> & {
+      queue: string;
+      start: string;
+    },
+    options: CallOptions,
+  ): Promise<{ messages: QueueMessage[]; next: string }> {
+    const queue = fromLatin1(page.queue);
+    const request = { ...page, queue, start: fromLatin1(page.start) };
+    const { messages, next } = await this.#requests.ownerOf(queue).call(
+      QUEUES_LIST_MESSAGES,
+      request,
+      options,
+    );
+    return {
+      messages: messages.map((message) => new QueueMessage(message)),
+      next: toLatin1(next),
+    };
+  }
+}
+
+function toListed(status: api.QueueStatus): ListedQueue {
+  return { ...status, queue: toLatin1(status.queue) };
+}

@@ -1,0 +1,121 @@
+/**
+ * The library for a page that one node serves, such as the console.
+ *
+ * A page must show an outage at once, and loads again by itself. So a read gets one attempt, unless
+ * it has a `timeoutMs`. The exception is `get`, which takes the pipeline: list the key instead.
+ * Writes have the usual retries and write ids, and all calls follow splits.
+ *
+ * @module
+ */
+
+import type { NodeStatus } from "../../proto/formats/node_status.ts";
+import { USERS_LOG_IN } from "../../proto/generated/kvstore_client.ts";
+import type { Client } from "../client.ts";
+import { Databases } from "../databases.ts";
+import type { CallLimits } from "../transport/channel.ts";
+import { Connections } from "../transport/connections.ts";
+import { callOf, Endpoint, Endpoints } from "../transport/endpoints.ts";
+import { ClusterAdmin } from "./cluster.ts";
+
+/** The timeout of a write, with all retries. */
+const TIMEOUT_MS = 10_000;
+/**
+ * A browser opens only six HTTP/1.1 connections to a server. Without this limit, the reads of many
+ * shards could take them all, and block the polls of the status.
+ */
+const CONCURRENT_READS = 4;
+
+/** Options of {@linkcode SingleNode.status}. `nodeId` asks another node through this node. */
+export interface StatusOptions extends Omit<CallLimits, "writeId"> {
+  /** Default: the user's own database. */
+  readonly database?: string;
+}
+
+/** Its own reads show whichever cluster the node is in now, and need no majority. @internal */
+export class SingleNode {
+  readonly cluster: Pick<ClusterAdmin, "activity" | "top">;
+  readonly databases: Pick<Databases, "list">;
+  readonly #url: string;
+  readonly #token: string;
+  readonly #connections: Connections;
+  /** By the name of the database, as is `#connecting`. */
+  readonly #clients = new Map<
+    string,
+    { client: Client; endpoints: Endpoints }
+  >();
+  readonly #connecting = new Map<string, Promise<Client>>();
+  /** The last read in each of the lines in which the reads of all clients wait. */
+  readonly #lanes: Promise<unknown>[] = Array(CONCURRENT_READS).fill(
+    Promise.resolve(),
+  );
+
+  /** `token` is from {@linkcode logIn}, or empty. */
+  constructor(url: string, token: string) {
+    this.#url = url;
+    this.#token = token;
+    this.#connections = new Connections([url], { token, followMembers: false });
+    this.#connections.readOnce = (attempt) => attempt();
+    const endpoints = new Endpoints(this.#connections);
+    this.cluster = new ClusterAdmin(endpoints);
+    this.databases = new Databases(endpoints);
+  }
+
+  async status({ database, ...limits }: StatusOptions): Promise<NodeStatus> {
+    limits.signal?.throwIfAborted();
+    return await this.#endpoint(database).status(limits);
+  }
+
+  /** Returns a token, so that the page needn't keep the password. */
+  async logIn(user: string, password: string): Promise<string> {
+    const call = callOf(USERS_LOG_IN, { user, password });
+    return (await this.#endpoint().call(call, {})).token;
+  }
+
+  /**
+   * The client for a database, by default for the user's own. Ask for it before each use: a client
+   * never changes its cluster or database, but a page stays open while they are restored or created
+   * again. So this asks the node for both ids, and replaces a client that has other ids.
+   */
+  client(database = ""): Promise<Client> {
+    const connecting = this.#connecting.get(database) ??
+      this.#connect(database).finally(() => this.#connecting.delete(database));
+    this.#connecting.set(database, connecting);
+    return connecting;
+  }
+
+  async #connect(database: string): Promise<Client> {
+    // A static import would make a page about the cluster download the code for keys and queues.
+    const library = await import("../client.ts");
+    const status = await this.status({ database, timeoutMs: TIMEOUT_MS });
+    const { clusterId, databaseId: id } = status;
+    let known = this.#clients.get(database);
+    if (
+      known?.endpoints.pin.id !== id || known.client.clusterId !== clusterId
+    ) {
+      known?.endpoints.connections.close();
+      const connections = new Connections([this.#url], {
+        token: this.#token,
+        clusterId,
+        timeoutMs: TIMEOUT_MS,
+        followMembers: false,
+      });
+      connections.readOnce = (attempt) => this.#inNextLane(attempt);
+      const endpoints = new Endpoints(connections, database, { pin: { id } });
+      endpoints.sharding.learn(status);
+      known = { client: new library.Client(endpoints), endpoints };
+      this.#clients.set(database, known);
+    }
+    known.endpoints.positions.learn(status);
+    return known.client;
+  }
+
+  #inNextLane<Result>(read: () => Promise<Result>): Promise<Result> {
+    const result = this.#lanes.shift()!.then(read);
+    this.#lanes.push(result.then(() => {}, () => {}));
+    return result;
+  }
+
+  #endpoint(database = ""): Endpoint {
+    return new Endpoint(this.#connections.all[0]!, database);
+  }
+}
