@@ -20,7 +20,13 @@ import {
 } from "./address.ts";
 import { DkvError } from "./errors.ts";
 import { type HostPort, splitHostPort } from "./host_port.ts";
-import { checkedString, checkJson, integer, show } from "./json_schema.ts";
+import {
+  checkedString,
+  checkJson,
+  type FieldPath,
+  integer,
+  show,
+} from "./json_schema.ts";
 import { KIB, LIMITS, MIB, NAME_REGEXP } from "./limits.ts";
 import { counted } from "./text.ts";
 
@@ -336,7 +342,7 @@ function parseJson(text: string, path: string): unknown {
 export function checkConfig(json: unknown, path: string): Config {
   const { $schema: _, kvConnect, insecure, ...file } = checkJson(json, {
     schema: CONFIG_FILE,
-    refuse: (problem) => refuse(path, problem),
+    refuse: (problem, field) => refuse(path, problem, { field }),
   });
   const nodes = file.nodes.map(toNode);
   const config = {
@@ -429,15 +435,19 @@ function toAddress(address: string): Address {
 /** Refuses ids and addresses that occur twice. */
 function checkUnique({ path, nodes }: Config): void {
   const fields = new Map<string, string>();
-  const claim = (field: string, text: string, key = canonicalAddress(text)) => {
+  const claim = (
+    field: FieldPath,
+    text: string,
+    key = canonicalAddress(text),
+  ) => {
     const other = fields.get(key);
-    if (other === undefined) fields.set(key, field);
-    else refuse(path, `${field}: ${show(text)} is already used by ${other}`);
+    if (other === undefined) fields.set(key, z.core.toDotPath(field));
+    else refuse(path, `${show(text)} is already used by ${other}`, { field });
   };
   for (const [at, { id, address, http }] of nodes.entries()) {
-    claim(`nodes[${at}].id`, id, `node ${id}`);
-    claim(`nodes[${at}].address`, address);
-    if (http !== null) claim(`nodes[${at}].http`, http.address);
+    claim(["nodes", at, "id"], id, `node ${id}`);
+    claim(["nodes", at, "address"], address);
+    if (http !== null) claim(["nodes", at, "http"], http.address);
   }
 }
 
@@ -446,7 +456,7 @@ function checkTimeouts({ path, settings }: Config): void {
   const check = (name: keyof Settings, min: number, why: string) => {
     if (settings[name] >= min) return;
     const problem = `${settings[name]} is too small, expected at least ${min}`;
-    refuse(path, `settings.${name}: ${problem}: ${why}`);
+    refuse(path, `${problem}: ${why}`, { field: ["settings", name] });
   };
   check(
     "electionTicksMin",
@@ -460,11 +470,27 @@ function checkTimeouts({ path, settings }: Config): void {
   );
 }
 
-/** Throws `CONFIG_INVALID` with a message of one line. */
-function refuse(path: string, problem: string): never {
-  const text = path === "" ? problem : `${path}: ${problem}`;
+/** `CONFIG_INVALID`, with the field that is wrong. */
+export class ConfigError extends DkvError {
+  readonly field: FieldPath;
+
+  constructor(message: string, field: FieldPath) {
+    super("CONFIG_INVALID", message);
+    this.field = field;
+  }
+}
+
+/** Throws a {@linkcode ConfigError} with a message of one line. */
+function refuse(
+  path: string,
+  problem: string,
+  { field = [] }: { field?: FieldPath } = {},
+): never {
+  const text = [path, z.core.toDotPath(field), problem].filter(Boolean).join(
+    ": ",
+  );
   const line = text.replace(/[\s\p{Cc}]+/gu, " ").trim();
-  throw new DkvError("CONFIG_INVALID", line);
+  throw new ConfigError(line, field);
 }
 
 function noticesOf(nodes: readonly NodeConfig[]): string[] {

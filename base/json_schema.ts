@@ -7,16 +7,19 @@
 import { z } from "zod";
 import { withoutSecrets } from "./text.ts";
 
+/** The way to a field, such as `["nodes", 0, "id"]`; empty for the whole value. */
+export type FieldPath = readonly PropertyKey[];
+
 /**
  * Returns the value with its defaults filled in.
  *
- * @param refuse gets the first mistake: `nodes[0].id: expected a string, found 1`.
+ * @param refuse gets the first mistake, such as `expected a string, found 1`, and its field.
  */
 export function checkJson<Value>(
   json: unknown,
   { schema, refuse }: {
     schema: z.ZodType<Value>;
-    refuse: (problem: string) => never;
+    refuse: (problem: string, field: FieldPath) => never;
   },
 ): Value {
   const result = schema.safeParse(json, { error: describe });
@@ -25,8 +28,7 @@ export function checkJson<Value>(
   const { issues } = result.error;
   const unknown = issues.find((issue) => issue.code === "unrecognized_keys");
   const { path, message } = unknown ?? issues[0]!;
-  const field = z.core.toDotPath([...path, ...unknown?.keys.slice(0, 1) ?? []]);
-  return refuse(field === "" ? message : `${field}: ${message}`);
+  return refuse(message, [...path, ...unknown?.keys.slice(0, 1) ?? []]);
 }
 
 /** An integer from `min` to `max`. */

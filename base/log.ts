@@ -20,7 +20,12 @@ export const LOG_LEVELS = ["debug", "info", "warn", "error"] as const;
 export type LogLevel = (typeof LOG_LEVELS)[number];
 
 /** Fields that follow the message, such as `term=3`. Undefined ones are left out. */
-export type LogFields = Readonly<Record<string, unknown>>;
+export type LogFields = Readonly<Record<string, unknown>> & {
+  readonly [IS_ELECTION]?: true;
+};
+
+/** The key of the field that sets {@linkcode LogEvent.isElection}. No line shows this field. */
+export const IS_ELECTION: unique symbol = Symbol("isElection");
 
 /**
  * Receives each line, without a line break at its end. A sink must neither block nor throw. If it
@@ -36,6 +41,8 @@ export interface LogEvent {
   readonly level: LogLevel;
   /** One line. */
   readonly text: string;
+  /** True if the node has become the leader of a group. */
+  readonly isElection: boolean;
 }
 
 /** Options of {@linkcode Logger}. */
@@ -128,7 +135,8 @@ export class Logger {
       head.message,
       ...entries.map(([name, value]) => `${name}=${showValue(value)}`),
     ].join(" ");
-    if (level !== "debug") onEvent?.({ timeMs, level, text });
+    const isElection = IS_ELECTION in fields;
+    if (level !== "debug") onEvent?.({ timeMs, level, text, isElection });
     if (!isWritten) return;
     const line = format === "json"
       ? jsonLine(head, entries)

@@ -9,6 +9,10 @@ import { splitHostPort } from "../base/host_port.ts";
 import { DEFAULT_ENDPOINTS } from "../client/transport/addresses.ts";
 import type { Client, NodeStatus } from "../client/client.ts";
 import { STALLED } from "../client/admin/cluster_summary.ts";
+import {
+  type ConnectionFailure,
+  connectionFailure,
+} from "../client/transport/unreachable.ts";
 import { defined, duration, text } from "./flags.ts";
 import {
   IDENTITY_FLAGS,
@@ -95,10 +99,10 @@ export async function connect(
   } catch (error) {
     if (hasCode(error, "AUTH_FAILED")) typedPasswords.delete(user);
     if (!hasCode(error, "UNREACHABLE")) throw error;
-    const [, silent] = error.message.match(/(\S+) does not respond$/) ?? [];
-    const text = silent !== undefined && await acceptsConnections(silent)
-      ? `The node at ${silent} accepts connections, but is ${STALLED}`
-      : noResponseText(endpoints, error.message);
+    const failure = connectionFailure(error);
+    const text = failure && await isStalled(failure)
+      ? `The node at ${failure.address} accepts connections, but is ${STALLED}`
+      : noResponseText(endpoints, failure);
     throw new ConnectError("UNREACHABLE", text);
   }
 }
@@ -138,9 +142,16 @@ export class ConnectError extends DkvError {}
 const CONNECT_MS_MAX = 500;
 
 /**
- * True if a process listens at the address. The kernel accepts connections even while that process
- * is blocked.
+ * True if a node is silent, although a process listens at its address. The kernel accepts
+ * connections even while that process is blocked.
  */
+export async function isStalled(
+  { kind, address }: ConnectionFailure,
+): Promise<boolean> {
+  return kind === "silent" && await acceptsConnections(address);
+}
+
+/** True if a process listens at the address. */
 export async function acceptsConnections(address: string): Promise<boolean> {
   const { host: hostname, port } = splitHostPort(address);
   try {
@@ -152,42 +163,34 @@ export async function acceptsConnections(address: string): Promise<boolean> {
   }
 }
 
-/**
- * Advice for the user if a node responds but TLS fails. Each `problem` is a part of the client's
- * error message.
- */
-const TLS_ADVICE: readonly (readonly [problem: string, advice: string])[] = [
-  ["connections: use TLS", "Pass the folder with your certificate as --certs"],
+/** Advice for the user if a node responds but TLS fails. */
+const TLS_ADVICE = new Map<ConnectionFailure["kind"], string>([
+  ["needsTls", "Pass the folder with your certificate as --certs"],
   [
-    "from an unknown authority",
+    "untrusted",
     "Renew it with dkv certs renew, or pass the folder with your certificate as --certs",
   ],
-  ["the node doesn't use TLS", "Restart it with its certificate"],
-  [
-    "or a clock is wrong",
-    "Check the clocks, or renew it with: dkv certs renew",
-  ],
-  ["for other addresses", "Replace it with: dkv certs node ID --hosts HOST,…"],
-];
+  ["lacksTls", "Restart it with its certificate"],
+  ["outOfDate", "Check the clocks, or renew it with: dkv certs renew"],
+  ["wrongHost", "Replace it with: dkv certs node ID --hosts HOST,…"],
+]);
 
-/** Why TLS failed, and what to do; null if the client's error has another cause. */
-export function tlsProblemIn(cause: string): string | null {
-  const advice = TLS_ADVICE.find(([problem]) => cause.includes(problem))?.[1];
-  if (advice === undefined) return null;
-  return `${cause.slice(cause.lastIndexOf(": the ") + 2)}. ${advice}`;
+/** Why TLS failed, and what to do; null if the failure has another cause. */
+export function tlsProblemIn(failure?: ConnectionFailure): string | null {
+  const advice = TLS_ADVICE.get(failure?.kind);
+  return failure && advice ? `${failure.reason}. ${advice}` : null;
 }
 
-/** Explains that no node can be used, and what to do. `cause` is the client's error. */
+/** Explains that no node can be used, and what to do. */
 export function noResponseText(
   endpoints: readonly string[],
-  cause = "",
+  failure?: ConnectionFailure,
 ): string {
-  const tlsProblem = tlsProblemIn(cause);
+  const tlsProblem = tlsProblemIn(failure);
   if (tlsProblem !== null) {
     return `Cannot connect to ${endpoints.join(", ")}: ${tlsProblem}`;
   }
-  const [lookup] = cause.match(/getaddrinfo \S+( \S+)?/) ?? [];
-  const reason = lookup === undefined ? "" : ` (${lookup})`;
+  const reason = failure?.kind === "unknownHost" ? ` (${failure.reason})` : "";
   const advice = endpoints.join() === DEFAULT_ENDPOINTS
     ? `Start a cluster with: ${typed("cluster")}`
     : "Check the addresses, and that the nodes are running";

@@ -13,15 +13,15 @@ import type {
   NodeStatus,
 } from "../client/client.ts";
 import {
-  hasReason,
   inOneCluster,
   membersOf,
   type Row,
   summaryOf,
   UNREACHABLE,
 } from "../client/admin/cluster_summary.ts";
+import { connectionFailure } from "../client/transport/unreachable.ts";
 import { isLimited } from "../proto/formats/node_status.ts";
-import { acceptsConnections, ConnectError } from "./connection.ts";
+import { ConnectError, isStalled } from "./connection.ts";
 import { identityOf, targetOf } from "./identity.ts";
 import type { Invocation } from "./invocation.ts";
 import { oneLine } from "./terminal.ts";
@@ -79,7 +79,7 @@ export function majorityText(rows: readonly Row[]): string | null {
   const statuses = rows.flatMap(({ status }) => status ?? []);
   const [newest] = statuses.toSorted((a, b) => b.lastIndex - a.lastIndex);
   if (newest === undefined || isLimited(newest)) return null;
-  if (rows.some((row) => hasReason(row) || row.isStalled)) return null;
+  if (rows.some((row) => row.hasResponded || row.isStalled)) return null;
   if (statuses.some(({ leader }) => leader !== "")) return null;
   const voters = newest.members.filter(({ suffrage }) => suffrage === "voter");
   const ids = statuses.map(({ nodeId }) => nodeId);
@@ -202,11 +202,18 @@ async function rowOf(
   } catch (error) {
     if (!(error instanceof DkvError)) throw error;
     const { code, message } = error;
-    if (code === "NO_LEADER") return { address, error: oneLine(message) };
+    if (code === "NO_LEADER") {
+      return { address, error: oneLine(message), hasResponded: true };
+    }
     // The node responds, but refuses this user. That is an error of the whole command.
     if (hasClass(error, "denied")) throw error;
-    const isStalled = message.endsWith("does not respond") &&
-      await acceptsConnections(address);
-    return { address, error: UNREACHABLE, cause: message, isStalled };
+    const failure = connectionFailure(error);
+    return {
+      address,
+      error: UNREACHABLE,
+      cause: message,
+      failure,
+      isStalled: failure !== undefined && await isStalled(failure),
+    };
   }
 }

@@ -10,12 +10,10 @@ import { formatTime } from "../../base/text.ts";
 import { type ActivityEvent, Admin } from "../../client/admin.ts";
 import type { NodeStatus } from "../../client/client.ts";
 import {
-  hasReason,
   type Row,
   STALLED,
   summaryOf,
   timeZoneWarningOf,
-  UNREACHABLE,
   upgradeOf,
 } from "../../client/admin/cluster_summary.ts";
 import { isLimited } from "../../proto/formats/node_status.ts";
@@ -129,10 +127,10 @@ function exitCodeFor(cli: Invocation, rows: readonly Row[]): number {
       : summary.acceptsWrites;
     return isDone ? EXIT.done : EXIT.unavailable;
   }
-  if (rows.some(hasReason)) return EXIT.unavailable;
+  if (rows.some((row) => row.hasResponded)) return EXIT.unavailable;
   if (rows.some(({ isStalled }) => isStalled)) return EXIT.unreachable;
-  const cause = rows.find(({ cause = "" }) => tlsProblemIn(cause))?.cause;
-  note(`dkv: ${noResponseText(targetOf(cli).addresses, cause)}`);
+  const { failure } = rows.find((row) => tlsProblemIn(row.failure)) ?? {};
+  note(`dkv: ${noResponseText(targetOf(cli).addresses, failure)}`);
   return EXIT.unreachable;
 }
 
@@ -155,9 +153,9 @@ function mayStopNode(rows: readonly Row[]): boolean {
  * What the table shows for a node without a status: that it is stalled or unreachable, and the
  * reason if TLS has failed.
  */
-function failureText({ error = "", cause = "", isStalled }: Row): string {
+function failureText({ error = "", failure, isStalled }: Row): string {
   if (isStalled) return STALLED;
-  const problem = tlsProblemIn(cause);
+  const problem = tlsProblemIn(failure);
   return problem === null ? error : `${error}: ${problem}`;
 }
 
@@ -258,7 +256,12 @@ export function statusTable(rows: readonly Row[]): string[] {
     statuses.find((status) => status.clusterId)?.clusterId;
   return [
     ...summaryLine(rows),
-    ...table(headings.split(" "), cells, paint),
+    ...table(
+      headings.split(" "),
+      cells,
+      (line, [, address]) =>
+        paint(line, rows.find((row) => row.address === address)!),
+    ),
     ...ownId ? [red(`The other nodes are in cluster ${ownId}`)] : [],
     ...statuses.flatMap(({ nodeId, diskWarning, clockWarning }) =>
       [diskWarning, clockWarning].filter(Boolean).map((text) =>
@@ -291,14 +294,14 @@ function copyLines({ nodeId: from, copies }: NodeStatus): string[] {
 function summaryLine(rows: readonly Row[]): string[] {
   const summary = summaryOf(rows);
   if (summary === null) return [];
-  const { acceptsWrites, text } = summary;
+  const { acceptsWrites, survivesLoss, text } = summary;
   if (!acceptsWrites) return [red(text)];
-  return [text.startsWith("survives") ? green(text) : yellow(text)];
+  return [survivesLoss ? green(text) : yellow(text)];
 }
 
-function paint(line: string, [, , role]: readonly string[]): string {
-  if (role === "leader") return green(line);
-  return role === STALLED || role?.startsWith(UNREACHABLE) ? red(line) : line;
+function paint(line: string, { status, hasResponded }: Row): string {
+  if (status?.role === "leader") return green(line);
+  return status || hasResponded ? line : red(line);
 }
 
 export const events = command({

@@ -5,7 +5,12 @@
  * @module
  */
 
-import { checkConfig, type Config, readConfigJson } from "../../base/config.ts";
+import {
+  checkConfig,
+  type Config,
+  ConfigError,
+  readConfigJson,
+} from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
 import { type Arguments, type GivenFlags, parseFlags } from "../arguments.ts";
 import { defined, type ValuesOf, variableOf } from "../flags.ts";
@@ -44,7 +49,7 @@ export function configOf({ given }: Pick<Arguments, "given">): Config {
   try {
     return checkConfig(merged, path);
   } catch (error) {
-    throw error instanceof DkvError ? namingOption(error, given) : error;
+    throw error instanceof ConfigError ? namingOption(error, given) : error;
   }
 }
 
@@ -70,9 +75,10 @@ function nodesOf(flags: ValuesOf<typeof NODE_FLAGS>, inFile: unknown): unknown {
  * If an error is about a field that a flag has set, adds the names of the flag and its variable.
  * The user would otherwise look for the mistake in the file.
  */
-function namingOption(error: DkvError, given: GivenFlags): DkvError {
-  const [, field = "", inner = ""] =
-    error.message.match(/(?:^|: )([a-zA-Z]+)(?:\[\d+\])?(?:\.(\w+))?: /) ?? [];
+function namingOption(error: ConfigError, given: GivenFlags): DkvError {
+  const [field = "", inner = ""] = error.field.filter((step) =>
+    typeof step === "string"
+  );
   const isOwn = field === "nodes" && !["", "id", "address"].includes(inner);
   const name = (isOwn ? inner : field).replace(/[A-Z]/g, "-$&").toLowerCase();
   if (!given.has(name)) return error;

@@ -11,6 +11,7 @@ import {
   type NodeStatus,
 } from "../../proto/formats/node_status.ts";
 import { counted, listed } from "../../base/text.ts";
+import type { ConnectionFailure } from "../transport/unreachable.ts";
 
 /** The status of one node, or the reason why it is unknown. */
 export interface Row {
@@ -20,6 +21,10 @@ export interface Row {
   readonly error?: string;
   /** The client's error if the node is unreachable. */
   readonly cause?: string;
+  /** The same as data. */
+  readonly failure?: ConnectionFailure | undefined;
+  /** True if `error` is from the node itself, which can't take part yet. */
+  readonly hasResponded?: boolean;
   /**
    * True if the unreachable node's port accepts connections: its process exists, but doesn't run.
    */
@@ -40,7 +45,7 @@ export function inOneCluster(rows: readonly Row[], clusterId?: string): Row[] {
     const id = row.status?.clusterId;
     if (!id || id === clusterId) return row;
     const error = `in another cluster, ${id}`;
-    return { address: row.address, error, isForeign: true };
+    return { address: row.address, error, hasResponded: true, isForeign: true };
   });
 }
 
@@ -59,6 +64,10 @@ export interface ClusterSummary {
    * design.
    */
   readonly mayStopNode?: true;
+  /** True if every database still accepts writes after the loss of any one node. */
+  readonly survivesLoss?: true;
+  /** True if `text` is the warning of one node, and begins with the id of that node. */
+  readonly isWarning?: true;
   readonly text: string;
 }
 
@@ -72,7 +81,11 @@ export function summaryOf(rows: readonly Row[]): ClusterSummary | null {
   if (view === undefined) return null;
   const warned = statuses.find(({ warning }) => warning !== "");
   const warning = warned &&
-    { acceptsWrites: false, text: `${warned.nodeId}: ${warned.warning}` };
+    {
+      acceptsWrites: false,
+      isWarning: true as const,
+      text: `${warned.nodeId}: ${warned.warning}`,
+    };
   if (isLimited(view)) {
     if (warning !== undefined) return warning;
     const acceptsWrites = statuses.some(isWritable);
@@ -130,7 +143,7 @@ export function summaryOf(rows: readonly Row[]): ClusterSummary | null {
     ? complete - majority
     : Math.min(complete - majority, spareReplicas);
   const text = `survives the loss of ${counted(spare, "node")}${more}`;
-  return { acceptsWrites, text, mayStopNode: true };
+  return { acceptsWrites, text, mayStopNode: true, survivesLoss: true };
 }
 
 /** True if a node is ready, and has room for writes on its disk and in its memory. */
@@ -159,11 +172,6 @@ function viewOf(statuses: readonly NodeStatus[]): NodeStatus | undefined {
   )[0];
 }
 
-/** True if the node has responded with the reason why it can't take part yet. */
-export function hasReason({ error = UNREACHABLE }: Row): boolean {
-  return error !== UNREACHABLE;
-}
-
 export interface MemberCondition {
   readonly nodeId: string;
   readonly address: string;
@@ -174,6 +182,8 @@ export interface MemberCondition {
   readonly isRunning: boolean;
   /** Why it isn't a complete copy that can vote; empty if it is. */
   readonly problem: string;
+  /** The problem without its explanation, if it has an explanation. */
+  readonly label?: string;
   /** The explanation of a node that waits to join. */
   readonly reason?: string;
 }
@@ -202,7 +212,7 @@ function conditionOf(
   const isRunning = connected && !isSilent || own !== undefined;
   const isStarted = !memberId.endsWith("/invited");
   const condition = { nodeId, address, isVoter, isStarted, isRunning };
-  if (!isRunning && row !== undefined && hasReason(row)) {
+  if (!isRunning && row?.hasResponded) {
     return {
       ...condition,
       problem: row.isForeign ? "in another cluster" : "not serving",
@@ -215,7 +225,7 @@ function conditionOf(
   }
   if (
     view.role === "leader" && !connected &&
-    own?.notReady.startsWith("no leader")
+    own && lacksOnlyLeader(own)
   ) {
     return {
       ...condition,
@@ -230,16 +240,31 @@ function conditionOf(
   const percent = Math.floor(100 * index / view.lastIndex);
   // A learner isn't meant to vote.
   const reported = isVoter || shortfall !== "not voting" ? shortfall : "";
-  const problem = isBehind
-    ? `catching up, ${percent} %`
-    : own === undefined || isWritable(own)
-    ? reported
-    : own.notReady === ""
-    ? `full (${own.writeRefusal})`
-    : isVoter
-    ? `not ready (${own.notReady})`
-    : "not a voter yet";
-  return { ...condition, problem };
+  if (isBehind) return { ...condition, problem: `catching up, ${percent} %` };
+  if (own === undefined || isWritable(own)) {
+    return { ...condition, problem: reported };
+  }
+  return { ...condition, ...refusalProblem(own, { isVoter }) };
+}
+
+/** The problem of a node that responds, but takes no writes. */
+function refusalProblem(
+  { notReady, writeRefusal }: NodeStatus,
+  { isVoter }: { isVoter: boolean },
+): Pick<MemberCondition, "problem" | "label"> {
+  if (notReady !== "" && !isVoter) return { problem: "not a voter yet" };
+  const label = notReady === "" ? "full" : "not ready";
+  return { label, problem: `${label} (${notReady || writeRefusal})` };
+}
+
+/** True if a node isn't ready, and knows no leader although it reaches a majority. */
+function lacksOnlyLeader(status: NodeStatus): boolean {
+  const voters = status.members.filter(({ suffrage }) => suffrage === "voter");
+  const reached = voters.filter(({ nodeId, connected }) =>
+    connected || nodeId === status.nodeId
+  );
+  return status.notReady !== "" && status.leader === "" &&
+    2 * reached.length > voters.length;
 }
 
 /**

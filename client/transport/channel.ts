@@ -26,6 +26,7 @@ import {
   parseViolation,
   VIOLATION_TRAILER,
 } from "../../proto/formats/violation_trailer.ts";
+import { type ConnectionFailure, unreachableError } from "./unreachable.ts";
 
 export const KIB = 1024;
 export const MESSAGE_BYTES_MAX = 32 * KIB * KIB;
@@ -109,28 +110,36 @@ export function isTooLarge(headers: Headers): boolean {
 }
 
 /** The error of a call that got no response from the node itself. */
-export function cannotReach(address: string, reason: string): DkvError {
-  return new DkvError("UNREACHABLE", `Cannot reach ${address}: ${reason}`);
+export function cannotReach(
+  address: string,
+  reason: string,
+  { kind }: Partial<ConnectionFailure> = {},
+): DkvError {
+  const text = `Cannot reach ${address}: ${reason}`;
+  return unreachableError(text, { address, kind, reason });
 }
-
-/** UNREACHABLE, if the node's machine has answered that no program listens on the port. */
-export class ConnectionRefusedError extends DkvError {}
 
 /** The error for a connection that has failed with `cause`, an error of a socket or of `fetch`. */
 export function cannotConnect(
   address: string,
   { reason, cause }: { reason: string; cause: Error },
 ): DkvError {
-  const error = cannotReach(address, reason);
   // Node's `fetch` wraps the socket's error, Deno's has only a text, and browsers tell nothing.
-  const { code, message } = Object(cause.cause ?? cause);
-  return /ECONNREFUSED|Connection ?refused/i.test(`${code} ${message}`)
-    ? new ConnectionRefusedError(error.code, error.message)
-    : error;
+  const { code, message, syscall } = Object(cause.cause ?? cause);
+  const isRefused = /ECONNREFUSED|Connection ?refused/i.test(
+    `${code} ${message}`,
+  );
+  const kind = isRefused
+    ? "refused"
+    : syscall === "getaddrinfo"
+    ? "unknownHost"
+    : undefined;
+  return cannotReach(address, reason, { kind });
 }
 
 export function noResponse(address: string): DkvError {
-  return new DkvError("UNREACHABLE", `${address} does not respond`);
+  const reason = `${address} does not respond`;
+  return unreachableError(reason, { address, kind: "silent", reason });
 }
 
 /**

@@ -37,7 +37,6 @@ import {
   type CallLimits,
   cannotReach,
   type ClientCall,
-  ConnectionRefusedError,
   type Method,
 } from "./channel.ts";
 import {
@@ -59,6 +58,7 @@ import {
   shouldAvoidNode,
 } from "./retry.ts";
 import { Session } from "./session.ts";
+import { connectionFailure, unreachableError } from "./unreachable.ts";
 import { keepRequestAlive, SHARED_WORK_MS_MAX } from "./worker_requests.ts";
 import { inBackground } from "./runtime.ts";
 
@@ -633,7 +633,7 @@ export class Endpoints {
         this.#searchPause?.abort();
         return false;
       } catch (error) {
-        return error instanceof ConnectionRefusedError ||
+        return connectionFailure(error)?.kind === "refused" ||
           hasCode(error, "NO_LEADER", "SHUTTING_DOWN");
       }
     }));
@@ -897,9 +897,9 @@ export class Endpoints {
     if (last && this.all.length === 1) return last;
     const addresses = this.all.map(({ address }) => address);
     const text = `Cannot reach any of ${addresses.join(", ")}`;
-    return new DkvError(
-      "UNREACHABLE",
+    return unreachableError(
       last ? `${text}: ${last.message}` : text,
+      connectionFailure(last),
     );
   }
 }

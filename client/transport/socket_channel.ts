@@ -48,6 +48,7 @@ import {
   TICK_MS,
   tooLarge,
 } from "./channel.ts";
+import type { ConnectionFailure } from "./unreachable.ts";
 
 const HTTP2_LIMITS = {
   streamsMax: 0,
@@ -64,6 +65,8 @@ const HTTP2_LIMITS = {
  */
 const SETUP_TICKS_MAX = 60;
 
+type TlsFailure = readonly [ConnectionFailure["kind"], reason: string];
+
 /** The first byte of a TLS alert, which a node with TLS sends to a client without TLS. */
 const TLS_ALERT = 0x15;
 const OR_CLOCK = "or a clock is wrong";
@@ -71,8 +74,10 @@ const OR_CLOCK = "or a clock is wrong";
  * The explanation for a certificate that can't be verified. It names three causes, because Deno
  * reports the same error for all of them.
  */
-const UNVERIFIED =
-  `the certificate of the node has expired, or is from an unknown authority, ${OR_CLOCK}`;
+const UNVERIFIED: TlsFailure = [
+  "untrusted",
+  `the certificate of the node has expired, or is from an unknown authority, ${OR_CLOCK}`,
+];
 
 const NO_PREFIX = new Uint8Array(PREFIX_BYTES);
 const writer = new Writer();
@@ -209,7 +214,7 @@ export class SocketChannel extends Channel<SocketCall> {
   #receive(chunk: Uint8Array): void {
     if (!this.#hasReceived && chunk[0] === TLS_ALERT) {
       const reason = "the node only accepts encrypted connections: use TLS";
-      return this.fail(cannotReach(this.address, reason));
+      return this.fail(cannotReach(this.address, reason, { kind: "needsTls" }));
     }
     const isLate = this.#isRetired && !this.#hasReceived;
     this.#hasReceived = true;
@@ -365,17 +370,24 @@ class SocketCall extends ClientCall {
 }
 
 /** Explanations of the errors of `node:tls`. */
-const TLS_REASONS: Readonly<Record<string, string>> = {
+const TLS_FAILURES: Readonly<Record<string, TlsFailure>> = {
   SELF_SIGNED_CERT_IN_CHAIN: UNVERIFIED,
   DEPTH_ZERO_SELF_SIGNED_CERT: UNVERIFIED,
   UNABLE_TO_GET_ISSUER_CERT: UNVERIFIED,
   UNABLE_TO_GET_ISSUER_CERT_LOCALLY: UNVERIFIED,
   UNABLE_TO_VERIFY_LEAF_SIGNATURE: UNVERIFIED,
-  CERT_HAS_EXPIRED: `the certificate of the node has expired, ${OR_CLOCK}`,
-  CERT_NOT_YET_VALID:
+  CERT_HAS_EXPIRED: [
+    "outOfDate",
+    `the certificate of the node has expired, ${OR_CLOCK}`,
+  ],
+  CERT_NOT_YET_VALID: [
+    "outOfDate",
     `the certificate of the node is not valid yet, ${OR_CLOCK}`,
-  ERR_TLS_CERT_ALTNAME_INVALID:
+  ],
+  ERR_TLS_CERT_ALTNAME_INVALID: [
+    "wrongHost",
     "the certificate of the node is for other addresses",
+  ],
 };
 
 function connectionError(
@@ -386,9 +398,13 @@ function connectionError(
   const isPermission = name === "NotCapable" || code === "ERR_ACCESS_DENIED" ||
     code === "EPERM" && syscall === "getaddrinfo";
   if (isPermission) return noPermission(address, cause);
-  const isPlaintext = /wrong version number/i.test(message);
-  const reason = isPlaintext
-    ? "the node doesn't use TLS"
-    : TLS_REASONS[code ?? ""] ?? message;
-  return cannotConnect(address, { reason, cause });
+  if (/wrong version number/i.test(message)) {
+    return cannotReach(address, "the node doesn't use TLS", {
+      kind: "lacksTls",
+    });
+  }
+  const [kind, reason = message] = TLS_FAILURES[code ?? ""] ?? [];
+  return kind
+    ? cannotReach(address, reason, { kind })
+    : cannotConnect(address, { reason, cause });
 }

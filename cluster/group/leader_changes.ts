@@ -16,6 +16,7 @@
  */
 
 import type { Settings } from "../../base/config.ts";
+import { IS_ELECTION } from "../../base/log.ts";
 import type { Effect, Input } from "../../replicate/effect.ts";
 import { isVoter } from "../../replicate/members.ts";
 import type { MemberId, Message, Term } from "../../replicate/message.ts";
@@ -78,7 +79,11 @@ export class LeaderChanges {
     this.#term = term;
     this.#heardTick = clock.ticks;
     if (role === "leader") {
-      outputs.log("info", "became leader", { term, cause: this.#cause });
+      outputs.log("info", "became leader", {
+        term,
+        cause: this.#cause,
+        [IS_ELECTION]: true,
+      });
     } else if (leader !== null) {
       outputs.log(this.#detailLevel, `follows ${leader}`, { term });
     } else outputs.log("debug", `is ${role}`, { term });

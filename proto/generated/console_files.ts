@@ -185,6 +185,7 @@ import client_transport_send_queue_ts from "../../client/transport/send_queue.ts
 import client_transport_session_ts from "../../client/transport/session.ts" with { type: "text" };
 import client_transport_silence_ts from "../../client/transport/silence.ts" with { type: "text" };
 import client_transport_tracing_ts from "../../client/transport/tracing.ts" with { type: "text" };
+import client_transport_unreachable_ts from "../../client/transport/unreachable.ts" with { type: "text" };
 import client_transport_worker_requests_ts from "../../client/transport/worker_requests.ts" with { type: "text" };
 import client_turns_ts from "../../client/turns.ts" with { type: "text" };
 import client_untyped_queries_ts from "../../client/untyped_queries.ts" with { type: "text" };
@@ -401,6 +402,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/transport/session.ts": client_transport_session_ts,
   "client/transport/silence.ts": client_transport_silence_ts,
   "client/transport/tracing.ts": client_transport_tracing_ts,
+  "client/transport/unreachable.ts": client_transport_unreachable_ts,
   "client/transport/worker_requests.ts": client_transport_worker_requests_ts,
   "client/turns.ts": client_turns_ts,
   "client/untyped_queries.ts": client_untyped_queries_ts,

@@ -7672,6 +7672,8 @@ export interface ActivityEvent {
   readonly level: string;
   /** The message and its fields. */
   readonly text: string;
+  /** True if the line says that the node has become the leader of a database or shard. */
+  readonly isElection: boolean;
 }
 
 export function writeActivityEvent(writer: pb.Writer, message: ActivityEvent): void {
@@ -7683,6 +7685,9 @@ export function writeActivityEvent(writer: pb.Writer, message: ActivityEvent): v
   }
   if (message.text !== "") {
     writer.string(3, message.text);
+  }
+  if (message.isElection !== false) {
+    writer.boolean(4, message.isElection);
   }
 }
 

@@ -6473,12 +6473,15 @@ export interface ActivityEvent {
   readonly level: string;
   /** The message and its fields. */
   readonly text: string;
+  /** True if the line says that the node has become the leader of a database or shard. */
+  readonly isElection: boolean;
 }
 
 export function readActivityEvent(reader: pb.Reader): ActivityEvent {
   let $timeMs: ActivityEvent["timeMs"] = 0;
   let $level: ActivityEvent["level"] = "";
   let $text: ActivityEvent["text"] = "";
+  let $isElection: ActivityEvent["isElection"] = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -6493,10 +6496,14 @@ export function readActivityEvent(reader: pb.Reader): ActivityEvent {
         $text = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      case 32: {
+        $isElection = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { timeMs: $timeMs, level: $level, text: $text };
+  return { timeMs: $timeMs, level: $level, text: $text, isElection: $isElection };
 }
 
 export interface StatusRequest {

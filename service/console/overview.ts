@@ -84,8 +84,9 @@ export async function pollMembers(signal: AbortSignal): Promise<Row[]> {
       try {
         return { address, status: await statusOf({ ...options, nodeId }) };
       } catch (error) {
-        const isWaiting = hasCode(error, "NO_LEADER");
-        return { address, error: isWaiting ? error.message : UNREACHABLE };
+        return hasCode(error, "NO_LEADER")
+          ? { address, error: error.message, hasResponded: true }
+          : { address, error: UNREACHABLE };
       }
     }),
   );
@@ -169,7 +170,7 @@ function verdict(tone: string, title: string, notes: readonly string[]): VNode {
 }
 
 function headline(rows: readonly Row[], mayLook: boolean): VNode {
-  const { text, acceptsWrites } = summaryOf(rows)!;
+  const { text, acceptsWrites, survivesLoss, isWarning } = summaryOf(rows)!;
   const statuses = rows.flatMap(({ status }) => status ?? []);
   if (!mayLook) {
     const isReady = statuses.some(({ notReady }) => notReady === "");
@@ -200,10 +201,9 @@ function headline(rows: readonly Row[], mayLook: boolean): VNode {
     ...timeZoneWarning === null ? [] : [timeZoneWarning],
     ...upgrade.isPending ? [upgrade.summary] : [],
   ];
-  const isHealthy = text.startsWith("survives") && notes.length === 0 &&
+  const isHealthy = survivesLoss && notes.length === 0 &&
     membersOf(rows).every(({ problem }) => problem === "");
-  // Capitalize only known first words, because the text may begin with the id of a node.
-  const sentence = `${text.replace(/^(survives|cannot|no) /, capitalized)}.`;
+  const sentence = `${isWarning ? text : capitalized(text)}.`;
   if (isHealthy) return verdict("good", `Healthy. ${sentence}`, []);
   if (!acceptsWrites && notes.length === 0) {
     notes.push(
@@ -226,7 +226,7 @@ export function nodeTable(
     const { status } = rows.find((row) => row.status?.nodeId === nodeId) ?? {};
     const role = status?.role ?? "running";
     const state = problem
-      ? badge(problem.replace(/ \(.*|, as .*/, ""), isRunning ? "warn" : "bad")
+      ? badge(member.label ?? problem, isRunning ? "warn" : "bad")
       : badge(role, role === "leader" ? "good" : "plain");
     const detail = reason ?? status?.notReady;
     const lag = status && isLed && Math.max(0, newest - status.appliedIndex);
@@ -318,12 +318,12 @@ function eventsOf(known: ReadonlyMap<string, Activity>): NodeEvent[] {
     .sort((a, b) => b.timeMs - a.timeMs).slice(0, EVENTS_MAX);
 }
 
-function isNotable({ level, text }: ActivityEvent): boolean {
-  return level !== "info" || /^became leader|\bmov(e|ed|ing)\b/.test(text);
+function isNotable({ level, isElection }: ActivityEvent): boolean {
+  return level !== "info" || isElection;
 }
 
 /**
- * The elections, moves and warnings of the nodes that respond. Rejects for users without the role
+ * The elections and warnings of the nodes that respond. Rejects for users without the role
  * root.
  */
 export async function notableEvents(signal: AbortSignal): Promise<NodeEvent[]> {
@@ -359,7 +359,7 @@ function activityView(known: ReadonlyMap<string, Activity>): ComponentChildren {
     card("Throughput", null, throughput),
     card("Latency", null, latency),
   ];
-  const hint = note("Dashed lines above mark elections, moves and warnings");
+  const hint = note("Dashed lines above mark elections and warnings");
   return [columns(charts), card("Events", hint, eventList(events))];
 }
 

@@ -37,6 +37,7 @@ Deno.test("activity: it keeps the last events at any log level, without audit li
   assertEquals(events.at(-1), {
     timeMs: 7,
     level: "info",
+    isElection: false,
     text: "became leader group=g term=1000",
   });
 });

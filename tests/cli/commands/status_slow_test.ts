@@ -80,7 +80,7 @@ Deno.test("status: lag is counted from the highest index", () => {
     statusTable([
       { address: "a:1", status: status("node1", 9) },
       { address: "b:1", status: status("node2", 4) },
-      { address: "c:1", error: "waiting for another node" },
+      { address: "c:1", error: "waiting for another node", hasResponded: true },
       { address: "d:1", error: "unreachable" },
     ]),
     [
@@ -104,18 +104,31 @@ Deno.test("status: without a cluster, the message says how to start one", () => 
     "No node responds at 127.0.0.1:50051, 127.0.0.1:50052, 127.0.0.1:50053. Start a cluster with: deno task cluster",
   );
   assertEquals(
-    noResponseText(["db:1"], "Cannot reach db:1: getaddrinfo ENOTFOUND db"),
+    noResponseText(["db:1"], {
+      address: "db:1",
+      kind: "unknownHost",
+      reason: "getaddrinfo ENOTFOUND db",
+    }),
     "No node responds at db:1 (getaddrinfo ENOTFOUND db). Check the addresses, and that the nodes are running",
   );
   assertEquals(
     noResponseText(
       ["db:1", "db:2"],
-      "Cannot reach any of db:1, db:2: Cannot reach db:2: the certificate of the node has expired, or is from an unknown authority, or a clock is wrong",
+      {
+        address: "db:1",
+        kind: "untrusted",
+        reason:
+          "the certificate of the node has expired, or is from an unknown authority, or a clock is wrong",
+      },
     ),
     "Cannot connect to db:1, db:2: the certificate of the node has expired, or is from an unknown authority, or a clock is wrong. Renew it with dkv certs renew, or pass the folder with your certificate as --certs",
   );
   assertEquals(
-    noResponseText(["db:1"], "Cannot reach db:1: the node doesn't use TLS"),
+    noResponseText(["db:1"], {
+      address: "db:1",
+      kind: "lacksTls",
+      reason: "the node doesn't use TLS",
+    }),
     "Cannot connect to db:1: the node doesn't use TLS. Restart it with its certificate",
   );
 });

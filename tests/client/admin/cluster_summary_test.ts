@@ -50,7 +50,7 @@ function rowsOf(nodes: readonly Node[]): Row[] {
     const address = `a:${at}`;
     if (node.notReady === undefined) {
       const error = node.isWaiting ? `node${at + 1} is waiting` : "unreachable";
-      return { address, error };
+      return { address, error, hasResponded: node.isWaiting === true };
     }
     const status: NodeStatus = {
       ...EMPTY,
@@ -194,7 +194,9 @@ Deno.test("cluster summary: says how many nodes can be lost", () => {
     assertEquals(summaryOf(rowsOf(nodes)), {
       acceptsWrites,
       text,
-      ...text.startsWith("survives") && { mayStopNode: true },
+      ...text.startsWith("survives") &&
+        { mayStopNode: true, survivesLoss: true },
+      .../^node\d: /.test(text) && { isWarning: true },
     });
   }
   assertEquals(summaryOf([{ address: "a", error: "gone" }]), null);

@@ -1,0 +1,41 @@
+/**
+ * Why a node can't be reached, as data, so that no code has to read that from a message.
+ *
+ * @module
+ */
+
+import { DkvError } from "../../base/errors.ts";
+
+/** What went wrong with the connection to one node. */
+export interface ConnectionFailure {
+  readonly address: string;
+  /** Undefined if only `reason` tells more. */
+  readonly kind:
+    | "silent"
+    | "refused" // The machine has answered that no program listens on the port.
+    | "unknownHost"
+    | "needsTls"
+    | "lacksTls"
+    | "untrusted"
+    | "outOfDate"
+    | "wrongHost"
+    | undefined;
+  /** For people. */
+  readonly reason: string;
+}
+
+/** An error with the code UNREACHABLE. For several nodes, `cause` is about the last attempt. */
+export function unreachableError(
+  message: string,
+  cause: ConnectionFailure | undefined,
+): DkvError {
+  return new DkvError("UNREACHABLE", message, { cause });
+}
+
+/** The failure behind an error of {@linkcode unreachableError}; undefined for other errors. */
+export function connectionFailure(
+  error: unknown,
+): ConnectionFailure | undefined {
+  const { cause } = Object(error);
+  return cause?.reason === undefined ? undefined : cause;
+}
