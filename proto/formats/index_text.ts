@@ -4,16 +4,27 @@
  * @module
  */
 
+import { encodeExtendedJson } from "./extended_json.ts";
+
+/** A date as tables show it: `2026-12-25T10:15:00Z`, with milliseconds only if it has some. */
+export function dateText(date: Date): string {
+  return date.toISOString().replace(".000", "");
+}
+
 /**
  * Converts a typed value of a query to Extended JSON. A word that is JSON stays as it is, so `25`
- * is a number and `"25"` a text. Any other word is a text.
+ * is a number and `"25"` a text. A word in the form of {@linkcode dateText}, or with `.000`, is a
+ * date. Any other word is a text.
  */
 export function typedValueJson(word: string): string {
   try {
     JSON.parse(word);
     return word;
   } catch {
-    return JSON.stringify(word);
+    const date = new Date(word);
+    const isDate = !Number.isNaN(date.getTime()) &&
+      dateText(date) === word.replace(".000", "");
+    return isDate ? encodeExtendedJson(date) : JSON.stringify(word);
   }
 }
 

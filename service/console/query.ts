@@ -104,7 +104,7 @@ export function QueryCard(props: QueryProps): VNode {
     count > 0 && actionButton("Delete", deleteAction(props, count), ""),
     h(QueryForm, props),
     note(
-      `A value is JSON, such as 25, "25" or {"$date":"2026-12-25T10:15:00Z"}. Anything else is a text. null also finds the records that lack the field. The next field is the first field that the boxes to the left leave open.`,
+      `A value is JSON, such as 25 or "25", or a date such as 2026-12-25T10:15:00Z. Anything else is a text. null also finds the records that lack the field. The next field is the first field that the boxes to the left leave open.`,
     ),
     h(Records, {
       page,

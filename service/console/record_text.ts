@@ -7,6 +7,7 @@
 
 import { fromLatin1 } from "../../base/latin1.ts";
 import { counted, decodeUtf8, printable, shortened } from "../../base/text.ts";
+import { dateText, typedValueJson } from "../../proto/formats/index_text.ts";
 import { membersOf } from "../../proto/formats/json_text.ts";
 import {
   binaryOf,
@@ -48,7 +49,8 @@ export function fieldsOf(value: string): Map<string, string> | null {
 export function cellOf(json: string): Cell {
   const { kind, text } = readable(json, 0);
   const bare: string = kind === "text" ? JSON.parse(json) : "";
-  const isPlain = !/^$|^\s|\s$/.test(bare) && jsonProblem(bare) !== null;
+  const isPlain = !/^$|^\s|\s$/.test(bare) &&
+    typedValueJson(bare) === JSON.stringify(bare);
   return { kind, text: cellLine(isPlain ? bare : text) };
 }
 
@@ -103,6 +105,6 @@ function uuidText(wrapper: unknown): string | null {
 }
 
 function decodedText(value: unknown): string | null {
-  if (value instanceof Date) return value.toISOString().replace(".000", "");
+  if (value instanceof Date) return dateText(value);
   return value instanceof Uint8Array ? counted(value.length, "byte") : null;
 }

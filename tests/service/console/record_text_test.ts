@@ -3,6 +3,11 @@
 import { assertEquals } from "@std/assert";
 import fc from "fast-check";
 import { toLatin1 } from "../../../base/latin1.ts";
+import {
+  decodeExtendedJson,
+  encodeExtendedJson,
+} from "../../../proto/formats/extended_json.ts";
+import { typedValueJson } from "../../../proto/formats/index_text.ts";
 import { cellOf, fieldsOf } from "../../../service/console/record_text.ts";
 
 Deno.test("console: a record is split into the JSON of its fields", () => {
@@ -42,4 +47,23 @@ Deno.test("console: a cell is exact and readable", () => {
   for (const [json, text] of Object.entries(cells)) {
     assertEquals(cellOf(json).text, text);
   }
+});
+
+Deno.test("console: a date, or a text like a date, is typed as its cell shows it", () => {
+  fc.assert(fc.property(fc.date({ noInvalidDate: true }), (date) => {
+    const whole = new Date(date.getTime() - date.getTime() % 1000);
+    for (
+      const value of [
+        date,
+        whole,
+        date.toJSON(),
+        whole.toJSON(),
+        "2026-02-30T10:00:00Z",
+        "May 1",
+      ]
+    ) {
+      const { text } = cellOf(encodeExtendedJson(value));
+      assertEquals(decodeExtendedJson(typedValueJson(text)), value);
+    }
+  }));
 });
