@@ -1,6 +1,6 @@
 /**
- * The indexes on the page Keys: a list for the open prefix, and a query of the selected index. The
- * page loads this module only when it shows a folder or no selection.
+ * The indexes on the page Keys: a list for the open prefix, the columns that they sort, and a query
+ * of the selected index.
  *
  * @module
  */
@@ -27,25 +27,30 @@ import { type Bytes, node } from "./api.ts";
 import { bytesOf, indexCommand, keyText, keyView, lineOf } from "./display.ts";
 import { fromDefinition, type Index, toDefinition } from "./index_form.ts";
 import { currentPlace, href, selectionHref } from "./location.ts";
-import type { QueryProps } from "./query.ts";
+import { QueryCard } from "./query.ts";
+import type { Sorting } from "./records.ts";
 import {
   badge,
   cardOf,
   grid,
+  type Loaded,
   type PageProps,
   tags,
   useLoad,
   when,
 } from "./view.ts";
 
-const { a, code, div, p } = tags;
+const { a, code, p } = tags;
 
 /** The list shows at most this many indexes. A longer prefix leads to the others. */
 const SHOWN_INDEXES_MAX = 100;
 const POLL = { everyMs: 2000 };
 const TONES = { ready: "good", building: "warn", failed: "bad" } as const;
 
-export type IndexesProps = PageProps & { readonly prefix: Bytes };
+export type IndexesProps = PageProps & {
+  readonly prefix: Bytes;
+  readonly indexes: Loaded<ListedIndex[]>;
+};
 
 export type ListedIndex = IndexInfo & { readonly index: Index };
 
@@ -57,14 +62,14 @@ function idOf(index: Index): Bytes {
 }
 
 /** The URL of a new query of the index with this id; without an id, of the open folder. */
-function queryHref(index?: Bytes): string {
+function queryHref(index?: Bytes, order?: "ascending"): string {
   const { prefix, search, folder } = currentPlace().parameters;
-  return href("keys", { prefix, search, folder, index });
+  return href("keys", { prefix, search, folder, index, order });
 }
 
 /** The indexes whose prefix begins with `prefix`, from all shards. */
 async function listIndexes(
-  { database, prefix, isStale: allowStale }: IndexesProps,
+  { database, prefix, isStale: allowStale }: Omit<IndexesProps, "indexes">,
   signal: AbortSignal,
 ): Promise<ListedIndex[]> {
   const { indexes } = await node.client(database.name);
@@ -82,12 +87,39 @@ async function listIndexes(
   ) => idOf(a.index) < idOf(b.index) ? -1 : 1);
 }
 
-export function Indexes(props: IndexesProps): ComponentChildren {
-  const { database, prefix, isStale, parameters } = props;
-  const load = (signal: AbortSignal) => listIndexes(props, signal);
-  const loaded = useLoad(load, [prefix, isStale], POLL);
+/** Polls the indexes of the open prefix, unless the page shows a key instead. */
+export function useIndexes(
+  props: PageProps & { prefix: Bytes },
+): Loaded<ListedIndex[]> {
+  const isShown = props.parameters["key"] === undefined;
+  const load = async (signal: AbortSignal) =>
+    isShown ? await listIndexes(props, signal) : [];
+  return useLoad(load, [props.prefix, props.isStale, isShown], POLL);
+}
+
+/**
+ * The columns by which the records of a prefix can be sorted: the first field of each index with
+ * exactly that prefix. A partial index doesn't count, because a click would hide records.
+ */
+export function sortableColumns(
+  { data = [] }: Loaded<ListedIndex[]>,
+  prefix: Bytes,
+): Sorting {
+  const usable = data.filter(({ index, state, where }) =>
+    state === "ready" && index.prefix === prefix && where === undefined
+  );
+  return new Map(
+    usable.map((
+      { index },
+    ) => [index.fields[0]!, { href: queryHref(idOf(index), "ascending") }]),
+  );
+}
+
+export function IndexList(
+  { database, prefix, indexes }: IndexesProps,
+): ComponentChildren {
   const tools = actionButton("New index", createAction(database, prefix), "");
-  const list = cardOf({ title: "Indexes", tools }, loaded, (all) => {
+  return cardOf({ title: "Indexes", tools }, indexes, (all) => {
     const shown = all.slice(0, SHOWN_INDEXES_MAX);
     const rows = shown.map((info) => rowOf(info, database));
     const headings = ["Index", "Fields", "State", "#Entries", "_Actions"];
@@ -104,20 +136,24 @@ export function Indexes(props: IndexesProps): ComponentChildren {
       shown.map(({ error }) => error && p({ class: "banner" }, error.message)),
     ];
   });
-  const key = parameters["index"];
-  const { index } = loaded.data?.find(({ index }) => idOf(index) === key) ?? {};
-  if (key === undefined || loaded.data === undefined) return [list];
-  const query = index ? h(LoadedQuery, { ...props, key, index }) : p(
-    { class: "state" },
-    "The selected index isn't in the list. ",
-    a({ href: queryHref() }, "Close the query"),
-  );
-  return [list, div({ class: "wide" }, query)];
 }
 
-function LoadedQuery(props: QueryProps): ComponentChildren {
-  const module = useLoad(() => import("./query.ts"), []);
-  return when(module, ({ QueryCard }) => h(QueryCard, props));
+/** The query of the index that the URL selects. */
+export function SelectedQuery(props: IndexesProps): ComponentChildren {
+  const { indexes, parameters: { index: key } } = props;
+  // After an error, the last list still serves, so that the form keeps what the user has typed.
+  if (indexes.data === undefined) return when(indexes, () => null);
+  const { index } = indexes.data.find(({ index }) => idOf(index) === key) ?? {};
+  if (index === undefined) {
+    const closer = a({ href: queryHref() }, "Close the query");
+    return p(
+      { class: "state" },
+      "The selected index isn't in the list. ",
+      closer,
+    );
+  }
+  const sortable = sortableColumns(indexes, index.prefix);
+  return h(QueryCard, { ...props, key, index, sortable });
 }
 
 function rowOf(info: ListedIndex, database: DatabaseInfo): ComponentChildren[] {

@@ -1,6 +1,6 @@
 /**
- * The page with the tree of keys. The selected key is beside the tree, and the records of a folder
- * or a query are below it.
+ * The page with the tree of keys. The selected key, or the records of a folder or a query, are
+ * beside the tree, and in a narrow window above it.
  *
  * @module
  */
@@ -37,6 +37,13 @@ import {
   keyWord,
   lineOf,
 } from "./display.ts";
+import {
+  type IndexesProps,
+  IndexList,
+  SelectedQuery,
+  sortableColumns,
+  useIndexes,
+} from "./indexes.ts";
 import { sizeText } from "./units.ts";
 import { href, selectionHref } from "./location.ts";
 import {
@@ -45,6 +52,7 @@ import {
   Records,
   type Row,
   type RowPage,
+  treeLink,
 } from "./records.ts";
 import { EDITED_BYTES_MAX, ValueEditor, ValueView } from "./value.ts";
 import {
@@ -143,6 +151,10 @@ async function permitted(
 
 export function Keys(props: PageProps): ComponentChildren {
   const { prefix = "", search = "", key, folder, index } = props.parameters;
+  const open = { ...props, prefix: folder ?? prefix };
+  const shown = { ...open, indexes: useIndexes(open) };
+  // A new selection appears at the top, but the user may have made it further down.
+  useEffect(() => void scrollTo(0, 0), [key, folder, index]);
   const keepsOthers = true;
   const fields = [
     keyField("Prefix", "prefix", { hint: "all keys", keepsOthers }),
@@ -161,27 +173,33 @@ export function Keys(props: PageProps): ComponentChildren {
   );
   if (key !== undefined) {
     const panel = h(KeyPanel, { ...props, key, selected: key });
-    return div({ class: "columns browser" }, tree, panel);
+    return div(
+      { class: "columns browser" },
+      tree,
+      div({ class: "selection" }, panel),
+    );
   }
   // A typed prefix counts as a folder, unless it only narrows a search.
-  const selected = folder ?? (search === "" && prefix || undefined);
-  const hint = "Select a key to see its value, or a folder to see its records.";
+  const isFolder = folder !== undefined || search === "" && prefix !== "";
+  const list = h(IndexList, shown);
+  if (index === undefined && !isFolder) {
+    const hint =
+      "Select a key to see its value, or a folder to see its records.";
+    return div(
+      { class: "columns browser" },
+      tree,
+      list,
+      p({ class: "note hint" }, hint),
+    );
+  }
+  const table = index === undefined
+    ? h(FolderPanel, { ...shown, key: shown.prefix })
+    : h(SelectedQuery, shown);
   return div(
-    { class: "columns browser" },
+    { class: "columns browser with-table" },
     tree,
-    h(IndexCards, { ...props, prefix: folder ?? prefix }),
-    index === undefined &&
-      (selected === undefined ? p({ class: "note hint" }, hint) : div(
-        { class: "wide" },
-        h(FolderPanel, { ...props, key: selected, selected }),
-      )),
+    div({ class: "selection" }, table, list),
   );
-}
-
-/** Loads the module for indexes after the tree, which most visits of this page are for. */
-function IndexCards(props: PageProps & { prefix: Bytes }): ComponentChildren {
-  const module = useLoad(() => import("./indexes.ts"), []);
-  return when(module, ({ Indexes }) => h(Indexes, props));
 }
 
 type LevelProps = PageProps & Query & { readonly isTop?: boolean };
@@ -252,9 +270,17 @@ function Branch(
   return li(null, row, isOpen && ul(null, h(Level, below)));
 }
 
-/** Keeps the selected row in sight, because the tree gets shorter when a table appears. */
+/** Scrolls the tree to its selected row. `scrollIntoView` would move the window, too. */
 function reveal(row: HTMLElement | null): void {
-  row?.scrollIntoView({ block: "nearest" });
+  const tree = row?.closest(".tree");
+  if (!row || !tree) return;
+  const [inner, outer] = [
+    row.getBoundingClientRect(),
+    tree.getBoundingClientRect(),
+  ];
+  if (inner.top < outer.top || inner.bottom > outer.bottom) {
+    tree.scrollTop += inner.top - outer.top;
+  }
 }
 
 /**
@@ -362,8 +388,8 @@ async function folderRows(
   return { rows: rows.flat(), next: nodes[PAGE_ROWS]?.key ?? next };
 }
 
-function FolderPanel(props: PageProps & { selected: Bytes }): VNode {
-  const { database, isStale, selected: prefix } = props;
+function FolderPanel(props: IndexesProps): VNode {
+  const { database, isStale, prefix, indexes } = props;
   const { start = "" } = props.parameters;
   const loadPage = (signal: AbortSignal) =>
     folderRows(props, { prefix, start }, signal);
@@ -386,10 +412,11 @@ function FolderPanel(props: PageProps & { selected: Bytes }): VNode {
   ];
   const summary = `This folder has ${counted(keys, "key")}.`;
   const none = "There are no keys here.";
+  const sorting = sortableColumns(indexes, prefix);
   return cardOf(
-    { title: keyView(prefix), tools },
+    { title: [treeLink(), keyView(prefix)], tools },
     loaded,
-    () => h(Records, { page, start, folder: prefix, summary, none }),
+    () => h(Records, { page, start, folder: prefix, summary, none, sorting }),
   );
 }
 

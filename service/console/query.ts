@@ -1,25 +1,31 @@
 /**
  * The query of an index on the page Keys: its form, its records, and deleting them. The URL holds
- * the fields of the form. The page loads this module, and with it much of the client library, only
- * when an index is selected.
+ * the fields of the form.
  *
  * @module
  */
 
 import { h, type VNode } from "preact";
-import { useLayoutEffect, useRef } from "preact/hooks";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { fromLatin1 } from "../../base/latin1.ts";
 import { counted } from "../../base/text.ts";
 import type { IndexFilter } from "../../client/index_query.ts";
 import { LowLevel } from "../../client/low_level.ts";
 import { type Action, actionButton, commandLine } from "./action.ts";
 import { node } from "./api.ts";
-import { bytesOf, indexCommand } from "./display.ts";
+import { bytesOf, indexCommand, keyView } from "./display.ts";
 import { type Index, toDefinition, typedValue } from "./index_form.ts";
-import { href, hrefWith, type Parameters } from "./location.ts";
-import { entryRow, PAGE_ROWS, Records } from "./records.ts";
+import { href, hrefWith, type Parameters, selectionHref } from "./location.ts";
+import {
+  entryRow,
+  PAGE_ROWS,
+  Records,
+  type Sorting,
+  treeLink,
+} from "./records.ts";
 import {
   card,
+  isNarrow,
   labeled,
   note,
   type PageProps,
@@ -28,10 +34,27 @@ import {
   useLoad,
 } from "./view.ts";
 
-const { a, button, div, form, input, option, p, select, textarea } = tags;
+const {
+  a,
+  button,
+  details,
+  div,
+  form,
+  input,
+  option,
+  p,
+  select,
+  summary,
+  textarea,
+} = tags;
+
+const HINT =
+  `A value is JSON, such as 25 or "25", or a date such as 2026-12-25T10:15:00Z. Anything else is a text. null also finds the records that lack the field. The next field is the first field that the boxes to the left leave open.`;
 
 export interface QueryProps extends PageProps {
   readonly index: Index;
+  /** The columns that any index of these records can sort. */
+  readonly sortable: Sorting;
 }
 
 /** What the user has entered, as the options of `dkv index query`. False is an empty field. */
@@ -77,6 +100,30 @@ function filterOf(props: QueryProps): IndexFilter {
   };
 }
 
+function hasFilter(words: Words): boolean {
+  return Object.values(words).flat().some(Boolean);
+}
+
+/**
+ * A click on the column that sorts the table reverses the order. Other indexes are offered only if
+ * they have the same records.
+ */
+function querySorting(props: QueryProps): Sorting {
+  const { index, parameters, sortable } = props;
+  const words = wordsOf(props);
+  const sorting = new Map(hasFilter(words) || index.where ? [] : sortable);
+  const field = index.fields[words.equals.length];
+  if (field === undefined) return sorting;
+  const isReversed = parameters["order"] === "descending";
+  return sorting.set(field, {
+    order: isReversed ? "descending" : "ascending",
+    href: hrefWith({
+      order: isReversed ? "ascending" : "descending",
+      start: undefined,
+    }),
+  });
+}
+
 export function QueryCard(props: QueryProps): VNode {
   const { index, database: { name: database }, isStale, parameters } = props;
   const { start = "", order } = parameters;
@@ -99,12 +146,24 @@ export function QueryCard(props: QueryProps): VNode {
     const options = { ...filterOf(props), allowStale: isStale, signal };
     return indexes.count(toDefinition(index), options);
   }, [words, isStale]);
+  // After a click on a column, and in a narrow window, the form would only push the records down.
+  const [open] = useState(() =>
+    !isNarrow() && (order === undefined || hasFilter(words))
+  );
   return card(
-    `Query ${index.name}`,
+    [
+      treeLink(),
+      index.prefix
+        ? keyView(index.prefix, selectionHref("folder", index.prefix))
+        : "All records",
+      ` by ${index.name}`,
+    ],
     count > 0 && actionButton("Delete", deleteAction(props, count), ""),
-    h(QueryForm, props),
-    note(
-      `A value is JSON, such as 25 or "25", or a date such as 2026-12-25T10:15:00Z. Anything else is a text. null also finds the records that lack the field. The next field is the first field that the boxes to the left leave open.`,
+    details(
+      { class: "filter", open },
+      summary(null, "Filter"),
+      h(QueryForm, props),
+      note(HINT),
     ),
     h(Records, {
       page,
@@ -112,6 +171,7 @@ export function QueryCard(props: QueryProps): VNode {
       folder: "",
       summary: count > 0 ? `The query finds ${counted(count, "record")}.` : "",
       none: "No record matches.",
+      sorting: querySorting(props),
     }),
     commandLine(indexCommand("query", index, { ...words, reverse, database })),
   );
@@ -162,7 +222,7 @@ function QueryForm({ index, parameters }: QueryProps): VNode {
 function deleteAction(props: QueryProps, count: number): Action {
   const { index, database: { name: database } } = props;
   const words = wordsOf(props);
-  const all = !Object.values(words).flat().some(Boolean);
+  const all = !hasFilter(words);
   const which = all
     ? `all records in the index ${index.name}`
     : "the records that the query finds, on all pages,";

@@ -10,11 +10,11 @@ import { counted } from "../../base/text.ts";
 import type { Entry } from "../../client/result.ts";
 import { type Bytes, toShown } from "./api.ts";
 import { keyText, preview } from "./display.ts";
-import { hrefWith, selectionHref } from "./location.ts";
+import { href, hrefWith, selectionHref } from "./location.ts";
 import { cellLine, cellOf, fieldsOf } from "./record_text.ts";
 import { empty, type Loaded, note, reload, tags, when } from "./view.ts";
 
-const { a, button, code, div, table, tbody, td, th, thead, tr } = tags;
+const { a, button, code, div, span, table, tbody, td, th, thead, tr } = tags;
 
 export const PAGE_ROWS = 25;
 /** Records that use ids as the names of fields would otherwise make thousands of columns. */
@@ -40,6 +40,12 @@ export function entryRow(stored: Entry): Row {
   return { kind: "key", key: entry.key, content };
 }
 
+/** By field: where a click on its column leads, and its order if it sorts the table now. */
+export type Sorting = ReadonlyMap<
+  string,
+  { readonly href: string; readonly order?: "ascending" | "descending" }
+>;
+
 export interface RecordsProps {
   readonly page: Loaded<RowPage>;
   /** Where the page starts, which is the parameter `start` of the URL. */
@@ -50,18 +56,19 @@ export interface RecordsProps {
   readonly summary: string;
   /** The text for a page without rows. */
   readonly none: string;
+  readonly sorting: Sorting;
 }
 
 export function Records(
-  { page, start, folder, summary, none }: RecordsProps,
+  { page, start, folder, summary, none, sorting }: RecordsProps,
 ): ComponentChildren {
   /** By the start of a page, the start of the page before it. Nodes only lead forward. */
   const [earlier] = useState(() => new Map<Bytes, Bytes>());
   const { rows = [], next = "" } = page.data ?? {};
   if (next !== "") earlier.set(next, start);
   const shown = useMemo(
-    () => rows.length > 0 ? tableOf(rows, folder) : empty(none),
-    [page.data],
+    () => rows.length > 0 ? tableOf(rows, { folder, sorting }) : empty(none),
+    [page.data, JSON.stringify([...sorting])],
   );
   const back = start === "" || earlier.has(start) ? "Previous" : "First";
   return [
@@ -90,7 +97,10 @@ interface Column {
   readonly class: "number" | undefined;
 }
 
-function tableOf(rows: readonly Row[], folder: Bytes): ComponentChildren {
+function tableOf(
+  rows: readonly Row[],
+  { folder, sorting }: Pick<RecordsProps, "folder" | "sorting">,
+): ComponentChildren {
   const records = rows.map(({ content }) => content)
     .filter((content) => typeof content !== "string");
   const names = [...new Set(records.flatMap((fields) => [...fields.keys()]))];
@@ -102,9 +112,7 @@ function tableOf(rows: readonly Row[], folder: Bytes): ComponentChildren {
       values.every((json) => cellOf(json).kind === "number");
     return { name, class: isNumeric ? "number" : undefined };
   });
-  const headings = columns.map(({ name, ...style }) =>
-    th(style, cellLine(name) || '""')
-  );
+  const headings = columns.map((column) => heading(column, sorting));
   const head = tr(
     null,
     th(null, "Key"),
@@ -120,6 +128,27 @@ function tableOf(rows: readonly Row[], folder: Bytes): ComponentChildren {
     further > 0 &&
     note(`Open the records to see ${counted(further, "further field")}.`),
   ];
+}
+
+function heading({ name, ...style }: Column, sorting: Sorting): VNode {
+  const text = cellLine(name) || '""';
+  // In an index, a name with a dot is the path of a nested field, and not this column.
+  const sort = name.includes(".") ? undefined : sorting.get(name);
+  if (sort === undefined) return th(style, text);
+  const onClick = () => location.assign(sort.href);
+  return th(
+    { ...style, "aria-sort": sort.order ?? "none" },
+    button({ class: "quiet", title: `Sort by ${text}`, onClick }, text),
+  );
+}
+
+/** The way from a table back to the tree, for a window that has the tree below the table. */
+export function treeLink(): VNode {
+  return span(
+    { class: "narrow" },
+    a({ href: href("keys") }, "All keys"),
+    " / ",
+  );
 }
 
 function rowView(

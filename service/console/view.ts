@@ -205,6 +205,11 @@ export function card(
   );
 }
 
+/** True if `style.css` puts all cards below each other. */
+export function isNarrow(): boolean {
+  return matchMedia("(max-width: 860px)").matches;
+}
+
 /** Two cards, side by side if the window is wide. */
 export function columns(...cards: ComponentChildren[]): VNode {
   return div({ class: "columns" }, ...cards);

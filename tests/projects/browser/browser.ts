@@ -16,7 +16,7 @@ import {
 
 export type { Browser };
 
-const NARROW = { width: 390, height: 760 };
+export const NARROW = { width: 390, height: 760 };
 
 /** Runs in the page. Records the labels that reach over the edge of a canvas. */
 const WATCH_CANVASES = `{

@@ -14,7 +14,7 @@ import { type Client, connect } from "../../../client/client.ts";
 import { eventually, TestCluster } from "../../harness/cluster.ts";
 import { run } from "../../harness/dkv.ts";
 import { bytes } from "../../harness/load.ts";
-import { type Browser, Tab } from "./browser.ts";
+import { type Browser, NARROW, Tab } from "./browser.ts";
 
 interface Setting {
   readonly cluster: TestCluster;
@@ -162,7 +162,8 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
       ],
     );
     const { width } = (await table.boundingBox())!;
-    assertLess(0.9 * tab.page.viewportSize()!.width, width);
+    // The table has all the width that the tree leaves.
+    assertLess(0.7 * tab.page.viewportSize()!.width, width);
     await tab.assertAccessible();
 
     await tab.press("Next page");
@@ -181,6 +182,42 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.press("Refresh");
     await tab.see("changed", table);
     await kv.delete({ prefix: "crm/" });
+  },
+
+  async "see records first, sort them, and find a date"({ kv, tab, dkv }) {
+    const trips = kv.collection("trips/");
+    for (const [key, day] of Object.entries({ a: 2, b: 3, c: 1 })) {
+      await trips.put(key, {
+        at: new Date(Date.UTC(2026, 0, day)),
+        to: "Oslo",
+      });
+    }
+    const index = await kv.indexes.create({ prefix: "trips/", name: "at" });
+    const table = tab.page.getByRole("table", { name: "Records" });
+    const firstRow = table.locator("tbody tr").first();
+    for (const viewport of [NARROW, tab.page.viewportSize()!]) {
+      await tab.page.setViewportSize(viewport);
+      await tab.go("keys?folder=trips/");
+      await tab.see("2026-01-02", firstRow);
+      assertLess((await table.boundingBox())!.y, 0.45 * viewport.height);
+      for (const first of ["trips/c", "trips/b"]) {
+        await tab.press("at", table);
+        await tab.see(first, firstRow);
+      }
+      assertEquals(await table.getByRole("button").count(), 1);
+    }
+    await tab.assertAccessible();
+    await tab.page.getByText("Filter").click();
+    await tab.fill(
+      "at equals",
+      await firstRow.getByRole("cell").first().innerText(),
+    );
+    await tab.press("Find");
+    await tab.see("finds 1 record.");
+    const command = await tab.page.locator(".command code").innerText();
+    assertEquals(await dkv(`${command} --keys-only`), "trips/b\n");
+    await kv.indexes.drop(index);
+    await kv.delete({ prefix: "trips/" });
   },
 
   async "create, edit with a conflict, and delete"({ kv, tab }) {

@@ -55,6 +55,9 @@ async function fill(kv: Client): Promise<void> {
       (_, at) => kv.put(`orders/${100_000 + at}`, orderOf(at)),
     ),
   );
+  for (const name of ["placed", "total"]) {
+    await kv.indexes.create({ prefix: "orders/", name });
+  }
   for (const name of NAMES) {
     await kv.put(`users/${name}/profile`, json({ name }));
     await kv.put(`carts/${name}`, json(["pear", "plum"]), { ttlMs: 1_800_000 });
