@@ -147,9 +147,7 @@ function methodTable(service: protobuf.Service, schema: Schema): string[] {
   const [forRequest, forResponse] = isServer
     ? ["read", "write"]
     : ["write", "read"];
-  const offered = service.methodsArray;
-  if (offered.length === 0) return [];
-  const methods = offered.map((method) => {
+  const methods = service.methodsArray.map((method) => {
     const request = (verb = "") =>
       schema.nameOf(method.resolvedRequestType!, verb);
     const response = (verb = "") =>
