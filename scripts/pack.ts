@@ -41,6 +41,7 @@ const SERVER_PACKAGES: readonly string[] = [
   "@peculiar/x509",
   "bcryptjs",
   "croner",
+  "diff",
   "ipaddr.js",
   "moment-timezone",
   "protobufjs",

@@ -4,6 +4,7 @@
  * @module
  */
 
+import { diffArrays } from "diff/lib/diff/array.js";
 import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
 import { decodeUtf8 } from "../../base/text.ts";
 
@@ -104,44 +105,22 @@ export function indentedJson(text: string): string | null {
 
 export type DiffLine = readonly [mark: " " | "-" | "+", text: string];
 
-/**
- * The largest table for the longest common subsequence, which has a cell for each pair of lines.
- * For longer texts, all lines between the first and the last difference are shown as changed.
- */
-const DIFF_CELLS_MAX = 250_000;
+/** A comparison blocks the page. After this time, all lines are shown as changed instead. */
+const DIFF_MS_MAX = 500;
 
-/**
- * Compares two texts line by line, by their longest common subsequence. Returns all lines, marked
- * as kept, removed or added. A missing text has no lines.
- */
+/** Returns all lines of two texts, marked as kept, removed or added. A missing text has none. */
 export function diffLines(before?: string, after?: string): DiffLine[] {
-  const [a, b] = [before?.split("\n") ?? [], after?.split("\n") ?? []];
-  const head: DiffLine[] = [];
-  const tail: DiffLine[] = [];
-  while (a.length > 0 && a.at(-1) === b.at(-1)) {
-    tail.push([" ", a.pop()!]), b.pop();
+  const [oldLines, newLines] = [
+    before?.split("\n") ?? [],
+    after?.split("\n") ?? [],
+  ];
+  const marked = (mark: DiffLine[0], lines: readonly string[]) =>
+    lines.map((line): DiffLine => [mark, line]);
+  const parts = diffArrays(oldLines, newLines, { timeout: DIFF_MS_MAX });
+  if (parts === undefined) {
+    return [...marked("-", oldLines), ...marked("+", newLines)];
   }
-  let [i, j] = [0, 0];
-  for (; i < a.length && a[i] === b[j]; i++, j++) head.push([" ", a[i]!]);
-  const [start, width] = [i, b.length - i + 1];
-  const cells = (a.length - start + 1) * width;
-  // For each pair of positions, the number of common lines from there on.
-  const common = new Uint32Array(cells > DIFF_CELLS_MAX ? 0 : cells);
-  const at = (i: number, j: number) => (i - start) * width + j - start;
-  const from = (i: number, j: number) => common[at(i, j)] ?? 0;
-  for (let i = a.length - 1; common.length > 0 && i >= start; i--) {
-    for (let j = b.length - 1; j >= start; j--) {
-      common[at(i, j)] = a[i] === b[j]
-        ? from(i + 1, j + 1) + 1
-        : Math.max(from(i + 1, j), from(i, j + 1));
-    }
-  }
-  while (i < a.length || j < b.length) {
-    if (a[i] === b[j]) head.push([" ", a[i++]!]), j++;
-    else if (
-      j === b.length || i < a.length && from(i + 1, j) >= from(i, j + 1)
-    ) head.push(["-", a[i++]!]);
-    else head.push(["+", b[j++]!]);
-  }
-  return head.concat(tail.reverse());
+  return parts.flatMap(({ added, removed, value }) =>
+    marked(added ? "+" : removed ? "-" : " ", value)
+  );
 }

@@ -9,6 +9,9 @@
 
 import { stripTypeScriptTypes } from "node:module";
 import { gzipSync } from "node:zlib";
+import DIFF_ARRAY from "diff/lib/diff/array.js" with { type: "text" };
+import DIFF_BASE from "diff/lib/diff/base.js" with { type: "text" };
+import DIFF_YIELD from "diff/lib/util/yield.js" with { type: "text" };
 import UPLOT from "uplot/dist/uPlot.iife.min.js" with { type: "text" };
 import UPLOT_STYLE from "uplot/dist/uPlot.min.css" with { type: "text" };
 import INDEX from "./index.html" with { type: "text" };
@@ -17,6 +20,14 @@ import STYLE from "./style.css" with { type: "text" };
 import { MODULES, PACKAGES } from "../../proto/generated/console_files.ts";
 
 const SCRIPT = "text/javascript";
+
+/** The package `diff` has no single module. These files import each other by relative paths. */
+const DIFF_FILES = {
+  "diff/lib/diff/array.js": DIFF_ARRAY,
+  "diff/lib/diff/base.js": DIFF_BASE,
+  "diff/lib/util/yield.js": DIFF_YIELD,
+};
+const LIBRARIES = { ...PACKAGES, ...DIFF_FILES };
 
 /** By path: the media type, and a function that returns the content. */
 const SOURCES = new Map<string, readonly [string, () => string]>([
@@ -28,7 +39,7 @@ const SOURCES = new Map<string, readonly [string, () => string]>([
     () => `${UPLOT};export { uPlot as default };`,
   ]],
 ]);
-for (const [name, text] of Object.entries(PACKAGES)) {
+for (const [name, text] of Object.entries(LIBRARIES)) {
   const path = `/static/service/${pathOf(name)}`;
   SOURCES.set(path, [SCRIPT, () => scriptOf(text)]);
 }
@@ -79,9 +90,9 @@ function scriptOf(module: string): string {
 function linked(script: string): string {
   return script
     .replace(
-      /from ?["']([\w@/-]+)["']/g,
+      /from ?["']([\w@/.-]+)["']/g,
       (all, name) =>
-        name === "uplot" || Object.hasOwn(PACKAGES, name)
+        name === "uplot" || Object.hasOwn(LIBRARIES, name)
           ? `from "../${pathOf(name)}"`
           : all,
     )
@@ -89,5 +100,6 @@ function linked(script: string): string {
 }
 
 function pathOf(packageName: string): string {
+  if (Object.hasOwn(DIFF_FILES, packageName)) return `lib/${packageName}`;
   return `lib/${packageName.replace("@", "").replace("/", "-")}.js`;
 }

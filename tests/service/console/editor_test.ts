@@ -45,6 +45,8 @@ Deno.test("console: a diff has both texts, and keeps common lines between change
   };
   fc.assert(fc.property(text, text, check), runs(1000));
   check("a\nb\n".repeat(900), "b\nc\n".repeat(900) + "d");
+  const long = "same\n".repeat(2000);
+  assertEquals(diffLines(`1\n${long}2`, `3\n${long}4`).length, 2004);
   assertEquals(
     diffLines("1\nsame\n2", "3\nsame\n4").map(([mark]) => mark).join(""),
     "-+ -+",
