@@ -154,6 +154,9 @@ export async function* list(
     range = reverse
       ? { ...range, end: last }
       : { ...range, start: keyAfter(last) };
+    // A call that was cut off may have had the last possible key, and a node refuses an empty
+    // range.
+    if (compareBytes(range.start, range.end) === 0) return;
     const fitting = Math.floor(CALL_BYTES * 0.75 * entries / bytes);
     entriesMax = Math.max(1, Math.min(fitting, ENTRIES_MAX));
   }

@@ -74,6 +74,14 @@ const CALLS = {
 } as const;
 
 clientSteps("keyspace", {
+  async "a list ends after a large value at the edge of its range"(kv) {
+    await kv.put("a", new Uint8Array(2 ** 20));
+    const range = { start: "a", end: "a\0" };
+    for (const reverse of [false, true]) {
+      assertEquals(await keysOf(kv, { range, reverse }), ["a"]);
+    }
+  },
+
   "puts, gets and deletes with text and bytes": inEachKind(async (client) => {
     const kv = client.prefix("ann/");
 
