@@ -56,10 +56,10 @@ export class IndexSelection {
   readonly ranges: readonly PositionRange[];
   /** True if the query has one value for each field, so that no record has two entries in it. */
   readonly isOneTuple: boolean;
-  readonly #index: IndexMessage;
-  readonly #reverse: boolean;
+  readonly index: IndexMessage;
+  readonly reverse: boolean;
   /** The checksum of the query, with which its cursors begin. */
-  readonly #checksum: string;
+  readonly checksum: string;
   #rules: EntryRules | undefined;
 
   /** @throws {DkvError} INDEX_INVALID, RANGE_INVERTED */
@@ -69,33 +69,16 @@ export class IndexSelection {
   ) {
     this.ranges = rangesOf(range, index);
     this.isOneTuple = range.equals.length === index.fields.length;
-    this.#index = index;
-    this.#reverse = reverse;
+    this.index = index;
+    this.reverse = reverse;
     const parts = [index.prefix, index.name, variantOf(index), `${reverse}`];
     for (const { start, end } of this.ranges) parts.push(start, end);
-    this.#checksum = checksumOf(parts);
+    this.checksum = checksumOf(parts);
   }
 
   /** A position as callers get it. The cursors of one query sort like their positions. */
   cursorOf(position: string): string {
-    return this.#checksum + position;
-  }
-
-  /**
-   * Reverses {@linkcode cursorOf}; an empty cursor stays empty. The checksum only detects mistakes.
-   * A forged cursor does no harm, because a position can only narrow the ranges.
-   *
-   * @throws {DkvError} MALFORMED
-   */
-  positionOfCursor(cursor: string): string {
-    if (cursor === "" || cursor.startsWith(this.#checksum)) {
-      return cursor.slice(this.#checksum.length);
-    }
-    const name = JSON.stringify(this.#index.name);
-    throw new DkvError(
-      "MALFORMED",
-      `The cursor doesn't come from a query of the index ${name} with the same values and direction`,
-    );
+    return this.checksum + position;
   }
 
   /** All positions of a record below the index's prefix, whether or not the query selects them. */
@@ -103,35 +86,56 @@ export class IndexSelection {
     { key, value }: StoredRecord,
     meter: Meter,
   ): Steps<string[]> {
-    const rules = [this.#rules ??= rulesOf(this.#index)];
+    const rules = [this.#rules ??= rulesOf(this.index)];
     const [tuples = []] = yield* tuplesOf(value, { rules, meter });
     if (isUnindexable(tuples)) return [];
-    return tuples.map((tuple) => positionOf(tuple, key, this.#index.prefix));
+    return tuples.map((tuple) => positionOf(tuple, key, this.index.prefix));
   }
+}
 
-  /** Where the query returns a record below the index's prefix; undefined if it doesn't match. */
-  *positionOfRecord(
-    record: StoredRecord,
-    meter: Meter,
-  ): Steps<string | undefined> {
-    const positions = yield* this.positionsInIndex(record, meter);
-    const bytes = positions.reduce((sum, { length }) => sum + length, 0);
-    if (meter(positions.length * WORK.visit + bytes * WORK.readByte)) yield;
-    if (this.#reverse) positions.reverse();
-    return positions.find((position) => this.#includes(position));
+/**
+ * Reverses {@linkcode IndexSelection.cursorOf}; an empty cursor stays empty. The checksum only
+ * detects mistakes. A forged cursor does no harm, because a position can only narrow the ranges.
+ *
+ * @throws {DkvError} MALFORMED
+ */
+export function positionOfCursor(
+  selection: IndexSelection,
+  cursor: string,
+): string {
+  if (cursor === "" || cursor.startsWith(selection.checksum)) {
+    return cursor.slice(selection.checksum.length);
   }
+  const name = JSON.stringify(selection.index.name);
+  throw new DkvError(
+    "MALFORMED",
+    `The cursor doesn't come from a query of the index ${name} with the same values and direction`,
+  );
+}
 
-  /** A binary search: a record can have a thousand entries, and a query a thousand ranges. */
-  #includes(position: string): boolean {
-    for (let low = 0, high = this.ranges.length; low < high;) {
-      const middle = (low + high) >> 1;
-      const { start, end } = this.ranges[middle]!;
-      if (position < start) high = middle;
-      else if (position >= end) low = middle + 1;
-      else return true;
-    }
-    return false;
+/** Where the query returns a record below the index's prefix; undefined if it doesn't match. */
+export function* positionOfRecord(
+  selection: IndexSelection,
+  record: StoredRecord,
+  meter: Meter,
+): Steps<string | undefined> {
+  const positions = yield* selection.positionsInIndex(record, meter);
+  const bytes = positions.reduce((sum, { length }) => sum + length, 0);
+  if (meter(positions.length * WORK.visit + bytes * WORK.readByte)) yield;
+  if (selection.reverse) positions.reverse();
+  return positions.find((position) => includes(selection, position));
+}
+
+/** A binary search: a record can have a thousand entries, and a query a thousand ranges. */
+function includes(selection: IndexSelection, position: string): boolean {
+  for (let low = 0, high = selection.ranges.length; low < high;) {
+    const middle = (low + high) >> 1;
+    const { start, end } = selection.ranges[middle]!;
+    if (position < start) high = middle;
+    else if (position >= end) low = middle + 1;
+    else return true;
   }
+  return false;
 }
 
 /**

@@ -20,6 +20,8 @@ import {
   charactersOf,
   type Filter,
   IndexSelection,
+  positionOfCursor,
+  positionOfRecord,
   rangesOf,
 } from "../../proto/formats/index_selection.ts";
 import type {
@@ -203,8 +205,8 @@ class EntryWalk {
   constructor(source: IndexSource, stored: FoundIndex, bounds: Bounds) {
     const { reverse } = bounds;
     const selection = new IndexSelection(stored.index, bounds);
-    const cursor = selection.positionOfCursor(bounds.cursor);
-    const last = selection.positionOfCursor(bounds.last ?? "");
+    const cursor = positionOfCursor(selection, bounds.cursor);
+    const last = positionOfCursor(selection, bounds.last ?? "");
     const lowest = reverse ? last : cursor && keyAfter(cursor);
     const beyond = reverse ? cursor : last && keyAfter(last);
     for (let { start, end } of selection.ranges) {
@@ -294,7 +296,7 @@ class EntryWalk {
   ): Steps<string | undefined> {
     if (meter(workToRead(record.valueBytes))) yield;
     const [value] = this.#source.values([record], this.#source.point);
-    return yield* this.selection.positionOfRecord({
+    return yield* positionOfRecord(this.selection, {
       key: record.key,
       value: value!,
     }, meter);
