@@ -25,7 +25,7 @@ import {
 } from "./base/config.ts";
 import { AssertionError, DkvError, hasCode } from "./base/errors.ts";
 import { watchFreezes } from "./base/freezes.ts";
-import type { LogFields, Logger } from "./base/log.ts";
+import { LISTENING, type LogFields, type Logger } from "./base/log.ts";
 import type { MetricsText } from "./base/metrics.ts";
 import { KvConnect } from "./service/denokv/kv_connect.ts";
 import { addEtcdServices, type EtcdServices } from "./service/etcd/services.ts";
@@ -617,7 +617,7 @@ export class Node {
     for (const notice of config.notices) logger.info(notice);
     this.#timeZones.logRelease();
     const { memberId, cluster } = this.#identity;
-    logger.info(`listening on ${listen.address}`, {
+    logger.info(`${LISTENING} ${listen.address}`, {
       cluster,
       member: memberId,
       ...listen.address !== address && { advertised: address },

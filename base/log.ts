@@ -13,6 +13,12 @@
 
 import { escaped, formatTime } from "./text.ts";
 
+/** A node prints this, followed by its address, as soon as it accepts clients. */
+export const LISTENING = "listening on";
+
+/** A node prints this when it is elected. */
+export const BECAME_LEADER = "became leader";
+
 /** Log levels, the least important first. */
 export const LOG_LEVELS = ["debug", "info", "warn", "error"] as const;
 

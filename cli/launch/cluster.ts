@@ -10,16 +10,15 @@ import type { Config } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
 import { makeDirectory } from "../../base/files.ts";
 import { LineWriter } from "../../base/line_writer.ts";
+import { BECAME_LEADER, LISTENING } from "../../base/log.ts";
 import { DEFAULT_ENDPOINTS } from "../../client/transport/addresses.ts";
 import type { GivenFlags } from "../arguments.ts";
 import { certificatesBeside, defaultConfig, typed } from "../installation.ts";
 import { quoteForShell } from "./exec.ts";
 import { hideFromGit } from "./git_ignore.ts";
 import {
-  BECAME_LEADER,
   ClusterLauncher,
   exitText,
-  LISTENING,
   type NodeProcess,
   onStop,
 } from "./launcher.ts";

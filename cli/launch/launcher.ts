@@ -18,6 +18,7 @@
 import { dirname } from "node:path";
 import type { Config } from "../../base/config.ts";
 import { assert, DkvError } from "../../base/errors.ts";
+import { LISTENING } from "../../base/log.ts";
 import {
   type CertificatePaths,
   rootNamesPath,
@@ -47,12 +48,6 @@ import { NODE_FLAGS } from "./node_options.ts";
  */
 export const READABLE_VARIABLES: readonly string[] = manifest.permissions.dkv
   .env.filter((name) => /^GRPC_|_proxy$/.test(name));
-
-/** A node prints this, followed by its address, as soon as it accepts clients. */
-export const LISTENING = "listening on";
-
-/** A node prints this when it is elected. */
-export const BECAME_LEADER = "became leader";
 
 /** How many lines of a node's output are kept. */
 const LINES_MAX = 2000;

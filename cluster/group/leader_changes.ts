@@ -16,7 +16,7 @@
  */
 
 import type { Settings } from "../../base/config.ts";
-import { IS_ELECTION } from "../../base/log.ts";
+import { BECAME_LEADER, IS_ELECTION } from "../../base/log.ts";
 import type { Effect, Input } from "../../replicate/effect.ts";
 import { isVoter } from "../../replicate/members.ts";
 import type { MemberId, Message, Term } from "../../replicate/message.ts";
@@ -79,7 +79,7 @@ export class LeaderChanges {
     this.#term = term;
     this.#heardTick = clock.ticks;
     if (role === "leader") {
-      outputs.log("info", "became leader", {
+      outputs.log("info", BECAME_LEADER, {
         term,
         cause: this.#cause,
         [IS_ELECTION]: true,

@@ -5,7 +5,8 @@
 
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { Buffer } from "node:buffer";
-import { LISTENING, Subprocess } from "../../cli/launch/launcher.ts";
+import { LISTENING } from "../../base/log.ts";
+import { Subprocess } from "../../cli/launch/launcher.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { NODE_VARIABLES } from "../../cli/launch/node_flags.ts";
 import { eventually } from "../harness/cluster.ts";

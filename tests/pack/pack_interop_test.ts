@@ -6,7 +6,8 @@ import {
   assertMatch,
   assertStringIncludes,
 } from "@std/assert";
-import { LISTENING, Subprocess } from "../../cli/launch/launcher.ts";
+import { LISTENING } from "../../base/log.ts";
+import { Subprocess } from "../../cli/launch/launcher.ts";
 import { CLIENT_ENTRIES } from "../../scripts/client_entries.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../harness/needs.ts";

@@ -5,7 +5,8 @@
  * @module
  */
 
-import { BECAME_LEADER, exitText } from "../../cli/launch/launcher.ts";
+import { BECAME_LEADER } from "../../base/log.ts";
+import { exitText } from "../../cli/launch/launcher.ts";
 import type { TestCluster } from "../harness/cluster.ts";
 
 /** Matches output that only a bug can cause. */

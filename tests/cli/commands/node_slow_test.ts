@@ -4,7 +4,8 @@
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { splitHostPort } from "../../../base/host_port.ts";
-import { LISTENING, Subprocess } from "../../../cli/launch/launcher.ts";
+import { LISTENING } from "../../../base/log.ts";
+import { Subprocess } from "../../../cli/launch/launcher.ts";
 import { eventually } from "../../harness/cluster.ts";
 import { freeAddresses } from "../../harness/ports.ts";
 import { freeNodes, portsClosed } from "../../harness/cluster_task.ts";

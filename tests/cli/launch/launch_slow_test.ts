@@ -14,9 +14,9 @@ import {
 } from "@std/assert";
 import { parseConfig } from "../../../base/config.ts";
 import { DkvError } from "../../../base/errors.ts";
+import { LISTENING } from "../../../base/log.ts";
 import {
   exitText,
-  LISTENING,
   nodeArgs,
   nodeFlags,
   NodeProcess,

@@ -5,7 +5,7 @@
 
 import { assertEquals, assertMatch } from "@std/assert";
 import { splitHostPort } from "../../../base/host_port.ts";
-import { LISTENING } from "../../../cli/launch/launcher.ts";
+import { LISTENING } from "../../../base/log.ts";
 import { eventuallyMatches } from "../../harness/cluster.ts";
 import {
   ANN,
