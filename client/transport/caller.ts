@@ -18,12 +18,12 @@ import { DkvError, OutcomeUnknownError } from "../../base/errors.ts";
  */
 export function withCaller(error: unknown): unknown {
   if (!(error instanceof DkvError)) return error;
-  const { code, message, cause, violation } = error;
+  const { code, message, cause, violation, advice } = error;
   if (error instanceof OutcomeUnknownError) {
     // The message may say what is known, such as that only some of the writes are confirmed.
     return Object.assign(new OutcomeUnknownError(cause), { message });
   }
-  const options = cause === undefined ? { violation } : { cause, violation };
+  const options = { violation, advice, ...cause !== undefined && { cause } };
   return new DkvError(code, message, options);
 }
 
