@@ -103,10 +103,8 @@ export async function* list(
 ): AsyncGenerator<Entry, void, undefined> {
   const { reverse = false, keysOnly = false, allowStale = false } = options;
   let { range, revision = 0, limit: left = Infinity } = options;
-  let entriesMax = Math.min(
-    Math.ceil(options.expected || Infinity),
-    FIRST_ENTRIES,
-  );
+  const expected = Math.ceil(options.expected || Infinity);
+  let entriesMax = Math.min(expected, FIRST_ENTRIES);
   let hiddenUntilMs: number | undefined;
   for (let { instead } = options; left > 0; instead = undefined) {
     const limit = toInteger(Math.min(left, entriesMax));

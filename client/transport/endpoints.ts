@@ -434,7 +434,20 @@ export class Endpoints {
    * @throws {DkvError} the error of the last attempt; OUTCOME_UNKNOWN for a write that may have
    *   been applied.
    */
-  async retry<Result>(
+  retry<Result>(
+    attempt: (endpoint: Endpoint, limits: CallLimits) => Promise<Result>,
+    options: WriteOptions,
+  ): Promise<Result> {
+    const { readOnce } = this.connections;
+    const { write, timeoutMs, signal } = options;
+    if (!readOnce || write || timeoutMs) return this.#retry(attempt, options);
+    return readOnce(() => {
+      signal?.throwIfAborted();
+      return attempt(this.all[0]!, { signal });
+    });
+  }
+
+  async #retry<Result>(
     attempt: (endpoint: Endpoint, limits: CallLimits) => Promise<Result>,
     options: WriteOptions,
   ): Promise<Result> {
@@ -442,13 +455,6 @@ export class Endpoints {
     const { timeoutMs: totalMs = this.connections.timeoutMs } = options;
     const { firstAttemptMs = ATTEMPT_MS } = options;
     if (this.connections.isClosing && !options.hasTurn) throw closedError();
-    const { readOnce } = this.connections;
-    if (readOnce && !isWrite && !options.timeoutMs) {
-      return await readOnce(() => {
-        signal?.throwIfAborted();
-        return attempt(this.all[0]!, { signal });
-      });
-    }
     const deadlineMs = performance.now() + totalMs;
     const leftMs = () => Math.max(1, deadlineMs - performance.now());
     let maybeApplied = false;
