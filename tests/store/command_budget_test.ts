@@ -121,10 +121,18 @@ for (const [name, [request, limit]] of Object.entries(REFUSED)) {
 }
 
 Deno.test("command budget: deletes, and the transactions of etcd, are never refused for their work", () => {
-  const [removing, ofEtcd] = [filledStore(), filledStore()];
+  const [removing, ofEtcd, nested] = [
+    filledStore(),
+    filledStore(),
+    filledStore(),
+  ];
   assertEquals(outcome(apply(removing, transact(...KEYS.map(del)))), "ok");
   assertEquals(outcome(apply(ofEtcd, OVERWRITES, { deferReads: true })), "ok");
-  for (const store of [removing, ofEtcd]) {
+  assertEquals(
+    outcome(apply(nested, transact(OVERWRITES), { deferReads: true })),
+    "ok",
+  );
+  for (const store of [removing, ofEtcd, nested]) {
     assertEquals(store.contents.indexes?.entries, 0);
   }
 });
