@@ -700,7 +700,7 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     );
     await tab.follow("events");
     await tab.follow(/^h\/ 1 key/);
-    await tab.follow(/^1 /);
+    await tab.follow(/^1$/);
     await tab.see("h", tab.page.locator("pre"));
     await tab.page.getByRole("link", { name: /^sess: 8 keys/ }).waitFor();
     assertEquals(await tab.page.locator(".tree > ul > li").count(), 9);

@@ -37,7 +37,6 @@ function orderOf(at: number) {
     placed: { $date: new Date(Date.UTC(2026, 10, 2, 9, 7 * at)) },
     total: 19.5 + at * 37 % 90,
     items: ["pear", "plum", "fig"].slice(at % 3),
-    address: { city: at % 2 ? "Oslo" : "Lisbon" },
     parcel: at % 4 ? { $numberLong: `3400434161094${100_000 + at}` } : null,
     isPaid: at % 4 > 0,
   });
