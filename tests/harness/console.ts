@@ -17,7 +17,9 @@ export async function assertConsoleComplete(url: string): Promise<void> {
     const text = await response.text();
     assertEquals(response.status, 200, one);
     const references = /(?:\bfrom ?|\bimport\(| (?:src|href)=)"([^"\s]+)"/g;
-    for (const [, path = ""] of text.matchAll(references)) {
+    for (const [whole, path = ""] of text.matchAll(references)) {
+      // Only `connect` loads this optional package, and the console never calls that function.
+      if (whole === 'import("@opentelemetry/api"') continue;
       assert(/^(\.|static\/)/.test(path), `${one} imports ${path}`);
       urls.add(new URL(path, one).href);
     }
