@@ -6,7 +6,6 @@
  */
 
 import { DkvError } from "../base/errors.ts";
-import { isBytes } from "../base/is_bytes.ts";
 import { textOfKey } from "../base/latin1.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
@@ -16,6 +15,7 @@ import {
 } from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
 import { Contender } from "./contenders.ts";
+import { deepCopy } from "./deep_copy.ts";
 import { allDeleted } from "./deletes.ts";
 import { closedError, type Connections } from "./transport/connections.ts";
 import { Deadline } from "./transport/deadline.ts";
@@ -179,7 +179,8 @@ export class Requests {
       const marked = this.hasTurn ? { ...options, hasTurn: true } : options;
       return shards.at(options.shardHash).pipeline.submit(request, marked);
     }
-    const [copy, targets] = copyOf([request, options.targets] as const);
+    // The program may reuse its buffers while the request waits.
+    const [copy, targets] = deepCopy([request, options.targets] as const);
     return this.inTurn(options, async (_, deadline) => {
       if (options.complete) await deadline.wait(options.complete(copy));
       const left = { ...options, targets, hasTurn: true, ...deadline.left() };
@@ -489,18 +490,6 @@ function hasShardHash<Options extends { shardHash: number | null }>(
   options: Options,
 ): options is Options & { shardHash: number } {
   return options.shardHash !== null;
-}
-
-/**
- * Copies a request deeply before it waits, because the program may reuse its buffers meanwhile.
- * `structuredClone` would copy the whole `ArrayBuffer` behind each small view.
- */
-function copyOf<Data>(data: Data): Data;
-function copyOf(data: unknown): unknown {
-  if (isBytes(data)) return new Uint8Array(data);
-  if (Array.isArray(data)) return data.map(copyOf);
-  if (typeof data !== "object" || data === null) return data;
-  return Object.fromEntries(copyOf(Object.entries(data)));
 }
 
 /**

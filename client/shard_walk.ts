@@ -11,13 +11,14 @@
 
 import type { Range } from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
+import { deepCopy } from "./deep_copy.ts";
 import type { Requests } from "./requests.ts";
 import type { Shard, Shards } from "./shards.ts";
 
 /** The work in one shard. @internal */
 export interface ShardVisit<Progress> {
   readonly shard: Shard;
-  /** How far the work has got, for the work to update. It must be plain data. */
+  /** How far the work has got, for the work to update. `deepCopy` must be able to copy it. */
   readonly progress: Progress;
 }
 
@@ -118,5 +119,5 @@ export class ShardWalk<Progress> {
 function copyVisit<Progress>(
   { shard, progress }: ShardVisit<Progress>,
 ): ShardVisit<Progress> {
-  return { shard, progress: structuredClone(progress) };
+  return { shard, progress: deepCopy(progress) };
 }

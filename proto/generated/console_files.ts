@@ -90,6 +90,7 @@ import client_collections_migration_checkpoint_ts from "../../client/collections
 import client_condition_ts from "../../client/condition.ts" with { type: "text" };
 import client_contenders_ts from "../../client/contenders.ts" with { type: "text" };
 import client_databases_ts from "../../client/databases.ts" with { type: "text" };
+import client_deep_copy_ts from "../../client/deep_copy.ts" with { type: "text" };
 import client_deletes_ts from "../../client/deletes.ts" with { type: "text" };
 import client_every_shard_ts from "../../client/every_shard.ts" with { type: "text" };
 import client_history_ts from "../../client/history.ts" with { type: "text" };
@@ -307,6 +308,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/condition.ts": client_condition_ts,
   "client/contenders.ts": client_contenders_ts,
   "client/databases.ts": client_databases_ts,
+  "client/deep_copy.ts": client_deep_copy_ts,
   "client/deletes.ts": client_deletes_ts,
   "client/every_shard.ts": client_every_shard_ts,
   "client/history.ts": client_history_ts,

@@ -1,0 +1,17 @@
+/**
+ * Copies data that consists of plain objects, arrays, sets, bytes and primitive values.
+ * `structuredClone` would copy the whole `ArrayBuffer` behind each small view, and jsdom lacks it.
+ *
+ * @module
+ */
+
+import { isBytes } from "../base/is_bytes.ts";
+
+export function deepCopy<Data>(data: Data): Data;
+export function deepCopy(data: unknown): unknown {
+  if (isBytes(data)) return new Uint8Array(data);
+  if (Array.isArray(data)) return data.map(deepCopy);
+  if (typeof data !== "object" || data === null) return data;
+  if (data instanceof Set) return new Set(deepCopy([...data]));
+  return Object.fromEntries(deepCopy(Object.entries(data)));
+}
