@@ -71,7 +71,7 @@ export const MESSAGE_OPTIONS = {
   rerun: "boolean",
 } as const satisfies OptionKinds<MessageOptions>;
 
-/** The keys of the members of a queue that only the library uses. */
+/** The key of a queue's path. Only the library uses the members with these two keys. */
 export const QUEUE_PATH: unique symbol = Symbol("path");
 /** The key of the method with which a queue turns a job into bytes. */
 export const ENCODE: unique symbol = Symbol("encode");
