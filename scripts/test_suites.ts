@@ -18,6 +18,9 @@ export type Suite = "ordinary" | "slow" | "interop";
  * while the other cores are idle. `deno task test --times` prints the time of every file.
  */
 export const LONGEST_FILES: readonly string[] = [
+  "tests/client/outcomes/outcomes_slow_test.ts",
+  "tests/costs/costs_slow_test.ts",
+  "tests/service/console/browser_slow_test.ts",
   "tests/service/history_slow_test.ts",
   "tests/client/transport/session_slow_test.ts",
   "tests/sim/sim_test.ts",
