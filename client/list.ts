@@ -253,6 +253,10 @@ export const PAGE_OPTIONS = {
 
 /** The default size of a page. @internal */
 export const PAGE_LIMIT = 100;
+/**
+ * Begins each cursor of a page. Otherwise, a word such as "null" would pass for a key in base64.
+ */
+const CURSOR_MARK = "k-";
 
 /** @internal */
 export async function page<Item extends Pick<Entry, "keyBytes">>(
@@ -271,14 +275,14 @@ export async function page<Item extends Pick<Entry, "keyBytes">>(
   ) {
     if (entries.length === limit) {
       const { keyBytes } = entries.at(-1)!;
-      return { entries, cursor: toBase64Url(keyBytes) };
+      return { entries, cursor: CURSOR_MARK + toBase64Url(keyBytes) };
     }
     entries.push(entry);
   }
   return { entries, cursor: null };
 }
 
-/** The last key of the page that a cursor comes from. @internal */
+/** Decodes the key in the cursor of a page or a migration. @internal */
 export function keyOfCursor(cursor: string): Uint8Array {
   const key = fromBase64Url(cursor);
   if (key !== null) return key;
@@ -293,7 +297,8 @@ function rangeAfter(
   cursor: string,
   { start, end, reverse }: api.Range & { reverse: boolean },
 ): api.Range | null {
-  const last = keyOfCursor(cursor);
+  if (!cursor.startsWith(CURSOR_MARK)) throw foreignCursor();
+  const last = keyOfCursor(cursor.slice(CURSOR_MARK.length));
   if (!reverse) {
     const next = keyAfter(last);
     if (compareBytes(next, start) > 0) start = next;
