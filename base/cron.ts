@@ -136,12 +136,19 @@ class Expression {
 
   /** @throws {DkvError} MALFORMED */
   constructor(cron: string) {
+    const fields = cron.trim().toLowerCase().split(/\s+/);
     try {
       // croner would take a text with a colon for a single date, instead of a cron expression.
       if (cron.includes(":")) throw new Error("it contains a colon");
       // A plus sign is an extension of croner. With it, the search for a day that never comes would
       // block the node for seconds.
       if (cron.includes("+")) throw new Error("it contains a plus sign");
+      // For a wrong number of fields, croner's message also offers seven, which it then refuses.
+      if (!cron.includes("@") && fields.length !== 5 && fields.length !== 6) {
+        throw new Error(
+          `it needs 5 fields, or 6 with seconds, not ${fields.length}`,
+        );
+      }
       this.#job = new Cron(cron, {
         mode: "5-or-6-parts",
         sloppyRanges: true,
@@ -153,7 +160,7 @@ class Expression {
       }`;
       throw new DkvError("MALFORMED", text, { cause });
     }
-    const fields = cron.trim().toLowerCase().split(/\s+/);
+
     // croner also accepts `?` for `*`, and `/5` for `*/5`.
     this.followsClock = fields[0] === "@hourly" ||
       fields.slice(-5, -3).some((field) => /[*?]|(^|,)\//.test(field));

@@ -190,7 +190,9 @@ export function checkDefined(filter: object): void {
   for (const [name, value] of Object.entries(filter)) {
     if (!(name in FILTER) || name === "range") continue;
     if (value !== undefined) continue;
-    throw new TypeError(`The option ${name} of a query is undefined`);
+    throw new TypeError(
+      `The option ${name} of a query is undefined. For no filter, leave it out`,
+    );
   }
 }
 

@@ -109,6 +109,9 @@ export class Deadline {
     const text = failure
       ? `${failure} ${within}`
       : `The call did not end ${within}: ${reason}`;
-    return new DkvError("DEADLINE_EXCEEDED", text);
+    const advice = this.#conflicts > 0
+      ? "in a transaction, write only through `tx` and `in(tx)`; change a busy key with `increment`, or under a lock"
+      : undefined;
+    return new DkvError("DEADLINE_EXCEEDED", text, { advice });
   }
 }
