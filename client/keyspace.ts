@@ -146,7 +146,7 @@ export class Keyspace extends KeyValue {
   /**
    * Returns the {@linkcode Queue} with this name, which has no `/`. It needn't be created. It has
    * the permissions of the keys that start with `queue:NAME/`. Its values are text or bytes; for
-   * typed objects, pass a schema.
+   * typed objects, pass a schema or {@linkcode unchecked}.
    *
    * ```ts
    * import { connect } from "@dkv/client";

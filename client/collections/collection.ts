@@ -125,6 +125,9 @@ function sourceOf(requests: Requests, indexes: DeclaredIndexes): Source {
  * first put or update, it creates the declared indexes that the store lacks. Puts and updates wait
  * until the unique indexes are ready, and throw INDEX_NOT_READY once their time is up.
  *
+ * `Input` is what a write takes, and `Output` what a read returns. They differ if the schema has
+ * defaults, so a generic function takes a `Collection<Input, Output>`.
+ *
  * Writes throw like the same methods of `Client`, and a {@linkcode DkvError}: VALUE_INVALID if a
  * value doesn't match the schema or wouldn't come back equal, UNIQUE_VIOLATION if another record
  * has its values of a unique index, INDEX_VALUE_INVALID if an index can't hold the value. If the
