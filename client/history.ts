@@ -21,6 +21,7 @@ import {
   describe,
   type Kinds,
 } from "./arguments.ts";
+import { deepCopy } from "./deep_copy.ts";
 import { Diff, type DiffPlan, type RevertResult } from "./history/diff.ts";
 import {
   REVERT_OPTIONS,
@@ -111,11 +112,15 @@ export class History {
     checkBytes("key", key);
     checkOptions(options, { ...CALL_OPTIONS, revision: "size" });
     const { prefix } = this.#requests;
-    const request = { key: prefix.key(key), revision: options.revision ?? 0 };
+    const request = {
+      key: this.#fullKey(key),
+      revision: options.revision ?? 0,
+    };
     const owner = this.#requests.ownerOf(request.key);
     for (let more = true; more;) {
       const page = await owner.call(HISTORY_VERSIONS, request, options);
       for (const { revision, timeMs, entry } of page.versions) {
+        options.signal?.throwIfAborted();
         yield {
           revision,
           timeMs: timeMs || null,
@@ -325,10 +330,16 @@ export class History {
   #checkedRange(options: Target, others: Kinds): api.Range {
     checkOptions(options, { ...TARGET, ...CALL_OPTIONS, ...others });
     checkTarget(options);
-    const { prefix } = this.#requests;
     return "key" in options
-      ? rangeOf(prefix.key(options.key))
-      : prefix.range(options);
+      ? rangeOf(this.#fullKey(options.key))
+      : deepCopy(this.#requests.prefix.range(options));
+  }
+
+  /** A key with its prefix. It is a copy, because the program may reuse its buffer. */
+  #fullKey(key: Key): Key {
+    // A node gets the key as a range, and a range may begin with an empty key.
+    if (key.length === 0) throw new DkvError("KEY_EMPTY", "The key is empty");
+    return deepCopy(this.#requests.prefix.add(key));
   }
 
   #checkMoment(moment: Moment, range: api.Range): void {

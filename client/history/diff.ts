@@ -84,6 +84,7 @@ export class Diff {
     const { prefix } = this.#requests;
     for await (const { differences } of this.#pages(options)) {
       for (const { mayRevert, ...entries } of differences) {
+        options.signal?.throwIfAborted();
         const from = entries.from && prefix.entry(entries.from);
         const to = entries.to && prefix.entry(entries.to);
         const { key, keyBytes } = (from ?? to)!;

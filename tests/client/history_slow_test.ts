@@ -79,6 +79,46 @@ clientSteps("history", {
     },
   ),
 
+  "an empty key is refused in every shard": inEachKind(async (kv) => {
+    const limits = { timeoutMs: 5000 };
+    for (const tenant of ["a", "b", "c", "d"]) {
+      const keys = kv.tenants.of(tenant);
+      const history = new History(keys);
+      const calls = [
+        keys.get("", limits),
+        keys.put("", "", limits),
+        history.undo({ key: "", revision: 1, ...limits }),
+        history.versions("", limits).next(),
+      ];
+      await Promise.all(calls.map((call) => rejectsWith("KEY_EMPTY", call)));
+    }
+  }),
+
+  async "a diff keeps its keys if the program reuses a buffer"(kv) {
+    const { revision: since } = await kv.put("a", "");
+    await kv.atomic().put("b", "").put("c", "").commit();
+    const key = new TextEncoder().encode("c");
+    const diff = await new History(kv).diff({ key, since });
+    key.fill(0);
+    await diff.revert();
+    assertEquals(await keysOf(kv, ""), ["a", "b"]);
+  },
+
+  async "an abort ends an iteration within its page"(kv) {
+    const { revision: since } = await kv.put("a", "1");
+    await kv.atomic().put("a", "2").put("b", "").commit();
+    const history = new History(kv);
+    const diff = await history.diff({ prefix: "", since });
+    const stop = new AbortController();
+    const { signal } = stop;
+    const lists = [diff.list({ signal }), history.versions("a", { signal })];
+    for (const list of lists) await list.next();
+    stop.abort(new RangeError());
+    for (const list of lists) {
+      await assertRejects(() => list.next(), RangeError);
+    }
+  },
+
   async "unclear keys and moments are refused"(_, cluster) {
     await using kv = await create(cluster, "unclear", { shards: 1 });
     const history = new History(kv);
