@@ -101,19 +101,19 @@ export const ERROR_TABLE = {
     http: 400,
     advice: "swap the bounds, or leave out `end`",
   },
-  /** A revision is not a positive integer, or is above 2^53 - 1. */
+  /** A revision is not an integer from 1 to 2^53 - 1, or a revert would go forward. */
   REVISION_INVALID: {
     class: "invalid",
     grpc: 3,
     http: 400,
-    advice: "pass a revision that the store returned",
+    advice: "pass revisions that the store returned, the earlier one first",
   },
   /** The store has not reached this revision yet. */
   REVISION_FUTURE: {
     class: "precondition",
     grpc: 11,
     http: 400,
-    advice: "pass a revision that this cluster returned",
+    advice: "pass a revision that this cluster returned, or a time in the past",
   },
   /** The clocks have jumped, so a time may mean several revisions. */
   TIME_AMBIGUOUS: {
@@ -128,7 +128,7 @@ export const ERROR_TABLE = {
     grpc: 11,
     http: 410,
     advice:
-      "use a later revision; after a watch, read all keys again, as `withCurrent` does",
+      "use a later revision or time; after a watch, read all keys again, as `withCurrent` does",
   },
   /**
    * The lease expired or was revoked, which deleted its keys; a lock or leadership that used it is
@@ -538,7 +538,7 @@ export const ERROR_TABLE = {
     class: "unsupported",
     grpc: 9,
     http: 500,
-    advice: "correct the field that the message names",
+    advice: "correct the setting or the option, as the message says",
   },
   /**
    * A data directory or a peer belongs to another node or cluster, or a restore has replaced a

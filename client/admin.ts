@@ -5,6 +5,7 @@
  */
 
 import { compareBytes } from "../base/byte_order.ts";
+import { DkvError } from "../base/errors.ts";
 import {
   KEY_VALUE_COMPACT,
   KEY_VALUE_LIST_LOCKS,
@@ -119,12 +120,17 @@ export class Admin extends ClusterAdmin {
    * ```
    *
    * @throws {DkvError} REVISION_COMPACTED if that has been done already; REVISION_FUTURE;
-   *   PERMISSION_DENIED unless the user has the role root. For a sharded database, use
-   *   `compactAll`.
+   *   PERMISSION_DENIED unless the user has the role root; CROSS_SHARD for a sharded database,
+   *   which needs `compactAll`.
    */
   async compact(revision: number, options: CompactOptions = {}): Promise<void> {
     checkArgument("revision", { kind: "integer", value: revision });
     checkOptions(options, { ...CALL_OPTIONS, raise: "boolean" });
+    if (this.#requests.shards.isSharded) {
+      throw new DkvError("CROSS_SHARD", "Each shard has its own revisions", {
+        advice: "use `compactAll`",
+      });
+    }
     const request = { revision, raise: options.raise === true };
     await this.#endpoints.write(KEY_VALUE_COMPACT, request, options);
   }

@@ -72,7 +72,9 @@ export class LeaseCalls {
     if (home !== null) return this.#requests.ownerOf(home);
     const text =
       'A lease belongs to one shard. Create and use it with a client for a prefix, such as kv.prefix("ann/")';
-    throw new DkvError("CROSS_SHARD", text);
+    throw new DkvError("CROSS_SHARD", text, {
+      advice: "use the client of a prefix or a tenant",
+    });
   }
 }
 

@@ -248,7 +248,11 @@ export function missingPart(
     ? "it has succeeded, but its handler gave none, or only its id is kept"
     : `it is ${state}`;
   const text = `The message ${JSON.stringify(id)} has no ${part}: ${reason}`;
-  return new DkvError("MESSAGE_NOT_KEPT", text);
+  return new DkvError("MESSAGE_NOT_KEPT", text, {
+    advice: part === "progress"
+      ? "check that `progress` isn't null"
+      : undefined,
+  });
 }
 
 /**

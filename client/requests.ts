@@ -303,6 +303,7 @@ export class Requests {
     throw new DkvError(
       "CROSS_SHARD",
       `An index must be in one shard, but the keys that start with ${prefix} can be in different shards. Use a prefix that includes the first "/" of the keys`,
+      { advice: "use a longer prefix, or declare the index with `kv.tenants`" },
     );
   }
 

@@ -72,7 +72,9 @@ export class Splitter {
     if (shards > CLIENT_LIMITS.shardsMax) {
       const text =
         `Database ${name} can't have ${shards} shards, at most ${CLIENT_LIMITS.shardsMax}`;
-      throw new DkvError("DATABASE_LIMIT", text);
+      throw new DkvError("DATABASE_LIMIT", text, {
+        advice: "ask for fewer shards",
+      });
     }
     let layout = layoutIn(await this.#idleState());
     const before = shardCountOf(layout);

@@ -68,7 +68,9 @@ export class TenantIndexes implements IndexSupply {
     if (infos === null) {
       const text =
         "An index of the collection was dropped while it was being created";
-      throw new DkvError("INDEX_NOT_FOUND", text);
+      throw new DkvError("INDEX_NOT_FOUND", text, {
+        advice: "repeat the call, which creates the index again",
+      });
     }
     this.seemsReady ||= infos.every(({ unique, state }) =>
       !unique || state === "ready"

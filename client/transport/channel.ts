@@ -154,7 +154,9 @@ export function noPermission(address: string, cause: Error): DkvError {
 export function tooLarge(address: string): DkvError {
   const text =
     `The request is too large for the proxy at ${address}. In nginx, set client_max_body_size 0`;
-  return new DkvError("REQUEST_TOO_LARGE", text);
+  return new DkvError("REQUEST_TOO_LARGE", text, {
+    advice: "raise the proxy's limit",
+  });
 }
 
 export interface CallSettings extends CallLimits {

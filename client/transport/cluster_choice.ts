@@ -121,7 +121,9 @@ export class ClusterChoice {
     }).join(", ");
     if (this.id === REPLACED) {
       const text = "A restored cluster has replaced the cluster of this client";
-      return new DkvError("IDENTITY_MISMATCH", `${text}: connect again`);
+      return new DkvError("IDENTITY_MISMATCH", `${text}: connect again`, {
+        advice: "close this client, and call `connect`",
+      });
     }
     const advice =
       "Start the nodes, correct the addresses, or pass a cluster id";

@@ -1,6 +1,7 @@
 /** `split_slow_test.ts` has the history during splits. */
 
 import { assertEquals, assertRejects } from "@std/assert";
+import { Admin } from "../../client/admin.ts";
 import { History } from "../../client/history.ts";
 import {
   clientSteps,
@@ -123,6 +124,7 @@ clientSteps("history", {
     await using kv = await create(cluster, "unclear", { shards: 1 });
     const history = new History(kv);
     await rejectsWith("CROSS_SHARD", history.revert({ prefix: "", since: 1 }));
+    await rejectsWith("CROSS_SHARD", new Admin(kv).compact(1));
     await rejectsWith(
       "REVISION_FUTURE",
       history.revert({ key: "a", since: Date.now() }),
