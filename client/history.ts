@@ -137,6 +137,9 @@ export class History {
    * reverts the changes between the previous revision and that revision, so a key that has changed
    * again stays as it is, and a second call changes nothing.
    *
+   * A call that has changed nothing, such as a delete with `deleted: 0`, returns the revision of an
+   * earlier write. Don't pass that revision: it would undo the earlier write.
+   *
    * ```ts
    * import { connect } from "@dkv/client";
    * import { History } from "@dkv/client/history";

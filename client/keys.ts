@@ -47,7 +47,8 @@ export function json(value: unknown): string {
 
 /**
  * The keys from `start` (inclusive) to `end` (exclusive), in byte order. In a read, an undefined
- * bound is no bound. A delete refuses it with a `TypeError`, because it would delete more.
+ * bound is no bound. A delete and `History` refuse it with a `TypeError`, because they could change
+ * more keys than the program means.
  */
 export interface KeyRange {
   /** The first key of the range. Default: the first key of the store. */

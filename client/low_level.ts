@@ -54,7 +54,7 @@ export type {
 
 /**
  * Transactions as lists of operations, leases by their ids, and queries without types. The methods
- * keep the order of calls of their client, and throw like its methods.
+ * throw like the methods of their client. `transact` and `batch` also keep its order of calls.
  */
 export class LowLevel {
   readonly #requests: Requests;

@@ -14,7 +14,7 @@ import {
 } from "./index_query.ts";
 import type { Requests } from "./requests.ts";
 
-/** See `Indexes.delete`. The timeout applies to each batch. @internal */
+/** See `IndexQueries.delete`. The timeout applies to each batch. @internal */
 export function deleteMatches(
   requests: Requests,
   query: QueryOperation & CallOptions,
