@@ -233,15 +233,12 @@ Deno.test("arguments: every method is tested", () => {
     !(name in ARGUMENTS) && !WITHOUT.includes(name) &&
     !WRONG.some(([, call]) => call.toString().includes(`kv.${name}(`))
   );
-  // `request`, `retry` and `seemsDown` are internal.
   assertEquals(missing, [
     "endpoints",
     "members",
     "clusterId",
     "databases",
     "tenants",
-    "request",
-    "retry",
 
     "indexes",
     "seemsDown",
