@@ -35,6 +35,7 @@ async function pagesOf(
 /** A cursor from a URL can't reach entries outside the prefix. */
 async function forgedCursors(kv: Client): Promise<void> {
   const cursorOf = (key: string) =>
+    "k-" +
     btoa(key).replaceAll("=", "").replaceAll("+", "-").replaceAll("/", "_");
   const keys = async (options: PageOptions) =>
     (await kv.page({ prefix: "p", ...options })).entries.map(({ key }) => key);
