@@ -158,7 +158,9 @@ class Expression {
       const text = `The cron expression ${JSON.stringify(cron)} is invalid: ${
         (cause as Error).message
       }`;
-      throw new DkvError("MALFORMED", text, { cause });
+      const advice =
+        "write minute, hour, day, month and weekday, such as `0 9 * * 1-5`";
+      throw new DkvError("MALFORMED", text, { cause, advice });
     }
 
     // croner also accepts `?` for `*`, and `/5` for `*/5`.

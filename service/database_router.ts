@@ -259,6 +259,7 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
     throw new DkvError(
       "UNREACHABLE",
       `The cluster has no node ${printable(nodeId)}`,
+      { advice: "pass the id of a member, as `dkv status` shows it" },
     );
   }
 

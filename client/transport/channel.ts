@@ -370,7 +370,9 @@ export function statusError(
   if (code !== undefined) {
     const violation = parseViolation(headerOf(headers, VIOLATION_TRAILER));
     const isStored = headerOf(headers, "dkv-stored") === "1";
-    return errorOf({ code, message, violation, isStored });
+    const advice = decodeMessage(headerOf(headers, "dkv-advice") ?? "") ||
+      undefined;
+    return errorOf({ code, message, violation, isStored, advice });
   }
   switch (status) {
     case "0":

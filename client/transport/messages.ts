@@ -18,10 +18,10 @@ export function responseReader(bytes: Uint8Array): Reader {
 
 /** Creates the error that a node sent. */
 export function errorOf(
-  { code, message, violation, isStored }: api.Error,
+  { code, message, violation, isStored, advice }: api.Error,
 ): DkvError {
   if (isErrorCode(code)) {
-    return new DkvError(code, message, { violation, isStored });
+    return new DkvError(code, message, { violation, isStored, advice });
   }
   return new DkvError("INTERNAL", `${message} (unknown code ${code})`);
 }

@@ -110,6 +110,10 @@ export function positionOfCursor(
   throw new DkvError(
     "MALFORMED",
     `The cursor doesn't come from a query of the index ${name} with the same values and direction`,
+    {
+      advice:
+        "keep the query the same for all pages, or begin again without a cursor",
+    },
   );
 }
 

@@ -6002,6 +6002,7 @@ function imported_readErrorInOneof<Tag extends string>(reader: pb.Reader, type: 
   let $message: imported.Error["message"] = "";
   let $violation: imported.Error["violation"];
   let $isStored: imported.Error["isStored"];
+  let $advice: imported.Error["advice"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -6022,10 +6023,14 @@ function imported_readErrorInOneof<Tag extends string>(reader: pb.Reader, type: 
         $isStored = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 42: {
+        $advice = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { type, code: $code, message: $message, violation: $violation, isStored: $isStored };
+  return { type, code: $code, message: $message, violation: $violation, isStored: $isStored, advice: $advice };
 }
 
 function readAtomicWriteResultInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {

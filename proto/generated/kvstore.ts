@@ -3007,6 +3007,11 @@ export interface Error {
    * the write gets it. Any other refusal says nothing about other copies.
    */
   readonly isStored?: boolean | undefined;
+  /**
+   * What to do, if the node knows better than the advice for the code in docs/reference/errors.md.
+   * A status has it in the trailer `dkv-advice`, percent-encoded.
+   */
+  readonly advice?: string | undefined;
 }
 
 export function readError(reader: pb.Reader): Error {
@@ -3014,6 +3019,7 @@ export function readError(reader: pb.Reader): Error {
   let $message: Error["message"] = "";
   let $violation: Error["violation"];
   let $isStored: Error["isStored"];
+  let $advice: Error["advice"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3034,10 +3040,14 @@ export function readError(reader: pb.Reader): Error {
         $isStored = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 42: {
+        $advice = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { code: $code, message: $message, violation: $violation, isStored: $isStored };
+  return { code: $code, message: $message, violation: $violation, isStored: $isStored, advice: $advice };
 }
 
 export function writeError(writer: pb.Writer, message: Error): void {
@@ -3054,6 +3064,9 @@ export function writeError(writer: pb.Writer, message: Error): void {
   }
   if (message.isStored !== undefined) {
     writer.boolean(4, message.isStored);
+  }
+  if (message.advice !== undefined) {
+    writer.string(5, message.advice);
   }
 }
 

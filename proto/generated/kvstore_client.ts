@@ -2228,6 +2228,11 @@ export interface Error {
    * the write gets it. Any other refusal says nothing about other copies.
    */
   readonly isStored?: boolean | undefined;
+  /**
+   * What to do, if the node knows better than the advice for the code in docs/reference/errors.md.
+   * A status has it in the trailer `dkv-advice`, percent-encoded.
+   */
+  readonly advice?: string | undefined;
 }
 
 export function readError(reader: pb.Reader): Error {
@@ -2235,6 +2240,7 @@ export function readError(reader: pb.Reader): Error {
   let $message: Error["message"] = "";
   let $violation: Error["violation"];
   let $isStored: Error["isStored"];
+  let $advice: Error["advice"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2255,10 +2261,14 @@ export function readError(reader: pb.Reader): Error {
         $isStored = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 42: {
+        $advice = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { code: $code, message: $message, violation: $violation, isStored: $isStored };
+  return { code: $code, message: $message, violation: $violation, isStored: $isStored, advice: $advice };
 }
 
 export interface PipelineRequest {
@@ -8562,6 +8572,7 @@ function readErrorInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
   let $message: Error["message"] = "";
   let $violation: Error["violation"];
   let $isStored: Error["isStored"];
+  let $advice: Error["advice"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8582,10 +8593,14 @@ function readErrorInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
         $isStored = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      case 42: {
+        $advice = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { type, code: $code, message: $message, violation: $violation, isStored: $isStored };
+  return { type, code: $code, message: $message, violation: $violation, isStored: $isStored, advice: $advice };
 }
 
 function readAtomicWriteResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {

@@ -202,12 +202,14 @@ export class InvalidRequest {
 
 /** The gRPC status of an error, with its stable code in the trailer `dkv-code`. */
 export function toStatus(
-  { code, message, violation, isStored }: DkvError,
+  { code, message, violation, isStored, advice }: DkvError,
 ): grpc.ServiceError {
   const status = { code: ERROR_TABLE[code].grpc, message };
   return grpcStatus(status, code, {
     ...violation && { [VIOLATION_TRAILER]: formatViolation(violation) },
     ...isStored && { "dkv-stored": "1" },
+    ...advice !== ERROR_TABLE[code].advice &&
+      { "dkv-advice": encodeURI(advice) },
   });
 }
 
@@ -232,7 +234,7 @@ export function grpcStatus(
 /** The status in the trailers of a response. `code` is NaN if there is none. */
 export function statusIn(trailers: Headers) {
   const details: Record<string, string> = {};
-  for (const name of [VIOLATION_TRAILER, "dkv-stored"]) {
+  for (const name of [VIOLATION_TRAILER, "dkv-stored", "dkv-advice"]) {
     const value = headerOf(trailers, name);
     if (value !== undefined) details[name] = value;
   }

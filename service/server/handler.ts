@@ -19,6 +19,7 @@
 import type * as grpc from "@grpc/grpc-js";
 import type { Cancel } from "../../base/clock.ts";
 import type { Budget } from "../../base/budget.ts";
+import { ERROR_TABLE } from "../../base/error_table.ts";
 import { refusalOfDatabaseId } from "../database_id.ts";
 import {
   DATABASE_ID_HEADER,
@@ -582,14 +583,15 @@ export function toError(
 
 /** An `Error` message, which reports an error inside a stream. */
 export function fromError(
-  { code, message, violation, isStored }: DkvError,
+  { code, message, violation, isStored, advice }: DkvError,
 ):
   & Pick<DkvError, "code" | "message">
-  & Partial<Pick<DkvError, "violation" | "isStored">> {
+  & Partial<Pick<DkvError, "violation" | "isStored" | "advice">> {
   return {
     code,
     message,
     ...violation && { violation },
     ...isStored && { isStored },
+    ...advice !== ERROR_TABLE[code].advice && { advice },
   };
 }

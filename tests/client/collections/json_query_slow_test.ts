@@ -1,6 +1,6 @@
 /** The kinds of queries and indexes as a program uses them. The store has a model of its own. */
 
-import { assertEquals, assertRejects } from "@std/assert";
+import { assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { z } from "zod";
 import { type Client, type Tx, unchecked } from "../../../client/client.ts";
 import { LowLevel } from "../../../client/low_level.ts";
@@ -204,6 +204,24 @@ clientSteps("queries of collections", {
       assertEquals(await byTag.delete(query), { deleted: 2 });
     }
     assertEquals(await kv.count(), 0);
+  },
+
+  "errors of a node with one code have their own advice": async (kv) => {
+    const byOwner = ticketsOf(kv, "advice/").by("owner");
+    // A stale query is a call of its own, whose error arrives in trailers.
+    for (const allowStale of [false, true]) {
+      const { advice } = await rejectsWith(
+        "MALFORMED",
+        byOwner.page({ cursor: "AAAAAAAA", allowStale }),
+      );
+      assertMatch(advice, /cursor/);
+    }
+    const { advice } = await rejectsWith(
+      "MALFORMED",
+      kv.queue("advice").schedule("s", "", { cron: "daily" }),
+    );
+    await kv.queue("advice").schedule("s", "", { cron: advice.split("`")[1]! });
+    await kv.queue("advice").clear();
   },
 
   "in a read, an undefined bound is no bound": async (kv) => {
