@@ -75,12 +75,30 @@ export async function statusOf(
 
 /** The status of all members, as `dkv status` polls it. */
 export async function pollMembers(signal: AbortSignal): Promise<Row[]> {
+  const rows = await askMembers(signal, []);
+  const silent = membersOf(rows).filter(({ address, isRunning }) =>
+    isRunning &&
+    rows.some((row) =>
+      row.address === address && !row.status && !row.hasResponded
+    )
+  );
+  if (silent.length === 0) return rows;
+  // The other nodes responded before the wait for a silent node, when they hadn't missed it yet.
+  return await askMembers(signal, silent.map(({ nodeId }) => nodeId));
+}
+
+async function askMembers(
+  signal: AbortSignal,
+  skippedIds: readonly string[],
+): Promise<Row[]> {
   const options = { database: "default", signal };
   const own = await statusOf(options);
   const rows = await Promise.all(
     own.members.map(async ({ nodeId, address, connected }) => {
       if (nodeId === own.nodeId) return { address, status: own };
-      if (!connected) return { address, error: UNREACHABLE };
+      if (!connected || skippedIds.includes(nodeId)) {
+        return { address, error: UNREACHABLE };
+      }
       try {
         return { address, status: await statusOf({ ...options, nodeId }) };
       } catch (error) {
