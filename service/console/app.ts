@@ -144,6 +144,8 @@ function Content(
     "Database",
     select({ value: name, onChange }, options),
   );
+  // A database that is deleted and created again has other groups, and needs a new view.
+  const key = `${name}/${database?.shards[0]?.group}`;
   return [
     banner,
     div({ class: "head" }, h1(null, TITLES.get(page)), hasDatabase && choice),
@@ -151,7 +153,7 @@ function Content(
       ? when(status, () => null)
       : hasDatabase && database === undefined
       ? when(list, () => empty(`There is no database ${name}.`))
-      : when(view, (view) => h(view, { ...props, key: name })),
+      : when(view, (view) => h(view, { ...props, key })),
   ];
 }
 

@@ -81,6 +81,8 @@ interface Selection {
 /** A selection whose two moments have been resolved to revisions. */
 interface Span extends Selection {
   readonly diff: Diff;
+  /** Reverts `diff`. Refuses if the database was replaced, which an open dialog outlives. */
+  readonly revert: Diff["revert"];
   /** The time of the second state. Unlike in a selection, it is never 0. */
   readonly untilMs: number;
 }
@@ -136,13 +138,20 @@ async function resolve(
   signal: AbortSignal,
 ): Promise<Span> {
   const { database, range, untilMs } = selection;
-  const diff = await (await historyIn(database)).diff({
+  const client = await node.client(database);
+  const diff = await new History(client).diff({
     ...keysIn(range),
     since: firstMoment(selection),
     until: untilMs ? new Date(untilMs) : undefined,
     signal,
   });
-  return { ...selection, diff, untilMs: untilMs || diff.madeAtMs };
+  const revert: Diff["revert"] = async (options) => {
+    if (await node.client(database) === client) return diff.revert(options);
+    throw new Error(
+      `The database ${database} was created again or restored. Reload this page.`,
+    );
+  };
+  return { ...selection, diff, revert, untilMs: untilMs || diff.madeAtMs };
 }
 
 function fromText({ revision, atMs }: Span): string {
@@ -315,7 +324,7 @@ function revertAction(span: Span): Action {
     ...span.range.start === "" && { confirmation: "all" },
     command: () => commandText("revert", operands, options),
     run: (_, { signal, report }) =>
-      span.diff.revert({ signal, onProgress: inWords(report) }).then(
+      span.revert({ signal, onProgress: inWords(report) }).then(
         outcomeView,
       ),
   };
@@ -325,7 +334,7 @@ function RevertPreview({ span }: { span: Span }): ComponentChildren {
   const [progress, report] = useState("");
   const { data, error } = useLoad(
     (signal) =>
-      span.diff.revert({ signal, dryRun: true, onProgress: inWords(report) })
+      span.revert({ signal, dryRun: true, onProgress: inWords(report) })
         .then((outcome) => outcomeText(outcome, "will be reverted")),
     [],
   );

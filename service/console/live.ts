@@ -40,12 +40,10 @@ type Props = PageProps & { readonly prefix: Bytes };
 export function Live(props: PageProps): ComponentChildren {
   const { prefix = "" } = props.parameters;
   const own = { ...props, prefix };
-  // A database that is deleted and created again has other groups, and needs a new feed.
-  const key = `${props.database.shards[0]?.group}/${prefix}`;
   return [
     div({ class: "card" }, keyField("Prefix", "prefix", { hint: "all keys" })),
     h(Locks, own),
-    h(Changes, { ...own, key }),
+    h(Changes, { ...own, key: prefix }),
   ];
 }
 
