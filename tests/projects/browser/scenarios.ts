@@ -494,6 +494,38 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     assertEquals(await fares.get("OSL"), 2);
   },
 
+  async "a surprise: the open database is created again"({ cluster, kv, tab }) {
+    const database = "again";
+    const create = async (value: string) => {
+      await kv.databases.create(database);
+      await using own = await connect(cluster.addresses, {
+        tls: cluster.tls,
+        database,
+        timeoutMs: 30_000,
+      });
+      await own.put("a/b", value);
+    };
+    await create("former");
+    await tab.go(`history?database=${database}&prefix=a/&revision=1`);
+    await tab.press("Revert to revision 1");
+    await tab.see("1 key will be reverted", tab.dialog);
+    // A hidden page doesn't poll, so it never sees that the database is missing.
+    await tab.page.evaluate(
+      `Object.defineProperty(document, "hidden", { value: true, configurable: true }), 0`,
+    );
+    await kv.databases.delete(database);
+    await create("latter");
+    await tab.page.evaluate(
+      `delete document.hidden, document.dispatchEvent(new Event("visibilitychange"))`,
+    );
+    await tab.see("latter");
+    await tab.press("Revert", tab.dialog);
+    await tab.see("created again", tab.dialog.getByRole("alert"));
+    await tab.press("Cancel");
+    await tab.go("");
+    await kv.databases.delete(database);
+  },
+
   async "changes and locks"({ kv, tab }) {
     await using _lock = await kv.lock("jobs/nightly");
     await tab.go("live");
@@ -781,6 +813,19 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     }
     await dkv("dkv user password ann", "plum\n");
     await tab.see("Your login has ended.");
+  },
+
+  async "a surprise: both other nodes freeze"({ cluster, tab }) {
+    const others = ["node2", "node3"];
+    await tab.go("keys");
+    await tab.see("New key");
+    for (const id of others) cluster.freeze(id);
+    await tab.go("");
+    const verdict = tab.page.locator(".verdict:not(.plain)");
+    const first = await verdict.getAttribute("class");
+    for (const id of others) cluster.thaw(id);
+    assertEquals(first, "verdict bad");
+    await tab.see("Survives the loss of 1 node.");
   },
 
   async "a killed leader, then a lost majority, then a lost node"(
