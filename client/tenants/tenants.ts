@@ -6,6 +6,7 @@
  */
 
 import { inSteps } from "../../base/outcome.ts";
+import { decodeUtf8 } from "../../base/text.ts";
 import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
 import { KEY_VALUE_ERASE_TENANT } from "../../proto/generated/kvstore_client.ts";
 import {
@@ -31,6 +32,9 @@ import type { CollectionOptions } from "../collections/collection.ts";
 import { TenantQueues } from "./tenant_queues.ts";
 import { requestsOfTenant } from "./tenant_requests.ts";
 import { TenantCollections } from "./tenant_collections.ts";
+import { scanTenants } from "./tenant_scan.ts";
+
+const PAGE_TENANTS = 1000;
 
 /**
  * The tenants of a database. A tenant is the part of a key before its first `/`, and needn't be
@@ -61,6 +65,32 @@ export class Tenants {
    */
   of(tenant: string): Keyspace {
     return new Keyspace(requestsOfTenant(this.#requests, tenant));
+  }
+
+  /**
+   * Iterates over the names of the tenants that have a key, in the order of their keys. It reads
+   * pages, each with the timeout of `options`, and jumps over the keys of each tenant. It leaves
+   * out names that aren't UTF-8, which `of` couldn't take.
+   *
+   * ```ts
+   * import { connect } from "@dkv/client";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * await kv.tenants.of("acme").put("plan", "free");
+   * for await (const tenant of kv.tenants.list()) console.log(tenant); // acme
+   * ```
+   *
+   * @throws {DkvError} PERMISSION_DENIED unless the user may read all keys.
+   */
+  async *list(
+    options: CallOptions = {},
+  ): AsyncGenerator<string, void, undefined> {
+    checkOptions(options, CALL_OPTIONS);
+    const scan = { ...options, start: "", expected: PAGE_TENANTS };
+    for await (const { keyBytes } of scanTenants(this.#requests, scan)) {
+      const prefix = decodeUtf8(keyBytes);
+      if (prefix) yield prefix.slice(0, -1);
+    }
   }
 
   /**

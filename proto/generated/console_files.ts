@@ -157,6 +157,7 @@ import client_tenants_tenant_collections_ts from "../../client/tenants/tenant_co
 import client_tenants_tenant_indexes_ts from "../../client/tenants/tenant_indexes.ts" with { type: "text" };
 import client_tenants_tenant_queues_ts from "../../client/tenants/tenant_queues.ts" with { type: "text" };
 import client_tenants_tenant_requests_ts from "../../client/tenants/tenant_requests.ts" with { type: "text" };
+import client_tenants_tenant_scan_ts from "../../client/tenants/tenant_scan.ts" with { type: "text" };
 import client_tenants_tenants_ts from "../../client/tenants/tenants.ts" with { type: "text" };
 import client_transaction_ts from "../../client/transaction.ts" with { type: "text" };
 import client_transaction_query_ts from "../../client/transaction_query.ts" with { type: "text" };
@@ -375,6 +376,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/tenants/tenant_indexes.ts": client_tenants_tenant_indexes_ts,
   "client/tenants/tenant_queues.ts": client_tenants_tenant_queues_ts,
   "client/tenants/tenant_requests.ts": client_tenants_tenant_requests_ts,
+  "client/tenants/tenant_scan.ts": client_tenants_tenant_scan_ts,
   "client/tenants/tenants.ts": client_tenants_tenants_ts,
   "client/transaction.ts": client_transaction_ts,
   "client/transaction_query.ts": client_transaction_query_ts,

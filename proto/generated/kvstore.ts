@@ -201,6 +201,17 @@ export const KEY_VALUE_ERASE_TENANT: pb.ServerMethod<EraseTenantRequest, EraseTe
   writeResponse: writeEraseTenantResponse,
 };
 
+/**
+ * Lists the tenants that have keys, or the keys with one prefix in all tenants. It jumps over the
+ * other keys of each tenant. The user must be allowed to read all keys.
+ */
+export const KEY_VALUE_SCAN_TENANTS: pb.ServerMethod<ScanTenantsRequest, ScanTenantsResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/ScanTenants",
+  kind: "unary",
+  readRequest: readScanTenantsRequest,
+  writeResponse: writeScanTenantsResponse,
+};
+
 /** Keys, values and leases. Followers forward writes to the leader and confirm reads with it. */
 export const KEY_VALUE_METHODS: {
   readonly Put: typeof KEY_VALUE_PUT;
@@ -224,6 +235,7 @@ export const KEY_VALUE_METHODS: {
   readonly Lock: typeof KEY_VALUE_LOCK;
   readonly ListLocks: typeof KEY_VALUE_LIST_LOCKS;
   readonly EraseTenant: typeof KEY_VALUE_ERASE_TENANT;
+  readonly ScanTenants: typeof KEY_VALUE_SCAN_TENANTS;
 } = {
   Put: KEY_VALUE_PUT,
   Get: KEY_VALUE_GET,
@@ -246,6 +258,7 @@ export const KEY_VALUE_METHODS: {
   Lock: KEY_VALUE_LOCK,
   ListLocks: KEY_VALUE_LIST_LOCKS,
   EraseTenant: KEY_VALUE_ERASE_TENANT,
+  ScanTenants: KEY_VALUE_SCAN_TENANTS,
 };
 
 /**
@@ -3855,6 +3868,68 @@ export function writeRestoreResponse(writer: pb.Writer, message: RestoreResponse
     const opened = writer.open(1);
     writeHeader(writer, message.header);
     writer.close(opened);
+  }
+}
+
+export interface ScanTenantsRequest {
+  /**
+   * What follows `TENANT/` in the keys. Without it, each tenant has one entry, which has only the
+   * key `TENANT/`.
+   */
+  readonly prefix?: string | undefined;
+  /** The lowest key to look at, such as the `next` of the previous page. */
+  readonly start: string;
+  /**
+   * The most entries to return; 0 for 1000. A page ends after 1000 entries or 1 MiB in any case.
+   */
+  readonly limit: number;
+}
+
+export function readScanTenantsRequest(reader: pb.Reader): ScanTenantsRequest {
+  let $prefix: ScanTenantsRequest["prefix"];
+  let $start: ScanTenantsRequest["start"] = "";
+  let $limit: ScanTenantsRequest["limit"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $prefix = reader.latin1();
+        break;
+      }
+      case 18: {
+        $start = reader.latin1();
+        break;
+      }
+      case 24: {
+        $limit = reader.int64("limit");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { prefix: $prefix, start: $start, limit: $limit };
+}
+
+export interface ScanTenantsResponse {
+  readonly header?: Header | undefined;
+  /** In key order. A page may be empty, although more follow. */
+  readonly entries: readonly (Entry)[];
+  /** Where the next page starts; empty after the last one. */
+  readonly next: string;
+}
+
+export function writeScanTenantsResponse(writer: pb.Writer, message: ScanTenantsResponse): void {
+  if (message.header !== undefined) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  for (const element of message.entries) {
+    const opened = writer.open(2, element.key.length + 2 + element.value.length + 2);
+    writeEntry(writer, element);
+    writer.close(opened);
+  }
+  if (message.next !== "") {
+    writer.latin1(3, message.next);
   }
 }
 

@@ -201,6 +201,17 @@ export const KEY_VALUE_ERASE_TENANT: pb.ClientMethod<EraseTenantRequest, EraseTe
   readResponse: readEraseTenantResponse,
 };
 
+/**
+ * Lists the tenants that have keys, or the keys with one prefix in all tenants. It jumps over the
+ * other keys of each tenant. The user must be allowed to read all keys.
+ */
+export const KEY_VALUE_SCAN_TENANTS: pb.ClientMethod<ScanTenantsRequest, ScanTenantsResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/ScanTenants",
+  kind: "unary",
+  writeRequest: writeScanTenantsRequest,
+  readResponse: readScanTenantsResponse,
+};
+
 /** Keys, values and leases. Followers forward writes to the leader and confirm reads with it. */
 export const KEY_VALUE_METHODS: {
   readonly Put: typeof KEY_VALUE_PUT;
@@ -224,6 +235,7 @@ export const KEY_VALUE_METHODS: {
   readonly Lock: typeof KEY_VALUE_LOCK;
   readonly ListLocks: typeof KEY_VALUE_LIST_LOCKS;
   readonly EraseTenant: typeof KEY_VALUE_ERASE_TENANT;
+  readonly ScanTenants: typeof KEY_VALUE_SCAN_TENANTS;
 } = {
   Put: KEY_VALUE_PUT,
   Get: KEY_VALUE_GET,
@@ -246,6 +258,7 @@ export const KEY_VALUE_METHODS: {
   Lock: KEY_VALUE_LOCK,
   ListLocks: KEY_VALUE_LIST_LOCKS,
   EraseTenant: KEY_VALUE_ERASE_TENANT,
+  ScanTenants: KEY_VALUE_SCAN_TENANTS,
 };
 
 /**
@@ -3005,6 +3018,69 @@ export function readRestoreResponse(reader: pb.Reader): RestoreResponse {
     }
   }
   return { header: $header };
+}
+
+export interface ScanTenantsRequest {
+  /**
+   * What follows `TENANT/` in the keys. Without it, each tenant has one entry, which has only the
+   * key `TENANT/`.
+   */
+  readonly prefix?: string | Uint8Array | undefined;
+  /** The lowest key to look at, such as the `next` of the previous page. */
+  readonly start: string | Uint8Array;
+  /**
+   * The most entries to return; 0 for 1000. A page ends after 1000 entries or 1 MiB in any case.
+   */
+  readonly limit: number;
+}
+
+export function writeScanTenantsRequest(writer: pb.Writer, message: ScanTenantsRequest): void {
+  if (message.prefix !== undefined) {
+    writer.textOrBytes(1, message.prefix);
+  }
+  if (message.start.length !== 0) {
+    writer.textOrBytes(2, message.start);
+  }
+  if (message.limit !== 0) {
+    writer.int64(3, message.limit);
+  }
+}
+
+export interface ScanTenantsResponse {
+  readonly header: Header | null;
+  /** In key order. A page may be empty, although more follow. */
+  readonly entries: readonly (Entry)[];
+  /** Where the next page starts; empty after the last one. */
+  readonly next: Uint8Array;
+}
+
+export function readScanTenantsResponse(reader: pb.Reader): ScanTenantsResponse {
+  let $header: ScanTenantsResponse["header"] | null = null;
+  const $entries: ScanTenantsResponse["entries"][number][] = [];
+  let $next: ScanTenantsResponse["next"] = pb.NO_BYTES;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        reader.countElement($entries);
+        $entries.push(readEntry(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 26: {
+        $next = reader.copy();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { header: $header, entries: $entries, next: $next };
 }
 
 export interface BrowseRequest {

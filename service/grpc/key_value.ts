@@ -15,6 +15,7 @@ import {
 } from "../../proto/generated/kvstore.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import type { Request } from "../../store/command.ts";
+import { scanTenants } from "../../store/reads/tenant_scan.ts";
 import { sumBytes } from "../../store/result.ts";
 import type { CallOptions } from "../admission.ts";
 import type { KeyValueService } from "../key_value_service.ts";
@@ -89,6 +90,13 @@ export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
       { type: "read", range: rangeBelow(query.prefix) },
       { ...options, allowStale },
       ({ keys }) => browse(keys, query),
+    ),
+
+  ScanTenants: (request, { service }, options) =>
+    service.reads.read(
+      { type: "read", range: rangeBelow("") },
+      options,
+      ({ keys }) => scanTenants(keys, request),
     ),
 
   ListLocks: ({ prefix }, { service }, options) =>

@@ -7,7 +7,6 @@
  * @module
  */
 
-import { prefixEnd } from "../../base/latin1.ts";
 import { KIB, LIMITS, MIB } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { WORK, workToRead } from "../../base/work.ts";
@@ -16,18 +15,14 @@ import {
   type Tuple,
   type Tuples,
 } from "../../proto/formats/index_entry.ts";
-import {
-  inTenant,
-  isDeclaration,
-  tenantPrefixOf,
-} from "../../proto/formats/tenant.ts";
 import type { StoredIndex } from "../../proto/generated/entry.ts";
 import type { CommandBudget } from "../command_budget.ts";
 import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Pace } from "../pace.ts";
-import { type Key, keyAfter } from "../range.ts";
+import type { Key } from "../range.ts";
 import type { ErrorResult } from "../result.ts";
+import { endOfGap } from "../tenant_gap.ts";
 import {
   type ActiveIndex,
   activeIndexOf,
@@ -142,19 +137,6 @@ export function nextRecords(
     mvcc.visit(range, visit);
   }
   return { records, next };
-}
-
-/**
- * Other keys lie between the records that a declaration covers in two tenants. For such a key,
- * returns where the build looks next. Returns null for a record of the index.
- */
-function endOfGap(prefix: Key, key: Key): Key | null {
-  if (!isDeclaration(prefix)) return null;
-  const tenantPrefix = tenantPrefixOf(key);
-  if (tenantPrefix === "") return keyAfter(key);
-  const records = inTenant(prefix, tenantPrefix);
-  if (key.startsWith(records)) return null;
-  return key < records ? records : prefixEnd(tenantPrefix);
 }
 
 /**

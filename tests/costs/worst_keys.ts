@@ -157,6 +157,12 @@ function* readsOfManyKeys(user: User, before: number): Generator<WorstRequest> {
     };
   }
   yield {
+    name: "the names of the tenants",
+    covers: "KeyValue.ScanTenants",
+    // A user of one prefix may not make this call.
+    send: () => Array.fromAsync(user.root.tenants.list()),
+  };
+  yield {
     name: "a list before the first key",
     covers: "KeyValue.List",
     exemption: "read",

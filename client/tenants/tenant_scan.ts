@@ -1,0 +1,59 @@
+/**
+ * Reads the names of all tenants, or their records with one prefix (`ScanTenants` in
+ * `proto/kvstore.proto`).
+ *
+ * @module
+ */
+
+import { compareBytes } from "../../base/byte_order.ts";
+import type * as api from "../../proto/generated/kvstore_client.ts";
+import { KEY_VALUE_SCAN_TENANTS } from "../../proto/generated/kvstore_client.ts";
+import type { CallOptions } from "../arguments.ts";
+import { ALL_KEYS } from "../every_shard.ts";
+import type { Requests } from "../requests.ts";
+import type { Entry } from "../result.ts";
+import type { Shard } from "../shards.ts";
+
+/** @internal */
+export interface TenantScan
+  extends CallOptions, Pick<api.ScanTenantsRequest, "prefix" | "start"> {
+  /** How many entries the caller will probably consume, which sizes the pages. */
+  readonly expected: number;
+  /** Read only this shard, and throw WRONG_SHARD if it splits. Default: all shards. */
+  readonly shard?: Shard | undefined;
+}
+
+/** Each shard is asked for this many entries more than its share, which saves round trips. */
+const SPARE_ENTRIES = 8;
+
+/** Yields entries with whole keys, in key order. Each page shows the current state. @internal */
+export async function* scanTenants(
+  root: Requests,
+  { prefix, start, expected, shard, timeoutMs, signal }: TenantScan,
+): AsyncGenerator<Entry, void, undefined> {
+  const limit = shard
+    ? expected
+    : Math.ceil(expected / root.shards.all.length) + SPARE_ENTRIES;
+  const limits = { timeoutMs, signal };
+  const read = ({ endpoints }: Shard, left: CallOptions) =>
+    endpoints.call(KEY_VALUE_SCAN_TENANTS, { prefix, start, limit }, left);
+  while (true) {
+    const pages = shard
+      ? [await read(shard, limits)]
+      : await root.across(ALL_KEYS, limits, read);
+    // Beyond the end of any shard's page, entries may be missing. They are all read again.
+    const [end] = pages.map(({ next }) => next).filter(({ length }) =>
+      length > 0
+    ).sort(compareBytes);
+    const entries = pages.flatMap(({ entries }) => entries).sort((a, b) =>
+      compareBytes(a.key, b.key)
+    );
+    for (const entry of entries) {
+      if (end && compareBytes(entry.key, end) >= 0) break;
+      signal?.throwIfAborted();
+      yield root.prefix.entry(entry);
+    }
+    if (end === undefined) return;
+    start = end;
+  }
+}
