@@ -236,7 +236,10 @@ export const ERROR_TABLE = {
     http: 409,
     advice: "change the field that the message names, or drop the index",
   },
-  /** The keys of a sharded database that an operation uses together have different shard keys. */
+  /**
+   * The keys of a sharded database that an operation uses together have different shard keys, or a
+   * tenant's transaction reaches outside of the tenant.
+   */
   CROSS_SHARD: {
     class: "invalid",
     grpc: 3,

@@ -6,8 +6,9 @@
  */
 
 import { DkvError } from "../base/errors.ts";
-import { textOfKey } from "../base/latin1.ts";
+import { prefixEnd, textOfKey } from "../base/latin1.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
+import { pathOf } from "../proto/formats/bookkeeping.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import {
   INDEXES_QUERY,
@@ -21,7 +22,9 @@ import { closedError, type Connections } from "./transport/connections.ts";
 import { Deadline } from "./transport/deadline.ts";
 import type { QueryOperation, QueryResult } from "./index_query.ts";
 import {
+  describeKey,
   type FullTarget,
+  isKey,
   type Key,
   keyOf,
   nameOf,
@@ -72,6 +75,8 @@ export class Requests {
    * turns, because they would otherwise wait for their own call, or for later calls.
    */
   readonly hasTurn: boolean;
+  /** For the client of a tenant: the tenant's prefix as latin1, such as `acme/`. Otherwise empty. */
+  readonly tenantPrefix: string;
   #root: Requests | undefined;
   #withTurn: Requests | undefined;
 
@@ -82,7 +87,9 @@ export class Requests {
       prefix = new Prefix(""),
       home = homeOf(shards, prefix),
       hasTurn = false,
-    }: Partial<Pick<Requests, "prefix" | "home" | "hasTurn">> = {},
+      tenantPrefix = "",
+    }: Partial<Pick<Requests, "prefix" | "home" | "hasTurn" | "tenantPrefix">> =
+      {},
   ) {
     this.shards = shards;
     this.connections = shards.endpoints.connections;
@@ -90,12 +97,37 @@ export class Requests {
     this.home = home;
     this.#homeHash = home === null ? null : shards.hashOf(home);
     this.hasTurn = hasTurn;
+    this.tenantPrefix = tenantPrefix;
   }
 
   /** The requests for the keys that start with `start`. */
   within(start: Key): Requests {
     const prefix = new Prefix(this.prefix.add(start));
-    return new Requests(this.shards, { prefix });
+    return new Requests(this.shards, {
+      prefix,
+      tenantPrefix: this.tenantPrefix,
+    });
+  }
+
+  /** The requests of the tenant whose keys begin with `start`, such as `acme/`. */
+  forTenant(start: Key): Requests {
+    return new Requests(this.shards, {
+      prefix: new Prefix(start),
+      tenantPrefix: nameOf(start),
+    });
+  }
+
+  /**
+   * Checks that one transaction may use all these keys. A tenant's transaction stays in its tenant
+   * also without shards, or the program would break on the day that its database gets shards.
+   *
+   * @throws {DkvError} CROSS_SHARD
+   */
+  checkTogether(targets: readonly FullTarget[]): void {
+    if (this.tenantPrefix !== "") {
+      for (const target of targets) checkInTenant(target, this.tenantPrefix);
+    }
+    this.shards.checkShardKeys(targets);
   }
 
   /**
@@ -113,10 +145,11 @@ export class Requests {
 
   /** The same requests for a call whose turn has come: see {@linkcode hasTurn}. */
   withTurn(): Requests {
-    const { shards, prefix, home } = this;
+    const { shards, prefix, home, tenantPrefix } = this;
     return this.#withTurn ??= new Requests(shards, {
       prefix,
       home,
+      tenantPrefix,
       hasTurn: true,
     });
   }
@@ -314,7 +347,7 @@ export class Requests {
   ): Promise<TransactResult> {
     const request = transactRequest(transaction, this.prefix);
     const { targets, write } = footprintOf(request);
-    this.shards.checkShardKeys(targets);
+    this.checkTogether(targets);
     return this.#submit(request, {
       write,
       // The only key may be the guard of a lock that isn't below this client's prefix.
@@ -354,7 +387,7 @@ export class Requests {
   ): Promise<TransactResult & api.QueueChangeResponse> {
     const request = transactRequest(transaction, this.prefix);
     const { targets } = footprintOf(request);
-    this.shards.checkShardKeys([queue, ...targets]);
+    this.checkTogether([queue, ...targets]);
     const isHandler = change.type === "finish" || change.type === "report";
     targets.push(isHandler ? nameOf(queue) + change.id : queue);
     const then = [change, ...request.then];
@@ -485,6 +518,25 @@ export class Requests {
 function homeOf(shards: Shards, prefix: Prefix): Key | null {
   const range = prefix.range({ prefix: "" });
   return shards.hashOf(range) === null ? null : range.start;
+}
+
+/** @throws {DkvError} CROSS_SHARD for a key, range, queue or lock outside of a tenant. */
+function checkInTenant(target: FullTarget, tenantPrefix: string): void {
+  const path = pathOf(nameOf(isKey(target) ? target : target.start));
+  const endsInTenant = isKey(target) ||
+    target.end.length > 0 && nameOf(target.end) <= prefixEnd(tenantPrefix)!;
+  if (path.startsWith(tenantPrefix) && endsInTenant) return;
+  const tenant = JSON.stringify(textOfKey(tenantPrefix.slice(0, -1)));
+  throw new DkvError(
+    "CROSS_SHARD",
+    `A transaction of the tenant ${tenant} reaches outside of it, at ${
+      describeKey(path)
+    }`,
+    {
+      advice:
+        "use that key in a call of its own, or in a job that the transaction enqueues",
+    },
+  );
 }
 
 function hasShardHash<Options extends { shardHash: number | null }>(

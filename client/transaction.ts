@@ -353,7 +353,7 @@ async function runUntilCommitted<Result>(
   try {
     for (let conflicts = 0;; conflicts++) {
       deadline.left();
-      const run = new TransactionRun(root, { deadline, commit });
+      const run = new TransactionRun(requests, { deadline, commit });
       const runAll = async () => {
         const result = await body(new Tx(run, requests.prefix));
         await run.finishWrites();

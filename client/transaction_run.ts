@@ -175,6 +175,8 @@ export class TransactionRun {
    * The commit compares them separately, because renewing a TTL doesn't change `modRevision`.
    */
   readonly #ttls = new Map<string, bigint>();
+  /** The requests of the client whose transaction this is. */
+  readonly #client: Pick<Requests, "checkTogether">;
   /** The first key or range that the run has used. All others need the same shard key. */
   #first: FullTarget | null = null;
   /**
@@ -194,7 +196,8 @@ export class TransactionRun {
     requests: Requests,
     { deadline, commit }: { deadline: Deadline; commit: Commit },
   ) {
-    this.requests = requests;
+    this.requests = requests.root;
+    this.#client = requests;
     this.deadline = deadline;
     this.atomic = new Atomic((request) => commit(request, deadline.left()));
   }
@@ -260,7 +263,7 @@ export class TransactionRun {
         advice: "use `tx` only inside its function, and await its reads there",
       });
     }
-    this.requests.shards.checkShardKeys([this.#first ??= target, target]);
+    this.#client.checkTogether([this.#first ??= target, target]);
   }
 
   put(key: Key, { value, ...put }: Put): void {

@@ -63,7 +63,7 @@ export class ShardRoute implements ListenerRoute {
   sourceOf(origin: api.MessageOrigin | undefined): MessageSource {
     const { prefix = NO_BYTES } = origin ?? {};
     const text = decodeUtf8(prefix);
-    const requests = this.#requests.within(text ?? prefix);
+    const requests = this.#requests.forTenant(text ?? prefix);
     const queue = requests.prefix.add(queuePath(this.#name));
     return { queue, requests, tenant: text?.slice(0, -1) };
   }

@@ -14,7 +14,7 @@ import type { Requests } from "../requests.ts";
 export function requestsOfTenant(root: Requests, tenant: string): Requests {
   // UTF-8 gives all halves of surrogate pairs the same bytes.
   const isName = typeof tenant === "string" && /^[^/\p{Cs}]+$/u.test(tenant);
-  if (isName) return root.within(`${tenant}/`);
+  if (isName) return root.forTenant(`${tenant}/`);
   const shown = typeof tenant === "string" ? JSON.stringify(tenant) : tenant;
   throw new TypeError(
     `A tenant is well-formed text without "/", and not empty, but got ${shown}`,

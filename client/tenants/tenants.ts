@@ -51,7 +51,8 @@ export class Tenants {
 
   /**
    * Returns a client for the keys of one tenant. Unlike `prefix`, it refuses a name that would
-   * reach the keys of another tenant.
+   * reach the keys of another tenant. Its `transaction` and `atomic` throw CROSS_SHARD for a
+   * collection, queue or lock outside of the tenant, with and without shards.
    *
    * ```ts
    * import { connect } from "@dkv/client";

@@ -73,6 +73,22 @@ export function inEachKind(
   };
 }
 
+let layouts = 0;
+
+/** A step that runs in three new databases: without shards, with one, and with eight. */
+export function inEachLayout(step: (kv: Client) => Promise<void>): Step {
+  return async (admin, cluster) => {
+    for (const layout of [{}, { shards: 1 }, { shards: 8 }]) {
+      const database = `layout${layouts++}`;
+      await using kv = await create(cluster, database, layout);
+      await step(kv).catch((cause) => {
+        throw new Error(`With ${JSON.stringify(layout)}: ${cause}`, { cause });
+      });
+      await admin.databases.delete(database);
+    }
+  };
+}
+
 /** Connects to a cluster, or to some of its addresses. */
 export async function open(
   cluster: TestCluster,
