@@ -83,7 +83,7 @@ export async function leftOutOfRevert(
 ): Promise<LeftOut[]> {
   const [queues, migrations] = await Promise.all([
     countInShards(requests, scope, countQueues).then(describeQueues),
-    countInShards(requests, scope, countMigrations).then(describeMigrations),
+    countInShards(requests, scope, findMigrations).then(describeMigrations),
   ]);
   const all: LeftOut[] = [];
   if (queues) all.push({ kind: "queues", description: queues });
@@ -102,7 +102,7 @@ export async function leftOutOfExport(
     describeIndexes(client, range),
     countInShards(requests, scope, countQueues).then(describeQueues),
     countInShards(requests, scope, countLocks).then(describeLocks),
-    countInShards(requests, scope, countMigrations).then(describeMigrations),
+    countInShards(requests, scope, findMigrations).then(describeMigrations),
   ]);
   return phrases.filter((phrase) => phrase !== null);
 }
@@ -222,11 +222,13 @@ function describeLocks(
   return `${formatCount(locks)} locks or elections`;
 }
 
-/** Counts the named migrations that cover keys of a range, as far as the user may read them. */
-async function countMigrations(
+/**
+ * The paths of the named migrations that cover keys of a range, as far as the user may read them.
+ */
+async function findMigrations(
   { endpoints }: Shard,
   { range, ...limits }: Scope,
-): Promise<number> {
+): Promise<string[]> {
   // A user who may not read all checkpoints may still read the checkpoints within the range.
   for (const start of ["", toLatin1(prefixOf(range))]) {
     const scan = {
@@ -236,24 +238,27 @@ async function countMigrations(
       keysOnly: true,
     };
     try {
-      let count = 0;
+      const paths: string[] = [];
       for await (const { keyBytes } of list(endpoints, scan)) {
         // The path is the prefix of the collection, a zero byte, and the name.
-        const path = pathOfBytes(keyBytes);
-        if (overlaps(range, path.subarray(0, path.lastIndexOf(0)))) count++;
+        const path = toLatin1(pathOfBytes(keyBytes));
+        if (mayCover(path.slice(0, path.lastIndexOf("\0")), range)) {
+          paths.push(path);
+        }
       }
-      return count;
+      return paths;
     } catch (error) {
       if (!hasCode(error, "PERMISSION_DENIED")) throw error;
     }
   }
-  return 0;
+  return [];
 }
 
 /** Describes the named migrations of several shards; null if there are none. */
-function describeMigrations(shards: readonly number[] | null): string | null {
+function describeMigrations(shards: readonly string[][] | null): string | null {
   if (shards === null) return "the progress of any named migrations";
-  const total = shards.reduce((sum, count) => sum + count, 0);
+  // Each shard has a checkpoint for a migration of all tenants.
+  const total = new Set(shards.flat()).size;
   if (total === 0) return null;
   return `the progress of ${counted(total, "named migration")}`;
 }
@@ -281,7 +286,7 @@ async function describeIndexes(
   return `${counted(names.length, "index", "indexes")} (${some}${more})`;
 }
 
-/** True if an index with this prefix, which may be a declaration, can have records in a range. */
+/** True if this prefix, which may be a declaration, can have records in a range. */
 function mayCover(prefix: string, range: Range): boolean {
   if (!isDeclaration(prefix)) return overlaps(range, fromLatin1(prefix));
   const tenant = tenantPrefixOf(toLatin1(range.start));

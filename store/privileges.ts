@@ -5,7 +5,11 @@
  * @module
  */
 
-import { bookkeepingKey, pathOf } from "../proto/formats/bookkeeping.ts";
+import {
+  bookkeepingKey,
+  DECLARED_MIGRATIONS,
+  pathOf,
+} from "../proto/formats/bookkeeping.ts";
 import { EVERY_TENANT, isDeclaration } from "../proto/formats/tenant.ts";
 import { DEFAULT } from "./catalogue.ts";
 import { isWithin, type Key, type KeyRange, pathsOf } from "./range.ts";
@@ -186,7 +190,8 @@ export function covering(
  */
 function neededFor(range: KeyRange): KeyRange {
   const paths = pathsOf(range);
-  return isDeclaration(paths.start) || isWithin(range, DECLARED_QUEUES)
+  return isDeclaration(paths.start) || isWithin(range, DECLARED_QUEUES) ||
+      isWithin(range, DECLARED_MIGRATIONS)
     ? ALL_KEYS
     : paths;
 }

@@ -9,6 +9,7 @@ import { LIMITS } from "../base/limits.ts";
 import { deadlineOf, isDeadline } from "../proto/formats/deadline.ts";
 import {
   BOOKKEEPING,
+  DECLARED_MIGRATIONS,
   isBookkeeping,
   MIGRATIONS,
   pathOf,
@@ -79,9 +80,14 @@ function checkWritable(key: Key): void {
   );
 }
 
-/** Refuses a key that begins with the placeholder for tenants, because every shard would own it. */
+/**
+ * Refuses a key that begins with the placeholder for tenants, because every shard would own it.
+ * Only the checkpoint of a migration is meant to be in every shard.
+ */
 function refusePlaceholder(key: Key): void {
-  if (!isDeclaration(pathOf(key))) return;
+  if (!isDeclaration(pathOf(key)) || key.startsWith(DECLARED_MIGRATIONS)) {
+    return;
+  }
   throw new DkvError(
     "MALFORMED",
     `The key ${printable(key)} begins with the placeholder for all tenants`,

@@ -284,6 +284,7 @@ export class Collection<Input, Output = Input, Declared = unknown>
    * again.
    *
    * @throws what `change` throws for a valid record.
+   * @throws {TypeError} for a `name` in one tenant's collection: see `TenantCollections.migrate`.
    * @throws {DkvError} CROSS_SHARD for a `name` if the collection's prefix doesn't determine the
    *   shard.
    */

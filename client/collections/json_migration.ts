@@ -21,7 +21,13 @@ import {
   checkOptions,
   type OptionKinds,
 } from "../arguments.ts";
-import { describeKey, keyAfter, nameOf, toBase64Url } from "../keys.ts";
+import {
+  describeKey,
+  type Key,
+  keyAfter,
+  nameOf,
+  toBase64Url,
+} from "../keys.ts";
 import { keyOfCursor } from "../list.ts";
 import type { Compare, Operation, Transaction } from "../operation.ts";
 import type { Prefix } from "../prefix.ts";
@@ -43,7 +49,7 @@ import {
   type InvalidValueError,
   type StandardSchema,
 } from "./json_schema.ts";
-import { Checkpoint, type Progress } from "./migration_checkpoint.ts";
+import { Checkpoint, checkpointPath } from "./migration_checkpoint.ts";
 
 /** The function of `Collection.migrate` returns this to delete a record. */
 export const DELETE_RECORD: unique symbol = Symbol.for("dkv.DELETE_RECORD");
@@ -121,16 +127,55 @@ type Plan =
   | { readonly outcome: "unchanged" }
   | { readonly outcome: "failed"; readonly error: unknown };
 
-/** What a migration applies to each record. */
-interface Job<Old> extends MigrateOptions {
+/** What a migration applies to each record. @internal */
+export interface Job<Old> extends MigrateOptions {
   readonly schema: StandardSchema | undefined;
   readonly change: MigrateFunction<Old, unknown> | undefined;
 }
+
+/** Reads the records from `start` on. The caller stops after `limit` at the latest. @internal */
+export type RecordReader = (
+  scan: CallOptions & { start: Key; limit: number },
+) => AsyncIterable<Entry>;
 
 /** See `Collection.migrate`. `requests` has the prefix of the collection. @internal */
 export function migrate<Old>(
   requests: Requests,
   job: Job<Old>,
+): Promise<MigrateResult> {
+  const read: RecordReader = ({ start, ...scan }) =>
+    requests.list({ ...scan, range: { start } });
+  return withMigration(requests, job, async (migration) => {
+    if (job.name === undefined) return await migration.runUnnamed(read);
+    if (requests.tenantPrefix !== "") {
+      throw new TypeError(
+        "A named migration of one tenant would run again for each new tenant. Call kv.tenants.collection(…).migrate instead",
+      );
+    }
+    const { root, prefix, shards } = requests;
+    shards.checkShardKeys([prefix.range({ prefix: "" })]);
+    const checkpoint = new Checkpoint(
+      root,
+      checkpointPath(prefix.add(""), job.name),
+    );
+    const result = () => {
+      const { cursor = "" } = checkpoint;
+      return migration.resultAt(cursor);
+    };
+    for await (const _ of migration.runNamed(read, checkpoint)) {
+      await job.onProgress?.(result());
+    }
+    return result();
+  });
+}
+
+/**
+ * Checks a job, and runs it. After its first write, no error claims to have no effect. @internal
+ */
+export function withMigration<Old>(
+  requests: Requests,
+  job: Job<Old>,
+  run: (migration: Migration<Old>) => Promise<MigrateResult>,
 ): Promise<MigrateResult> {
   const { schema: _, change, ...options } = job;
   if (change !== undefined) {
@@ -147,7 +192,7 @@ export function migrate<Old>(
       noteChange(
         "The migration has stopped, and may have changed some records",
       );
-    return new Migration(requests, { job, onWrite }).run();
+    return run(new Migration(requests, { job, onWrite }));
   });
 }
 
@@ -172,13 +217,16 @@ type Attempt =
   | { readonly type: "conflict"; readonly entry: Entry | null }
   | { readonly type: "refused"; readonly error: unknown };
 
-/** One call of `migrate`. */
-class Migration<Old> {
+/** One call of `migrate`. @internal */
+export class Migration<Old> {
   readonly #requests: Requests;
   readonly #job: Job<Old>;
   /** Called for each write that was applied, or may have been. */
   readonly #onWrite: () => void;
-  readonly #checkpoint: Checkpoint | null;
+  /** The checkpoint that the current batches move; null without a name. */
+  #checkpoint: Checkpoint | null = null;
+  /** The highest count of each shard in any checkpoint. */
+  readonly #failedByShard = new Map<string, number>();
   readonly #counts = { rewritten: 0, deleted: 0, unchanged: 0, failed: 0 };
   readonly #failures: { key: string; error: unknown }[] = [];
   /** How many more records the call may finish. */
@@ -191,22 +239,13 @@ class Migration<Old> {
     this.#requests = requests;
     this.#job = job;
     this.#onWrite = onWrite;
-    this.#checkpoint = job.name === undefined
-      ? null
-      : new Checkpoint(requests, job.name);
     this.#left = job.limit ?? Infinity;
   }
 
-  run(): Promise<MigrateResult> {
-    return this.#checkpoint
-      ? this.#runNamed(this.#checkpoint)
-      : this.#runUnnamed();
-  }
-
-  async #runUnnamed(): Promise<MigrateResult> {
+  async runUnnamed(read: RecordReader): Promise<MigrateResult> {
     let { cursor = null } = this.#job;
     do {
-      const { entries, isLast } = await this.#read(cursor);
+      const { entries, isLast } = await this.#read(read, cursor);
       const steps = await this.#plan(entries);
       const writes = steps.map((step) =>
         this.#carryOut({ steps: [step], isLast: false })
@@ -215,33 +254,55 @@ class Migration<Old> {
       await Promise.allSettled(writes);
       this.#count((await Promise.all(writes)).flat());
       cursor = cursorAfter({ steps, isLast });
-      await this.#job.onProgress?.(this.#resultAt(cursor));
+      await this.#job.onProgress?.(this.resultAt(cursor));
     } while (cursor !== null && this.#left > 0);
-    return this.#resultAt(cursor);
+    return this.resultAt(cursor);
   }
 
-  async #runNamed(checkpoint: Checkpoint): Promise<MigrateResult> {
-    const result = () => {
-      const { cursor = "", failed } = checkpoint.progress;
-      return { ...this.#resultAt(cursor), failedInAllCalls: failed };
-    };
+  /** Goes on from a checkpoint until its end or the call's limit, and yields after each batch. */
+  async *runNamed(
+    read: RecordReader,
+    checkpoint: Checkpoint,
+  ): AsyncGenerator<void> {
+    this.#checkpoint = checkpoint;
     await checkpoint.refresh(this.#job);
-    while (checkpoint.progress.cursor !== null && this.#left > 0) {
+    while (checkpoint.cursor !== null && this.#left > 0) {
       const { entries, isLast } = await this.#read(
-        checkpoint.progress.cursor ?? null,
+        read,
+        checkpoint.cursor ?? null,
       );
       // The function must not see records that another call has just migrated: it may throw.
       if (await checkpoint.refresh(this.#job)) continue;
-      const steps = await this.#plan(entries);
-      this.#count(await this.#carryOut({ steps, isLast }));
-      await this.#job.onProgress?.(result());
+      await this.#carryOut({ steps: await this.#plan(entries), isLast });
+      this.#noteFailures(checkpoint);
+      yield;
     }
-    return result();
+    this.#noteFailures(checkpoint);
   }
 
-  #read(cursor: string | null) {
+  /** What the call has done so far. */
+  resultAt(cursor: string | null): MigrateResult {
+    const result = { ...this.#counts, failures: [...this.#failures], cursor };
+    if (this.#checkpoint === null) return result;
+    const failedInAllCalls = [...this.#failedByShard.values()].reduce(
+      (a, b) => a + b,
+      0,
+    );
+    return { ...result, failedInAllCalls };
+  }
+
+  #noteFailures({ failedByShard }: Checkpoint): void {
+    for (const [shard, failed] of Object.entries(failedByShard)) {
+      this.#failedByShard.set(
+        shard,
+        Math.max(failed, this.#failedByShard.get(shard) ?? 0),
+      );
+    }
+  }
+
+  #read(read: RecordReader, cursor: string | null) {
     const limit = Math.min(this.#left, BATCH_KEYS_MAX);
-    return readBatch(this.#requests, { ...this.#job, cursor, limit });
+    return readBatch(read, { ...this.#job, cursor, limit });
   }
 
   /**
@@ -269,7 +330,11 @@ class Migration<Old> {
     while (true) {
       const startMs = performance.now();
       const attempt = await this.#write(batch, deadline);
-      if (attempt.type === "committed") return batch.steps;
+      if (attempt.type === "committed") {
+        // A split may end the batch between its halves, so each commit counts at once.
+        if (this.#checkpoint !== null) this.#count(batch.steps);
+        return batch.steps;
+      }
       if (attempt.type === "overtaken") return [];
       if (batch.steps.length > 1) return await this.#carryOutHalves(batch);
       const step = batch.steps[0]!;
@@ -307,7 +372,10 @@ class Migration<Old> {
       const result = checkpoint === null
         ? await this.#requests.root.transact(write, deadline.left())
         : await checkpoint.commit(write, {
-          progress: progressAfter(batch, checkpoint.progress),
+          cursor: cursorAfter(batch),
+          failed: batch.steps.filter(({ plan }) =>
+            plan.outcome === "failed"
+          ).length,
           deadline,
         });
       if (result === null) return { type: "overtaken" };
@@ -336,19 +404,10 @@ class Migration<Old> {
       }
     }
   }
-
-  #resultAt(cursor: string | null): MigrateResult {
-    return { ...this.#counts, failures: [...this.#failures], cursor };
-  }
 }
 
 function cursorAfter({ steps, isLast }: Batch): string | null {
   return isLast ? null : toBase64Url(steps.at(-1)!.entry.keyBytes);
-}
-
-function progressAfter(batch: Batch, before: Progress): Progress {
-  const failed = batch.steps.filter(({ plan }) => plan.outcome === "failed");
-  return { cursor: cursorAfter(batch), failed: before.failed + failed.length };
 }
 
 /**
@@ -377,17 +436,15 @@ function transactionOf(
 
 /** Reads the keys that follow `cursor`. */
 async function readBatch(
-  requests: Requests,
+  read: RecordReader,
   { cursor, limit, timeoutMs, signal }: MigrateOptions & { limit: number },
 ): Promise<{ entries: Entry[]; isLast: boolean }> {
   signal?.throwIfAborted();
-  const range = typeof cursor === "string"
-    ? { start: keyAfter(keyOfCursor(cursor)) }
-    : {};
-  const scan = { range, limit: limit + 1, timeoutMs, signal };
+  const start = typeof cursor === "string" ? keyAfter(keyOfCursor(cursor)) : "";
+  const scan = { start, limit: limit + 1, timeoutMs, signal };
   const entries: Entry[] = [];
   let bytes = 0;
-  for await (const entry of requests.list(scan)) {
+  for await (const entry of read(scan)) {
     if (entries.length === limit || bytes >= BATCH_BYTES_MAX) {
       return { entries, isLast: false };
     }

@@ -5,7 +5,7 @@
  *
  * The checkpoint is a bookkeeping key (`proto/formats/bookkeeping.ts`), which lists, watches and
  * indexes don't see. Its path begins with the prefix of the collection, so it has the permissions
- * and the shard of the records.
+ * and the shard of the records. A migration of all tenants has a checkpoint in each shard.
  *
  * @module
  */
@@ -14,63 +14,94 @@ import { MIGRATIONS } from "../../proto/formats/bookkeeping.ts";
 import type { CallOptions } from "../arguments.ts";
 import { type Key, keyOf, nameOf } from "../keys.ts";
 import type { Transaction, TransactResult } from "../operation.ts";
-import type { Requests } from "../requests.ts";
 import type { Deadline } from "../transport/deadline.ts";
 
-/** How far a migration has got. A checkpoint stores it as JSON. @internal */
-export interface Progress {
+/** How far a migration has got. A checkpoint stores it as JSON. */
+interface Progress {
   /** The last finished key, in Base64URL. Undefined at the start, and null at the end. */
-  readonly cursor: string | null | undefined;
-  /** How many of the finished records have failed. */
-  readonly failed: number;
+  readonly cursor?: string | null;
+  /**
+   * How many of the finished records have failed, by the number of the shard that has counted them.
+   * Both halves of a split inherit the counts, so a single number would be added up twice. The
+   * checkpoints in the backups of previews have such a number.
+   */
+  readonly failed?: number | Readonly<Record<number, number>>;
 }
 
-const START: Progress = { cursor: undefined, failed: 0 };
+/** Where a checkpoint is kept. @internal */
+export interface CheckpointPlace {
+  /** Runs a transaction with whole keys. */
+  transact(
+    transaction: Transaction,
+    limits: CallOptions,
+  ): Promise<TransactResult>;
+  /** The number of the shard, if each shard has a checkpoint. Default: 0. */
+  readonly shard?: number;
+}
+
+/** The path of the checkpoint for a collection's whole prefix, as latin1. @internal */
+export function checkpointPath(prefix: Key, name: string): string {
+  // JSON has no zero byte, so no other prefix and name have the same path.
+  return `${nameOf(prefix)}\0${nameOf(JSON.stringify(name))}`;
+}
 
 /** @internal */
 export class Checkpoint {
-  readonly #root: Requests;
+  readonly #place: CheckpointPlace;
   readonly #key: Key;
-  #progress = START;
+  #progress: Progress = {};
   #modRevision = 0;
 
-  /**
-   * `requests` has the prefix of the collection.
-   *
-   * @throws {DkvError} CROSS_SHARD if that prefix doesn't determine the shard.
-   */
-  constructor({ root, prefix, shards }: Requests, name: string) {
-    shards.checkShardKeys([prefix.range({ prefix: "" })]);
-    this.#root = root;
-    // JSON has no zero byte, so no other prefix and name have the same path.
-    const path = prefix.add(`\0${JSON.stringify(name)}`);
-    this.#key = keyOf(MIGRATIONS + nameOf(path));
+  constructor(place: CheckpointPlace, path: string) {
+    this.#place = place;
+    this.#key = keyOf(MIGRATIONS + path);
   }
 
-  /** The progress that was last read or committed. */
-  get progress(): Progress {
-    return this.#progress;
+  /** The cursor that was last read or committed. */
+  get cursor(): Progress["cursor"] {
+    return this.#progress.cursor;
+  }
+
+  /** The counts of failed records that were last read or committed. */
+  get failedByShard(): Readonly<Record<number, number>> {
+    const { failed = {} } = this.#progress;
+    return typeof failed === "number" ? { 0: failed } : failed;
   }
 
   /** Reads the stored progress. Returns true if another call has changed it. */
   async refresh({ timeoutMs, signal }: CallOptions): Promise<boolean> {
-    const entry = await this.#root.get(this.#key, { timeoutMs, signal });
+    const then = [{ type: "get", key: this.#key }] as const;
+    const { results: [read] } = await this.#place.transact({ then }, {
+      timeoutMs,
+      signal,
+    });
+    const entry = read?.type === "get" ? read.entry : null;
     const before = this.#modRevision;
     this.#modRevision = entry?.modRevision ?? 0;
-    this.#progress = entry?.json<Progress>() ?? START;
+    this.#progress = entry?.json<Progress>() ?? {};
     return this.#modRevision !== before;
   }
 
   /**
-   * Runs a transaction with full keys, and stores `progress` if it succeeds. Returns null, and
-   * changes nothing, if another call has moved the checkpoint.
+   * Runs a transaction with whole keys. If it succeeds, stores `cursor`, and counts `failed` more
+   * records. Returns null, and changes nothing, if another call has moved the checkpoint.
    */
   async commit(
     write: Required<Transaction>,
-    { progress, deadline }: { progress: Progress; deadline: Deadline },
+    { cursor, failed, deadline }: {
+      cursor: string | null;
+      failed: number;
+      deadline: Deadline;
+    },
   ): Promise<TransactResult | null> {
     const key = this.#key;
-    const result = await this.#root.transact({
+    const { shard = 0 } = this.#place;
+    const counts = this.failedByShard;
+    const progress = {
+      cursor,
+      failed: { ...counts, [shard]: (counts[shard] ?? 0) + failed },
+    };
+    const result = await this.#place.transact({
       compares: [{ key, modRevision: this.#modRevision }, ...write.compares],
       then: [
         { type: "put", key, value: JSON.stringify(progress) },

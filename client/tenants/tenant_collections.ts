@@ -6,12 +6,18 @@
 
 import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
 import { CALL_OPTIONS, type CallOptions, checkOptions } from "../arguments.ts";
+import type {
+  MigrateFunction,
+  MigrateOptions,
+  MigrateResult,
+} from "../collections/json_migration.ts";
 import { keyOf } from "../keys.ts";
 import type { Requests } from "../requests.ts";
 import { declarationsOf, KnownIndexes } from "../collections/json_index.ts";
 import type { StandardSchema } from "../collections/json_schema.ts";
 import { Collection } from "../collections/collection.ts";
 import { TenantIndexes } from "./tenant_indexes.ts";
+import { migrateTenants } from "./tenant_migration.ts";
 import { requestsOfTenant } from "./tenant_requests.ts";
 
 const known = new KnownIndexes((requests, declarations) =>
@@ -52,6 +58,35 @@ export class TenantCollections<Input, Output = Input, Declared = unknown> {
     const requests = requestsOfTenant(this.#root, tenant).within(this.#prefix);
     const indexes = this.#indexes.of(tenant, requests);
     return new Collection(requests, { schema: this.#schema, indexes });
+  }
+
+  /**
+   * Like {@linkcode Collection.migrate}, for the records of all tenants. `change` and `failures`
+   * get whole keys, such as `acme/fare/OSL`. A `name` belongs to all tenants together: once that
+   * migration has ended, it changes no record again, whichever tenants come or go.
+   *
+   * ```ts
+   * import { connect } from "@dkv/client";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const fees = kv.tenants.collection<number>("fee/");
+   * await fees.of("acme").put("late", 2);
+   * await fees.migrate((euros) => 100 * euros, { name: "cents" });
+   * console.log(await fees.of("acme").get("late")); // 200
+   * ```
+   *
+   * @throws {DkvError} PERMISSION_DENIED unless the user may read all keys, and with a `name`,
+   *   write them; MALFORMED if a tenant has a cursor of its own under that name.
+   */
+  async migrate<Old = Output>(
+    change?: MigrateFunction<Old, Input>,
+    options: MigrateOptions = {},
+  ): Promise<MigrateResult> {
+    return await migrateTenants(this.#root, this.#prefix, {
+      ...options,
+      schema: this.#schema,
+      change,
+    });
   }
 
   /**

@@ -18,6 +18,7 @@
  */
 
 import type { Key } from "../../base/latin1.ts";
+import { EVERY_TENANT } from "./tenant.ts";
 
 /**
  * The prefix of all bookkeeping keys; every key of a program sorts before it. It has 17 bytes
@@ -43,6 +44,8 @@ export function bookkeepingKey(kind: keyof typeof KINDS, path: Key): Key {
 
 /** What the keys of all checkpoints begin with (`client/collections/migration_checkpoint.ts`). */
 export const MIGRATIONS: Key = bookkeepingKey("migration", "");
+/** The same for the migrations of all tenants, which have a checkpoint in each shard. */
+export const DECLARED_MIGRATIONS: Key = MIGRATIONS + EVERY_TENANT;
 
 export function isBookkeeping(key: Key): boolean {
   return key >= BOOKKEEPING;

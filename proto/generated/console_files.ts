@@ -155,6 +155,7 @@ import client_splitter_ts from "../../client/splitter.ts" with { type: "text" };
 import client_tenants_shard_route_ts from "../../client/tenants/shard_route.ts" with { type: "text" };
 import client_tenants_tenant_collections_ts from "../../client/tenants/tenant_collections.ts" with { type: "text" };
 import client_tenants_tenant_indexes_ts from "../../client/tenants/tenant_indexes.ts" with { type: "text" };
+import client_tenants_tenant_migration_ts from "../../client/tenants/tenant_migration.ts" with { type: "text" };
 import client_tenants_tenant_queues_ts from "../../client/tenants/tenant_queues.ts" with { type: "text" };
 import client_tenants_tenant_requests_ts from "../../client/tenants/tenant_requests.ts" with { type: "text" };
 import client_tenants_tenant_scan_ts from "../../client/tenants/tenant_scan.ts" with { type: "text" };
@@ -374,6 +375,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/tenants/shard_route.ts": client_tenants_shard_route_ts,
   "client/tenants/tenant_collections.ts": client_tenants_tenant_collections_ts,
   "client/tenants/tenant_indexes.ts": client_tenants_tenant_indexes_ts,
+  "client/tenants/tenant_migration.ts": client_tenants_tenant_migration_ts,
   "client/tenants/tenant_queues.ts": client_tenants_tenant_queues_ts,
   "client/tenants/tenant_requests.ts": client_tenants_tenant_requests_ts,
   "client/tenants/tenant_scan.ts": client_tenants_tenant_scan_ts,

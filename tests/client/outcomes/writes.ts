@@ -134,6 +134,15 @@ const MIGRATION = scenarios(async ({ kv }) => {
     collection.migrate((euros) => euros * 100),
 });
 
+const TENANT_MIGRATION = scenarios(async ({ client, name, kv }) => {
+  const collections = client.tenants.collection<number>(`${name}/`);
+  await collections.of(name).put("a", 2);
+  return [collections, () => keysOf(kv.prefix(name))];
+}, {
+  "TenantCollections.migrate": (collections) =>
+    collections.migrate((euros) => euros * 100, { name: "cents" }),
+});
+
 const INDEXES = scenarios(async ({ kv, cleanup }) => {
   await kv.indexes.create(UNIQUE);
   await Promise.all([
@@ -661,6 +670,7 @@ export const WRITES: readonly (readonly [string, Scenario])[] = [
   ...KEYS,
   ...COLLECTIONS,
   ...MIGRATION,
+  ...TENANT_MIGRATION,
   ...INDEXES,
   ...QUERY_DELETE,
   ...ERASING,

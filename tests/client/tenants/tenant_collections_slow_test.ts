@@ -99,7 +99,6 @@ clientSteps("tenant collections", {
       let count = 0;
       await members.of("acme").migrate(
         (old) => ({ ...old, email: `ann${count++}` }),
-        { name: "repair" },
       );
       await members.of("acme").put("3", BOB);
       assertEquals(await statesOf(kv.tenants), [

@@ -4,6 +4,7 @@ import { allSteps } from "../../../base/scheduler.ts";
 import type { Store } from "../../../store.ts";
 import { scanTenants } from "../../../store/reads/tenant_scan.ts";
 import { View } from "../../../store/reads/view.ts";
+import "../../harness/seed.ts";
 import { emptyStore } from "../fake_rows.ts";
 import { applyEntry, del, put } from "../requests.ts";
 

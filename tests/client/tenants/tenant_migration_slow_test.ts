@@ -1,0 +1,192 @@
+/** Migrations of all tenants, on a real node. */
+
+import { assert, assertEquals, assertRejects } from "@std/assert";
+import { z } from "zod";
+import { Admin } from "../../../client/admin.ts";
+import {
+  type Client,
+  connect,
+  type MigrateOptions,
+} from "../../../client/client.ts";
+import { History } from "../../../client/history.ts";
+import { keyOf } from "../../../client/keys.ts";
+import { Users } from "../../../client/users.ts";
+import { MIGRATIONS } from "../../../proto/formats/bookkeeping.ts";
+import { runOn } from "../../harness/dkv.ts";
+import { clientSteps, create, inEachLayout, rejectsWith } from "../helpers.ts";
+
+const TENANTS = Array.from({ length: 250 }, (_, at) => `t${100 + at}`);
+
+const faresIn = (kv: Client) => kv.tenants.collection("fare/", z.number());
+const toCents = (kv: Client, options: MigrateOptions = {}) =>
+  faresIn(kv).migrate((euros) => 100 * euros, { name: "cents", ...options });
+
+/** Gives each tenant a fare of 2 euros, between two other keys. */
+async function fill(kv: Client): Promise<void> {
+  await Promise.all(
+    TENANTS.map((tenant) =>
+      kv.tenants.of(tenant).atomic().put("a", "1").put("fare/OSL", "2").put(
+        "z",
+        "1",
+      ).commit()
+    ),
+  );
+}
+
+/** How many keys have each value. */
+async function countValues(kv: Client): Promise<Record<string, number>> {
+  const counts: Record<string, number> = {};
+  for await (const entry of kv.list()) {
+    counts[entry.text()] = (counts[entry.text()] ?? 0) + 1;
+  }
+  return counts;
+}
+
+clientSteps("tenant migrations", {
+  "a named migration changes each record once, whichever tenants come and go":
+    inEachLayout(async (kv) => {
+      await fill(kv);
+      using cache = kv.cache("t100/");
+      const since = (await cache.get("fare/OSL"))!.modRevision;
+      const first = await toCents(kv, { limit: 30 });
+      assert(first.rewritten === 30 && first.cursor !== null);
+      const [a, b] = await Promise.all([toCents(kv), toCents(kv)]);
+      assertEquals([a.rewritten + b.rewritten, a.cursor, b.cursor], [
+        220,
+        null,
+        null,
+      ]);
+      assertEquals((await cache.get("fare/OSL"))?.text(), "200");
+
+      const { leftOut } = await new History(kv).revert({
+        prefix: "t100/",
+        since,
+      });
+      assertEquals(leftOut.map(({ kind }) => kind), ["migrations"]);
+      await kv.tenants.erase("t101");
+      for (const tenant of ["t101", "zeta"]) {
+        await faresIn(kv).of(tenant).put("OSL", 500);
+      }
+      await toCents(kv);
+      assertEquals(await countValues(kv), { 1: 498, 2: 1, 200: 248, 500: 2 });
+
+      await new Admin(kv).clear();
+      await faresIn(kv).of("acme").put("OSL", 2);
+      assertEquals((await toCents(kv)).rewritten, 1);
+    }),
+
+  "without a name, a cursor leads through all tenants": inEachLayout(
+    async (kv) => {
+      await fill(kv);
+      const { cursor } = await faresIn(kv).migrate((n) => n + 1, {
+        limit: 130,
+      });
+      assertEquals(
+        (await faresIn(kv).migrate((n) => n + 1, { cursor })).rewritten,
+        120,
+      );
+      assertEquals(await countValues(kv), { 1: 500, 3: 250 });
+    },
+  ),
+
+  async "splits and a restore keep the cursor, and count each failure once"(
+    admin,
+    cluster,
+  ) {
+    await using kv = await create(cluster, "split", { shards: 1 });
+    await fill(kv);
+    for (const tenant of ["t100", "t349"]) {
+      await kv.put(`${tenant}/fare/bad`, "bad");
+    }
+    let calls = 0;
+    let shards = 1;
+    // Each split comes between the read of a batch and its commit.
+    const { failedInAllCalls, rewritten } = await faresIn(kv).migrate(
+      async (euros) => {
+        if ([150, 210].includes(++calls)) {
+          await admin.databases.split("split", { shards: ++shards });
+        }
+        return 100 * euros;
+      },
+      { name: "cents" },
+    );
+    assertEquals([shards, rewritten, failedInAllCalls], [3, 250, 2]);
+    const file = cluster.path("split.backup");
+    for (
+      const command of [["backup", file], [
+        "restore",
+        file,
+        "--database=split",
+        "--as=copy",
+      ]]
+    ) {
+      const { code, err } = await runOn(cluster, ...command);
+      assertEquals(code, 0, err);
+    }
+    await using copy = await connect(cluster.addresses, {
+      database: "copy",
+      timeoutMs: 60_000,
+    });
+    await admin.databases.split("copy", { shards: 5 });
+    for (const client of [kv, copy]) {
+      assertEquals((await toCents(client)).failedInAllCalls, 2);
+      assertEquals(await countValues(client), { 1: 500, 200: 250, bad: 2 });
+    }
+  },
+
+  "a name for one tenant is refused, and so is a name that a tenant has used":
+    inEachLayout(async (kv) => {
+      await faresIn(kv).of("acme").put("OSL", 2);
+      for (
+        const fares of [
+          faresIn(kv).of("acme"),
+          kv.tenants.of("acme").collection<number>("fare/"),
+        ]
+      ) {
+        await assertRejects(
+          () => fares.migrate(undefined, { name: "cents" }),
+          TypeError,
+          "tenants.collection",
+        );
+      }
+      // A checkpoint as the backups of previews have it.
+      await kv.put(
+        keyOf(`${MIGRATIONS}acme/fare/\0"cents"`),
+        '{"cursor":null,"failed":3}',
+      );
+      await rejectsWith("MALFORMED", toCents(kv));
+      const own = await kv.collection("acme/fare/").migrate(undefined, {
+        name: "cents",
+      });
+      assertEquals(own.failedInAllCalls, 3);
+      assertEquals((await toCents(kv, { name: "other" })).rewritten, 1);
+    }),
+
+  async "a user of some tenants can neither migrate nor list all, nor remove the cursor"(
+    kv,
+    cluster,
+  ) {
+    await toCents(kv);
+    const users = new Users(kv);
+    await users.addRole("most");
+    await users.grantPermission("most", "readWrite", { range: { start: "b" } });
+    for (const name of ["root", "most"]) {
+      await users.add(name, "secret");
+      await users.grantRole(name, name);
+    }
+    await users.enableAuth();
+    await using most = await connect(cluster.addresses, {
+      user: "most",
+      password: "secret",
+      timeoutMs: 60_000,
+    });
+    await rejectsWith("PERMISSION_DENIED", toCents(most, { name: "other" }));
+    await rejectsWith("PERMISSION_DENIED", faresIn(most).migrate());
+    await rejectsWith("PERMISSION_DENIED", most.tenants.list().next());
+    const range = {
+      start: keyOf(`${MIGRATIONS}b`),
+      end: keyOf(`${MIGRATIONS}\xff`),
+    };
+    await rejectsWith("PERMISSION_DENIED", most.delete({ range }));
+  },
+});
