@@ -134,7 +134,7 @@ clusterTest(
       ["transaction > get", "transaction > transact"],
       ["collection.update > get", "collection.update > transact"],
       ["collection.by.get > query"],
-      ["get", "collection.list > list"],
+      ["collection.list > list", "get"],
     ]);
 
     await using verbose = await connect(addresses, { traceKeys: true });
