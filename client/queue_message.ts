@@ -162,7 +162,7 @@ export class QueueMessage {
   readonly waitedMs: number | null;
   /** Milliseconds from the start of the last run to the completion; null unless it is completed. */
   readonly ranMs: number | null;
-  /** Only in the handler and in `onError` of a listener for all tenants: the message's tenant. */
+  /** Only if the message comes from the queues of all tenants: its tenant. */
   declare readonly tenant?: string;
   /** The bytes of the result, also after `Queue.result` has parsed `result` with a schema. */
   readonly #result: Uint8Array | null;

@@ -4,19 +4,24 @@
  * @module
  */
 
+import { DkvError } from "../../base/errors.ts";
 import { fromLatin1 } from "../../base/latin1.ts";
 import { counted, formatTime, printable, shortened } from "../../base/text.ts";
+import { QueueOverview } from "../../client/admin/queue_overview.ts";
 import type {
   Client,
   Queue,
   QueueMessage,
   TenantQueues,
 } from "../../client/client.ts";
+import { nameOf } from "../../client/keys.ts";
+import { BRIEFLY } from "../../client/left_out.ts";
 import { bytesField } from "../../client/result.ts";
 import {
   ALL_MESSAGE_STATES,
   DENO_KV_QUEUE,
   DENO_KV_QUEUES,
+  queuePath,
 } from "../../proto/formats/queue_path.ts";
 import { command } from "../command.ts";
 import { connect, DATABASE_FLAGS } from "../connection.ts";
@@ -47,6 +52,10 @@ const FLAGS = {
   ...DATABASE_FLAGS,
 };
 
+/** What each change has done to its messages. */
+const DONE = { cancel: "cancelled", retry: "ready again", drop: "dropped" };
+
+type Verb = keyof typeof DONE;
 type Cli = Invocation<typeof FLAGS>;
 type Action = (cli: Cli, queue: Queue, word: string) => Promise<number | void>;
 
@@ -59,9 +68,9 @@ const ACTIONS: Actions<Action> = {
     const id = await queue.enqueue(value);
     await cli.print({ id }, id);
   },
-  "cancel NAME [ID] [--all]": change("cancel", "cancelled"),
-  "retry NAME [ID] [--all]": change("retry", "ready again"),
-  "drop NAME [ID] [--all]": change("drop", "dropped"),
+  "cancel NAME [ID] [--all]": change("cancel"),
+  "retry NAME [ID] [--all]": change("retry"),
+  "drop NAME [ID] [--all]": change("drop"),
   "pause NAME": pause,
   "resume NAME": resume,
   "configure NAME [--rate N/TIME] [--keep TIME] …": configure,
@@ -86,7 +95,14 @@ const DECLARED_ACTIONS: Readonly<
     (cli: Cli, queues: TenantQueues, client: Client) => Promise<number | void>
   >
 > = {
-  list: (cli, queues, client) => listBacklogs(cli, { client, queues }),
+  list: (cli, queues, client) =>
+    cli.flags.state
+      ? listMessages(cli, queues)
+      : listBacklogs(cli, { client, queues }),
+  retry: async (cli, queues) =>
+    await printChange(cli, "retry", await queues.retry({ all: true })),
+  drop: async (cli, queues) =>
+    await printChange(cli, "drop", await queues.drop({ all: true })),
   status: showStatus,
   listeners: listListeners,
   pause,
@@ -110,7 +126,7 @@ export const queue = command({
     "list prints how many messages each queue has, and how long the oldest one has waited. It covers all databases, unless you choose one. With NAME, it prints the messages of that queue, the dead ones first, and the completed ones last, from the newest on: each with its id, its state, its holder, time or last error, the beginning of its value, and its progress or result. show prints all of one message.",
     "cancel removes waiting messages. retry makes dead letters ready again, and drop deletes them. The queue of Deno KV is called denokv. The exit code is 1 if there is nothing to show or change.",
     "After pause, listeners get no messages until resume. configure changes the settings that its options name; the value off removes a setting. run enqueues the message of a schedule now.",
-    "list shows a queue that is declared for all tenants as one row, with the prefix */. With --all-tenants, the actions status, listeners, pause, resume and configure mean that declaration, list NAME prints the tenants with dead letters or the longest waits, and undeclare removes the declaration, but no messages.",
+    "list shows a queue that is declared for all tenants as one row, with the prefix */. With --all-tenants, the actions status, listeners, pause, resume and configure mean that declaration, list NAME prints the tenants with dead letters or the longest waits, list NAME --state dead prints all dead letters with their tenants, retry and drop take --all, and undeclare removes the declaration, but no messages.",
   ],
   examples: [
     "dkv queue add mail hello",
@@ -125,18 +141,7 @@ export const queue = command({
     const [action, [name, word]] = cli.action(ACTIONS);
     const { words: [verb = "list"], flags: { prefix, all } } = cli;
     const onlyDeclared = cli.flags["all-tenants"];
-    if (onlyDeclared) {
-      cli.refuse(
-        ["prefix", "state", "limit"],
-        "can't be combined with --all-tenants",
-      );
-    }
-    if (!(verb in DECLARED_ACTIONS)) {
-      cli.refuse(
-        ["all-tenants"],
-        `can't be used with ${verb}. Choose a tenant with --prefix`,
-      );
-    }
+    if (onlyDeclared) checkAllTenants(cli, { verb, id: word });
     if (/^(cancel|retry|drop)$/.test(verb) && all !== (word === "")) {
       throw new UsageError(`queue ${verb} takes NAME and ID (or --all)`);
     }
@@ -166,9 +171,48 @@ export const queue = command({
         client,
       );
     }
-    return await action(cli, await queueOf(client, { name, prefix }), word);
+    const queue = await queueOf(client, { name, prefix });
+    if (prefix === undefined && await meansDeclaration(client, queue)) {
+      return notFound(
+        `The queue ${name} is declared for all tenants. Add --all-tenants, or choose a tenant with --prefix`,
+      );
+    }
+    return await action(cli, queue, word);
   },
 });
+
+/** Refuses what needs the queue of one tenant. */
+function checkAllTenants(
+  cli: Cli,
+  { verb, id }: { verb: string; id: string },
+): void {
+  const isForDead = cli.flags.state === "dead";
+  cli.refuse(
+    isForDead ? ["prefix"] : ["prefix", "state", "limit"],
+    "can't be combined with --all-tenants",
+  );
+  if (verb in DECLARED_ACTIONS && id === "") return;
+  cli.refuse(
+    ["all-tenants"],
+    `can't be used with ${verb}${id && " ID"}. Choose a tenant with --prefix`,
+  );
+}
+
+/** True if a queue without a prefix isn't in use, but its name is declared for all tenants. */
+async function meansDeclaration(
+  client: Client,
+  queue: Queue,
+): Promise<boolean> {
+  const declared = await client.tenants.queues(BRIEFLY).catch((error) => {
+    // The action needs neither the permission for all keys, nor all shards.
+    if (error instanceof DkvError) return [];
+    throw error;
+  });
+  if (!declared.some(({ name }) => name === queue.name)) return false;
+  const path = nameOf(queuePath(queue.name));
+  const { queues } = await new QueueOverview(client).list(path, {});
+  return !queues.some(({ queue }) => queue === path);
+}
 
 /**
  * The queue with a name, below `--prefix`. The queue of Deno KV is a special case: its prefix ends
@@ -185,7 +229,7 @@ async function queueOf(
   return client.prefix(prefix).prefix(fromLatin1(DENO_KV_QUEUES)).queue(name);
 }
 
-async function listMessages(cli: Cli, queue: Queue) {
+async function listMessages(cli: Cli, queue: Queue | TenantQueues) {
   const { state: chosen, limit } = cli.flags;
   const all = [
     "dead",
@@ -199,7 +243,10 @@ async function listMessages(cli: Cli, queue: Queue) {
   for (const state of chosen ? [chosen] : all) {
     let count = 0;
     const newestFirst = state === "completed";
-    for await (const message of queue.messages(state, { newestFirst })) {
+    const messages = "of" in queue
+      ? queue.messages("dead")
+      : queue.messages(state, { newestFirst });
+    for await (const message of messages) {
       isEmpty = false;
       const { id, holder, dueAtMs, lastError } = message;
       const isTimed = state === "delayed" || state === "completed" ||
@@ -212,7 +259,13 @@ async function listMessages(cli: Cli, queue: Queue) {
         ...outcome ? [printable(outcome)] : [],
       ]
         .map((cell) => shortened(oneLine(cell), SHOWN_CHARACTERS));
-      await cli.print(jsonOf(message), [id, state, ...cells].join("\t"));
+      const place = message.tenant === undefined
+        ? []
+        : [oneLine(message.tenant)];
+      await cli.print(
+        jsonOf(message),
+        [...place, id, state, ...cells].join("\t"),
+      );
       if (++count === limit) break;
     }
   }
@@ -252,16 +305,22 @@ async function show(
   ]);
 }
 
-function change(verb: "cancel" | "retry" | "drop", done: string): Action {
-  return async (cli, queue, id) => {
-    const count = await queue[verb](id || { all: true });
-    if (count > 0) {
-      return await cli.print({ count }, `${counted(count, "message")} ${done}`);
-    }
-    const kind = verb === "cancel" ? "waiting message" : "dead letter";
-    const which = id ? `${kind} ${id}` : `${kind}s`;
-    return notFound(`The queue ${queue.name} has no ${which}`);
-  };
+function change(verb: Verb): Action {
+  return async (cli, queue, id) =>
+    await printChange(cli, verb, await queue[verb](id || { all: true }));
+}
+
+async function printChange(cli: Cli, verb: Verb, count: number) {
+  if (count > 0) {
+    return await cli.print(
+      { count },
+      `${counted(count, "message")} ${DONE[verb]}`,
+    );
+  }
+  const [, name, id] = cli.words;
+  const kind = verb === "cancel" ? "waiting message" : "dead letter";
+  const which = id ? `${kind} ${id}` : `${kind}s`;
+  return notFound(`The queue ${name} has no ${which}`);
 }
 
 async function pause(cli: Cli, queue: Queue | TenantQueues) {
@@ -354,6 +413,9 @@ function jsonOf(message: QueueMessage) {
   };
 }
 
-function valueText({ name }: Queue, { value }: QueueMessage): string {
+function valueText(
+  { name }: Pick<Queue, "name">,
+  { value }: QueueMessage,
+): string {
   return name === DENO_KV_QUEUE ? v8Text(value) : printable(value);
 }

@@ -62,9 +62,12 @@ export class QueueOverview {
     return new Queue(this.#requests, { name, path: fromLatin1(path) });
   }
 
+  declaration(path: string): TenantQueues {
+    return this.#client.tenants.queue(this.queue(path).name);
+  }
+
   queueOrDeclaration(path: string): Queue | TenantQueues {
-    const queue = this.queue(path);
-    return isDeclaration(path) ? this.#client.tenants.queue(queue.name) : queue;
+    return isDeclaration(path) ? this.declaration(path) : this.queue(path);
   }
 
   /**

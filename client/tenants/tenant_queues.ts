@@ -43,6 +43,7 @@ import {
 } from "../queues/queue_settings.ts";
 import type { PlainResults, ResultTypes } from "../queues/result_types.ts";
 import type { Requests } from "../requests.ts";
+import { changeEach, queuesWithDead } from "./dead_letters.ts";
 import { declaredPath, ShardRoute } from "./shard_route.ts";
 import { requestsOfTenant } from "./tenant_requests.ts";
 
@@ -203,6 +204,63 @@ export class TenantQueues<
       tenant: textOfKey(tenantPrefixOf(toLatin1(queue)).slice(0, -1)),
       ...status,
     }));
+  }
+
+  /**
+   * Iterates over the dead letters of all tenants, one tenant after the other. Each has its
+   * `tenant`, unless that name isn't UTF-8. Like `retry` and `drop`, it reads the list of all
+   * queues in use. For other states, ask `of(tenant)`.
+   */
+  async *messages(
+    state: "dead",
+    options: CallOptions = {},
+  ): AsyncGenerator<QueueMessage, void, undefined> {
+    if (state !== "dead") throw new TypeError('state must be "dead"');
+    for await (const queues of await this.#withDead(options)) {
+      for (const queue of queues) {
+        const { prefix } = queue;
+        const origin = typeof prefix === "string" &&
+          { tenant: prefix.slice(0, -1) };
+        for await (const message of queue.messages(state, options)) {
+          yield Object.assign(message, origin);
+        }
+      }
+    }
+  }
+
+  /** Like {@linkcode Queue.retry}, for the dead letters of all tenants. */
+  retry(
+    which: { readonly all: true },
+    options: CallOptions = {},
+  ): Promise<number> {
+    return this.#change("retry", which, options);
+  }
+
+  /** Like {@linkcode Queue.drop}, for the dead letters of all tenants. */
+  drop(
+    which: { readonly all: true },
+    options: CallOptions = {},
+  ): Promise<number> {
+    return this.#change("drop", which, options);
+  }
+
+  async #change(
+    verb: "retry" | "drop",
+    which: { readonly all: true },
+    options: CallOptions,
+  ): Promise<number> {
+    // An id means a message only within its tenant.
+    if (which?.all !== true) throw new TypeError("Expected { all: true }");
+    return await changeEach(
+      await this.#withDead(options),
+      (queue) => queue[verb](which, options),
+    );
+  }
+
+  async #withDead(options: CallOptions): Promise<AsyncIterable<Queue[]>> {
+    // This checks the permission for all keys. The list would just leave out the other tenants.
+    await this.#describe(options);
+    return queuesWithDead(this.#requests, this.name, options);
   }
 
   async #configure(

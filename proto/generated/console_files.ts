@@ -152,6 +152,7 @@ import client_shards_ts from "../../client/shards.ts" with { type: "text" };
 import client_signals_ts from "../../client/signals.ts" with { type: "text" };
 import client_span_ts from "../../client/span.ts" with { type: "text" };
 import client_splitter_ts from "../../client/splitter.ts" with { type: "text" };
+import client_tenants_dead_letters_ts from "../../client/tenants/dead_letters.ts" with { type: "text" };
 import client_tenants_shard_route_ts from "../../client/tenants/shard_route.ts" with { type: "text" };
 import client_tenants_tenant_collections_ts from "../../client/tenants/tenant_collections.ts" with { type: "text" };
 import client_tenants_tenant_indexes_ts from "../../client/tenants/tenant_indexes.ts" with { type: "text" };
@@ -372,6 +373,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/signals.ts": client_signals_ts,
   "client/span.ts": client_span_ts,
   "client/splitter.ts": client_splitter_ts,
+  "client/tenants/dead_letters.ts": client_tenants_dead_letters_ts,
   "client/tenants/shard_route.ts": client_tenants_shard_route_ts,
   "client/tenants/tenant_collections.ts": client_tenants_tenant_collections_ts,
   "client/tenants/tenant_indexes.ts": client_tenants_tenant_indexes_ts,

@@ -45,6 +45,12 @@ export function changeButton(verb: Verb, place: Place, id = ""): VNode {
     ...verb !== "retry" && { isDestructive: true },
     command: () => commandFor(place, [verb, ...id ? [id] : []], { all: !id }),
     async run(_, { signal }) {
+      if (isDeclaration(place.queue) && verb !== "cancel") {
+        const queues = (await queuesIn(place.database)).declaration(
+          place.queue,
+        );
+        return void await queues[verb]({ all: true }, { signal });
+      }
       const queue = await queueAt(place);
       const count = await queue[verb](id || { all: true }, { signal });
       if (id && count === 0) throw new Error("This message has moved on.");

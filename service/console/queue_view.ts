@@ -21,6 +21,7 @@ import { isDeclaration } from "../../proto/formats/tenant.ts";
 import { href, type Parameters } from "./location.ts";
 import {
   addButton,
+  changeButton,
   keepButton,
   pauseButton,
   queuesIn,
@@ -106,7 +107,8 @@ export function DeclarationView(
     queueCharts(samples),
     card(
       "Tenants with dead letters or the longest waits",
-      null,
+      response.status.dead > 0 &&
+        [changeButton("retry", place), changeButton("drop", place)],
       queueTable(response.backlogs.slice(0, TENANTS_MAX), { database, none }),
     ),
     listenerCard(

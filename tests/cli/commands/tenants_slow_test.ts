@@ -106,7 +106,14 @@ async function groupQueues(dkv: CommandLine, kv: Client): Promise<void> {
     assertMatch((await dkv.run(`${line} --prefix */`)).err, /--all-tenants/);
   }
   await dkv.prints("queue resume mail --all-tenants");
-  await dkv.exits("queue retry mail --all --all-tenants", 2, /--prefix/);
+  await dkv.exits("queue retry mail some-id --all-tenants", 2, /--prefix/);
+  await dkv.exits("queue status mail", 1, /--all-tenants/);
+  await dkv.prints(
+    "queue list mail --state dead --all-tenants",
+    /^t7\t\w+\tdead\t.*\n$/,
+  );
+  await dkv.prints("queue retry mail --all --all-tenants", /^1 message/);
+  await dkv.exits("queue drop mail --all --all-tenants", 1, /no dead letters/);
   await mails.configure({ defaults: { priority: 1 } });
   await mails.of("t2").pause();
   await mails.of("t3").schedule("daily", "", { everyMs: 86_400_000 });

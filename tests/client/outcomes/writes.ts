@@ -329,6 +329,23 @@ const TENANT_QUEUES = scenarios(async ({ client, name }) => {
     cleanup.use(await queues.listen(() => {}, LISTENER)),
 });
 
+const TENANT_DEAD_LETTERS = scenarios(async ({ client, name }) => {
+  const queues = client.tenants.queue(name);
+  const own = [queues.of(name), queues.of(`${name} other`)];
+  await using _ = await queues.listen(() => Promise.reject("bug"), {
+    onError() {},
+  });
+  for (const queue of own) {
+    await queue.result(await queue.enqueue("", { backoffMs: [] })).catch(
+      codeOf,
+    );
+  }
+  return [queues, () => Promise.all(own.map(stateOfQueue))];
+}, {
+  "TenantQueues.retry": (queues) => queues.retry(ALL),
+  "TenantQueues.drop": (queues) => queues.drop(ALL),
+});
+
 const STOPS = scenarios(async ({ kv }) => {
   const queue = kv.queue("q");
   return [await queue.listen(() => {}, LISTENER), () => stateOfQueue(queue)];
@@ -682,6 +699,7 @@ export const WRITES: readonly (readonly [string, Scenario])[] = [
   ...STARTS,
   ...STOPS,
   ...TENANT_QUEUES,
+  ...TENANT_DEAD_LETTERS,
   ...DENO_KV,
   ...DENO_KV_LISTENERS,
   ...SHARDS,

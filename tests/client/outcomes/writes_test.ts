@@ -36,7 +36,7 @@ const EXEMPT: Record<string, Record<string, string>> = {
     Mirror: "get list close",
     Queue: "result settings listeners schedules status get messages",
     QueueMessage: "text json",
-    TenantQueues: "of settings listeners status backlogs",
+    TenantQueues: "of settings listeners status backlogs messages",
     Tenants: "of list  queue queues collection",
     TenantCollections: "of",
     Tx: "get getMany list count expiryOf",

@@ -1,7 +1,8 @@
 /** What programs see of tenants is the same with and without shards. */
 
 import { assertEquals } from "@std/assert";
-import type { Client, Keyspace, Tx } from "../../../client/client.ts";
+import type { Client, Keyspace, Queue, Tx } from "../../../client/client.ts";
+import { eventually } from "../../harness/cluster.ts";
 import { clientSteps, inEachLayout, keysOf, rejectsWith } from "../helpers.ts";
 
 /** Tries each way out of the tenant acme, and then commits inside of it. */
@@ -71,6 +72,50 @@ clientSteps("tenants", {
       await jobs.of("acme").enqueue("");
       await ended.promise;
     }),
+
+  "dead letters are listed, retried and dropped for all tenants": inEachLayout(
+    async (kv) => {
+      const mail = kv.tenants.queue("mail");
+      const tenants = Array.from({ length: 70 }, (_, at) => `t${10 + at}`);
+      const others = [
+        kv.queue("mail"),
+        kv.prefix("t10/sub/").queue("mail"),
+        kv.prefix("t10/").queue("sms"),
+      ];
+      const queues = [...tenants.map((tenant) => mail.of(tenant)), ...others];
+      await Promise.all(
+        queues.map((queue) => queue.enqueue("", { backoffMs: [] })),
+      );
+      const fail = async (
+        queue: Pick<Queue, "listen" | "status">,
+        count: number,
+      ) => {
+        await using _ = await queue.listen(() => Promise.reject("bug"), {
+          concurrency: 20,
+          onError() {},
+        });
+        await eventually(
+          "dead letters",
+          async () => (await queue.status()).dead === count,
+        );
+      };
+      await Promise.all([
+        fail(mail, 70),
+        ...others.map((queue) => fail(queue, 1)),
+      ]);
+      const dead = await Array.fromAsync(
+        mail.messages("dead"),
+        ({ tenant }) => tenant,
+      );
+      assertEquals(dead.sort(), tenants);
+      assertEquals(await mail.retry({ all: true }), 70);
+      await fail(mail, 70);
+      assertEquals(await mail.drop({ all: true }), 70);
+      for (const queue of others) {
+        assertEquals((await queue.status()).dead, 1);
+      }
+    },
+  ),
 
   "without shards, the client's own transaction spans tenants": async (kv) => {
     const staff = kv.tenants.collection("staff/");

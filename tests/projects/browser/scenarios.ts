@@ -10,7 +10,7 @@ import { LIMITS } from "../../../base/limits.ts";
 import { Admin } from "../../../client/admin.ts";
 import { encodeKey } from "../../../proto/formats/denokv_key.ts";
 import { encodeStoredValue } from "../../../proto/formats/denokv_value.ts";
-import { type Client, connect } from "../../../client/client.ts";
+import { type Client, connect, GiveUpError } from "../../../client/client.ts";
 import { eventually, TestCluster } from "../../harness/cluster.ts";
 import { run } from "../../harness/dkv.ts";
 import { bytes } from "../../harness/load.ts";
@@ -662,6 +662,17 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.see("2 tenants");
     await tab.follow("sms in */");
     await tab.see("sms in globex/");
+    const failing = await texts.listen(
+      () => Promise.reject(new GiveUpError("no")),
+      { onError() {} },
+    );
+    await eventually(
+      "dead letters",
+      async () => (await texts.status()).dead === 2,
+    );
+    await failing.stop();
+    await tab.act("Retry all dead messages", "Retry");
+    assertEquals((await texts.status()).ready, 2);
     await tab.assertAccessible();
     assertEquals(
       await tab.act("Pause sms in */", "Pause"),

@@ -1,0 +1,71 @@
+/**
+ * Finds the tenants whose queue has dead letters, and retries or drops these messages. It goes once
+ * through the list of the queues in use, so it ends even if the messages fail again at once.
+ *
+ * @module
+ */
+
+import { toLatin1 } from "../../base/latin1.ts";
+import { allWrites, inSteps } from "../../base/outcome.ts";
+import { NO_BYTES } from "../../base/protobuf.ts";
+import { declarationOf } from "../../proto/formats/tenant.ts";
+import { QUEUES_LIST_QUEUES } from "../../proto/generated/kvstore_client.ts";
+import type { CallOptions } from "../arguments.ts";
+import { ALL_KEYS } from "../every_shard.ts";
+import { nameOf } from "../keys.ts";
+import { Queue } from "../queues/queue.ts";
+import type { Requests } from "../requests.ts";
+import { ShardWalk } from "../shard_walk.ts";
+import { declaredPath } from "./shard_route.ts";
+
+/** How many tenants' queues are changed at the same time. */
+const CONCURRENCY = 32;
+const SLASH = 0x2f;
+
+/** The queues with this name that have dead letters, a few at a time. @internal */
+export function queuesWithDead(
+  root: Requests,
+  name: string,
+  limits: CallOptions,
+): AsyncIterable<Queue[]> {
+  const declaration = nameOf(declaredPath(name));
+  const open = (path: Uint8Array) =>
+    new Queue(root.forTenant(path.subarray(0, path.indexOf(SLASH) + 1)), {
+      name,
+      path,
+    });
+  const walk = ShardWalk.over(root, {
+    range: ALL_KEYS,
+    progress: { start: NO_BYTES },
+  });
+  return walk.inTurn(limits, async function* ({ shard, progress }) {
+    do {
+      const { queues, next } = await shard.endpoints.call(QUEUES_LIST_QUEUES, {
+        prefix: "",
+        ...progress,
+      }, limits);
+      const found = queues.filter(({ queue, dead }) =>
+        dead > 0 && declarationOf(toLatin1(queue)) === declaration
+      );
+      while (found.length > 0) {
+        yield found.splice(0, CONCURRENCY).map(({ queue }) => open(queue));
+      }
+      progress.start = next;
+    } while (progress.start.length > 0);
+  });
+}
+
+/** Calls `change` for all queues, and returns the sum of its results. @internal */
+export function changeEach(
+  batches: AsyncIterable<Queue[]>,
+  change: (queue: Queue) => Promise<number>,
+): Promise<number> {
+  return inSteps(async (noteChange) => {
+    let total = 0;
+    for await (const queues of batches) {
+      for (const count of await allWrites(queues.map(change))) total += count;
+      noteChange(`At least ${total} were changed`);
+    }
+    return total;
+  });
+}
