@@ -71,8 +71,9 @@ export class QueueOverview {
   }
 
   /**
-   * The first queues of each shard whose paths begin with a prefix, sorted by path. Without a
-   * prefix, the declarations come first, and stand for the queues of their tenants.
+   * The first queues of each shard whose paths begin with a prefix, sorted by path, but the queues
+   * with dead letters and then with ready messages first. Without a prefix, the declarations stand
+   * for the queues of their tenants.
    */
   async list(
     prefix: string,
@@ -97,6 +98,8 @@ export class QueueOverview {
       totals.set(path, known ? sumOfStatuses(known, status) : status);
     }
     const queues = Array.from(totals.values(), toListed).sort((a, b) =>
+      Math.sign(b.dead) - Math.sign(a.dead) ||
+      Math.sign(b.ready) - Math.sign(a.ready) ||
       Number(isDeclaration(b.queue)) - Number(isDeclaration(a.queue)) ||
       (a.queue < b.queue ? -1 : 1)
     );

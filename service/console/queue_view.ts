@@ -84,9 +84,9 @@ export function QueueView(
     const isKeeping = settings.keep !== null;
     return [
       summary(place, response),
-      queueCharts(samples),
       id && h(Message, { place, id, key: id }),
       h(Messages, { place, status, isKeeping, state, start }),
+      queueCharts(samples),
       scheduleCard(place, schedules),
       listenerCard(
         listeners,
@@ -104,13 +104,13 @@ export function DeclarationView(
   const none = "No tenant has dead letters or ready messages.";
   return when(loaded, (response) => [
     summary(place, response),
-    queueCharts(samples),
     card(
       "Tenants with dead letters or the longest waits",
       response.status.dead > 0 &&
         [changeButton("retry", place), changeButton("drop", place)],
       queueTable(response.backlogs.slice(0, TENANTS_MAX), { database, none }),
     ),
+    queueCharts(samples),
     listenerCard(
       response.listeners,
       database.shards.length > 1
