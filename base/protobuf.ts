@@ -772,11 +772,35 @@ export class Reader {
 
   /**
    * Skips a field that a newer version may have added. `known` lists the field numbers of the
-   * message: a known field gets here only if its wire type is wrong, which is an error.
+   * message, or is the last of them if they have no gap. A known field gets here only if its wire
+   * type is wrong, which is an error.
    */
-  skipUnknown(tag: number, known: readonly number[]): void {
-    if (this.#isStrict || known.includes(tag >> 3)) throw this.unexpected(tag);
+  skipUnknown(tag: number, known: readonly number[] | number): void {
+    const field = tag >>> 3;
+    const isKnown = typeof known === "number"
+      ? field <= known
+      : known.includes(field);
+    if (this.#isStrict || isKnown) throw this.unexpected(tag);
     this.skip(tag);
+  }
+
+  /** Reads a field that is a message. */
+  message<Message>(read: (reader: Reader) => Message): Message {
+    const outer = this.enter();
+    const message = read(this);
+    this.leave(outer);
+    return message;
+  }
+
+  /** Like {@linkcode Reader.message}, for the member of a oneof that has the name `type`. */
+  member<const Type, Message>(
+    read: (reader: Reader, type: Type) => Message,
+    type: Type,
+  ): Message {
+    const outer = this.enter();
+    const message = read(this, type);
+    this.leave(outer);
+    return message;
   }
 
   /** Skips the value of a field. */

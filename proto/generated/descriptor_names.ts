@@ -24,7 +24,7 @@ export function readFileSet(reader: pb.Reader): FileSet {
         $files.push(reader.bytes());
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { files: $files };
@@ -69,27 +69,21 @@ export function readFile(reader: pb.Reader): File {
         break;
       }
       case 34: {
-        const outer = reader.enter();
         reader.countElement($messages);
-        $messages.push(readMessage(reader));
-        reader.leave(outer);
+        $messages.push(reader.message(readMessage));
         break;
       }
       case 42: {
-        const outer = reader.enter();
         reader.countElement($enums);
-        $enums.push(readGroup(reader));
-        reader.leave(outer);
+        $enums.push(reader.message(readGroup));
         break;
       }
       case 50: {
-        const outer = reader.enter();
         reader.countElement($services);
-        $services.push(readGroup(reader));
-        reader.leave(outer);
+        $services.push(reader.message(readGroup));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   return { name: $name, package: $package, imports: $imports, messages: $messages, enums: $enums, services: $services };
@@ -122,31 +116,23 @@ export function readMessage(reader: pb.Reader): Message {
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($fields);
-        $fields.push(readMember(reader));
-        reader.leave(outer);
+        $fields.push(reader.message(readMember));
         break;
       }
       case 26: {
-        const outer = reader.enter();
         reader.countElement($messages);
-        $messages.push(readMessage(reader));
-        reader.leave(outer);
+        $messages.push(reader.message(readMessage));
         break;
       }
       case 34: {
-        const outer = reader.enter();
         reader.countElement($enums);
-        $enums.push(readGroup(reader));
-        reader.leave(outer);
+        $enums.push(reader.message(readGroup));
         break;
       }
       case 66: {
-        const outer = reader.enter();
         reader.countElement($oneofs);
-        $oneofs.push(readMember(reader));
-        reader.leave(outer);
+        $oneofs.push(reader.message(readMember));
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 8]);
@@ -173,13 +159,11 @@ export function readGroup(reader: pb.Reader): Group {
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($members);
-        $members.push(readMember(reader));
-        reader.leave(outer);
+        $members.push(reader.message(readMember));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { name: $name, members: $members };
@@ -199,7 +183,7 @@ export function readMember(reader: pb.Reader): Member {
         $name = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { name: $name };

@@ -45,10 +45,8 @@ export function readCommandBatch(reader: pb.Reader): CommandBatch {
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($commands);
-        $commands.push(readCommand(reader));
-        reader.leave(outer);
+        $commands.push(reader.message(readCommand));
         break;
       }
       case 24: {
@@ -67,7 +65,7 @@ export function readCommandBatch(reader: pb.Reader): CommandBatch {
         $isFull = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   return { timeMs: $timeMs, commands: $commands, clusterVersion: $clusterVersion, wallTimeMs: $wallTimeMs, clockStepMs: $clockStepMs, isFull: $isFull };
@@ -119,15 +117,11 @@ export function readCommand(reader: pb.Reader): Command {
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $writeId = imported.readWriteId(reader);
-        reader.leave(outer);
+        $writeId = reader.message(imported.readWriteId);
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $caller = readCaller(reader);
-        reader.leave(outer);
+        $caller = reader.message(readCaller);
         break;
       }
       case 40: {
@@ -139,153 +133,103 @@ export function readCommand(reader: pb.Reader): Command {
         break;
       }
       case 50: {
-        const outer = reader.enter();
-        $request = imported_readPutRequestInOneof(reader, "put");
-        reader.leave(outer);
+        $request = reader.member(imported_readPutRequestInOneof, "put");
         break;
       }
       case 58: {
-        const outer = reader.enter();
-        $request = imported_readDeleteRequestInOneof(reader, "delete");
-        reader.leave(outer);
+        $request = reader.member(imported_readDeleteRequestInOneof, "delete");
         break;
       }
       case 66: {
-        const outer = reader.enter();
-        $request = imported_readTransactRequestInOneof(reader, "transact");
-        reader.leave(outer);
+        $request = reader.member(imported_readTransactRequestInOneof, "transact");
         break;
       }
       case 74: {
-        const outer = reader.enter();
-        $request = imported_readGrantRequestInOneof(reader, "grant");
-        reader.leave(outer);
+        $request = reader.member(imported_readGrantRequestInOneof, "grant");
         break;
       }
       case 82: {
-        const outer = reader.enter();
-        $request = readRevokeInOneof(reader, "revoke");
-        reader.leave(outer);
+        $request = reader.member(readRevokeInOneof, "revoke");
         break;
       }
       case 90: {
-        const outer = reader.enter();
-        $request = imported_readKeepAliveRequestInOneof(reader, "keepAlive");
-        reader.leave(outer);
+        $request = reader.member(imported_readKeepAliveRequestInOneof, "keepAlive");
         break;
       }
       case 98: {
-        const outer = reader.enter();
-        $request = imported_readCompactRequestInOneof(reader, "compact");
-        reader.leave(outer);
+        $request = reader.member(imported_readCompactRequestInOneof, "compact");
         break;
       }
       case 106: {
-        const outer = reader.enter();
-        $request = readIdentifyInOneof(reader, "identify");
-        reader.leave(outer);
+        $request = reader.member(readIdentifyInOneof, "identify");
         break;
       }
       case 234: {
-        const outer = reader.enter();
-        $request = imported_readEnqueueRequestInOneof(reader, "enqueue");
-        reader.leave(outer);
+        $request = reader.member(imported_readEnqueueRequestInOneof, "enqueue");
         break;
       }
       case 130: {
-        const outer = reader.enter();
-        $request = readChangeCatalogueInOneof(reader, "changeCatalogue");
-        reader.leave(outer);
+        $request = reader.member(readChangeCatalogueInOneof, "changeCatalogue");
         break;
       }
       case 138: {
-        const outer = reader.enter();
-        $request = readRestoreInOneof(reader, "restore");
-        reader.leave(outer);
+        $request = reader.member(readRestoreInOneof, "restore");
         break;
       }
       case 162: {
-        const outer = reader.enter();
-        $request = readAtomicWriteInOneof(reader, "atomicWrite");
-        reader.leave(outer);
+        $request = reader.member(readAtomicWriteInOneof, "atomicWrite");
         break;
       }
       case 170: {
-        const outer = reader.enter();
-        $request = readChangeUsersInOneof(reader, "changeUsers");
-        reader.leave(outer);
+        $request = reader.member(readChangeUsersInOneof, "changeUsers");
         break;
       }
       case 178: {
-        const outer = reader.enter();
-        $request = readEndSessionsInOneof(reader, "endSessions");
-        reader.leave(outer);
+        $request = reader.member(readEndSessionsInOneof, "endSessions");
         break;
       }
       case 242: {
-        const outer = reader.enter();
-        $request = readListenInOneof(reader, "listen");
-        reader.leave(outer);
+        $request = reader.member(readListenInOneof, "listen");
         break;
       }
       case 250: {
-        const outer = reader.enter();
-        $request = readPauseListenerInOneof(reader, "pauseListener");
-        reader.leave(outer);
+        $request = reader.member(readPauseListenerInOneof, "pauseListener");
         break;
       }
       case 258: {
-        const outer = reader.enter();
-        $request = readPlanSchedulesInOneof(reader, "planSchedules");
-        reader.leave(outer);
+        $request = reader.member(readPlanSchedulesInOneof, "planSchedules");
         break;
       }
       case 322: {
-        const outer = reader.enter();
-        $request = imported_readCreateIndexesRequestInOneof(reader, "createIndexes");
-        reader.leave(outer);
+        $request = reader.member(imported_readCreateIndexesRequestInOneof, "createIndexes");
         break;
       }
       case 330: {
-        const outer = reader.enter();
-        $request = imported_readDropIndexRequestInOneof(reader, "dropIndex");
-        reader.leave(outer);
+        $request = reader.member(imported_readDropIndexRequestInOneof, "dropIndex");
         break;
       }
       case 338: {
-        const outer = reader.enter();
-        $request = readAdvanceIndexesInOneof(reader, "advanceIndexes");
-        reader.leave(outer);
+        $request = reader.member(readAdvanceIndexesInOneof, "advanceIndexes");
         break;
       }
       case 346: {
-        const outer = reader.enter();
-        $request = imported_readDeleteMatchesRequestInOneof(reader, "deleteMatches");
-        reader.leave(outer);
+        $request = reader.member(imported_readDeleteMatchesRequestInOneof, "deleteMatches");
         break;
       }
       case 402: {
-        const outer = reader.enter();
-        $request = readSplitInOneof(reader, "split");
-        reader.leave(outer);
+        $request = reader.member(readSplitInOneof, "split");
         break;
       }
       case 410: {
-        const outer = reader.enter();
-        $request = readTrimShardInOneof(reader, "trimShard");
-        reader.leave(outer);
+        $request = reader.member(readTrimShardInOneof, "trimShard");
         break;
       }
       case 418: {
-        const outer = reader.enter();
-        $request = readRevertInOneof(reader, "revert");
-        reader.leave(outer);
+        $request = reader.member(readRevertInOneof, "revert");
         break;
       }
       case 482: {
-        const outer = reader.enter();
-        $request = imported_readEraseTenantRequestInOneof(reader, "eraseTenant");
-        reader.leave(outer);
+        $request = reader.member(imported_readEraseTenantRequestInOneof, "eraseTenant");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 14, 6, 7, 8, 9, 10, 11, 12, 13, 29, 16, 17, 20, 21, 22, 30, 31, 32, 40, 41, 42, 43, 50, 51, 52, 60]);
@@ -530,13 +474,11 @@ export function readSplit(reader: pb.Reader): Split {
         break;
       }
       case 34: {
-        const outer = reader.enter();
         reader.countElement($founders);
-        $founders.push(readReplica(reader));
-        reader.leave(outer);
+        $founders.push(reader.message(readReplica));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { cut: $cut, child: $child, group: $group, founders: $founders };
@@ -582,24 +524,18 @@ export function readCaller(reader: pb.Reader): Caller {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $caller = readAnonymousInOneof(reader, "anonymous");
-        reader.leave(outer);
+        $caller = reader.member(readAnonymousInOneof, "anonymous");
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $caller = readLoginInOneof(reader, "user");
-        reader.leave(outer);
+        $caller = reader.member(readLoginInOneof, "user");
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $caller = readNothingInOneof(reader, "trusted");
-        reader.leave(outer);
+        $caller = reader.member(readNothingInOneof, "trusted");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   if ($caller === null) throw reader.malformed("Caller is empty, or has an unknown caller");
@@ -710,13 +646,11 @@ export function readRanges(reader: pb.Reader): Ranges {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
         reader.countElement($ranges);
-        $ranges.push(imported.readRange(reader));
-        reader.leave(outer);
+        $ranges.push(reader.message(imported.readRange));
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { ranges: $ranges };
@@ -785,42 +719,30 @@ export function readMutation(reader: pb.Reader): Mutation {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $mutation = readSetMutationInOneof(reader, "set");
-        reader.leave(outer);
+        $mutation = reader.member(readSetMutationInOneof, "set");
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $mutation = readSetMutationInOneof(reader, "setSuffixed");
-        reader.leave(outer);
+        $mutation = reader.member(readSetMutationInOneof, "setSuffixed");
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $mutation = readDeleteMutationInOneof(reader, "delete");
-        reader.leave(outer);
+        $mutation = reader.member(readDeleteMutationInOneof, "delete");
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $mutation = readSumMutationInOneof(reader, "sum");
-        reader.leave(outer);
+        $mutation = reader.member(readSumMutationInOneof, "sum");
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $mutation = readBoundMutationInOneof(reader, "min");
-        reader.leave(outer);
+        $mutation = reader.member(readBoundMutationInOneof, "min");
         break;
       }
       case 50: {
-        const outer = reader.enter();
-        $mutation = readBoundMutationInOneof(reader, "max");
-        reader.leave(outer);
+        $mutation = reader.member(readBoundMutationInOneof, "max");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   if ($mutation === null) throw reader.malformed("Mutation is empty, or has an unknown mutation");
@@ -889,7 +811,7 @@ export function readDenoKvValue(reader: pb.Reader): DenoKvValue {
         $data = reader.bytes();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { encoding: $encoding, data: $data };
@@ -1036,78 +958,54 @@ export function readUserChange(reader: pb.Reader): UserChange {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $change = readUserWithPasswordInOneof(reader, "addUser");
-        reader.leave(outer);
+        $change = reader.member(readUserWithPasswordInOneof, "addUser");
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $change = readUserWithPasswordInOneof(reader, "setPassword");
-        reader.leave(outer);
+        $change = reader.member(readUserWithPasswordInOneof, "setPassword");
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $change = readUserNameInOneof(reader, "deleteUser");
-        reader.leave(outer);
+        $change = reader.member(readUserNameInOneof, "deleteUser");
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $change = imported_readChangeUsersRequestMembershipInOneof(reader, "grantRole");
-        reader.leave(outer);
+        $change = reader.member(imported_readChangeUsersRequestMembershipInOneof, "grantRole");
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $change = imported_readChangeUsersRequestMembershipInOneof(reader, "revokeRole");
-        reader.leave(outer);
+        $change = reader.member(imported_readChangeUsersRequestMembershipInOneof, "revokeRole");
         break;
       }
       case 50: {
-        const outer = reader.enter();
-        $change = readRoleNameInOneof(reader, "addRole");
-        reader.leave(outer);
+        $change = reader.member(readRoleNameInOneof, "addRole");
         break;
       }
       case 58: {
-        const outer = reader.enter();
-        $change = readRoleNameInOneof(reader, "deleteRole");
-        reader.leave(outer);
+        $change = reader.member(readRoleNameInOneof, "deleteRole");
         break;
       }
       case 66: {
-        const outer = reader.enter();
-        $change = readRolePermissionInOneof(reader, "grantPermission");
-        reader.leave(outer);
+        $change = reader.member(readRolePermissionInOneof, "grantPermission");
         break;
       }
       case 74: {
-        const outer = reader.enter();
-        $change = readRoleRangeInOneof(reader, "revokePermission");
-        reader.leave(outer);
+        $change = reader.member(readRoleRangeInOneof, "revokePermission");
         break;
       }
       case 82: {
-        const outer = reader.enter();
-        $change = readEnableAuthInOneof(reader, "enableAuth");
-        reader.leave(outer);
+        $change = reader.member(readEnableAuthInOneof, "enableAuth");
         break;
       }
       case 90: {
-        const outer = reader.enter();
-        $change = readDisableAuthInOneof(reader, "disableAuth");
-        reader.leave(outer);
+        $change = reader.member(readDisableAuthInOneof, "disableAuth");
         break;
       }
       case 98: {
-        const outer = reader.enter();
-        $change = readTokenUserInOneof(reader, "addTokenUser");
-        reader.leave(outer);
+        $change = reader.member(readTokenUserInOneof, "addTokenUser");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]);
+      default: reader.skipUnknown(tag, 12);
     }
   }
   if ($change === null) throw reader.malformed("UserChange is empty, or has an unknown change");
@@ -1365,7 +1263,7 @@ export function readDatabaseAccess(reader: pb.Reader): DatabaseAccess {
         $isInCatalogue = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { tokenDigest: $tokenDigest, database: $database, isReadOnly: $isReadOnly, isInCatalogue: $isInCatalogue };
@@ -1421,7 +1319,7 @@ export function readPermission(reader: pb.Reader): Permission {
         $database = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { access: $access, key: $key, rangeEnd: $rangeEnd, database: $database };
@@ -1482,72 +1380,50 @@ export function readCatalogueChange(reader: pb.Reader): CatalogueChange {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $change = readNewDatabaseInOneof(reader, "createDatabase");
-        reader.leave(outer);
+        $change = reader.member(readNewDatabaseInOneof, "createDatabase");
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $change = readDatabaseNameInOneof(reader, "deleteDatabase");
-        reader.leave(outer);
+        $change = reader.member(readDatabaseNameInOneof, "deleteDatabase");
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $change = imported_readSetQuotaInOneof(reader, "setQuota");
-        reader.leave(outer);
+        $change = reader.member(imported_readSetQuotaInOneof, "setQuota");
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $change = imported_readDrainNodeInOneof(reader, "drainNode");
-        reader.leave(outer);
+        $change = reader.member(imported_readDrainNodeInOneof, "drainNode");
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $change = readPlaceGroupInOneof(reader, "placeGroup");
-        reader.leave(outer);
+        $change = reader.member(readPlaceGroupInOneof, "placeGroup");
         break;
       }
       case 50: {
-        const outer = reader.enter();
-        $change = readSettleGroupInOneof(reader, "settleGroup");
-        reader.leave(outer);
+        $change = reader.member(readSettleGroupInOneof, "settleGroup");
         break;
       }
       case 58: {
-        const outer = reader.enter();
-        $change = readSetAlarmInOneof(reader, "setAlarm");
-        reader.leave(outer);
+        $change = reader.member(readSetAlarmInOneof, "setAlarm");
         break;
       }
       case 66: {
-        const outer = reader.enter();
-        $change = imported_readPlaceLeadersInOneof(reader, "placeLeaders");
-        reader.leave(outer);
+        $change = reader.member(imported_readPlaceLeadersInOneof, "placeLeaders");
         break;
       }
       case 74: {
-        const outer = reader.enter();
-        $change = imported_readSplitShardInOneof(reader, "beginSplit");
-        reader.leave(outer);
+        $change = reader.member(imported_readSplitShardInOneof, "beginSplit");
         break;
       }
       case 82: {
-        const outer = reader.enter();
-        $change = readSplitStepInOneof(reader, "advanceSplit");
-        reader.leave(outer);
+        $change = reader.member(readSplitStepInOneof, "advanceSplit");
         break;
       }
       case 90: {
-        const outer = reader.enter();
-        $change = imported_readSetShardsMaxInOneof(reader, "setShardsMax");
-        reader.leave(outer);
+        $change = reader.member(imported_readSetShardsMaxInOneof, "setShardsMax");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
+      default: reader.skipUnknown(tag, 11);
     }
   }
   if ($change === null) throw reader.malformed("CatalogueChange is empty, or has an unknown change");
@@ -1706,9 +1582,7 @@ export function readSplitting(reader: pb.Reader): Splitting {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $split = readSplit(reader);
-        reader.leave(outer);
+        $split = reader.message(readSplit);
         break;
       }
       case 18: {
@@ -1724,7 +1598,7 @@ export function readSplitting(reader: pb.Reader): Splitting {
         $isDecided = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   $split ??= reader.absent(readSplit);
@@ -1776,7 +1650,7 @@ export function readShardRange(reader: pb.Reader): ShardRange {
         $end = reader.int64("end");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { base: $base, start: $start, end: $end };
@@ -1835,16 +1709,12 @@ export function readNewDatabase(reader: pb.Reader): NewDatabase {
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $quota = imported.readQuota(reader);
-        reader.leave(outer);
+        $quota = reader.message(imported.readQuota);
         break;
       }
       case 42: {
-        const outer = reader.enter();
         reader.countElement($shards);
-        $shards.push(readHosts(reader));
-        reader.leave(outer);
+        $shards.push(reader.message(readHosts));
         break;
       }
       case 48: {
@@ -1865,7 +1735,7 @@ export function readNewDatabase(reader: pb.Reader): NewDatabase {
         $shardsMax = reader.int64("shardsMax");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      default: reader.skipUnknown(tag, 7);
     }
   }
   $quota ??= reader.absent(imported.readQuota);
@@ -1994,7 +1864,7 @@ export function readHosts(reader: pb.Reader): Hosts {
         $hosts.push(reader.string());
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { hosts: $hosts };
@@ -2137,7 +2007,7 @@ export function readPlannedOccurrence(reader: pb.Reader): PlannedOccurrence {
         $timeZoneVersion = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { timer: $timer, revision: $revision, atMs: $atMs, localMs: $localMs, timeZoneVersion: $timeZoneVersion };
@@ -2498,9 +2368,7 @@ export function readMessageBody(reader: pb.Reader): MessageBody {
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $backoff = imported.readBackoff(reader);
-        reader.leave(outer);
+        $backoff = reader.message(imported.readBackoff);
         break;
       }
       case 26: {
@@ -2516,7 +2384,7 @@ export function readMessageBody(reader: pb.Reader): MessageBody {
         $traceParent = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { value: $value, backoff: $backoff, keysIfUndelivered: $keysIfUndelivered, enqueuedAtMs: $enqueuedAtMs, traceParent: $traceParent };
@@ -2562,10 +2430,8 @@ export function readMessageNote(reader: pb.Reader): MessageNote {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
         reader.countElement($errors);
-        $errors.push(imported.readFailure(reader));
-        reader.leave(outer);
+        $errors.push(reader.message(imported.readFailure));
         break;
       }
       case 18: {
@@ -2576,7 +2442,7 @@ export function readMessageNote(reader: pb.Reader): MessageNote {
         $result = reader.bytes();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { errors: $errors, progress: $progress, result: $result };
@@ -2613,9 +2479,7 @@ export function readMessageRow(reader: pb.Reader): MessageRow {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $head = readMessageHead(reader);
-        reader.leave(outer);
+        $head = reader.message(readMessageHead);
         break;
       }
       case 18: {
@@ -2626,7 +2490,7 @@ export function readMessageRow(reader: pb.Reader): MessageRow {
         $note = reader.bytes();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   $head ??= reader.absent(readMessageHead);
@@ -2658,13 +2522,11 @@ export function readMessagePage(reader: pb.Reader): MessagePage {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
         reader.countElement($rows);
-        $rows.push(readMessageRow(reader));
-        reader.leave(outer);
+        $rows.push(reader.message(readMessageRow));
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { rows: $rows };
@@ -2719,9 +2581,7 @@ export function readMessageChange(reader: pb.Reader): MessageChange {
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $head = readMessageHead(reader);
-        reader.leave(outer);
+        $head = reader.message(readMessageHead);
         break;
       }
       case 42: {
@@ -2732,7 +2592,7 @@ export function readMessageChange(reader: pb.Reader): MessageChange {
         $note = reader.bytes();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   return { index: $index, revision: $revision, number: $number, head: $head, body: $body, note: $note };
@@ -2772,13 +2632,11 @@ export function readMessageChanges(reader: pb.Reader): MessageChanges {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
         reader.countElement($changes);
-        $changes.push(readMessageChange(reader));
-        reader.leave(outer);
+        $changes.push(reader.message(readMessageChange));
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { changes: $changes };
@@ -3030,7 +2888,7 @@ export function readStoredListener(reader: pb.Reader): StoredListener {
         $since = reader.int64("since");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { concurrency: $concurrency, holder: $holder, stream: $stream, prefetch: $prefetch, since: $since };
@@ -3106,7 +2964,7 @@ export function readScheduleTimer(reader: pb.Reader): ScheduleTimer {
         $overdueMs = reader.int64("overdueMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { afterMs: $afterMs, lastMs: $lastMs, localMs: $localMs, timeZoneVersion: $timeZoneVersion, overdueMs: $overdueMs };
@@ -3185,9 +3043,7 @@ export function readStoredIndex(reader: pb.Reader): StoredIndex {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $index = imported.readIndex(reader);
-        reader.leave(outer);
+        $index = reader.message(imported.readIndex);
         break;
       }
       case 16: {
@@ -3207,9 +3063,7 @@ export function readStoredIndex(reader: pb.Reader): StoredIndex {
         break;
       }
       case 50: {
-        const outer = reader.enter();
-        $error = imported.readError(reader);
-        reader.leave(outer);
+        $error = reader.message(imported.readError);
         break;
       }
       case 58: {
@@ -3225,7 +3079,7 @@ export function readStoredIndex(reader: pb.Reader): StoredIndex {
         $format = reader.int64("format");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
+      default: reader.skipUnknown(tag, 9);
     }
   }
   $index ??= reader.absent(imported.readIndex);
@@ -3288,36 +3142,26 @@ export function readRestoreStep(reader: pb.Reader): RestoreStep {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $step = readRestoreBeginInOneof(reader, "begin");
-        reader.leave(outer);
+        $step = reader.member(readRestoreBeginInOneof, "begin");
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $step = readRestoreLoadInOneof(reader, "load");
-        reader.leave(outer);
+        $step = reader.member(readRestoreLoadInOneof, "load");
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $step = readRestoreUsersInOneof(reader, "addUsers");
-        reader.leave(outer);
+        $step = reader.member(readRestoreUsersInOneof, "addUsers");
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $step = readRestoreCommitInOneof(reader, "commit");
-        reader.leave(outer);
+        $step = reader.member(readRestoreCommitInOneof, "commit");
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $step = readRestoreCancelInOneof(reader, "cancel");
-        reader.leave(outer);
+        $step = reader.member(readRestoreCancelInOneof, "cancel");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   if ($step === null) throw reader.malformed("RestoreStep is empty, or has an unknown step");
@@ -3458,7 +3302,7 @@ export function readRestoredLease(reader: pb.Reader): RestoredLease {
         $remainingMs = reader.int64("remainingMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { lease: $lease, ttlMs: $ttlMs, remainingMs: $remainingMs };
@@ -3521,7 +3365,7 @@ export function readUserRow(reader: pb.Reader): UserRow {
         $data = reader.bytes();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { kind: $kind, name: $name, data: $data };
@@ -3661,16 +3505,14 @@ export function readUser(reader: pb.Reader): User {
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $databaseAccess = readDatabaseAccess(reader);
-        reader.leave(outer);
+        $databaseAccess = reader.message(readDatabaseAccess);
         break;
       }
       case 42: {
         $database = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { password: $password, roles: $roles, credential: $credential, databaseAccess: $databaseAccess, database: $database };
@@ -3707,13 +3549,11 @@ export function readRole(reader: pb.Reader): Role {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
         reader.countElement($permissions);
-        $permissions.push(readPermission(reader));
-        reader.leave(outer);
+        $permissions.push(reader.message(readPermission));
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { permissions: $permissions };
@@ -3782,9 +3622,7 @@ export function readDatabase(reader: pb.Reader): Database {
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $quota = imported.readQuota(reader);
-        reader.leave(outer);
+        $quota = reader.message(imported.readQuota);
         break;
       }
       case 32: {
@@ -3818,15 +3656,11 @@ export function readDatabase(reader: pb.Reader): Database {
         break;
       }
       case 74: {
-        const outer = reader.enter();
-        $splitting = readSplitting(reader);
-        reader.leave(outer);
+        $splitting = reader.message(readSplitting);
         break;
       }
       case 82: {
-        const outer = reader.enter();
-        $splitError = imported.readError(reader);
-        reader.leave(outer);
+        $splitError = reader.message(imported.readError);
         break;
       }
       case 88: {
@@ -3837,7 +3671,7 @@ export function readDatabase(reader: pb.Reader): Database {
         $splitErrorTimeMs = reader.int64("splitErrorTimeMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]);
+      default: reader.skipUnknown(tag, 12);
     }
   }
   $quota ??= reader.absent(imported.readQuota);
@@ -3955,24 +3789,18 @@ export function readGroupPlacement(reader: pb.Reader): GroupPlacement {
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($founders);
-        $founders.push(readReplica(reader));
-        reader.leave(outer);
+        $founders.push(reader.message(readReplica));
         break;
       }
       case 26: {
-        const outer = reader.enter();
         reader.countElement($replicas);
-        $replicas.push(readReplica(reader));
-        reader.leave(outer);
+        $replicas.push(reader.message(readReplica));
         break;
       }
       case 34: {
-        const outer = reader.enter();
         reader.countElement($former);
-        $former.push(readReplica(reader));
-        reader.leave(outer);
+        $former.push(reader.message(readReplica));
         break;
       }
       case 40: {
@@ -3988,9 +3816,7 @@ export function readGroupPlacement(reader: pb.Reader): GroupPlacement {
         break;
       }
       case 66: {
-        const outer = reader.enter();
-        $range = readShardRange(reader);
-        reader.leave(outer);
+        $range = reader.message(readShardRange);
         break;
       }
       case 74: {
@@ -4005,7 +3831,7 @@ export function readGroupPlacement(reader: pb.Reader): GroupPlacement {
         $shardsMin = reader.int64("shardsMin");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
+      default: reader.skipUnknown(tag, 11);
     }
   }
   return { database: $database, founders: $founders, replicas: $replicas, former: $former, epoch: $epoch, incoming: $incoming, vacated: $vacated, range: $range, parent: $parent, splitIndex: $splitIndex, shardsMin: $shardsMin };
@@ -4076,7 +3902,7 @@ export function readReplica(reader: pb.Reader): Replica {
         $host = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { id: $id, host: $host };
@@ -4132,10 +3958,8 @@ export function readSession(reader: pb.Reader): Session {
         break;
       }
       case 42: {
-        const outer = reader.enter();
         reader.countElement($results);
-        $results.push(readStoredResult(reader));
-        reader.leave(outer);
+        $results.push(reader.message(readStoredResult));
         break;
       }
       case 48: {
@@ -4205,16 +4029,14 @@ export function readStoredResult(reader: pb.Reader): StoredResult {
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $result = readResult(reader);
-        reader.leave(outer);
+        $result = reader.message(readResult);
         break;
       }
       case 24: {
         $foreignPosition = reader.int64("foreignPosition");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   $result ??= reader.absent(readResult);
@@ -4243,75 +4065,51 @@ export function readResult(reader: pb.Reader): Result {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $result = imported_readPutResponseInOneof(reader, "put");
-        reader.leave(outer);
+        $result = reader.member(imported_readPutResponseInOneof, "put");
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $result = imported_readDeleteResponseInOneof(reader, "delete");
-        reader.leave(outer);
+        $result = reader.member(imported_readDeleteResponseInOneof, "delete");
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $result = imported_readTransactResponseInOneof(reader, "transact");
-        reader.leave(outer);
+        $result = reader.member(imported_readTransactResponseInOneof, "transact");
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $result = imported_readGrantResponseInOneof(reader, "lease");
-        reader.leave(outer);
+        $result = reader.member(imported_readGrantResponseInOneof, "lease");
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $result = readRevokedResultInOneof(reader, "revoked");
-        reader.leave(outer);
+        $result = reader.member(readRevokedResultInOneof, "revoked");
         break;
       }
       case 50: {
-        const outer = reader.enter();
-        $result = readNothingInOneof(reader, "done");
-        reader.leave(outer);
+        $result = reader.member(readNothingInOneof, "done");
         break;
       }
       case 58: {
-        const outer = reader.enter();
-        $result = imported_readErrorInOneof(reader, "error");
-        reader.leave(outer);
+        $result = reader.member(imported_readErrorInOneof, "error");
         break;
       }
       case 66: {
-        const outer = reader.enter();
-        $result = readAtomicWriteResultInOneof(reader, "atomicWrite");
-        reader.leave(outer);
+        $result = reader.member(readAtomicWriteResultInOneof, "atomicWrite");
         break;
       }
       case 74: {
-        const outer = reader.enter();
-        $result = imported_readEnqueueResponseInOneof(reader, "enqueue");
-        reader.leave(outer);
+        $result = reader.member(imported_readEnqueueResponseInOneof, "enqueue");
         break;
       }
       case 162: {
-        const outer = reader.enter();
-        $result = imported_readCreateIndexesResponseInOneof(reader, "createIndexes");
-        reader.leave(outer);
+        $result = reader.member(imported_readCreateIndexesResponseInOneof, "createIndexes");
         break;
       }
       case 170: {
-        const outer = reader.enter();
-        $result = imported_readDeleteMatchesResponseInOneof(reader, "deleteMatches");
-        reader.leave(outer);
+        $result = reader.member(imported_readDeleteMatchesResponseInOneof, "deleteMatches");
         break;
       }
       case 242: {
-        const outer = reader.enter();
-        $result = imported_readEraseTenantResponseInOneof(reader, "eraseTenant");
-        reader.leave(outer);
+        $result = reader.member(imported_readEraseTenantResponseInOneof, "eraseTenant");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 30]);
@@ -4470,9 +4268,7 @@ function imported_readPutRequestInOneof<Tag extends string>(reader: pb.Reader, t
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $writeId = imported.readWriteId(reader);
-        reader.leave(outer);
+        $writeId = reader.message(imported.readWriteId);
         break;
       }
       case 48: {
@@ -4488,13 +4284,11 @@ function imported_readPutRequestInOneof<Tag extends string>(reader: pb.Reader, t
         break;
       }
       case 74: {
-        const outer = reader.enter();
         reader.countElement($requiredIndexes ??= []);
-        $requiredIndexes.push(imported.readIndex(reader));
-        reader.leave(outer);
+        $requiredIndexes.push(reader.message(imported.readIndex));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
+      default: reader.skipUnknown(tag, 9);
     }
   }
   return { type, key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs, returnCreateRevision: $returnCreateRevision, requiredIndexes: $requiredIndexes };
@@ -4513,10 +4307,8 @@ function imported_readDeleteRequestInOneof<Tag extends string>(reader: pb.Reader
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $range = imported.readRange(reader);
+        $range = reader.message(imported.readRange);
         $key = undefined;
-        reader.leave(outer);
         break;
       }
       case 24: {
@@ -4524,12 +4316,10 @@ function imported_readDeleteRequestInOneof<Tag extends string>(reader: pb.Reader
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $writeId = imported.readWriteId(reader);
-        reader.leave(outer);
+        $writeId = reader.message(imported.readWriteId);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { type, key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId };
@@ -4544,37 +4334,29 @@ function imported_readTransactRequestInOneof<Tag extends string>(reader: pb.Read
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
         reader.countElement($compares);
-        $compares.push(imported.readCompare(reader));
-        reader.leave(outer);
+        $compares.push(reader.message(imported.readCompare));
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($then);
-        $then.push(imported.readOperation(reader));
-        reader.leave(outer);
+        $then.push(reader.message(imported.readOperation));
         break;
       }
       case 26: {
-        const outer = reader.enter();
         reader.countElement($else);
-        $else.push(imported.readOperation(reader));
-        reader.leave(outer);
+        $else.push(reader.message(imported.readOperation));
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $writeId = imported.readWriteId(reader);
-        reader.leave(outer);
+        $writeId = reader.message(imported.readWriteId);
         break;
       }
       case 40: {
         $isSnapshot = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { type, compares: $compares, then: $then, else: $else, writeId: $writeId, isSnapshot: $isSnapshot };
@@ -4598,7 +4380,7 @@ function imported_readGrantRequestInOneof<Tag extends string>(reader: pb.Reader,
         $key = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { type, ttlMs: $ttlMs, lease: $lease, key: $key };
@@ -4614,12 +4396,10 @@ function readRevokeInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $writable = readRanges(reader);
-        reader.leave(outer);
+        $writable = reader.message(readRanges);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, lease: $lease, writable: $writable };
@@ -4633,7 +4413,7 @@ function imported_readKeepAliveRequestInOneof<Tag extends string>(reader: pb.Rea
         $lease = reader.bigint();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, lease: $lease };
@@ -4662,7 +4442,7 @@ function imported_readCompactRequestInOneof<Tag extends string>(reader: pb.Reade
         $raiseIfUnused = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { type, revision: $revision, raise: $raise, isAutomatic: $isAutomatic, raiseIfUnused: $raiseIfUnused };
@@ -4676,7 +4456,7 @@ function readIdentifyInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
         $clusterId = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, clusterId: $clusterId };
@@ -4722,9 +4502,7 @@ function imported_readEnqueueRequestInOneof<Tag extends string>(reader: pb.Reade
         break;
       }
       case 58: {
-        const outer = reader.enter();
-        $backoff = imported.readBackoff(reader);
-        reader.leave(outer);
+        $backoff = reader.message(imported.readBackoff);
         break;
       }
       case 64: {
@@ -4759,12 +4537,10 @@ function readChangeCatalogueInOneof<Tag extends string>(reader: pb.Reader, type:
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $change = readCatalogueChange(reader);
-        reader.leave(outer);
+        $change = reader.message(readCatalogueChange);
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   $change ??= reader.absent(readCatalogueChange);
@@ -4776,12 +4552,10 @@ function readRestoreInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $step = readRestoreStep(reader);
-        reader.leave(outer);
+        $step = reader.message(readRestoreStep);
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   $step ??= reader.absent(readRestoreStep);
@@ -4800,24 +4574,18 @@ function readAtomicWriteInOneof<Tag extends string>(reader: pb.Reader, type: Tag
         break;
       }
       case 26: {
-        const outer = reader.enter();
         reader.countElement($checks);
-        $checks.push(imported.readAtomicCheck(reader));
-        reader.leave(outer);
+        $checks.push(reader.message(imported.readAtomicCheck));
         break;
       }
       case 34: {
-        const outer = reader.enter();
         reader.countElement($mutations);
-        $mutations.push(readMutation(reader));
-        reader.leave(outer);
+        $mutations.push(reader.message(readMutation));
         break;
       }
       case 82: {
-        const outer = reader.enter();
         reader.countElement($enqueues ??= []);
-        $enqueues.push(imported.readEnqueueRequest(reader));
-        reader.leave(outer);
+        $enqueues.push(reader.message(imported.readEnqueueRequest));
         break;
       }
       default: reader.skipUnknown(tag, [1, 3, 4, 10]);
@@ -4831,12 +4599,10 @@ function readChangeUsersInOneof<Tag extends string>(reader: pb.Reader, type: Tag
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $change = readUserChange(reader);
-        reader.leave(outer);
+        $change = reader.message(readUserChange);
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   $change ??= reader.absent(readUserChange);
@@ -4852,7 +4618,7 @@ function readEndSessionsInOneof<Tag extends string>(reader: pb.Reader, type: Tag
         $clients.push(reader.latin1());
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, clients: $clients };
@@ -4864,16 +4630,14 @@ function readListenInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $request = imported.readListenRequest(reader);
-        reader.leave(outer);
+        $request = reader.message(imported.readListenRequest);
         break;
       }
       case 16: {
         $stream = reader.int64("stream");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   $request ??= reader.absent(imported.readListenRequest);
@@ -4903,7 +4667,7 @@ function readPauseListenerInOneof<Tag extends string>(reader: pb.Reader, type: T
         $sentThrough = reader.int64("sentThrough");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { type, queue: $queue, lease: $lease, stream: $stream, sentThrough: $sentThrough };
@@ -4914,13 +4678,11 @@ function readPlanSchedulesInOneof<Tag extends string>(reader: pb.Reader, type: T
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
         reader.countElement($occurrences);
-        $occurrences.push(readPlannedOccurrence(reader));
-        reader.leave(outer);
+        $occurrences.push(reader.message(readPlannedOccurrence));
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, occurrences: $occurrences };
@@ -4931,13 +4693,11 @@ function imported_readCreateIndexesRequestInOneof<Tag extends string>(reader: pb
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
         reader.countElement($indexes);
-        $indexes.push(imported.readIndex(reader));
-        reader.leave(outer);
+        $indexes.push(reader.message(imported.readIndex));
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, indexes: $indexes };
@@ -4948,12 +4708,10 @@ function imported_readDropIndexRequestInOneof<Tag extends string>(reader: pb.Rea
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $index = imported.readIndex(reader);
-        reader.leave(outer);
+        $index = reader.message(imported.readIndex);
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   $index ??= reader.absent(imported.readIndex);
@@ -4968,7 +4726,7 @@ function readAdvanceIndexesInOneof<Tag extends string>(reader: pb.Reader, type: 
         $pauseReason = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, pauseReason: $pauseReason };
@@ -4981,22 +4739,18 @@ function imported_readDeleteMatchesRequestInOneof<Tag extends string>(reader: pb
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $range = imported.readIndexRange(reader);
-        reader.leave(outer);
+        $range = reader.message(imported.readIndexRange);
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $writeId = imported.readWriteId(reader);
-        reader.leave(outer);
+        $writeId = reader.message(imported.readWriteId);
         break;
       }
       case 24: {
         $all = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   $range ??= reader.absent(imported.readIndexRange);
@@ -5023,13 +4777,11 @@ function readSplitInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
         break;
       }
       case 34: {
-        const outer = reader.enter();
         reader.countElement($founders);
-        $founders.push(readReplica(reader));
-        reader.leave(outer);
+        $founders.push(reader.message(readReplica));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { type, cut: $cut, child: $child, group: $group, founders: $founders };
@@ -5043,7 +4795,7 @@ function readTrimShardInOneof<Tag extends string>(reader: pb.Reader, type: Tag) 
         $shardsMin = reader.int64("shardsMin");
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, shardsMin: $shardsMin };
@@ -5055,16 +4807,14 @@ function readRevertInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $transaction = imported.readTransactRequest(reader);
-        reader.leave(outer);
+        $transaction = reader.message(imported.readTransactRequest);
         break;
       }
       case 16: {
         $toRevision = reader.int64("toRevision");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   $transaction ??= reader.absent(imported.readTransactRequest);
@@ -5081,12 +4831,10 @@ function imported_readEraseTenantRequestInOneof<Tag extends string>(reader: pb.R
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $writeId = imported.readWriteId(reader);
-        reader.leave(outer);
+        $writeId = reader.message(imported.readWriteId);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, tenant: $tenant, writeId: $writeId };
@@ -5100,7 +4848,7 @@ function readAnonymousInOneof<Tag extends string>(reader: pb.Reader, type: Tag) 
         $knownShards = reader.int64("knownShards");
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, knownShards: $knownShards };
@@ -5124,7 +4872,7 @@ function readLoginInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
         $knownShards = reader.int64("knownShards");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { type, name: $name, credential: $credential, knownShards: $knownShards };
@@ -5133,7 +4881,7 @@ function readLoginInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
 function readNothingInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      default: reader.skipUnknown(tag, []);
+      default: reader.skipUnknown(tag, 0);
     }
   }
   return { type,  };
@@ -5150,16 +4898,14 @@ function readSetMutationInOneof<Tag extends string>(reader: pb.Reader, type: Tag
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $value = readDenoKvValue(reader);
-        reader.leave(outer);
+        $value = reader.message(readDenoKvValue);
         break;
       }
       case 24: {
         $expireAtMs = reader.int64("expireAtMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   $value ??= reader.absent(readDenoKvValue);
@@ -5174,7 +4920,7 @@ function readDeleteMutationInOneof<Tag extends string>(reader: pb.Reader, type: 
         $key = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, key: $key };
@@ -5193,9 +4939,7 @@ function readSumMutationInOneof<Tag extends string>(reader: pb.Reader, type: Tag
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $value = readDenoKvValue(reader);
-        reader.leave(outer);
+        $value = reader.message(readDenoKvValue);
         break;
       }
       case 26: {
@@ -5210,7 +4954,7 @@ function readSumMutationInOneof<Tag extends string>(reader: pb.Reader, type: Tag
         $clamp = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   $value ??= reader.absent(readDenoKvValue);
@@ -5227,12 +4971,10 @@ function readBoundMutationInOneof<Tag extends string>(reader: pb.Reader, type: T
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $value = readDenoKvValue(reader);
-        reader.leave(outer);
+        $value = reader.message(readDenoKvValue);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   $value ??= reader.absent(readDenoKvValue);
@@ -5257,7 +4999,7 @@ function readUserWithPasswordInOneof<Tag extends string>(reader: pb.Reader, type
         $database = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { type, user: $user, password: $password, database: $database };
@@ -5271,7 +5013,7 @@ function readUserNameInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
         $user = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, user: $user };
@@ -5290,7 +5032,7 @@ function imported_readChangeUsersRequestMembershipInOneof<Tag extends string>(re
         $role = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, user: $user, role: $role };
@@ -5304,7 +5046,7 @@ function readRoleNameInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
         $role = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, role: $role };
@@ -5320,12 +5062,10 @@ function readRolePermissionInOneof<Tag extends string>(reader: pb.Reader, type: 
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $permission = readPermission(reader);
-        reader.leave(outer);
+        $permission = reader.message(readPermission);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   $permission ??= reader.absent(readPermission);
@@ -5355,7 +5095,7 @@ function readRoleRangeInOneof<Tag extends string>(reader: pb.Reader, type: Tag) 
         $database = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { type, role: $role, key: $key, rangeEnd: $rangeEnd, database: $database };
@@ -5374,7 +5114,7 @@ function readEnableAuthInOneof<Tag extends string>(reader: pb.Reader, type: Tag)
         $addRoot = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, secret: $secret, addRoot: $addRoot };
@@ -5383,7 +5123,7 @@ function readEnableAuthInOneof<Tag extends string>(reader: pb.Reader, type: Tag)
 function readDisableAuthInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      default: reader.skipUnknown(tag, []);
+      default: reader.skipUnknown(tag, 0);
     }
   }
   return { type,  };
@@ -5399,12 +5139,10 @@ function readTokenUserInOneof<Tag extends string>(reader: pb.Reader, type: Tag) 
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $access = readDatabaseAccess(reader);
-        reader.leave(outer);
+        $access = reader.message(readDatabaseAccess);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   $access ??= reader.absent(readDatabaseAccess);
@@ -5434,16 +5172,12 @@ function readNewDatabaseInOneof<Tag extends string>(reader: pb.Reader, type: Tag
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $quota = imported.readQuota(reader);
-        reader.leave(outer);
+        $quota = reader.message(imported.readQuota);
         break;
       }
       case 42: {
-        const outer = reader.enter();
         reader.countElement($shards);
-        $shards.push(readHosts(reader));
-        reader.leave(outer);
+        $shards.push(reader.message(readHosts));
         break;
       }
       case 48: {
@@ -5464,7 +5198,7 @@ function readNewDatabaseInOneof<Tag extends string>(reader: pb.Reader, type: Tag
         $shardsMax = reader.int64("shardsMax");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      default: reader.skipUnknown(tag, 7);
     }
   }
   $quota ??= reader.absent(imported.readQuota);
@@ -5479,7 +5213,7 @@ function readDatabaseNameInOneof<Tag extends string>(reader: pb.Reader, type: Ta
         $name = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, name: $name };
@@ -5495,12 +5229,10 @@ function imported_readSetQuotaInOneof<Tag extends string>(reader: pb.Reader, typ
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $quota = imported.readQuota(reader);
-        reader.leave(outer);
+        $quota = reader.message(imported.readQuota);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   $quota ??= reader.absent(imported.readQuota);
@@ -5520,7 +5252,7 @@ function imported_readDrainNodeInOneof<Tag extends string>(reader: pb.Reader, ty
         $isDraining = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, node: $node, isDraining: $isDraining };
@@ -5545,7 +5277,7 @@ function readPlaceGroupInOneof<Tag extends string>(reader: pb.Reader, type: Tag)
         $epoch = reader.int64("epoch");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { type, group: $group, hosts: $hosts, epoch: $epoch };
@@ -5570,7 +5302,7 @@ function readSettleGroupInOneof<Tag extends string>(reader: pb.Reader, type: Tag
         $epoch = reader.int64("epoch");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { type, group: $group, members: $members, epoch: $epoch };
@@ -5589,7 +5321,7 @@ function readSetAlarmInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
         $isRaised = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, name: $name, isRaised: $isRaised };
@@ -5608,7 +5340,7 @@ function imported_readPlaceLeadersInOneof<Tag extends string>(reader: pb.Reader,
         $place = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, name: $name, place: $place };
@@ -5627,7 +5359,7 @@ function imported_readSplitShardInOneof<Tag extends string>(reader: pb.Reader, t
         $cut = reader.int64("cut");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, name: $name, cut: $cut };
@@ -5663,12 +5395,10 @@ function readSplitStepInOneof<Tag extends string>(reader: pb.Reader, type: Tag) 
         break;
       }
       case 50: {
-        const outer = reader.enter();
-        $error = imported.readError(reader);
-        reader.leave(outer);
+        $error = reader.message(imported.readError);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   return { type, database: $database, group: $group, step: $step, host: $host, index: $index, error: $error };
@@ -5687,7 +5417,7 @@ function imported_readSetShardsMaxInOneof<Tag extends string>(reader: pb.Reader,
         $shardsMax = reader.int64("shardsMax");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, name: $name, shardsMax: $shardsMax };
@@ -5708,13 +5438,11 @@ function readRestoreBeginInOneof<Tag extends string>(reader: pb.Reader, type: Ta
         break;
       }
       case 26: {
-        const outer = reader.enter();
         reader.countElement($databases);
-        $databases.push(readNewDatabase(reader));
-        reader.leave(outer);
+        $databases.push(reader.message(readNewDatabase));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { type, id: $id, revision: $revision, databases: $databases };
@@ -5742,24 +5470,20 @@ function readRestoreLoadInOneof<Tag extends string>(reader: pb.Reader, type: Tag
         break;
       }
       case 34: {
-        const outer = reader.enter();
         reader.countElement($leases);
-        $leases.push(readRestoredLease(reader));
-        reader.leave(outer);
+        $leases.push(reader.message(readRestoredLease));
         break;
       }
       case 42: {
-        const outer = reader.enter();
         reader.countElement($messages);
-        $messages.push(readMessageRow(reader));
-        reader.leave(outer);
+        $messages.push(reader.message(readMessageRow));
         break;
       }
       case 48: {
         $needsHeadroom = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   return { type, id: $id, block: $block, value: $value, leases: $leases, messages: $messages, needsHeadroom: $needsHeadroom };
@@ -5770,13 +5494,11 @@ function readRestoreUsersInOneof<Tag extends string>(reader: pb.Reader, type: Ta
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
         reader.countElement($users);
-        $users.push(readUserRow(reader));
-        reader.leave(outer);
+        $users.push(reader.message(readUserRow));
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, users: $users };
@@ -5806,10 +5528,8 @@ function readRestoreCommitInOneof<Tag extends string>(reader: pb.Reader, type: T
         break;
       }
       case 34: {
-        const outer = reader.enter();
         reader.countElement($users);
-        $users.push(readUserRow(reader));
-        reader.leave(outer);
+        $users.push(reader.message(readUserRow));
         break;
       }
       case 42: {
@@ -5817,16 +5537,14 @@ function readRestoreCommitInOneof<Tag extends string>(reader: pb.Reader, type: T
         break;
       }
       case 50: {
-        const outer = reader.enter();
-        $quota = imported.readQuota(reader);
-        reader.leave(outer);
+        $quota = reader.message(imported.readQuota);
         break;
       }
       case 56: {
         $needsHeadroom = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      default: reader.skipUnknown(tag, 7);
     }
   }
   return { type, id: $id, blocks: $blocks, databases: $databases, users: $users, secret: $secret, quota: $quota, needsHeadroom: $needsHeadroom };
@@ -5840,7 +5558,7 @@ function readRestoreCancelInOneof<Tag extends string>(reader: pb.Reader, type: T
         $failedId = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, failedId: $failedId };
@@ -5855,9 +5573,7 @@ function imported_readPutResponseInOneof<Tag extends string>(reader: pb.Reader, 
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = imported.readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(imported.readHeader);
         break;
       }
       case 16: {
@@ -5869,16 +5585,14 @@ function imported_readPutResponseInOneof<Tag extends string>(reader: pb.Reader, 
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $previous = imported.readEntry(reader);
-        reader.leave(outer);
+        $previous = reader.message(imported.readEntry);
         break;
       }
       case 40: {
         $createRevision = reader.revision("createRevision");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { type, header: $header, revision: $revision, version: $version, previous: $previous, createRevision: $createRevision };
@@ -5892,9 +5606,7 @@ function imported_readDeleteResponseInOneof<Tag extends string>(reader: pb.Reade
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = imported.readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(imported.readHeader);
         break;
       }
       case 16: {
@@ -5906,13 +5618,11 @@ function imported_readDeleteResponseInOneof<Tag extends string>(reader: pb.Reade
         break;
       }
       case 34: {
-        const outer = reader.enter();
         reader.countElement($previous);
-        $previous.push(imported.readEntry(reader));
-        reader.leave(outer);
+        $previous.push(reader.message(imported.readEntry));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { type, header: $header, revision: $revision, deleted: $deleted, previous: $previous };
@@ -5926,9 +5636,7 @@ function imported_readTransactResponseInOneof<Tag extends string>(reader: pb.Rea
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = imported.readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(imported.readHeader);
         break;
       }
       case 16: {
@@ -5940,13 +5648,11 @@ function imported_readTransactResponseInOneof<Tag extends string>(reader: pb.Rea
         break;
       }
       case 34: {
-        const outer = reader.enter();
         reader.countElement($results);
-        $results.push(imported.readOperationResult(reader));
-        reader.leave(outer);
+        $results.push(reader.message(imported.readOperationResult));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { type, header: $header, revision: $revision, succeeded: $succeeded, results: $results };
@@ -5959,9 +5665,7 @@ function imported_readGrantResponseInOneof<Tag extends string>(reader: pb.Reader
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = imported.readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(imported.readHeader);
         break;
       }
       case 16: {
@@ -5972,7 +5676,7 @@ function imported_readGrantResponseInOneof<Tag extends string>(reader: pb.Reader
         $ttlMs = reader.int64("ttlMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { type, header: $header, lease: $lease, ttlMs: $ttlMs };
@@ -5991,7 +5695,7 @@ function readRevokedResultInOneof<Tag extends string>(reader: pb.Reader, type: T
         $deleted = reader.int64("deleted");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, revision: $revision, deleted: $deleted };
@@ -6014,9 +5718,7 @@ function imported_readErrorInOneof<Tag extends string>(reader: pb.Reader, type: 
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $violation = imported.readIndexViolation(reader);
-        reader.leave(outer);
+        $violation = reader.message(imported.readIndexViolation);
         break;
       }
       case 32: {
@@ -6027,7 +5729,7 @@ function imported_readErrorInOneof<Tag extends string>(reader: pb.Reader, type: 
         $advice = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { type, code: $code, message: $message, violation: $violation, isStored: $isStored, advice: $advice };
@@ -6061,7 +5763,7 @@ function readAtomicWriteResultInOneof<Tag extends string>(reader: pb.Reader, typ
         $stampCount = reader.int64("stampCount");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { type, revision: $revision, failedChecks: $failedChecks, stampCount: $stampCount };
@@ -6080,7 +5782,7 @@ function imported_readEnqueueResponseInOneof<Tag extends string>(reader: pb.Read
         $isNew = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, id: $id, isNew: $isNew };
@@ -6092,19 +5794,15 @@ function imported_readCreateIndexesResponseInOneof<Tag extends string>(reader: p
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = imported.readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(imported.readHeader);
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($indexes);
-        $indexes.push(imported.readIndexInfo(reader));
-        reader.leave(outer);
+        $indexes.push(reader.message(imported.readIndexInfo));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, header: $header, indexes: $indexes };
@@ -6118,9 +5816,7 @@ function imported_readDeleteMatchesResponseInOneof<Tag extends string>(reader: p
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = imported.readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(imported.readHeader);
         break;
       }
       case 16: {
@@ -6135,7 +5831,7 @@ function imported_readDeleteMatchesResponseInOneof<Tag extends string>(reader: p
         $more = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { type, header: $header, revision: $revision, deleted: $deleted, more: $more };
@@ -6148,9 +5844,7 @@ function imported_readEraseTenantResponseInOneof<Tag extends string>(reader: pb.
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = imported.readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(imported.readHeader);
         break;
       }
       case 16: {
@@ -6161,7 +5855,7 @@ function imported_readEraseTenantResponseInOneof<Tag extends string>(reader: pb.
         $more = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { type, header: $header, deleted: $deleted, more: $more };

@@ -583,7 +583,7 @@ export function readRangeRequest(reader: pb.Reader): RangeRequest {
         $maxCreateRevision = reader.clamped();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13]);
+      default: reader.skipUnknown(tag, 13);
     }
   }
   return { key: $key, rangeEnd: $rangeEnd, limit: $limit, revision: $revision, sortOrder: $sortOrder, sortTarget: $sortTarget, serializable: $serializable, keysOnly: $keysOnly, countOnly: $countOnly, minModRevision: $minModRevision, maxModRevision: $maxModRevision, minCreateRevision: $minCreateRevision, maxCreateRevision: $maxCreateRevision };
@@ -704,7 +704,7 @@ export function readPutRequest(reader: pb.Reader): PutRequest {
         $ignoreLease = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   return { key: $key, value: $value, lease: $lease, prevKv: $prevKv, ignoreValue: $ignoreValue, ignoreLease: $ignoreLease };
@@ -756,7 +756,7 @@ export function readDeleteRangeRequest(reader: pb.Reader): DeleteRangeRequest {
         $prevKv = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { key: $key, rangeEnd: $rangeEnd, prevKv: $prevKv };
@@ -796,30 +796,22 @@ export function readRequestOp(reader: pb.Reader): RequestOp {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $request = readRangeRequestInOneof(reader, "requestRange");
-        reader.leave(outer);
+        $request = reader.member(readRangeRequestInOneof, "requestRange");
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $request = readPutRequestInOneof(reader, "requestPut");
-        reader.leave(outer);
+        $request = reader.member(readPutRequestInOneof, "requestPut");
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $request = readDeleteRangeRequestInOneof(reader, "requestDeleteRange");
-        reader.leave(outer);
+        $request = reader.member(readDeleteRangeRequestInOneof, "requestDeleteRange");
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $request = readTxnRequestInOneof(reader, "requestTxn");
-        reader.leave(outer);
+        $request = reader.member(readTxnRequestInOneof, "requestTxn");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { request: $request };
@@ -999,27 +991,21 @@ export function readTxnRequest(reader: pb.Reader): TxnRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
         reader.countElement($compare);
-        $compare.push(readCompare(reader));
-        reader.leave(outer);
+        $compare.push(reader.message(readCompare));
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($success);
-        $success.push(readRequestOp(reader));
-        reader.leave(outer);
+        $success.push(reader.message(readRequestOp));
         break;
       }
       case 26: {
-        const outer = reader.enter();
         reader.countElement($failure);
-        $failure.push(readRequestOp(reader));
-        reader.leave(outer);
+        $failure.push(reader.message(readRequestOp));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { compare: $compare, success: $success, failure: $failure };
@@ -1069,7 +1055,7 @@ export function readCompactionRequest(reader: pb.Reader): CompactionRequest {
         $physical = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { revision: $revision, physical: $physical };
@@ -1093,7 +1079,7 @@ export interface HashRequest {
 export function readHashRequest(reader: pb.Reader): HashRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      default: reader.skipUnknown(tag, []);
+      default: reader.skipUnknown(tag, 0);
     }
   }
   return {  };
@@ -1112,7 +1098,7 @@ export function readHashKVRequest(reader: pb.Reader): HashKVRequest {
         $revision = reader.clamped();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { revision: $revision };
@@ -1168,7 +1154,7 @@ export interface SnapshotRequest {
 export function readSnapshotRequest(reader: pb.Reader): SnapshotRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      default: reader.skipUnknown(tag, []);
+      default: reader.skipUnknown(tag, 0);
     }
   }
   return {  };
@@ -1210,24 +1196,18 @@ export function readWatchRequest(reader: pb.Reader): WatchRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $requestUnion = readWatchCreateRequestInOneof(reader, "createRequest");
-        reader.leave(outer);
+        $requestUnion = reader.member(readWatchCreateRequestInOneof, "createRequest");
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $requestUnion = readWatchCancelRequestInOneof(reader, "cancelRequest");
-        reader.leave(outer);
+        $requestUnion = reader.member(readWatchCancelRequestInOneof, "cancelRequest");
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $requestUnion = readWatchProgressRequestInOneof(reader, "progressRequest");
-        reader.leave(outer);
+        $requestUnion = reader.member(readWatchProgressRequestInOneof, "progressRequest");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { requestUnion: $requestUnion };
@@ -1339,7 +1319,7 @@ export function readLeaseGrantRequest(reader: pb.Reader): LeaseGrantRequest {
         $ID = reader.bigint();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { TTL: $TTL, ID: $ID };
@@ -1385,7 +1365,7 @@ export function readLeaseRevokeRequest(reader: pb.Reader): LeaseRevokeRequest {
         $ID = reader.bigint();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { ID: $ID };
@@ -1416,7 +1396,7 @@ export function readLeaseKeepAliveRequest(reader: pb.Reader): LeaseKeepAliveRequ
         $ID = reader.bigint();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { ID: $ID };
@@ -1464,7 +1444,7 @@ export function readLeaseTimeToLiveRequest(reader: pb.Reader): LeaseTimeToLiveRe
         $keys = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { ID: $ID, keys: $keys };
@@ -1508,7 +1488,7 @@ export interface LeaseLeasesRequest {
 export function readLeaseLeasesRequest(reader: pb.Reader): LeaseLeasesRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      default: reader.skipUnknown(tag, []);
+      default: reader.skipUnknown(tag, 0);
     }
   }
   return {  };
@@ -1596,7 +1576,7 @@ export function readMemberAddRequest(reader: pb.Reader): MemberAddRequest {
         $isLearner = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { peerURLs: $peerURLs, isLearner: $isLearner };
@@ -1641,7 +1621,7 @@ export function readMemberRemoveRequest(reader: pb.Reader): MemberRemoveRequest 
         $ID = reader.bigUint64();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { ID: $ID };
@@ -1687,7 +1667,7 @@ export function readMemberUpdateRequest(reader: pb.Reader): MemberUpdateRequest 
         $peerURLs.push(reader.lossyString());
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { ID: $ID, peerURLs: $peerURLs };
@@ -1725,7 +1705,7 @@ export function readMemberListRequest(reader: pb.Reader): MemberListRequest {
         $linearizable = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { linearizable: $linearizable };
@@ -1763,7 +1743,7 @@ export function readMemberPromoteRequest(reader: pb.Reader): MemberPromoteReques
         $ID = reader.bigUint64();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { ID: $ID };
@@ -1794,7 +1774,7 @@ export interface DefragmentRequest {
 export function readDefragmentRequest(reader: pb.Reader): DefragmentRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      default: reader.skipUnknown(tag, []);
+      default: reader.skipUnknown(tag, 0);
     }
   }
   return {  };
@@ -1825,7 +1805,7 @@ export function readMoveLeaderRequest(reader: pb.Reader): MoveLeaderRequest {
         $targetID = reader.bigUint64();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { targetID: $targetID };
@@ -1888,7 +1868,7 @@ export function readAlarmRequest(reader: pb.Reader): AlarmRequest {
         $alarm = readAlarmType(reader);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { action: $action, memberID: $memberID, alarm: $alarm };
@@ -1960,7 +1940,7 @@ export function readDowngradeRequest(reader: pb.Reader): DowngradeRequest {
         $version = reader.lossyString();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { action: $action, version: $version };
@@ -2000,7 +1980,7 @@ export interface StatusRequest {
 export function readStatusRequest(reader: pb.Reader): StatusRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      default: reader.skipUnknown(tag, []);
+      default: reader.skipUnknown(tag, 0);
     }
   }
   return {  };
@@ -2102,7 +2082,7 @@ export interface AuthEnableRequest {
 export function readAuthEnableRequest(reader: pb.Reader): AuthEnableRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      default: reader.skipUnknown(tag, []);
+      default: reader.skipUnknown(tag, 0);
     }
   }
   return {  };
@@ -2114,7 +2094,7 @@ export interface AuthDisableRequest {
 export function readAuthDisableRequest(reader: pb.Reader): AuthDisableRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      default: reader.skipUnknown(tag, []);
+      default: reader.skipUnknown(tag, 0);
     }
   }
   return {  };
@@ -2126,7 +2106,7 @@ export interface AuthStatusRequest {
 export function readAuthStatusRequest(reader: pb.Reader): AuthStatusRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      default: reader.skipUnknown(tag, []);
+      default: reader.skipUnknown(tag, 0);
     }
   }
   return {  };
@@ -2152,7 +2132,7 @@ export function readAuthenticateRequest(reader: pb.Reader): AuthenticateRequest 
         $password = reader.lossyString();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { name: $name, password: $password };
@@ -2185,16 +2165,14 @@ export function readAuthUserAddRequest(reader: pb.Reader): AuthUserAddRequest {
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $options = readUserAddOptions(reader);
-        reader.leave(outer);
+        $options = reader.message(readUserAddOptions);
         break;
       }
       case 34: {
         $hashedPassword = reader.lossyString();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { name: $name, password: $password, options: $options, hashedPassword: $hashedPassword };
@@ -2213,7 +2191,7 @@ export function readAuthUserGetRequest(reader: pb.Reader): AuthUserGetRequest {
         $name = reader.lossyString();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { name: $name };
@@ -2232,7 +2210,7 @@ export function readAuthUserDeleteRequest(reader: pb.Reader): AuthUserDeleteRequ
         $name = reader.lossyString();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { name: $name };
@@ -2265,7 +2243,7 @@ export function readAuthUserChangePasswordRequest(reader: pb.Reader): AuthUserCh
         $hashedPassword = reader.lossyString();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { name: $name, password: $password, hashedPassword: $hashedPassword };
@@ -2291,7 +2269,7 @@ export function readAuthUserGrantRoleRequest(reader: pb.Reader): AuthUserGrantRo
         $role = reader.lossyString();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { user: $user, role: $role };
@@ -2317,7 +2295,7 @@ export function readAuthUserRevokeRoleRequest(reader: pb.Reader): AuthUserRevoke
         $role = reader.lossyString();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { name: $name, role: $role };
@@ -2336,7 +2314,7 @@ export function readAuthRoleAddRequest(reader: pb.Reader): AuthRoleAddRequest {
         $name = reader.lossyString();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { name: $name };
@@ -2355,7 +2333,7 @@ export function readAuthRoleGetRequest(reader: pb.Reader): AuthRoleGetRequest {
         $role = reader.lossyString();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { role: $role };
@@ -2367,7 +2345,7 @@ export interface AuthUserListRequest {
 export function readAuthUserListRequest(reader: pb.Reader): AuthUserListRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      default: reader.skipUnknown(tag, []);
+      default: reader.skipUnknown(tag, 0);
     }
   }
   return {  };
@@ -2379,7 +2357,7 @@ export interface AuthRoleListRequest {
 export function readAuthRoleListRequest(reader: pb.Reader): AuthRoleListRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      default: reader.skipUnknown(tag, []);
+      default: reader.skipUnknown(tag, 0);
     }
   }
   return {  };
@@ -2398,7 +2376,7 @@ export function readAuthRoleDeleteRequest(reader: pb.Reader): AuthRoleDeleteRequ
         $role = reader.lossyString();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { role: $role };
@@ -2421,12 +2399,10 @@ export function readAuthRoleGrantPermissionRequest(reader: pb.Reader): AuthRoleG
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $perm = readPermission(reader);
-        reader.leave(outer);
+        $perm = reader.message(readPermission);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { name: $name, perm: $perm };
@@ -2459,7 +2435,7 @@ export function readAuthRoleRevokePermissionRequest(reader: pb.Reader): AuthRole
         $rangeEnd = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { role: $role, key: $key, rangeEnd: $rangeEnd };
@@ -2792,7 +2768,7 @@ export function readUserAddOptions(reader: pb.Reader): UserAddOptions {
         $noPassword = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { noPassword: $noPassword };
@@ -2838,7 +2814,7 @@ export function readPermission(reader: pb.Reader): Permission {
         $rangeEnd = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { permType: $permType, key: $key, rangeEnd: $rangeEnd };
@@ -2930,7 +2906,7 @@ export function readLockRequest(reader: pb.Reader): LockRequest {
         $lease = reader.bigint();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { name: $name, lease: $lease };
@@ -2969,7 +2945,7 @@ export function readUnlockRequest(reader: pb.Reader): UnlockRequest {
         $key = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { key: $key };
@@ -3072,7 +3048,7 @@ export function readCampaignRequest(reader: pb.Reader): CampaignRequest {
         $value = reader.bytes();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { name: $name, lease: $lease, value: $value };
@@ -3131,7 +3107,7 @@ export function readLeaderKey(reader: pb.Reader): LeaderKey {
         $lease = reader.bigint();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { name: $name, key: $key, rev: $rev, lease: $lease };
@@ -3165,7 +3141,7 @@ export function readLeaderRequest(reader: pb.Reader): LeaderRequest {
         $name = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { name: $name };
@@ -3200,12 +3176,10 @@ export function readResignRequest(reader: pb.Reader): ResignRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $leader = readLeaderKey(reader);
-        reader.leave(outer);
+        $leader = reader.message(readLeaderKey);
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { leader: $leader };
@@ -3236,16 +3210,14 @@ export function readProclaimRequest(reader: pb.Reader): ProclaimRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $leader = readLeaderKey(reader);
-        reader.leave(outer);
+        $leader = reader.message(readLeaderKey);
         break;
       }
       case 18: {
         $value = reader.bytes();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { leader: $leader, value: $value };
@@ -3331,7 +3303,7 @@ function readRangeRequestInOneof<Tag extends string>(reader: pb.Reader, type: Ta
         $maxCreateRevision = reader.clamped();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13]);
+      default: reader.skipUnknown(tag, 13);
     }
   }
   return { type, key: $key, rangeEnd: $rangeEnd, limit: $limit, revision: $revision, sortOrder: $sortOrder, sortTarget: $sortTarget, serializable: $serializable, keysOnly: $keysOnly, countOnly: $countOnly, minModRevision: $minModRevision, maxModRevision: $maxModRevision, minCreateRevision: $minCreateRevision, maxCreateRevision: $maxCreateRevision };
@@ -3370,7 +3342,7 @@ function readPutRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag)
         $ignoreLease = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   return { type, key: $key, value: $value, lease: $lease, prevKv: $prevKv, ignoreValue: $ignoreValue, ignoreLease: $ignoreLease };
@@ -3394,7 +3366,7 @@ function readDeleteRangeRequestInOneof<Tag extends string>(reader: pb.Reader, ty
         $prevKv = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { type, key: $key, rangeEnd: $rangeEnd, prevKv: $prevKv };
@@ -3407,27 +3379,21 @@ function readTxnRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag)
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
         reader.countElement($compare);
-        $compare.push(readCompare(reader));
-        reader.leave(outer);
+        $compare.push(reader.message(readCompare));
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($success);
-        $success.push(readRequestOp(reader));
-        reader.leave(outer);
+        $success.push(reader.message(readRequestOp));
         break;
       }
       case 26: {
-        const outer = reader.enter();
         reader.countElement($failure);
-        $failure.push(readRequestOp(reader));
-        reader.leave(outer);
+        $failure.push(reader.message(readRequestOp));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { type, compare: $compare, success: $success, failure: $failure };
@@ -3486,7 +3452,7 @@ function readWatchCreateRequestInOneof<Tag extends string>(reader: pb.Reader, ty
         $fragment = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
+      default: reader.skipUnknown(tag, 8);
     }
   }
   return { type, key: $key, rangeEnd: $rangeEnd, startRevision: $startRevision, progressNotify: $progressNotify, filters: $filters, prevKv: $prevKv, watchId: $watchId, fragment: $fragment };
@@ -3500,7 +3466,7 @@ function readWatchCancelRequestInOneof<Tag extends string>(reader: pb.Reader, ty
         $watchId = reader.wide();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, watchId: $watchId };
@@ -3509,7 +3475,7 @@ function readWatchCancelRequestInOneof<Tag extends string>(reader: pb.Reader, ty
 function readWatchProgressRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      default: reader.skipUnknown(tag, []);
+      default: reader.skipUnknown(tag, 0);
     }
   }
   return { type,  };

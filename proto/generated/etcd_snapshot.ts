@@ -55,7 +55,7 @@ export function readKeyValue(reader: pb.Reader): KeyValue {
         $lease = reader.bigint();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   return { key: $key, createRevision: $createRevision, modRevision: $modRevision, version: $version, value: $value, lease: $lease };
@@ -92,7 +92,7 @@ export function readLease(reader: pb.Reader): Lease {
         $remainingSeconds = reader.int64("remainingSeconds");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { lease: $lease, ttlSeconds: $ttlSeconds, remainingSeconds: $remainingSeconds };
@@ -124,9 +124,7 @@ export function readUser(reader: pb.Reader): User {
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $options = readUserOptions(reader);
-        reader.leave(outer);
+        $options = reader.message(readUserOptions);
         break;
       }
       default: reader.skipUnknown(tag, [2, 3, 4]);
@@ -149,7 +147,7 @@ export function readUserOptions(reader: pb.Reader): UserOptions {
         $noPassword = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { noPassword: $noPassword };
@@ -166,10 +164,8 @@ export function readRole(reader: pb.Reader): Role {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 18: {
-        const outer = reader.enter();
         reader.countElement($permissions);
-        $permissions.push(readPermission(reader));
-        reader.leave(outer);
+        $permissions.push(reader.message(readPermission));
         break;
       }
       default: reader.skipUnknown(tag, [2]);
@@ -206,7 +202,7 @@ export function readPermission(reader: pb.Reader): Permission {
         $rangeEnd = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { access: $access, key: $key, rangeEnd: $rangeEnd };

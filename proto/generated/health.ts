@@ -46,7 +46,7 @@ export function readHealthCheckRequest(reader: pb.Reader): HealthCheckRequest {
         $service = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { service: $service };

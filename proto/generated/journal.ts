@@ -18,13 +18,11 @@ export function readJournalRecords(reader: pb.Reader): JournalRecords {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
         reader.countElement($records);
-        $records.push(readJournalRecord(reader));
-        reader.leave(outer);
+        $records.push(reader.message(readJournalRecord));
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { records: $records };
@@ -51,30 +49,22 @@ export function readJournalRecord(reader: pb.Reader): JournalRecord {
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $change = readStateInJournalRecord(reader, "state");
-        reader.leave(outer);
+        $change = reader.member(readStateInJournalRecord, "state");
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $change = readTruncateInJournalRecord(reader, "truncate");
-        reader.leave(outer);
+        $change = reader.member(readTruncateInJournalRecord, "truncate");
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $change = readAppendEntryInJournalRecord(reader, "entry");
-        reader.leave(outer);
+        $change = reader.member(readAppendEntryInJournalRecord, "entry");
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $change = readSegmentUseInJournalRecord(reader, "lastUse");
-        reader.leave(outer);
+        $change = reader.member(readSegmentUseInJournalRecord, "lastUse");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   if ($change === null) throw reader.malformed("JournalRecord is empty, or has an unknown change");
@@ -197,7 +187,7 @@ function readStateInJournalRecord<Tag extends string>(reader: pb.Reader, type: T
         $commit = reader.uint64("commit");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { type, group: "", term: $term, vote: $vote, commit: $commit };
@@ -211,7 +201,7 @@ function readTruncateInJournalRecord<Tag extends string>(reader: pb.Reader, type
         $index = reader.uint64("index");
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, group: "", index: $index };
@@ -222,12 +212,10 @@ function readAppendEntryInJournalRecord<Tag extends string>(reader: pb.Reader, t
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $entry = imported.readEntry(reader);
-        reader.leave(outer);
+        $entry = reader.message(imported.readEntry);
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   $entry ??= reader.absent(imported.readEntry);
@@ -247,7 +235,7 @@ function readSegmentUseInJournalRecord<Tag extends string>(reader: pb.Reader, ty
         $index = reader.uint64("index");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, group: "", frame: $frame, index: $index };

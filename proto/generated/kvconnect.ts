@@ -58,13 +58,11 @@ export function readSnapshotRead(reader: pb.Reader): SnapshotRead {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
         reader.countElement($ranges);
-        $ranges.push(readReadRange(reader));
-        reader.leave(outer);
+        $ranges.push(reader.message(readReadRange));
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { ranges: $ranges };
@@ -113,7 +111,7 @@ export function readReadRange(reader: pb.Reader): ReadRange {
         $reverse = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { start: $start, end: $end, limit: $limit, reverse: $reverse };
@@ -221,27 +219,21 @@ export function readAtomicWrite(reader: pb.Reader): AtomicWrite {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
         reader.countElement($checks);
-        $checks.push(readCheck(reader));
-        reader.leave(outer);
+        $checks.push(reader.message(readCheck));
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($mutations);
-        $mutations.push(readMutation(reader));
-        reader.leave(outer);
+        $mutations.push(reader.message(readMutation));
         break;
       }
       case 26: {
-        const outer = reader.enter();
         reader.countElement($enqueues);
-        $enqueues.push(readEnqueue(reader));
-        reader.leave(outer);
+        $enqueues.push(reader.message(readEnqueue));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { checks: $checks, mutations: $mutations, enqueues: $enqueues };
@@ -286,7 +278,7 @@ export function readCheck(reader: pb.Reader): Check {
         $versionstamp = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { key: $key, versionstamp: $versionstamp };
@@ -334,9 +326,7 @@ export function readMutation(reader: pb.Reader): Mutation {
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $value = readValue(reader);
-        reader.leave(outer);
+        $value = reader.message(readValue);
         break;
       }
       case 24: {
@@ -359,7 +349,7 @@ export function readMutation(reader: pb.Reader): Mutation {
         $sumClamp = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      default: reader.skipUnknown(tag, 7);
     }
   }
   return { key: $key, value: $value, mutationType: $mutationType, expireAtMs: $expireAtMs, sumMin: $sumMin, sumMax: $sumMax, sumClamp: $sumClamp };
@@ -438,7 +428,7 @@ export function readValue(reader: pb.Reader): Value {
         $encoding = readEncoding(reader);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { data: $data, encoding: $encoding };
@@ -525,7 +515,7 @@ export function readEnqueue(reader: pb.Reader): Enqueue {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { payload: $payload, deadlineMs: $deadlineMs, keysIfUndelivered: $keysIfUndelivered, backoffSchedule: $backoffSchedule };
@@ -561,13 +551,11 @@ export function readWatch(reader: pb.Reader): Watch {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
         reader.countElement($keys);
-        $keys.push(readWatchKey(reader));
-        reader.leave(outer);
+        $keys.push(reader.message(readWatchKey));
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { keys: $keys };
@@ -587,7 +575,7 @@ export function readWatchKey(reader: pb.Reader): WatchKey {
         $key = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { key: $key };

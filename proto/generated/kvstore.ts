@@ -703,7 +703,7 @@ export function readHeader(reader: pb.Reader): Header {
         $leader = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { revision: $revision, nodeId: $nodeId, leader: $leader };
@@ -804,9 +804,7 @@ export function readWriteId(reader: pb.Reader): WriteId {
         break;
       }
       case 50: {
-        const outer = reader.enter();
-        $alsoAfter = readSequences(reader);
-        reader.leave(outer);
+        $alsoAfter = reader.message(readSequences);
         break;
       }
       case 56: {
@@ -875,7 +873,7 @@ export function readSequences(reader: pb.Reader): Sequences {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { all: $all };
@@ -917,10 +915,8 @@ export function readBackupRequest(reader: pb.Reader): BackupRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
         reader.countElement($cursors);
-        $cursors.push(readBackupCursor(reader));
-        reader.leave(outer);
+        $cursors.push(reader.message(readBackupCursor));
         break;
       }
       case 18: {
@@ -935,7 +931,7 @@ export function readBackupRequest(reader: pb.Reader): BackupRequest {
         $group = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { cursors: $cursors, clusterId: $clusterId, round: $round, group: $group };
@@ -996,7 +992,7 @@ export function readBackupCursor(reader: pb.Reader): BackupCursor {
         $revision = reader.revision("revision");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { group: $group, appliedIndex: $appliedIndex, position: $position, revision: $revision };
@@ -1030,7 +1026,7 @@ export function readBackupResponse(reader: pb.Reader): BackupResponse {
         $data = reader.bytes();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { data: $data };
@@ -1098,7 +1094,7 @@ export function readEntry(reader: pb.Reader): Entry {
         $expiresAtMs = reader.int64("expiresAtMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      default: reader.skipUnknown(tag, 7);
     }
   }
   return { key: $key, value: $value, createRevision: $createRevision, modRevision: $modRevision, version: $version, lease: deadline.joinExpiry($lease, $expiresAtMs) };
@@ -1150,7 +1146,7 @@ export function readRange(reader: pb.Reader): Range {
         $end = reader.upperBound();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { start: $start, end: $end };
@@ -1220,9 +1216,7 @@ export function readPutRequest(reader: pb.Reader): PutRequest {
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $writeId = readWriteId(reader);
-        reader.leave(outer);
+        $writeId = reader.message(readWriteId);
         break;
       }
       case 48: {
@@ -1238,13 +1232,11 @@ export function readPutRequest(reader: pb.Reader): PutRequest {
         break;
       }
       case 74: {
-        const outer = reader.enter();
         reader.countElement($requiredIndexes ??= []);
-        $requiredIndexes.push(readIndex(reader));
-        reader.leave(outer);
+        $requiredIndexes.push(reader.message(readIndex));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
+      default: reader.skipUnknown(tag, 9);
     }
   }
   return { key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs, returnCreateRevision: $returnCreateRevision, requiredIndexes: $requiredIndexes };
@@ -1347,7 +1339,7 @@ export function readGetRequest(reader: pb.Reader): GetRequest {
         $allowStale = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { key: $key, revision: $revision, allowStale: $allowStale };
@@ -1406,10 +1398,8 @@ export function readDeleteRequest(reader: pb.Reader): DeleteRequest {
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $range = readRange(reader);
+        $range = reader.message(readRange);
         $key = undefined;
-        reader.leave(outer);
         break;
       }
       case 24: {
@@ -1417,12 +1407,10 @@ export function readDeleteRequest(reader: pb.Reader): DeleteRequest {
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $writeId = readWriteId(reader);
-        reader.leave(outer);
+        $writeId = reader.message(readWriteId);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId };
@@ -1505,9 +1493,7 @@ export function readListRequest(reader: pb.Reader): ListRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
+        $range = reader.message(readRange);
         break;
       }
       case 16: {
@@ -1534,7 +1520,7 @@ export function readListRequest(reader: pb.Reader): ListRequest {
         $hiddenUntilMs = reader.int64("hiddenUntilMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      default: reader.skipUnknown(tag, 7);
     }
   }
   $range ??= reader.absent(readRange);
@@ -1619,9 +1605,7 @@ export function readCountRequest(reader: pb.Reader): CountRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
+        $range = reader.message(readRange);
         break;
       }
       case 16: {
@@ -1632,7 +1616,7 @@ export function readCountRequest(reader: pb.Reader): CountRequest {
         $allowStale = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   $range ??= reader.absent(readRange);
@@ -1789,8 +1773,7 @@ export function readCompare(reader: pb.Reader): Compare {
         break;
       }
       case 82: {
-        const outer = reader.enter();
-        $queried = readQueriedRange(reader);
+        $queried = reader.message(readQueriedRange);
         $version = undefined;
         $createRevision = undefined;
         $modRevision = undefined;
@@ -1798,14 +1781,13 @@ export function readCompare(reader: pb.Reader): Compare {
         $lease = undefined;
         $expiresAtMs = undefined;
         $count = undefined;
-        reader.leave(outer);
         break;
       }
       case 66: {
         $end = reader.upperBound();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 11, 9, 10, 8]);
+      default: reader.skipUnknown(tag, 11);
     }
   }
   return { key: $key, relation: $relation, version: $version, createRevision: $createRevision, modRevision: $modRevision, value: $value, lease: $lease, end: $end, count: $count, queried: $queried, expiresAtMs: $expiresAtMs };
@@ -2187,102 +2169,70 @@ export function readOperation(reader: pb.Reader): Operation {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $operation = readPutRequestInOneof(reader, "put");
-        reader.leave(outer);
+        $operation = reader.member(readPutRequestInOneof, "put");
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $operation = readGetRequestInOneof(reader, "get");
-        reader.leave(outer);
+        $operation = reader.member(readGetRequestInOneof, "get");
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $operation = readDeleteRequestInOneof(reader, "delete");
-        reader.leave(outer);
+        $operation = reader.member(readDeleteRequestInOneof, "delete");
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $operation = readListRequestInOneof(reader, "list");
-        reader.leave(outer);
+        $operation = reader.member(readListRequestInOneof, "list");
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $operation = readModifyRequestInOneof(reader, "modify");
-        reader.leave(outer);
+        $operation = reader.member(readModifyRequestInOneof, "modify");
         break;
       }
       case 50: {
-        const outer = reader.enter();
-        $operation = readRangeRequestInOneof(reader, "range");
-        reader.leave(outer);
+        $operation = reader.member(readRangeRequestInOneof, "range");
         break;
       }
       case 58: {
-        const outer = reader.enter();
-        $operation = readTransactRequestInOneof(reader, "transact");
-        reader.leave(outer);
+        $operation = reader.member(readTransactRequestInOneof, "transact");
         break;
       }
       case 66: {
-        const outer = reader.enter();
-        $operation = readRenameRequestInOneof(reader, "rename");
-        reader.leave(outer);
+        $operation = reader.member(readRenameRequestInOneof, "rename");
         break;
       }
       case 74: {
-        const outer = reader.enter();
-        $operation = readEnqueueRequestInOneof(reader, "enqueue");
-        reader.leave(outer);
+        $operation = reader.member(readEnqueueRequestInOneof, "enqueue");
         break;
       }
       case 82: {
-        const outer = reader.enter();
-        $operation = readFinishRequestInOneof(reader, "finish");
-        reader.leave(outer);
+        $operation = reader.member(readFinishRequestInOneof, "finish");
         break;
       }
       case 90: {
-        const outer = reader.enter();
-        $operation = readChangeMessagesRequestInOneof(reader, "changeMessages");
-        reader.leave(outer);
+        $operation = reader.member(readChangeMessagesRequestInOneof, "changeMessages");
         break;
       }
       case 98: {
-        const outer = reader.enter();
-        $operation = readStopListeningRequestInOneof(reader, "stopListening");
-        reader.leave(outer);
+        $operation = reader.member(readStopListeningRequestInOneof, "stopListening");
         break;
       }
       case 106: {
-        const outer = reader.enter();
-        $operation = readScheduleRequestInOneof(reader, "schedule");
-        reader.leave(outer);
+        $operation = reader.member(readScheduleRequestInOneof, "schedule");
         break;
       }
       case 114: {
-        const outer = reader.enter();
-        $operation = readQueryRequestInOneof(reader, "query");
-        reader.leave(outer);
+        $operation = reader.member(readQueryRequestInOneof, "query");
         break;
       }
       case 122: {
-        const outer = reader.enter();
-        $operation = readReportRequestInOneof(reader, "report");
-        reader.leave(outer);
+        $operation = reader.member(readReportRequestInOneof, "report");
         break;
       }
       case 130: {
-        const outer = reader.enter();
-        $operation = readConfigureQueueRequestInOneof(reader, "configureQueue");
-        reader.leave(outer);
+        $operation = reader.member(readConfigureQueueRequestInOneof, "configureQueue");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16]);
+      default: reader.skipUnknown(tag, 16);
     }
   }
   if ($operation === null) throw reader.malformed("Operation is empty, or has an unknown operation");
@@ -2397,102 +2347,70 @@ export function readOperationResult(reader: pb.Reader): OperationResult {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $result = readPutResponseInOneof(reader, "put");
-        reader.leave(outer);
+        $result = reader.member(readPutResponseInOneof, "put");
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $result = readGetResponseInOneof(reader, "get");
-        reader.leave(outer);
+        $result = reader.member(readGetResponseInOneof, "get");
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $result = readDeleteResponseInOneof(reader, "delete");
-        reader.leave(outer);
+        $result = reader.member(readDeleteResponseInOneof, "delete");
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $result = readListResponseInOneof(reader, "list");
-        reader.leave(outer);
+        $result = reader.member(readListResponseInOneof, "list");
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $result = readModifyResponseInOneof(reader, "modify");
-        reader.leave(outer);
+        $result = reader.member(readModifyResponseInOneof, "modify");
         break;
       }
       case 50: {
-        const outer = reader.enter();
-        $result = readRangeResponseInOneof(reader, "range");
-        reader.leave(outer);
+        $result = reader.member(readRangeResponseInOneof, "range");
         break;
       }
       case 58: {
-        const outer = reader.enter();
-        $result = readTransactResponseInOneof(reader, "transact");
-        reader.leave(outer);
+        $result = reader.member(readTransactResponseInOneof, "transact");
         break;
       }
       case 66: {
-        const outer = reader.enter();
-        $result = readRenameResponseInOneof(reader, "rename");
-        reader.leave(outer);
+        $result = reader.member(readRenameResponseInOneof, "rename");
         break;
       }
       case 74: {
-        const outer = reader.enter();
-        $result = readEnqueueResponseInOneof(reader, "enqueue");
-        reader.leave(outer);
+        $result = reader.member(readEnqueueResponseInOneof, "enqueue");
         break;
       }
       case 82: {
-        const outer = reader.enter();
-        $result = readQueueChangeResponseInOneof(reader, "finish");
-        reader.leave(outer);
+        $result = reader.member(readQueueChangeResponseInOneof, "finish");
         break;
       }
       case 90: {
-        const outer = reader.enter();
-        $result = readQueueChangeResponseInOneof(reader, "changeMessages");
-        reader.leave(outer);
+        $result = reader.member(readQueueChangeResponseInOneof, "changeMessages");
         break;
       }
       case 98: {
-        const outer = reader.enter();
-        $result = readQueueChangeResponseInOneof(reader, "stopListening");
-        reader.leave(outer);
+        $result = reader.member(readQueueChangeResponseInOneof, "stopListening");
         break;
       }
       case 106: {
-        const outer = reader.enter();
-        $result = readQueueChangeResponseInOneof(reader, "schedule");
-        reader.leave(outer);
+        $result = reader.member(readQueueChangeResponseInOneof, "schedule");
         break;
       }
       case 114: {
-        const outer = reader.enter();
-        $result = readQueryResponseInOneof(reader, "query");
-        reader.leave(outer);
+        $result = reader.member(readQueryResponseInOneof, "query");
         break;
       }
       case 122: {
-        const outer = reader.enter();
-        $result = readQueueChangeResponseInOneof(reader, "report");
-        reader.leave(outer);
+        $result = reader.member(readQueueChangeResponseInOneof, "report");
         break;
       }
       case 130: {
-        const outer = reader.enter();
-        $result = readQueueChangeResponseInOneof(reader, "configureQueue");
-        reader.leave(outer);
+        $result = reader.member(readQueueChangeResponseInOneof, "configureQueue");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16]);
+      default: reader.skipUnknown(tag, 16);
     }
   }
   if ($result === null) throw reader.malformed("OperationResult is empty, or has an unknown result");
@@ -2625,37 +2543,29 @@ export function readTransactRequest(reader: pb.Reader): TransactRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
         reader.countElement($compares);
-        $compares.push(readCompare(reader));
-        reader.leave(outer);
+        $compares.push(reader.message(readCompare));
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($then);
-        $then.push(readOperation(reader));
-        reader.leave(outer);
+        $then.push(reader.message(readOperation));
         break;
       }
       case 26: {
-        const outer = reader.enter();
         reader.countElement($else);
-        $else.push(readOperation(reader));
-        reader.leave(outer);
+        $else.push(reader.message(readOperation));
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $writeId = readWriteId(reader);
-        reader.leave(outer);
+        $writeId = reader.message(readWriteId);
         break;
       }
       case 40: {
         $isSnapshot = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { compares: $compares, then: $then, else: $else, writeId: $writeId, isSnapshot: $isSnapshot };
@@ -2723,24 +2633,18 @@ export function readWatchRequest(reader: pb.Reader): WatchRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $request = readCreateWatchInOneof(reader, "create");
-        reader.leave(outer);
+        $request = reader.member(readCreateWatchInOneof, "create");
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $request = readCancelWatchInOneof(reader, "cancel");
-        reader.leave(outer);
+        $request = reader.member(readCancelWatchInOneof, "cancel");
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $request = readConfirmWatchInOneof(reader, "confirm");
-        reader.leave(outer);
+        $request = reader.member(readConfirmWatchInOneof, "confirm");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   if ($request === null) throw reader.malformed("WatchRequest is empty, or has an unknown request");
@@ -2794,10 +2698,8 @@ export function readCreateWatch(reader: pb.Reader): CreateWatch {
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $range = readRange(reader);
+        $range = reader.message(readRange);
         $key = undefined;
-        reader.leave(outer);
         break;
       }
       case 32: {
@@ -2828,7 +2730,7 @@ export function readCreateWatch(reader: pb.Reader): CreateWatch {
         $keysOnly = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
+      default: reader.skipUnknown(tag, 10);
     }
   }
   return { watchId: $watchId, key: $key, range: $range, fromRevision: $fromRevision, withPrevious: $withPrevious, noPuts: $noPuts, noDeletes: $noDeletes, skipEvents: $skipEvents, andConfirm: $andConfirm, keysOnly: $keysOnly };
@@ -3044,9 +2946,7 @@ export function readError(reader: pb.Reader): Error {
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $violation = readIndexViolation(reader);
-        reader.leave(outer);
+        $violation = reader.message(readIndexViolation);
         break;
       }
       case 32: {
@@ -3057,7 +2957,7 @@ export function readError(reader: pb.Reader): Error {
         $advice = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { code: $code, message: $message, violation: $violation, isStored: $isStored, advice: $advice };
@@ -3125,10 +3025,8 @@ export function readPipelineRequest(reader: pb.Reader): PipelineRequest {
         break;
       }
       case 26: {
-        const outer = reader.enter();
         reader.countElement($operations);
-        $operations.push(readPipelineOperation(reader));
-        reader.leave(outer);
+        $operations.push(reader.message(readPipelineOperation));
         break;
       }
       case 32: {
@@ -3194,45 +3092,31 @@ export function readPipelineOperation(reader: pb.Reader): PipelineOperation {
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $operation = readPutRequestInOneof(reader, "put");
-        reader.leave(outer);
+        $operation = reader.member(readPutRequestInOneof, "put");
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $operation = readGetRequestInOneof(reader, "get");
-        reader.leave(outer);
+        $operation = reader.member(readGetRequestInOneof, "get");
         break;
       }
       case 50: {
-        const outer = reader.enter();
-        $operation = readDeleteRequestInOneof(reader, "delete");
-        reader.leave(outer);
+        $operation = reader.member(readDeleteRequestInOneof, "delete");
         break;
       }
       case 58: {
-        const outer = reader.enter();
-        $operation = readTransactRequestInOneof(reader, "transact");
-        reader.leave(outer);
+        $operation = reader.member(readTransactRequestInOneof, "transact");
         break;
       }
       case 74: {
-        const outer = reader.enter();
-        $operation = readAtomicWriteRequestInOneof(reader, "atomicWrite");
-        reader.leave(outer);
+        $operation = reader.member(readAtomicWriteRequestInOneof, "atomicWrite");
         break;
       }
       case 82: {
-        const outer = reader.enter();
-        $operation = readQueryRequestInOneof(reader, "query");
-        reader.leave(outer);
+        $operation = reader.member(readQueryRequestInOneof, "query");
         break;
       }
       case 90: {
-        const outer = reader.enter();
-        $operation = readEnqueueRequestInOneof(reader, "enqueue");
-        reader.leave(outer);
+        $operation = reader.member(readEnqueueRequestInOneof, "enqueue");
         break;
       }
       case 64: {
@@ -3240,9 +3124,7 @@ export function readPipelineOperation(reader: pb.Reader): PipelineOperation {
         break;
       }
       case 122: {
-        const outer = reader.enter();
-        $alsoAfter = readSequences(reader);
-        reader.leave(outer);
+        $alsoAfter = reader.message(readSequences);
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 9, 10, 11, 8, 15]);
@@ -3284,7 +3166,7 @@ export function readAtomicCheck(reader: pb.Reader): AtomicCheck {
         $versionstamp = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { key: $key, versionstamp: $versionstamp };
@@ -3344,7 +3226,7 @@ export function readAtomicMutation(reader: pb.Reader): AtomicMutation {
         $ttlMs = reader.int64("ttlMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { key: $key, kind: $kind, value: $value, encoding: $encoding, ttlMs: $ttlMs };
@@ -3529,7 +3411,7 @@ export function readGrantRequest(reader: pb.Reader): GrantRequest {
         $key = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { ttlMs: $ttlMs, lease: $lease, key: $key };
@@ -3579,7 +3461,7 @@ export function readRevokeRequest(reader: pb.Reader): RevokeRequest {
         $lease = reader.bigint();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { lease: $lease };
@@ -3614,7 +3496,7 @@ export function readKeepAliveRequest(reader: pb.Reader): KeepAliveRequest {
         $lease = reader.bigint();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { lease: $lease };
@@ -3680,7 +3562,7 @@ export function readTimeToLiveRequest(reader: pb.Reader): TimeToLiveRequest {
         $key = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { lease: $lease, withKeys: $withKeys, key: $key };
@@ -3730,7 +3612,7 @@ export interface ListLeasesRequest {
 export function readListLeasesRequest(reader: pb.Reader): ListLeasesRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      default: reader.skipUnknown(tag, []);
+      default: reader.skipUnknown(tag, 0);
     }
   }
   return {  };
@@ -3807,7 +3689,7 @@ export function readCompactRequest(reader: pb.Reader): CompactRequest {
         $raiseIfUnused = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { revision: $revision, raise: $raise, isAutomatic: $isAutomatic, raiseIfUnused: $raiseIfUnused };
@@ -3853,7 +3735,7 @@ export function readRestoreRequest(reader: pb.Reader): RestoreRequest {
         $step = reader.bytes();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { step: $step };
@@ -3903,7 +3785,7 @@ export function readScanTenantsRequest(reader: pb.Reader): ScanTenantsRequest {
         $limit = reader.int64("limit");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { prefix: $prefix, start: $start, limit: $limit };
@@ -3970,7 +3852,7 @@ export function readBrowseRequest(reader: pb.Reader): BrowseRequest {
         $allowStale = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { prefix: $prefix, start: $start, search: $search, allowStale: $allowStale };
@@ -4096,7 +3978,7 @@ export function readLockRequest(reader: pb.Reader): LockRequest {
         $revision = reader.revision("revision");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   return { name: $name, lease: $lease, holder: $holder, value: $value, ifFree: $ifFree, revision: $revision };
@@ -4152,12 +4034,10 @@ export function readEraseTenantRequest(reader: pb.Reader): EraseTenantRequest {
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $writeId = readWriteId(reader);
-        reader.leave(outer);
+        $writeId = reader.message(readWriteId);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { tenant: $tenant, writeId: $writeId };
@@ -4209,7 +4089,7 @@ export function readListLocksRequest(reader: pb.Reader): ListLocksRequest {
         $prefix = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { prefix: $prefix };
@@ -4345,13 +4225,11 @@ export function readIndex(reader: pb.Reader): Index {
         break;
       }
       case 50: {
-        const outer = reader.enter();
         reader.countElement($where ??= []);
-        $where.push(readIndexCondition(reader));
-        reader.leave(outer);
+        $where.push(reader.message(readIndexCondition));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   return { prefix: $prefix, name: $name, fields: $fields, unique: $unique, ignoreCase: $ignoreCase, where: $where };
@@ -4405,7 +4283,7 @@ export function readIndexCondition(reader: pb.Reader): IndexCondition {
         $equals = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { field: $field, equals: $equals };
@@ -4450,9 +4328,7 @@ export function readIndexInfo(reader: pb.Reader): IndexInfo {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $index = readIndex(reader);
-        reader.leave(outer);
+        $index = reader.message(readIndex);
         break;
       }
       case 16: {
@@ -4468,16 +4344,14 @@ export function readIndexInfo(reader: pb.Reader): IndexInfo {
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $error = readError(reader);
-        reader.leave(outer);
+        $error = reader.message(readError);
         break;
       }
       case 48: {
         $isInherited = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   $index ??= reader.absent(readIndex);
@@ -4559,9 +4433,7 @@ export function readIndexRange(reader: pb.Reader): IndexRange {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $index = readIndex(reader);
-        reader.leave(outer);
+        $index = reader.message(readIndex);
         break;
       }
       case 18: {
@@ -4578,16 +4450,14 @@ export function readIndexRange(reader: pb.Reader): IndexRange {
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $anyOf = readIndexAlternatives(reader);
-        reader.leave(outer);
+        $anyOf = reader.message(readIndexAlternatives);
         break;
       }
       case 50: {
         $startsWith = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   $index ??= reader.absent(readIndex);
@@ -4630,13 +4500,11 @@ export function readIndexAlternatives(reader: pb.Reader): IndexAlternatives {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
         reader.countElement($alternatives);
-        $alternatives.push(readIndexAlternative(reader));
-        reader.leave(outer);
+        $alternatives.push(reader.message(readIndexAlternative));
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { alternatives: $alternatives };
@@ -4665,7 +4533,7 @@ export function readIndexAlternative(reader: pb.Reader): IndexAlternative {
         $equals.push(reader.string());
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { equals: $equals };
@@ -4687,13 +4555,11 @@ export function readCreateIndexesRequest(reader: pb.Reader): CreateIndexesReques
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
         reader.countElement($indexes);
-        $indexes.push(readIndex(reader));
-        reader.leave(outer);
+        $indexes.push(reader.message(readIndex));
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { indexes: $indexes };
@@ -4737,12 +4603,10 @@ export function readDropIndexRequest(reader: pb.Reader): DropIndexRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $index = readIndex(reader);
-        reader.leave(outer);
+        $index = reader.message(readIndex);
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   $index ??= reader.absent(readIndex);
@@ -4786,22 +4650,18 @@ export function readDeleteMatchesRequest(reader: pb.Reader): DeleteMatchesReques
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $range = readIndexRange(reader);
-        reader.leave(outer);
+        $range = reader.message(readIndexRange);
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $writeId = readWriteId(reader);
-        reader.leave(outer);
+        $writeId = reader.message(readWriteId);
         break;
       }
       case 24: {
         $all = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   $range ??= reader.absent(readIndexRange);
@@ -4894,9 +4754,7 @@ export function readQueryRequest(reader: pb.Reader): QueryRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $range = readIndexRange(reader);
-        reader.leave(outer);
+        $range = reader.message(readIndexRange);
         break;
       }
       case 16: {
@@ -4927,7 +4785,7 @@ export function readQueryRequest(reader: pb.Reader): QueryRequest {
         $hiddenUntilMs = reader.int64("hiddenUntilMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
+      default: reader.skipUnknown(tag, 8);
     }
   }
   $range ??= reader.absent(readIndexRange);
@@ -5044,9 +4902,7 @@ export function readQueriedRange(reader: pb.Reader): QueriedRange {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $range = readIndexRange(reader);
-        reader.leave(outer);
+        $range = reader.message(readIndexRange);
         break;
       }
       case 16: {
@@ -5069,7 +4925,7 @@ export function readQueriedRange(reader: pb.Reader): QueriedRange {
         $revision = reader.revision("revision");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   $range ??= reader.absent(readIndexRange);
@@ -5133,7 +4989,7 @@ export function readListIndexesRequest(reader: pb.Reader): ListIndexesRequest {
         $allowStale = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { prefix: $prefix, name: $name, cursor: $cursor, allowStale: $allowStale };
@@ -5202,7 +5058,7 @@ export function readIndexCounts(reader: pb.Reader): IndexCounts {
         $entries = reader.int64("entries");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { ready: $ready, building: $building, failed: $failed, entries: $entries };
@@ -5251,7 +5107,7 @@ export function readIndexViolation(reader: pb.Reader): IndexViolation {
         $otherKey = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { index: $index, key: $key, otherKey: $otherKey };
@@ -5365,9 +5221,7 @@ export function readEnqueueRequest(reader: pb.Reader): EnqueueRequest {
         break;
       }
       case 58: {
-        const outer = reader.enter();
-        $backoff = readBackoff(reader);
-        reader.leave(outer);
+        $backoff = reader.message(readBackoff);
         break;
       }
       case 64: {
@@ -5462,7 +5316,7 @@ export function readBackoff(reader: pb.Reader): Backoff {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { pausesMs: $pausesMs };
@@ -5694,24 +5548,18 @@ export function readQueueSettings(reader: pb.Reader): QueueSettings {
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $rateLimit = readRateLimit(reader);
-        reader.leave(outer);
+        $rateLimit = reader.message(readRateLimit);
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $defaults = readMessageDefaults(reader);
-        reader.leave(outer);
+        $defaults = reader.message(readMessageDefaults);
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $keep = readRetention(reader);
-        reader.leave(outer);
+        $keep = reader.message(readRetention);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { isPaused: $isPaused, rateLimit: $rateLimit, defaults: $defaults, keep: $keep };
@@ -5762,7 +5610,7 @@ export function readRateLimit(reader: pb.Reader): RateLimit {
         $perMs = reader.int64("perMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { count: $count, perMs: $perMs };
@@ -5800,9 +5648,7 @@ export function readMessageDefaults(reader: pb.Reader): MessageDefaults {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $backoff = readBackoff(reader);
-        reader.leave(outer);
+        $backoff = reader.message(readBackoff);
         break;
       }
       case 16: {
@@ -5817,7 +5663,7 @@ export function readMessageDefaults(reader: pb.Reader): MessageDefaults {
         $keepIdMs = reader.int64("keepIdMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { backoff: $backoff, priority: $priority, timeoutMs: $timeoutMs, keepIdMs: $keepIdMs };
@@ -5867,7 +5713,7 @@ export function readRetention(reader: pb.Reader): Retention {
         $bytes = reader.int64("bytes");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { ageMs: $ageMs, bytes: $bytes };
@@ -5910,7 +5756,7 @@ export function readFailure(reader: pb.Reader): Failure {
         $stack = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { name: $name, message: $message, stack: $stack };
@@ -6071,9 +5917,7 @@ export function readScheduleRequest(reader: pb.Reader): ScheduleRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $message = readEnqueueRequest(reader);
-        reader.leave(outer);
+        $message = reader.message(readEnqueueRequest);
         break;
       }
       case 18: {
@@ -6096,7 +5940,7 @@ export function readScheduleRequest(reader: pb.Reader): ScheduleRequest {
         $pileUp = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   $message ??= reader.absent(readEnqueueRequest);
@@ -6203,7 +6047,7 @@ export function readListenRequest(reader: pb.Reader): ListenRequest {
         $prefetch = reader.int64("prefetch");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   return { queue: $queue, lease: $lease, ttlMs: $ttlMs, concurrency: $concurrency, holder: $holder, prefetch: $prefetch };
@@ -6414,10 +6258,8 @@ export function readQueueMessage(reader: pb.Reader): QueueMessage {
         break;
       }
       case 82: {
-        const outer = reader.enter();
         reader.countElement($errors);
-        $errors.push(readFailure(reader));
-        reader.leave(outer);
+        $errors.push(reader.message(readFailure));
         break;
       }
       case 88: {
@@ -6452,7 +6294,7 @@ export function readQueueMessage(reader: pb.Reader): QueueMessage {
         $crashes = reader.int64("crashes");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18]);
+      default: reader.skipUnknown(tag, 18);
     }
   }
   return { id: $id, value: $value, valueBytes: $valueBytes, state: $state, attempt: $attempt, enqueuedAtMs: $enqueuedAtMs, dueAtMs: $dueAtMs, priority: $priority, orderingKey: $orderingKey, errors: $errors, delivery: $delivery, holder: $holder, progress: $progress, result: $result, traceParent: $traceParent, timeoutMs: $timeoutMs, deliveredAtMs: $deliveredAtMs, crashes: $crashes };
@@ -6570,7 +6412,7 @@ export function readListQueuesRequest(reader: pb.Reader): ListQueuesRequest {
         $skipDeclared = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { prefix: $prefix, start: $start, skipDeclared: $skipDeclared };
@@ -6718,7 +6560,7 @@ export function readGetQueueRequest(reader: pb.Reader): GetQueueRequest {
         $queue = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { queue: $queue };
@@ -6896,7 +6738,7 @@ export function readListMessagesRequest(reader: pb.Reader): ListMessagesRequest 
         $newestFirst = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   return { queue: $queue, state: $state, start: $start, limit: $limit, valueBytesMax: $valueBytesMax, newestFirst: $newestFirst };
@@ -6946,7 +6788,7 @@ export function readGetMessageRequest(reader: pb.Reader): GetMessageRequest {
         $id = reader.utf8();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { queue: $queue, id: $id };
@@ -7014,7 +6856,7 @@ export function readLocateRequest(reader: pb.Reader): LocateRequest {
         $timeMs = reader.int64("timeMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { timeMs: $timeMs };
@@ -7060,16 +6902,14 @@ export function readLastChangeRequest(reader: pb.Reader): LastChangeRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
+        $range = reader.message(readRange);
         break;
       }
       case 16: {
         $revision = reader.revision("revision");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   $range ??= reader.absent(readRange);
@@ -7117,9 +6957,7 @@ export function readDensityRequest(reader: pb.Reader): DensityRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
+        $range = reader.message(readRange);
         break;
       }
       case 16: {
@@ -7130,7 +6968,7 @@ export function readDensityRequest(reader: pb.Reader): DensityRequest {
         $untilMs = reader.int64("untilMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   $range ??= reader.absent(readRange);
@@ -7181,7 +7019,7 @@ export function readVersionsRequest(reader: pb.Reader): VersionsRequest {
         $revision = reader.revision("revision");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { key: $key, revision: $revision };
@@ -7256,9 +7094,7 @@ export function readDiffRequest(reader: pb.Reader): DiffRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
+        $range = reader.message(readRange);
         break;
       }
       case 16: {
@@ -7273,7 +7109,7 @@ export function readDiffRequest(reader: pb.Reader): DiffRequest {
         $countOnly = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   $range ??= reader.absent(readRange);
@@ -7388,9 +7224,7 @@ export function readRevertRequest(reader: pb.Reader): RevertRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
+        $range = reader.message(readRange);
         break;
       }
       case 16: {
@@ -7410,7 +7244,7 @@ export function readRevertRequest(reader: pb.Reader): RevertRequest {
         $keys.push(reader.latin1());
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   $range ??= reader.absent(readRange);
@@ -7462,7 +7296,7 @@ export function readTopRequest(reader: pb.Reader): TopRequest {
         $onlyThisNode = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { onlyThisNode: $onlyThisNode };
@@ -7496,30 +7330,22 @@ export function readTopResponse(reader: pb.Reader): TopResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($keys);
-        $keys.push(readBusyKey(reader));
-        reader.leave(outer);
+        $keys.push(reader.message(readBusyKey));
         break;
       }
       case 26: {
-        const outer = reader.enter();
         reader.countElement($prefixes);
-        $prefixes.push(readBusyKey(reader));
-        reader.leave(outer);
+        $prefixes.push(reader.message(readBusyKey));
         break;
       }
       case 34: {
-        const outer = reader.enter();
         reader.countElement($slowest);
-        $slowest.push(readSlowOperation(reader));
-        reader.leave(outer);
+        $slowest.push(reader.message(readSlowOperation));
         break;
       }
       case 42: {
@@ -7527,7 +7353,7 @@ export function readTopResponse(reader: pb.Reader): TopResponse {
         $missingNodes.push(reader.string());
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { header: $header, keys: $keys, prefixes: $prefixes, slowest: $slowest, missingNodes: $missingNodes };
@@ -7594,7 +7420,7 @@ export function readBusyKey(reader: pb.Reader): BusyKey {
         $writes = reader.int64("writes");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { database: $database, key: $key, reads: $reads, writes: $writes };
@@ -7656,7 +7482,7 @@ export function readSlowOperation(reader: pb.Reader): SlowOperation {
         $timeMs = reader.int64("timeMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { database: $database, key: $key, operation: $operation, durationUs: $durationUs, timeMs: $timeMs };
@@ -7693,7 +7519,7 @@ export function readActivityRequest(reader: pb.Reader): ActivityRequest {
         $sinceMs = reader.int64("sinceMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { sinceMs: $sinceMs };
@@ -7785,7 +7611,7 @@ export interface StatusRequest {
 export function readStatusRequest(reader: pb.Reader): StatusRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      default: reader.skipUnknown(tag, []);
+      default: reader.skipUnknown(tag, 0);
     }
   }
   return {  };
@@ -7966,9 +7792,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
@@ -8020,9 +7844,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 722: {
-        const outer = reader.enter();
-        $indexes = readIndexCounts(reader);
-        reader.leave(outer);
+        $indexes = reader.message(readIndexCounts);
         break;
       }
       case 104: {
@@ -8042,10 +7864,8 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 122: {
-        const outer = reader.enter();
         reader.countElement($members);
-        $members.push(readMember(reader));
-        reader.leave(outer);
+        $members.push(reader.message(readMember));
         break;
       }
       case 128: {
@@ -8089,10 +7909,8 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 962: {
-        const outer = reader.enter();
         reader.countElement($copies);
-        $copies.push(readCopy(reader));
-        reader.leave(outer);
+        $copies.push(reader.message(readCopy));
         break;
       }
       case 506: {
@@ -8347,7 +8165,7 @@ export function readCopy(reader: pb.Reader): Copy {
         $lastError = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   return { database: $database, nodeId: $nodeId, state: $state, bytes: $bytes, receivedBytes: $receivedBytes, lastError: $lastError };
@@ -8414,7 +8232,7 @@ export function readChangeMembersRequest(reader: pb.Reader): ChangeMembersReques
         $move = undefined;
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { nodeId: $nodeId, add: $add, move: $move, remove: $remove };
@@ -8558,7 +8376,7 @@ export interface FinalizeUpgradeRequest {
 export function readFinalizeUpgradeRequest(reader: pb.Reader): FinalizeUpgradeRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      default: reader.skipUnknown(tag, []);
+      default: reader.skipUnknown(tag, 0);
     }
   }
   return {  };
@@ -8589,7 +8407,7 @@ export function readTransferLeadershipRequest(reader: pb.Reader): TransferLeader
         $nodeId = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { nodeId: $nodeId };
@@ -8632,7 +8450,7 @@ export function readLogInRequest(reader: pb.Reader): LogInRequest {
         $password = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { user: $user, password: $password };
@@ -8663,15 +8481,11 @@ export function readChangeUsersRequest(reader: pb.Reader): ChangeUsersRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $change = readChangeUsersRequestAddUserInOneof(reader, "addUser");
-        reader.leave(outer);
+        $change = reader.member(readChangeUsersRequestAddUserInOneof, "addUser");
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $change = readChangeUsersRequestAddUserInOneof(reader, "setPassword");
-        reader.leave(outer);
+        $change = reader.member(readChangeUsersRequestAddUserInOneof, "setPassword");
         break;
       }
       case 26: {
@@ -8679,15 +8493,11 @@ export function readChangeUsersRequest(reader: pb.Reader): ChangeUsersRequest {
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $change = readChangeUsersRequestMembershipInOneof(reader, "grantRole");
-        reader.leave(outer);
+        $change = reader.member(readChangeUsersRequestMembershipInOneof, "grantRole");
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $change = readChangeUsersRequestMembershipInOneof(reader, "revokeRole");
-        reader.leave(outer);
+        $change = reader.member(readChangeUsersRequestMembershipInOneof, "revokeRole");
         break;
       }
       case 50: {
@@ -8699,15 +8509,11 @@ export function readChangeUsersRequest(reader: pb.Reader): ChangeUsersRequest {
         break;
       }
       case 66: {
-        const outer = reader.enter();
-        $change = readChangeUsersRequestRolePermissionInOneof(reader, "grantPermission");
-        reader.leave(outer);
+        $change = reader.member(readChangeUsersRequestRolePermissionInOneof, "grantPermission");
         break;
       }
       case 74: {
-        const outer = reader.enter();
-        $change = readChangeUsersRequestRolePermissionInOneof(reader, "revokePermission");
-        reader.leave(outer);
+        $change = reader.member(readChangeUsersRequestRolePermissionInOneof, "revokePermission");
         break;
       }
       case 80: {
@@ -8719,12 +8525,10 @@ export function readChangeUsersRequest(reader: pb.Reader): ChangeUsersRequest {
         break;
       }
       case 98: {
-        const outer = reader.enter();
-        $change = readChangeUsersRequestAddTokenUserInOneof(reader, "addTokenUser");
-        reader.leave(outer);
+        $change = reader.member(readChangeUsersRequestAddTokenUserInOneof, "addTokenUser");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]);
+      default: reader.skipUnknown(tag, 12);
     }
   }
   if ($change === null) throw reader.malformed("ChangeUsersRequest is empty, or has an unknown change");
@@ -8820,16 +8624,14 @@ export function readPermission(reader: pb.Reader): Permission {
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
+        $range = reader.message(readRange);
         break;
       }
       case 26: {
         $database = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   $range ??= reader.absent(readRange);
@@ -8881,7 +8683,7 @@ export function readListUsersRequest(reader: pb.Reader): ListUsersRequest {
         $user = reader.utf8();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { user: $user };
@@ -9005,7 +8807,7 @@ export function readQuota(reader: pb.Reader): Quota {
         $requestsPerSecond = reader.int64("requestsPerSecond");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { bytes: $bytes, keys: $keys, requestsPerSecond: $requestsPerSecond };
@@ -9029,7 +8831,7 @@ export interface ListDatabasesRequest {
 export function readListDatabasesRequest(reader: pb.Reader): ListDatabasesRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      default: reader.skipUnknown(tag, []);
+      default: reader.skipUnknown(tag, 0);
     }
   }
   return {  };
@@ -9253,9 +9055,7 @@ export function readChangeDatabasesRequest(reader: pb.Reader): ChangeDatabasesRe
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $change = readCreateDatabaseInOneof(reader, "create");
-        reader.leave(outer);
+        $change = reader.member(readCreateDatabaseInOneof, "create");
         break;
       }
       case 18: {
@@ -9263,36 +9063,26 @@ export function readChangeDatabasesRequest(reader: pb.Reader): ChangeDatabasesRe
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $change = readSetQuotaInOneof(reader, "setQuota");
-        reader.leave(outer);
+        $change = reader.member(readSetQuotaInOneof, "setQuota");
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $change = readDrainNodeInOneof(reader, "drain");
-        reader.leave(outer);
+        $change = reader.member(readDrainNodeInOneof, "drain");
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $change = readPlaceLeadersInOneof(reader, "placeLeaders");
-        reader.leave(outer);
+        $change = reader.member(readPlaceLeadersInOneof, "placeLeaders");
         break;
       }
       case 50: {
-        const outer = reader.enter();
-        $change = readSplitShardInOneof(reader, "split");
-        reader.leave(outer);
+        $change = reader.member(readSplitShardInOneof, "split");
         break;
       }
       case 58: {
-        const outer = reader.enter();
-        $change = readSetShardsMaxInOneof(reader, "setShardsMax");
-        reader.leave(outer);
+        $change = reader.member(readSetShardsMaxInOneof, "setShardsMax");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      default: reader.skipUnknown(tag, 7);
     }
   }
   if ($change === null) throw reader.malformed("ChangeDatabasesRequest is empty, or has an unknown change");
@@ -9443,9 +9233,7 @@ function readPutRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag)
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $writeId = readWriteId(reader);
-        reader.leave(outer);
+        $writeId = reader.message(readWriteId);
         break;
       }
       case 48: {
@@ -9461,13 +9249,11 @@ function readPutRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag)
         break;
       }
       case 74: {
-        const outer = reader.enter();
         reader.countElement($requiredIndexes ??= []);
-        $requiredIndexes.push(readIndex(reader));
-        reader.leave(outer);
+        $requiredIndexes.push(reader.message(readIndex));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
+      default: reader.skipUnknown(tag, 9);
     }
   }
   return { type, key: $key, value: $value, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs, returnCreateRevision: $returnCreateRevision, requiredIndexes: $requiredIndexes };
@@ -9491,7 +9277,7 @@ function readGetRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag)
         $allowStale = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { type, key: $key, revision: $revision, allowStale: $allowStale };
@@ -9510,10 +9296,8 @@ function readDeleteRequestInOneof<Tag extends string>(reader: pb.Reader, type: T
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $range = readRange(reader);
+        $range = reader.message(readRange);
         $key = undefined;
-        reader.leave(outer);
         break;
       }
       case 24: {
@@ -9521,12 +9305,10 @@ function readDeleteRequestInOneof<Tag extends string>(reader: pb.Reader, type: T
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $writeId = readWriteId(reader);
-        reader.leave(outer);
+        $writeId = reader.message(readWriteId);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { type, key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId };
@@ -9543,9 +9325,7 @@ function readListRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
+        $range = reader.message(readRange);
         break;
       }
       case 16: {
@@ -9572,7 +9352,7 @@ function readListRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag
         $hiddenUntilMs = reader.int64("hiddenUntilMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      default: reader.skipUnknown(tag, 7);
     }
   }
   $range ??= reader.absent(readRange);
@@ -9624,13 +9404,11 @@ function readModifyRequestInOneof<Tag extends string>(reader: pb.Reader, type: T
         break;
       }
       case 74: {
-        const outer = reader.enter();
         reader.countElement($requiredIndexes ??= []);
-        $requiredIndexes.push(readIndex(reader));
-        reader.leave(outer);
+        $requiredIndexes.push(reader.message(readIndex));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
+      default: reader.skipUnknown(tag, 9);
     }
   }
   return { type, key: $key, function: $function, encoding: $encoding, operand: $operand, lease: deadline.joinExpiry($lease, $expiresAtMs), returnPrevious: $returnPrevious, ttlMs: $ttlMs, requiredIndexes: $requiredIndexes };
@@ -9651,9 +9429,7 @@ function readRangeRequestInOneof<Tag extends string>(reader: pb.Reader, type: Ta
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
+        $range = reader.message(readRange);
         break;
       }
       case 16: {
@@ -9696,7 +9472,7 @@ function readRangeRequestInOneof<Tag extends string>(reader: pb.Reader, type: Ta
         $createRevisionMax = reader.revision("createRevisionMax");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
+      default: reader.skipUnknown(tag, 11);
     }
   }
   $range ??= reader.absent(readRange);
@@ -9712,37 +9488,29 @@ function readTransactRequestInOneof<Tag extends string>(reader: pb.Reader, type:
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
         reader.countElement($compares);
-        $compares.push(readCompare(reader));
-        reader.leave(outer);
+        $compares.push(reader.message(readCompare));
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($then);
-        $then.push(readOperation(reader));
-        reader.leave(outer);
+        $then.push(reader.message(readOperation));
         break;
       }
       case 26: {
-        const outer = reader.enter();
         reader.countElement($else);
-        $else.push(readOperation(reader));
-        reader.leave(outer);
+        $else.push(reader.message(readOperation));
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $writeId = readWriteId(reader);
-        reader.leave(outer);
+        $writeId = reader.message(readWriteId);
         break;
       }
       case 40: {
         $isSnapshot = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { type, compares: $compares, then: $then, else: $else, writeId: $writeId, isSnapshot: $isSnapshot };
@@ -9761,7 +9529,7 @@ function readRenameRequestInOneof<Tag extends string>(reader: pb.Reader, type: T
         $to = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, from: $from, to: $to };
@@ -9807,9 +9575,7 @@ function readEnqueueRequestInOneof<Tag extends string>(reader: pb.Reader, type: 
         break;
       }
       case 58: {
-        const outer = reader.enter();
-        $backoff = readBackoff(reader);
-        reader.leave(outer);
+        $backoff = reader.message(readBackoff);
         break;
       }
       case 64: {
@@ -9870,10 +9636,8 @@ function readFinishRequestInOneof<Tag extends string>(reader: pb.Reader, type: T
         break;
       }
       case 42: {
-        const outer = reader.enter();
         reader.countElement($errors);
-        $errors.push(readFailure(reader));
-        reader.leave(outer);
+        $errors.push(reader.message(readFailure));
         break;
       }
       case 48: {
@@ -9900,7 +9664,7 @@ function readFinishRequestInOneof<Tag extends string>(reader: pb.Reader, type: T
         $goesOn = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 10, 9, 11]);
+      default: reader.skipUnknown(tag, 11);
     }
   }
   return { type, queue: $queue, lease: $lease, id: $id, delivery: $delivery, errors: $errors, giveUp: $giveUp, retryAfterMs: $retryAfterMs, result: $result, isUnstarted: $isUnstarted, waitedMs: $waitedMs, goesOn: $goesOn };
@@ -9934,7 +9698,7 @@ function readChangeMessagesRequestInOneof<Tag extends string>(reader: pb.Reader,
         $start = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { type, queue: $queue, action: $action, id: $id, allThrough: $allThrough, start: $start };
@@ -9989,9 +9753,7 @@ function readScheduleRequestInOneof<Tag extends string>(reader: pb.Reader, type:
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $message = readEnqueueRequest(reader);
-        reader.leave(outer);
+        $message = reader.message(readEnqueueRequest);
         break;
       }
       case 18: {
@@ -10014,7 +9776,7 @@ function readScheduleRequestInOneof<Tag extends string>(reader: pb.Reader, type:
         $pileUp = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   $message ??= reader.absent(readEnqueueRequest);
@@ -10033,9 +9795,7 @@ function readQueryRequestInOneof<Tag extends string>(reader: pb.Reader, type: Ta
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $range = readIndexRange(reader);
-        reader.leave(outer);
+        $range = reader.message(readIndexRange);
         break;
       }
       case 16: {
@@ -10066,7 +9826,7 @@ function readQueryRequestInOneof<Tag extends string>(reader: pb.Reader, type: Ta
         $hiddenUntilMs = reader.int64("hiddenUntilMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
+      default: reader.skipUnknown(tag, 8);
     }
   }
   $range ??= reader.absent(readIndexRange);
@@ -10101,7 +9861,7 @@ function readReportRequestInOneof<Tag extends string>(reader: pb.Reader, type: T
         $progress = reader.bytes();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { type, queue: $queue, lease: $lease, id: $id, delivery: $delivery, progress: $progress };
@@ -10125,28 +9885,22 @@ function readConfigureQueueRequestInOneof<Tag extends string>(reader: pb.Reader,
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $rateLimit = readRateLimit(reader);
-        reader.leave(outer);
+        $rateLimit = reader.message(readRateLimit);
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $defaults = readMessageDefaults(reader);
-        reader.leave(outer);
+        $defaults = reader.message(readMessageDefaults);
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $keep = readRetention(reader);
-        reader.leave(outer);
+        $keep = reader.message(readRetention);
         break;
       }
       case 48: {
         $undeclare = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   return { type, queue: $queue, isPaused: $isPaused, rateLimit: $rateLimit, defaults: $defaults, keep: $keep, undeclare: $undeclare };
@@ -10161,9 +9915,7 @@ function readPutResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
@@ -10175,16 +9927,14 @@ function readPutResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $previous = readEntry(reader);
-        reader.leave(outer);
+        $previous = reader.message(readEntry);
         break;
       }
       case 40: {
         $createRevision = reader.revision("createRevision");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { type, header: $header, revision: $revision, version: $version, previous: $previous, createRevision: $createRevision };
@@ -10196,18 +9946,14 @@ function readGetResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $entry = readEntry(reader);
-        reader.leave(outer);
+        $entry = reader.message(readEntry);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, header: $header, entry: $entry };
@@ -10221,9 +9967,7 @@ function readDeleteResponseInOneof<Tag extends string>(reader: pb.Reader, type: 
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
@@ -10235,13 +9979,11 @@ function readDeleteResponseInOneof<Tag extends string>(reader: pb.Reader, type: 
         break;
       }
       case 34: {
-        const outer = reader.enter();
         reader.countElement($previous);
-        $previous.push(readEntry(reader));
-        reader.leave(outer);
+        $previous.push(reader.message(readEntry));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { type, header: $header, revision: $revision, deleted: $deleted, previous: $previous };
@@ -10256,9 +9998,7 @@ function readListResponseInOneof<Tag extends string>(reader: pb.Reader, type: Ta
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
@@ -10266,10 +10006,8 @@ function readListResponseInOneof<Tag extends string>(reader: pb.Reader, type: Ta
         break;
       }
       case 26: {
-        const outer = reader.enter();
         reader.countElement($entries);
-        $entries.push(readEntry(reader));
-        reader.leave(outer);
+        $entries.push(reader.message(readEntry));
         break;
       }
       case 32: {
@@ -10280,7 +10018,7 @@ function readListResponseInOneof<Tag extends string>(reader: pb.Reader, type: Ta
         $hiddenUntilMs = reader.int64("hiddenUntilMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { type, header: $header, revision: $revision, entries: $entries, more: $more, hiddenUntilMs: $hiddenUntilMs };
@@ -10295,9 +10033,7 @@ function readModifyResponseInOneof<Tag extends string>(reader: pb.Reader, type: 
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
@@ -10313,12 +10049,10 @@ function readModifyResponseInOneof<Tag extends string>(reader: pb.Reader, type: 
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $previous = readEntry(reader);
-        reader.leave(outer);
+        $previous = reader.message(readEntry);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { type, header: $header, revision: $revision, version: $version, value: $value, previous: $previous };
@@ -10336,10 +10070,8 @@ function readRangeResponseInOneof<Tag extends string>(reader: pb.Reader, type: T
         break;
       }
       case 26: {
-        const outer = reader.enter();
         reader.countElement($entries);
-        $entries.push(readEntry(reader));
-        reader.leave(outer);
+        $entries.push(reader.message(readEntry));
         break;
       }
       case 32: {
@@ -10364,9 +10096,7 @@ function readTransactResponseInOneof<Tag extends string>(reader: pb.Reader, type
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
@@ -10378,13 +10108,11 @@ function readTransactResponseInOneof<Tag extends string>(reader: pb.Reader, type
         break;
       }
       case 34: {
-        const outer = reader.enter();
         reader.countElement($results);
-        $results.push(readOperationResult(reader));
-        reader.leave(outer);
+        $results.push(reader.message(readOperationResult));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { type, header: $header, revision: $revision, succeeded: $succeeded, results: $results };
@@ -10422,7 +10150,7 @@ function readEnqueueResponseInOneof<Tag extends string>(reader: pb.Reader, type:
         $isNew = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, id: $id, isNew: $isNew };
@@ -10441,7 +10169,7 @@ function readQueueChangeResponseInOneof<Tag extends string>(reader: pb.Reader, t
         $next = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, count: $count, next: $next };
@@ -10458,9 +10186,7 @@ function readQueryResponseInOneof<Tag extends string>(reader: pb.Reader, type: T
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
@@ -10468,10 +10194,8 @@ function readQueryResponseInOneof<Tag extends string>(reader: pb.Reader, type: T
         break;
       }
       case 26: {
-        const outer = reader.enter();
         reader.countElement($entries);
-        $entries.push(readEntry(reader));
-        reader.leave(outer);
+        $entries.push(reader.message(readEntry));
         break;
       }
       case 34: {
@@ -10491,7 +10215,7 @@ function readQueryResponseInOneof<Tag extends string>(reader: pb.Reader, type: T
         $hiddenUntilMs = reader.int64("hiddenUntilMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      default: reader.skipUnknown(tag, 7);
     }
   }
   return { type, header: $header, revision: $revision, entries: $entries, positions: $positions, more: $more, count: $count, hiddenUntilMs: $hiddenUntilMs };
@@ -10520,10 +10244,8 @@ function readCreateWatchInOneof<Tag extends string>(reader: pb.Reader, type: Tag
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $range = readRange(reader);
+        $range = reader.message(readRange);
         $key = undefined;
-        reader.leave(outer);
         break;
       }
       case 32: {
@@ -10554,7 +10276,7 @@ function readCreateWatchInOneof<Tag extends string>(reader: pb.Reader, type: Tag
         $keysOnly = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
+      default: reader.skipUnknown(tag, 10);
     }
   }
   return { type, watchId: $watchId, key: $key, range: $range, fromRevision: $fromRevision, withPrevious: $withPrevious, noPuts: $noPuts, noDeletes: $noDeletes, skipEvents: $skipEvents, andConfirm: $andConfirm, keysOnly: $keysOnly };
@@ -10568,7 +10290,7 @@ function readCancelWatchInOneof<Tag extends string>(reader: pb.Reader, type: Tag
         $watchId = reader.wide();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, watchId: $watchId };
@@ -10582,7 +10304,7 @@ function readConfirmWatchInOneof<Tag extends string>(reader: pb.Reader, type: Ta
         $watchId = reader.wide();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, watchId: $watchId };
@@ -10600,27 +10322,21 @@ function readAtomicWriteRequestInOneof<Tag extends string>(reader: pb.Reader, ty
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($checks);
-        $checks.push(readAtomicCheck(reader));
-        reader.leave(outer);
+        $checks.push(reader.message(readAtomicCheck));
         break;
       }
       case 26: {
-        const outer = reader.enter();
         reader.countElement($mutations);
-        $mutations.push(readAtomicMutation(reader));
-        reader.leave(outer);
+        $mutations.push(reader.message(readAtomicMutation));
         break;
       }
       case 34: {
-        const outer = reader.enter();
         reader.countElement($enqueues ??= []);
-        $enqueues.push(readEnqueueRequest(reader));
-        reader.leave(outer);
+        $enqueues.push(reader.message(readEnqueueRequest));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { type, database: $database, checks: $checks, mutations: $mutations, enqueues: $enqueues };
@@ -10644,7 +10360,7 @@ function readChangeUsersRequestAddUserInOneof<Tag extends string>(reader: pb.Rea
         $database = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { type, user: $user, password: $password, database: $database };
@@ -10663,7 +10379,7 @@ function readChangeUsersRequestMembershipInOneof<Tag extends string>(reader: pb.
         $role = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, user: $user, role: $role };
@@ -10679,12 +10395,10 @@ function readChangeUsersRequestRolePermissionInOneof<Tag extends string>(reader:
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $permission = readPermission(reader);
-        reader.leave(outer);
+        $permission = reader.message(readPermission);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, role: $role, permission: $permission };
@@ -10713,7 +10427,7 @@ function readChangeUsersRequestAddTokenUserInOneof<Tag extends string>(reader: p
         $secret = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { type, user: $user, database: $database, isReadOnly: $isReadOnly, secret: $secret };
@@ -10739,12 +10453,10 @@ function readCreateDatabaseInOneof<Tag extends string>(reader: pb.Reader, type: 
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $quota = readQuota(reader);
-        reader.leave(outer);
+        $quota = reader.message(readQuota);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   $quota ??= reader.absent(readQuota);
@@ -10761,12 +10473,10 @@ function readSetQuotaInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $quota = readQuota(reader);
-        reader.leave(outer);
+        $quota = reader.message(readQuota);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   $quota ??= reader.absent(readQuota);
@@ -10786,7 +10496,7 @@ function readDrainNodeInOneof<Tag extends string>(reader: pb.Reader, type: Tag) 
         $isDraining = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, node: $node, isDraining: $isDraining };
@@ -10805,7 +10515,7 @@ function readPlaceLeadersInOneof<Tag extends string>(reader: pb.Reader, type: Ta
         $place = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, name: $name, place: $place };
@@ -10824,7 +10534,7 @@ function readSplitShardInOneof<Tag extends string>(reader: pb.Reader, type: Tag)
         $cut = reader.int64("cut");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, name: $name, cut: $cut };
@@ -10843,7 +10553,7 @@ function readSetShardsMaxInOneof<Tag extends string>(reader: pb.Reader, type: Ta
         $shardsMax = reader.int64("shardsMax");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, name: $name, shardsMax: $shardsMax };

@@ -692,7 +692,7 @@ export function readHeader(reader: pb.Reader): Header {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $revision = reader.int64("revision");
+        $revision = reader.int64();
         break;
       }
       case 18: {
@@ -703,7 +703,7 @@ export function readHeader(reader: pb.Reader): Header {
         $leader = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { revision: $revision, nodeId: $nodeId, leader: $leader };
@@ -882,7 +882,7 @@ export function readBackupResponse(reader: pb.Reader): BackupResponse {
         $data = reader.copy();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { data: $data };
@@ -925,15 +925,15 @@ export function readEntry(reader: pb.Reader): Entry {
         break;
       }
       case 24: {
-        $createRevision = reader.int64("createRevision");
+        $createRevision = reader.int64();
         break;
       }
       case 32: {
-        $modRevision = reader.int64("modRevision");
+        $modRevision = reader.int64();
         break;
       }
       case 40: {
-        $version = reader.int64("version");
+        $version = reader.int64();
         break;
       }
       case 48: {
@@ -941,10 +941,10 @@ export function readEntry(reader: pb.Reader): Entry {
         break;
       }
       case 56: {
-        $expiresAtMs = reader.int64("expiresAtMs");
+        $expiresAtMs = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      default: reader.skipUnknown(tag, 7);
     }
   }
   return { key: $key, value: $value, createRevision: $createRevision, modRevision: $modRevision, version: $version, lease: deadline.joinExpiry($lease, $expiresAtMs) };
@@ -971,7 +971,7 @@ export function readRange(reader: pb.Reader): Range {
         $end = reader.copy();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { start: $start, end: $end };
@@ -1070,30 +1070,26 @@ export function readPutResponse(reader: pb.Reader): PutResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
-        $revision = reader.int64("revision");
+        $revision = reader.int64();
         break;
       }
       case 24: {
-        $version = reader.int64("version");
+        $version = reader.int64();
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $previous = readEntry(reader);
-        reader.leave(outer);
+        $previous = reader.message(readEntry);
         break;
       }
       case 40: {
-        $createRevision = reader.int64("createRevision");
+        $createRevision = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { header: $header, revision: $revision, version: $version, previous: $previous, createRevision: $createRevision };
@@ -1131,18 +1127,14 @@ export function readGetResponse(reader: pb.Reader): GetResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $entry = readEntry(reader);
-        reader.leave(outer);
+        $entry = reader.message(readEntry);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { header: $header, entry: $entry };
@@ -1194,27 +1186,23 @@ export function readDeleteResponse(reader: pb.Reader): DeleteResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
-        $revision = reader.int64("revision");
+        $revision = reader.int64();
         break;
       }
       case 24: {
-        $deleted = reader.int64("deleted");
+        $deleted = reader.int64();
         break;
       }
       case 34: {
-        const outer = reader.enter();
         reader.countElement($previous);
-        $previous.push(readEntry(reader));
-        reader.leave(outer);
+        $previous.push(reader.message(readEntry));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { header: $header, revision: $revision, deleted: $deleted, previous: $previous };
@@ -1288,20 +1276,16 @@ export function readListResponse(reader: pb.Reader): ListResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
-        $revision = reader.int64("revision");
+        $revision = reader.int64();
         break;
       }
       case 26: {
-        const outer = reader.enter();
         reader.countElement($entries);
-        $entries.push(readEntry(reader));
-        reader.leave(outer);
+        $entries.push(reader.message(readEntry));
         break;
       }
       case 32: {
@@ -1309,10 +1293,10 @@ export function readListResponse(reader: pb.Reader): ListResponse {
         break;
       }
       case 40: {
-        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        $hiddenUntilMs = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { header: $header, revision: $revision, entries: $entries, more: $more, hiddenUntilMs: $hiddenUntilMs };
@@ -1352,16 +1336,14 @@ export function readCountResponse(reader: pb.Reader): CountResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
-        $count = reader.int64("count");
+        $count = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { header: $header, count: $count };
@@ -1785,102 +1767,70 @@ export function readOperationResult(reader: pb.Reader): OperationResult {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $result = readPutResponseInOneof(reader, "put");
-        reader.leave(outer);
+        $result = reader.member(readPutResponseInOneof, "put");
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $result = readGetResponseInOneof(reader, "get");
-        reader.leave(outer);
+        $result = reader.member(readGetResponseInOneof, "get");
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $result = readDeleteResponseInOneof(reader, "delete");
-        reader.leave(outer);
+        $result = reader.member(readDeleteResponseInOneof, "delete");
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $result = readListResponseInOneof(reader, "list");
-        reader.leave(outer);
+        $result = reader.member(readListResponseInOneof, "list");
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $result = readModifyResponseInOneof(reader, "modify");
-        reader.leave(outer);
+        $result = reader.member(readModifyResponseInOneof, "modify");
         break;
       }
       case 50: {
-        const outer = reader.enter();
-        $result = readRangeResponseInOneof(reader, "range");
-        reader.leave(outer);
+        $result = reader.member(readRangeResponseInOneof, "range");
         break;
       }
       case 58: {
-        const outer = reader.enter();
-        $result = readTransactResponseInOneof(reader, "transact");
-        reader.leave(outer);
+        $result = reader.member(readTransactResponseInOneof, "transact");
         break;
       }
       case 66: {
-        const outer = reader.enter();
-        $result = readRenameResponseInOneof(reader, "rename");
-        reader.leave(outer);
+        $result = reader.member(readRenameResponseInOneof, "rename");
         break;
       }
       case 74: {
-        const outer = reader.enter();
-        $result = readEnqueueResponseInOneof(reader, "enqueue");
-        reader.leave(outer);
+        $result = reader.member(readEnqueueResponseInOneof, "enqueue");
         break;
       }
       case 82: {
-        const outer = reader.enter();
-        $result = readQueueChangeResponseInOneof(reader, "finish");
-        reader.leave(outer);
+        $result = reader.member(readQueueChangeResponseInOneof, "finish");
         break;
       }
       case 90: {
-        const outer = reader.enter();
-        $result = readQueueChangeResponseInOneof(reader, "changeMessages");
-        reader.leave(outer);
+        $result = reader.member(readQueueChangeResponseInOneof, "changeMessages");
         break;
       }
       case 98: {
-        const outer = reader.enter();
-        $result = readQueueChangeResponseInOneof(reader, "stopListening");
-        reader.leave(outer);
+        $result = reader.member(readQueueChangeResponseInOneof, "stopListening");
         break;
       }
       case 106: {
-        const outer = reader.enter();
-        $result = readQueueChangeResponseInOneof(reader, "schedule");
-        reader.leave(outer);
+        $result = reader.member(readQueueChangeResponseInOneof, "schedule");
         break;
       }
       case 114: {
-        const outer = reader.enter();
-        $result = readQueryResponseInOneof(reader, "query");
-        reader.leave(outer);
+        $result = reader.member(readQueryResponseInOneof, "query");
         break;
       }
       case 122: {
-        const outer = reader.enter();
-        $result = readQueueChangeResponseInOneof(reader, "report");
-        reader.leave(outer);
+        $result = reader.member(readQueueChangeResponseInOneof, "report");
         break;
       }
       case 130: {
-        const outer = reader.enter();
-        $result = readQueueChangeResponseInOneof(reader, "configureQueue");
-        reader.leave(outer);
+        $result = reader.member(readQueueChangeResponseInOneof, "configureQueue");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16]);
+      default: reader.skipUnknown(tag, 16);
     }
   }
   if ($result === null) throw reader.malformed("OperationResult is empty, or has an unknown result");
@@ -1947,13 +1897,11 @@ export function readTransactResponse(reader: pb.Reader): TransactResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
-        $revision = reader.int64("revision");
+        $revision = reader.int64();
         break;
       }
       case 24: {
@@ -1961,13 +1909,11 @@ export function readTransactResponse(reader: pb.Reader): TransactResponse {
         break;
       }
       case 34: {
-        const outer = reader.enter();
         reader.countElement($results);
-        $results.push(readOperationResult(reader));
-        reader.leave(outer);
+        $results.push(reader.message(readOperationResult));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { header: $header, revision: $revision, succeeded: $succeeded, results: $results };
@@ -2105,22 +2051,18 @@ export function readEvent(reader: pb.Reader): Event {
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $entry = readEntry(reader);
-        reader.leave(outer);
+        $entry = reader.message(readEntry);
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $previous = readEntry(reader);
-        reader.leave(outer);
+        $previous = reader.message(readEntry);
         break;
       }
       case 32: {
         $isExpired = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   $entry ??= reader.absent(readEntry);
@@ -2149,40 +2091,30 @@ export function readWatchResponse(reader: pb.Reader): WatchResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
-        $watchId = reader.int64("watchId");
+        $watchId = reader.int64();
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $response = readWatchCreatedInOneof(reader, "created");
-        reader.leave(outer);
+        $response = reader.member(readWatchCreatedInOneof, "created");
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $response = readWatchEventsInOneof(reader, "events");
-        reader.leave(outer);
+        $response = reader.member(readWatchEventsInOneof, "events");
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $response = readWatchCancelledInOneof(reader, "cancelled");
-        reader.leave(outer);
+        $response = reader.member(readWatchCancelledInOneof, "cancelled");
         break;
       }
       case 50: {
-        const outer = reader.enter();
-        $response = readWatchConfirmedInOneof(reader, "confirmed");
-        reader.leave(outer);
+        $response = reader.member(readWatchConfirmedInOneof, "confirmed");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   $header ??= reader.absent(readHeader);
@@ -2265,9 +2197,7 @@ export function readError(reader: pb.Reader): Error {
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $violation = readIndexViolation(reader);
-        reader.leave(outer);
+        $violation = reader.message(readIndexViolation);
         break;
       }
       case 32: {
@@ -2278,7 +2208,7 @@ export function readError(reader: pb.Reader): Error {
         $advice = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { code: $code, message: $message, violation: $violation, isStored: $isStored, advice: $advice };
@@ -2538,16 +2468,12 @@ export function readPipelineResponse(reader: pb.Reader): PipelineResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($results);
-        $results.push(readPipelineResult(reader));
-        reader.leave(outer);
+        $results.push(reader.message(readPipelineResult));
         break;
       }
       case 24: {
@@ -2555,10 +2481,10 @@ export function readPipelineResponse(reader: pb.Reader): PipelineResponse {
         break;
       }
       case 32: {
-        $appliedIndex = reader.int64("appliedIndex");
+        $appliedIndex = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   $header ??= reader.absent(readHeader);
@@ -2586,68 +2512,50 @@ export function readPipelineResult(reader: pb.Reader): PipelineResult {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $id = reader.int64("id");
+        $id = reader.int64();
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $result = readErrorInOneof(reader, "error");
-        reader.leave(outer);
+        $result = reader.member(readErrorInOneof, "error");
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $result = readPutResponseInOneof(reader, "put");
-        reader.leave(outer);
+        $result = reader.member(readPutResponseInOneof, "put");
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $result = readGetResponseInOneof(reader, "get");
-        reader.leave(outer);
+        $result = reader.member(readGetResponseInOneof, "get");
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $result = readDeleteResponseInOneof(reader, "delete");
-        reader.leave(outer);
+        $result = reader.member(readDeleteResponseInOneof, "delete");
         break;
       }
       case 50: {
-        const outer = reader.enter();
-        $result = readTransactResponseInOneof(reader, "transact");
-        reader.leave(outer);
+        $result = reader.member(readTransactResponseInOneof, "transact");
         break;
       }
       case 58: {
-        const outer = reader.enter();
-        $result = readAtomicWriteResponseInOneof(reader, "atomicWrite");
-        reader.leave(outer);
+        $result = reader.member(readAtomicWriteResponseInOneof, "atomicWrite");
         break;
       }
       case 66: {
-        const outer = reader.enter();
-        $result = readQueryResponseInOneof(reader, "query");
-        reader.leave(outer);
+        $result = reader.member(readQueryResponseInOneof, "query");
         break;
       }
       case 74: {
-        const outer = reader.enter();
-        $result = readEnqueueResponseInOneof(reader, "enqueue");
-        reader.leave(outer);
+        $result = reader.member(readEnqueueResponseInOneof, "enqueue");
         break;
       }
       case 82: {
-        const outer = reader.enter();
-        $result = readStatementInOneof(reader, "statement");
-        reader.leave(outer);
+        $result = reader.member(readStatementInOneof, "statement");
         break;
       }
       case 90: {
         $confirmedBy = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
+      default: reader.skipUnknown(tag, 11);
     }
   }
   if ($result === null) throw reader.malformed("PipelineResult is empty, or has an unknown result");
@@ -2697,9 +2605,7 @@ export function readGrantResponse(reader: pb.Reader): GrantResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
@@ -2707,10 +2613,10 @@ export function readGrantResponse(reader: pb.Reader): GrantResponse {
         break;
       }
       case 24: {
-        $ttlMs = reader.int64("ttlMs");
+        $ttlMs = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { header: $header, lease: $lease, ttlMs: $ttlMs };
@@ -2738,16 +2644,14 @@ export function readRevokeResponse(reader: pb.Reader): RevokeResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
-        $deleted = reader.int64("deleted");
+        $deleted = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { header: $header, deleted: $deleted };
@@ -2780,9 +2684,7 @@ export function readKeepAliveResponse(reader: pb.Reader): KeepAliveResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
@@ -2790,16 +2692,14 @@ export function readKeepAliveResponse(reader: pb.Reader): KeepAliveResponse {
         break;
       }
       case 24: {
-        $ttlMs = reader.int64("ttlMs");
+        $ttlMs = reader.int64();
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $error = readError(reader);
-        reader.leave(outer);
+        $error = reader.message(readError);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { header: $header, lease: $lease, ttlMs: $ttlMs, error: $error };
@@ -2849,9 +2749,7 @@ export function readTimeToLiveResponse(reader: pb.Reader): TimeToLiveResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
@@ -2859,11 +2757,11 @@ export function readTimeToLiveResponse(reader: pb.Reader): TimeToLiveResponse {
         break;
       }
       case 24: {
-        $grantedTtlMs = reader.int64("grantedTtlMs");
+        $grantedTtlMs = reader.int64();
         break;
       }
       case 32: {
-        $remainingMs = reader.int64("remainingMs");
+        $remainingMs = reader.int64();
         break;
       }
       case 42: {
@@ -2872,10 +2770,10 @@ export function readTimeToLiveResponse(reader: pb.Reader): TimeToLiveResponse {
         break;
       }
       case 48: {
-        $expiresAtMs = reader.int64("expiresAtMs");
+        $expiresAtMs = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   return { header: $header, lease: deadline.joinExpiry($lease, $expiresAtMs), grantedTtlMs: $grantedTtlMs, remainingMs: $remainingMs, keys: $keys };
@@ -2899,19 +2797,15 @@ export function readListLeasesResponse(reader: pb.Reader): ListLeasesResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($leases);
-        $leases.push(readListedLease(reader));
-        reader.leave(outer);
+        $leases.push(reader.message(readListedLease));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { header: $header, leases: $leases };
@@ -2931,7 +2825,7 @@ export function readListedLease(reader: pb.Reader): ListedLease {
         $lease = reader.bigint();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { lease: $lease };
@@ -2978,12 +2872,10 @@ export function readCompactResponse(reader: pb.Reader): CompactResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { header: $header };
@@ -3009,12 +2901,10 @@ export function readRestoreResponse(reader: pb.Reader): RestoreResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { header: $header };
@@ -3061,23 +2951,19 @@ export function readScanTenantsResponse(reader: pb.Reader): ScanTenantsResponse 
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($entries);
-        $entries.push(readEntry(reader));
-        reader.leave(outer);
+        $entries.push(reader.message(readEntry));
         break;
       }
       case 26: {
         $next = reader.copy();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { header: $header, entries: $entries, next: $next };
@@ -3127,23 +3013,19 @@ export function readBrowseResponse(reader: pb.Reader): BrowseResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($nodes);
-        $nodes.push(readTreeNode(reader));
-        reader.leave(outer);
+        $nodes.push(reader.message(readTreeNode));
         break;
       }
       case 26: {
         $next = reader.copy();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { header: $header, nodes: $nodes, next: $next };
@@ -3187,11 +3069,11 @@ export function readTreeNode(reader: pb.Reader): TreeNode {
         break;
       }
       case 24: {
-        $keys = reader.int64("keys");
+        $keys = reader.int64();
         break;
       }
       case 32: {
-        $bytes = reader.int64("bytes");
+        $bytes = reader.int64();
         break;
       }
       case 40: {
@@ -3203,10 +3085,10 @@ export function readTreeNode(reader: pb.Reader): TreeNode {
         break;
       }
       case 56: {
-        $expiresAtMs = reader.int64("expiresAtMs");
+        $expiresAtMs = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      default: reader.skipUnknown(tag, 7);
     }
   }
   return { key: $key, isFolder: $isFolder, keys: $keys, bytes: $bytes, isEstimate: $isEstimate, lease: deadline.joinExpiry($lease, $expiresAtMs) };
@@ -3276,9 +3158,7 @@ export function readLockResponse(reader: pb.Reader): LockResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
@@ -3290,10 +3170,10 @@ export function readLockResponse(reader: pb.Reader): LockResponse {
         break;
       }
       case 32: {
-        $revision = reader.int64("revision");
+        $revision = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { header: $header, isHeld: $isHeld, key: $key, revision: $revision };
@@ -3332,20 +3212,18 @@ export function readEraseTenantResponse(reader: pb.Reader): EraseTenantResponse 
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
-        $deleted = reader.int64("deleted");
+        $deleted = reader.int64();
         break;
       }
       case 24: {
         $more = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { header: $header, deleted: $deleted, more: $more };
@@ -3379,23 +3257,19 @@ export function readListLocksResponse(reader: pb.Reader): ListLocksResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($locks);
-        $locks.push(readLockQueue(reader));
-        reader.leave(outer);
+        $locks.push(reader.message(readLockQueue));
         break;
       }
       case 24: {
         $more = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { header: $header, locks: $locks, more: $more };
@@ -3419,13 +3293,11 @@ export function readLockQueue(reader: pb.Reader): LockQueue {
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($candidates);
-        $candidates.push(readLockCandidate(reader));
-        reader.leave(outer);
+        $candidates.push(reader.message(readLockCandidate));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { name: $name, candidates: $candidates };
@@ -3452,14 +3324,14 @@ export function readLockCandidate(reader: pb.Reader): LockCandidate {
         break;
       }
       case 16: {
-        $revision = reader.int64("revision");
+        $revision = reader.int64();
         break;
       }
       case 26: {
         $holder = reader.copy();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { lease: $lease, revision: $revision, holder: $holder };
@@ -3528,13 +3400,11 @@ export function readIndex(reader: pb.Reader): Index {
         break;
       }
       case 50: {
-        const outer = reader.enter();
         reader.countElement($where ??= []);
-        $where.push(readIndexCondition(reader));
-        reader.leave(outer);
+        $where.push(reader.message(readIndexCondition));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   return { prefix: $prefix, name: $name, fields: $fields, unique: $unique, ignoreCase: $ignoreCase, where: $where };
@@ -3588,7 +3458,7 @@ export function readIndexCondition(reader: pb.Reader): IndexCondition {
         $equals = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { field: $field, equals: $equals };
@@ -3633,9 +3503,7 @@ export function readIndexInfo(reader: pb.Reader): IndexInfo {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $index = readIndex(reader);
-        reader.leave(outer);
+        $index = reader.message(readIndex);
         break;
       }
       case 16: {
@@ -3643,24 +3511,22 @@ export function readIndexInfo(reader: pb.Reader): IndexInfo {
         break;
       }
       case 24: {
-        $entries = reader.int64("entries");
+        $entries = reader.int64();
         break;
       }
       case 32: {
-        $progress = reader.int64("progress");
+        $progress = reader.int64();
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $error = readError(reader);
-        reader.leave(outer);
+        $error = reader.message(readError);
         break;
       }
       case 48: {
         $isInherited = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   $index ??= reader.absent(readIndex);
@@ -3777,19 +3643,15 @@ export function readCreateIndexesResponse(reader: pb.Reader): CreateIndexesRespo
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($indexes);
-        $indexes.push(readIndexInfo(reader));
-        reader.leave(outer);
+        $indexes.push(reader.message(readIndexInfo));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { header: $header, indexes: $indexes };
@@ -3818,12 +3680,10 @@ export function readDropIndexResponse(reader: pb.Reader): DropIndexResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { header: $header };
@@ -3876,24 +3736,22 @@ export function readDeleteMatchesResponse(reader: pb.Reader): DeleteMatchesRespo
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
-        $revision = reader.int64("revision");
+        $revision = reader.int64();
         break;
       }
       case 24: {
-        $deleted = reader.int64("deleted");
+        $deleted = reader.int64();
         break;
       }
       case 32: {
         $more = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { header: $header, revision: $revision, deleted: $deleted, more: $more };
@@ -3986,20 +3844,16 @@ export function readQueryResponse(reader: pb.Reader): QueryResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
-        $revision = reader.int64("revision");
+        $revision = reader.int64();
         break;
       }
       case 26: {
-        const outer = reader.enter();
         reader.countElement($entries);
-        $entries.push(readEntry(reader));
-        reader.leave(outer);
+        $entries.push(reader.message(readEntry));
         break;
       }
       case 34: {
@@ -4012,14 +3866,14 @@ export function readQueryResponse(reader: pb.Reader): QueryResponse {
         break;
       }
       case 48: {
-        $count = reader.int64("count");
+        $count = reader.int64();
         break;
       }
       case 56: {
-        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        $hiddenUntilMs = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      default: reader.skipUnknown(tag, 7);
     }
   }
   return { header: $header, revision: $revision, entries: $entries, positions: $positions, more: $more, count: $count, hiddenUntilMs: $hiddenUntilMs };
@@ -4116,23 +3970,19 @@ export function readListIndexesResponse(reader: pb.Reader): ListIndexesResponse 
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($indexes);
-        $indexes.push(readIndexInfo(reader));
-        reader.leave(outer);
+        $indexes.push(reader.message(readIndexInfo));
         break;
       }
       case 26: {
         $cursor = reader.copy();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { header: $header, indexes: $indexes, cursor: $cursor };
@@ -4158,22 +4008,22 @@ export function readIndexCounts(reader: pb.Reader): IndexCounts {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $ready = reader.int64("ready");
+        $ready = reader.int64();
         break;
       }
       case 16: {
-        $building = reader.int64("building");
+        $building = reader.int64();
         break;
       }
       case 24: {
-        $failed = reader.int64("failed");
+        $failed = reader.int64();
         break;
       }
       case 32: {
-        $entries = reader.int64("entries");
+        $entries = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { ready: $ready, building: $building, failed: $failed, entries: $entries };
@@ -4207,7 +4057,7 @@ export function readIndexViolation(reader: pb.Reader): IndexViolation {
         $otherKey = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { index: $index, key: $key, otherKey: $otherKey };
@@ -4322,19 +4172,19 @@ export function readBackoff(reader: pb.Reader): Backoff {
     switch (tag) {
       case 8: {
         reader.countElement($pausesMs);
-        $pausesMs.push(reader.int64("pausesMs"));
+        $pausesMs.push(reader.int64());
         break;
       }
       case 10: {
         const outer = reader.enter();
         while (reader.more) {
           reader.countElement($pausesMs);
-          $pausesMs.push(reader.int64("pausesMs"));
+          $pausesMs.push(reader.int64());
         }
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { pausesMs: $pausesMs };
@@ -4557,24 +4407,18 @@ export function readQueueSettings(reader: pb.Reader): QueueSettings {
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $rateLimit = readRateLimit(reader);
-        reader.leave(outer);
+        $rateLimit = reader.message(readRateLimit);
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $defaults = readMessageDefaults(reader);
-        reader.leave(outer);
+        $defaults = reader.message(readMessageDefaults);
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $keep = readRetention(reader);
-        reader.leave(outer);
+        $keep = reader.message(readRetention);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { isPaused: $isPaused, rateLimit: $rateLimit, defaults: $defaults, keep: $keep };
@@ -4597,14 +4441,14 @@ export function readRateLimit(reader: pb.Reader): RateLimit {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $count = reader.int64("count");
+        $count = reader.int64();
         break;
       }
       case 16: {
-        $perMs = reader.int64("perMs");
+        $perMs = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { count: $count, perMs: $perMs };
@@ -4642,24 +4486,22 @@ export function readMessageDefaults(reader: pb.Reader): MessageDefaults {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $backoff = readBackoff(reader);
-        reader.leave(outer);
+        $backoff = reader.message(readBackoff);
         break;
       }
       case 16: {
-        $priority = reader.int64("priority");
+        $priority = reader.int64();
         break;
       }
       case 24: {
-        $timeoutMs = reader.int64("timeoutMs");
+        $timeoutMs = reader.int64();
         break;
       }
       case 32: {
-        $keepIdMs = reader.int64("keepIdMs");
+        $keepIdMs = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { backoff: $backoff, priority: $priority, timeoutMs: $timeoutMs, keepIdMs: $keepIdMs };
@@ -4702,14 +4544,14 @@ export function readRetention(reader: pb.Reader): Retention {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $ageMs = reader.int64("ageMs");
+        $ageMs = reader.int64();
         break;
       }
       case 16: {
-        $bytes = reader.int64("bytes");
+        $bytes = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { ageMs: $ageMs, bytes: $bytes };
@@ -4752,7 +4594,7 @@ export function readFailure(reader: pb.Reader): Failure {
         $stack = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { name: $name, message: $message, stack: $stack };
@@ -5001,36 +4843,28 @@ export function readListenResponse(reader: pb.Reader): ListenResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($messages);
-        $messages.push(readQueueMessage(reader));
-        reader.leave(outer);
+        $messages.push(reader.message(readQueueMessage));
         break;
       }
       case 24: {
-        $nowMs = reader.int64("nowMs");
+        $nowMs = reader.int64();
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $rateLimit = readRateLimit(reader);
-        reader.leave(outer);
+        $rateLimit = reader.message(readRateLimit);
         break;
       }
       case 42: {
-        const outer = reader.enter();
         reader.countElement($origins);
-        $origins.push(readMessageOrigin(reader));
-        reader.leave(outer);
+        $origins.push(reader.message(readMessageOrigin));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { header: $header, messages: $messages, nowMs: $nowMs, rateLimit: $rateLimit, origins: $origins };
@@ -5054,12 +4888,10 @@ export function readMessageOrigin(reader: pb.Reader): MessageOrigin {
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $rateLimit = readRateLimit(reader);
-        reader.leave(outer);
+        $rateLimit = reader.message(readRateLimit);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { prefix: $prefix, rateLimit: $rateLimit };
@@ -5156,7 +4988,7 @@ export function readQueueMessage(reader: pb.Reader): QueueMessage {
         break;
       }
       case 24: {
-        $valueBytes = reader.int64("valueBytes");
+        $valueBytes = reader.int64();
         break;
       }
       case 32: {
@@ -5164,19 +4996,19 @@ export function readQueueMessage(reader: pb.Reader): QueueMessage {
         break;
       }
       case 40: {
-        $attempt = reader.int64("attempt");
+        $attempt = reader.int64();
         break;
       }
       case 48: {
-        $enqueuedAtMs = reader.int64("enqueuedAtMs");
+        $enqueuedAtMs = reader.int64();
         break;
       }
       case 56: {
-        $dueAtMs = reader.int64("dueAtMs");
+        $dueAtMs = reader.int64();
         break;
       }
       case 64: {
-        $priority = reader.int64("priority");
+        $priority = reader.int64();
         break;
       }
       case 74: {
@@ -5184,14 +5016,12 @@ export function readQueueMessage(reader: pb.Reader): QueueMessage {
         break;
       }
       case 82: {
-        const outer = reader.enter();
         reader.countElement($errors);
-        $errors.push(readFailure(reader));
-        reader.leave(outer);
+        $errors.push(reader.message(readFailure));
         break;
       }
       case 88: {
-        $delivery = reader.int64("delivery");
+        $delivery = reader.int64();
         break;
       }
       case 98: {
@@ -5211,18 +5041,18 @@ export function readQueueMessage(reader: pb.Reader): QueueMessage {
         break;
       }
       case 128: {
-        $timeoutMs = reader.int64("timeoutMs");
+        $timeoutMs = reader.int64();
         break;
       }
       case 136: {
-        $deliveredAtMs = reader.int64("deliveredAtMs");
+        $deliveredAtMs = reader.int64();
         break;
       }
       case 144: {
-        $crashes = reader.int64("crashes");
+        $crashes = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18]);
+      default: reader.skipUnknown(tag, 18);
     }
   }
   return { id: $id, value: $value, valueBytes: $valueBytes, state: $state, attempt: $attempt, enqueuedAtMs: $enqueuedAtMs, dueAtMs: $dueAtMs, priority: $priority, orderingKey: $orderingKey, errors: $errors, delivery: $delivery, holder: $holder, progress: $progress, result: $result, traceParent: $traceParent, timeoutMs: $timeoutMs, deliveredAtMs: $deliveredAtMs, crashes: $crashes };
@@ -5293,23 +5123,19 @@ export function readListQueuesResponse(reader: pb.Reader): ListQueuesResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($queues);
-        $queues.push(readQueueStatus(reader));
-        reader.leave(outer);
+        $queues.push(reader.message(readQueueStatus));
         break;
       }
       case 26: {
         $next = reader.copy();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { header: $header, queues: $queues, next: $next };
@@ -5388,31 +5214,31 @@ export function readQueueStatus(reader: pb.Reader): QueueStatus {
         break;
       }
       case 16: {
-        $ready = reader.int64("ready");
+        $ready = reader.int64();
         break;
       }
       case 24: {
-        $blocked = reader.int64("blocked");
+        $blocked = reader.int64();
         break;
       }
       case 32: {
-        $delayed = reader.int64("delayed");
+        $delayed = reader.int64();
         break;
       }
       case 40: {
-        $running = reader.int64("running");
+        $running = reader.int64();
         break;
       }
       case 48: {
-        $dead = reader.int64("dead");
+        $dead = reader.int64();
         break;
       }
       case 56: {
-        $ageMs = reader.int64("ageMs");
+        $ageMs = reader.int64();
         break;
       }
       case 64: {
-        $completed = reader.int64("completed");
+        $completed = reader.int64();
         break;
       }
       case 72: {
@@ -5420,23 +5246,23 @@ export function readQueueStatus(reader: pb.Reader): QueueStatus {
         break;
       }
       case 80: {
-        $listeners = reader.int64("listeners");
+        $listeners = reader.int64();
         break;
       }
       case 88: {
-        $enqueuedTotal = reader.int64("enqueuedTotal");
+        $enqueuedTotal = reader.int64();
         break;
       }
       case 96: {
-        $completedTotal = reader.int64("completedTotal");
+        $completedTotal = reader.int64();
         break;
       }
       case 104: {
-        $failedTotal = reader.int64("failedTotal");
+        $failedTotal = reader.int64();
         break;
       }
       case 112: {
-        $tenants = reader.int64("tenants");
+        $tenants = reader.int64();
         break;
       }
       case 120: {
@@ -5444,14 +5270,14 @@ export function readQueueStatus(reader: pb.Reader): QueueStatus {
         break;
       }
       case 128: {
-        $schedules = reader.int64("schedules");
+        $schedules = reader.int64();
         break;
       }
       case 136: {
         $hasOwnSettings = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17]);
+      default: reader.skipUnknown(tag, 17);
     }
   }
   return { queue: $queue, ready: $ready, blocked: $blocked, delayed: $delayed, running: $running, dead: $dead, ageMs: $ageMs, completed: $completed, isPaused: $isPaused, listeners: $listeners, enqueuedTotal: $enqueuedTotal, completedTotal: $completedTotal, failedTotal: $failedTotal, tenants: $tenants, isDeclared: $isDeclared, schedules: $schedules, hasOwnSettings: $hasOwnSettings };
@@ -5501,55 +5327,41 @@ export function readGetQueueResponse(reader: pb.Reader): GetQueueResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $status = readQueueStatus(reader);
-        reader.leave(outer);
+        $status = reader.message(readQueueStatus);
         break;
       }
       case 26: {
-        const outer = reader.enter();
         reader.countElement($listeners);
-        $listeners.push(readQueueListener(reader));
-        reader.leave(outer);
+        $listeners.push(reader.message(readQueueListener));
         break;
       }
       case 34: {
-        const outer = reader.enter();
         reader.countElement($schedules);
-        $schedules.push(readQueueSchedule(reader));
-        reader.leave(outer);
+        $schedules.push(reader.message(readQueueSchedule));
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $settings = readQueueSettings(reader);
-        reader.leave(outer);
+        $settings = reader.message(readQueueSettings);
         break;
       }
       case 48: {
-        $sequence = reader.int64("sequence");
+        $sequence = reader.int64();
         break;
       }
       case 58: {
-        const outer = reader.enter();
         reader.countElement($backlogs);
-        $backlogs.push(readQueueStatus(reader));
-        reader.leave(outer);
+        $backlogs.push(reader.message(readQueueStatus));
         break;
       }
       case 66: {
-        const outer = reader.enter();
-        $ownDefaults = readMessageDefaults(reader);
-        reader.leave(outer);
+        $ownDefaults = reader.message(readMessageDefaults);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
+      default: reader.skipUnknown(tag, 8);
     }
   }
   $status ??= reader.absent(readQueueStatus);
@@ -5580,18 +5392,18 @@ export function readQueueListener(reader: pb.Reader): QueueListener {
         break;
       }
       case 16: {
-        $concurrency = reader.int64("concurrency");
+        $concurrency = reader.int64();
         break;
       }
       case 24: {
-        $running = reader.int64("running");
+        $running = reader.int64();
         break;
       }
       case 32: {
-        $prefetch = reader.int64("prefetch");
+        $prefetch = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { holder: $holder, concurrency: $concurrency, running: $running, prefetch: $prefetch };
@@ -5624,7 +5436,7 @@ export function readQueueSchedule(reader: pb.Reader): QueueSchedule {
         break;
       }
       case 16: {
-        $everyMs = reader.int64("everyMs");
+        $everyMs = reader.int64();
         break;
       }
       case 26: {
@@ -5636,10 +5448,10 @@ export function readQueueSchedule(reader: pb.Reader): QueueSchedule {
         break;
       }
       case 40: {
-        $nextAtMs = reader.int64("nextAtMs");
+        $nextAtMs = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { name: $name, everyMs: $everyMs, cron: $cron, timeZone: $timeZone, nextAtMs: $nextAtMs };
@@ -5699,23 +5511,19 @@ export function readListMessagesResponse(reader: pb.Reader): ListMessagesRespons
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($messages);
-        $messages.push(readQueueMessage(reader));
-        reader.leave(outer);
+        $messages.push(reader.message(readQueueMessage));
         break;
       }
       case 26: {
         $next = reader.copy();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { header: $header, messages: $messages, next: $next };
@@ -5749,18 +5557,14 @@ export function readGetMessageResponse(reader: pb.Reader): GetMessageResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $message = readQueueMessage(reader);
-        reader.leave(outer);
+        $message = reader.message(readQueueMessage);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { header: $header, message: $message };
@@ -5785,15 +5589,11 @@ export function readWatchMessageResponse(reader: pb.Reader): WatchMessageRespons
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $message = readQueueMessage(reader);
-        reader.leave(outer);
+        $message = reader.message(readQueueMessage);
         break;
       }
       case 24: {
@@ -5804,7 +5604,7 @@ export function readWatchMessageResponse(reader: pb.Reader): WatchMessageRespons
         $progress = reader.copy();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { header: $header, message: $message, hasSameValue: $hasSameValue, progress: $progress };
@@ -5839,24 +5639,22 @@ export function readLocateResponse(reader: pb.Reader): LocateResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
-        $revision = reader.int64("revision");
+        $revision = reader.int64();
         break;
       }
       case 24: {
-        $oldestMs = reader.int64("oldestMs");
+        $oldestMs = reader.int64();
         break;
       }
       case 32: {
-        $nowMs = reader.int64("nowMs");
+        $nowMs = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { header: $header, revision: $revision, oldestMs: $oldestMs, nowMs: $nowMs };
@@ -5898,20 +5696,18 @@ export function readLastChangeResponse(reader: pb.Reader): LastChangeResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
-        $revision = reader.int64("revision");
+        $revision = reader.int64();
         break;
       }
       case 24: {
-        $timeMs = reader.int64("timeMs");
+        $timeMs = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { header: $header, revision: $revision, timeMs: $timeMs };
@@ -5955,26 +5751,24 @@ export function readDensityResponse(reader: pb.Reader): DensityResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
         reader.countElement($keys);
-        $keys.push(reader.int64("keys"));
+        $keys.push(reader.int64());
         break;
       }
       case 18: {
         const outer = reader.enter();
         while (reader.more) {
           reader.countElement($keys);
-          $keys.push(reader.int64("keys"));
+          $keys.push(reader.int64());
         }
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { header: $header, keys: $keys };
@@ -6011,23 +5805,19 @@ export function readVersionsResponse(reader: pb.Reader): VersionsResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($versions);
-        $versions.push(readKeyVersion(reader));
-        reader.leave(outer);
+        $versions.push(reader.message(readKeyVersion));
         break;
       }
       case 24: {
         $more = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { header: $header, versions: $versions, more: $more };
@@ -6050,20 +5840,18 @@ export function readKeyVersion(reader: pb.Reader): KeyVersion {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $revision = reader.int64("revision");
+        $revision = reader.int64();
         break;
       }
       case 16: {
-        $timeMs = reader.int64("timeMs");
+        $timeMs = reader.int64();
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $entry = readEntry(reader);
-        reader.leave(outer);
+        $entry = reader.message(readEntry);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { revision: $revision, timeMs: $timeMs, entry: $entry };
@@ -6126,16 +5914,12 @@ export function readDiffResponse(reader: pb.Reader): DiffResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($differences);
-        $differences.push(readDifference(reader));
-        reader.leave(outer);
+        $differences.push(reader.message(readDifference));
         break;
       }
       case 26: {
@@ -6143,22 +5927,22 @@ export function readDiffResponse(reader: pb.Reader): DiffResponse {
         break;
       }
       case 32: {
-        $toRevision = reader.int64("toRevision");
+        $toRevision = reader.int64();
         break;
       }
       case 40: {
-        $created = reader.int64("created");
+        $created = reader.int64();
         break;
       }
       case 48: {
-        $changed = reader.int64("changed");
+        $changed = reader.int64();
         break;
       }
       case 56: {
-        $deleted = reader.int64("deleted");
+        $deleted = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      default: reader.skipUnknown(tag, 7);
     }
   }
   return { header: $header, differences: $differences, next: $next, toRevision: $toRevision, created: $created, changed: $changed, deleted: $deleted };
@@ -6184,22 +5968,18 @@ export function readDifference(reader: pb.Reader): Difference {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $from = readEntry(reader);
-        reader.leave(outer);
+        $from = reader.message(readEntry);
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $to = readEntry(reader);
-        reader.leave(outer);
+        $to = reader.message(readEntry);
         break;
       }
       case 24: {
         $mayRevert = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { from: $from, to: $to, mayRevert: $mayRevert };
@@ -6274,28 +6054,26 @@ export function readRevertResponse(reader: pb.Reader): RevertResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
-        $reverted = reader.int64("reverted");
+        $reverted = reader.int64();
         break;
       }
       case 24: {
-        $conflicts = reader.int64("conflicts");
+        $conflicts = reader.int64();
         break;
       }
       case 32: {
-        $skipped = reader.int64("skipped");
+        $skipped = reader.int64();
         break;
       }
       case 42: {
         $next = reader.copy();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { header: $header, reverted: $reverted, conflicts: $conflicts, skipped: $skipped, next: $next };
@@ -6334,30 +6112,22 @@ export function readTopResponse(reader: pb.Reader): TopResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($keys);
-        $keys.push(readBusyKey(reader));
-        reader.leave(outer);
+        $keys.push(reader.message(readBusyKey));
         break;
       }
       case 26: {
-        const outer = reader.enter();
         reader.countElement($prefixes);
-        $prefixes.push(readBusyKey(reader));
-        reader.leave(outer);
+        $prefixes.push(reader.message(readBusyKey));
         break;
       }
       case 34: {
-        const outer = reader.enter();
         reader.countElement($slowest);
-        $slowest.push(readSlowOperation(reader));
-        reader.leave(outer);
+        $slowest.push(reader.message(readSlowOperation));
         break;
       }
       case 42: {
@@ -6365,7 +6135,7 @@ export function readTopResponse(reader: pb.Reader): TopResponse {
         $missingNodes.push(reader.string());
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { header: $header, keys: $keys, prefixes: $prefixes, slowest: $slowest, missingNodes: $missingNodes };
@@ -6399,14 +6169,14 @@ export function readBusyKey(reader: pb.Reader): BusyKey {
         break;
       }
       case 24: {
-        $reads = reader.int64("reads");
+        $reads = reader.int64();
         break;
       }
       case 32: {
-        $writes = reader.int64("writes");
+        $writes = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { database: $database, key: $key, reads: $reads, writes: $writes };
@@ -6446,14 +6216,14 @@ export function readSlowOperation(reader: pb.Reader): SlowOperation {
         break;
       }
       case 32: {
-        $durationUs = reader.int64("durationUs");
+        $durationUs = reader.int64();
         break;
       }
       case 40: {
-        $timeMs = reader.int64("timeMs");
+        $timeMs = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { database: $database, key: $key, operation: $operation, durationUs: $durationUs, timeMs: $timeMs };
@@ -6485,26 +6255,20 @@ export function readActivityResponse(reader: pb.Reader): ActivityResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($samples);
-        $samples.push(readActivitySample(reader));
-        reader.leave(outer);
+        $samples.push(reader.message(readActivitySample));
         break;
       }
       case 26: {
-        const outer = reader.enter();
         reader.countElement($events);
-        $events.push(readActivityEvent(reader));
-        reader.leave(outer);
+        $events.push(reader.message(readActivityEvent));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { header: $header, samples: $samples, events: $events };
@@ -6530,22 +6294,22 @@ export function readActivitySample(reader: pb.Reader): ActivitySample {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $timeMs = reader.int64("timeMs");
+        $timeMs = reader.int64();
         break;
       }
       case 16: {
-        $requestsPerSecond = reader.int64("requestsPerSecond");
+        $requestsPerSecond = reader.int64();
         break;
       }
       case 24: {
-        $medianUs = reader.int64("medianUs");
+        $medianUs = reader.int64();
         break;
       }
       case 32: {
-        $slowUs = reader.int64("slowUs");
+        $slowUs = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { timeMs: $timeMs, requestsPerSecond: $requestsPerSecond, medianUs: $medianUs, slowUs: $slowUs };
@@ -6571,7 +6335,7 @@ export function readActivityEvent(reader: pb.Reader): ActivityEvent {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $timeMs = reader.int64("timeMs");
+        $timeMs = reader.int64();
         break;
       }
       case 18: {
@@ -6586,7 +6350,7 @@ export function readActivityEvent(reader: pb.Reader): ActivityEvent {
         $isElection = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { timeMs: $timeMs, level: $level, text: $text, isElection: $isElection };
@@ -6773,9 +6537,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
@@ -6791,27 +6553,27 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 40: {
-        $term = reader.int64("term");
+        $term = reader.int64();
         break;
       }
       case 48: {
-        $commitIndex = reader.int64("commitIndex");
+        $commitIndex = reader.int64();
         break;
       }
       case 56: {
-        $appliedIndex = reader.int64("appliedIndex");
+        $appliedIndex = reader.int64();
         break;
       }
       case 64: {
-        $firstIndex = reader.int64("firstIndex");
+        $firstIndex = reader.int64();
         break;
       }
       case 72: {
-        $lastIndex = reader.int64("lastIndex");
+        $lastIndex = reader.int64();
         break;
       }
       case 80: {
-        $compactRevision = reader.int64("compactRevision");
+        $compactRevision = reader.int64();
         break;
       }
       case 90: {
@@ -6819,21 +6581,19 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 96: {
-        $keys = reader.int64("keys");
+        $keys = reader.int64();
         break;
       }
       case 568: {
-        $messages = reader.int64("messages");
+        $messages = reader.int64();
         break;
       }
       case 722: {
-        const outer = reader.enter();
-        $indexes = readIndexCounts(reader);
-        reader.leave(outer);
+        $indexes = reader.message(readIndexCounts);
         break;
       }
       case 104: {
-        $diskBytes = reader.int64("diskBytes");
+        $diskBytes = reader.int64();
         break;
       }
       case 114: {
@@ -6841,22 +6601,20 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 320: {
-        $clusterVersion = reader.int64("clusterVersion");
+        $clusterVersion = reader.int64();
         break;
       }
       case 328: {
-        $clusterVersionMax = reader.int64("clusterVersionMax");
+        $clusterVersionMax = reader.int64();
         break;
       }
       case 122: {
-        const outer = reader.enter();
         reader.countElement($members);
-        $members.push(readMember(reader));
-        reader.leave(outer);
+        $members.push(reader.message(readMember));
         break;
       }
       case 128: {
-        $uptimeMs = reader.int64("uptimeMs");
+        $uptimeMs = reader.int64();
         break;
       }
       case 138: {
@@ -6876,7 +6634,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 168: {
-        $shards = reader.int64("shards");
+        $shards = reader.int64();
         break;
       }
       case 178: {
@@ -6884,7 +6642,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 184: {
-        $spareReplicas = reader.int64("spareReplicas");
+        $spareReplicas = reader.int64();
         break;
       }
       case 240: {
@@ -6896,10 +6654,8 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 962: {
-        const outer = reader.enter();
         reader.countElement($copies);
-        $copies.push(readCopy(reader));
-        reader.leave(outer);
+        $copies.push(reader.message(readCopy));
         break;
       }
       case 506: {
@@ -6907,7 +6663,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 512: {
-        $timeMs = reader.int64("timeMs");
+        $timeMs = reader.int64();
         break;
       }
       case 192: {
@@ -6923,11 +6679,11 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 408: {
-        $memberCount = reader.int64("memberCount");
+        $memberCount = reader.int64();
         break;
       }
       case 416: {
-        $restoredRevision = reader.int64("restoredRevision");
+        $restoredRevision = reader.int64();
         break;
       }
       case 682: {
@@ -6939,19 +6695,19 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 432: {
-        $defaultAppliedIndex = reader.int64("defaultAppliedIndex");
+        $defaultAppliedIndex = reader.int64();
         break;
       }
       case 800: {
         reader.countElement($cuts ??= []);
-        $cuts.push(reader.int64("cuts"));
+        $cuts.push(reader.int64());
         break;
       }
       case 802: {
         const outer = reader.enter();
         while (reader.more) {
           reader.countElement($cuts ??= []);
-          $cuts.push(reader.int64("cuts"));
+          $cuts.push(reader.int64());
         }
         reader.leave(outer);
         break;
@@ -7004,18 +6760,18 @@ export function readCopy(reader: pb.Reader): Copy {
         break;
       }
       case 32: {
-        $bytes = reader.int64("bytes");
+        $bytes = reader.int64();
         break;
       }
       case 40: {
-        $receivedBytes = reader.int64("receivedBytes");
+        $receivedBytes = reader.int64();
         break;
       }
       case 50: {
         $lastError = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   return { database: $database, nodeId: $nodeId, state: $state, bytes: $bytes, receivedBytes: $receivedBytes, lastError: $lastError };
@@ -7067,9 +6823,7 @@ export function readChangeMembersResponse(reader: pb.Reader): ChangeMembersRespo
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
@@ -7078,7 +6832,7 @@ export function readChangeMembersResponse(reader: pb.Reader): ChangeMembersRespo
         break;
       }
       case 24: {
-        $httpPort = reader.int64("httpPort");
+        $httpPort = reader.int64();
         break;
       }
       case 34: {
@@ -7086,7 +6840,7 @@ export function readChangeMembersResponse(reader: pb.Reader): ChangeMembersRespo
         $httpHosts.push(reader.string());
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { header: $header, nodeOptions: $nodeOptions, httpPort: $httpPort, httpHosts: $httpHosts };
@@ -7147,7 +6901,7 @@ export function readMember(reader: pb.Reader): Member {
         break;
       }
       case 40: {
-        $matchIndex = reader.int64("matchIndex");
+        $matchIndex = reader.int64();
         break;
       }
       case 50: {
@@ -7183,12 +6937,10 @@ export function readFinalizeUpgradeResponse(reader: pb.Reader): FinalizeUpgradeR
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { header: $header };
@@ -7217,16 +6969,14 @@ export function readTransferLeadershipResponse(reader: pb.Reader): TransferLeade
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
         $leader = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { header: $header, leader: $leader };
@@ -7261,16 +7011,14 @@ export function readLogInResponse(reader: pb.Reader): LogInResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
         $token = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { header: $header, token: $token };
@@ -7446,16 +7194,14 @@ export function readChangeUsersResponse(reader: pb.Reader): ChangeUsersResponse 
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
         $token = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { header: $header, token: $token };
@@ -7482,16 +7228,14 @@ export function readPermission(reader: pb.Reader): Permission {
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
+        $range = reader.message(readRange);
         break;
       }
       case 26: {
         $database = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   $range ??= reader.absent(readRange);
@@ -7560,9 +7304,7 @@ export function readListUsersResponse(reader: pb.Reader): ListUsersResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
@@ -7570,20 +7312,16 @@ export function readListUsersResponse(reader: pb.Reader): ListUsersResponse {
         break;
       }
       case 26: {
-        const outer = reader.enter();
         reader.countElement($users);
-        $users.push(readListUsersResponseUser(reader));
-        reader.leave(outer);
+        $users.push(reader.message(readListUsersResponseUser));
         break;
       }
       case 34: {
-        const outer = reader.enter();
         reader.countElement($roles);
-        $roles.push(readListUsersResponseRole(reader));
-        reader.leave(outer);
+        $roles.push(reader.message(readListUsersResponseRole));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { header: $header, isAuthEnabled: $isAuthEnabled, users: $users, roles: $roles };
@@ -7641,7 +7379,7 @@ export function readListUsersResponseUser(reader: pb.Reader): ListUsersResponseU
         $database = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   return { name: $name, hasPassword: $hasPassword, roles: $roles, denoKvDatabase: $denoKvDatabase, isReadOnly: $isReadOnly, database: $database };
@@ -7665,13 +7403,11 @@ export function readListUsersResponseRole(reader: pb.Reader): ListUsersResponseR
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($permissions);
-        $permissions.push(readPermission(reader));
-        reader.leave(outer);
+        $permissions.push(reader.message(readPermission));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { name: $name, permissions: $permissions };
@@ -7694,18 +7430,18 @@ export function readQuota(reader: pb.Reader): Quota {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $bytes = reader.int64("bytes");
+        $bytes = reader.int64();
         break;
       }
       case 16: {
-        $keys = reader.int64("keys");
+        $keys = reader.int64();
         break;
       }
       case 24: {
-        $requestsPerSecond = reader.int64("requestsPerSecond");
+        $requestsPerSecond = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { bytes: $bytes, keys: $keys, requestsPerSecond: $requestsPerSecond };
@@ -7748,16 +7484,12 @@ export function readListDatabasesResponse(reader: pb.Reader): ListDatabasesRespo
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($databases);
-        $databases.push(readDatabase(reader));
-        reader.leave(outer);
+        $databases.push(reader.message(readDatabase));
         break;
       }
       case 26: {
@@ -7850,16 +7582,12 @@ export function readDatabase(reader: pb.Reader): Database {
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $quota = readQuota(reader);
-        reader.leave(outer);
+        $quota = reader.message(readQuota);
         break;
       }
       case 34: {
-        const outer = reader.enter();
         reader.countElement($shards);
-        $shards.push(readShard(reader));
-        reader.leave(outer);
+        $shards.push(reader.message(readShard));
         break;
       }
       case 42: {
@@ -7867,53 +7595,49 @@ export function readDatabase(reader: pb.Reader): Database {
         break;
       }
       case 88: {
-        $keys = reader.int64("keys");
+        $keys = reader.int64();
         break;
       }
       case 96: {
-        $messages = reader.int64("messages");
+        $messages = reader.int64();
         break;
       }
       case 106: {
-        const outer = reader.enter();
-        $indexes = readIndexCounts(reader);
-        reader.leave(outer);
+        $indexes = reader.message(readIndexCounts);
         break;
       }
       case 160: {
         reader.countElement($cuts ??= []);
-        $cuts.push(reader.int64("cuts"));
+        $cuts.push(reader.int64());
         break;
       }
       case 162: {
         const outer = reader.enter();
         while (reader.more) {
           reader.countElement($cuts ??= []);
-          $cuts.push(reader.int64("cuts"));
+          $cuts.push(reader.int64());
         }
         reader.leave(outer);
         break;
       }
       case 168: {
-        $splittingShard = reader.int64("splittingShard");
+        $splittingShard = reader.int64();
         break;
       }
       case 178: {
-        const outer = reader.enter();
-        $splitError = readError(reader);
-        reader.leave(outer);
+        $splitError = reader.message(readError);
         break;
       }
       case 184: {
-        $shardsMax = reader.int64("shardsMax");
+        $shardsMax = reader.int64();
         break;
       }
       case 192: {
-        $quotaKeys = reader.int64("quotaKeys");
+        $quotaKeys = reader.int64();
         break;
       }
       case 200: {
-        $quotaBytes = reader.int64("quotaBytes");
+        $quotaBytes = reader.int64();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 11, 12, 13, 20, 21, 22, 23, 24, 25]);
@@ -7990,11 +7714,11 @@ export function readShard(reader: pb.Reader): Shard {
         break;
       }
       case 40: {
-        $loadPercent = reader.int64("loadPercent");
+        $loadPercent = reader.int64();
         break;
       }
       case 48: {
-        $bytes = reader.int64("bytes");
+        $bytes = reader.int64();
         break;
       }
       case 58: {
@@ -8020,7 +7744,7 @@ export function readShard(reader: pb.Reader): Shard {
         break;
       }
       case 176: {
-        $quotaKeys = reader.int64("quotaKeys");
+        $quotaKeys = reader.int64();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 12, 13, 20, 21, 22]);
@@ -8087,12 +7811,10 @@ export function readChangeDatabasesResponse(reader: pb.Reader): ChangeDatabasesR
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { header: $header };
@@ -8226,30 +7948,26 @@ function readPutResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
-        $revision = reader.int64("revision");
+        $revision = reader.int64();
         break;
       }
       case 24: {
-        $version = reader.int64("version");
+        $version = reader.int64();
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $previous = readEntry(reader);
-        reader.leave(outer);
+        $previous = reader.message(readEntry);
         break;
       }
       case 40: {
-        $createRevision = reader.int64("createRevision");
+        $createRevision = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { type, header: $header, revision: $revision, version: $version, previous: $previous, createRevision: $createRevision };
@@ -8261,18 +7979,14 @@ function readGetResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $entry = readEntry(reader);
-        reader.leave(outer);
+        $entry = reader.message(readEntry);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, header: $header, entry: $entry };
@@ -8286,27 +8000,23 @@ function readDeleteResponseInOneof<Tag extends string>(reader: pb.Reader, type: 
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
-        $revision = reader.int64("revision");
+        $revision = reader.int64();
         break;
       }
       case 24: {
-        $deleted = reader.int64("deleted");
+        $deleted = reader.int64();
         break;
       }
       case 34: {
-        const outer = reader.enter();
         reader.countElement($previous);
-        $previous.push(readEntry(reader));
-        reader.leave(outer);
+        $previous.push(reader.message(readEntry));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { type, header: $header, revision: $revision, deleted: $deleted, previous: $previous };
@@ -8321,20 +8031,16 @@ function readListResponseInOneof<Tag extends string>(reader: pb.Reader, type: Ta
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
-        $revision = reader.int64("revision");
+        $revision = reader.int64();
         break;
       }
       case 26: {
-        const outer = reader.enter();
         reader.countElement($entries);
-        $entries.push(readEntry(reader));
-        reader.leave(outer);
+        $entries.push(reader.message(readEntry));
         break;
       }
       case 32: {
@@ -8342,10 +8048,10 @@ function readListResponseInOneof<Tag extends string>(reader: pb.Reader, type: Ta
         break;
       }
       case 40: {
-        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        $hiddenUntilMs = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { type, header: $header, revision: $revision, entries: $entries, more: $more, hiddenUntilMs: $hiddenUntilMs };
@@ -8360,17 +8066,15 @@ function readModifyResponseInOneof<Tag extends string>(reader: pb.Reader, type: 
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
-        $revision = reader.int64("revision");
+        $revision = reader.int64();
         break;
       }
       case 24: {
-        $version = reader.int64("version");
+        $version = reader.int64();
         break;
       }
       case 34: {
@@ -8378,12 +8082,10 @@ function readModifyResponseInOneof<Tag extends string>(reader: pb.Reader, type: 
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $previous = readEntry(reader);
-        reader.leave(outer);
+        $previous = reader.message(readEntry);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { type, header: $header, revision: $revision, version: $version, value: $value, previous: $previous };
@@ -8397,14 +8099,12 @@ function readRangeResponseInOneof<Tag extends string>(reader: pb.Reader, type: T
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 16: {
-        $revision = reader.int64("revision");
+        $revision = reader.int64();
         break;
       }
       case 26: {
-        const outer = reader.enter();
         reader.countElement($entries);
-        $entries.push(readEntry(reader));
-        reader.leave(outer);
+        $entries.push(reader.message(readEntry));
         break;
       }
       case 32: {
@@ -8412,7 +8112,7 @@ function readRangeResponseInOneof<Tag extends string>(reader: pb.Reader, type: T
         break;
       }
       case 40: {
-        $count = reader.int64("count");
+        $count = reader.int64();
         break;
       }
       default: reader.skipUnknown(tag, [2, 3, 4, 5]);
@@ -8429,13 +8129,11 @@ function readTransactResponseInOneof<Tag extends string>(reader: pb.Reader, type
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
-        $revision = reader.int64("revision");
+        $revision = reader.int64();
         break;
       }
       case 24: {
@@ -8443,13 +8141,11 @@ function readTransactResponseInOneof<Tag extends string>(reader: pb.Reader, type
         break;
       }
       case 34: {
-        const outer = reader.enter();
         reader.countElement($results);
-        $results.push(readOperationResult(reader));
-        reader.leave(outer);
+        $results.push(reader.message(readOperationResult));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { type, header: $header, revision: $revision, succeeded: $succeeded, results: $results };
@@ -8461,11 +8157,11 @@ function readRenameResponseInOneof<Tag extends string>(reader: pb.Reader, type: 
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 16: {
-        $revision = reader.int64("revision");
+        $revision = reader.int64();
         break;
       }
       case 24: {
-        $version = reader.int64("version");
+        $version = reader.int64();
         break;
       }
       default: reader.skipUnknown(tag, [2, 3]);
@@ -8487,7 +8183,7 @@ function readEnqueueResponseInOneof<Tag extends string>(reader: pb.Reader, type:
         $isNew = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, id: $id, isNew: $isNew };
@@ -8499,14 +8195,14 @@ function readQueueChangeResponseInOneof<Tag extends string>(reader: pb.Reader, t
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $count = reader.int64("count");
+        $count = reader.int64();
         break;
       }
       case 18: {
         $next = reader.copy();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, count: $count, next: $next };
@@ -8523,20 +8219,16 @@ function readQueryResponseInOneof<Tag extends string>(reader: pb.Reader, type: T
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $header = readHeader(reader);
-        reader.leave(outer);
+        $header = reader.message(readHeader);
         break;
       }
       case 16: {
-        $revision = reader.int64("revision");
+        $revision = reader.int64();
         break;
       }
       case 26: {
-        const outer = reader.enter();
         reader.countElement($entries);
-        $entries.push(readEntry(reader));
-        reader.leave(outer);
+        $entries.push(reader.message(readEntry));
         break;
       }
       case 34: {
@@ -8549,14 +8241,14 @@ function readQueryResponseInOneof<Tag extends string>(reader: pb.Reader, type: T
         break;
       }
       case 48: {
-        $count = reader.int64("count");
+        $count = reader.int64();
         break;
       }
       case 56: {
-        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        $hiddenUntilMs = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      default: reader.skipUnknown(tag, 7);
     }
   }
   return { type, header: $header, revision: $revision, entries: $entries, positions: $positions, more: $more, count: $count, hiddenUntilMs: $hiddenUntilMs };
@@ -8568,14 +8260,14 @@ function readWatchCreatedInOneof<Tag extends string>(reader: pb.Reader, type: Ta
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $fromRevision = reader.int64("fromRevision");
+        $fromRevision = reader.int64();
         break;
       }
       case 18: {
         $clusterId = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, fromRevision: $fromRevision, clusterId: $clusterId };
@@ -8587,17 +8279,15 @@ function readWatchEventsInOneof<Tag extends string>(reader: pb.Reader, type: Tag
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
         reader.countElement($events);
-        $events.push(readEvent(reader));
-        reader.leave(outer);
+        $events.push(reader.message(readEvent));
         break;
       }
       case 16: {
-        $throughRevision = reader.int64("throughRevision");
+        $throughRevision = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, events: $events, throughRevision: $throughRevision };
@@ -8609,16 +8299,14 @@ function readWatchCancelledInOneof<Tag extends string>(reader: pb.Reader, type: 
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $error = readError(reader);
-        reader.leave(outer);
+        $error = reader.message(readError);
         break;
       }
       case 16: {
-        $compactRevision = reader.int64("compactRevision");
+        $compactRevision = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, error: $error, compactRevision: $compactRevision };
@@ -8634,10 +8322,10 @@ function readWatchConfirmedInOneof<Tag extends string>(reader: pb.Reader, type: 
         break;
       }
       case 16: {
-        $wallMs = reader.int64("wallMs");
+        $wallMs = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, isCurrent: $isCurrent, wallMs: $wallMs };
@@ -8660,9 +8348,7 @@ function readErrorInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $violation = readIndexViolation(reader);
-        reader.leave(outer);
+        $violation = reader.message(readIndexViolation);
         break;
       }
       case 32: {
@@ -8673,7 +8359,7 @@ function readErrorInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
         $advice = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { type, code: $code, message: $message, violation: $violation, isStored: $isStored, advice: $advice };
@@ -8686,7 +8372,7 @@ function readAtomicWriteResponseInOneof<Tag extends string>(reader: pb.Reader, t
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 16: {
-        $revision = reader.int64("revision");
+        $revision = reader.int64();
         break;
       }
       case 24: {
@@ -8694,7 +8380,7 @@ function readAtomicWriteResponseInOneof<Tag extends string>(reader: pb.Reader, t
         break;
       }
       case 32: {
-        $stampCount = reader.int64("stampCount");
+        $stampCount = reader.int64();
         break;
       }
       default: reader.skipUnknown(tag, [2, 3, 4]);
@@ -8711,7 +8397,7 @@ function readStatementInOneof<Tag extends string>(reader: pb.Reader, type: Tag) 
         $value = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, value: $value };

@@ -81,7 +81,7 @@ export function readPulseRequest(reader: pb.Reader): PulseRequest {
         $incarnation = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { nodeId: $nodeId, incarnation: $incarnation };
@@ -268,30 +268,22 @@ export function readFrame(reader: pb.Reader): Frame {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $content = readHelloInOneof(reader, "hello");
-        reader.leave(outer);
+        $content = reader.member(readHelloInOneof, "hello");
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $content = readMessagesInOneof(reader, "messages");
-        reader.leave(outer);
+        $content = reader.member(readMessagesInOneof, "messages");
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $content = readPingInOneof(reader, "ping");
-        reader.leave(outer);
+        $content = reader.member(readPingInOneof, "ping");
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $content = readGoodbyeInOneof(reader, "goodbye");
-        reader.leave(outer);
+        $content = reader.member(readGoodbyeInOneof, "goodbye");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   if ($content === null) throw reader.malformed("Frame is empty, or has an unknown content");
@@ -413,16 +405,12 @@ export function readReport(reader: pb.Reader): Report {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $hello = readHello(reader);
-        reader.leave(outer);
+        $hello = reader.message(readHello);
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($founders);
-        $founders.push(readFounder(reader));
-        reader.leave(outer);
+        $founders.push(reader.message(readFounder));
         break;
       }
       case 26: {
@@ -451,7 +439,7 @@ export function readReport(reader: pb.Reader): Report {
         $joinRefusal = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
+      default: reader.skipUnknown(tag, 8);
     }
   }
   $hello ??= reader.absent(readHello);
@@ -510,7 +498,7 @@ export function readFounder(reader: pb.Reader): Founder {
         $incarnation = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { nodeId: $nodeId, incarnation: $incarnation };
@@ -543,12 +531,10 @@ export function readEnvelope(reader: pb.Reader): Envelope {
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $message = readMessage(reader);
-        reader.leave(outer);
+        $message = reader.message(readMessage);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   $message ??= reader.absent(readMessage);
@@ -574,18 +560,14 @@ export function readFrameReply(reader: pb.Reader): FrameReply {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $content = readHelloInOneof(reader, "welcome");
-        reader.leave(outer);
+        $content = reader.member(readHelloInOneof, "welcome");
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $content = readAcknowledgementInOneof(reader, "acknowledge");
-        reader.leave(outer);
+        $content = reader.member(readAcknowledgementInOneof, "acknowledge");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   if ($content === null) throw reader.malformed("FrameReply is empty, or has an unknown content");
@@ -647,141 +629,95 @@ export function readMessage(reader: pb.Reader): Message {
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $body = readAppendInMessage(reader, "append");
-        reader.leave(outer);
+        $body = reader.member(readAppendInMessage, "append");
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $body = readAppendReplyInMessage(reader, "appendReply");
-        reader.leave(outer);
+        $body = reader.member(readAppendReplyInMessage, "appendReply");
         break;
       }
       case 50: {
-        const outer = reader.enter();
-        $body = readAppendRejectInMessage(reader, "appendReject");
-        reader.leave(outer);
+        $body = reader.member(readAppendRejectInMessage, "appendReject");
         break;
       }
       case 58: {
-        const outer = reader.enter();
-        $body = readHeartbeatInMessage(reader, "heartbeat");
-        reader.leave(outer);
+        $body = reader.member(readHeartbeatInMessage, "heartbeat");
         break;
       }
       case 66: {
-        const outer = reader.enter();
-        $body = readHeartbeatReplyInMessage(reader, "heartbeatReply");
-        reader.leave(outer);
+        $body = reader.member(readHeartbeatReplyInMessage, "heartbeatReply");
         break;
       }
       case 74: {
-        const outer = reader.enter();
-        $body = readVoteInMessage(reader, "vote");
-        reader.leave(outer);
+        $body = reader.member(readVoteInMessage, "vote");
         break;
       }
       case 82: {
-        const outer = reader.enter();
-        $body = readVoteReplyInMessage(reader, "voteReply");
-        reader.leave(outer);
+        $body = reader.member(readVoteReplyInMessage, "voteReply");
         break;
       }
       case 90: {
-        const outer = reader.enter();
-        $body = readTimeoutNowInMessage(reader, "timeoutNow");
-        reader.leave(outer);
+        $body = reader.member(readTimeoutNowInMessage, "timeoutNow");
         break;
       }
       case 98: {
-        const outer = reader.enter();
-        $body = readReadIndexInMessage(reader, "readIndex");
-        reader.leave(outer);
+        $body = reader.member(readReadIndexInMessage, "readIndex");
         break;
       }
       case 106: {
-        const outer = reader.enter();
-        $body = readReadIndexReplyInMessage(reader, "readIndexReply");
-        reader.leave(outer);
+        $body = reader.member(readReadIndexReplyInMessage, "readIndexReply");
         break;
       }
       case 114: {
-        const outer = reader.enter();
-        $body = readSnapshotInMessage(reader, "snapshot");
-        reader.leave(outer);
+        $body = reader.member(readSnapshotInMessage, "snapshot");
         break;
       }
       case 122: {
-        const outer = reader.enter();
-        $body = readForwardInMessage(reader, "forward");
-        reader.leave(outer);
+        $body = reader.member(readForwardInMessage, "forward");
         break;
       }
       case 130: {
-        const outer = reader.enter();
-        $body = readForwardRefusedInMessage(reader, "forwardRefused");
-        reader.leave(outer);
+        $body = reader.member(readForwardRefusedInMessage, "forwardRefused");
         break;
       }
       case 138: {
-        const outer = reader.enter();
-        $body = readTransferLeadershipInMessage(reader, "transferLeadership");
-        reader.leave(outer);
+        $body = reader.member(readTransferLeadershipInMessage, "transferLeadership");
         break;
       }
       case 146: {
-        const outer = reader.enter();
-        $body = readConfigureInMessage(reader, "configure");
-        reader.leave(outer);
+        $body = reader.member(readConfigureInMessage, "configure");
         break;
       }
       case 154: {
-        const outer = reader.enter();
-        $body = readConfigureRefusedInMessage(reader, "configureRefused");
-        reader.leave(outer);
+        $body = reader.member(readConfigureRefusedInMessage, "configureRefused");
         break;
       }
       case 162: {
-        const outer = reader.enter();
-        $body = readStateHashInMessage(reader, "stateHash");
-        reader.leave(outer);
+        $body = reader.member(readStateHashInMessage, "stateHash");
         break;
       }
       case 170: {
-        const outer = reader.enter();
-        $body = readSleepInMessage(reader, "sleep");
-        reader.leave(outer);
+        $body = reader.member(readSleepInMessage, "sleep");
         break;
       }
       case 178: {
-        const outer = reader.enter();
-        $body = readLoadInMessage(reader, "load");
-        reader.leave(outer);
+        $body = reader.member(readLoadInMessage, "load");
         break;
       }
       case 234: {
-        const outer = reader.enter();
-        $body = readEmptyInMessage(reader, "alive");
-        reader.leave(outer);
+        $body = reader.member(readEmptyInMessage, "alive");
         break;
       }
       case 322: {
-        const outer = reader.enter();
-        $body = readSnapshotOfferInMessage(reader, "snapshotOffer");
-        reader.leave(outer);
+        $body = reader.member(readSnapshotOfferInMessage, "snapshotOffer");
         break;
       }
       case 330: {
-        const outer = reader.enter();
-        $body = readSnapshotAnswerInMessage(reader, "snapshotAnswer");
-        reader.leave(outer);
+        $body = reader.member(readSnapshotAnswerInMessage, "snapshotAnswer");
         break;
       }
       case 338: {
-        const outer = reader.enter();
-        $body = readKeepLogInMessage(reader, "keepLog");
-        reader.leave(outer);
+        $body = reader.member(readKeepLogInMessage, "keepLog");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 29, 40, 41, 42]);
@@ -1315,12 +1251,10 @@ export function readSnapshotMeta(reader: pb.Reader): SnapshotMeta {
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $configuration = readConfiguration(reader);
-        reader.leave(outer);
+        $configuration = reader.message(readConfiguration);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   $configuration ??= reader.absent(readConfiguration);
@@ -1389,7 +1323,7 @@ export function readForwardedCommand(reader: pb.Reader): ForwardedCommand {
         $data = reader.bytes();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { id: $id, data: $data };
@@ -1540,13 +1474,11 @@ export function readConfigurationChange(reader: pb.Reader): ConfigurationChange 
         break;
       }
       case 50: {
-        const outer = reader.enter();
         reader.countElement($places ??= []);
-        $places.push(readPlace(reader));
-        reader.leave(outer);
+        $places.push(reader.message(readPlace));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   return { addLearners: $addLearners, hold: $hold, promote: $promote, demote: $demote, remove: $remove, places: $places };
@@ -1706,7 +1638,7 @@ export function readFollowerReport(reader: pb.Reader): FollowerReport {
         $silent.push(reader.string());
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { group: $group, term: $term, behind: $behind, silent: $silent };
@@ -1831,9 +1763,7 @@ export function readGroupLoad(reader: pb.Reader): GroupLoad {
         break;
       }
       case 106: {
-        const outer = reader.enter();
-        $indexes = readGroupIndexes(reader);
-        reader.leave(outer);
+        $indexes = reader.message(readGroupIndexes);
         break;
       }
       case 112: {
@@ -1961,7 +1891,7 @@ export function readGroupIndexes(reader: pb.Reader): GroupIndexes {
         $entries = reader.uint64("entries");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { ready: $ready, building: $building, failed: $failed, entries: $entries };
@@ -2048,7 +1978,7 @@ export function readPlace(reader: pb.Reader): Place {
         $invitedAs = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { member: $member, address: $address, invitedAs: $invitedAs };
@@ -2084,24 +2014,18 @@ export function readEntry(reader: pb.Reader): Entry {
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $payload = readEmptyInEntry(reader, "empty");
-        reader.leave(outer);
+        $payload = reader.member(readEmptyInEntry, "empty");
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $payload = readBatchInEntry(reader, "batch");
-        reader.leave(outer);
+        $payload = reader.member(readBatchInEntry, "batch");
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $payload = readNewConfigurationInEntry(reader, "configuration");
-        reader.leave(outer);
+        $payload = reader.member(readNewConfigurationInEntry, "configuration");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   if ($payload === null) throw reader.malformed("Entry is empty, or has an unknown payload");
@@ -2226,13 +2150,11 @@ export function readConfiguration(reader: pb.Reader): Configuration {
         break;
       }
       case 50: {
-        const outer = reader.enter();
         reader.countElement($places ??= []);
-        $places.push(readPlace(reader));
-        reader.leave(outer);
+        $places.push(reader.message(readPlace));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, 6);
     }
   }
   return { voters: $voters, votersOutgoing: $votersOutgoing, learners: $learners, learnersNext: $learnersNext, learnersHeld: $learnersHeld, places: $places };
@@ -2273,18 +2195,14 @@ export function readSnapshotChunk(reader: pb.Reader): SnapshotChunk {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $content = readSnapshotHeaderInOneof(reader, "header");
-        reader.leave(outer);
+        $content = reader.member(readSnapshotHeaderInOneof, "header");
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $content = readSnapshotDataInOneof(reader, "data");
-        reader.leave(outer);
+        $content = reader.member(readSnapshotDataInOneof, "data");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   if ($content === null) throw reader.malformed("SnapshotChunk is empty, or has an unknown content");
@@ -2374,18 +2292,14 @@ export function readSnapshotReply(reader: pb.Reader): SnapshotReply {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $content = readHelloInOneof(reader, "welcome");
-        reader.leave(outer);
+        $content = reader.member(readHelloInOneof, "welcome");
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $content = readSnapshotProgressInOneof(reader, "written");
-        reader.leave(outer);
+        $content = reader.member(readSnapshotProgressInOneof, "written");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   if ($content === null) throw reader.malformed("SnapshotReply is empty, or has an unknown content");
@@ -2498,10 +2412,8 @@ function readMessagesInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
         reader.countElement($envelopes);
-        $envelopes.push(readEnvelope(reader));
-        reader.leave(outer);
+        $envelopes.push(reader.message(readEnvelope));
         break;
       }
       case 16: {
@@ -2516,7 +2428,7 @@ function readMessagesInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
         $wallMs = reader.uint64("wallMs");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { type, envelopes: $envelopes, position: $position, clusterVersion: $clusterVersion, wallMs: $wallMs };
@@ -2525,7 +2437,7 @@ function readMessagesInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
 function readPingInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      default: reader.skipUnknown(tag, []);
+      default: reader.skipUnknown(tag, 0);
     }
   }
   return { type,  };
@@ -2539,7 +2451,7 @@ function readGoodbyeInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
         $reason = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, reason: $reason };
@@ -2553,7 +2465,7 @@ function readAcknowledgementInOneof<Tag extends string>(reader: pb.Reader, type:
         $bytes = reader.uint64("bytes");
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, bytes: $bytes };
@@ -2575,17 +2487,15 @@ function readAppendInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
         break;
       }
       case 26: {
-        const outer = reader.enter();
         reader.countElement($entries);
-        $entries.push(readEntry(reader));
-        reader.leave(outer);
+        $entries.push(reader.message(readEntry));
         break;
       }
       case 32: {
         $commit = reader.uint64("commit");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { type, from: "", to: "", term: 0, previousIndex: $previousIndex, previousTerm: $previousTerm, entries: $entries, commit: $commit };
@@ -2604,7 +2514,7 @@ function readAppendReplyInMessage<Tag extends string>(reader: pb.Reader, type: T
         $awaitsCommit = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, from: "", to: "", term: 0, index: $index, awaitsCommit: $awaitsCommit };
@@ -2633,7 +2543,7 @@ function readAppendRejectInMessage<Tag extends string>(reader: pb.Reader, type: 
         $lastIndex = reader.uint64("lastIndex");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { type, from: "", to: "", term: 0, index: $index, hintIndex: $hintIndex, hintTerm: $hintTerm, lastIndex: $lastIndex };
@@ -2652,7 +2562,7 @@ function readHeartbeatInMessage<Tag extends string>(reader: pb.Reader, type: Tag
         $readRound = reader.uint64("readRound");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, from: "", to: "", term: 0, commit: $commit, readRound: $readRound };
@@ -2725,7 +2635,7 @@ function readVoteInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
         $transfer = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   return { type, from: "", to: "", term: 0, preVote: $preVote, lastIndex: $lastIndex, lastTerm: $lastTerm, transfer: $transfer };
@@ -2744,7 +2654,7 @@ function readVoteReplyInMessage<Tag extends string>(reader: pb.Reader, type: Tag
         $granted = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, from: "", to: "", term: 0, preVote: $preVote, granted: $granted };
@@ -2758,7 +2668,7 @@ function readTimeoutNowInMessage<Tag extends string>(reader: pb.Reader, type: Ta
         $reason = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, from: "", to: "", term: 0, reason: $reason };
@@ -2772,7 +2682,7 @@ function readReadIndexInMessage<Tag extends string>(reader: pb.Reader, type: Tag
         $id = reader.uint64("id");
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, from: "", to: "", term: 0, id: $id };
@@ -2791,7 +2701,7 @@ function readReadIndexReplyInMessage<Tag extends string>(reader: pb.Reader, type
         $index = reader.uint64("index");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, from: "", to: "", term: 0, id: $id, index: $index };
@@ -2802,12 +2712,10 @@ function readSnapshotInMessage<Tag extends string>(reader: pb.Reader, type: Tag)
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $meta = readSnapshotMeta(reader);
-        reader.leave(outer);
+        $meta = reader.message(readSnapshotMeta);
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   $meta ??= reader.absent(readSnapshotMeta);
@@ -2829,13 +2737,11 @@ function readForwardInMessage<Tag extends string>(reader: pb.Reader, type: Tag) 
         break;
       }
       case 26: {
-        const outer = reader.enter();
         reader.countElement($commands);
-        $commands.push(readForwardedCommand(reader));
-        reader.leave(outer);
+        $commands.push(reader.message(readForwardedCommand));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { type, from: "", to: "", term: 0, origin: $origin, settledBelow: $settledBelow, commands: $commands };
@@ -2869,7 +2775,7 @@ function readForwardRefusedInMessage<Tag extends string>(reader: pb.Reader, type
         $code = readRefusalCode(reader);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { type, from: "", to: "", term: 0, origin: $origin, ids: $ids, code: $code };
@@ -2883,7 +2789,7 @@ function readTransferLeadershipInMessage<Tag extends string>(reader: pb.Reader, 
         $target = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, from: "", to: "", term: 0, target: $target };
@@ -2895,16 +2801,14 @@ function readConfigureInMessage<Tag extends string>(reader: pb.Reader, type: Tag
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $change = readConfigurationChange(reader);
-        reader.leave(outer);
+        $change = reader.message(readConfigurationChange);
         break;
       }
       case 16: {
         $id = reader.uint64("id");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   $change ??= reader.absent(readConfigurationChange);
@@ -2929,7 +2833,7 @@ function readConfigureRefusedInMessage<Tag extends string>(reader: pb.Reader, ty
         $isBusy = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { type, from: "", to: "", term: 0, id: $id, reason: $reason, isBusy: $isBusy };
@@ -2948,7 +2852,7 @@ function readStateHashInMessage<Tag extends string>(reader: pb.Reader, type: Tag
         $hash = reader.uint64("hash");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, from: "", to: "", term: 0, index: $index, hash: $hash };
@@ -2962,7 +2866,7 @@ function readSleepInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
         $index = reader.uint64("index");
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, from: "", to: "", term: 0, index: $index };
@@ -2984,10 +2888,8 @@ function readLoadInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
         break;
       }
       case 18: {
-        const outer = reader.enter();
         reader.countElement($groups);
-        $groups.push(readGroupLoad(reader));
-        reader.leave(outer);
+        $groups.push(reader.message(readGroupLoad));
         break;
       }
       case 24: {
@@ -3004,10 +2906,8 @@ function readLoadInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
         break;
       }
       case 90: {
-        const outer = reader.enter();
         reader.countElement($followers);
-        $followers.push(readFollowerReport(reader));
-        reader.leave(outer);
+        $followers.push(reader.message(readFollowerReport));
         break;
       }
       case 96: {
@@ -3027,7 +2927,7 @@ function readLoadInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
 function readEmptyInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      default: reader.skipUnknown(tag, []);
+      default: reader.skipUnknown(tag, 0);
     }
   }
   return { type, from: "", to: "", term: 0,  };
@@ -3051,7 +2951,7 @@ function readSnapshotOfferInMessage<Tag extends string>(reader: pb.Reader, type:
         $index = reader.uint64("index");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { type, from: "", to: "", term: 0, id: $id, bytes: $bytes, index: $index };
@@ -3085,7 +2985,7 @@ function readSnapshotAnswerInMessage<Tag extends string>(reader: pb.Reader, type
         $commit = reader.uint64("commit");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   return { type, from: "", to: "", term: 0, id: $id, verdict: $verdict, reason: $reason, receivedBytes: $receivedBytes, commit: $commit };
@@ -3104,7 +3004,7 @@ function readKeepLogInMessage<Tag extends string>(reader: pb.Reader, type: Tag) 
         $index = reader.uint64("index");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, from: "", to: "", term: 0, member: $member, index: $index };
@@ -3113,7 +3013,7 @@ function readKeepLogInMessage<Tag extends string>(reader: pb.Reader, type: Tag) 
 function readEmptyInEntry<Tag extends string>(reader: pb.Reader, type: Tag) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      default: reader.skipUnknown(tag, []);
+      default: reader.skipUnknown(tag, 0);
     }
   }
   return { type, index: 0, term: 0,  };
@@ -3127,7 +3027,7 @@ function readBatchInEntry<Tag extends string>(reader: pb.Reader, type: Tag) {
         $data = reader.bytes();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, index: 0, term: 0, data: $data };
@@ -3138,12 +3038,10 @@ function readNewConfigurationInEntry<Tag extends string>(reader: pb.Reader, type
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $configuration = readConfiguration(reader);
-        reader.leave(outer);
+        $configuration = reader.message(readConfiguration);
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   $configuration ??= reader.absent(readConfiguration);
@@ -3159,9 +3057,7 @@ function readSnapshotHeaderInOneof<Tag extends string>(reader: pb.Reader, type: 
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $hello = readHello(reader);
-        reader.leave(outer);
+        $hello = reader.message(readHello);
         break;
       }
       case 18: {
@@ -3169,9 +3065,7 @@ function readSnapshotHeaderInOneof<Tag extends string>(reader: pb.Reader, type: 
         break;
       }
       case 26: {
-        const outer = reader.enter();
-        $message = readMessage(reader);
-        reader.leave(outer);
+        $message = reader.message(readMessage);
         break;
       }
       case 32: {
@@ -3182,7 +3076,7 @@ function readSnapshotHeaderInOneof<Tag extends string>(reader: pb.Reader, type: 
         $id = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, 5);
     }
   }
   $hello ??= reader.absent(readHello);
@@ -3208,7 +3102,7 @@ function readSnapshotDataInOneof<Tag extends string>(reader: pb.Reader, type: Ta
         $checksum = reader.uint64("checksum");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, 3);
     }
   }
   return { type, offset: $offset, data: $data, checksum: $checksum };
@@ -3222,7 +3116,7 @@ function readSnapshotProgressInOneof<Tag extends string>(reader: pb.Reader, type
         $bytes = reader.uint64("bytes");
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, bytes: $bytes };

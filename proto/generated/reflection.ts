@@ -67,13 +67,11 @@ export function readServerReflectionRequest(reader: pb.Reader): ServerReflection
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $fileContainingExtension = readExtensionRequest(reader);
+        $fileContainingExtension = reader.message(readExtensionRequest);
         $fileByFilename = undefined;
         $fileContainingSymbol = undefined;
         $allExtensionNumbersOfType = undefined;
         $listServices = undefined;
-        reader.leave(outer);
         break;
       }
       case 50: {
@@ -142,7 +140,7 @@ export function readExtensionRequest(reader: pb.Reader): ExtensionRequest {
         $extensionNumber = reader.int64("extensionNumber");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { containingType: $containingType, extensionNumber: $extensionNumber };
@@ -177,33 +175,23 @@ export function readServerReflectionResponse(reader: pb.Reader): ServerReflectio
         break;
       }
       case 18: {
-        const outer = reader.enter();
-        $originalRequest = readServerReflectionRequest(reader);
-        reader.leave(outer);
+        $originalRequest = reader.message(readServerReflectionRequest);
         break;
       }
       case 34: {
-        const outer = reader.enter();
-        $messageResponse = readFileDescriptorResponseInOneof(reader, "fileDescriptorResponse");
-        reader.leave(outer);
+        $messageResponse = reader.member(readFileDescriptorResponseInOneof, "fileDescriptorResponse");
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        $messageResponse = readExtensionNumberResponseInOneof(reader, "allExtensionNumbersResponse");
-        reader.leave(outer);
+        $messageResponse = reader.member(readExtensionNumberResponseInOneof, "allExtensionNumbersResponse");
         break;
       }
       case 50: {
-        const outer = reader.enter();
-        $messageResponse = readListServiceResponseInOneof(reader, "listServicesResponse");
-        reader.leave(outer);
+        $messageResponse = reader.member(readListServiceResponseInOneof, "listServicesResponse");
         break;
       }
       case 58: {
-        const outer = reader.enter();
-        $messageResponse = readErrorResponseInOneof(reader, "errorResponse");
-        reader.leave(outer);
+        $messageResponse = reader.member(readErrorResponseInOneof, "errorResponse");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 4, 5, 6, 7]);
@@ -310,7 +298,7 @@ export function readServiceResponse(reader: pb.Reader): ServiceResponse {
         $name = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { name: $name };
@@ -348,7 +336,7 @@ function readFileDescriptorResponseInOneof<Tag extends string>(reader: pb.Reader
         $fileDescriptorProto.push(reader.bytes());
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, fileDescriptorProto: $fileDescriptorProto };
@@ -377,7 +365,7 @@ function readExtensionNumberResponseInOneof<Tag extends string>(reader: pb.Reade
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, baseTypeName: $baseTypeName, extensionNumber: $extensionNumber };
@@ -388,13 +376,11 @@ function readListServiceResponseInOneof<Tag extends string>(reader: pb.Reader, t
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
         reader.countElement($service);
-        $service.push(readServiceResponse(reader));
-        reader.leave(outer);
+        $service.push(reader.message(readServiceResponse));
         break;
       }
-      default: reader.skipUnknown(tag, [1]);
+      default: reader.skipUnknown(tag, 1);
     }
   }
   return { type, service: $service };
@@ -413,7 +399,7 @@ function readErrorResponseInOneof<Tag extends string>(reader: pb.Reader, type: T
         $errorMessage = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   return { type, errorCode: $errorCode, errorMessage: $errorMessage };

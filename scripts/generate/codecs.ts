@@ -116,7 +116,10 @@ function readerBody(
   const name = schema.nameOf(message);
   const properties = schema.propertiesOf(message);
   const union = schema.unionOf(message);
-  const known = message.fieldsArray.map(({ id }) => id).join(", ");
+  const ids = message.fieldsArray.map(({ id }) => id);
+  const known = Math.max(0, ...ids) === ids.length
+    ? ids.length
+    : `[${ids.join(", ")}]`;
   const expiry = schema.expiryOf(message);
   const fields = properties.map((property) =>
     expiry !== null && property.name === "lease"
@@ -136,7 +139,7 @@ function readerBody(
     "for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {",
     "switch (tag) {",
     ...message.fieldsArray.flatMap((field) => readCases(field, schema)),
-    `default: reader.skipUnknown(tag, [${known}]);`,
+    `default: reader.skipUnknown(tag, ${known});`,
     "}",
     "}",
     ...properties.filter((property) =>
@@ -195,19 +198,19 @@ function readCases(field: protobuf.Field, schema: Schema): string[] {
     "break;",
     "}",
   ];
-  const nested = (...lines: string[]) =>
-    onTag(
-      BYTES,
-      "const outer = reader.enter();",
-      ...lines,
-      "reader.leave(outer);",
-    );
   const assignments = assignmentsOf(field, schema);
-  if (kind instanceof protobuf.Type) return nested(...assignments);
+
   return [
     ...onTag(wireType, ...assignments),
     ...field.repeated && wireType !== BYTES
-      ? nested("while (reader.more) {", ...assignments, "}")
+      ? onTag(
+        BYTES,
+        "const outer = reader.enter();",
+        "while (reader.more) {",
+        ...assignments,
+        "}",
+        "reader.leave(outer);",
+      )
       : [],
   ];
 }
@@ -215,10 +218,15 @@ function readCases(field: protobuf.Field, schema: Schema): string[] {
 /** Reads one value of a field into its local variable. */
 function assignmentsOf(field: protobuf.Field, schema: Schema): string[] {
   const kind = schema.kindOf(field);
+  // The name tells a caller which of its numbers is too large. A node sends no such numbers, so in
+  // a client, the names would only add to each bundle.
+  const isNamed = schema.target.side === "server" &&
+    /^(u?int64|revision)$/.test(`${kind}`);
+  const label = isNamed ? `"${field.name}"` : "";
   const value = typeof kind === "string"
-    ? `reader.${kind}(${
-      /^(u?int64|revision)$/.test(kind) ? `"${field.name}"` : ""
-    })`
+    ? `reader.${kind}(${label})`
+    : kind instanceof protobuf.Type
+    ? `reader.message(${schema.nameOf(kind, "read")})`
     : `${schema.nameOf(kind, "read")}(reader)`;
   const local = localOf(field);
   if (field.repeated) {
@@ -230,7 +238,7 @@ function assignmentsOf(field: protobuf.Field, schema: Schema): string[] {
   if (partOf !== null && schema.propertiesOf(message).includes(partOf)) {
     const member = schema.spreadOf(field) === null
       ? `{ type: "${name}", value: ${value} }`
-      : `${memberReaderName(field, schema)}(reader, "${name}")`;
+      : `reader.member(${memberReaderName(field, schema)}, "${name}")`;
     return [`${localOf(partOf)} = ${member};`];
   }
   // The last member of a oneof counts.
