@@ -75,7 +75,9 @@ export class Requests {
    * turns, because they would otherwise wait for their own call, or for later calls.
    */
   readonly hasTurn: boolean;
-  /** For the client of a tenant: the tenant's prefix as latin1, such as `acme/`. Otherwise empty. */
+  /**
+   * For the client of a tenant: the tenant's prefix as latin1, such as `acme/`. Otherwise empty.
+   */
   readonly tenantPrefix: string;
   #root: Requests | undefined;
   #withTurn: Requests | undefined;

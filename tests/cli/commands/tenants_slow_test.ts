@@ -185,7 +185,7 @@ async function limitedUser(dkv: CommandLine, kv: Client): Promise<void> {
   const ann = dkv.with({
     env: { ...env, DKV_USER: "ann", DKV_PASSWORD: "secret" },
   });
-  await ann.prints("queue list", /^NAME .*\nmail +1 .* t7\/\n$/);
+  await ann.prints("queue list", /^NAME .*\nmail +2 .* t7\/\n$/);
   for (
     const line of ["queue list mail --all-tenants", "tenant erase t1 --yes"]
   ) {

@@ -37,7 +37,7 @@ const EXEMPT: Record<string, Record<string, string>> = {
     Queue: "result settings listeners schedules status get messages",
     QueueMessage: "text json",
     TenantQueues: "of settings listeners status backlogs messages",
-    Tenants: "of list  queue queues collection",
+    Tenants: "of list queue queues collection",
     TenantCollections: "of",
     Tx: "get getMany list count expiryOf",
     Users: "list",
