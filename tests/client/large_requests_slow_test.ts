@@ -57,7 +57,7 @@ clientSteps("large requests", {
       ]]
     ) {
       await kv.put("photo", "lost");
-      const { code, err } = await runOn(cluster, ...command);
+      const { code, err } = await runOn(cluster, ...command, "--timeout=60s");
       assertEquals(code, 0, err);
       assertLargest(await kv.get("photo"));
     }

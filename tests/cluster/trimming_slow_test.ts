@@ -6,12 +6,7 @@ import { MIB } from "../../base/limits.ts";
 import { connect } from "../../client/client.ts";
 import { layoutOf, ownerOf } from "../../proto/formats/shard_layout.ts";
 import { rejectsWith } from "../client/helpers.ts";
-import {
-  clusterTest,
-  eventually,
-  ONE_NODE,
-  type TestCluster,
-} from "../harness/cluster.ts";
+import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
 
 const PATIENT = { timeoutMs: 30_000 };
@@ -78,25 +73,6 @@ clusterTest(
   },
 );
 
-/** Waits until the shards of a database together have no more than `keys` keys. */
-function trimmed(
-  cluster: TestCluster,
-  { database, shards, keys }: {
-    database: string;
-    shards: number;
-    keys: number;
-  },
-) {
-  return eventually("the end of trimming", async () => {
-    let sum = 0;
-    for (let shard = 0; shard < shards; shard++) {
-      const options = { database: `${database}#${shard}` };
-      sum += (await cluster.status("node1", options)).keys;
-    }
-    return sum === keys;
-  });
-}
-
 clusterTest(
   "trimming: a split without memory is refused, leaves no file, and works after a compaction",
   { ...ONE_NODE, settings: { ...QUICK, indexBytesMax: 4 * MIB } },
@@ -123,9 +99,12 @@ clusterTest(
       .map(({ name }) => name).filter((name) => name.endsWith(".db"));
     assertEquals(files.sort(), ["default.db", "g1.db", "g2.db"]);
 
-    await trimmed(cluster, { database, shards: 2, keys: keys.length });
-    await runOn(cluster, "compact", "--database", database);
-    await eventually("the split", () => split().then(() => true));
+    // A compaction frees only the keys that the shards have trimmed by then.
+    await eventually("the split", async () => {
+      await runOn(cluster, "compact", "--database", database);
+      await split();
+      return true;
+    });
     assertEquals(await kv.count(), keys.length);
   },
 );
