@@ -76,7 +76,8 @@ export class TenantCollections<Input, Output = Input, Declared = unknown> {
    * ```
    *
    * @throws {DkvError} PERMISSION_DENIED unless the user may read all keys, and with a `name`,
-   *   write them; MALFORMED if a tenant has a cursor of its own under that name.
+   *   write them; MALFORMED if the migration hasn't ended, and a tenant has a cursor of its own
+   *   under that name.
    */
   async migrate<Old = Output>(
     change?: MigrateFunction<Old, Input>,

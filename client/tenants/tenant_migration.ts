@@ -54,22 +54,32 @@ export function migrateTenants<Old>(
     if (name === undefined) return await migration.runUnnamed(readerFor());
     const limits = { timeoutMs, signal };
     const path = EVERY_TENANT + checkpointPath(prefix, name);
-    await refuseOwnCheckpoints(root, { path, ...limits });
     const walk = ShardWalk.over(root, {
       range: ALL_KEYS,
       progress: { isDone: false },
     });
+    let isChecked = false;
     const batches = walk.inTurn(limits, async function* ({ shard, progress }) {
+      const read: RecordReader = async function* (scan) {
+        // Only a call with work left checks, or one tenant could fail every later start.
+        if (!isChecked) await refuseOwnCheckpoints(root, { path, ...limits });
+        isChecked = true;
+        yield* readerFor(shard)(scan);
+      };
       const checkpoint = new Checkpoint(placeIn(root, shard), path);
-      yield* migration.runNamed(readerFor(shard), checkpoint);
+      for await (const _ of migration.runNamed(read, checkpoint)) {
+        progress.isDone = checkpoint.cursor === null;
+        yield;
+      }
+      // Another call may have finished the shard.
       progress.isDone = checkpoint.cursor === null;
     });
-    for await (const _ of batches) {
-      await job.onProgress?.(migration.resultAt(UNFINISHED));
-    }
-    return migration.resultAt(
-      walk.progress.every(({ isDone }) => isDone) ? null : UNFINISHED,
-    );
+    const result = () =>
+      migration.resultAt(
+        walk.progress.every(({ isDone }) => isDone) ? null : UNFINISHED,
+      );
+    for await (const _ of batches) await job.onProgress?.(result());
+    return result();
   });
 }
 

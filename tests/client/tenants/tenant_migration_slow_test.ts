@@ -162,6 +162,22 @@ clientSteps("tenant migrations", {
       assertEquals((await toCents(kv, { name: "other" })).rewritten, 1);
     }),
 
+  async "after the end, a tenant's own cursor fails nobody's start"(kv) {
+    const options = { name: "ended" };
+    await toCents(kv, options);
+    await kv.collection("acme/fare/").migrate(undefined, options);
+    assertEquals((await toCents(kv, options)).cursor, null);
+  },
+
+  async "only the last progress has no cursor"(_, cluster) {
+    await using kv = await create(cluster, "progress", { shards: 2 });
+    const ends: boolean[] = [];
+    await toCents(kv, {
+      onProgress: ({ cursor }) => ends.push(cursor === null),
+    });
+    assertEquals(ends, [false, true]);
+  },
+
   async "a user of some tenants can neither migrate nor list all, nor remove the cursor"(
     kv,
     cluster,
