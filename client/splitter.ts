@@ -125,6 +125,7 @@ export class Splitter {
         `Database ${this.#name} stays at ${
           counted(shardCountOf(before), "shard")
         }. ${message}`,
+        { advice: "remove the cause that the message names, and split again" },
       );
     }
   }
