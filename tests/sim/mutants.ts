@@ -36,6 +36,23 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "",
   },
   {
+    name: "tenant-cursor-ignored",
+    test: "tests/client/tenants/tenant_migration_slow_test.ts",
+    what:
+      "a migration of all tenants repeats what a tenant's own migration has done",
+    file: "client/tenants/tenant_migration.ts",
+    find: "declarationOf(own) !== path",
+    replace: "true",
+  },
+  {
+    name: "tenant-transaction-unconfined",
+    test: "tests/client/tenants/tenants_slow_test.ts",
+    what: "without shards, a tenant's transaction reaches other tenants",
+    file: "client/requests.ts",
+    find: 'this.tenantPrefix !== ""',
+    replace: "false",
+  },
+  {
     name: "work-unlimited",
     test: "tests/store/command_budget_test.ts",
     what: "a transaction may do any amount of work",
