@@ -281,7 +281,8 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.fill("Next field from", "9");
     await tab.fill("Up to", "11");
     await tab.press("Find");
-    await tab.see("staff/110");
+        // The error of the failed index has this key, too, but not as a link.
+    await tab.page.getByRole("link", { name: "staff/110" }).waitFor();
     const found = tab.page.getByRole("link", { name: /^staff\/1/ });
     assertEquals(await found.allInnerTexts(), ["staff/109", "staff/110"]);
     await tab.see(
