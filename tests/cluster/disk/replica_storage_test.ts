@@ -7,6 +7,7 @@ import { cpSync, existsSync } from "node:fs";
 import { PAGE_BYTES } from "../../../cluster/disk/schema.ts";
 import { metaOf, SqliteRows } from "../../../cluster/disk/sqlite.ts";
 import { AssertionError, DkvError } from "../../../base/errors.ts";
+import { COPY_KEYS_ADVICE } from "../../../base/version.ts";
 import type { Entry } from "../../../replicate/message.ts";
 import { EMPTY_STATE, type VersionRow } from "../../../store/rows.ts";
 import { plain } from "../../harness/bytes.ts";
@@ -310,7 +311,7 @@ directoryTest(
     assertThrows(
       () => open(path),
       DkvError,
-      "Nothing was changed. Run dkv backup",
+      `Nothing was changed. ${COPY_KEYS_ADVICE}`,
     );
   },
 );

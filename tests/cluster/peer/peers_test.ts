@@ -439,6 +439,11 @@ const FOREIGN_HELLOS: readonly [string, Partial<Hello>, string][] = [
   [
     "a node of a preview of dkv 0.3.0",
     { protocolVersion: 4, protocolVersionMax: 4 },
+    COPY_KEYS_ADVICE,
+  ],
+  [
+    "a node of the oldest preview whose backups can be restored",
+    { protocolVersion: 5, protocolVersionMax: 5 },
     "dkv restore",
   ],
 ];

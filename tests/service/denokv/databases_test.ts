@@ -37,12 +37,12 @@ Deno.test("databases: the built-in token is valid on loopback addresses only", (
   assertEquals(developmentAccess(config({}, { httpHosts })), null);
 });
 
-Deno.test("databases: a configuration file that lists databases is refused with advice, and without its tokens", () => {
+Deno.test("databases: a configuration file that lists databases is refused, without its tokens", () => {
   const databases = [{ name: "shop", tokens: ["a-secret"] }];
   const { message } = assertThrows(
     () => config({}, { kvConnect: { databases } }),
     DkvError,
-    "dkv database create NAME",
+    "kvConnect.databases",
   );
   assertEquals(message.includes("a-secret"), false);
 });
