@@ -1680,7 +1680,7 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/store/indexes/inheritance_test.ts",
     what:
       "the build of a declaration skips a tenant whose first key isn't a record",
-    file: "store/indexes/build.ts",
+    file: "store/tenant_gap.ts",
     find: "key < records ? records :",
     replace: "",
   },
