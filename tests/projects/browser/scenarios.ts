@@ -281,7 +281,7 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.fill("Next field from", "9");
     await tab.fill("Up to", "11");
     await tab.press("Find");
-        // The error of the failed index has this key, too, but not as a link.
+    // The error of the failed index has this key, too, but not as a link.
     await tab.page.getByRole("link", { name: "staff/110" }).waitFor();
     const found = tab.page.getByRole("link", { name: /^staff\/1/ });
     assertEquals(await found.allInnerTexts(), ["staff/109", "staff/110"]);
