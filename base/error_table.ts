@@ -40,8 +40,8 @@ export interface ErrorDefinition {
   /** The HTTP status. */
   readonly http: number;
   /**
-   * What to do, as a phrase after a colon. It must fit all errors with this code that have no
-   * advice of their own.
+   * Advice for the user, as a phrase after a colon. It must fit all errors with this code that have
+   * no advice of their own.
    */
   readonly advice: string;
 }

@@ -51,7 +51,7 @@ export interface IndexViolation {
 
 /** The options of a {@linkcode DkvError}. */
 export interface DkvErrorOptions extends ErrorOptions {
-  /** What to do about this very error. Default: what fits all errors with its code. */
+  /** Advice for this particular error. Default: the general advice for its code. */
   readonly advice?: string | undefined;
   /** Gives the error the properties `index`, `key` and `otherKey`. */
   readonly violation?: IndexViolation | undefined;

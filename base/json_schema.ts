@@ -7,7 +7,7 @@
 import { z } from "zod";
 import { withoutSecrets } from "./text.ts";
 
-/** The way to a field, such as `["nodes", 0, "id"]`; empty for the whole value. */
+/** The path of a field, such as `["nodes", 0, "id"]`; empty for the whole value. */
 export type FieldPath = readonly PropertyKey[];
 
 /**

@@ -60,7 +60,7 @@ export const LIMITS = {
   /**
    * The work of a transaction with writes, for which later writes to its database or shard wait.
    * One unit is about the write of one key or entry of an index. Deletes don't count, and the
-   * transactions of etcd's API have no such limit .
+   * transactions of etcd's API have no such limit.
    */
   transactionWorkMax: 1_000_000,
   /**
@@ -69,9 +69,9 @@ export const LIMITS = {
    */
   readWorkMax: 5_000_000,
   /**
-   * What one write or transaction stores besides its request: the entries of indexes, counted as
-   * for `indexBytesPerRecordMax`, and three times the copies of messages, as for the runs of a
-   * schedule.
+   * The bytes that one write or transaction stores besides its request. Index entries count as for
+   * `indexBytesPerRecordMax`. Copies of messages, such as the runs of a schedule, count three
+   * times.
    */
   derivedBytesMax: 32 * MIB,
   /**
@@ -80,8 +80,8 @@ export const LIMITS = {
    */
   responseBytesMax: COMMAND_BYTES,
   /**
-   * The keys that have expired but aren't deleted yet, because there is no leader, and that a
-   * stale read of a range must therefore hide. With more, the read fails.
+   * How many expired keys a stale read of a range may skip before the read fails. Expired keys pile
+   * up while there is no leader to delete them.
    */
   expiredKeysSkippedMax: 20_000,
   /** The id that a client sends so that its retried writes are recognized. */
