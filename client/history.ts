@@ -1,5 +1,5 @@
 /**
- * The entry point `history`: the earlier versions of keys, what has changed, and undoing it.
+ * The entry point `history`: lists the earlier versions of keys, and compares and undoes changes.
  *
  * @module
  */
@@ -51,13 +51,13 @@ export type Moment = Date | number;
 
 /** A `key`, a `prefix` or a `range`, and two moments. */
 export type DiffOptions = Target & CallOptions & {
-  /** The earlier state. The write that has made this revision is no part of the diff. */
+  /** The earlier state. The diff doesn't include the write that created this revision. */
   readonly since: Moment;
   /** The later state. Default: now. */
   readonly until?: Moment | undefined;
 };
 
-/** When something was written. */
+/** The revision and the time of a write. */
 export interface WriteTime {
   /** The revision of the write. */
   readonly revision: number;
@@ -67,7 +67,7 @@ export interface WriteTime {
 
 /** One put or delete of a key. */
 export interface Version extends WriteTime {
-  /** What was put; null for a delete. */
+  /** The entry that the put stored; null for a delete. */
   readonly entry: Entry | null;
 }
 
@@ -84,7 +84,7 @@ const MOMENTS = { since: "any", until: "any" } as const;
 export class History {
   readonly #requests: Requests;
 
-  /** Takes a client or a collection. Keys don't include its prefix, and no others are reached. */
+  /** Takes a client or a collection. All keys are relative to its prefix, and stay within it. */
   constructor(keys: KeyReader | { readonly raw: KeyReader }) {
     checkArgument("client", { kind: "object", value: keys });
     this.#requests = requestsOf("raw" in keys ? keys.raw : keys);
@@ -133,11 +133,10 @@ export class History {
   }
 
   /**
-   * Undoes what one write has done to some keys. `revision` is from the result of that write. It
-   * reverts the changes between the previous revision and that revision, so a key that has changed
-   * again stays as it is, and a second call changes nothing.
+   * Undoes one write to the selected keys. Pass the `revision` that the write returned. A key that
+   * changed again after that write stays as it is, and a second call changes nothing.
    *
-   * A call that has changed nothing, such as a delete with `deleted: 0`, returns the revision of an
+   * A call that changed nothing, such as a delete with `deleted: 0`, returns the revision of an
    * earlier write. Don't pass that revision: it would undo the earlier write.
    *
    * ```ts
@@ -161,7 +160,7 @@ export class History {
     const range = this.#checkedRange(options, { revision: "any" });
     const { revision, timeoutMs, signal } = options;
     checkArgument("revision", { kind: "count", value: revision });
-    // The revision 1 is the empty store, which no write has made.
+    // Revision 1 is the empty store, so there is no write to undo.
     const moments = { since: Math.max(1, revision - 1), until: revision };
     const { visits } = await this.#plan(range, { ...options, ...moments });
     return await new Reverter(this.#requests, { range, timeoutMs, signal }).run(
@@ -192,7 +191,7 @@ export class History {
    * Gives keys the values and expiry times that they had at `since`, and deletes the keys that were
    * created later. It makes new writes of up to 100 keys each, so a revert can be reverted. Indexes
    * follow; queues, locks and the progress of migrations don't. A key that changes after `until`,
-   * or during the call, stays as it is. The result tells all that was left alone.
+   * or during the call, stays as it is. The result reports everything that the revert left alone.
    *
    * ```ts
    * import { connect } from "@dkv/client";
@@ -279,7 +278,7 @@ export class History {
     return { oldestMs, nowMs: all[0]!.nowMs };
   }
 
-  /** How many keys have changed in each of the equal parts of a period. @internal */
+  /** How many keys changed in each of the equal parts of a period. @internal */
   async density(
     period: { fromMs: number; untilMs: number },
     options: Target & CallOptions,

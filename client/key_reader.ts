@@ -37,7 +37,7 @@ const REQUESTS: unique symbol = Symbol("requests");
 /**
  * The requests behind a client, with the client's prefix.
  *
- * @throws {TypeError} if the argument is no client.
+ * @throws {TypeError} if the argument isn't a client.
  * @internal
  */
 export function requestsOf(client: KeyReader): Requests {

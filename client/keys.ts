@@ -46,9 +46,9 @@ export function json(value: unknown): string {
 }
 
 /**
- * The keys from `start` (inclusive) to `end` (exclusive), in byte order. In a read, an undefined
- * bound is no bound. A delete and `History` refuse it with a `TypeError`, because they could change
- * more keys than the program means.
+ * The keys from `start` (inclusive) to `end` (exclusive), in byte order. A read ignores an
+ * undefined bound. A delete and `History` throw a `TypeError` for an undefined bound, because they
+ * could change more keys than the program intends.
  */
 export interface KeyRange {
   /** The first key of the range. Default: the first key of the store. */
@@ -197,7 +197,7 @@ export function describeKey(name: string): string {
   return `the key ${JSON.stringify(textOfKey(name.slice(0, 200)))}`;
 }
 
-/** The error for a text that is no cursor. @internal */
+/** The error for a string that isn't a valid cursor. @internal */
 export function foreignCursor(): DkvError {
   return new DkvError("MALFORMED", "The cursor doesn't come from a page", {
     advice:

@@ -48,7 +48,7 @@ const NAMED_INDEXES_MAX = 5;
 export interface LeftOut {
   /** After the revert of a named migration's writes, that migration doesn't run again. */
   readonly kind: "queues" | "migrations";
-  /** For people, such as "the progress of 1 named migration". */
+  /** A readable description, such as "the progress of 1 named migration". */
   readonly description: string;
 }
 
@@ -91,7 +91,7 @@ export async function leftOutOfRevert(
   return all;
 }
 
-/** What an export of a range lacks of its database. The client has no prefix. @internal */
+/** Describes the state that an export of a range omits. The client has no prefix. @internal */
 export async function leftOutOfExport(
   client: Client,
   range: Range,

@@ -76,7 +76,7 @@ export const QUEUE_PATH: unique symbol = Symbol("path");
 /** The key of the method with which a queue turns a job into bytes. */
 export const ENCODE: unique symbol = Symbol("encode");
 
-/** What a transaction needs of a {@linkcode Queue}. */
+/** The members of a {@linkcode Queue} that a transaction needs. */
 export interface QueueTarget<Input> {
   /**
    * The prefix of the queue's client, followed by `queue:NAME/`. Permissions and the choice of the
@@ -144,7 +144,7 @@ export class QueueMessage {
   readonly error: Error | null;
   /** The name and the text of `error`. */
   readonly lastError: string | null;
-  /** What a handler has last passed to `progress`; null if nothing. */
+  /** The last value that a handler passed to `progress`; null if there is none. */
   readonly progress: Uint8Array | null;
   /** The result of a completed message, as bytes; null if it has none, and in other states. */
   readonly result: Uint8Array | null;
@@ -296,7 +296,7 @@ export function backoffOf(backoffMs?: readonly number[]): api.Backoff | null {
 }
 
 /**
- * Converts what a handler has thrown, which can be any value, into a list for the store: the error
+ * Converts the value that a handler threw, of any type, into a list for the store: the error
  * itself, followed by its causes.
  *
  * @internal

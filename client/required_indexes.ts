@@ -17,7 +17,7 @@ export interface RequiredIndexes {
   readonly [REQUIRED_INDEXES]?: readonly api.Index[] | undefined;
 }
 
-/** What a write needs from the indexes of its collection. @internal */
+/** The indexes of a collection that must be ready before a write. @internal */
 export interface CollectionIndexes {
   /** The options for each put of the collection. */
   readonly required: RequiredIndexes;

@@ -18,7 +18,7 @@ import type { Shard, Shards } from "./shards.ts";
 /** The work in one shard. @internal */
 export interface ShardVisit<Progress> {
   readonly shard: Shard;
-  /** How far the work has got, for the work to update. `deepCopy` must be able to copy it. */
+  /** The progress in this shard, which the caller updates. `deepCopy` must be able to copy it. */
   readonly progress: Progress;
 }
 
@@ -96,7 +96,7 @@ export class ShardWalk<Progress> {
   /**
    * Replaces the visit of a shard that has split with visits of its successors, and returns them.
    *
-   * @throws `error`, if it has another cause than a split
+   * @throws `error`, unless a split caused it
    */
   async #replace(
     visit: ShardVisit<Progress>,

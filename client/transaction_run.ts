@@ -75,7 +75,7 @@ export type Commit = (
 interface Put {
   readonly value: Value;
   readonly expiry: Expiry;
-  /** Set if a collection has made the put. */
+  /** Set if a collection made the put. */
   readonly indexes?: CollectionIndexes | undefined;
 }
 

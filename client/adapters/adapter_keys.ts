@@ -1,5 +1,5 @@
 /**
- * What all adapters share: access to their keys, and checks of their options.
+ * Helpers for all adapters: access to their keys, and checks of their options.
  *
  * @module
  */

@@ -24,7 +24,7 @@ import { openStream } from "./response_stream.ts";
  * to the present, because reading them all would slow down the node.
  */
 const POLL_BYTES_MAX = 64 * 1024;
-/** What a change counts for in `POLL_BYTES_MAX`, besides its value. */
+/** The bytes that each change counts toward `POLL_BYTES_MAX`, in addition to its value. */
 const CHANGE_BYTES = 200;
 
 /** Where the next watch of a shard begins. */

@@ -31,7 +31,7 @@ export type Activity = Omit<api.ActivityResponse, "header">;
 /** The busiest keys and prefixes, and the slowest requests, of the last 20 seconds. */
 export type Top = Omit<api.TopResponse, "header">;
 
-/** What a new or moved member must be started with. */
+/** The settings that a new or moved member needs to start. */
 export type JoinSettings = Omit<api.ChangeMembersResponse, "header">;
 
 /**
@@ -112,7 +112,7 @@ export class ClusterAdmin {
     await this.#endpoints.write(CLUSTER_FINALIZE_UPGRADE, {}, options);
   }
 
-  /** Returns what a node has done lately, or since a Unix time. It needs no majority. */
+  /** Returns a node's recent activity, optionally since a Unix time. Works without a majority. */
   async activity(
     nodeId: string,
     options: CallOptions & { readonly sinceMs?: number } = {},

@@ -21,7 +21,7 @@ export interface Row {
   readonly error?: string;
   /** The client's error if the node is unreachable. */
   readonly cause?: string;
-  /** The same as data. */
+  /** The connection failure that `cause` describes, as structured data. */
   readonly failure?: ConnectionFailure | undefined;
   /** True if `error` is from the node itself, which can't take part yet. */
   readonly hasResponded?: boolean;

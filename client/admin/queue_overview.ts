@@ -38,7 +38,7 @@ export interface ListedQueue extends QueueStatus {
   readonly queue: string;
 }
 
-/** What the methods of the same names return for a queue or a declaration. */
+/** The details of a queue or a declaration. Each field matches the method of the same name. */
 export interface QueueDetails {
   readonly status: ListedQueue;
   readonly settings: QueueSettings;

@@ -83,7 +83,7 @@ async function mapInTurn<Result>(
   return results;
 }
 
-/** It takes an empty transaction, because the status of a node may be behind. */
+/** Reads the revision with an empty transaction, because a node's status may be outdated. */
 async function currentRevision(
   { endpoints }: Shard,
   limits: CallOptions,

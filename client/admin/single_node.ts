@@ -31,20 +31,20 @@ export interface StatusOptions extends Omit<CallLimits, "writeId"> {
   readonly database?: string;
 }
 
-/** Its own reads show whichever cluster the node is in now, and need no majority. @internal */
+/** Calls one node, in whichever cluster it is now. Its own reads need no majority. @internal */
 export class SingleNode {
   readonly cluster: Pick<ClusterAdmin, "activity" | "top">;
   readonly databases: Pick<Databases, "list">;
   readonly #url: string;
   readonly #token: string;
   readonly #connections: Connections;
-  /** By the name of the database, as is `#connecting`. */
+  /** The keys of this map and of `#connecting` are database names. */
   readonly #clients = new Map<
     string,
     { client: Client; endpoints: Endpoints }
   >();
   readonly #connecting = new Map<string, Promise<Client>>();
-  /** The last read in each of the lines in which the reads of all clients wait. */
+  /** The last read in each lane. All clients share the lanes, and each runs one read at a time. */
   readonly #lanes: Promise<unknown>[] = Array(CONCURRENT_READS).fill(
     Promise.resolve(),
   );

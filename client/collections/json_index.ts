@@ -59,9 +59,8 @@ const KNOWN_MAX = 10_000;
 const PAUSE_MS = { first: 10, max: 250 };
 
 /**
- * What each client knows about the indexes of its collections, by their prefix and their
- * declarations. Without it, a program that makes a collection for each request would check its
- * indexes each time.
+ * Each client's cache of index states, by the prefix and the declarations of a collection. Without
+ * the cache, a program that makes a collection for each request would check its indexes each time.
  *
  * @internal
  */

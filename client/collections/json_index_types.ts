@@ -67,7 +67,7 @@ export type CheckedIndexes<Output, Declared> = [keyof Declared] extends [never]
   : [Declared] extends [ValidIndexes<Output, Declared>] ? Declared
   : NoInfer<ValidIndexes<Output, Declared>>;
 
-/** What each of the declarations must be assignable to. */
+/** The type that each declaration must be assignable to. */
 export type ValidIndexes<Output, Declared> = {
   readonly [Name in keyof Declared]: [keyof Declared[Name]] extends
     [keyof IndexOptions] ? CheckedIndex<Output, Name, Declared[Name]>
@@ -224,7 +224,7 @@ export type IndexRange<
     readonly startsWith?: never;
   };
 
-/** What a lookup searches for: a value for each field of an index, whose types are `Values`. */
+/** The argument of a lookup: a value for each field of an index, whose types are `Values`. */
 export type IndexEquals<Values extends readonly unknown[]> = number extends
   Values["length"] ? IndexValue | readonly (IndexValue | null)[]
   : NonNullable<Equals<Values>>;

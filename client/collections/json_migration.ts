@@ -51,7 +51,7 @@ import {
 } from "./json_schema.ts";
 import { Checkpoint, checkpointPath } from "./migration_checkpoint.ts";
 
-/** The function of `Collection.migrate` returns this to delete a record. */
+/** Return this from the callback of `Collection.migrate` to delete a record. */
 export const DELETE_RECORD: unique symbol = Symbol.for("dkv.DELETE_RECORD");
 
 /**
@@ -87,11 +87,11 @@ export interface MigrateOptions extends RewriteOptions, CallOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** What a call of `Collection.migrate` has done. */
+/** The result of one call of `Collection.migrate`. */
 export interface MigrateResult {
-  /** How many records have got a new value. */
+  /** How many records got a new value. */
   readonly rewritten: number;
-  /** How many records the function has deleted. */
+  /** How many records the callback deleted. */
   readonly deleted: number;
   /** How many records needed no write, or were deleted meanwhile by another program. */
   readonly unchanged: number;
@@ -99,7 +99,7 @@ export interface MigrateResult {
   readonly failed: number;
   /** Only with a `name`: like `failed`, for all calls with that name, also calls that crashed. */
   readonly failedInAllCalls?: number;
-  /** The first 100 records that have failed, each with the reason. */
+  /** The first 100 records that failed, each with the reason. */
   readonly failures: readonly {
     readonly key: string;
     readonly error: unknown;
@@ -121,19 +121,19 @@ const MIGRATE_OPTIONS = {
 const [BATCH_KEYS_MAX, BATCH_BYTES_MAX] = [100, 1024 * 1024];
 const FAILURES_MAX = 100;
 
-/** What happens to a record. `write` brings it about, unless the record has changed meanwhile. */
+/** The planned outcome for a record. `write` succeeds only if the record is still unchanged. */
 type Plan =
   | { readonly outcome: "rewritten" | "deleted"; readonly write: Transaction }
   | { readonly outcome: "unchanged" }
   | { readonly outcome: "failed"; readonly error: unknown };
 
-/** What a migration applies to each record. @internal */
+/** The options of a migration, with the schema and the callback for each record. @internal */
 export interface Job<Old> extends MigrateOptions {
   readonly schema: StandardSchema | undefined;
   readonly change: MigrateFunction<Old, unknown> | undefined;
 }
 
-/** Reads the records from `start` on. The caller stops after `limit` at the latest. @internal */
+/** Reads the records from `start` on. The caller consumes at most `limit` records. @internal */
 export type RecordReader = (
   scan: CallOptions & { start: Key; limit: number },
 ) => AsyncIterable<Entry>;
@@ -170,7 +170,7 @@ export function migrate<Old>(
 }
 
 /**
- * Checks a job, and runs it. After its first write, no error claims to have no effect. @internal
+ * Validates a job, and runs it. Errors after the first write never have `noEffect`. @internal
  */
 export function withMigration<Old>(
   requests: Requests,
@@ -208,7 +208,7 @@ interface Batch {
   readonly isLast: boolean;
 }
 
-/** How the write of a batch has ended. Only `committed` has changed something. */
+/** The outcome of writing a batch. Only `committed` means that the store applied the write. */
 type Attempt =
   | { readonly type: "committed" }
   /** Another call with the same name has moved the checkpoint. */
@@ -223,9 +223,9 @@ export class Migration<Old> {
   readonly #job: Job<Old>;
   /** Called for each write that was applied, or may have been. */
   readonly #onWrite: () => void;
-  /** The checkpoint that the current batches move; null without a name. */
+  /** The checkpoint that each batch advances; null if the migration has no name. */
   #checkpoint: Checkpoint | null = null;
-  /** The highest count of each shard in any checkpoint. */
+  /** For each shard, the highest count of failed records that any checkpoint reported. */
   readonly #failedByShard = new Map<string, number>();
   readonly #counts = { rewritten: 0, deleted: 0, unchanged: 0, failed: 0 };
   readonly #failures: { key: string; error: unknown }[] = [];
@@ -259,7 +259,7 @@ export class Migration<Old> {
     return this.resultAt(cursor);
   }
 
-  /** Goes on from a checkpoint until its end or the call's limit, and yields after each batch. */
+  /** Migrates from a checkpoint to the last record or the call's limit. Yields after each batch. */
   async *runNamed(
     read: RecordReader,
     checkpoint: Checkpoint,
@@ -280,7 +280,7 @@ export class Migration<Old> {
     this.#noteFailures(checkpoint);
   }
 
-  /** What the call has done so far. */
+  /** Returns the result of this call so far. */
   resultAt(cursor: string | null): MigrateResult {
     const result = { ...this.#counts, failures: [...this.#failures], cursor };
     if (this.#checkpoint === null) return result;
@@ -331,7 +331,7 @@ export class Migration<Old> {
       const startMs = performance.now();
       const attempt = await this.#write(batch, deadline);
       if (attempt.type === "committed") {
-        // A split may end the batch between its halves, so each commit counts at once.
+        // Count each commit at once: a shard may split after only half of a batch is committed.
         if (this.#checkpoint !== null) this.#count(batch.steps);
         return batch.steps;
       }
@@ -411,8 +411,8 @@ function cursorAfter({ steps, isLast }: Batch): string | null {
 }
 
 /**
- * Joins the writes of a batch. Their keys get the collection's prefix, which a checkpoint must not
- * get.
+ * Combines the writes of a batch into one transaction. Adds the collection's prefix to their keys
+ * here, because the checkpoint's key joins the same transaction and must not get that prefix.
  */
 function transactionOf(
   { steps }: Batch,

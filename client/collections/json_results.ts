@@ -1,6 +1,6 @@
 /**
- * What the lists, pages, mirrors and watches of a collection return. An invalid record neither ends
- * them nor is left out: it appears with an `error`, and reading its `value` throws that error.
+ * The results of a collection's lists, pages, mirrors and watches. They include invalid records:
+ * such a record has an `error`, and reading its `value` throws that error.
  *
  * @module
  */

@@ -16,12 +16,12 @@ import { type Key, keyOf, nameOf } from "../keys.ts";
 import type { Transaction, TransactResult } from "../operation.ts";
 import type { Deadline } from "../transport/deadline.ts";
 
-/** How far a migration has got. A checkpoint stores it as JSON. */
+/** The progress of a migration. A checkpoint stores it as JSON. */
 interface Progress {
   /** The last finished key, in Base64URL. Undefined at the start, and null at the end. */
   readonly cursor?: string | null;
   /**
-   * How many of the finished records have failed, by the number of the shard that has counted them.
+   * How many records failed, by the number of the shard that counted them.
    * Both halves of a split inherit the counts, so a single number would be added up twice. The
    * checkpoints in the backups of previews have such a number.
    */

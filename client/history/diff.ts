@@ -21,7 +21,7 @@ import {
 
 /** A key whose value, lease or expiry differs between two moments. */
 export interface Difference {
-  /** What has happened to the key. */
+  /** How the key changed between the two moments. */
   readonly type: "created" | "changed" | "deleted";
   /** The key as text. */
   readonly key: string;
@@ -35,7 +35,7 @@ export interface Difference {
   readonly mayRevert: boolean;
 }
 
-/** What a revert has done, and what it hasn't. */
+/** The result of a revert, including the state that the revert left unchanged. */
 export interface RevertResult extends UndoResult {
   /** The queues and named migrations among these keys. A revert never changes them. */
   readonly leftOut: readonly LeftOut[];

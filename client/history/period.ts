@@ -18,7 +18,7 @@ export interface Period {
   rest: api.Range | null;
 }
 
-/** Reads the next page of differences. The period must have a rest. @internal */
+/** Reads the next page of differences. The period must have a page left. @internal */
 export function readPage(
   { shard, progress }: ShardVisit<Period>,
   { countOnly = false, ...limits }: CallOptions & { countOnly?: boolean },

@@ -28,7 +28,7 @@ import { type Period, readPage, turnPage } from "./period.ts";
 export interface RevertOptions extends CallOptions {
   /** Only count what would happen. That doesn't find the keys that an index would refuse. */
   readonly dryRun?: boolean | undefined;
-  /** Gets the number of keys that have been reverted so far, after each batch. */
+  /** Called after each batch with the number of keys reverted so far. */
   readonly onProgress?: ((reverted: number) => void) | undefined;
 }
 
@@ -42,11 +42,11 @@ export interface RefusedKey {
   readonly error: DkvError;
 }
 
-/** What became of the keys that had changed. A key that is as it was already counts nowhere. */
+/** The outcome for the changed keys. Keys that already have their old state aren't counted. */
 export interface UndoResult {
   /** How many keys have their old state back. */
   readonly reverted: number;
-  /** How many keys were left alone, because they have changed again since. */
+  /** How many keys were left alone because a later write changed them again. */
   readonly conflicts: number;
   /** How many keys were left alone because of a lease, a TTL that has ended, or their size. */
   readonly skipped: number;
@@ -61,11 +61,11 @@ export const REVERT_OPTIONS = {
   onProgress: "callback",
 } as const satisfies OptionKinds<RevertOptions>;
 
-/** A revert holds only one page in memory, and at most this many keys that indexes have refused. */
+/** A revert holds only one page in memory, and at most this many keys that indexes refused. */
 const REFUSED_KEYS_MAX = 100_000;
 
 interface Progress extends Period {
-  /** The keys that an index has refused, as latin1. They are tried again after the last page. */
+  /** The keys that an index refused, as latin1. The revert retries them after the last page. */
   readonly postponed: Set<string>;
 }
 

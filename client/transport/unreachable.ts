@@ -6,13 +6,13 @@
 
 import { DkvError } from "../../base/errors.ts";
 
-/** What went wrong with the connection to one node. */
+/** Describes why the connection to one node failed. */
 export interface ConnectionFailure {
   readonly address: string;
   /** Undefined if only `reason` tells more. */
   readonly kind:
     | "silent"
-    | "refused" // The machine has answered that no program listens on the port.
+    | "refused" // The machine answered that no program listens on the port.
     | "unknownHost"
     | "needsTls"
     | "lacksTls"
@@ -20,7 +20,7 @@ export interface ConnectionFailure {
     | "outOfDate"
     | "wrongHost"
     | undefined;
-  /** For people. */
+  /** A readable description of the failure. */
   readonly reason: string;
 }
 
