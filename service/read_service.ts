@@ -424,7 +424,7 @@ export class ReadService {
       query(request, {
         view: views.keys,
         responseBytesMax,
-        workMax: Infinity, // What etcd accepts is never refused for its work.
+        workMax: Infinity, // etcd has no limit on the work of a read.
         deferReads: true,
       });
     const call = { ...options, check: () => views.check(footprint) };

@@ -14,7 +14,8 @@ import { type Key, keyAfter } from "./range.ts";
 
 /**
  * Other keys lie between the records that a declaration covers in two tenants. For such a key,
- * returns where the walk looks next. Returns null for a record, and if `prefix` is no declaration.
+ * returns where the walk looks next. Returns null if `key` is a record, or if `prefix` isn't a
+ * declaration.
  */
 export function endOfGap(prefix: Key, key: Key): Key | null {
   if (!isDeclaration(prefix)) return null;

@@ -52,7 +52,7 @@ const FLAGS = {
   ...DATABASE_FLAGS,
 };
 
-/** What each change has done to its messages. */
+/** The words that each action prints after its count, as in "3 messages dropped". */
 const DONE = { cancel: "cancelled", retry: "ready again", drop: "dropped" };
 
 type Verb = keyof typeof DONE;
@@ -181,7 +181,7 @@ export const queue = command({
   },
 });
 
-/** Refuses what needs the queue of one tenant. */
+/** Refuses the flags and actions that can't be combined with `--all-tenants`. */
 function checkAllTenants(
   cli: Cli,
   { verb, id }: { verb: string; id: string },
@@ -204,7 +204,7 @@ async function meansDeclaration(
   queue: Queue,
 ): Promise<boolean> {
   const declared = await client.tenants.queues(BRIEFLY).catch((error) => {
-    // The action needs neither the permission for all keys, nor all shards.
+    // This check is optional, so a missing permission or an unavailable shard isn't an error.
     if (error instanceof DkvError) return [];
     throw error;
   });

@@ -22,7 +22,7 @@ export interface DemoNode {
   readonly address: string;
   /** Connected to this node only. */
   readonly client: Client;
-  /** The same without the client library. */
+  /** A plain gRPC client for this node, which doesn't use the client library. */
   readonly plain: PlainClient;
 }
 

@@ -15,7 +15,7 @@ import {
   yellow,
 } from "../terminal.ts";
 
-/** A call has failed, or its result differs from what dkv guarantees. */
+/** A call failed, or its result differs from what dkv guarantees. */
 export class StepFailed extends Error {}
 
 const BARS = "▁▂▃▄▅▆▇█";

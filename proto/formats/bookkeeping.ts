@@ -42,9 +42,9 @@ export function bookkeepingKey(kind: keyof typeof KINDS, path: Key): Key {
   return BOOKKEEPING + KINDS[kind] + path;
 }
 
-/** What the keys of all checkpoints begin with (`client/collections/migration_checkpoint.ts`). */
+/** The key prefix of all checkpoints (`client/collections/migration_checkpoint.ts`). */
 export const MIGRATIONS: Key = bookkeepingKey("migration", "");
-/** The same for the migrations of all tenants, which have a checkpoint in each shard. */
+/** The key prefix for migrations of all tenants, which have a checkpoint in each shard. */
 export const DECLARED_MIGRATIONS: Key = MIGRATIONS + EVERY_TENANT;
 
 export function isBookkeeping(key: Key): boolean {

@@ -1,7 +1,6 @@
 /**
- * What indexes cost: a collection with three indexes next to the same collection without, the same
- * two tables in PostgreSQL, plain keys next to many indexes, and the build of an index over many
- * records.
+ * Measures the cost of indexes: a collection with and without three indexes, the same two tables in
+ * PostgreSQL, plain keys next to many indexes, and the build of an index over many records.
  *
  * @module
  */

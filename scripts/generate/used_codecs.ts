@@ -23,7 +23,8 @@ const NO_REFERENCE_REGEXP =
 export function generateModules(): Map<string, string> {
   const sources = readSources(ROOT);
   const modules = new Map<string, string>();
-  // A target imports only from earlier targets, which must keep what it calls.
+  // A target imports codecs only from earlier targets. Generate the last target first, so that all
+  // imports from a module are known before its unused codecs are removed.
   for (const target of TARGETS.toReversed()) {
     const imported = [
       ...sources.flatMap((text) =>
@@ -39,7 +40,7 @@ export function generateModules(): Map<string, string> {
   return modules;
 }
 
-/** The texts of the written modules below a folder that mention generated modules. */
+/** The source of each handwritten module below a folder that mentions a generated module. */
 function readSources(folder: URL): string[] {
   return Array.from(Deno.readDirSync(folder)).flatMap(
     ({ name, isDirectory }) => {

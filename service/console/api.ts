@@ -1,5 +1,5 @@
 /**
- * The console's way to the client library, which calls the node that served the page. The pages
+ * Connects the console to the client library, which calls the node that served the page. The pages
  * keep keys and values as {@linkcode Bytes}, which they can compare and put into URLs.
  *
  * @module

@@ -81,7 +81,7 @@ interface Selection {
 /** A selection whose two moments have been resolved to revisions. */
 interface Span extends Selection {
   readonly diff: Diff;
-  /** Reverts `diff`. Refuses if the database was replaced, which an open dialog outlives. */
+  /** Reverts `diff`. Throws if the database was replaced while the dialog was open. */
   readonly revert: Diff["revert"];
   /** The time of the second state. Unlike in a selection, it is never 0. */
   readonly untilMs: number;

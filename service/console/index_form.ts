@@ -17,7 +17,7 @@ import { typedValueJson } from "../../proto/formats/index_text.ts";
 
 export type Index = ReturnType<typeof toIndex>;
 
-/** The library refuses a value that is no `FieldValue`. */
+/** Parses a value that the user typed. The library checks later that it is a `FieldValue`. */
 export function typedValue(word: string): FieldValue {
   return decodeExtendedJson(typedValueJson(word)) as FieldValue;
 }

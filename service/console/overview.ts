@@ -83,7 +83,7 @@ export async function pollMembers(signal: AbortSignal): Promise<Row[]> {
     )
   );
   if (silent.length === 0) return rows;
-  // The other nodes responded before the wait for a silent node, when they hadn't missed it yet.
+  // The other nodes responded before the silent node timed out, so their statuses may be outdated.
   return await askMembers(signal, silent.map(({ nodeId }) => nodeId));
 }
 

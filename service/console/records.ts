@@ -142,7 +142,7 @@ function heading({ name, ...style }: Column, sorting: Sorting): VNode {
   );
 }
 
-/** The way from a table back to the tree, for a window that has the tree below the table. */
+/** Leads from a table back to the tree, in a window that has the tree below the table. */
 export function treeLink(): VNode {
   return span(
     { class: "narrow" },

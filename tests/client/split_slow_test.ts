@@ -134,7 +134,7 @@ clientSteps("split", {
     });
     await using web = await connectTo(proxy, "undo", { usesFetch: true });
     await notes(events).put("7", { text: "Call Ann" });
-    // The second client has missed the split, and gets a revision of the new shard.
+    // The second client missed the split, and gets a revision of the new shard.
     for (const kv of [web, outdated]) {
       const { revision } = await notes(events).delete("7");
       const { reverted } = await new History(notes(kv)).undo({

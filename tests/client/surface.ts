@@ -31,7 +31,7 @@ const LINK = /^(import|export) (?:type )?\{([^}]*)\} from "(\.[^"]+)";/gm;
 const MEMBER =
   /^(?: {2}\/\*\*((?:(?!\*\/)[^])*)\*\/\n)? {2}((?:(?:declare|static|override|async|readonly|get) |\*)*)(\w+)(\??: \(?<?|[(<]| =)/gm;
 
-/** What the module at `path` exports, sorted by name. */
+/** The exports of the module at `path`, sorted by name. */
 export function exportedBy(path: string): Declaration[] {
   const text = withoutComments(Deno.readTextFileSync(ROOT + path));
   const names = [

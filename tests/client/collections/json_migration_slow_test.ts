@@ -1,4 +1,4 @@
-/** What collections and queues do with old and invalid values, and how `migrate` rewrites them. */
+/** How collections and queues handle old and invalid values, and how `migrate` rewrites them. */
 
 import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { z } from "zod";

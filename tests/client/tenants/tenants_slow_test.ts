@@ -1,4 +1,4 @@
-/** What programs see of tenants is the same with and without shards. */
+/** Tenants behave the same with and without shards. */
 
 import { assertEquals } from "@std/assert";
 import type { Client, Keyspace, Queue, Tx } from "../../../client/client.ts";

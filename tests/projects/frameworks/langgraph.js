@@ -1,4 +1,7 @@
-/** A graph of LangGraph waits for a person, and another graph resumes it. The argument is a node's address. */
+/**
+ * A graph of LangGraph waits for a person, and another graph resumes it. The argument is a node's
+ * address.
+ */
 
 import assert from "node:assert/strict";
 import { connect } from "@dkv/client";

@@ -1,5 +1,5 @@
 /**
- * Checks `schema_rules.ts` with Valibot, ArkType and Effect. Prints each library that has passed.
+ * Checks `schema_rules.ts` with Valibot, ArkType and Effect. Prints each library that passes.
  *
  * @module
  */
