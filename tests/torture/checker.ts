@@ -91,7 +91,7 @@ export interface CheckResult {
 }
 
 /** Errors that no fault can cause, and that therefore show a bug. */
-const IMPOSSIBLE_CODES: ReadonlySet<string> = new Set([
+export const IMPOSSIBLE_CODES: ReadonlySet<string> = new Set([
   "KEY_EMPTY",
   "KEY_TOO_LARGE",
   "VALUE_TOO_LARGE",

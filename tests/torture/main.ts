@@ -31,6 +31,7 @@ import {
 import { DEFAULT } from "./databases.ts";
 import { type FileSystem, usableFileSystems } from "./disk_images.ts";
 import { SEVERAL } from "./keyspaces.ts";
+import type { MigrationCounts } from "./migrations.ts";
 import { Deck, FAULTS } from "./nemesis.ts";
 import type { TortureRecord } from "./record.ts";
 import {
@@ -129,6 +130,8 @@ function summarize(results: readonly RoundResult[], passed: boolean): void {
     Math.round(Math.max(...results.map((one) => one[name] ?? 0)));
   const sum = (name: "elections" | "snapshots" | "splits" | "jobs") =>
     results.reduce((sum, one) => sum + one[name], 0);
+  const migrations = (name: keyof MigrationCounts) =>
+    results.reduce((sum, one) => sum + (one.migrations?.[name] ?? 0), 0);
   const faults = results.flatMap(({ faults }) => faults);
   console.log("\ntorture:");
   row("rounds", results.length);
@@ -141,6 +144,10 @@ function summarize(results: readonly RoundResult[], passed: boolean): void {
   row("elections, snapshots", `${sum("elections")}, ${sum("snapshots")}`);
   row("completed splits", sum("splits"));
   row("jobs", sum("jobs"));
+  row("migrations of all tenants", migrations("ended"));
+  for (const name of ["splits", "erases", "crashes"] as const) {
+    row(`  ${name} during a migration`, migrations(name));
+  }
   row("longest time without acknowledged write", `${max("longestMs")} ms`);
   row("  while a majority had no faults", `${max("longestUntouchedMs")} ms`);
   const memory = max("highestMib") === 0

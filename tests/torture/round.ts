@@ -26,6 +26,7 @@ import { DiskImages, type FileSystem } from "./disk_images.ts";
 import { Jobs, oneQueue } from "./jobs.ts";
 import { databaseOf, keyspaceOf, prefixOf } from "./keyspaces.ts";
 import { Memory } from "../harness/memory.ts";
+import { type MigrationCounts, Migrations } from "./migrations.ts";
 import {
   type Deck,
   type FaultKind,
@@ -86,6 +87,8 @@ export interface RoundResult extends CheckResult {
   readonly jobs: number;
   /** The number of splits that were completed. */
   readonly splits: number;
+  /** Null without a sharded database. */
+  readonly migrations: MigrationCounts | null;
   /** The latest output of the nodes. */
   readonly output: string;
 }
@@ -125,6 +128,7 @@ export async function runRound(options: RoundOptions): Promise<RoundResult> {
     onStart: (id) => output.follow(id),
     onFault: (kind, text) => {
       faults.push(kind);
+      parts.migrations?.noteFault(kind);
       onMore(kind, text);
     },
     onMore,
@@ -154,12 +158,10 @@ export async function runRound(options: RoundOptions): Promise<RoundResult> {
   await checks.try("all nodes start again", () => nemesis.heal());
   await administrator[Symbol.asyncDispose]();
   const jobs = await checks.countJobs();
+  const migrations = await checks.countMigrations();
   await checks.finish();
   const { highestMib } = memory;
-  if ((highestMib ?? 0) > MEMORY_MIB_MAX) {
-    const text = `a node used ${highestMib} MiB, limit ${MEMORY_MIB_MAX} MiB`;
-    checks.violate("nodes stay within their memory limit", text);
-  }
+  checks.checkMemory(highestMib ?? 0);
   return {
     ...checkRecords(records),
     faults,
@@ -169,6 +171,7 @@ export async function runRound(options: RoundOptions): Promise<RoundResult> {
     elections: output.elections,
     snapshots: output.snapshots,
     jobs,
+    migrations,
     splits: await parts.databases.countSplits().catch(() => 0),
     output: cluster.output(),
   };
@@ -232,6 +235,10 @@ async function start(options: RoundOptions, record: RoundOptions["onRecord"]) {
   for (const route of routes) {
     queues.push(stack.use(await Jobs.start(cluster.addresses, route)));
   }
+  const [database] = sharded.map(databaseOf);
+  const migrations = database === undefined
+    ? null
+    : stack.use(await Migrations.start(cluster.addresses, { database, seed }));
   // The load comes last, because a listener has only the short time of its lease to start.
   await stack.use(clientProcesses).start();
   return {
@@ -242,6 +249,7 @@ async function start(options: RoundOptions, record: RoundOptions["onRecord"]) {
     images,
     availability,
     queues,
+    migrations,
   };
 }
 
@@ -268,6 +276,14 @@ class Checks {
       });
     }
     return count;
+  }
+
+  /** Ends and checks the migrations of all tenants. */
+  async countMigrations(): Promise<MigrationCounts | null> {
+    await using migrations = this.#parts.migrations;
+    if (migrations === null) return null;
+    await this.try("each record is migrated once", () => migrations.check());
+    return migrations.counts;
   }
 
   /** Waits until clients and watches are complete, and reads the history of each node. */
@@ -320,6 +336,12 @@ class Checks {
       );
     }
     await this.try("files match", () => databases.filesMatch());
+  }
+
+  checkMemory(highestMib: number): void {
+    if (highestMib <= MEMORY_MIB_MAX) return;
+    const text = `a node used ${highestMib} MiB, limit ${MEMORY_MIB_MAX} MiB`;
+    this.violate("nodes stay within their memory limit", text);
   }
 
   /** Records an error as a violation and returns false, so that the round continues. */
