@@ -5,15 +5,20 @@
  * Both nodes first sign up the many tenants, so that V8 has compiled both alike. The node with few
  * tenants then gets a new database for each round, because the measured sign-ups add tenants.
  *
+ * The part `migration` compares a named migration of many tenants, each with one record, with a
+ * named migration of an ordinary collection that has as many records.
+ *
  * @module
  */
 
 import { cpuUsage } from "node:process";
+import { assert } from "../../base/errors.ts";
 import { MIB } from "../../base/limits.ts";
 import { closedLoop } from "../../cli/load.ts";
 import type { Client } from "../../client/client.ts";
 import { TestCluster } from "../../tests/harness/cluster.ts";
 import { cpuMsDuring, memoryOf } from "../../tests/harness/memory.ts";
+import type { Cleanup } from "./cleanup.ts";
 import { connectTo } from "./dkv.ts";
 import { Figures } from "./figures.ts";
 import type { Benchmark } from "./options.ts";
@@ -43,55 +48,129 @@ const RECORD = {
   createdAt: new Date(),
 };
 
+type Fare = { cents: number };
 type Workload = "sign-up" | "job" | "job in a backlog";
 /** Makes this many calls. */
 type Run = (count: number) => Promise<unknown>;
 
+interface Sizes {
+  /** The number of the many tenants. */
+  readonly count: number;
+  readonly signUps: number;
+  readonly rounds: number;
+}
+
+const PARTS = [
+  { name: "calls", run: compareCalls },
+  { name: "migration", run: compareMigrations },
+];
+
 export const tenants: Benchmark = {
   usage:
-    `CPU time of a sign-up and of a job, with many tenants and with ${FEW_TENANTS}
+    `The cost of sign-ups, jobs and migrations, with many tenants and with few
+  --parts A,B  any of calls and migration (all)
   --tenants N  the many tenants (100000)
   --signups N  sign-ups in each round (3000)
   --rounds N   number of rounds (5)`,
   async run(options, cleanup) {
-    const count = options.number("tenants", 100_000);
-    const signUps = options.number("signups", 3000);
-    const rounds = options.number("rounds", 5);
-    const start = () => cleanup.own(() => TestCluster.start({ nodes: 1 }));
-    const [large, small] = await Promise.all([start(), start()]);
-    const [many] = await Promise.all([
-      cleanup.own(() => openProduct(large, count)),
-      cleanup.within((inner) => inner.own(() => openProduct(small, count))),
-    ]);
-    const figures = new Figures();
-    // Round 0 only warms up.
-    for (let round = 0; round <= rounds; round++) {
-      await using few = await openProduct(small, FEW_TENANTS);
-      const turns = Object.entries({ many, few });
-      if (round % 2 === 1) turns.reverse();
-      const calls: [Workload, number][] = [
-        ["job", JOBS_PER_SIGN_UP * signUps],
-        ["sign-up", signUps],
-      ];
-      // A job for each of the many tenants takes too long for every round.
-      if (round === rounds) calls.push(["job in a backlog", count]);
-      for (const [workload, count] of calls) {
-        for (const [size, { workloads, pid }] of turns) {
-          const costsUs = await measure(workloads[workload], { pid, count });
-          for (const [side, us] of Object.entries(costsUs)) {
-            if (round > 0) figures.add(`${workload}, ${side}`, size, us);
-          }
-        }
-      }
-      console.log(`${round}/${rounds} rounds`);
+    const sizes = {
+      count: options.number("tenants", 100_000),
+      signUps: options.number("signups", 3000),
+      rounds: options.number("rounds", 5),
+    };
+    for (const { run } of options.select("parts", PARTS)) {
+      await cleanup.within((inner) => run(sizes, inner));
     }
-    const mib = Math.round((await memoryOf(many.pid) ?? NaN) / MIB);
-    await report.print({ "CPU time in µs": figures.compare("many", "few") }, [
-      `Many: from ${count} tenants on. Few: ${FEW_TENANTS} before the ${signUps} sign-ups of a round.`,
-      `The node with many tenants ends with ${mib} MiB.`,
-    ]);
   },
 };
+
+async function compareCalls(
+  { count, signUps, rounds }: Sizes,
+  cleanup: Cleanup,
+) {
+  const start = () => cleanup.own(() => TestCluster.start({ nodes: 1 }));
+  const [large, small] = await Promise.all([start(), start()]);
+  const [many] = await Promise.all([
+    cleanup.own(() => openProduct(large, count)),
+    cleanup.within((inner) => inner.own(() => openProduct(small, count))),
+  ]);
+  const figures = new Figures();
+  // Round 0 only warms up.
+  for (let round = 0; round <= rounds; round++) {
+    await using few = await openProduct(small, FEW_TENANTS);
+    const turns = Object.entries({ many, few });
+    if (round % 2 === 1) turns.reverse();
+    const calls: [Workload, number][] = [
+      ["job", JOBS_PER_SIGN_UP * signUps],
+      ["sign-up", signUps],
+    ];
+    // A job for each of the many tenants takes too long for every round.
+    if (round === rounds) calls.push(["job in a backlog", count]);
+    for (const [workload, count] of calls) {
+      for (const [size, { workloads, pid }] of turns) {
+        const costsUs = await measure(workloads[workload], { pid, count });
+        for (const [side, us] of Object.entries(costsUs)) {
+          if (round > 0) figures.add(`${workload}, ${side}`, size, us);
+        }
+      }
+    }
+    console.log(`${round}/${rounds} rounds`);
+  }
+  const mib = Math.round((await memoryOf(many.pid) ?? NaN) / MIB);
+  await report.print({ "CPU time in µs": figures.compare("many", "few") }, [
+    `Many: from ${count} tenants on. Few: ${FEW_TENANTS} before the ${signUps} sign-ups of a round.`,
+    `The node with many tenants ends with ${mib} MiB.`,
+  ]);
+}
+
+async function compareMigrations({ count, rounds }: Sizes, cleanup: Cleanup) {
+  const cluster = await cleanup.own(() => TestCluster.start({ nodes: 1 }));
+  const { pid } = cluster.node("node1");
+  const { databases } = await cleanup.own(() => connectTo(cluster));
+  const fill = async (database: string, keyOf: (name: string) => string) => {
+    await databases.create(database, { shards: 1 });
+    const kv = await cleanup.own(() => connectTo(cluster, database));
+    let filled = 0;
+    await repeated(() => kv.put(keyOf(nameOf(filled++)), '{"cents":0}'))(count);
+    return kv;
+  };
+  const many = await fill("many", (name) => `${name}/fare/only`);
+  const one = await fill("one", (name) => `only/fare/${name}`);
+  const turns = Object.entries({
+    many: many.tenants.collection<Fare>("fare/"),
+    one: one.collection<Fare>("only/fare/"),
+  });
+  const raise = ({ cents }: Fare) => ({ cents: cents + 1 });
+  const figures = new Figures();
+  // Round 0 only warms up.
+  for (let round = 0; round <= rounds; round++) {
+    for (const [size, fares] of turns.reverse()) {
+      const startMs = performance.now();
+      const cpuUs = await measure(async () => {
+        const { rewritten } = await fares.migrate(raise, { name: `${round}` });
+        assert(
+          rewritten === count,
+          `Migrated ${rewritten} of ${count} records`,
+        );
+      }, { pid, count });
+      if (round === 0) continue;
+      figures.add(
+        "elapsed",
+        size,
+        1000 * (performance.now() - startMs) / count,
+      );
+      for (const [side, us] of Object.entries(cpuUs)) {
+        figures.add(`CPU, ${side}`, size, us);
+      }
+    }
+    console.log(`${round}/${rounds} rounds`);
+  }
+  await report.print({
+    "Migration, in µs for a record": figures.compare("many", "one"),
+  }, [
+    `Many: ${count} tenants with one record each. One: ${count} records of one tenant.`,
+  ]);
+}
 
 function repeated(call: () => Promise<unknown>): Run {
   return (count) => closedLoop(call, { count, inFlight: IN_FLIGHT });
