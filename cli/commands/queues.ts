@@ -4,7 +4,6 @@
  * @module
  */
 
-import { DkvError } from "../../base/errors.ts";
 import { fromLatin1 } from "../../base/latin1.ts";
 import { counted, formatTime, printable, shortened } from "../../base/text.ts";
 import { QueueOverview } from "../../client/admin/queue_overview.ts";
@@ -14,14 +13,11 @@ import type {
   QueueMessage,
   TenantQueues,
 } from "../../client/client.ts";
-import { nameOf } from "../../client/keys.ts";
-import { BRIEFLY } from "../../client/left_out.ts";
 import { bytesField } from "../../client/result.ts";
 import {
   ALL_MESSAGE_STATES,
   DENO_KV_QUEUE,
   DENO_KV_QUEUES,
-  queuePath,
 } from "../../proto/formats/queue_path.ts";
 import { command } from "../command.ts";
 import { connect, DATABASE_FLAGS } from "../connection.ts";
@@ -172,7 +168,10 @@ export const queue = command({
       );
     }
     const queue = await queueOf(client, { name, prefix });
-    if (prefix === undefined && await meansDeclaration(client, queue)) {
+    if (
+      prefix === undefined &&
+      await new QueueOverview(client).isOnlyDeclared(queue)
+    ) {
       return notFound(
         `The queue ${name} is declared for all tenants. Add --all-tenants, or choose a tenant with --prefix`,
       );
@@ -196,22 +195,6 @@ function checkAllTenants(
     ["all-tenants"],
     `can't be used with ${verb}${id && " ID"}. Choose a tenant with --prefix`,
   );
-}
-
-/** True if a queue without a prefix isn't in use, but its name is declared for all tenants. */
-async function meansDeclaration(
-  client: Client,
-  queue: Queue,
-): Promise<boolean> {
-  const declared = await client.tenants.queues(BRIEFLY).catch((error) => {
-    // This check is optional, so a missing permission or an unavailable shard isn't an error.
-    if (error instanceof DkvError) return [];
-    throw error;
-  });
-  if (!declared.some(({ name }) => name === queue.name)) return false;
-  const path = nameOf(queuePath(queue.name));
-  const { queues } = await new QueueOverview(client).list(path, {});
-  return !queues.some(({ queue }) => queue === path);
 }
 
 /**

@@ -6,6 +6,7 @@
  * @module
  */
 
+import { hasCode } from "../../base/errors.ts";
 import { fromLatin1, textOfKey, toLatin1 } from "../../base/latin1.ts";
 import { shownQueue } from "../../proto/formats/queue_path.ts";
 import { isDeclaration } from "../../proto/formats/tenant.ts";
@@ -19,8 +20,8 @@ import type { CallOptions } from "../arguments.ts";
 import type { Client } from "../client.ts";
 import { ALL_KEYS } from "../every_shard.ts";
 import { requestsOf } from "../key_reader.ts";
-import { rangeOf, toRange } from "../keys.ts";
-import { QueueMessage } from "../queue_message.ts";
+import { type Key, nameOf, rangeOf, toRange } from "../keys.ts";
+import { QUEUE_PATH, QueueMessage } from "../queue_message.ts";
 import {
   type ListenerStatus,
   Queue,
@@ -30,6 +31,7 @@ import {
 import { type QueueSettings, settingsOf } from "../queues/queue_settings.ts";
 import { byUrgency, sumOfStatuses } from "../queues/queue_totals.ts";
 import type { Requests } from "../requests.ts";
+import { declaredPath } from "../tenants/shard_route.ts";
 import type { TenantQueues } from "../tenants/tenant_queues.ts";
 
 /** The status of a queue, or of a declaration in all shards. */
@@ -104,6 +106,26 @@ export class QueueOverview {
       (a.queue < b.queue ? -1 : 1)
     );
     return { queues, isComplete: pages.every(({ next }) => next.length === 0) };
+  }
+
+  /**
+   * True if a queue isn't in use, but its name is declared for all tenants, as far as the user may
+   * know. Every shard has the declarations, so only the queue's own shard must be available.
+   */
+  async isOnlyDeclared(queue: Queue): Promise<boolean> {
+    const owner = this.#requests.ownerOf(queue[QUEUE_PATH]);
+    const exists = async (path: Key) => {
+      const request = { prefix: path, start: "" };
+      const { queues } = await owner.call(QUEUES_LIST_QUEUES, request, {});
+      return queues.some(({ queue }) => nameOf(queue) === nameOf(path));
+    };
+    try {
+      return await exists(declaredPath(queue.name)) &&
+        !await exists(queue[QUEUE_PATH]);
+    } catch (error) {
+      if (hasCode(error, "PERMISSION_DENIED")) return false;
+      throw error;
+    }
   }
 
   async details(path: string, options: CallOptions): Promise<QueueDetails> {

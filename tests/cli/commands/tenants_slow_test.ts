@@ -108,6 +108,8 @@ async function groupQueues(dkv: CommandLine, kv: Client): Promise<void> {
   await dkv.prints("queue resume mail --all-tenants");
   await dkv.exits("queue retry mail some-id --all-tenants", 2, /--prefix/);
   await dkv.exits("queue status mail", 1, /--all-tenants/);
+  await kv.queue("mail").pause();
+  await dkv.prints("queue resume mail");
   await dkv.prints(
     "queue list mail --state dead --all-tenants",
     /^t7\t\w+\tdead\t.*\n$/,
@@ -180,6 +182,9 @@ async function limitedUser(dkv: CommandLine, kv: Client): Promise<void> {
   for (const user of ["root", "ann"]) await users.add(user, "secret");
   await users.addRole("t7");
   await dkv.prints("role grant t7 read-write --prefix t7/ --database desk");
+  await dkv.prints(
+    "role grant t7 read-write --prefix queue:sms/ --database desk",
+  );
   await users.grantRole("ann", "t7");
   await users.enableAuth();
   const ann = dkv.with({
@@ -191,6 +196,8 @@ async function limitedUser(dkv: CommandLine, kv: Client): Promise<void> {
   ) {
     assertMatch((await ann.run(line)).err, /no permission/);
   }
+  // Ann may not read the declarations, which must not keep her from her own queue.
+  await ann.prints("queue add sms hello");
   await ann.exits("tenant erase t7", 2, /Add --yes/);
   await ann.prints("tenant erase t7 --yes", "2 items deleted\n");
 }
