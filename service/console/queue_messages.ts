@@ -12,10 +12,11 @@ import type { QueueMessage } from "../../client/queue_message.ts";
 import { DENO_KV_QUEUE, shownQueue } from "../../proto/formats/queue_path.ts";
 import type { Bytes } from "./api.ts";
 import { bytesOf, keyField, lineOf } from "./display.ts";
-import { hrefWith, type Parameters } from "./location.ts";
+import { href, hrefWith, type Parameters } from "./location.ts";
 import { changeButton, queueAt, queuesIn, type Verb } from "./queue_actions.ts";
 import {
   factList,
+  nameOf,
   type Place,
   progressView,
   spanText,
@@ -111,7 +112,7 @@ export function Messages(props: MessagesProps): VNode {
   ];
   const rowOf = (message: QueueMessage) => [
     a({ href: hrefWith({ id: bytesOf(message.id) }) }, code(null, message.id)),
-    code(null, shortened(valueText(queue, message.value), PREVIEW_CHARACTERS)),
+    previewOf(queue, message.value),
     ...COLUMNS[state].map((heading) => CELLS[heading](message)),
     VERBS[state].map((verb) => changeButton(verb, place, message.id)),
   ];
@@ -132,6 +133,55 @@ export function Messages(props: MessagesProps): VNode {
       ({ messages }) => grid(headings, messages.map(rowOf), { none }),
     ),
   );
+}
+
+/** The first dead letters of a declaration. `backlogs` are the queues of its tenants. */
+export function DeadLetters(
+  { place, backlogs }: { place: Place; backlogs: readonly ListedQueue[] },
+): VNode {
+  const queues = backlogs.filter(({ dead }) => dead > 0).slice(0, PAGE_MESSAGES)
+    .map(({ queue }) => queue).sort();
+  const rowOf = (queue: Bytes, message: QueueMessage) => [
+    code(null, nameOf(queue)),
+    a(
+      { href: href("queues", { queue, id: bytesOf(message.id) }) },
+      code(null, message.id),
+    ),
+    previewOf(queue, message.value),
+    ...COLUMNS.dead.map((heading) => CELLS[heading](message)),
+  ];
+  const load = async (signal: AbortSignal) => {
+    const overview = await queuesIn(place.database);
+    const limit = Math.ceil(PAGE_MESSAGES / queues.length);
+    const page = {
+      start: "",
+      limit,
+      valueBytesMax: PREVIEW_BYTES,
+      newestFirst: true,
+    };
+    const rows = await Promise.all(queues.map(async (queue) => {
+      const { messages } = await overview.messages({
+        ...page,
+        queue,
+        state: "dead",
+      }, { signal });
+      return messages.map((message) => rowOf(queue, message));
+    }));
+    return rows.flat();
+  };
+  const headings = ["Queue", "Id", "Value", ...COLUMNS.dead];
+  return card(
+    "First dead letters",
+    VERBS.dead.map((verb) => changeButton(verb, place)),
+    when(
+      useLoad(load, [place], POLL),
+      (rows) => grid(headings, rows, { none: "There are no dead messages." }),
+    ),
+  );
+}
+
+function previewOf(queue: Bytes, value: Uint8Array): VNode {
+  return code(null, shortened(valueText(queue, value), PREVIEW_CHARACTERS));
 }
 
 /** Everything about one message. `id` is the id as UTF-8. */

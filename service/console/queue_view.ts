@@ -21,7 +21,6 @@ import { isDeclaration } from "../../proto/formats/tenant.ts";
 import { href, type Parameters } from "./location.ts";
 import {
   addButton,
-  changeButton,
   keepButton,
   pauseButton,
   queuesIn,
@@ -29,7 +28,7 @@ import {
   scheduleButtons,
 } from "./queue_actions.ts";
 import { queueCharts } from "./queue_charts.ts";
-import { Message, Messages } from "./queue_messages.ts";
+import { DeadLetters, Message, Messages } from "./queue_messages.ts";
 import { samplesOf } from "./queue_samples.ts";
 import { queueTable } from "./queue_table.ts";
 import {
@@ -96,7 +95,7 @@ export function QueueView(
   });
 }
 
-/** A queue that is declared for all tenants. Its messages are in the views of the tenants. */
+/** A queue that is declared for all tenants. The views of the tenants have all messages. */
 export function DeclarationView(
   { place, database }: { place: Place; database: DatabaseInfo },
 ): ComponentChildren {
@@ -104,10 +103,11 @@ export function DeclarationView(
   const none = "No tenant has dead letters or ready messages.";
   return when(loaded, (response) => [
     summary(place, response),
+    response.status.dead > 0 &&
+    h(DeadLetters, { place, backlogs: response.backlogs }),
     card(
       "Tenants with dead letters or the longest waits",
-      response.status.dead > 0 &&
-        [changeButton("retry", place), changeButton("drop", place)],
+      null,
       queueTable(response.backlogs.slice(0, TENANTS_MAX), { database, none }),
     ),
     queueCharts(samples),

@@ -672,6 +672,8 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
       async () => (await texts.status()).dead === 2,
     );
     await failing.stop();
+    for (const value of ["to acme", "to globex"]) await tab.see(value);
+    await tab.assertAccessible();
     await tab.act("Retry all dead messages", "Retry");
     assertEquals((await texts.status()).ready, 2);
     await tab.assertAccessible();
