@@ -10,10 +10,12 @@ import {
   type Client,
   connect,
   type CreateDatabaseOptions,
+  type Keys,
   type Keyspace,
   type ListOptions,
 } from "../../client/client.ts";
 import { LowLevel } from "../../client/low_level.ts";
+import { Users } from "../../client/users.ts";
 import { KEY_VALUE_METHODS } from "../../proto/generated/kvstore_client.ts";
 import {
   eventually,
@@ -73,20 +75,58 @@ export function inEachKind(
   };
 }
 
+/** A database of {@linkcode inEachLayout}. */
+export interface Layout {
+  readonly cluster: TestCluster;
+  readonly database: string;
+  readonly shards?: number;
+}
+
 let layouts = 0;
 
 /** A step that runs in three new databases: without shards, with one, and with eight. */
-export function inEachLayout(step: (kv: Client) => Promise<void>): Step {
+export function inEachLayout(
+  step: (kv: Client, layout: Layout) => Promise<void>,
+): Step {
   return async (admin, cluster) => {
     for (const layout of [{}, { shards: 1 }, { shards: 8 }]) {
       const database = `layout${layouts++}`;
       await using kv = await create(cluster, database, layout);
-      await step(kv).catch((cause) => {
+      await step(kv, { ...layout, cluster, database }).catch((cause) => {
         throw new Error(`With ${JSON.stringify(layout)}: ${cause}`, { cause });
       });
       await admin.databases.delete(database);
     }
   };
+}
+
+/** Turns authentication on for the time of `run`, which gets a user with only these keys. */
+export async function asUserOf(
+  { cluster, database, keys }: Layout & {
+    keys: Keys;
+  },
+  run: (kv: Client) => Promise<void>,
+): Promise<void> {
+  const password = "secret";
+  const logIn = (user: string) =>
+    connect(cluster.addresses, { database, user, password, timeoutMs });
+  await using admin = await connect(cluster.addresses, { timeoutMs });
+  const users = new Users(admin);
+  await users.addRole("ann");
+  await users.grantPermission("ann", "readWrite", keys, { database });
+  for (const name of ["root", "ann"]) {
+    await users.add(name, password);
+    await users.grantRole(name, name);
+  }
+  await users.enableAuth();
+  {
+    await using ann = await logIn("ann");
+    await run(ann);
+    await using root = await logIn("root");
+    await new Users(root).disableAuth();
+  }
+  for (const name of ["root", "ann"]) await users.delete(name);
+  await users.deleteRole("ann");
 }
 
 /** Connects to a cluster, or to some of its addresses. */

@@ -5,11 +5,17 @@ import { z } from "zod";
 import { fromLatin1 } from "../../../base/latin1.ts";
 import { Admin } from "../../../client/admin.ts";
 import { type Client, connect, json } from "../../../client/client.ts";
-import { Users } from "../../../client/users.ts";
 import { EVERY_TENANT } from "../../../proto/formats/tenant.ts";
 import { CommandLine } from "../../cli/command_line.ts";
 import { eventually } from "../../harness/cluster.ts";
-import { clientSteps, create, inEachKind, rejectsWith } from "../helpers.ts";
+import {
+  asUserOf,
+  clientSteps,
+  create,
+  inEachLayout,
+  type Layout,
+  rejectsWith,
+} from "../helpers.ts";
 
 const TENANTS = ["acme", "bärn", "c", "d", "e", "f", "g", "h"];
 const ANN = { email: "ann", team: "red" };
@@ -28,9 +34,16 @@ async function statesOf({ indexes }: Pick<Client["tenants"], "indexes">) {
   );
 }
 
+/** Adds a shard through another client. */
+async function splitIfSharded({ cluster, database, shards }: Layout) {
+  if (shards === undefined) return;
+  await using admin = await connect(cluster.addresses, { timeoutMs: 60_000 });
+  await admin.databases.split(database, { shards: shards + 1 });
+}
+
 clientSteps("tenant collections", {
   "queries, unique values, transactions and deletes stay within a tenant":
-    inEachKind(async (kv) => {
+    inEachLayout(async (kv) => {
       const members = membersOf(kv);
       await Promise.all(
         TENANTS.map((tenant) => members.of(tenant).put("1", ANN)),
@@ -70,15 +83,14 @@ clientSteps("tenant collections", {
     }),
 
   "old duplicates stop only their tenant, also after a split, until they are repaired":
-    async (admin, cluster) => {
-      await using kv = await create(cluster, "split", { shards: 1 });
+    inEachLayout(async (kv, layout) => {
       for (const tenant of TENANTS) {
         await kv.put(`${tenant}/member/1`, json(ANN));
       }
       await kv.put("acme/member/2", json(ANN));
       const members = membersOf(kv);
       await members.ready();
-      await admin.databases.split("split", { shards: 2 });
+      await splitIfSharded(layout);
       // The client doesn't know the split yet.
       await kv.tenants.indexes.drop({ prefix: "member/", name: "team" });
       await eventually(
@@ -105,7 +117,7 @@ clientSteps("tenant collections", {
         "member/email ready 17",
         "member/team ready 17",
       ]);
-    },
+    }),
 
   "a declaration that only some shards have is reported, completed and dropped":
     async (_, cluster) => {
@@ -123,79 +135,80 @@ clientSteps("tenant collections", {
       ]);
     },
 
-  "the commands create, list, query, revert, export and drop": async (
-    _,
-    cluster,
-  ) => {
-    await using kv = await create(cluster, "commands", { shards: 2 });
-    const dkv = new CommandLine(cluster);
-    const prints = (words: string, text: RegExp) =>
-      dkv.prints(`${words} --database commands`, text);
-    for (const tenant of TENANTS) await kv.put(`${tenant}/member/1`, json(ANN));
-    await prints(
-      "index create email --prefix member/ --unique --all-tenants",
-      /8 entries/,
-    );
-    await prints("index list", /ENTRIES\n\*\/member\/ +email .* ready +8\n$/);
-    await prints("index list --json", /"prefix":"member\/","allTenants":true/);
-    await prints("index list --prefix c/", /c\/member\/ .*inherited.* 1\n$/);
-    const { revision } = await kv.put("c/member/2", json(BOB));
-    await kv.atomic().put("c/member/1", json(BOB)).put("c/member/2", json(ANN))
-      .commit();
-    await prints(`revert --prefix c/ --revision ${revision}`, /2/);
-    await prints(
-      "index query email --prefix c/member/ --equals ann --keys-only",
-      /^c\/member\/1\n$/,
-    );
-    const { err } = await dkv.run("export --prefix c/ --database commands");
-    assert(err.includes("email of */member/"), err);
-    await prints("index drop email --prefix member/ --all-tenants", /dropped/);
-    assertEquals(await kv.indexes.list(), []);
-  },
+  "the commands create, list, query, revert, export and drop": inEachLayout(
+    async (kv, { cluster, database }) => {
+      const dkv = new CommandLine(cluster);
+      const prints = (words: string, text: RegExp) =>
+        dkv.prints(`${words} --database ${database}`, text);
+      for (const tenant of TENANTS) {
+        await kv.put(`${tenant}/member/1`, json(ANN));
+      }
+      await prints(
+        "index create email --prefix member/ --unique --all-tenants",
+        /8 entries/,
+      );
+      await prints("index list", /ENTRIES\n\*\/member\/ +email .* ready +8\n$/);
+      await prints(
+        "index list --json",
+        /"prefix":"member\/","allTenants":true/,
+      );
+      await prints("index list --prefix c/", /c\/member\/ .*inherited.* 1\n$/);
+      const { revision } = await kv.put("c/member/2", json(BOB));
+      await kv.atomic().put("c/member/1", json(BOB)).put(
+        "c/member/2",
+        json(ANN),
+      )
+        .commit();
+      await prints(`revert --prefix c/ --revision ${revision}`, /2/);
+      await prints(
+        "index query email --prefix c/member/ --equals ann --keys-only",
+        /^c\/member\/1\n$/,
+      );
+      const { err } = await dkv.run(
+        `export --prefix c/ --database ${database}`,
+      );
+      assert(err.includes("email of */member/"), err);
+      await prints(
+        "index drop email --prefix member/ --all-tenants",
+        /dropped/,
+      );
+      assertEquals(await kv.indexes.list(), []);
+    },
+  ),
 
   "a user of one tenant uses the index, and learns nothing about other tenants":
-    async (kv, cluster) => {
+    inEachLayout(async (kv, layout) => {
       for (const key of ["1", "2"]) {
         await kv.put(`secret/member/${key}`, json(ANN));
       }
       await membersOf(kv).ready();
-      const users = new Users(kv);
-      await users.addRole("ann");
-      await users.grantPermission("ann", "readWrite", { prefix: "acme/" });
-      for (const user of ["root", "ann"]) {
-        await users.add(user, "password");
-        await users.grantRole(user, user);
-      }
-      await users.enableAuth();
-      await using ann = await connect(cluster.addresses, {
-        user: "ann",
-        password: "password",
+      await asUserOf({ ...layout, keys: { prefix: "acme/" } }, async (ann) => {
+        const acme = membersOf(ann).of("acme");
+        await acme.put("1", ANN);
+        assertEquals(await acme.by("email").get("ann"), ANN);
+        assertEquals(await statesOf(ann.tenants.of("acme")), [
+          "member/email ready 1",
+          "member/team ready 1",
+        ]);
+        const email = { prefix: "member/", name: "email" };
+        await rejectsWith(
+          "INDEX_INVALID",
+          ann.tenants.of("acme").indexes.drop(email),
+        );
+        for (
+          const call of [
+            () => ann.indexes.list(),
+            () => ann.tenants.indexes.list(),
+            () => ann.tenants.indexes.drop(email),
+            () => ann.tenants.of("secret").indexes.list(),
+            () => membersOf(ann).of("secret").by("team").count(),
+            () =>
+              ann.tenants.collection("new/", undefined, { indexes: { n: {} } })
+                .of(
+                  "acme",
+                ).put("1", {}),
+          ]
+        ) await rejectsWith("PERMISSION_DENIED", call());
       });
-      const acme = membersOf(ann).of("acme");
-      await acme.put("1", ANN);
-      assertEquals(await acme.by("email").get("ann"), ANN);
-      assertEquals(await statesOf(ann.tenants.of("acme")), [
-        "member/email ready 1",
-        "member/team ready 1",
-      ]);
-      const email = { prefix: "member/", name: "email" };
-      await rejectsWith(
-        "INDEX_INVALID",
-        ann.tenants.of("acme").indexes.drop(email),
-      );
-      for (
-        const call of [
-          () => ann.indexes.list(),
-          () => ann.tenants.indexes.list(),
-          () => ann.tenants.indexes.drop(email),
-          () => ann.tenants.of("secret").indexes.list(),
-          () => membersOf(ann).of("secret").by("team").count(),
-          () =>
-            ann.tenants.collection("new/", undefined, { indexes: { n: {} } })
-              .of(
-                "acme",
-              ).put("1", {}),
-        ]
-      ) await rejectsWith("PERMISSION_DENIED", call());
-    },
+    }),
 });

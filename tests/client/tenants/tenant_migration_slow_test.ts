@@ -10,10 +10,15 @@ import {
 } from "../../../client/client.ts";
 import { History } from "../../../client/history.ts";
 import { keyOf } from "../../../client/keys.ts";
-import { Users } from "../../../client/users.ts";
 import { MIGRATIONS } from "../../../proto/formats/bookkeeping.ts";
 import { runOn } from "../../harness/dkv.ts";
-import { clientSteps, create, inEachLayout, rejectsWith } from "../helpers.ts";
+import {
+  asUserOf,
+  clientSteps,
+  create,
+  inEachLayout,
+  rejectsWith,
+} from "../helpers.ts";
 
 const TENANTS = Array.from({ length: 250 }, (_, at) => `t${100 + at}`);
 
@@ -162,47 +167,76 @@ clientSteps("tenant migrations", {
       assertEquals((await toCents(kv, { name: "other" })).rewritten, 1);
     }),
 
-  async "after the end, a tenant's own cursor fails nobody's start"(kv) {
-    const options = { name: "ended" };
-    await toCents(kv, options);
-    await kv.collection("acme/fare/").migrate(undefined, options);
-    assertEquals((await toCents(kv, options)).cursor, null);
-  },
+  "after the end, a tenant's own cursor fails nobody's start": inEachLayout(
+    async (kv) => {
+      const options = { name: "ended" };
+      await toCents(kv, options);
+      await kv.collection("acme/fare/").migrate(undefined, options);
+      assertEquals((await toCents(kv, options)).cursor, null);
+    },
+  ),
 
-  async "only the last progress has no cursor"(_, cluster) {
-    await using kv = await create(cluster, "progress", { shards: 2 });
-    const ends: boolean[] = [];
-    await toCents(kv, {
-      onProgress: ({ cursor }) => ends.push(cursor === null),
-    });
-    assertEquals(ends, [false, true]);
-  },
+  "only the last progress has no cursor": inEachLayout(
+    async (kv, { shards = 1 }) => {
+      const ends: boolean[] = [];
+      await toCents(kv, {
+        onProgress: ({ cursor }) => ends.push(cursor === null),
+      });
+      assertEquals(ends, [...Array(shards - 1).fill(false), true]);
+    },
+  ),
 
-  async "a user of some tenants can neither migrate nor list all, nor remove the cursor"(
-    kv,
-    cluster,
-  ) {
-    await toCents(kv);
-    const users = new Users(kv);
-    await users.addRole("most");
-    await users.grantPermission("most", "readWrite", { range: { start: "b" } });
-    for (const name of ["root", "most"]) {
-      await users.add(name, "secret");
-      await users.grantRole(name, name);
-    }
-    await users.enableAuth();
-    await using most = await connect(cluster.addresses, {
-      user: "most",
-      password: "secret",
-      timeoutMs: 60_000,
-    });
-    await rejectsWith("PERMISSION_DENIED", toCents(most, { name: "other" }));
-    await rejectsWith("PERMISSION_DENIED", faresIn(most).migrate());
-    await rejectsWith("PERMISSION_DENIED", most.tenants.list().next());
-    const range = {
-      start: keyOf(`${MIGRATIONS}b`),
-      end: keyOf(`${MIGRATIONS}\xff`),
-    };
-    await rejectsWith("PERMISSION_DENIED", most.delete({ range }));
-  },
+  "a second release renames a field, and fills an index with a default":
+    inEachLayout(async (kv) => {
+      const tenants = TENANTS.slice(0, 10);
+      const old = kv.tenants.collection(
+        "ticket/",
+        z.object({ title: z.string() }),
+      );
+      for (const tenant of tenants) {
+        await old.of(tenant).put("1", { title: "Printer" });
+      }
+      const Ticket = z.object({
+        subject: z.string(),
+        rank: z.int().default(3),
+      });
+      const tickets = kv.tenants.collection("ticket/", Ticket, {
+        indexes: { rank: {} },
+      });
+      await tickets.ready();
+      const { failures } = await tickets.migrate();
+      assertEquals(
+        failures.map(({ key }) => key),
+        tenants.map((tenant) => `${tenant}/ticket/1`),
+      );
+      await tickets.migrate<{ title: string }>(
+        ({ title }) => ({ subject: title }),
+        { name: "subjects", dropUnknownFields: true },
+      );
+      assertEquals(await countValues(kv), {
+        '{"subject":"Printer","rank":3}': 10,
+      });
+      assertEquals(await tickets.of("t100").by("rank").count({ equals: 3 }), 1);
+    }),
+
+  "a user of some tenants can neither migrate nor list all, nor remove the cursor":
+    inEachLayout(async (kv, layout) => {
+      await toCents(kv);
+      await asUserOf(
+        { ...layout, keys: { range: { start: "b" } } },
+        async (most) => {
+          await rejectsWith(
+            "PERMISSION_DENIED",
+            toCents(most, { name: "other" }),
+          );
+          await rejectsWith("PERMISSION_DENIED", faresIn(most).migrate());
+          await rejectsWith("PERMISSION_DENIED", most.tenants.list().next());
+          const range = {
+            start: keyOf(`${MIGRATIONS}b`),
+            end: keyOf(`${MIGRATIONS}\xff`),
+          };
+          await rejectsWith("PERMISSION_DENIED", most.delete({ range }));
+        },
+      );
+    }),
 });
