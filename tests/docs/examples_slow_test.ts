@@ -29,6 +29,7 @@ const TUTORIAL = "docs/tutorial.md";
 /** A lower bound, in case the search for examples breaks. */
 const EXAMPLES_MIN = 50;
 const EXAMPLE_MS_MAX = 60_000;
+const FIRST_PAGES_WORDS_MAX = 8000;
 
 /** Prints the place of an example, for error messages, and runs it. */
 const RUN = `
@@ -220,3 +221,13 @@ needs(["read"], "docs: every method of the client has an example", () => {
   const bare = methods.filter(({ isShown }) => !isShown);
   assertEquals(bare.map(({ name }) => name), METHODS_WITHOUT);
 });
+
+needs(
+  ["read"],
+  "docs: the way to an application for many tenants is short",
+  () => {
+    const text = ["README.md", TUTORIAL, "docs/tenants.md"].map(read).join("");
+    const { length } = text.split(/\s+/);
+    assert(length <= FIRST_PAGES_WORDS_MAX, `${length} words`);
+  },
+);
