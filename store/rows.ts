@@ -145,6 +145,8 @@ export interface MessageRows {
   readPart(number: number, part: MessagePart): Uint8Array;
   /** Removes a head, and the parts that the head says exist. */
   remove(head: MessageHead): void;
+  /** Call before the parts of a message are replaced, because freeing large parts takes time. */
+  countFreed(head: MessageHead): void;
   /**
    * Appends to the log of changes that backups read, and encodes the change at once. Not called
    * while a restore loads messages.

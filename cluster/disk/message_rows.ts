@@ -68,6 +68,10 @@ export class SqliteMessageRows implements MessageRows {
     this.#afterChange();
   }
 
+  countFreed(head: MessageHead): void {
+    this.#table.countFreed(head);
+  }
+
   log(change: MessageChange): void {
     this.#log.add(change);
   }

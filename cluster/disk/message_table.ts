@@ -147,13 +147,17 @@ export class MessageTable {
     return this.#dataOf(row, part);
   }
 
+  /** Counts the stored parts of a message towards the work of the next flush. */
+  countFreed({ number, bodyBytes, noteBytes }: MessageHead): void {
+    if (number > this.#storedNumberMax) return;
+    this.#removedBytes += bodyBytes + noteBytes;
+  }
+
   remove(head: MessageHead): void {
     const { number } = head;
     if (this.#heads.delete(number)) this.#bufferBytes -= headBytes(head);
     this.#removeRow(number, "head");
-    if (number <= this.#storedNumberMax) {
-      this.#removedBytes += head.bodyBytes + head.noteBytes;
-    }
+    this.countFreed(head);
     if (head.bodyBytes > 0) this.#removePart(number, "body");
     if (head.noteBytes > 0) this.#removePart(number, "note");
   }

@@ -65,6 +65,8 @@ export class FakeMessageRows implements MessageRows {
     return data;
   }
 
+  countFreed(): void {}
+
   remove(head: MessageHead): void {
     const { number } = head;
     assert(this.#heads.delete(number), `No message ${number}`);

@@ -135,6 +135,16 @@ Deno.test("the states of queues survive a commit, and clear removes everything",
   rows.close();
 });
 
+Deno.test("a large body is freed at once, so that no commit has to free many", () => {
+  const rows = new SqliteRows({ path: ":memory:" });
+  const head = add(rows, 1, LIMITS.messageBytesMax);
+  rows.commit();
+  rows.messages.countFreed(head);
+  rows.messages.putPart(1, "body", NO_BYTES);
+  assertThrows(() => rows.messages.readPart(1, "body"), DkvError, "missing");
+  rows.close();
+});
+
 Deno.test("buffered messages count as data, and the message log doesn't", () => {
   const rows = new SqliteRows({ path: ":memory:" });
   const emptyBytes = rows.usedBytes;
