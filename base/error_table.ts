@@ -155,7 +155,8 @@ export const ERROR_TABLE = {
     class: "precondition",
     grpc: 9,
     http: 409,
-    advice: "set the queue's `keep`, long and large enough, before you enqueue",
+    advice:
+      "complete the job with a result, or set the queue's `keep` long and large enough",
   },
   /** The message whose result you wait for is a dead letter; `cause` is its last error. */
   MESSAGE_FAILED: {

@@ -19,12 +19,14 @@ import {
 export { KIB, MIB };
 
 const HOUR_MS = 3_600_000;
+const RESULT_BYTES = 1 * MIB;
 
 /** The size at which a log entry takes no more commands. */
 const BATCH_BYTES = 1 * MIB;
 /**
  * The size of a frame between nodes, which must hold the largest log entry: a full batch plus the
- * largest request. The remaining 3 MiB are room for the request's margin and the encoding.
+ * largest request. The remaining 3 MiB are room for the request's margin, the result of a restored
+ * message, and the encoding.
  */
 const FRAME_BYTES = REQUEST_BYTES + BATCH_BYTES + 3 * MIB;
 
@@ -95,9 +97,9 @@ export const LIMITS = {
   /** The name of a queue, with its prefix. */
   queueBytesMax: 4 * KIB,
   /** The value of a message in a queue. */
-  messageBytesMax: 1 * MIB,
+  messageBytesMax: CLIENT_LIMITS.valueBytesMax,
   /** The result of a completed message. */
-  messageResultBytesMax: 1 * MIB,
+  messageResultBytesMax: RESULT_BYTES,
   /**
    * How far listeners and their commits may go beyond a quota of bytes, a full disk or the memory
    * limit of a node, so that a backlog can drain.
@@ -109,6 +111,15 @@ export const LIMITS = {
   messageProgressBytesMax: 4 * KIB,
   /** The completed messages that a queue may be set to keep. */
   keptBytesMax: 256 * MIB,
+  /** How long a queue without the setting `keep` keeps the result of a job. */
+  keptResultAgeMs: HOUR_MS,
+  /**
+   * The results that a queue without `keep` keeps; the oldest go first. The tenants of a declared
+   * queue share this limit in each shard.
+   */
+  keptResultsMax: 10_000,
+  /** Like `keptResultsMax`, for their size. Each result counts with a few hundred bytes more. */
+  keptResultBytesMax: 10_000_000,
   /** The results of one database's jobs that a node holds until their waiters have read them. */
   heldResultBytesMax: 64 * MIB,
   /** The deliveries that the rate limit of a queue may allow in its period. */
@@ -118,8 +129,8 @@ export const LIMITS = {
   /** The longest period of a queue's rate limit: a day. */
   ratePerMsMax: 86_400_000,
   /**
-   * A response of the service `Queues`. With its header, it stays below the 4 MiB that gRPC's
-   * clients accept by default.
+   * A response of the service `Queues`, unless it has a single message. With its header, it stays
+   * below the 4 MiB that gRPC's clients accept by default.
    */
   queuePageBytesMax: 3 * MIB,
   /** The id of a message, its ordering key, and the name of its holder. */
@@ -228,10 +239,10 @@ export const LIMITS = {
   /** An encoded command. */
   commandBytesMax: CLIENT_LIMITS.commandBytesMax,
   /**
-   * One command of a restore. It must hold the largest put that any cluster accepts, together with
-   * the put's revisions.
+   * One command of a restore. It must hold the largest put or enqueue that any cluster accepts,
+   * together with the put's revisions, or with the message's result and progress.
    */
-  restoreBytesMax: COMMAND_BYTES + KIB,
+  restoreBytesMax: COMMAND_BYTES + RESULT_BYTES + 16 * KIB,
   /** The body of an HTTP request. */
   httpBodyBytesMax: 8 * MIB,
   /** An encoded Deno KV key, without the prefix that dkv adds. */

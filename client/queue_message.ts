@@ -119,7 +119,7 @@ export class QueueMessage {
    * The same in every delivery, so a handler can recognize a message that it has handled before.
    */
   readonly id: string;
-  /** The value as bytes. */
+  /** The value as bytes; empty if the queue has kept only the result or the id. */
   readonly value: Uint8Array;
   /** The state of the message when it was read. */
   readonly state: MessageState;

@@ -83,6 +83,9 @@ function problemOfHead(head: MessageHead): string | null {
   if (head.hasSucceeded && state !== "running") {
     return "a final result, but isn't running";
   }
+  if (head.isResultOnly && (state !== "completed" || head.keptUntilMs === 0)) {
+    return "only a result, but isn't kept";
+  }
   const isStuck = state === "blocked" && !isSuccessor && orderingKey === "";
   return isStuck ? "nothing that blocks it" : null;
 }

@@ -165,7 +165,7 @@ export class AtomicOperation {
   }
 
   /**
-   * Adds a message of up to 1 MiB to the queue.
+   * Adds a message of up to 8 MiB to the queue.
    *
    * @throws {TypeError} if an option is out of range, or the value can't be serialized.
    */

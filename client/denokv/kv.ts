@@ -238,7 +238,7 @@ export class Kv implements Disposable, AsyncDisposable {
   }
 
   /**
-   * Adds a message of up to 1 MiB to the queue of the database.
+   * Adds a message of up to 8 MiB to the queue of the database.
    *
    * @throws {OutcomeUnknownError} if it may or may not have been added.
    */

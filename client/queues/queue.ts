@@ -237,7 +237,7 @@ export class Queue<
   }
 
   /**
-   * Adds a message of at most 1 MiB, and returns its id once a majority of the nodes has it on
+   * Adds a message of at most 8 MiB, and returns its id once a majority of the nodes has it on
    * disk. `Atomic.enqueue` does this together with other writes, and its result tells whether a
    * chosen id was new. The enqueues of a client take effect in the order of their calls.
    *
@@ -291,9 +291,10 @@ export class Queue<
 
   /**
    * Waits until the message with this id is completed, and returns the message with its `result`.
-   * It waits through retries and outages. A connected waiter gets the end whatever the queue keeps;
-   * a program that asks or reconnects after the end needs the setting `keep`. If only the id is
-   * kept by then, the message is completed, but has an empty value and no result.
+   * It waits through retries and outages. A connected waiter gets the end whatever the queue keeps.
+   * A program that asks or reconnects after the end gets what is kept: by default the result, with
+   * an empty value (see {@linkcode QueueConfiguration.keep}). If only the id is kept by then, the
+   * message is completed, but has no result either.
    *
    * @throws {DkvError} MESSAGE_FAILED if the message won't be retried, with the handler's error as
    *   its `cause`; MESSAGE_NOT_KEPT if the message is cancelled, or doesn't exist (any more);

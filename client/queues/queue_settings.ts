@@ -49,7 +49,10 @@ export interface QueueConfiguration {
   readonly rateLimit?: RateLimit | null;
   /** Replaces all defaults. The messages that exist already keep their options. */
   readonly defaults?: MessageDefaults | null;
-  /** Keeps completed messages with their results, for programs that ask after the end. */
+  /**
+   * Keeps all completed messages, with their values. Without it, a queue keeps only results: for an
+   * hour, within 10 MB and 10,000 results.
+   */
   readonly keep?: Retention | null;
   /**
    * Not a part of the configuration: use {@linkcode Queue.pause}. Without this field, passing the

@@ -140,7 +140,8 @@ export class TenantQueues<
 
   /**
    * Like {@linkcode Queue.configure}. Each tenant's queue gets the settings that it doesn't have
-   * itself. So each tenant has its own rate limit, and its own room for completed messages.
+   * itself. So each tenant has its own rate limit, and with `keep` its own room for completed
+   * messages.
    */
   async configure(
     configuration: QueueConfiguration,

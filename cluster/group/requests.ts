@@ -28,7 +28,7 @@ const RETRY_TICKS = 8;
  * While forwarded proposals of this size have no result, further proposals wait. The connection to
  * the leader might drop them, and each would then have to wait for a retry of its own.
  */
-const FORWARDED_BYTES_MAX = LIMITS.peerUnackedBytesMax - LIMITS.commandBytesMax;
+const FORWARDED_BYTES_MAX = LIMITS.peerUnackedBytesMax - LIMITS.restoreBytesMax;
 
 export interface RequestsOptions {
   readonly member: MemberId;

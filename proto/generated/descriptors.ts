@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "f927d796f868882566bd0eb03bfef81e9378d02ea4184b43677c33b19aec872a";
+export const SOURCES_HASH: string = "8c467abd2b277dcdc143a0325a47a130ca55b414d54583384cff10b5599b4ecb";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

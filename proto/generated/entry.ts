@@ -2111,6 +2111,13 @@ export interface MessageHead {
    * True if such a holder has reported on a delivery with `is_alone`, and so has started the job.
    */
   readonly hasStarted: boolean;
+  /**
+   * True while a message is kept only for its result, because it was completed in a queue without
+   * `keep`. It then has no body.
+   */
+  readonly isResultOnly: boolean;
+  /** Set with `is_result_only`, from the MessageBody that is removed. */
+  readonly enqueuedAtMs?: number | undefined;
 }
 
 export function readMessageHead(reader: pb.Reader): MessageHead {
@@ -2141,6 +2148,8 @@ export function readMessageHead(reader: pb.Reader): MessageHead {
   let $hasSucceeded: MessageHead["hasSucceeded"] = false;
   let $hasSharedHolder: MessageHead["hasSharedHolder"] = false;
   let $hasStarted: MessageHead["hasStarted"] = false;
+  let $isResultOnly: MessageHead["isResultOnly"] = false;
+  let $enqueuedAtMs: MessageHead["enqueuedAtMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -2251,10 +2260,18 @@ export function readMessageHead(reader: pb.Reader): MessageHead {
         $hasStarted = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 22, 23, 24, 26, 27, 28, 29]);
+      case 240: {
+        $isResultOnly = reader.bool();
+        break;
+      }
+      case 248: {
+        $enqueuedAtMs = reader.int64("enqueuedAtMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 22, 23, 24, 26, 27, 28, 29, 30, 31]);
     }
   }
-  return { number: $number, queue: $queue, id: $id, state: $state, turn: $turn, arrival: $arrival, priority: $priority, orderingKey: $orderingKey, dueAtMs: $dueAtMs, bodyBytes: $bodyBytes, noteBytes: $noteBytes, attempts: $attempts, failures: $failures, losses: $losses, crashes: $crashes, holder: $holder, delivery: $delivery, deliveredAtMs: $deliveredAtMs, isAlone: $isAlone, timeoutMs: $timeoutMs, keepIdMs: $keepIdMs, keptUntilMs: $keptUntilMs, isSuccessor: $isSuccessor, idFollowsKeep: $idFollowsKeep, hasSucceeded: $hasSucceeded, hasSharedHolder: $hasSharedHolder, hasStarted: $hasStarted };
+  return { number: $number, queue: $queue, id: $id, state: $state, turn: $turn, arrival: $arrival, priority: $priority, orderingKey: $orderingKey, dueAtMs: $dueAtMs, bodyBytes: $bodyBytes, noteBytes: $noteBytes, attempts: $attempts, failures: $failures, losses: $losses, crashes: $crashes, holder: $holder, delivery: $delivery, deliveredAtMs: $deliveredAtMs, isAlone: $isAlone, timeoutMs: $timeoutMs, keepIdMs: $keepIdMs, keptUntilMs: $keptUntilMs, isSuccessor: $isSuccessor, idFollowsKeep: $idFollowsKeep, hasSucceeded: $hasSucceeded, hasSharedHolder: $hasSharedHolder, hasStarted: $hasStarted, isResultOnly: $isResultOnly, enqueuedAtMs: $enqueuedAtMs };
 }
 
 export function writeMessageHead(writer: pb.Writer, message: MessageHead): void {
@@ -2338,6 +2355,12 @@ export function writeMessageHead(writer: pb.Writer, message: MessageHead): void 
   }
   if (message.hasStarted !== false) {
     writer.boolean(29, message.hasStarted);
+  }
+  if (message.isResultOnly !== false) {
+    writer.boolean(30, message.isResultOnly);
+  }
+  if (message.enqueuedAtMs !== undefined) {
+    writer.int64(31, message.enqueuedAtMs);
   }
 }
 

@@ -343,15 +343,15 @@ export const QUEUES_WATCH_MESSAGE: pb.ClientMethod<GetMessageRequest, WatchMessa
  * MiB and 10,000 keys beyond a used-up quota or a full disk. So may Listen. An outage of the
  * cluster doesn't count against a lease. So retry KeepAlive and `finish` until they succeed, or
  * until the store answers LEASE_NOT_FOUND or MESSAGE_NOT_HELD. A change of a message takes no
- * revision, and no watch reports it. Every response of this service is smaller than 4 MiB, the
- * default limit of gRPC's clients. The field `queue` is always PREFIX + "queue:NAME/", with any
- * PREFIX that doesn't contain "/\0". A queue has the permissions and the shard of the keys that
- * begin with these bytes. Times are in Unix milliseconds, by the clocks of the nodes. If PREFIX is
- * the byte 0xFE followed by "every-tenant/", the queue is a "declaration": its listeners and
- * settings serve the queue of that name in every tenant. Listen, GetQueue, `configure_queue` and
- * `stop_listening` take a declaration. They need the permission for all keys, and must be sent to
- * each shard. After a split, both halves have the listener and its lease: call Listen and KeepAlive
- * in both. `finish` and `report` name the queue of the message's tenant.
+ * revision, and no watch reports it. A response of this service exceeds 3 MiB only for a single
+ * large message. gRPC's clients accept 4 MiB by default. The field `queue` is always PREFIX +
+ * "queue:NAME/", with any PREFIX that doesn't contain "/\0". A queue has the permissions and the
+ * shard of the keys that begin with these bytes. Times are in Unix milliseconds, by the clocks of
+ * the nodes. If PREFIX is the byte 0xFE followed by "every-tenant/", the queue is a "declaration":
+ * its listeners and settings serve the queue of that name in every tenant. Listen, GetQueue,
+ * `configure_queue` and `stop_listening` take a declaration. They need the permission for all keys,
+ * and must be sent to each shard. After a split, both halves have the listener and its lease: call
+ * Listen and KeepAlive in both. `finish` and `report` name the queue of the message's tenant.
  */
 export const QUEUES_METHODS: {
   readonly Listen: typeof QUEUES_LISTEN;
@@ -4067,7 +4067,7 @@ export function readIndexViolation(reader: pb.Reader): IndexViolation {
 export interface EnqueueRequest {
   /** PREFIX + "queue:NAME/". */
   readonly queue: string | Uint8Array;
-  /** At most 1 MiB. */
+  /** At most 8 MiB, like the value of a key. */
   readonly value: string | Uint8Array;
   /**
    * At most 255 bytes; empty lets the store choose one. While a message with this id is unfinished
@@ -4235,7 +4235,7 @@ export interface FinishRequest {
   readonly retryAfterMs?: number | undefined;
   /**
    * Only without `errors`: what the job has produced, at most 1 MiB. Open calls of WatchMessage get
-   * it. The store keeps it only if the queue has the setting `keep`.
+   * it. For later calls, the store keeps it as `keep` in QueueSettings describes.
    */
   readonly result?: string | Uint8Array | undefined;
   /**
@@ -4391,7 +4391,11 @@ export interface QueueSettings {
   readonly rateLimit: RateLimit | null;
   /** Absent for none. */
   readonly defaults: MessageDefaults | null;
-  /** Absent if the queue keeps no completed messages. */
+  /**
+   * If absent, the queue keeps only the completed messages that have a result, without their
+   * values: for an hour, within 10 MB and 10,000 results. The tenants of a declaration share these
+   * bounds in each shard.
+   */
   readonly keep: Retention | null;
 }
 
@@ -5467,7 +5471,10 @@ export interface ListMessagesRequest {
   readonly state: QueueMessageState;
   /** The `next` of the previous page. */
   readonly start: string | Uint8Array;
-  /** The maximum number of messages; 0 for 1000. A page also ends before it has read 3 MiB. */
+  /**
+   * The maximum number of messages; 0 for 1000. A page also ends before it has read 3 MiB, but has
+   * at least one message.
+   */
   readonly limit: number;
   /** Cut each value and each result after this many bytes; absent for whole ones. */
   readonly valueBytesMax?: number | undefined;

@@ -130,7 +130,7 @@ export function keepButton(place: Place, { keep }: QueueSettings): VNode {
     title: "Keep completed messages",
     verb: "Save",
     about:
-      "The queue keeps completed messages with their results, until they are too old or too many. Without a time, it keeps none, and removes the kept messages.",
+      "The queue keeps completed messages with their results, until they are too old or too many. Without a time, it removes these messages, and from then on keeps only results, for up to an hour.",
     questions: [
       { name: AGE, kind: "number", value: seconds, isOptional: true },
       { name: SIZE, kind: "number", value: `${keep?.bytes ?? KEPT_BYTES}` },

@@ -76,7 +76,7 @@ const COLUMNS: Readonly<Record<State, readonly (keyof typeof CELLS)[]>> = {
 interface MessagesProps {
   readonly place: Place;
   readonly status: ListedQueue;
-  /** True if the queue keeps completed messages. */
+  /** True if the queue has the setting `keep`. */
   readonly isKeeping: boolean;
   readonly state: State;
   /** Where the page of messages begins; empty for the first page. */
@@ -118,7 +118,7 @@ export function Messages(props: MessagesProps): VNode {
   ];
   const headings = ["Id", "Value", ...COLUMNS[state], "_Actions"];
   const none = state === "completed" && !props.isKeeping
-    ? "This queue doesn't keep completed messages. The button Keep changes that."
+    ? "This queue keeps only the results of jobs, for up to an hour. The button Keep changes that."
     : `There are no ${start === "" ? "" : "further "}${state} messages.`;
   return card(
     "Messages",

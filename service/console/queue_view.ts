@@ -143,7 +143,7 @@ function summary(place: Place, { status, settings }: QueueDetails): VNode {
       : "none",
     "Keeps completed messages": keep
       ? `${spanText(keep.ageMs)}, up to ${sizeText(keep.bytes)}`
-      : "no",
+      : "only their results",
     ...defaults && defaultsOf(defaults),
   });
   return card(title, tools, facts);

@@ -3,17 +3,20 @@
  *
  * ```text
  *   kept       with value and result, within the bounds of the queue's setting `keep`
+ *              or, without `keep`, only with its result, within the bounds in `LIMITS`
  *   id only    its head, which no reader sees: an enqueue with this id is still a duplicate
  *   removed
  * ```
  *
- * A message skips the first stage in a queue without `keep`, and the second stage if the store has
- * chosen its id, or if its `keepIdMs` has passed. With `keep`, there is a second stage only if
- * somebody has chosen a `keepIdMs`. So most messages are removed at once.
+ * A message skips the first stage if it has no result and its queue has no `keep`. It skips the
+ * second stage if the store has chosen its id, or if its `keepIdMs` has passed. With `keep`, there
+ * is a second stage only if somebody has chosen a `keepIdMs`. So most messages are removed at once.
  *
+ * @see docs/decisions.md#results-are-kept-by-default
  * @module
  */
 
+import { LIMITS } from "../../base/limits.ts";
 import { encode, NO_BYTES } from "../../base/protobuf.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { writeMessageNote } from "../../proto/generated/entry.ts";
@@ -56,8 +59,8 @@ export interface KeptMessagesNeeds {
 
 /** True if an enqueue with the id of this message is a duplicate at the Unix time `nowMs`. */
 export function isIdTaken(head: Head, nowMs: number): boolean {
-  return head.state !== "completed" ||
-    head.idFollowsKeep && head.keptUntilMs > 0 || isWithinKeepId(head, nowMs);
+  if (head.state !== "completed" || isWithinKeepId(head, nowMs)) return true;
+  return head.idFollowsKeep && head.keptUntilMs > 0 && !head.isResultOnly;
 }
 
 /** True if the `keepIdMs` of a completed message hasn't passed at the Unix time `nowMs`. */
@@ -78,7 +81,7 @@ export class KeptMessages {
     this.#pace = parts.pace;
   }
 
-  /** Keeps a running message as completed, keeps only its id, or removes it. */
+  /** Keeps a running message as completed, keeps only its result or its id, or removes it. */
   complete(
     queue: QueueIndex,
     head: Head,
@@ -89,7 +92,8 @@ export class KeptMessages {
   ): void {
     const index = this.#index;
     const { keep } = this.#settings.of(queue);
-    if (keep === null && head.keepIdMs === 0) return index.remove(head);
+    const isKept = keep !== null || result !== undefined;
+    if (!isKept && head.keepIdMs === 0) return index.remove(head);
     const { nowMs } = this.#writer;
     const completed = {
       ...NOT_RUNNING,
@@ -97,17 +101,22 @@ export class KeptMessages {
       turn: index.nextSequence(),
       dueAtMs: nowMs,
       deliveredAtMs,
-      keptUntilMs: keep === null ? 0 : nowMs + keep.ageMs,
+      keptUntilMs: isKept ? nowMs + (keep?.ageMs ?? LIMITS.keptResultAgeMs) : 0,
       keepIdMs: keep !== null && head.idFollowsKeep ? 0 : head.keepIdMs,
     } as const;
     this.#pace.spend(workOn(head));
-    if (keep === null) return index.update(head, completed, NO_PARTS);
+    if (!isKept) return index.update(head, completed, NO_PARTS);
     // A job that has succeeded earlier has stored its result already.
     const note = head.hasSucceeded ? undefined : encode(writeMessageNote, {
       errors: [],
       progress: index.note(head)?.progress,
       result,
     });
+    if (keep === null) {
+      const { enqueuedAtMs } = index.body(head)!;
+      const change = { ...completed, isResultOnly: true, enqueuedAtMs };
+      return index.update(head, change, { body: NO_BYTES, note });
+    }
     index.update(head, completed, { note });
     // This message can never fit. `trim` would discard all older messages before reaching it.
     if (keptBytesOf(head) > keep.bytes) this.#discard(head);
@@ -119,7 +128,7 @@ export class KeptMessages {
       return this.#index.remove(head);
     }
     this.#pace.spend(workOn(head));
-    this.#index.update(head, { keptUntilMs: 0 }, NO_PARTS);
+    this.#index.update(head, { keptUntilMs: 0, isResultOnly: false }, NO_PARTS);
   }
 
   /**
@@ -127,6 +136,7 @@ export class KeptMessages {
    * is set again if the queue has raised its `ageMs` since.
    */
   expire(queue: QueueIndex, head: Head): void {
+    if (head.isResultOnly) return this.#discard(head);
     const { keep } = this.#settings.of(queue);
     const keptUntilMs = head.dueAtMs + (keep?.ageMs ?? -Infinity);
     if (head.keptUntilMs > 0 && keptUntilMs > this.#writer.nowMs) {
@@ -145,7 +155,7 @@ export class KeptMessages {
     if (keep === null || queue.keptBytes > keep.bytes) {
       return this.#writer.nowMs;
     }
-    const oldest = queue.first("completed")!;
+    const oldest = queue.oldestKept!;
     const endMs = oldest.dueAtMs + keep.ageMs;
     return endMs < oldest.keptUntilMs ? endMs : Infinity;
   }
@@ -155,7 +165,32 @@ export class KeptMessages {
     for (let count = 0; count < TRIMS_PER_ENTRY_MAX; count++) {
       if (this.trimAtMs(queue) > this.#writer.nowMs) return;
       while (!this.#pace.take()) yield;
-      this.#discard(queue.first("completed")!);
+      this.#discard(queue.oldestKept!);
     }
+  }
+
+  /** True if {@linkcode trimResults} has work in a queue or a declaration. */
+  hasExcessResults(queue: QueueIndex): boolean {
+    const { heads, bytes } = this.#index.heads.resultsOf(queue);
+    return heads.size > LIMITS.keptResultsMax ||
+      bytes > LIMITS.keptResultBytesMax;
+  }
+
+  /**
+   * Discards the oldest results of a queue or a declaration, as far as they are beyond the limits,
+   * and returns the queues that had them. One call discards at most a full pool, because a new
+   * declaration may find a full pool for each tenant.
+   */
+  *trimResults(queue: QueueIndex): Steps<Set<QueueIndex>> {
+    const { heads } = this.#index;
+    const changed = new Set<QueueIndex>();
+    for (let count = 0; count < LIMITS.keptResultsMax; count++) {
+      if (!this.hasExcessResults(queue)) break;
+      while (!this.#pace.take()) yield;
+      const oldest = heads.resultsOf(queue).heads.minKey()!;
+      changed.add(heads.queue(oldest.queue)!);
+      this.#discard(oldest);
+    }
+    return changed;
   }
 }

@@ -19,6 +19,7 @@ import {
 } from "./head.ts";
 import { QueueGroups } from "./queue_groups.ts";
 import { QueueIndex } from "./queue_index.ts";
+import { type ResultPool, SharedResultPools } from "./result_pools.ts";
 import { TenantLines } from "./tenant_lines.ts";
 import { SegmentedMap } from "../../base/segmented_map.ts";
 
@@ -50,6 +51,7 @@ export type HeadReader =
     | "groups"
     | "declarationOf"
     | "holdingQueue"
+    | "resultsOf"
     | "names"
     | "waitingQueues"
     | "nextDueMs"
@@ -61,6 +63,7 @@ export class MessageHeads {
   readonly lines = new TenantLines();
   readonly groups = new QueueGroups();
   readonly #queues = new SegmentedMap<string, QueueIndex>();
+  readonly #sharedResults = new SharedResultPools();
   readonly #names = newSortedSet<Key>(compareTexts);
   /** The delayed and the completed messages, by the Unix time of their next change. */
   readonly #timers = newSortedSet<Head>(ORDER.timer);
@@ -85,6 +88,11 @@ export class MessageHeads {
     const holding = head.hasSharedHolder ? this.declarationOf(queue) : queue;
     assert(holding !== undefined, "An unknown declaration holds a message");
     return holding;
+  }
+
+  /** The results of a queue, or for a declaration, the results of all its tenants. */
+  resultsOf(queue: QueueIndex): ResultPool {
+    return this.#sharedResults.of(queue.queue) ?? queue.results;
   }
 
   /** The names of the queues from `start` on, ascending. Queues may come and go meanwhile. */
@@ -176,6 +184,7 @@ export class MessageHeads {
     this.#queues.clear();
     this.lines.clear();
     this.groups.clear();
+    this.#sharedResults.clear();
     this.#names.clear();
     this.#timers.clear();
     this.#wakes.clear();
@@ -190,6 +199,9 @@ export class MessageHeads {
 
   #file(queue: QueueIndex, head: Head): void {
     queue.file(head);
+    if (head.isResultOnly && queue.declaration !== null) {
+      this.#sharedResults.file(queue.declaration, head);
+    }
     if (head.state === "running") {
       this.holdingQueue(queue, head).listeners.file(head);
     }
@@ -199,6 +211,9 @@ export class MessageHeads {
 
   #unfile(queue: QueueIndex, head: Head): void {
     queue.unfile(head);
+    if (head.isResultOnly && queue.declaration !== null) {
+      this.#sharedResults.unfile(queue.declaration, head);
+    }
     if (head.state === "running") {
       this.holdingQueue(queue, head).listeners.unfile(head);
     }

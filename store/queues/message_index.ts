@@ -190,6 +190,7 @@ export class MessageIndex {
     change: Partial<Head>,
     options: UpdateOptions = ONLY_HEAD,
   ): void {
+    if (options.body !== undefined) this.#rows.countFreed(head);
     this.#heads.change(head, change, options);
     this.#write(head, options);
   }
@@ -216,7 +217,8 @@ export class MessageIndex {
     digest.tag("messageHead");
     digest.number(head.number);
     digest.number(
-      Number(head.hasStarted) << 8 | Number(head.hasSharedHolder) << 7 |
+      Number(head.isResultOnly) << 9 | Number(head.hasStarted) << 8 |
+        Number(head.hasSharedHolder) << 7 |
         Number(head.hasSucceeded) << 6 | STATE_CODE[head.state] << 3 |
         Number(head.idFollowsKeep) << 2 |
         Number(head.isAlone) << 1 |
@@ -233,6 +235,7 @@ export class MessageIndex {
     digest.number(head.losses);
     digest.number(head.crashes);
     digest.number(head.keptUntilMs);
+    if (head.enqueuedAtMs !== undefined) digest.number(head.enqueuedAtMs);
   }
 
   /** Removes a message with all its parts. Its queue stays open. */

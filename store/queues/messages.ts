@@ -195,6 +195,8 @@ export class Messages {
       hasSucceeded: false,
       hasSharedHolder: false,
       hasStarted: false,
+      isResultOnly: false,
+      enqueuedAtMs: undefined,
       idFollowsKeep: isChosen && keepIdMs === undefined,
     };
   }

@@ -27,8 +27,10 @@ import {
   type MessageState,
   newSortedSet,
   ORDER,
+  type SortedSet,
 } from "./head.ts";
 import { type ListenerLimits, ListenerLoads } from "./listener_loads.ts";
+import type { ResultPool } from "./result_pools.ts";
 
 /**
  * A queue's age is the longest wait among the first ready messages of its priorities. Only this
@@ -37,7 +39,7 @@ import { type ListenerLimits, ListenerLoads } from "./listener_loads.ts";
 const AGED_PRIORITIES_MAX = 16;
 
 /**
- * The sorted sets of a queue: one for each state, and three more. All queues share these empty
+ * The sorted sets of a queue: one for each state, and four more. All queues share these empty
  * sets, and copy a set before they add to it, because a tenant's queue rarely needs more than two.
  */
 const EMPTY_SETS = {
@@ -47,10 +49,12 @@ const EMPTY_SETS = {
   blocked: newSortedSet<Head>(ORDER.blocked),
   running: newSortedSet<Head>(ORDER.running),
   dead: newSortedSet<Head>(ORDER.turn),
-  /** Without the bare ids. */
+  /** Without the results and the bare ids. */
   completed: newSortedSet<Head>(ORDER.turn),
   /** The ready suspects. They are apart, so that a hand-out can skip any number of them at once. */
   suspects: newSortedSet<Head>(ORDER.ready),
+  /** The completed messages with `isResultOnly`. They are apart, because `keep` ignores them. */
+  results: newSortedSet<Head>(ORDER.turn),
   /** The "bare ids": completed messages of which only the id is kept. */
   bareIds: newSortedSet<Head>(ORDER.turn),
   /** The ready, delayed and running messages that have an ordering key. */
@@ -78,6 +82,7 @@ export class QueueIndex {
   /** For each NAME, the number of unfinished messages with an id of the form NAME@…. */
   #occurrences: SegmentedMap<string, number> | undefined;
   #keptBytes = 0;
+  #resultBytes = 0;
   #unfinishedBytes = 0;
 
   /** `state` is the queue's encoded `QueueState`, if it has a row. */
@@ -99,20 +104,29 @@ export class QueueIndex {
 
   /** The numbers of messages. `completed` includes the messages of which only the id is kept. */
   get totals(): { unfinished: number; completed: number } {
-    const completed = this.#sets.completed.size + this.#sets.bareIds.size;
+    const completed = this.count("completed") + this.#sets.bareIds.size;
     const unfinished = this.#byId.size + (this.#successors?.size ?? 0) -
       completed;
     return { unfinished, completed };
   }
 
-  /** The size of the completed messages that are kept, as `keptBytesOf` counts it. */
+  /** The size of the completed messages that `keep` keeps, as `keptBytesOf` counts it. */
   get keptBytes(): number {
     return this.#keptBytes;
   }
 
+  /** The oldest of the completed messages that `keep` keeps. */
+  get oldestKept(): Head | undefined {
+    return this.#sets.completed.minKey();
+  }
+
+  get results(): ResultPool {
+    return { heads: this.#sets.results, bytes: this.#resultBytes };
+  }
+
   /** About how many bytes all messages take, with their payloads. */
   get messageBytes(): number {
-    return this.#keptBytes + this.#unfinishedBytes;
+    return this.#keptBytes + this.#resultBytes + this.#unfinishedBytes;
   }
 
   /** The message with an id, in any state, even if only its id is kept. Never a successor. */
@@ -129,16 +143,22 @@ export class QueueIndex {
    * The number of messages in a state. A completed message doesn't count if only its id is kept.
    */
   count(state: MessageState): number {
-    const suspects = state === "ready" ? this.#sets.suspects.size : 0;
-    return this.#sets[state].size + suspects;
+    return this.#sets[state].size + (this.#secondSet(state)?.size ?? 0);
+  }
+
+  /** The messages in a state that aren't in the set with the name of that state. */
+  #secondSet(state: MessageState): SortedSet<Head> | undefined {
+    if (state === "ready") return this.#sets.suspects;
+    return state === "completed" ? this.#sets.results : undefined;
   }
 
   /** The first message that {@linkcode inOrder} would yield. */
   first(state: MessageState): Head | undefined {
-    const first = this.#sets[state].minKey();
-    return state === "ready"
-      ? firstReady(first, this.#sets.suspects.minKey())
-      : first;
+    const firstOf = state === "ready" ? firstReady : firstEnded;
+    return firstOf(
+      this.#sets[state].minKey(),
+      this.#secondSet(state)?.minKey(),
+    );
   }
 
   /**
@@ -164,10 +184,16 @@ export class QueueIndex {
    * queue must not change meanwhile.
    */
   *newestFirst(state: "dead" | "completed", cursor = ""): Generator<Head> {
-    const start = headAtCursor(cursor) ?? undefined;
-    for (const [head] of this.#sets[state].entriesReversed(start)) {
-      yield head;
-    }
+    const start = headAtCursor(cursor) ?? { ...EMPTY_HEAD, turn: Infinity };
+    let head = this.#before(state, { ...start, number: start.number + 1 });
+    for (; head !== undefined; head = this.#before(state, head)) yield head;
+  }
+
+  #before(state: "dead" | "completed", position: Head): Head | undefined {
+    const a = this.#sets[state].nextLowerKey(position);
+    const b = this.#secondSet(state)?.nextLowerKey(position);
+    if (a === undefined || b === undefined) return a ?? b;
+    return ORDER.turn(a, b) > 0 ? a : b;
   }
 
   /**
@@ -195,9 +221,11 @@ export class QueueIndex {
   }
 
   #after(state: MessageState, position: Head): Head | undefined {
-    const next = this.#sets[state].nextHigherKey(position);
-    if (state !== "ready") return next;
-    return firstReady(next, this.#sets.suspects.nextHigherKey(position));
+    const firstOf = state === "ready" ? firstReady : firstEnded;
+    return firstOf(
+      this.#sets[state].nextHigherKey(position),
+      this.#secondSet(state)?.nextHigherKey(position),
+    );
   }
 
   /** The position of a message within its state, for {@linkcode inOrder}. */
@@ -271,7 +299,8 @@ export class QueueIndex {
     const { state } = head;
     if (state === "completed") {
       if (head.keptUntilMs === 0) return this.#addTo("bareIds", head);
-      this.#keptBytes += keptBytesOf(head);
+      if (head.isResultOnly) this.#resultBytes += keptBytesOf(head);
+      else this.#keptBytes += keptBytesOf(head);
     } else this.#countUnfinished(head, 1);
     this.#addTo(setNameOf(head), head);
     if (ownsOrderingKey(head)) this.#addTo("orderingKeyOwners", head);
@@ -282,7 +311,8 @@ export class QueueIndex {
     const { state } = head;
     if (state === "completed") {
       if (head.keptUntilMs === 0) return void this.#sets.bareIds.delete(head);
-      this.#keptBytes -= keptBytesOf(head);
+      if (head.isResultOnly) this.#resultBytes -= keptBytesOf(head);
+      else this.#keptBytes -= keptBytesOf(head);
     } else this.#countUnfinished(head, -1);
     const wasFiled = this.#sets[setNameOf(head)].delete(head);
     assert(wasFiled, "A message has changed without its index");
@@ -319,7 +349,17 @@ export function firstReady(
   return ORDER.ready(a, b) < 0 ? a : b;
 }
 
+/** Like {@linkcode firstReady}, for messages that have ended. */
+function firstEnded(
+  a: Head | undefined,
+  b: Head | undefined,
+): Head | undefined {
+  if (a === undefined || b === undefined) return a ?? b;
+  return ORDER.turn(a, b) < 0 ? a : b;
+}
+
 function setNameOf(head: Head): SetName {
+  if (head.isResultOnly) return "results";
   return head.state === "ready" && isSuspect(head) ? "suspects" : head.state;
 }
 

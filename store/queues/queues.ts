@@ -319,10 +319,18 @@ export class Queues {
       }
       while (!this.#keys.pace.take()) yield;
       if (this.#kept.trimAtMs(queue) <= nowMs) yield* this.#kept.trim(queue);
-      if (queue !== declaration) yield* this.#serve(queue, entry);
+      if (queue === declaration) continue;
+      if (this.#kept.hasExcessResults(queue)) {
+        yield* this.#kept.trimResults(queue);
+      }
+      yield* this.#serve(queue, entry);
     }
     // Declarations come last, when all their tenants have lined up.
     for (const declaration of declarations ?? []) {
+      if (this.#kept.hasExcessResults(declaration)) {
+        const trimmed = yield* this.#kept.trimResults(declaration);
+        yield* this.#serveEach(trimmed, entry);
+      }
       yield* this.#serveTenants(declaration, entry);
     }
     this.#changes.clear();
@@ -367,7 +375,9 @@ export class Queues {
 
   #saveOrClose(queue: QueueIndex): void {
     const { state } = queue;
-    const trimAtMs = this.#kept.trimAtMs(queue);
+    const trimAtMs = this.#kept.hasExcessResults(queue)
+      ? this.writer.nowMs
+      : this.#kept.trimAtMs(queue);
     if (trimAtMs < (state.wakeAtMs || Infinity)) state.wakeAtMs = trimAtMs;
     if (state.sweepStart === "" && this.#isUnused(queue)) {
       // If the queue forgot its recent deliveries, a tenant could evade the declaration's rate

@@ -237,7 +237,7 @@ export class QueueReader {
 
   /**
    * One page of the messages in a state. Whole values count towards the size of the page even if
-   * the request cuts them, because the store reads them whole.
+   * the request cuts them, because the store reads them whole. A larger message gets its own page.
    */
   messages(
     request: api.ListMessagesRequest & Viewer,
@@ -253,7 +253,8 @@ export class QueueReader {
       : index.inOrder(state, start);
     for (const head of heads) {
       bytes += responseBytesOf(head) + HOLDER_BYTES_MAX;
-      if (messages.length === count || bytes > LIMITS.queuePageBytesMax) {
+      const isFull = messages.length > 0 && bytes > LIMITS.queuePageBytesMax;
+      if (messages.length === count || isFull) {
         return { messages, next: index.cursorOf(head) };
       }
       const message = this.#read(head, request);

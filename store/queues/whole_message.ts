@@ -33,7 +33,7 @@ export function readMessage(
     valueBytes: value.length,
     state,
     attempt: head.attempts + 1,
-    enqueuedAtMs: body?.enqueuedAtMs ?? 0,
+    enqueuedAtMs: body?.enqueuedAtMs ?? head.enqueuedAtMs ?? 0,
     dueAtMs: head.dueAtMs,
     priority: head.priority,
     orderingKey: head.orderingKey,

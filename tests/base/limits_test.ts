@@ -37,6 +37,11 @@ Deno.test("limits: what must fit into something else does", () => {
       LIMITS.nestedOperationsMax,
     ],
     [
+      "a batch and the largest step of a restore in a frame",
+      LIMITS.batchBytesMax + LIMITS.restoreBytesMax + KIB,
+      LIMITS.peerFrameBytesMax,
+    ],
+    [
       "the largest entry in a response",
       LIMITS.entryBytesMax + KIB,
       LIMITS.responseBytesMax,
@@ -98,7 +103,7 @@ needs(["read"], "limits: docs/limits.md has the values of the code", () => {
   }
   const rows = Deno.readTextFileSync(`${ROOT}docs/limits.md`)
     .matchAll(/\| +(\d[^|]*) \| `(\w+)`/g).toArray();
-  assertEquals(rows.length, 14);
+  assertEquals(rows.length, 15);
   for (const [, shown, name = ""] of rows) {
     assertEquals(shown, withUnit(name, values.get(name)!), name);
   }

@@ -63,6 +63,48 @@ clientSteps("large requests", {
     }
   },
 
+  async "a job can have the largest value, also in a backup"(kv, cluster) {
+    await using web = await connect(
+      `http://${cluster.addresses[0]}`,
+      PATIENTLY,
+    );
+    const queue = web.queue("large");
+    await queue.configure({ keep: { ageMs: 3_600_000, bytes: 32 * MIB } });
+    await queue.schedule("rare", LARGEST, { everyMs: LIMITS.leaseTtlMsMax });
+    await queue.runSchedule("rare");
+    const id = await queue.enqueue(LARGEST);
+    const ready = await Array.fromAsync(queue.messages("ready"));
+    assertEquals(ready.length, 2);
+    ready.forEach(assertLargest);
+    const listener = await queue.listen(async (job, { progress, complete }) => {
+      assertLargest(job);
+      await progress(new Uint8Array(LIMITS.messageProgressBytesMax));
+      await complete(new Uint8Array(LIMITS.messageResultBytesMax));
+    });
+    assertLargest(await kv.queue("large").result(id));
+    await listener.stop();
+    const file = cluster.path("jobs.backup");
+    for (
+      const command of [["backup", file], [
+        "restore",
+        file,
+        "--database=default",
+        "--as=copy",
+      ]]
+    ) {
+      const { code, err } = await runOn(cluster, ...command, "--timeout=60s");
+      assertEquals(code, 0, err);
+    }
+    await using copy = await connect(cluster.addresses, {
+      ...PATIENTLY,
+      database: "copy",
+    });
+    const restored = await copy.queue("large").result(id);
+    assertLargest(restored);
+    assertEquals(restored.result?.length, LIMITS.messageResultBytesMax);
+    assertEquals((await copy.queue("large").schedules()).length, 1);
+  },
+
   async "beyond a limit, the error names it, and nothing is written"(kv) {
     const { revision } = await kv.put("photo", LARGEST);
     const refusals = [

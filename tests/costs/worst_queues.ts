@@ -5,7 +5,7 @@
  */
 
 import { Buffer } from "node:buffer";
-import { LIMITS } from "../../base/limits.ts";
+import { LIMITS, MIB } from "../../base/limits.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
 import { enqueue } from "../store/requests.ts";
 import {
@@ -23,11 +23,15 @@ export const QUEUE_SCENARIOS: readonly Scenario[] = [
   largeSchedules,
   largeMessages,
   manyMessages,
+  manyResults,
   manyTenants,
 ];
 
 const queue = "app/queue:jobs/";
-const LARGE = enqueue(queue, { value: new Uint8Array(LIMITS.messageBytesMax) });
+const LARGE = enqueue(queue, { value: new Uint8Array(MIB) });
+const LARGEST = enqueue(queue, {
+  value: new Uint8Array(LIMITS.messageBytesMax),
+});
 const errors = [{ name: "Error", message: "", stack: "" }];
 
 function schedule(name: string, message: api.EnqueueRequest): api.Operation {
@@ -97,7 +101,7 @@ async function* manyQueues(user: User): AsyncGenerator<WorstRequest, void> {
   };
 }
 
-/** Schedules with the largest messages. */
+/** Schedules with large messages. */
 async function* largeSchedules(user: User): AsyncGenerator<WorstRequest, void> {
   const names = times(user.scaled(150), (at) => `${at}`);
   await user.fill(names.map((name) => schedule(name, LARGE)), 4);
@@ -134,8 +138,8 @@ async function* largeSchedules(user: User): AsyncGenerator<WorstRequest, void> {
 
 /** The largest messages. */
 async function* largeMessages(user: User): AsyncGenerator<WorstRequest, void> {
-  const count = user.scaled(150);
-  await user.fill(times(count, () => LARGE), 4);
+  const count = user.scaled(50);
+  await user.fill(times(count, () => LARGEST), 1);
   let held: Held[] = [];
   yield {
     name: "a list of large messages",
@@ -151,6 +155,21 @@ async function* largeMessages(user: User): AsyncGenerator<WorstRequest, void> {
     name: "a listener of large messages",
     covers: "listen Queues.Listen",
     send: () => user.listen(queue, count).then((all) => held = all),
+  };
+  const result = new Uint8Array(100);
+  yield {
+    name: "results of large messages",
+    covers: "finish",
+    exemption: "removal",
+    send: () =>
+      user.transact(
+        held.splice(count / 2).map((message) => ({
+          type: "finish",
+          ...message,
+          errors: [],
+          result,
+        })),
+      ),
   };
   yield {
     name: "failures of large messages",
@@ -211,6 +230,34 @@ async function* manyMessages(user: User): AsyncGenerator<WorstRequest, void> {
     covers: "changeMessages",
     exemption: "removal",
     send: () => user.transact(repeated(changeAll("cancel"))),
+  };
+}
+
+/** As many results as a queue keeps by default. */
+async function* manyResults(user: User): AsyncGenerator<WorstRequest, void> {
+  const count = LIMITS.keptResultsMax;
+  await user.fill(times(count, () => enqueue(queue)));
+  const held = await user.listen(queue, count);
+  const complete = (messages: Held[], bytes: number) => {
+    const result = new Uint8Array(bytes);
+    return user.transact(
+      messages.map((message) => ({
+        type: "finish",
+        ...message,
+        errors: [],
+        result,
+      })),
+    );
+  };
+  yield {
+    name: "results of many jobs",
+    covers: "finish",
+    send: () => complete(held.slice(7), 600),
+  };
+  yield {
+    name: "large results that displace many small results",
+    covers: "finish",
+    send: () => complete(held.slice(0, 7), LIMITS.messageResultBytesMax),
   };
 }
 

@@ -37,8 +37,21 @@ clientSteps("queue results", {
       const job = await follow(queue, () => result);
       assertEquals([job.text(), job.text("result")], [value, result]);
       assertEquals(job.waitedMs! + job.ranMs!, job.dueAtMs - job.enqueuedAtMs);
-      assertEquals(await queue.get("id"), null);
+      assertEquals((await queue.get("id"))?.text(), keep ? undefined : "");
     }
+  },
+
+  async "by default, a result waits for a program that asks later"(kv) {
+    const queue = kv.queue("doubles", z.number(), { result: z.number() });
+    await using _ = await queue.listen(({ data }) => 2 * data);
+    const id = await queue.enqueue(21);
+    await eventually(
+      "its end",
+      async () => (await queue.status()).completed === 1,
+    );
+    const job = await queue.result(id);
+    assertEquals([job.result, job.text()], [42, ""]);
+    assertEquals(job.waitedMs! + job.ranMs!, job.dueAtMs - job.enqueuedAtMs);
   },
 
   async "a kept id says that its job has succeeded, and has no result"(kv) {

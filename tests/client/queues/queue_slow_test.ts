@@ -2,6 +2,7 @@
 
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { z } from "zod";
+import { LIMITS } from "../../../base/limits.ts";
 import {
   connect,
   type MessageContext,
@@ -130,7 +131,7 @@ clientSteps("queue", {
 
   "an invalid call enqueues nothing": async (kv) => {
     const queue = kv.queue("invalid");
-    const large = new Uint8Array(1024 * 1024 + 1);
+    const large = new Uint8Array(LIMITS.messageBytesMax + 1);
     await rejectsWith("VALUE_TOO_LARGE", queue.enqueue(large));
     const atomic = kv.atomic().put("with", "").enqueue(queue, large);
     await rejectsWith("VALUE_TOO_LARGE", atomic.commit());

@@ -269,42 +269,45 @@ export const QUEUES: Steps = {
     stream.cancel();
   },
 
-  "the largest messages reach a client that has gRPC's default limit": async (
-    { cluster },
-  ) => {
-    using rpc = await Rpc.openWithDefaultLimit(cluster.addresses[0]!);
-    const queue = bytes("queue:largest/");
-    const value = new Uint8Array(LIMITS.messageBytesMax);
-    const result = new Uint8Array(LIMITS.messageResultBytesMax);
-    const ids = ["a", "b", "c", "d"];
-    const idsOf = (messages: Message[]) => messages.map(({ id }) => id);
-    const list = (state: string) =>
-      allPages<Message>(rpc, {
-        method: "Queues.ListMessages",
-        field: "messages",
-        queue,
-        state,
-      });
-    await transact(rpc, { configureQueue: { queue, keep: KEEP } });
-    for (const id of ids) {
-      await transact(rpc, { enqueue: { queue, id, value } });
-    }
-    assertEquals(idsOf(await list("READY")), ids);
-    // One log entry hands all messages to the listener.
-    const listener = await listen(rpc, { queue, lease: 742, prefetch: 3 });
-    const running: Message[] = [];
-    while (running.length < ids.length) {
-      running.push(...(await listener.stream.expect()).messages);
-    }
-    assertEquals(idsOf(running), ids);
-    for (const message of running.slice(0, 2)) {
-      await transact(rpc, { finish: { ...listener.held(message), result } });
-    }
-    assertEquals(idsOf(await list("COMPLETED")), ["a", "b"]);
-    const kept = await watchMessage(rpc, queue, "a").next();
-    assertEquals(kept?.result?.length, result.length);
-    listener.stream.cancel();
-  },
+  "messages that fill a page reach a client that has gRPC's default limit":
+    async (
+      { cluster },
+    ) => {
+      using rpc = await Rpc.openWithDefaultLimit(cluster.addresses[0]!);
+      const queue = bytes("queue:largest/");
+      const value = new Uint8Array(
+        LIMITS.queuePageBytesMax - LIMITS.messageResultBytesMax,
+      );
+      const result = new Uint8Array(LIMITS.messageResultBytesMax);
+      const ids = ["a", "b", "c", "d"];
+      const idsOf = (messages: Message[]) => messages.map(({ id }) => id);
+      const list = (state: string) =>
+        allPages<Message>(rpc, {
+          method: "Queues.ListMessages",
+          field: "messages",
+          queue,
+          state,
+        });
+      await transact(rpc, { configureQueue: { queue, keep: KEEP } });
+      for (const id of ids) {
+        await transact(rpc, { enqueue: { queue, id, value } });
+      }
+      assertEquals(idsOf(await list("READY")), ids);
+      // One log entry hands all messages to the listener.
+      const listener = await listen(rpc, { queue, lease: 742, prefetch: 3 });
+      const running: Message[] = [];
+      while (running.length < ids.length) {
+        running.push(...(await listener.stream.expect()).messages);
+      }
+      assertEquals(idsOf(running), ids);
+      for (const message of running.slice(0, 2)) {
+        await transact(rpc, { finish: { ...listener.held(message), result } });
+      }
+      assertEquals(idsOf(await list("COMPLETED")), ["a", "b"]);
+      const kept = await watchMessage(rpc, queue, "a").next();
+      assertEquals(kept?.result?.length, result.length);
+      listener.stream.cancel();
+    },
 
   "long errors don't make a page too large": async (
     { cluster },
@@ -403,11 +406,12 @@ export const QUEUES: Steps = {
     for (const [invalid, named] of malformed) {
       await refuse(invalid, "MALFORMED", named);
     }
-    const value = new Uint8Array(2 ** 20 + 1);
+    const value = new Uint8Array(LIMITS.messageBytesMax + 1);
+    const result = value.subarray(0, LIMITS.messageResultBytesMax + 1);
     const progress = value.subarray(0, LIMITS.messageProgressBytesMax + 1);
     const tooLarge: [object, string][] = [
       [{ enqueue: { queue, value } }, "message"],
-      [{ finish: { ...finish, result: value } }, "result"],
+      [{ finish: { ...finish, result } }, "result"],
       [{ report: { ...finish, progress } }, "progress"],
     ];
     for (const [invalid, named] of tooLarge) {

@@ -39,6 +39,8 @@ export interface Message {
   errorLength: number | null;
   progress?: Uint8Array | undefined;
   result?: Uint8Array | undefined;
+  /** True if it was completed with a result in a queue without `keep`. */
+  isResultOnly?: boolean;
   /** The last delivery; null before the first. */
   delivery: Delivery | null;
 }
@@ -131,17 +133,24 @@ export class MessageModel {
       message.turn = ++this.#turns;
     }
     this.#discardOld();
+    for (const message of this.inState("completed")) {
+      if (message.isResultOnly && message.dueMs + 3_600_000 <= nowMs) {
+        this.#discard(message);
+      }
+    }
     for (const message of this.inState("idOnly")) this.#discard(message);
   }
 
   /**
    * Applies the bounds of `keep` at the end of an entry. The exact weight of a message is the
-   * store's matter, so the model only checks that the store's `keptCount` is plausible.
+   * store's matter, so the model only checks that the store's `completedCount` is plausible.
    */
-  trim(keptCount: number): void {
+  trim(completedCount: number): void {
     this.#discardOld();
     const bytesMax = this.#situation.settings.keep?.bytes ?? 0;
-    const kept = this.inState("completed");
+    const kept = this.#keptWhole();
+    const results = this.inState("completed").length - kept.length;
+    const keptCount = completedCount - results;
     const weigh = (count: number, overheadBytes: number) =>
       kept.slice(kept.length - count).reduce(
         (sum, { value, result, progress }) =>
@@ -167,13 +176,19 @@ export class MessageModel {
     const { nowMs, settings: { keep } } = this.#situation;
     if (keep === null) return;
     let isBehindYounger = false;
-    for (const message of this.inState("completed")) {
+    for (const message of this.#keptWhole()) {
       if (message.dueMs + keep.ageMs > nowMs) isBehindYounger = true;
       else if (!isBehindYounger || !this.#situation.isKept(message.id)) {
         this.#situation.count("aged");
         this.#discard(message);
       }
     }
+  }
+
+  #keptWhole(): Message[] {
+    return this.inState("completed").filter(({ isResultOnly }) =>
+      !isResultOnly
+    );
   }
 
   /** Keeps only the id of a completed message, and only while that id is taken. */
@@ -341,7 +356,11 @@ export class MessageModel {
     message.errorLength = 0;
     const bytes = message.value.length + (result?.length ?? 0) +
       (message.progress?.length ?? 0) + KEPT_OVERHEAD_BYTES.min;
-    if (keep === null || bytes > keep.bytes) this.#discard(message);
+    if (keep === null && result !== undefined) {
+      message.isResultOnly = true;
+      message.value = new Uint8Array(0);
+      this.#situation.count("result kept");
+    } else if (keep === null || bytes > keep.bytes) this.#discard(message);
     else this.#situation.count("kept");
     this.#unblock(message.orderingKey);
   }

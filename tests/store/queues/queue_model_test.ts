@@ -256,7 +256,7 @@ Deno.test("queues: the occurrences of a schedule pile up only to a limit", () =>
     value: new Uint8Array(LIMITS.messageBytesMax),
   });
   const timesMs = Array.from({ length: 70 }, (_, at) => 1 + 1000 * at);
-  assertEquals(occurrences({ everyMs: 1000, message }, timesMs).length, 64);
+  assertEquals(occurrences({ everyMs: 1000, message }, timesMs).length, 8);
 });
 
 Deno.test("queues: a transaction has one cron expression at most", () => {

@@ -1,0 +1,60 @@
+/**
+ * A "pool" has the results that share one limit: the results of a queue without `keep`, or of all
+ * tenants of a declaration. `kept_messages.ts` enforces the limit.
+ *
+ * @module
+ */
+
+import type { Mutable } from "../../base/protobuf.ts";
+import { SegmentedMap } from "../../base/segmented_map.ts";
+import type { Key } from "../range.ts";
+import {
+  type Head,
+  keptBytesOf,
+  newSortedSet,
+  ORDER,
+  type SortedSet,
+} from "./head.ts";
+
+export interface ResultPool {
+  /** The messages with `isResultOnly`, in the order of their completions. */
+  readonly heads: SortedSet<Head>;
+  /** Their size, as `keptBytesOf` counts it. */
+  readonly bytes: number;
+}
+
+/**
+ * The pools of declarations, by their paths. A tenant's result is here even while nobody has
+ * declared its queue. So the pools follow from the heads alone, and a new declaration needn't
+ * search for the results of its tenants.
+ */
+export class SharedResultPools {
+  readonly #pools = new SegmentedMap<Key, Mutable<ResultPool>>();
+
+  /** Undefined if no tenant has a result. */
+  of(path: Key): ResultPool | undefined {
+    return this.#pools.get(path);
+  }
+
+  /** The head must not change until {@linkcode unfile}. */
+  file(path: Key, head: Head): void {
+    let pool = this.#pools.get(path);
+    if (pool === undefined) {
+      pool = { heads: newSortedSet<Head>(ORDER.turn), bytes: 0 };
+      this.#pools.set(path, pool);
+    }
+    pool.heads.set(head, undefined);
+    pool.bytes += keptBytesOf(head);
+  }
+
+  unfile(path: Key, head: Head): void {
+    const pool = this.#pools.get(path)!;
+    pool.heads.delete(head);
+    pool.bytes -= keptBytesOf(head);
+    if (pool.heads.size === 0) this.#pools.delete(path);
+  }
+
+  clear(): void {
+    this.#pools.clear();
+  }
+}
