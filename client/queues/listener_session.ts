@@ -129,7 +129,10 @@ export class ListenerSession {
   readonly #finishes: Finishes;
   readonly #ages = new DeliveryAges();
   readonly #starts: StartsByTenant;
-  /** The messages whose runs were cut short after the session closed. They go back at its end. */
+  /**
+   * The messages whose runs ended after the session closed. If the store hasn't heard of such an
+   * end, it must still count the run as an attempt, and against the rate limit.
+   */
   readonly #stoppedDeliveries: number[] = [];
   /** The functions to call when the next response arrives. */
   readonly #onArrival = new Set<() => void>();
@@ -414,7 +417,7 @@ export class ListenerSession {
   ): Promise<void> {
     const kind = kindOfEnd(run, error);
     const failure = { ...finish, errors: failuresOf(error) };
-    const { delivery, attempt } = held.message;
+    const { attempt } = held.message;
     // Only the store can give another place in a rate limit. And only the store knows whether a
     // message that keeps its key has succeeded, because it counts as running either way.
     const goesBack = held.rateLimit !== null ||
@@ -423,7 +426,6 @@ export class ListenerSession {
       ? attempt <= TIMEOUTS_MAX
       : this.#refused.mayWait(held, kind);
     if (isExcused && this.closed.signal.aborted) {
-      this.#stoppedDeliveries.push(delivery);
       this.#end(held, null);
     } else if (isExcused && goesBack) {
       this.#end(held, { ...failure, retryAfterMs: REFUSAL_PAUSE_MS });
@@ -448,8 +450,13 @@ export class ListenerSession {
     else this.#finishes.add(finish);
   }
 
-  #forget(message: Pick<api.QueueMessage, "delivery">): void {
-    this.#held.delete(message.delivery);
+  #forget({ delivery }: Pick<api.QueueMessage, "delivery">): void {
+    const held = this.#held.get(delivery);
+    if (held === undefined) return;
+    if (this.closed.signal.aborted && !held.finish?.isUnstarted) {
+      this.#stoppedDeliveries.push(delivery);
+    }
+    this.#held.delete(delivery);
     this.#options.onChange();
   }
 

@@ -277,7 +277,9 @@ export class Listeners {
       if (this.#keys.pace.meter(WORK.visit)) yield;
       const reason = reasonOf(head);
       if (!reason) continue;
-      this.#messages.release(this.#changes.open(head.queue), head, reason);
+      const home = this.#changes.open(head.queue);
+      if (reason === "unstarted") this.#messages.takeBack(home, head);
+      else this.#messages.release(home, head, reason);
       // A message of Deno KV that dies may replace indexed records.
       if (this.#keys.hasUpkeep) yield* this.#keys.finishUpkeep();
       count++;

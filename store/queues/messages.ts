@@ -373,6 +373,7 @@ export class Messages {
 
   /** Takes back a message that its listener won't start, and frees its place in the rate limit. */
   takeBack(queue: QueueIndex, head: Head): void {
+    if (head.hasSucceeded) return this.complete(queue, head, {});
     const { rateLimit } = this.#settings.of(queue);
     if (rateLimit) forgetDelivery(queue.state, rateLimit, head.deliveredAtMs);
     if (head.hasSharedHolder) returnTurn(queue, head);

@@ -178,6 +178,28 @@ Deno.test("declarations: each tenant has its own rate limit, also while its queu
   assertEquals([...shard.store.queues.names()], [own.queue, DECLARED]);
 });
 
+Deno.test("declarations: only the started jobs of an ended listener count against the rate limit", () => {
+  const listener = { queue: DECLARED, lease: 1n };
+  const ends = (started: number): Request[] => [
+    transact({
+      type: "stopListening",
+      ...listener,
+      startedDeliveries: [started],
+      leave: true,
+    }),
+    { type: "pauseListener", ...listener, stream: 1, sentThrough: started },
+  ];
+  for (const way of ends(0).keys()) {
+    const shard = new Shard();
+    shard.apply(configure(ONE_A_SECOND), listen(3), ...send("abcabc"));
+    shard.apply(
+      ends(shard.jobs()[0]!.delivery)[way]!,
+      listen(9, { lease: 2n }),
+    );
+    assertEquals(shard.jobs(2n).map(({ tenant }) => tenant), ["b", "c"]);
+  }
+});
+
 Deno.test("declarations: a tenant inherits the settings that it lacks, and either pause holds", () => {
   const shard = new Shard();
   const queue = queueOf("a");

@@ -293,15 +293,18 @@ export class QueueModel {
     if (request.errors.length > 0) return this.#messages.fail(message, request);
     if (request.isUnstarted) {
       this.#situation.count("given back");
-      this.#handOut.rate.giveBack(message.delivery!.atMs);
-      return this.#messages.release(message, "unstarted");
+      return this.#takeBack(message);
     }
     this.#situation.count(COMPLETED);
     this.#handOut.completed(message);
     this.#messages.complete(message, request.result);
   }
 
-  /** Returns false if the settings stay as they are. */
+  #takeBack(message: Message): void {
+    this.#handOut.rate.giveBack(message.delivery!.atMs);
+    this.#messages.release(message, "unstarted");
+  }
+
   /** A pause of a queue in use, a removal of settings and a repetition need no room. */
   #needsRoom(request: api.ConfigureQueueRequest): boolean {
     if (request.isPaused && this.#isUnused) return true;
@@ -363,7 +366,7 @@ export class QueueModel {
     for (const message of this.#messages.heldBy(lease)) {
       const { number } = message.delivery!;
       const isSent = number <= sentThrough || listener.earlier.has(number);
-      if (!isSent) this.#messages.release(message, "unstarted");
+      if (!isSent) this.#takeBack(message);
     }
     this.#setListener(lease, { concurrency: 0, prefetch: 0, stream });
   }
@@ -376,7 +379,8 @@ export class QueueModel {
       .filter(({ delivery }) => leave || !started.includes(delivery!.number));
     for (const message of released) {
       const isStarted = started.includes(message.delivery!.number);
-      this.#messages.release(message, isStarted ? "stopped" : "unstarted");
+      if (isStarted) this.#messages.release(message, "stopped");
+      else this.#takeBack(message);
     }
     if (leave) this.#listeners.delete(lease);
     else this.#setListener(lease, { concurrency: 0, prefetch: 0, stream });
