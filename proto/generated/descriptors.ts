@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "8c467abd2b277dcdc143a0325a47a130ca55b414d54583384cff10b5599b4ecb";
+export const SOURCES_HASH: string = "8ef3e30dc528d3211ef532608a20379ad16ca4e9ff650f218bae7fe3eabd64ea";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

@@ -6926,8 +6926,7 @@ export function readLastChangeRequest(reader: pb.Reader): LastChangeRequest {
 export interface LastChangeResponse {
   readonly header?: Header | undefined;
   /**
-   * The revision of the last change; 0 if there is no change whose previous state can still be
-   * read.
+   * The revision of the last change; 0 if the history doesn't include the state before any change.
    */
   readonly revision: number;
   /** Its time; 0 if that is no longer known. */
@@ -7743,7 +7742,7 @@ export interface StatusResponse {
   readonly messages: number;
   /** The release of the IANA time zone database that the node uses for schedules, such as 2026f. */
   readonly timeZoneVersion: string;
-  /** Absent if there are no indexes, and unless the user may read all keys. */
+  /** Set only if there are indexes and the user may read all keys. */
   readonly indexes?: IndexCounts | undefined;
   /**
    * Where the shards of the client's database were split, as in `Database.cuts`. The database was
@@ -8771,7 +8770,7 @@ export function writeListUsersResponseUser(writer: pb.Writer, message: ListUsers
 export interface ListUsersResponseRole {
   /** Its name. */
   readonly name: string;
-  /** What it allows. */
+  /** The permissions that the role grants. */
   readonly permissions: readonly (Permission)[];
 }
 
