@@ -24,6 +24,7 @@ export const CLIENT_LIMITS = {
   leaseTtlMsMax: 9_000_000_000_000,
   messagePriorityMax: 1_000_000,
   listenerConcurrencyMax: 10_000,
+  listenerStalledJobsMax: 1000,
   indexedJsonPartsMax: 1_000_000,
   indexTupleBytesMax: 4 * KIB,
   indexEntriesPerRecordMax: 1000,

@@ -2712,6 +2712,8 @@ export interface QueueState {
    * True if the declaration has changed again since the queues before `sweep_start` have seen it.
    */
   readonly sweepsAgain: boolean;
+  /** For a declaration: the capacities that its listeners have set. */
+  readonly capacities: readonly (ListenerCapacity)[];
 }
 
 export function readQueueState(reader: pb.Reader): QueueState {
@@ -2729,6 +2731,7 @@ export function readQueueState(reader: pb.Reader): QueueState {
   let $lineRunning: QueueState["lineRunning"] = 0;
   let $sweepStart: QueueState["sweepStart"] = "";
   let $sweepsAgain: QueueState["sweepsAgain"] = false;
+  const $capacities: QueueState["capacities"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -2807,10 +2810,15 @@ export function readQueueState(reader: pb.Reader): QueueState {
         $sweepsAgain = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 13, 14, 15, 16]);
+      case 162: {
+        reader.countElement($capacities);
+        $capacities.push(reader.message(readListenerCapacity));
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 13, 14, 15, 16, 20]);
     }
   }
-  return { completed: $completed, failed: $failed, enqueued: $enqueued, windowAtMs: $windowAtMs, windowCounts: $windowCounts, term: $term, closedUntilMs: $closedUntilMs, drainingSinceMs: $drainingSinceMs, quickUntilMs: $quickUntilMs, wakeAtMs: $wakeAtMs, lineTurn: $lineTurn, lineRunning: $lineRunning, sweepStart: $sweepStart, sweepsAgain: $sweepsAgain };
+  return { completed: $completed, failed: $failed, enqueued: $enqueued, windowAtMs: $windowAtMs, windowCounts: $windowCounts, term: $term, closedUntilMs: $closedUntilMs, drainingSinceMs: $drainingSinceMs, quickUntilMs: $quickUntilMs, wakeAtMs: $wakeAtMs, lineTurn: $lineTurn, lineRunning: $lineRunning, sweepStart: $sweepStart, sweepsAgain: $sweepsAgain, capacities: $capacities };
 }
 
 export function writeQueueState(writer: pb.Writer, message: QueueState): void {
@@ -2863,6 +2871,60 @@ export function writeQueueState(writer: pb.Writer, message: QueueState): void {
   }
   if (message.sweepsAgain !== false) {
     writer.boolean(16, message.sweepsAgain);
+  }
+  for (const element of message.capacities) {
+    const opened = writer.open(20);
+    writeListenerCapacity(writer, element);
+    writer.close(opened);
+  }
+}
+
+/** The capacity of one listener for all tenants. */
+export interface ListenerCapacity {
+  /** As in MessageHead. */
+  readonly holder: string;
+  /** As the listener has set it. */
+  readonly capacity: imported.Capacity;
+  /** True if the last hand-out left messages that the listener would get with more places. */
+  readonly isExhausted: boolean;
+}
+
+export function readListenerCapacity(reader: pb.Reader): ListenerCapacity {
+  let $holder: ListenerCapacity["holder"] = "";
+  let $capacity: ListenerCapacity["capacity"] | null = null;
+  let $isExhausted: ListenerCapacity["isExhausted"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $holder = reader.string();
+        break;
+      }
+      case 18: {
+        $capacity = reader.message(imported.readCapacity);
+        break;
+      }
+      case 24: {
+        $isExhausted = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 3);
+    }
+  }
+  $capacity ??= reader.absent(imported.readCapacity);
+  return { holder: $holder, capacity: $capacity, isExhausted: $isExhausted };
+}
+
+export function writeListenerCapacity(writer: pb.Writer, message: ListenerCapacity): void {
+  if (message.holder !== "") {
+    writer.string(1, message.holder);
+  }
+  if (message.capacity !== null) {
+    const opened = writer.open(2);
+    imported.writeCapacity(writer, message.capacity);
+    writer.close(opened);
+  }
+  if (message.isExhausted !== false) {
+    writer.boolean(3, message.isExhausted);
   }
 }
 

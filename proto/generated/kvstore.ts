@@ -2162,7 +2162,7 @@ export function writeRangeResponse(writer: pb.Writer, message: RangeResponse): v
 }
 
 /** An operation of a transaction. store/operations/ has a module for each. */
-export type Operation = { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "list" } & ListRequest | { readonly type: "modify" } & ModifyRequest | { readonly type: "range" } & RangeRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "rename" } & RenameRequest | { readonly type: "enqueue" } & EnqueueRequest | { readonly type: "finish" } & FinishRequest | { readonly type: "changeMessages" } & ChangeMessagesRequest | { readonly type: "stopListening" } & StopListeningRequest | { readonly type: "schedule" } & ScheduleRequest | { readonly type: "query" } & QueryRequest | { readonly type: "report" } & ReportRequest | { readonly type: "configureQueue" } & ConfigureQueueRequest;
+export type Operation = { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "list" } & ListRequest | { readonly type: "modify" } & ModifyRequest | { readonly type: "range" } & RangeRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "rename" } & RenameRequest | { readonly type: "enqueue" } & EnqueueRequest | { readonly type: "finish" } & FinishRequest | { readonly type: "changeMessages" } & ChangeMessagesRequest | { readonly type: "stopListening" } & StopListeningRequest | { readonly type: "schedule" } & ScheduleRequest | { readonly type: "query" } & QueryRequest | { readonly type: "report" } & ReportRequest | { readonly type: "configureQueue" } & ConfigureQueueRequest | { readonly type: "setCapacity" } & SetCapacityRequest;
 
 export function readOperation(reader: pb.Reader): Operation {
   let $operation: pb.Mutable<Operation> | null = null;
@@ -2232,7 +2232,11 @@ export function readOperation(reader: pb.Reader): Operation {
         $operation = reader.member(readConfigureQueueRequestInOneof, "configureQueue");
         break;
       }
-      default: reader.skipUnknown(tag, 16);
+      case 138: {
+        $operation = reader.member(readSetCapacityRequestInOneof, "setCapacity");
+        break;
+      }
+      default: reader.skipUnknown(tag, 17);
     }
   }
   if ($operation === null) throw reader.malformed("Operation is empty, or has an unknown operation");
@@ -2337,10 +2341,16 @@ export function writeOperation(writer: pb.Writer, message: Operation): void {
       writer.close(opened);
       break;
     }
+    case "setCapacity": {
+      const opened = writer.open(17, message.queue.length + 2);
+      writeSetCapacityRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
   }
 }
 
-export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse | { readonly type: "range" } & RangeResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "rename" } & RenameResponse | { readonly type: "enqueue" } & EnqueueResponse | { readonly type: "finish" } & QueueChangeResponse | { readonly type: "changeMessages" } & QueueChangeResponse | { readonly type: "stopListening" } & QueueChangeResponse | { readonly type: "schedule" } & QueueChangeResponse | { readonly type: "query" } & QueryResponse | { readonly type: "report" } & QueueChangeResponse | { readonly type: "configureQueue" } & QueueChangeResponse;
+export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse | { readonly type: "range" } & RangeResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "rename" } & RenameResponse | { readonly type: "enqueue" } & EnqueueResponse | { readonly type: "finish" } & QueueChangeResponse | { readonly type: "changeMessages" } & QueueChangeResponse | { readonly type: "stopListening" } & QueueChangeResponse | { readonly type: "schedule" } & QueueChangeResponse | { readonly type: "query" } & QueryResponse | { readonly type: "report" } & QueueChangeResponse | { readonly type: "configureQueue" } & QueueChangeResponse | { readonly type: "setCapacity" } & QueueChangeResponse;
 
 export function readOperationResult(reader: pb.Reader): OperationResult {
   let $result: pb.Mutable<OperationResult> | null = null;
@@ -2410,7 +2420,11 @@ export function readOperationResult(reader: pb.Reader): OperationResult {
         $result = reader.member(readQueueChangeResponseInOneof, "configureQueue");
         break;
       }
-      default: reader.skipUnknown(tag, 16);
+      case 138: {
+        $result = reader.member(readQueueChangeResponseInOneof, "setCapacity");
+        break;
+      }
+      default: reader.skipUnknown(tag, 17);
     }
   }
   if ($result === null) throw reader.malformed("OperationResult is empty, or has an unknown result");
@@ -2511,6 +2525,12 @@ export function writeOperationResult(writer: pb.Writer, message: OperationResult
     }
     case "configureQueue": {
       const opened = writer.open(16);
+      writeQueueChangeResponse(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "setCapacity": {
+      const opened = writer.open(17);
       writeQueueChangeResponse(writer, message);
       writer.close(opened);
       break;
@@ -6016,6 +6036,11 @@ export interface ListenRequest {
    * as running: nobody can cancel them, and a higher priority doesn't overtake them.
    */
   readonly prefetch?: number | undefined;
+  /**
+   * Only for a declaration: as in SetCapacityRequest. Without a capacity, a listener gets
+   * `concurrency` messages from each shard.
+   */
+  readonly capacity?: Capacity | undefined;
 }
 
 export function readListenRequest(reader: pb.Reader): ListenRequest {
@@ -6025,6 +6050,7 @@ export function readListenRequest(reader: pb.Reader): ListenRequest {
   let $concurrency: ListenRequest["concurrency"] = 0;
   let $holder: ListenRequest["holder"] = "";
   let $prefetch: ListenRequest["prefetch"];
+  let $capacity: ListenRequest["capacity"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -6051,10 +6077,14 @@ export function readListenRequest(reader: pb.Reader): ListenRequest {
         $prefetch = reader.int64("prefetch");
         break;
       }
-      default: reader.skipUnknown(tag, 6);
+      case 58: {
+        $capacity = reader.message(readCapacity);
+        break;
+      }
+      default: reader.skipUnknown(tag, 7);
     }
   }
-  return { queue: $queue, lease: $lease, ttlMs: $ttlMs, concurrency: $concurrency, holder: $holder, prefetch: $prefetch };
+  return { queue: $queue, lease: $lease, ttlMs: $ttlMs, concurrency: $concurrency, holder: $holder, prefetch: $prefetch, capacity: $capacity };
 }
 
 export function writeListenRequest(writer: pb.Writer, message: ListenRequest): void {
@@ -6076,6 +6106,89 @@ export function writeListenRequest(writer: pb.Writer, message: ListenRequest): v
   if (message.prefetch !== undefined) {
     writer.int64(6, message.prefetch);
   }
+  if (message.capacity !== undefined) {
+    const opened = writer.open(7);
+    writeCapacity(writer, message.capacity);
+    writer.close(opened);
+  }
+}
+
+/**
+ * How many messages a listener for all tenants gets from one shard. The listener divides its
+ * handlers among the shards, and moves free handlers to the shards that report a backlog.
+ */
+export interface Capacity {
+  /**
+   * Grows with each change. The store ignores a capacity that is older than the one that it has.
+   */
+  readonly version: number;
+  /**
+   * Replaces `concurrency` in this shard: 0 to 11,000. The listener keeps the messages that it
+   * holds.
+   */
+  readonly places: number;
+  /** The listener gets no message of a tenant while it holds this many; 0 for no limit. */
+  readonly tenantPlaces: number;
+}
+
+export function readCapacity(reader: pb.Reader): Capacity {
+  let $version: Capacity["version"] = 0;
+  let $places: Capacity["places"] = 0;
+  let $tenantPlaces: Capacity["tenantPlaces"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $version = reader.int64("version");
+        break;
+      }
+      case 16: {
+        $places = reader.int64("places");
+        break;
+      }
+      case 24: {
+        $tenantPlaces = reader.int64("tenantPlaces");
+        break;
+      }
+      default: reader.skipUnknown(tag, 3);
+    }
+  }
+  return { version: $version, places: $places, tenantPlaces: $tenantPlaces };
+}
+
+export function writeCapacity(writer: pb.Writer, message: Capacity): void {
+  if (message.version !== 0) {
+    writer.int64(1, message.version);
+  }
+  if (message.places !== 0) {
+    writer.int64(2, message.places);
+  }
+  if (message.tenantPlaces !== 0) {
+    writer.int64(3, message.tenantPlaces);
+  }
+}
+
+/** Takes no revision, and works with a full disk or quota. It does nothing without the listener. */
+export interface SetCapacityRequest {
+  /** The path of a declaration. */
+  readonly queue: string;
+  /** The lease of the listener. */
+  readonly lease: bigint;
+  /** The new capacity. */
+  readonly capacity: Capacity;
+}
+
+export function writeSetCapacityRequest(writer: pb.Writer, message: SetCapacityRequest): void {
+  if (message.queue !== "") {
+    writer.latin1(1, message.queue);
+  }
+  if (message.lease !== 0n) {
+    writer.bigint(2, message.lease);
+  }
+  if (message.capacity !== null) {
+    const opened = writer.open(3);
+    writeCapacity(writer, message.capacity);
+    writer.close(opened);
+  }
 }
 
 export interface ListenResponse {
@@ -6096,6 +6209,12 @@ export interface ListenResponse {
   readonly rateLimit: RateLimit | null;
   /** Only for a declaration: where each of `messages` comes from, in the same order. */
   readonly origins: readonly (MessageOrigin)[];
+  /**
+   * Only for a listener with a capacity and without `prefetch`, and only while the shard has
+   * further messages for it: the capacity that the shard has now. A response follows each change of
+   * this field, even without messages.
+   */
+  readonly exhausted?: Capacity | undefined;
 }
 
 export function writeListenResponse(writer: pb.Writer, message: ListenResponse): void {
@@ -6120,6 +6239,11 @@ export function writeListenResponse(writer: pb.Writer, message: ListenResponse):
   for (const element of message.origins) {
     const opened = writer.open(5, element.prefix.length + 2);
     writeMessageOrigin(writer, element);
+    writer.close(opened);
+  }
+  if (message.exhausted !== undefined) {
+    const opened = writer.open(6);
+    writeCapacity(writer, message.exhausted);
     writer.close(opened);
   }
 }
@@ -9910,6 +10034,31 @@ function readConfigureQueueRequestInOneof<Tag extends string>(reader: pb.Reader,
     }
   }
   return { type, queue: $queue, isPaused: $isPaused, rateLimit: $rateLimit, defaults: $defaults, keep: $keep, undeclare: $undeclare };
+}
+
+function readSetCapacityRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $queue: SetCapacityRequest["queue"] = "";
+  let $lease: SetCapacityRequest["lease"] = 0n;
+  let $capacity: SetCapacityRequest["capacity"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.latin1();
+        break;
+      }
+      case 16: {
+        $lease = reader.bigint();
+        break;
+      }
+      case 26: {
+        $capacity = reader.message(readCapacity);
+        break;
+      }
+      default: reader.skipUnknown(tag, 3);
+    }
+  }
+  $capacity ??= reader.absent(readCapacity);
+  return { type, queue: $queue, lease: $lease, capacity: $capacity };
 }
 
 function readPutResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {

@@ -1657,7 +1657,7 @@ export interface RangeResponse {
 }
 
 /** An operation of a transaction. store/operations/ has a module for each. */
-export type Operation = { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "list" } & ListRequest | { readonly type: "modify" } & ModifyRequest | { readonly type: "range" } & RangeRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "rename" } & RenameRequest | { readonly type: "enqueue" } & EnqueueRequest | { readonly type: "finish" } & FinishRequest | { readonly type: "changeMessages" } & ChangeMessagesRequest | { readonly type: "stopListening" } & StopListeningRequest | { readonly type: "schedule" } & ScheduleRequest | { readonly type: "query" } & QueryRequest | { readonly type: "report" } & ReportRequest | { readonly type: "configureQueue" } & ConfigureQueueRequest;
+export type Operation = { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "list" } & ListRequest | { readonly type: "modify" } & ModifyRequest | { readonly type: "range" } & RangeRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "rename" } & RenameRequest | { readonly type: "enqueue" } & EnqueueRequest | { readonly type: "finish" } & FinishRequest | { readonly type: "changeMessages" } & ChangeMessagesRequest | { readonly type: "stopListening" } & StopListeningRequest | { readonly type: "schedule" } & ScheduleRequest | { readonly type: "query" } & QueryRequest | { readonly type: "report" } & ReportRequest | { readonly type: "configureQueue" } & ConfigureQueueRequest | { readonly type: "setCapacity" } & SetCapacityRequest;
 
 export function writeOperation(writer: pb.Writer, message: Operation): void {
   switch (message?.type) {
@@ -1757,10 +1757,16 @@ export function writeOperation(writer: pb.Writer, message: Operation): void {
       writer.close(opened);
       break;
     }
+    case "setCapacity": {
+      const opened = writer.open(17, message.queue.length + 2);
+      writeSetCapacityRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
   }
 }
 
-export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse | { readonly type: "range" } & RangeResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "rename" } & RenameResponse | { readonly type: "enqueue" } & EnqueueResponse | { readonly type: "finish" } & QueueChangeResponse | { readonly type: "changeMessages" } & QueueChangeResponse | { readonly type: "stopListening" } & QueueChangeResponse | { readonly type: "schedule" } & QueueChangeResponse | { readonly type: "query" } & QueryResponse | { readonly type: "report" } & QueueChangeResponse | { readonly type: "configureQueue" } & QueueChangeResponse;
+export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse | { readonly type: "range" } & RangeResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "rename" } & RenameResponse | { readonly type: "enqueue" } & EnqueueResponse | { readonly type: "finish" } & QueueChangeResponse | { readonly type: "changeMessages" } & QueueChangeResponse | { readonly type: "stopListening" } & QueueChangeResponse | { readonly type: "schedule" } & QueueChangeResponse | { readonly type: "query" } & QueryResponse | { readonly type: "report" } & QueueChangeResponse | { readonly type: "configureQueue" } & QueueChangeResponse | { readonly type: "setCapacity" } & QueueChangeResponse;
 
 export function readOperationResult(reader: pb.Reader): OperationResult {
   let $result: pb.Mutable<OperationResult> | null = null;
@@ -1830,7 +1836,11 @@ export function readOperationResult(reader: pb.Reader): OperationResult {
         $result = reader.member(readQueueChangeResponseInOneof, "configureQueue");
         break;
       }
-      default: reader.skipUnknown(tag, 16);
+      case 138: {
+        $result = reader.member(readQueueChangeResponseInOneof, "setCapacity");
+        break;
+      }
+      default: reader.skipUnknown(tag, 17);
     }
   }
   if ($result === null) throw reader.malformed("OperationResult is empty, or has an unknown result");
@@ -4795,6 +4805,11 @@ export interface ListenRequest {
    * as running: nobody can cancel them, and a higher priority doesn't overtake them.
    */
   readonly prefetch?: number | undefined;
+  /**
+   * Only for a declaration: as in SetCapacityRequest. Without a capacity, a listener gets
+   * `concurrency` messages from each shard.
+   */
+  readonly capacity?: Capacity | undefined;
 }
 
 export function writeListenRequest(writer: pb.Writer, message: ListenRequest): void {
@@ -4816,6 +4831,89 @@ export function writeListenRequest(writer: pb.Writer, message: ListenRequest): v
   if (message.prefetch !== undefined) {
     writer.int64(6, message.prefetch);
   }
+  if (message.capacity !== undefined) {
+    const opened = writer.open(7);
+    writeCapacity(writer, message.capacity);
+    writer.close(opened);
+  }
+}
+
+/**
+ * How many messages a listener for all tenants gets from one shard. The listener divides its
+ * handlers among the shards, and moves free handlers to the shards that report a backlog.
+ */
+export interface Capacity {
+  /**
+   * Grows with each change. The store ignores a capacity that is older than the one that it has.
+   */
+  readonly version: number;
+  /**
+   * Replaces `concurrency` in this shard: 0 to 11,000. The listener keeps the messages that it
+   * holds.
+   */
+  readonly places: number;
+  /** The listener gets no message of a tenant while it holds this many; 0 for no limit. */
+  readonly tenantPlaces: number;
+}
+
+export function readCapacity(reader: pb.Reader): Capacity {
+  let $version: Capacity["version"] = 0;
+  let $places: Capacity["places"] = 0;
+  let $tenantPlaces: Capacity["tenantPlaces"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $version = reader.int64();
+        break;
+      }
+      case 16: {
+        $places = reader.int64();
+        break;
+      }
+      case 24: {
+        $tenantPlaces = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 3);
+    }
+  }
+  return { version: $version, places: $places, tenantPlaces: $tenantPlaces };
+}
+
+export function writeCapacity(writer: pb.Writer, message: Capacity): void {
+  if (message.version !== 0) {
+    writer.int64(1, message.version);
+  }
+  if (message.places !== 0) {
+    writer.int64(2, message.places);
+  }
+  if (message.tenantPlaces !== 0) {
+    writer.int64(3, message.tenantPlaces);
+  }
+}
+
+/** Takes no revision, and works with a full disk or quota. It does nothing without the listener. */
+export interface SetCapacityRequest {
+  /** The path of a declaration. */
+  readonly queue: string | Uint8Array;
+  /** The lease of the listener. */
+  readonly lease: bigint;
+  /** The new capacity. */
+  readonly capacity: Capacity | null;
+}
+
+export function writeSetCapacityRequest(writer: pb.Writer, message: SetCapacityRequest): void {
+  if (message.queue.length !== 0) {
+    writer.textOrBytes(1, message.queue);
+  }
+  if (message.lease !== 0n) {
+    writer.bigint(2, message.lease);
+  }
+  if (message.capacity !== null) {
+    const opened = writer.open(3);
+    writeCapacity(writer, message.capacity);
+    writer.close(opened);
+  }
 }
 
 export interface ListenResponse {
@@ -4836,6 +4934,12 @@ export interface ListenResponse {
   readonly rateLimit: RateLimit | null;
   /** Only for a declaration: where each of `messages` comes from, in the same order. */
   readonly origins: readonly (MessageOrigin)[];
+  /**
+   * Only for a listener with a capacity and without `prefetch`, and only while the shard has
+   * further messages for it: the capacity that the shard has now. A response follows each change of
+   * this field, even without messages.
+   */
+  readonly exhausted?: Capacity | undefined;
 }
 
 export function readListenResponse(reader: pb.Reader): ListenResponse {
@@ -4844,6 +4948,7 @@ export function readListenResponse(reader: pb.Reader): ListenResponse {
   let $nowMs: ListenResponse["nowMs"];
   let $rateLimit: ListenResponse["rateLimit"] | null = null;
   const $origins: ListenResponse["origins"][number][] = [];
+  let $exhausted: ListenResponse["exhausted"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -4868,10 +4973,14 @@ export function readListenResponse(reader: pb.Reader): ListenResponse {
         $origins.push(reader.message(readMessageOrigin));
         break;
       }
-      default: reader.skipUnknown(tag, 5);
+      case 50: {
+        $exhausted = reader.message(readCapacity);
+        break;
+      }
+      default: reader.skipUnknown(tag, 6);
     }
   }
-  return { header: $header, messages: $messages, nowMs: $nowMs, rateLimit: $rateLimit, origins: $origins };
+  return { header: $header, messages: $messages, nowMs: $nowMs, rateLimit: $rateLimit, origins: $origins, exhausted: $exhausted };
 }
 
 /** The tenant whose queue has a message. */

@@ -75,7 +75,7 @@ const KVSTORE: Target = {
     ["int64", /evision/, "revision"],
   ],
   required:
-    /^DropIndexRequest\.index$|^(?!DeleteRequest|CreateWatch)\w+\.(range|quota)$|^ScheduleRequest\.message$|^Index(Info|Range)\.index$/,
+    /^DropIndexRequest\.index$|^(?!DeleteRequest|CreateWatch)\w+\.(range|quota)$|^ScheduleRequest\.message$|^SetCapacityRequest\.capacity$|^Index(Info|Range)\.index$/,
   optional: /\.(header|writeId|where|enqueues|cuts|requiredIndexes)$/,
 };
 
@@ -123,7 +123,7 @@ export const TARGETS: readonly Target[] = [
       ],
     ],
     required:
-      /^(Command\.(caller|request)|\w+Mutation\.value|StoredResult\.result|Change\w+\.change|Restore\.step|\w*Database\.quota|RolePermission\.permission|TokenUser\.access|Listen\.request|StoredIndex\.index|MessageRow\.head|Revert\.transaction|Splitting\.split)$/,
+      /\.capacity$|^(Command\.(caller|request)|\w+Mutation\.value|StoredResult\.result|Change\w+\.change|Restore\.step|\w*Database\.quota|RolePermission\.permission|TokenUser\.access|Listen\.request|StoredIndex\.index|MessageRow\.head|Revert\.transaction|Splitting\.split)$/,
     optional: /\.(enqueues|cuts)$/,
   },
   PEER,

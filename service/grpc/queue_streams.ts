@@ -54,9 +54,10 @@ export async function* listen(
 ): AsyncGenerator<Omit<api.ListenResponse, "header">> {
   const { service, queue, call } = target;
   const { lease } = request;
-  // Tells this stream from other streams of the same listener.
-  const stream = randomInt(1, 2 ** 48);
+  const stream = randomInt(1, 2 ** 48); // Differs among the streams of one listener.
   let sentThrough = 0;
+  /** The version of `exhausted` in the last response. */
+  let sentVersion: number | undefined;
   let mayBeListening = false;
   using changes = new QueueChanges(target);
 
@@ -75,16 +76,13 @@ export async function* listen(
     changes.end(hasLeft ? null : new DkvError("LEASE_NOT_FOUND", text));
   }
 
-  function readTimeMs(): number {
-    using views = changes.openViews();
-    return views.timeline.state.wallTimeMs;
-  }
-
-  const readUnsent = ({ queues }: Views) =>
-    queues.deliveries(queue, lease, {
+  const readUnsent = ({ queues }: Views) => ({
+    ...queues.deliveries(queue, lease, {
       after: sentThrough,
       bytesMax: RESPONSE_BYTES,
-    });
+    }),
+    exhausted: queues.exhaustedCapacity(queue, lease),
+  });
 
   try {
     await service.write({ type: "listen", request, stream }, call)
@@ -97,12 +95,16 @@ export async function* listen(
     changes.subscribe(TOPIC.delivered(queue, name));
     changes.watch(KIND.listener + name, checkListener);
     checkListener();
-    yield { messages: [], origins: [], nowMs: readTimeMs(), rateLimit: null };
+    const nowMs = timeMsOf(changes);
+    yield { messages: [], origins: [], nowMs, rateLimit: null };
     while (await changes.next()) {
       const { hasMore, ...unsent } = await changes.read(readUnsent);
       if (hasMore) changes.wake();
-      if (unsent.messages.length === 0 || changes.hasEnded) continue;
-      sentThrough = unsent.messages.at(-1)!.delivery;
+      const { messages, exhausted } = unsent;
+      const hasNews = messages.length > 0 || exhausted?.version !== sentVersion;
+      if (!hasNews || changes.hasEnded) continue;
+      sentThrough = messages.at(-1)?.delivery ?? sentThrough;
+      sentVersion = exhausted?.version;
       yield unsent;
     }
   } finally {
@@ -115,6 +117,12 @@ export async function* listen(
       ).catch(() => {});
     }
   }
+}
+
+/** The Unix time of the store. */
+function timeMsOf(changes: QueueChanges): number {
+  using views = changes.openViews();
+  return views.timeline.state.wallTimeMs;
 }
 
 /** Serves a call of `WatchMessage`: streams a message's changes until its job ends. */

@@ -501,6 +501,37 @@ export const STOP_LISTENING: OperationDefinition<api.StopListeningRequest> = {
     ),
 };
 
+function checkCapacity(queue: Key, capacity: api.Capacity): void {
+  if (!isDeclaration(queue)) {
+    throw malformed("Only a listener for all tenants has a capacity");
+  }
+  const placesMax = LIMITS.listenerConcurrencyMax +
+    LIMITS.listenerStalledJobsMax;
+  checkCount("version", capacity.version);
+  checkBetween("places", capacity.places, [0, placesMax]);
+  checkBetween("places of a tenant", capacity.tenantPlaces, [0, placesMax]);
+}
+
+export const SET_CAPACITY: OperationDefinition<api.SetCapacityRequest> = {
+  check({ queue, capacity }) {
+    checkQueue(queue);
+    checkCapacity(queue, capacity);
+  },
+
+  footprint: ({ queue }) => use(queue),
+
+  apply: (request, execution) =>
+    execution.changeQueues(
+      { type: "setCapacity", count: 0 },
+      {
+        work: execution.queues.listeners.workToSetCapacity(request),
+        change: ({ listeners }) => ({
+          count: Number(listeners.setCapacity(request)),
+        }),
+      },
+    ),
+};
+
 export const SCHEDULE: OperationDefinition<api.ScheduleRequest> = {
   check(request, limits) {
     const { message, name, everyMs, cron, timeZone } = request;
@@ -588,6 +619,7 @@ export const LISTEN: CommandDefinition<entry.Listen, "done"> = {
       LIMITS.listenerConcurrencyMax - concurrency,
     ]);
     checkBetween("length of a holder", holder.length, NAME_BYTES);
+    if (request.capacity) checkCapacity(queue, request.capacity);
   },
 
   // Listening may create a lease, but the footprint says `renewLease`: a listener that reconnects

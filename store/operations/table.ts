@@ -69,6 +69,7 @@ export const OPERATIONS: {
   report: queue.REPORT,
   schedule: queue.SCHEDULE,
   stopListening: queue.STOP_LISTENING,
+  setCapacity: queue.SET_CAPACITY,
   transact: defineTransact(operationOf),
 };
 

@@ -6,6 +6,7 @@
  */
 
 import type { Head } from "./head.ts";
+import type { ListenerLoad } from "./listener_loads.ts";
 import { firstReady, type QueueIndex } from "./queue_index.ts";
 
 /** What a suspect waits for: a listener to become empty, or the end of another suspect's run. */
@@ -17,10 +18,10 @@ export interface Backlog {
   readonly size: number;
   /** False if no suspect needs a listener to become empty. Ask after the last {@linkcode take}. */
   readonly hasSuspects: boolean;
-  /** The message whose turn has come; undefined if no further message may be handed out. */
-  peek(): Head | undefined;
-  /** Moves past the message that {@linkcode peek} has just returned. */
-  take(): void;
+  /** The message whose turn has come; undefined if this listener may get no further message. */
+  peek(listener: ListenerLoad): Head | undefined;
+  /** Moves past the message that {@linkcode peek} has just returned for this listener. */
+  take(listener: ListenerLoad): void;
   /** From now on, {@linkcode peek} returns no suspect. */
   skipSuspects(wait: SuspectWait): void;
 }

@@ -142,7 +142,7 @@ export class Declarations {
   ): { assignments: Assignment[]; visited: Iterable<QueueIndex> } {
     const { nowMs, term } = input;
     const { state } = declaration;
-    const backlog = new TenantBacklog(declaration.queue, {
+    const backlog = new TenantBacklog(declaration, {
       index: this.#index,
       allowanceOf: (queue) => this.#allowanceOf(queue, term),
     });

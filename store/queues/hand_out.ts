@@ -24,7 +24,12 @@ import { LIMITS } from "../../base/limits.ts";
 import type { QueueSettings } from "../../proto/generated/kvstore.ts";
 import { type Backlog, QueueBacklog } from "./backlog.ts";
 import { type Head, isSuspect } from "./head.ts";
-import type { ListenerLimits, ListenerLoad, Room } from "./listener_loads.ts";
+import type {
+  ListenerLimits,
+  ListenerLoad,
+  ListenerLoads,
+  Room,
+} from "./listener_loads.ts";
 import type { QueueIndex } from "./queue_index.ts";
 import { advanceWindow, countDeliveries, reopensAtMs } from "./rate_window.ts";
 
@@ -152,6 +157,22 @@ function canHandOut(queue: QueueIndex, { settings }: HandOutInput): boolean {
   return !settings.isPaused && queue.listeners.size > 0;
 }
 
+function canIsolateNow(
+  listeners: ListenerLoads,
+  listener: ListenerLoad,
+): boolean {
+  const isolatingMax = Math.max(1, Math.floor(listeners.size / 2));
+  return listener.held === 0 && listeners.isolating < isolatingMax;
+}
+
+/** False if a listener would get no suspect before the run of another suspect ends. */
+export function acceptsSuspect(
+  listeners: ListenerLoads,
+  listener: ListenerLoad,
+): boolean {
+  return listeners.isolating === 0 || canIsolateNow(listeners, listener);
+}
+
 /** One hand-out to the listeners of one queue or declaration, while it is being planned. */
 class Plan {
   readonly #queue: QueueIndex;
@@ -190,8 +211,13 @@ class Plan {
       const listener = listeners.leastBusy("handler", this.#firstRank) ??
         listeners.leastBusy("prefetch", this.#firstRank);
       if (listener === undefined) break;
-      const head = backlog.peek();
-      if (head === undefined) break;
+      const head = backlog.peek(listener);
+      if (head === undefined) {
+        if (listener.tenantPlaces === Infinity) break;
+        // Other listeners may take the tenants that this listener has passed.
+        listeners.setAside(listener);
+        continue;
+      }
       if (this.#assignments.length >= ASSIGNMENTS_MAX) {
         state.wakeAtMs = nowMs;
         break;
@@ -205,15 +231,15 @@ class Plan {
 
   /** Gives a listener the next messages, at most `countMax`, and stops before a suspect. */
   #assignBatch(listener: ListenerLoad, countMax: number): void {
-    const { name: holder, held, concurrency, prefetch } = listener;
-    const room: Room = held < concurrency ? "handler" : "prefetch";
-    const free = concurrency + (room === "prefetch" ? prefetch : 0) - held;
+    const { name: holder, held, places, prefetch } = listener;
+    const room: Room = held < places ? "handler" : "prefetch";
+    const free = places + (room === "prefetch" ? prefetch : 0) - held;
     let count = 0;
     for (; count < countMax && count < free; count++) {
-      const head = this.#backlog.peek();
+      const head = this.#backlog.peek(listener);
       if (head === undefined || isSuspect(head)) break;
       this.#assignments.push({ head, holder, isAlone: false });
-      this.#backlog.take();
+      this.#backlog.take(listener);
     }
     this.#queue.listeners.plan(listener, count);
   }
@@ -224,8 +250,7 @@ class Plan {
    */
   #placeSuspect(listener: ListenerLoad, head: Head): void {
     const { state, listeners } = this.#queue;
-    const isolatingMax = Math.max(1, Math.floor(listeners.size / 2));
-    if (listener.held === 0 && listeners.isolating < isolatingMax) {
+    if (canIsolateNow(listeners, listener)) {
       state.drainingSinceMs = 0;
       return this.#assignSuspect(listener, { head, isAlone: true });
     }
@@ -240,7 +265,7 @@ class Plan {
     const endMs = state.drainingSinceMs + DRAIN_MS;
     const isAlone = head.losses >= ALWAYS_ISOLATED_LOSSES_MIN;
     if (this.#nowMs < endMs) state.wakeAtMs = endMs;
-    else if (!isAlone || listener.held < listener.concurrency) {
+    else if (!isAlone || listener.held < listener.places) {
       // An isolated suspect needs a free handler, or it could be blamed before it has started. The
       // wait for that handler holds nothing up, because all handlers are busy meanwhile.
       return this.#assignSuspect(listener, { head, isAlone });
@@ -257,7 +282,7 @@ class Plan {
     { head, isAlone }: Omit<Assignment, "holder">,
   ): void {
     this.#assignments.push({ head, holder: listener.name, isAlone });
-    this.#backlog.take();
+    this.#backlog.take(listener);
     if (isAlone) this.#queue.listeners.planAlone(listener);
     else this.#queue.listeners.plan(listener, 1);
   }

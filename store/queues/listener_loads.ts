@@ -2,12 +2,16 @@
  * The listeners of one queue or declaration, and the messages that they hold. The listeners are
  * sorted by the number of these messages, so a hand-out finds the least busy listener at once.
  *
- * It is only a cache, of the listeners' keys and of the running messages. Its answers must not
- * depend on anything else, because a replica that has restarted begins without it.
+ * It is only a cache, of the listeners' keys and capacities and of the running messages. Its
+ * answers must not depend on anything else, because a replica that has restarted begins without it.
  *
  * @module
  */
 
+import type { Mutable } from "../../base/protobuf.ts";
+import type { ListenerCapacity } from "../../proto/generated/entry.ts";
+import type { Capacity } from "../../proto/generated/kvstore.ts";
+import type { Key } from "../range.ts";
 import { type Head, newSortedSet, type SortedSet } from "./head.ts";
 
 /** What a listener has asked for. */
@@ -26,13 +30,16 @@ export interface ListenerLoad extends ListenerLimits {
   readonly rank: number;
   /** How many messages it holds, including the messages that are planned for it. */
   readonly held: number;
+  /** How many messages it gets for its handlers: `concurrency`, unless it has set a capacity. */
+  readonly places: number;
+  /** How many messages of one tenant it may hold; usually Infinity. */
+  readonly tenantPlaces: number;
+  /** True if the listener isolates a suspect. It then gets no further message. */
+  readonly isIsolating: boolean;
 }
 
-interface Entry extends ListenerLoad {
-  held: number;
-  /** True if the listener isolates a suspect. It then gets no further message. */
-  isIsolating: boolean;
-  /** True if `held` and `isIsolating` may differ from the running messages. */
+interface Entry extends Mutable<ListenerLoad> {
+  /** True if the entry may differ from the running messages, or from the listener's capacity. */
   isStale: boolean;
 }
 
@@ -47,6 +54,9 @@ const NO_HEADS: ReadonlySet<Head> = new Set();
 export class ListenerLoads {
   /** The running messages, by the name of their listener. */
   readonly #held = new Map<string, Set<Head>>();
+  /** For the listeners with a limit for tenants: how many messages of each queue they hold. */
+  readonly #heldByTenant = new Map<string, Map<Key, number>>();
+  readonly #capacities: Map<string, Capacity>;
   /** The names of the listeners that hold a message with `isAlone`. Each holds at most one. */
   readonly #isolators = new Set<string>();
   #limits: readonly ListenerLimits[] = [];
@@ -64,6 +74,12 @@ export class ListenerLoads {
    */
   #stale: Entry[] = [];
   #isolating = 0;
+
+  constructor(capacities: readonly ListenerCapacity[]) {
+    this.#capacities = new Map(
+      capacities.map(({ holder, capacity }) => [holder, capacity]),
+    );
+  }
 
   /** The number of listeners that may get messages, whether or not they have room now. */
   get size(): number {
@@ -83,12 +99,44 @@ export class ListenerLoads {
     return this.#held.get(holder) ?? NO_HEADS;
   }
 
+  /** A listener as of the last hand-out; undefined if the listener may get no messages. */
+  find(name: string): ListenerLoad | undefined {
+    return this.#byName.get(name);
+  }
+
+  /** How many running messages of a tenant's queue count against the listener's `tenantPlaces`. */
+  heldOfTenant({ name, tenantPlaces }: ListenerLoad, queue: Key): number {
+    if (tenantPlaces === Infinity) return 0;
+    if (!this.#heldByTenant.has(name)) {
+      this.#heldByTenant.set(name, new Map());
+      for (const head of this.heldBy(name)) this.#countForTenant(head, 1);
+    }
+    return this.#heldByTenant.get(name)!.get(queue) ?? 0;
+  }
+
+  #countForTenant({ holder, queue }: Head, change: 1 | -1): void {
+    const counts = this.#heldByTenant.get(holder);
+    if (counts === undefined) return;
+    const count = (counts.get(queue) ?? 0) + change;
+    if (count > 0) counts.set(queue, count);
+    else counts.delete(queue);
+  }
+
+  /** Follows a change of `QueueState.capacities`. Only for `capacities.ts`. */
+  setCapacity(holder: string, capacity: Capacity | null): void {
+    if (capacity === null) this.#capacities.delete(holder);
+    else this.#capacities.set(holder, capacity);
+    if (!capacity?.tenantPlaces) this.#heldByTenant.delete(holder);
+    this.#markChanged(holder);
+  }
+
   /** Adds a running message to its listener. Only for `message_heads.ts`. */
   file(head: Head): void {
     if (head.isAlone) this.#isolators.add(head.holder);
     const held = this.#held.get(head.holder);
     if (held !== undefined) held.add(head);
     else this.#held.set(head.holder, new Set<Head>().add(head));
+    this.#countForTenant(head, 1);
     this.#markChanged(head.holder);
   }
 
@@ -98,6 +146,7 @@ export class ListenerLoads {
     const held = this.#held.get(head.holder)!;
     if (held.size > 1) held.delete(head);
     else this.#held.delete(head.holder);
+    this.#countForTenant(head, -1);
     this.#markChanged(head.holder);
   }
 
@@ -115,9 +164,18 @@ export class ListenerLoads {
     if (limits !== this.#limits) this.#replace(limits);
     for (let entry; (entry = this.#stale.pop()) !== undefined;) {
       const held = this.heldBy(entry.name);
+      this.#resize(entry, this.#capacities.get(entry.name));
       this.#move(entry, held.size, this.#isolators.has(entry.name));
       entry.isStale = false;
     }
+  }
+
+  /** Call `#move` next, which sorts the entry in again. */
+  #resize(entry: Entry, capacity: Capacity | undefined): void {
+    const places = capacity?.places ?? entry.concurrency;
+    if (places !== entry.places) this.#setOf(entry)?.delete(entry);
+    entry.places = places;
+    entry.tenantPlaces = capacity?.tenantPlaces || Infinity;
   }
 
   #replace(limits: readonly ListenerLimits[]): void {
@@ -129,6 +187,8 @@ export class ListenerLoads {
         prefetch,
         rank,
         held: 0,
+        places: concurrency,
+        tenantPlaces: Infinity,
         isIsolating: false,
         isStale: true,
       }));
@@ -189,10 +249,8 @@ export class ListenerLoads {
   }
 
   #setOf(entry: Entry): SortedSet<Position> | undefined {
-    const { held, concurrency, prefetch, isIsolating } = entry;
-    if (isIsolating || held >= concurrency + prefetch) return undefined;
-    return held < concurrency
-      ? this.#withRoom.handler
-      : this.#withRoom.prefetch;
+    const { held, places, prefetch, isIsolating } = entry;
+    if (isIsolating || held >= places + prefetch) return undefined;
+    return held < places ? this.#withRoom.handler : this.#withRoom.prefetch;
   }
 }

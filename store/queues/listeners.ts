@@ -23,11 +23,13 @@ import {
 import type {
   FinishRequest,
   ReportRequest,
+  SetCapacityRequest,
   StopListeningRequest,
 } from "../../proto/generated/kvstore.ts";
 import type { Keys } from "../keys.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Key } from "../range.ts";
+import type { Capacities } from "./capacities.ts";
 import type { QueueChanges } from "./changes.ts";
 import type { Declarations } from "./declarations.ts";
 import { compareTexts, isSuspect } from "./head.ts";
@@ -53,6 +55,7 @@ export interface ListenersNeeds {
   readonly writer: QueueWriter;
   readonly keys: Pick<Keys, "pace" | "hasUpkeep" | "finishUpkeep">;
   readonly changes: Pick<QueueChanges, "open">;
+  readonly capacities: Pick<Capacities, "set" | "remove">;
   readonly declarations: Pick<Declarations, "declare" | "isForeign">;
   readonly messages: Pick<
     Messages,
@@ -117,6 +120,7 @@ export class Listeners {
   readonly #writer: QueueWriter;
   readonly #keys: ListenersNeeds["keys"];
   readonly #changes: ListenersNeeds["changes"];
+  readonly #capacities: ListenersNeeds["capacities"];
   readonly #declarations: ListenersNeeds["declarations"];
   readonly #messages: ListenersNeeds["messages"];
 
@@ -125,6 +129,7 @@ export class Listeners {
     this.#writer = parts.writer;
     this.#keys = parts.keys;
     this.#changes = parts.changes;
+    this.#capacities = parts.capacities;
     this.#declarations = parts.declarations;
     this.#messages = parts.messages;
   }
@@ -147,6 +152,9 @@ export class Listeners {
     this.#put(queue, lease, stored);
     if (!isDeclaration(request.queue)) return;
     this.#declarations.declare(queue);
+    const { capacity } = request;
+    if (capacity) this.setCapacity({ ...request, capacity });
+    else this.#capacities.remove(queue, listenerOf(lease));
     // A split ends all streams, and leaves the listener's messages in both halves. The copies of
     // the other half's messages must neither be sent again, nor take the listener's room.
     yield* this.#release(
@@ -154,6 +162,20 @@ export class Listeners {
       listenerOf(lease),
       (head) => this.#declarations.isForeign(head) && "unstarted",
     );
+  }
+
+  /** Returns false if the listener doesn't exist, or has a newer capacity. */
+  setCapacity({ queue, lease, capacity }: SetCapacityRequest): boolean {
+    const holder = listenerOf(lease);
+    const key = baseOf(queue) + KIND.listener + holder;
+    return this.#writer.mvcc.find(key) !== undefined &&
+      this.#capacities.set(this.#changes.open(queue), { holder, capacity });
+  }
+
+  /** The most work that {@linkcode setCapacity} does. */
+  workToSetCapacity({ queue }: SetCapacityRequest): number {
+    const count = this.#index.heads.queue(queue)?.state.capacities.length ?? 0;
+    return WORK.lookup + count * WORK.visit;
   }
 
   /**
@@ -218,6 +240,10 @@ export class Listeners {
   removeAll(queue: QueueIndex): void {
     for (const name of listenersOf(this.#writer.mvcc, baseOf(queue.queue))) {
       this.#remove(queue, name);
+    }
+    // A backup reads the keys and the state of a queue at different moments.
+    for (const { holder } of queue.state.capacities) {
+      this.#capacities.remove(queue, holder);
     }
   }
 
@@ -310,6 +336,7 @@ export class Listeners {
 
   #remove(queue: QueueIndex, name: string): void {
     this.#writer.delete(baseOf(queue.queue) + KIND.listener + name);
+    this.#capacities.remove(queue, name);
     this.#keys.pace.spend((queue.cachedListeners?.length ?? 0) * WORK.visit);
     queue.cachedListeners = queue.cachedListeners
       ?.filter((listener) => listener.name !== name);

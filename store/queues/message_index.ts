@@ -145,6 +145,10 @@ export class MessageIndex {
     if (state.lineRunning !== 0) digest.number(state.lineRunning);
     if (state.sweepStart !== "") digest.text(state.sweepStart);
     if (state.sweepsAgain) digest.number(1);
+    for (const { capacity, isExhausted } of state.capacities) {
+      digest.number(capacity.version);
+      digest.number(Number(isExhausted));
+    }
   }
 
   /**

@@ -94,7 +94,7 @@ export class QueueIndex {
 
   /** The queue's listeners, and the messages that they hold. */
   get listeners(): ListenerLoads {
-    return this.#listeners ??= new ListenerLoads();
+    return this.#listeners ??= new ListenerLoads(this.state.capacities);
   }
 
   /** True if the queue has no message, and keeps no id of a completed message. */

@@ -25,6 +25,7 @@ import type { Ownership } from "../ownership.ts";
 import { isSteps, type Work } from "../pace.ts";
 import type { Key } from "../range.ts";
 import type { StoreState } from "../rows.ts";
+import { Capacities } from "./capacities.ts";
 import { changeMessages, PAGE_MESSAGES } from "./change_messages.ts";
 import { type MessageObserver, QueueChanges } from "./changes.ts";
 import { Declarations } from "./declarations.ts";
@@ -96,6 +97,7 @@ export class Queues {
   readonly #changes: QueueChanges;
   readonly #kept: KeptMessages;
   readonly #declarations: Declarations;
+  readonly #capacities: Capacities;
 
   constructor(store: QueuesNeeds, observer?: MessageObserver) {
     const { pace } = this.#keys = store.keys;
@@ -107,8 +109,10 @@ export class Queues {
     const kept = this.#kept = new KeptMessages(parts);
     const messages = this.messages = new Messages({ ...parts, changes, kept });
     const declarations = this.#declarations = new Declarations(parts);
+    this.#capacities = new Capacities({ ...parts, topics: this.topics });
     this.listeners = new Listeners({
       ...parts,
+      capacities: this.#capacities,
       keys: store.keys,
       changes,
       messages,
@@ -354,6 +358,7 @@ export class Queues {
       .planHandOut(declaration, this.#inputOf(declaration, entry));
     yield* this.#deliver(declaration, assignments);
     yield* this.#serveEach(visited, entry);
+    yield* this.#capacities.noteExhaustion(declaration);
     this.#saveOrClose(declaration);
   }
 

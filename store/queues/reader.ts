@@ -27,6 +27,7 @@ import type * as api from "../../proto/generated/kvstore.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Ownership } from "../ownership.ts";
 import { type Key, keyAfter } from "../range.ts";
+import { capacityOf } from "./capacities.ts";
 import type { Head } from "./head.ts";
 import {
   baseOf,
@@ -299,6 +300,13 @@ export class QueueReader {
   /** The id of the stream that serves the listener with this lease; null without that listener. */
   streamOf(queue: Key, lease: bigint): number | null {
     return this.#listener(queue, listenerOf(lease))?.stream ?? null;
+  }
+
+  /** See `exhausted` in the message ListenResponse. */
+  exhaustedCapacity(queue: Key, lease: bigint): api.Capacity | undefined {
+    const index = this.#index.heads.queue(queue);
+    const stored = index && capacityOf(index, listenerOf(lease));
+    return stored?.isExhausted ? stored.capacity : undefined;
   }
 
   /**

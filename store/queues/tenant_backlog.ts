@@ -9,6 +9,7 @@
 import type { Key } from "../range.ts";
 import { type Backlog, QueueBacklog, type SuspectWait } from "./backlog.ts";
 import { type Head, isSuspect } from "./head.ts";
+import type { ListenerLoad, ListenerLoads } from "./listener_loads.ts";
 import type { MessageIndex, QueueIndex } from "./message_index.ts";
 
 /**
@@ -16,6 +17,11 @@ import type { MessageIndex, QueueIndex } from "./message_index.ts";
  * After a split, half of the line belongs to another shard.
  */
 const DROPS_MAX = 1000;
+/**
+ * A hand-out that has given a message ends after it has passed this many tenants of which a
+ * listener holds enough. It passes the same tenants for each message, and can't pause.
+ */
+const PASSES_MAX = 20_000;
 
 /** What {@linkcode TenantBacklog} needs from the other parts of the queues. */
 export interface TenantBacklogNeeds {
@@ -34,18 +40,30 @@ export class TenantBacklog implements Backlog {
   readonly #index: TenantBacklogNeeds["index"];
   readonly #allowanceOf: TenantBacklogNeeds["allowanceOf"];
   #suspectWait: SuspectWait | null = null;
+  readonly #listeners: ListenerLoads;
+  /** The planned messages of listeners with a limit for tenants, by listener and queue. */
+  readonly #planned = new Map<string, number>();
+  /** The queue of the message that `peek` returned last. */
+  #peeked: QueueIndex | undefined;
+  #hasTaken = false;
   #drops = 0;
+  #passes = 0;
 
-  constructor(declaration: Key, { index, allowanceOf }: TenantBacklogNeeds) {
-    this.size = index.lines.lengthOf(declaration);
-    this.#declaration = declaration;
+  constructor(
+    declaration: QueueIndex,
+    { index, allowanceOf }: TenantBacklogNeeds,
+  ) {
+    this.size = index.lines.lengthOf(declaration.queue);
+    this.#declaration = declaration.queue;
+    this.#listeners = declaration.listeners;
     this.#index = index;
     this.#allowanceOf = allowanceOf;
   }
 
   /** True if the search has stopped early, and must go on in the next log entry. */
   get isCutShort(): boolean {
-    return this.#drops === DROPS_MAX;
+    return this.#drops === DROPS_MAX ||
+      this.#hasTaken && this.#passes >= PASSES_MAX;
   }
 
   get hasSuspects(): boolean {
@@ -53,11 +71,20 @@ export class TenantBacklog implements Backlog {
     return this.#suspectWait !== null || next !== undefined && isSuspect(next);
   }
 
-  peek(): Head | undefined {
+  peek(listener: ListenerLoad): Head | undefined {
     const { lines } = this.#index;
+    let passed: QueueIndex | undefined;
     while (!this.isCutShort) {
-      const queue = lines.first(this.#declaration);
+      const queue = passed
+        ? lines.after(passed)
+        : lines.first(this.#declaration);
       if (queue === undefined) break;
+      if (this.#holdsEnough(listener, queue)) {
+        passed = queue;
+        this.#passes++;
+        continue;
+      }
+      this.#peeked = queue;
       const backlog = this.visited.get(queue) ?? this.#visit(queue);
       // Waiting for another suspect takes as long as a job, so the tenant's other messages go on.
       // Waiting for a listener to become empty is brief. The tenant then keeps its turn, or other
@@ -74,9 +101,22 @@ export class TenantBacklog implements Backlog {
     return undefined;
   }
 
-  take(): void {
+  #holdsEnough(listener: ListenerLoad, { queue }: QueueIndex): boolean {
+    const { name, tenantPlaces } = listener;
+    if (tenantPlaces === Infinity) return false;
+    const planned = this.#planned.get(name + queue) ?? 0;
+    return this.#listeners.heldOfTenant(listener, queue) + planned >=
+      tenantPlaces;
+  }
+
+  take({ name, tenantPlaces }: ListenerLoad): void {
     const { lines } = this.#index;
-    const queue = lines.first(this.#declaration)!;
+    const queue = this.#peeked!;
+    if (tenantPlaces !== Infinity) {
+      const key = name + queue.queue;
+      this.#planned.set(key, (this.#planned.get(key) ?? 0) + 1);
+    }
+    this.#hasTaken = true;
     this.visited.get(queue)!.take();
     queue.state.lineTurn = this.#index.nextSequence();
     queue.state.lineRunning++;

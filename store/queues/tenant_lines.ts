@@ -45,6 +45,12 @@ export class TenantLines {
     return this.#lines.get(declaration)?.minKey()?.queue;
   }
 
+  /** The queue behind a queue that waits in line. */
+  after({ queue, declaration }: QueueIndex): QueueIndex | undefined {
+    return this.#lines.get(declaration!)!.nextHigherKey(this.#places.get(queue))
+      ?.queue;
+  }
+
   lengthOf(declaration: Key): number {
     return this.#lines.get(declaration)?.size ?? 0;
   }

@@ -12,7 +12,7 @@ import type { Key } from "../range.ts";
 
 /** A queue's name never has a zero byte after a slash, so the topics of two queues differ. */
 export const TOPIC = {
-  /** A listener has got messages. `holder` is the listener's name: see `listenerOf`. */
+  /** A listener has messages, or news of its capacity. `holder` is its name: see `listenerOf`. */
   delivered: (queue: Key, holder: string): string => `${queue}\0l${holder}`,
 } as const;
 

@@ -231,6 +231,12 @@ const OPERATIONS: Omit<Kinds<Operation>, "transact"> = {
     pileUp: true,
     ...timing,
   })),
+  setCapacity: record({
+    type: constant("setCapacity"),
+    queue,
+    lease,
+    capacity: constant({ version: 1, places: 1, tenantPlaces: 1 }),
+  }),
   stopListening: record({
     type: constant("stopListening"),
     startedDeliveries: constantFrom(

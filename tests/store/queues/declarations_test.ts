@@ -65,6 +65,15 @@ function configure(change: Partial<api.ConfigureQueueRequest>): Request {
   });
 }
 
+function setCapacity(capacity: Partial<api.Capacity>, lease = 1n): Request {
+  return transact({
+    type: "setCapacity",
+    queue: DECLARED,
+    lease,
+    capacity: { version: 1, places: 0, tenantPlaces: 0, ...capacity },
+  });
+}
+
 type Job = Pick<api.FinishRequest, "queue" | "lease" | "id" | "delivery">;
 
 function finish(job: Job, how: Partial<api.FinishRequest> = {}): Request {
@@ -120,6 +129,13 @@ class Shard {
     return tenants;
   }
 
+  /** The tenants of the jobs that a listener holds, and "…" if more places would bring more. */
+  load(lease = 1n): string {
+    const exhausted = this.store.queues.exhaustedCapacity(DECLARED, lease);
+    return this.jobs(lease).map(({ tenant }) => tenant).join("") +
+      (exhausted ? "…" : "");
+  }
+
   status(tenant: string): api.QueueStatus {
     return this.store.queues.status(queueOf(tenant), this.nowMs);
   }
@@ -140,6 +156,43 @@ Deno.test("declarations: tenants take turns, after their own listeners", () => {
     );
     assertEquals(shard.drain().join(""), "abcabaa");
   }
+});
+
+Deno.test("declarations: a listener gets as many jobs as its newest capacity allows, without revisions", () => {
+  const shard = new Shard();
+  shard.apply(listen(9), setCapacity({}), ...send("abcd"));
+  const { revision } = shard.store.state;
+  assertEquals(shard.load(), "…");
+  shard.apply(
+    setCapacity({ version: 3, places: 2 }),
+    setCapacity({ version: 2, places: 9 }),
+  );
+  assertEquals(shard.load(), "ab…");
+  shard.restart();
+  shard.apply(finish(shard.jobs()[0]!));
+  assertEquals([shard.load(), shard.store.state.revision], ["bc…", revision]);
+  shard.apply(configure({ isPaused: true }));
+  assertEquals(shard.load(), "bc");
+  shard.apply(
+    configure({ isPaused: false }),
+    { type: "revoke", lease: 1n },
+    setCapacity({}),
+  );
+  assertEquals(shard.load(), "");
+});
+
+Deno.test("declarations: a listener passes a tenant of which it holds enough, and other listeners don't", () => {
+  const shard = new Shard();
+  shard.apply(
+    listen(2),
+    setCapacity({ places: 9, tenantPlaces: 2 }),
+    ...send("aaaaaaab"),
+  );
+  assertEquals(shard.load(), "aba");
+  shard.apply(listen(4, { lease: 2n }));
+  assertEquals([shard.load(), shard.load(2n)], ["aba", "aaaa"]);
+  shard.apply(finish(shard.jobs()[0]!));
+  assertEquals(shard.load(), "baa");
 });
 
 Deno.test("declarations: slow jobs don't collect the handlers while other tenants wait", () => {
@@ -360,6 +413,14 @@ function randomRequest(random: Random, shard: Shard): Request {
   const queue = random.chance(750) ? DECLARED : own;
   const lease = random.pick([1n, 2n, 3n]);
   const jobs = shard.jobs(lease);
+  if (random.chance(100)) {
+    const capacity = {
+      version: random.below(9),
+      places: random.below(5),
+      tenantPlaces: random.below(3),
+    };
+    return setCapacity(capacity, lease);
+  }
   const kind = random.below(20);
   if (kind < 2) return { type: "revoke", lease };
   if (kind < 5) return listen(random.between(1, 3), { lease, queue });

@@ -1,0 +1,126 @@
+/**
+ * The capacities of a declaration's listeners. A listener for all tenants divides its handlers
+ * among the shards (`client/queues/places.ts`), and tells each shard how many messages it wants.
+ * The shard tells the listener when that capacity is "exhausted": more places would bring more
+ * messages.
+ *
+ * A capacity can change with every job. So it is a part of the declaration's `QueueState`. In the
+ * listener's key, each change would take a revision, and leave history.
+ *
+ * @module
+ */
+
+import type { Steps } from "../../base/scheduler.ts";
+import { WORK } from "../../base/work.ts";
+import type { ListenerCapacity } from "../../proto/generated/entry.ts";
+import type { Capacity } from "../../proto/generated/kvstore.ts";
+import type { Pace } from "../pace.ts";
+import { acceptsSuspect } from "./hand_out.ts";
+import type { ListenerLoad } from "./listener_loads.ts";
+import type { MessageIndex, QueueIndex } from "./message_index.ts";
+import type { Settings } from "./settings.ts";
+import { TOPIC, type Topics } from "./topics.ts";
+
+/**
+ * The search for a message passes at most this many tenants that have only suspects. Beyond them, a
+ * capacity counts as exhausted, which at worst draws a free handler to this shard in vain.
+ */
+const SUSPECT_TENANTS_MAX = 100;
+
+/** The other parts of the queues that {@linkcode Capacities} uses. */
+export interface CapacitiesNeeds {
+  readonly index: Pick<MessageIndex, "lines">;
+  readonly settings: Pick<Settings, "of">;
+  readonly topics: Pick<Topics, "add">;
+  readonly pace: Pace;
+}
+
+/** Undefined unless the listener with this name has set a capacity. */
+export function capacityOf(
+  declaration: QueueIndex,
+  name: string,
+): ListenerCapacity | undefined {
+  return declaration.state.capacities.find(({ holder }) => holder === name);
+}
+
+/** The caller of each method must save the state of the declaration in the same log entry. */
+export class Capacities {
+  readonly #parts: CapacitiesNeeds;
+
+  constructor(parts: CapacitiesNeeds) {
+    this.#parts = parts;
+  }
+
+  /** Returns false, and changes nothing, if the listener already has a newer capacity. */
+  set(
+    declaration: QueueIndex,
+    { holder, capacity }: { holder: string; capacity: Capacity },
+  ): boolean {
+    const { state, listeners } = declaration;
+    const old = capacityOf(declaration, holder);
+    if (old && old.capacity.version > capacity.version) return false;
+    const isExhausted = old?.isExhausted ?? false;
+    state.capacities = [...this.#others(declaration, holder), {
+      holder,
+      capacity,
+      isExhausted,
+    }];
+    listeners.setCapacity(holder, capacity);
+    if (isExhausted) this.#wakeStream(declaration, holder);
+    return true;
+  }
+
+  remove(declaration: QueueIndex, holder: string): void {
+    declaration.state.capacities = this.#others(declaration, holder);
+    declaration.listeners.setCapacity(holder, null);
+  }
+
+  #others({ state }: QueueIndex, name: string): ListenerCapacity[] {
+    this.#parts.pace.spend(state.capacities.length * WORK.visit);
+    return state.capacities.filter(({ holder }) => holder !== name);
+  }
+
+  /**
+   * Call after each hand-out. Wakes the streams whose capacity begins or ceases to be exhausted.
+   */
+  *noteExhaustion(declaration: QueueIndex): Steps<void> {
+    const { state, listeners } = declaration;
+    const { isPaused } = this.#parts.settings.of(declaration);
+    const capacities: ListenerCapacity[] = [];
+    for (const old of state.capacities) {
+      if (this.#parts.pace.meter(WORK.visit)) yield;
+      const listener = listeners.find(old.holder);
+      const isExhausted = !isPaused && listener?.prefetch === 0 &&
+        this.#hasMessageFor(declaration, listener);
+      if (isExhausted !== old.isExhausted) {
+        this.#wakeStream(declaration, old.holder);
+      }
+      capacities.push({ ...old, isExhausted });
+    }
+    state.capacities = capacities;
+  }
+
+  #hasMessageFor(
+    { queue: path, listeners }: QueueIndex,
+    listener: ListenerLoad,
+  ): boolean {
+    if (listener.isIsolating) return false;
+    const { lines } = this.#parts.index;
+    let passed = 0;
+    for (let queue = lines.first(path); queue; queue = lines.after(queue)) {
+      this.#parts.pace.spend(WORK.visit);
+      if (
+        listeners.heldOfTenant(listener, queue.queue) >= listener.tenantPlaces
+      ) continue;
+      if (
+        acceptsSuspect(listeners, listener) || !queue.unsuspected().next().done
+      ) return true;
+      if (++passed === SUSPECT_TENANTS_MAX) return true;
+    }
+    return false;
+  }
+
+  #wakeStream({ queue }: QueueIndex, holder: string): void {
+    this.#parts.topics.add(TOPIC.delivered(queue, holder));
+  }
+}
