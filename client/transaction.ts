@@ -18,7 +18,11 @@ import {
   checkBytes,
   checkOptions,
 } from "./arguments.ts";
-import { type Commit, TransactionRun } from "./transaction_run.ts";
+import {
+  type Commit,
+  type Observe,
+  TransactionRun,
+} from "./transaction_run.ts";
 import { backoffMs } from "./transport/retry.ts";
 import type { QueryOperation } from "./index_query.ts";
 import type { Match } from "./transaction_query.ts";
@@ -318,6 +322,8 @@ interface TransactionOptions extends CallOptions {
    * message.
    */
   readonly commit?: Commit;
+  /** A tenant's job uses this function to give up its place while the store doesn't answer. */
+  readonly observe?: Observe | undefined;
   /** The time limit of all attempts together. Default: `timeoutMs`, or the client's timeout. */
   readonly deadline?: Deadline;
 }
@@ -341,7 +347,8 @@ export function transaction<Result>(
 async function runUntilCommitted<Result>(
   requests: Requests,
   body: TxFunction<Result>,
-  { commit, deadline, ...options }: TransactionOptions,
+  { commit, deadline, observe = (call) => call, ...options }:
+    TransactionOptions,
 ): Promise<Result> {
   checkArgument("function", { kind: "callback", value: body });
   checkOptions(options, CALL_OPTIONS);
@@ -353,7 +360,7 @@ async function runUntilCommitted<Result>(
   try {
     for (let conflicts = 0;; conflicts++) {
       deadline.left();
-      const run = new TransactionRun(requests, { deadline, commit });
+      const run = new TransactionRun(requests, { deadline, commit, observe });
       const runAll = async () => {
         const result = await body(new Tx(run, requests.prefix));
         await run.finishWrites();
@@ -368,14 +375,14 @@ async function runUntilCommitted<Result>(
         run.isOver = true;
       }
       const startMs = performance.now();
-      if (done && !run.isOvertaken && await run.commit()) {
+      if (done && !run.isOvertaken && await observe(run.commit())) {
         return done.result;
       }
       deadline.noteConflict(startMs, run.describeConflict(previous));
       previous = run;
       // A write that has the turn of its key must not wait for other transactions: their reads of
       // the key wait for that turn.
-      if (!root.hasTurn) await contender.waitForOthers(run.contested);
+      if (!root.hasTurn) await observe(contender.waitForOthers(run.contested));
       if (conflicts === 0) continue;
       const pauseMs = backoffMs(conflicts, {
         cause: "conflict",

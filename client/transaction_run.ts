@@ -72,6 +72,9 @@ export type Commit = (
   options: CallOptions,
 ) => Promise<TransactResult>;
 
+/** Sees each wait of a transaction for the store, and may delay its result. @internal */
+export type Observe = <Result>(call: Promise<Result>) => Promise<Result>;
+
 interface Put {
   readonly value: Value;
   readonly expiry: Expiry;
@@ -177,6 +180,7 @@ export class TransactionRun {
   readonly #ttls = new Map<string, bigint>();
   /** The requests of the client whose transaction this is. */
   readonly #client: Pick<Requests, "checkTogether">;
+  readonly #observe: Observe;
   /** The first key or range that the run has used. All others need the same shard key. */
   #first: FullTarget | null = null;
   /**
@@ -194,10 +198,15 @@ export class TransactionRun {
 
   constructor(
     requests: Requests,
-    { deadline, commit }: { deadline: Deadline; commit: Commit },
+    { deadline, commit, observe }: {
+      deadline: Deadline;
+      commit: Commit;
+      observe: Observe;
+    },
   ) {
     this.requests = requests.root;
     this.#client = requests;
+    this.#observe = observe;
     this.deadline = deadline;
     this.atomic = new Atomic((request) => commit(request, deadline.left()));
   }
@@ -327,7 +336,9 @@ export class TransactionRun {
   async #getStored(key: Key, name: string): Promise<Entry | null> {
     if (this.#cached.has(name)) return this.#cached.get(name)!;
     const read = (revision: number) =>
-      this.requests.get(key, { revision, ...this.deadline.left() });
+      this.#observe(
+        this.requests.get(key, { revision, ...this.deadline.left() }),
+      );
     if (this.#firstGet === null && this.#pinning === null) {
       const first = read(0).then((entry) => this.#note(name, entry));
       this.#firstGet = first;
@@ -603,7 +614,7 @@ export class TransactionRun {
       this.isOvertaken = true;
       throw new Error("A key has changed, so the transaction runs again");
     };
-    const pinning = this.#pinning = pin();
+    const pinning = this.#pinning = this.#observe(pin());
     return await pinning;
   }
 
@@ -616,10 +627,11 @@ export class TransactionRun {
     const span = spanOf(range);
     const seen = { ...span, count: 0 };
     const at = { revision: this.#revision, ...this.deadline.left() };
+    const entries = this.requests.list({ ...options, ...at, range });
     try {
-      for await (
-        const entry of this.requests.list({ ...options, ...at, range })
-      ) {
+      while (true) {
+        const { value: entry } = await this.#observe(entries.next());
+        if (!entry) break;
         if (seen.count++ === 0) this.#ranges.push(seen);
         if (options.reverse) seen.start = toLatin1(entry.keyBytes);
         else seen.end = `${toLatin1(entry.keyBytes)}\0`;
@@ -628,6 +640,8 @@ export class TransactionRun {
       }
     } catch (error) {
       this.#fail(error);
+    } finally {
+      await entries.return();
     }
     if (seen.count === 0) this.#ranges.push(seen);
     Object.assign(seen, span);
@@ -670,9 +684,9 @@ export class TransactionRun {
       hiddenUntilMs,
       ...this.deadline.left(),
     };
-    return await this.requests.query({ ...query, ...at }).catch((error) =>
-      this.#fail(error)
-    );
+    return await this.#observe(this.requests.query({ ...query, ...at })).catch((
+      error,
+    ) => this.#fail(error));
   }
 
   #fail(error: unknown): never {

@@ -27,6 +27,7 @@ import {
 } from "../operation.ts";
 import type { Requests } from "../requests.ts";
 import { transaction, type Tx } from "../transaction.ts";
+import { Deadline } from "../transport/deadline.ts";
 import { backoffMs, isOutage } from "../transport/retry.ts";
 import { failureKindOf } from "./refused_messages.ts";
 import type { RunningHandlers } from "./running_handlers.ts";
@@ -104,6 +105,15 @@ interface Holder {
   readonly doubt: unknown;
 }
 
+/** Follows the calls of one run, so that a job that waits for the store can give up its place. */
+export interface StoreWaits {
+  begin(): void;
+  /** If the job has given up its place, the promise resolves when the job may go on. */
+  end(): Promise<void> | null;
+  /** Call when the run is over. It resolves the promise of `end`. */
+  close(): void;
+}
+
 interface RunOptions {
   readonly name: DeliveryName;
   readonly holder: Holder;
@@ -118,6 +128,8 @@ interface RunOptions {
   readonly timeLimitMs: number;
   /** As in `ListenOptions`. */
   readonly graceMs: number;
+  /** Only in a listener for all tenants. */
+  readonly waits?: StoreWaits | undefined;
 }
 
 interface Commit {
@@ -172,6 +184,8 @@ export class HandlerRun {
   hasCompleted = false;
   /** True if a commit has thrown, but may have completed the message. */
   mayHaveCompleted = false;
+  /** True while a commit is in flight that frees the message's place in the store. */
+  isCompleting = false;
   /** True if completions have `goesOn`, so that the store waits for the run's end. */
   keepsKey = false;
   /** True if the handler may have seen its signal aborted before its end, or was left behind. */
@@ -227,6 +241,7 @@ export class HandlerRun {
       running.delete(this);
       if (this.#graceTimer !== undefined) clearTimeout(this.#graceTimer);
       this.#isOver = true;
+      this.#options.waits?.close();
     }
   }
 
@@ -322,6 +337,7 @@ export class HandlerRun {
     };
     return await transaction(this.#requests, run, {
       ...options,
+      observe: this.#options.waits && ((call) => this.#observe(call)),
       // Only a timeout that the program has chosen keeps the commit from outlasting an outage.
       commit: (transaction, left) =>
         this.#commit(change, {
@@ -356,8 +372,35 @@ export class HandlerRun {
     return { ...finish, lateResult: result };
   }
 
+  /** Waits for a call of the context, and then for a place if the job has given up its place. */
+  async #observe<Result>(call: Promise<Result>): Promise<Result> {
+    const { waits, running } = this.#options;
+    if (!this.#isOver) waits!.begin();
+    try {
+      return await call;
+    } finally {
+      const place = this.#isOver ? null : waits!.end();
+      if (place !== null && !this.#hasReturned) {
+        // An aborted handler only cleans up, and has no time to wait.
+        const { signal } = this.#abort ??= new AbortController();
+        await running.suspend(
+          this,
+          new Deadline({ signal }).wait(place).catch(() => {}),
+        );
+      }
+    }
+  }
+
+  #commit(change: Change, commit: Commit): Promise<TransactResult> {
+    const call = this.#commitAndNote(change, commit);
+    return this.#options.waits ? this.#observe(call) : call;
+  }
+
   /** Commits a transaction together with `change`, and notes what has become of the message. */
-  async #commit(change: Change, commit: Commit): Promise<TransactResult> {
+  async #commitAndNote(
+    change: Change,
+    commit: Commit,
+  ): Promise<TransactResult> {
     checkOptions(commit.options ?? {}, CALL_OPTIONS);
     // The store may not know yet that this run is over, or the handler may be running again.
     if (this.#isOver || this.timeout !== null) {
@@ -376,6 +419,7 @@ export class HandlerRun {
     // A job that is done must not fail, and run again, because its last progress was lost.
     const awaited = "progress" in change ? sent.catch(() => {}) : sent;
     (this.#commits ??= new Set()).add(awaited);
+    if (completes) this.isCompleting = !change.goesOn;
     try {
       const result = await sent;
       this.hasCompleted ||= completes && result.succeeded;
@@ -385,6 +429,7 @@ export class HandlerRun {
       throw error;
     } finally {
       this.#commits.delete(awaited);
+      if (completes) this.isCompleting = false;
     }
   }
 

@@ -39,6 +39,11 @@ export interface ListenerRoute {
    * @throws `error`, unless a split has divided the route.
    */
   successors(error: unknown, signal: AbortSignal): Promise<ListenerRoute[]>;
+  /** Only if `isShared`. It doesn't follow splits, because each half gets its own capacity. */
+  setCapacity?(
+    request: api.SetCapacityRequest,
+    signal: AbortSignal,
+  ): Promise<unknown>;
   stop(request: api.StopListeningRequest): Promise<unknown>;
   revoke(lease: bigint): Promise<unknown>;
 }

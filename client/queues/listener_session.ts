@@ -27,6 +27,7 @@ import {
   HandlerRun,
   type ResultEncoder,
   type RunContext,
+  type StoreWaits,
 } from "./handler_run.ts";
 import { runIsolated } from "./isolation.ts";
 import { type Finish, Finishes } from "./listener_finishes.ts";
@@ -61,10 +62,10 @@ export interface SessionOptions {
   readonly graceMs: number;
   /** Aborted when the program stops the listener. */
   readonly stopping: AbortSignal;
-  /** Called when a message has begun to wait for a handler, or is no longer held. */
+  /** Called when a refused message may run again, and when a message is no longer held. */
   readonly onChange: () => void;
-  /** Called when a run that `startNext` has begun no longer takes a place of `concurrency`. */
-  readonly onHandlerEnd: () => void;
+  /** Called once for each call of `handle`, when the run needs its place no longer. */
+  readonly onHandlerEnd: (held: Held) => void;
   readonly onHandlerError: (error: unknown, message: QueueMessage) => void;
   /** Called when a call of the session itself has failed. */
   readonly onClusterError: (error: unknown) => void;
@@ -84,6 +85,8 @@ export class Held {
   run: HandlerRun | null = null;
   /** How the job has ended; null until the listener begins to tell the store. */
   finish: Finish | null = null;
+  /** True while the job takes a place of `concurrency`. */
+  hasPlace = false;
 
   constructor(
     session: ListenerSession,
@@ -108,24 +111,31 @@ type Timing = "early" | "on time" | "late";
 export class ListenerSession {
   readonly route: ListenerRoute;
   readonly leaseId: bigint;
-  /** The number of places of `concurrency` that the runs from {@linkcode startNext} take. */
+  /** The number of places of `concurrency` that the jobs of this session take. */
   handlers = 0;
-  /** Among equally busy sessions, the lowest turn gets the next handler (`handler_pool.ts`). */
+  /** Among equally busy sessions, the lowest turn gets the next handler (`shared_pool.ts`). */
   turn = 0;
   /** Null until the node has created the lease. */
   lease: ListenerLease | null = null;
   /** Aborted when the session takes no more messages. Its running handlers may still finish. */
   readonly closed = new AbortController();
+  /** The held messages whose handler hasn't started, such as the prefetched messages. */
+  readonly waiting: Held[] = [];
+  /** In a listener for all tenants: the refused messages whose pause is over. */
+  readonly retries: Held[] = [];
+  /** The held messages that wait for the store without a place (`shared_pool.ts`). */
+  readonly stalled = new Set<Held>();
   readonly #requests: Requests;
   readonly #options: SessionOptions;
   /** Aborted when the lease is lost or given up, so that other listeners get the held messages. */
   readonly #lost = new AbortController();
   /** The messages that have arrived and aren't finished, by their `delivery`. */
   readonly #held = new Map<number, Held>();
-  /** The held messages whose handler hasn't started, such as the prefetched messages. */
-  readonly #waiting: Held[] = [];
-  /** The held messages that wait because the store has refused a call of their handler. */
-  readonly #refused: RefusedMessages<Held>;
+  /**
+   * The held messages that wait because the store has refused a call of their handler. Each tenant
+   * has its own pauses, or a brief refusal would wait behind the lasting refusals of other tenants.
+   */
+  readonly #refused = new Map<string | undefined, RefusedMessages<Held>>();
   readonly #finishes: Finishes;
   readonly #ages = new DeliveryAges();
   readonly #starts: StartsByTenant;
@@ -149,10 +159,6 @@ export class ListenerSession {
     this.route = options.route;
     this.leaseId = parent?.leaseId ?? randomLeaseId();
     this.#starts = parent ? parent.#starts : new StartsByTenant();
-    this.#refused = new RefusedMessages((held) => {
-      this.#waiting.push(held);
-      options.onChange();
-    });
     this.#finishes = new Finishes(requests, {
       lost: this.#lost.signal,
       stopping: options.stopping,
@@ -174,19 +180,15 @@ export class ListenerSession {
     return this.#held.size === 0;
   }
 
-  /** True if {@linkcode startNext} has a message to start. */
+  /** True if a message of `waiting` may start. */
   get hasWaiting(): boolean {
-    return this.#waiting.length > 0 && !this.closed.signal.aborted;
-  }
-
-  /** The message that {@linkcode startNext} would start. */
-  get next(): Held | undefined {
-    return this.#waiting[0];
+    return this.waiting.length > 0 && !this.closed.signal.aborted;
   }
 
   /** True if a crash would count against the next message while it waits (`isolation.ts`). */
   get isNextBlamable(): boolean {
-    return !this.route.isShared && this.next?.message.crashes !== undefined;
+    return !this.route.isShared &&
+      this.waiting[0]?.message.crashes !== undefined;
   }
 
   /** After {@linkcode dropUnstarted}: the unfinished deliveries whose attempts count. */
@@ -208,15 +210,17 @@ export class ListenerSession {
         parent: this,
       })
     );
-    const unstarted = new Set([
-      ...this.#waiting.splice(0),
-      ...this.#refused.close(),
-    ]);
+    const unstarted = new Set(this.#takeUnstarted());
     for (const [delivery, held] of this.#held) {
       const half = halves.find(({ route }) => route.covers(held.source.queue))!;
       held.session = half;
       half.#held.set(delivery, held);
-      if (unstarted.has(held)) half.#waiting.push(held);
+      half.handlers += Number(held.hasPlace);
+      const isStalled = this.stalled.delete(held);
+      if (isStalled) half.stalled.add(held);
+      if (unstarted.has(held)) {
+        (isStalled ? half.retries : half.waiting).push(held);
+      }
       // If this session's own attempt gets through too, the store refuses the later finish.
       if (held.finish !== null) half.#finishes.add(held.finish);
     }
@@ -244,17 +248,20 @@ export class ListenerSession {
         const { rateLimit } = origins[at] ?? response;
         const held = new Held(this, { message, source, arrivedMs, rateLimit });
         this.#held.set(message.delivery, held);
-        this.#waiting.push(held);
+        this.waiting.push(held);
       }
       for (const wake of this.#onArrival) wake();
-      this.#options.onChange();
     };
   }
 
-  /** Runs the handler for the first waiting message. `onHandlerEnd` follows exactly once. */
-  startNext(nowMs: number): void {
-    this.handlers++;
-    void this.#handle(this.#waiting.shift()!, nowMs);
+  /** Returns a message to the store, as if it had never been delivered. Take it from `waiting`. */
+  giveBack(held: Held): void {
+    this.#end(held, { ...this.#finishOf(held), isUnstarted: true });
+  }
+
+  /** Tells the program that a call for this session has failed. */
+  report(error: unknown): void {
+    this.#options.onClusterError(error);
   }
 
   /** Aborts the signals of the running handlers. The session keeps their messages. */
@@ -272,11 +279,24 @@ export class ListenerSession {
 
   /** Forgets the messages for which no handler is running. Call it once the session is closed. */
   dropUnstarted(): void {
-    const unstarted = [...this.#waiting.splice(0), ...this.#refused.close()];
-    for (const { message } of unstarted) this.#held.delete(message.delivery);
+    for (const held of this.#takeUnstarted()) {
+      this.#held.delete(held.message.delivery);
+      this.stalled.delete(held);
+    }
   }
 
-  async #handle(held: Held, nowMs: number): Promise<void> {
+  #takeUnstarted(): Held[] {
+    const refused = [...this.#refused.values()].flatMap((messages) =>
+      messages.close()
+    );
+    return [...this.waiting.splice(0), ...this.retries.splice(0), ...refused];
+  }
+
+  /** Runs the handler for a message from `waiting` or `retries`. Only for the pool. */
+  async handle(
+    held: Held,
+    { nowMs, waits }: { nowMs: number; waits?: StoreWaits },
+  ): Promise<void> {
     const { prepare, running, graceMs } = this.#options;
     const { onHandlerEnd, onHandlerError } = this.#options;
     const { message: delivered, source: { queue, requests, tenant } } = held;
@@ -294,6 +314,7 @@ export class ListenerSession {
       running,
       timeLimitMs,
       graceMs,
+      waits,
     });
     // The handler gets a copy of the value: it may change these bytes, and then run again.
     const value = new Uint8Array(delivered.value);
@@ -326,8 +347,7 @@ export class ListenerSession {
     }
     held.session.#conclude(held, { run, thrown, isUnstarted, waitedMs });
     if (isUnstarted && this.route.isShared) await held.session.#keepTurn();
-    this.handlers--;
-    onHandlerEnd();
+    onHandlerEnd(held);
   }
 
   /**
@@ -375,15 +395,7 @@ export class ListenerSession {
       waitedMs: number | undefined;
     },
   ): void {
-    const finish: Finish = {
-      type: "finish",
-      queue: held.source.queue,
-      lease: this.leaseId,
-      id: held.message.id,
-      delivery: held.message.delivery,
-      errors: [],
-      waitedMs,
-    };
+    const finish = this.#finishOf(held, waitedMs);
     if (this.isLost) this.#end(held, null);
     else if (run.hasCompleted) this.#end(held, run.keepsKey ? finish : null);
     else if (isUnstarted) this.#end(held, { ...finish, isUnstarted });
@@ -393,6 +405,21 @@ export class ListenerSession {
         (thrown ? thrown.error : "The handler's signal was aborted");
       void this.#fail(held, { run, finish, error });
     }
+  }
+
+  #finishOf(
+    { source: { queue }, message: { id, delivery } }: Held,
+    waitedMs?: number,
+  ): Finish {
+    return {
+      type: "finish",
+      queue,
+      lease: this.leaseId,
+      id,
+      delivery,
+      errors: [],
+      waitedMs,
+    };
   }
 
   /** The last check before a handler is called. Nothing may be awaited between the two. */
@@ -417,24 +444,27 @@ export class ListenerSession {
   ): Promise<void> {
     const kind = kindOfEnd(run, error);
     const failure = { ...finish, errors: failuresOf(error) };
-    const { attempt } = held.message;
+    const { attempt, crashes } = held.message;
     // Only the store can give another place in a rate limit. And only the store knows whether a
-    // message that keeps its key has succeeded, because it counts as running either way.
+    // message that keeps its key has succeeded, because it counts as running either way. A tenant's
+    // suspect would keep all other tenants of its shard away from this listener.
     const goesBack = held.rateLimit !== null ||
-      run.keepsKey && run.mayHaveCompleted;
+      run.keepsKey && run.mayHaveCompleted ||
+      this.route.isShared && crashes !== undefined;
     const isExcused = goesBack && kind === "timeout"
       ? attempt <= TIMEOUTS_MAX
-      : this.#refused.mayWait(held, kind);
+      : this.#refusedOf(held).mayWait(held, kind);
     if (isExcused && this.closed.signal.aborted) {
       this.#end(held, null);
     } else if (isExcused && goesBack) {
       this.#end(held, { ...failure, retryAfterMs: REFUSAL_PAUSE_MS });
     } else if (isExcused) {
+      this.stalled.add(held);
       const isHeld = !run.mayHaveCompleted || await this.#holds(held);
       const { session } = held;
-      if (!isHeld || !session.#refused.add(held, kind)) {
-        session.#end(held, null);
-      }
+      const waits = isHeld && !session.closed.signal.aborted &&
+        session.#refusedOf(held).add(held, kind);
+      if (!waits) session.#end(held, null);
     } else if (error instanceof RetryAfterError) {
       this.#end(held, { ...failure, retryAfterMs: error.delayMs });
     } else if (error instanceof GiveUpError) {
@@ -442,9 +472,22 @@ export class ListenerSession {
     } else this.#end(held, failure);
   }
 
+  #refusedOf({ source: { tenant } }: Held): RefusedMessages<Held> {
+    const refused = this.#refused.get(tenant) ??
+      new RefusedMessages<Held>((held) => {
+        (this.route.isShared ? this.retries : this.waiting).push(held);
+        this.#options.onChange();
+      });
+    this.#refused.set(tenant, refused);
+    return refused;
+  }
+
   /** Ends the work on a message. `finish` is null if the store needn't be told anything. */
   #end(held: Held, finish: Finish | null): void {
-    this.#refused.end(held);
+    const refused = this.#refused.get(held.source.tenant);
+    this.stalled.delete(held);
+    refused?.end(held);
+    if (refused?.isEmpty) this.#refused.delete(held.source.tenant);
     held.finish = finish;
     if (finish === null) this.#forget(held.message);
     else this.#finishes.add(finish);

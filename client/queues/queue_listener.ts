@@ -50,6 +50,7 @@ import { checkBetween } from "../queue_limits.ts";
 import type { QueueMessage } from "../queue_message.ts";
 import type { PlainResults, ResultTypes } from "./result_types.ts";
 import { RunningHandlers } from "./running_handlers.ts";
+import { SharedPool } from "./shared_pool.ts";
 
 /**
  * Handles one message, and completes it by returning. The returned value is the result if the
@@ -153,7 +154,12 @@ export class QueueListener implements AsyncDisposable {
       graceMs,
       onError,
     };
-    this.#pool = new HandlerPool(concurrency);
+    this.#pool = options.routes[0]!.isShared
+      ? new SharedPool(concurrency, {
+        hasPrefetch: prefetch > 0,
+        defer: (callback) => requests.connections.atEndOfIteration(callback),
+      })
+      : new HandlerPool(concurrency);
     const sessions = options.routes.map((route) => this.#newSession(route));
     this.#starting = new Set(sessions);
     this.#finished = this.#run(sessions);
@@ -246,8 +252,8 @@ export class QueueListener implements AsyncDisposable {
       graceMs: this.#options.graceMs,
       stopping: this.#stopping.signal,
       onChange,
-      onHandlerEnd: () => {
-        this.#pool.release();
+      onHandlerEnd: (held) => {
+        this.#pool.release(held);
         onChange();
       },
       onHandlerError: (error, message) => this.#report(error, message),
@@ -346,12 +352,15 @@ export class QueueListener implements AsyncDisposable {
     const { promise, reject } = Promise.withResolvers<void>();
     const sentMs = performance.now();
     const receive = session.receiver();
+    const pool = this.#pool.openStream(session);
     const call = endpoint.open(QUEUES_LISTEN, {
       onMessage: (bytes) => {
         clearTimeout(timer);
         if (session.lease === null) this.#begin(session, sentMs);
         try {
-          receive(readListenResponse(responseReader(bytes)));
+          const response = readListenResponse(responseReader(bytes));
+          receive(response);
+          pool.receive(response);
         } catch (error) {
           if (!(error instanceof DkvError)) throw error;
           call.fail(error);
@@ -373,6 +382,7 @@ export class QueueListener implements AsyncDisposable {
       concurrency,
       prefetch: prefetch === 0 ? undefined : prefetch,
       holder: holderName(),
+      capacity: pool.capacity,
     }));
     call.end();
     return promise;

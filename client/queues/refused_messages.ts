@@ -91,6 +91,11 @@ export class RefusedMessages<Message> {
     this.#resume = resume;
   }
 
+  /** True once all refused messages have ended. */
+  get isEmpty(): boolean {
+    return this.#timeouts.size === 0;
+  }
+
   /** True if a message should wait after this failure; false if the failure uses up a retry. */
   mayWait(message: Message, kind: FailureKind): boolean {
     if (kind !== "timeout") return kind === "refusal";

@@ -85,6 +85,18 @@ export class ShardRoute implements ListenerRoute {
     );
   }
 
+  setCapacity(
+    request: api.SetCapacityRequest,
+    signal: AbortSignal,
+  ): Promise<unknown> {
+    const then = [{ type: "setCapacity", ...request }] as const;
+    return this.#shard.endpoints
+      .write(KEY_VALUE_TRANSACT, { compares: [], then, else: [] }, {
+        signal,
+        hasTurn: true,
+      });
+  }
+
   stop(request: api.StopListeningRequest): Promise<unknown> {
     const then = [{ type: "stopListening", ...request }] as const;
     return this.#write(KEY_VALUE_TRANSACT, { compares: [], then, else: [] });

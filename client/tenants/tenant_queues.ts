@@ -107,9 +107,10 @@ export class TenantQueues<
   /**
    * Like {@linkcode Queue.listen}, for the messages of all tenants that no listener of their own
    * queue takes. A free handler goes to the tenant with the fewest running jobs, and equal tenants
-   * take turns. `concurrency` limits the handlers in all shards together. But the listener holds
-   * that many messages in each shard, and the surplus waits as if it were prefetched. The start
-   * needs all shards; afterwards, an unavailable shard holds up only its own tenants.
+   * take turns. `concurrency` limits the handlers in all shards together. With `prefetch`, the
+   * listener holds up to `concurrency` plus `prefetch` messages in each shard. The start needs all
+   * shards; afterwards, an unavailable shard holds up only its own tenants. A job doesn't count for
+   * `concurrency` while the store refuses it, or leaves a call of its context unanswered.
    *
    * A job whose listeners were lost twice has a listener to itself. So run two listeners, and
    * declare a `timeLimitMs`, or such a job holds up the other tenants for as long as it runs.

@@ -5,6 +5,7 @@
  */
 
 import { Buffer } from "node:buffer";
+import { DkvError } from "../../base/errors.ts";
 import { LIMITS, MIB } from "../../base/limits.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
 import { enqueue } from "../store/requests.ts";
@@ -283,6 +284,24 @@ async function* manyTenants(user: User): AsyncGenerator<WorstRequest, void> {
       await using _listener = await jobs.listen(() => {
         if (--left === 0) resolve();
       }, { concurrency: 1000 });
+      await promise;
+    },
+  };
+  yield {
+    name: "a listener whose jobs of many tenants are refused",
+    covers: "setCapacity",
+    exemption: "series",
+    async send() {
+      await Promise.all(
+        [...names, ...names].map((name) => jobs.of(name).enqueue("")),
+      );
+      const { promise, resolve } = Promise.withResolvers<void>();
+      const refused = new Set<string>();
+      const count = Math.min(names.length, LIMITS.listenerStalledJobsMax);
+      await using _listener = await jobs.listen(({ id }) => {
+        if (refused.add(id).size === count) resolve();
+        throw new DkvError("QUOTA_EXCEEDED", "No room");
+      }, { concurrency: 50, onError() {} });
       await promise;
     },
   };

@@ -1685,6 +1685,48 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "",
   },
   {
+    name: "capacity-ignored",
+    test: "tests/store/queues/declarations_test.ts",
+    what:
+      "a listener for all tenants takes its whole concurrency from each shard",
+    file: "store/queues/listener_loads.ts",
+    find: "capacity?.places ?? entry.concurrency",
+    replace: "entry.concurrency",
+  },
+  {
+    name: "unstarted-job-uses-rate",
+    test: "tests/store/queues/declarations_test.ts",
+    what:
+      "the jobs that a stopped listener gives back count against the rate limit",
+    file: "store/queues/listeners.ts",
+    find: "this.#messages.takeBack(home, head)",
+    replace: "this.#messages.release(home, head, reason)",
+  },
+  {
+    name: "shard-keeps-places",
+    test: "tests/client/queues/places_test.ts",
+    what: "a shard with a backlog starves the other shards",
+    file: "client/queues/places.ts",
+    find: "Math.min(...busy.map(claimOf))",
+    replace: "Infinity",
+  },
+  {
+    name: "refused-tenant-unlimited",
+    test: "tests/store/queues/declarations_test.ts",
+    what: "a listener takes ever more jobs of a tenant whose jobs are refused",
+    file: "store/queues/listener_loads.ts",
+    find: "capacity?.tenantPlaces || Infinity",
+    replace: "Infinity",
+  },
+  {
+    name: "refused-job-keeps-place",
+    test: "tests/client/tenants/tenant_queues_slow_test.ts",
+    what: "the refused jobs of one tenant stop the other tenants",
+    file: "client/queues/shard_share.ts",
+    find: "this.places && this.places + stalled",
+    replace: "this.places",
+  },
+  {
     name: "flaw-deleted-early",
     test: "tests/store/indexes/inheritance_test.ts",
     what:

@@ -1,6 +1,7 @@
 /** What a listener sends to a fake node, and when it runs its handlers. */
 
 import { assert, assertEquals } from "@std/assert";
+import { Buffer } from "node:buffer";
 import { connect } from "../../../client/client.ts";
 import type { MessageContext } from "../../../client/queues/handler_run.ts";
 import { eventually } from "../../harness/cluster.ts";
@@ -11,7 +12,7 @@ import { aborted } from "../helpers.ts";
 interface Request {
   readonly operations?: readonly {
     readonly id: number;
-    readonly transact: {
+    readonly transact?: {
       readonly then: readonly { finish?: { id: string; errors: object[] } }[];
     };
   }[];
@@ -33,6 +34,8 @@ class FakeQueue {
   readonly lost = new Set<string>();
   renewals = 0;
   answersRenewals = true;
+  /** If set, the pipeline answers only after this promise has resolved. */
+  outage: Promise<void> | undefined;
   readonly #ids: readonly string[];
 
   constructor(ids: readonly string[]) {
@@ -42,6 +45,7 @@ class FakeQueue {
   readonly serve = ({ operations }: Request, call: FakeCall<Request>) => {
     if (operations !== undefined) {
       const results = operations.map(({ id, transact }) => {
+        if (!transact) return { id, get: {} };
         const ids = transact.then.flatMap(({ finish }) =>
           finish?.errors.length === 0 ? [finish.id] : []
         );
@@ -52,15 +56,25 @@ class FakeQueue {
         this.completed.push(...ids);
         return { id, transact: { succeeded: true } };
       });
+      if (this.outage) {
+        return void this.outage.then(() => call.write({ results }));
+      }
       return void call.write({ results });
     }
     if (call.getPath().endsWith("/Listen")) {
       const messages = this.#ids.map((id, at) => ({ id, delivery: at + 1 }));
-      return void call.write({ messages });
+      // A listener for all tenants takes each id as the name of a tenant, too.
+      const origins = this.#ids.map((id) => ({
+        prefix: Buffer.from(`${id}/`),
+      }));
+      return void call.write({ messages, origins });
     }
     if (call.getPath().endsWith("/KeepAlive")) {
       this.renewals++;
       if (!this.answersRenewals) return;
+    }
+    if (call.getPath().endsWith("/Transact")) {
+      return void call.write({ succeeded: true }, () => call.end());
     }
     const status = { role: "leader", leader: "x", clusterId: "c" };
     call.write({ ...status, ttlMs: 1 }, () => call.end());
@@ -148,6 +162,39 @@ needs(
     for (const wrapper of [{ ...context }, heir, new Proxy(context, {})]) {
       assert(wrapper.signal === context.signal);
     }
+  },
+  OPTIONS,
+);
+
+needs(
+  NODE_NEEDS,
+  "listener: a tenant's job gives up its place while a call gets no answer, and then waits for a place",
+  async () => {
+    const queue = new FakeQueue(["writer", "reader", "healthy"]);
+    using node = await serveFake(queue.serve);
+    await using kv = await connect(node.address, { timeoutMs: 60_000 });
+    const outage = Promise.withResolvers<void>();
+    queue.outage = outage.promise;
+    const events: string[] = [];
+    await using _ = await kv.tenants.queue("mail").listen(
+      async (_, context) => {
+        const note = () => events.push(context.tenant);
+        if (context.tenant === "writer") await context.progress("").then(note);
+        else if (context.tenant === "reader") {
+          await context.transaction((tx) => tx.get("a").then(note));
+        } else {
+          outage.resolve();
+          // This answer follows the answers to the other two jobs.
+          await kv.get("b").then(note);
+        }
+      },
+      { prefetch: 2 },
+    );
+    await eventually("the finishes", () => queue.completed.length === 3);
+    assertEquals([events.shift(), events.sort()], ["healthy", [
+      "reader",
+      "writer",
+    ]]);
   },
   OPTIONS,
 );

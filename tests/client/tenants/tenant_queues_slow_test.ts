@@ -2,7 +2,8 @@
 
 import { assert, assertEquals } from "@std/assert";
 import { z } from "zod";
-import { hasCode } from "../../../base/errors.ts";
+import { DkvError, hasCode } from "../../../base/errors.ts";
+import { LIMITS } from "../../../base/limits.ts";
 import { encode } from "../../../base/protobuf.ts";
 import { delay } from "../../../base/timer.ts";
 import { type Client, connect, type Queue } from "../../../client/client.ts";
@@ -13,13 +14,28 @@ import { layoutOf, ownerOf } from "../../../proto/formats/shard_layout.ts";
 import { QUEUES_LISTEN } from "../../../proto/generated/kvstore_client.ts";
 import { eventually } from "../../harness/cluster.ts";
 import { rawCalls } from "../../harness/raw_calls.ts";
-import { aborted, clientSteps, create, rejectsWith } from "../helpers.ts";
+import {
+  aborted,
+  clientSteps,
+  create,
+  inEachLayout,
+  rejectsWith,
+} from "../helpers.ts";
 
 const TENANTS = ["ann", "bob", "cat", "dan", "eve", "fay", "gus", "\ufeffhäl"];
 const [IN_FIRST, IN_SECOND] = [0, 1].map((shard) =>
   TENANTS.find((tenant) => ownerOf(tenant, layoutOf(2, [])) === shard)!
 ) as [string, string];
 const keep = { ageMs: 600_000, bytes: 100_000 };
+
+const NO_ROOM = new DkvError("QUOTA_EXCEEDED", "No room");
+
+function times<Result>(
+  length: number,
+  call: (at: number) => Promise<Result>,
+): Promise<Result[]> {
+  return Promise.all(Array.from({ length }, (_, at) => call(at)));
+}
 
 /** Lets a listener take the only message of a queue, and be lost. `kv` is for the queue's shard. */
 async function loseMessage(kv: Client, queue: Queue): Promise<void> {
@@ -74,6 +90,104 @@ async function revokeBriefly(root: Client, worker: Client): Promise<void> {
 }
 
 clientSteps("tenant_queues", {
+  "a busy listener leaves the other jobs ready, for a cancel and for idle listeners":
+    inEachLayout(async (kv) => {
+      const jobs = kv.tenants.queue("jobs");
+      await using listeners = new AsyncDisposableStack();
+      const end = Promise.withResolvers<void>();
+      using _end = { [Symbol.dispose]: end.resolve };
+      const started = new Set<string>();
+      const listen = async () =>
+        listeners.use(
+          await jobs.listen((
+            _,
+            { tenant },
+          ) => (started.add(tenant), end.promise)),
+        );
+      await listen();
+      await Promise.all(
+        TENANTS.map((tenant) => jobs.of(tenant).enqueue("", { id: "long" })),
+      );
+      await eventually(
+        "one held job",
+        async () => started.size === 1 && (await jobs.status()).running === 1,
+      );
+      await jobs.pause();
+      const waiting = TENANTS.find((tenant) => !started.has(tenant))!;
+      assertEquals(await jobs.of(waiting).cancel("long"), 1);
+      await jobs.resume();
+      await times(6, listen);
+      await eventually("a job on each listener", () => started.size === 7);
+      assert(!started.has(waiting));
+    }),
+
+  "a listener that stops leaves the rate limit to the jobs that it hasn't started":
+    inEachLayout(async (kv) => {
+      const jobs = kv.tenants.queue("jobs");
+      await jobs.configure({ rateLimit: { count: 1, perMs: 3_600_000 } });
+      await Promise.all(
+        [...TENANTS, ...TENANTS].map((tenant) => jobs.of(tenant).enqueue("")),
+      );
+      const started: string[] = [];
+      const first = await jobs.listen((_, { tenant, signal }) => {
+        started.push(tenant);
+        return aborted(signal);
+      }, { prefetch: 9 });
+      await eventually("the first job", () => started.length === 1);
+      await first.stop({ timeoutMs: 0 });
+      await using _ = await jobs.listen((_, { tenant }) =>
+        started.push(tenant)
+      );
+      await eventually(
+        "the other jobs",
+        () => started.length >= TENANTS.length,
+      );
+      assertEquals(started.sort(), TENANTS);
+    }),
+
+  "a refused tenant has `concurrency` jobs in a listener, and the other tenants go on":
+    inEachLayout(async (kv) => {
+      for (const prefetch of [0, 5]) {
+        const jobs = kv.tenants.queue(`jobs${prefetch}`);
+        await jobs.configure({ defaults: { backoffMs: [] } });
+        await times(10, () => jobs.of("full").enqueue(""));
+        const refused = new Set<string>();
+        let [isFull, done] = [true, 0];
+        await using _ = await jobs.listen(({ id }, { tenant }) => {
+          if (tenant !== "full" || !isFull) return void done++;
+          refused.add(id);
+          throw NO_ROOM;
+        }, { prefetch, onError() {} });
+        await eventually("a refusal", () => refused.size > 0);
+        await Promise.all(TENANTS.map((tenant) => jobs.of(tenant).enqueue("")));
+        await eventually("the other tenants", () => done === TENANTS.length);
+        assertEquals(refused.size, 1);
+        isFull = false;
+        await eventually(
+          "the refused tenant",
+          () => done === TENANTS.length + 10,
+        );
+      }
+    }),
+
+  async "a listener holds a limited number of refused jobs"(_, cluster) {
+    await using kv = await create(cluster, "refusals", { shards: 2 });
+    const jobs = kv.tenants.queue("jobs");
+    const max = LIMITS.listenerStalledJobsMax;
+    await times(
+      max + 100,
+      (at) => jobs.of(`t${at % 100}`).enqueue("", { id: `${at}` }),
+    );
+    const refused = new Set<string>();
+    let runs = 0;
+    await using _listener = await jobs.listen(({ id }) => {
+      if (refused.add(id).size >= max) runs++;
+      throw NO_ROOM;
+    }, { concurrency: 64, onError() {} });
+    await eventually("the retries of the refused jobs", () => runs > 100);
+    assertEquals(refused.size, max);
+  },
+
   async "all shards share one concurrency, and each job has its tenant's keys and result"(
     _,
     cluster,
@@ -156,7 +270,7 @@ clientSteps("tenant_queues", {
     await using listener = await jobs.listen(() => {
       started.resolve();
       return ended.promise;
-    });
+    }, { prefetch: 1 });
     await jobs.of(IN_FIRST).enqueue("");
     await started.promise;
     const waiting = jobs.of(IN_SECOND);

@@ -1,0 +1,89 @@
+/**
+ * Divides the places of a listener's `concurrency` among the shards. A shard hands out a job only
+ * for a place of its own, so no job waits in a busy listener while another listener is idle.
+ *
+ * A place stays in its shard until another shard has a backlog, so the next job of the same shard
+ * needs no request. Shards with a backlog get equal parts, and take turns for the remainder.
+ *
+ * @module
+ */
+
+/** One shard's part of a listener. */
+export interface Share {
+  /** The shard hands out jobs while fewer than this many places are used. */
+  places: number;
+  /** The places of the shard's jobs. They exceed `places` if they should move when the jobs end. */
+  readonly used: number;
+  /** Up to how many places the shard may collect from idle shards; 0 unless it has a backlog. */
+  readonly wanted: number;
+  /** True if a job has arrived since the last division. */
+  readonly hasNewJob: boolean;
+  /** Among equal shards with a backlog, the lowest turn gets the next place. */
+  readonly turn: number;
+  /**
+   * The same for shards without a backlog. It is random, so that idle listeners cover all shards.
+   */
+  readonly rank: number;
+}
+
+const claimOf = ({ places, used }: Share) => Math.max(places, used);
+const spareOf = ({ places, used }: Share) => Math.max(0, places - used);
+const lackOf = ({ places, used, wanted }: Share) =>
+  Math.max(places, used + 1, wanted) - Math.max(places, used);
+const byNeed = (a: Share, b: Share) =>
+  claimOf(a) - claimOf(b) || (a.wanted > 0 ? a.turn - b.turn : a.rank - b.rank);
+
+/** Changes the `places` of the shares, so that no new job raises their use above `total`. */
+export function dividePlaces(shares: readonly Share[], total: number): void {
+  const busy = shares.filter(({ wanted }) => wanted > 0);
+  const idle = shares.filter(({ wanted }) => wanted === 0);
+  const free = () => total - sum(shares, claimOf);
+  takeSpare(idle, sum(busy, lackOf) - free());
+  takeSpare(busy, -free());
+  if (busy.length === 0) return deal(idle, free());
+  deal(busy, free());
+  if (sum(idle, spareOf) > 0) return;
+  level(shares, Math.min(...busy.map(claimOf)));
+  deal(busy, free());
+}
+
+/** Takes up to `count` unused places, first from the shares that have the most. */
+function takeSpare(shares: Share[], count: number): void {
+  if (count <= 0) return;
+  for (const share of shares.sort((a, b) => spareOf(b) - spareOf(a))) {
+    const taken = Math.min(spareOf(share), count);
+    share.places -= taken;
+    count -= taken;
+  }
+}
+
+/** Gives out `count` places in equal parts. The neediest shares get the remainder. */
+function deal(shares: Share[], count: number): void {
+  if (count <= 0) return;
+  for (const [at, share] of shares.sort(byNeed).entries()) {
+    const part = Math.ceil(count / (shares.length - at));
+    if (part > 0) share.places = claimOf(share) + part;
+    count -= part;
+  }
+}
+
+/** Each share gives up half of its lead over the smallest claim, as its jobs end. */
+function level(shares: readonly Share[], claimMin: number): void {
+  for (const share of shares) {
+    // A place that moved on before its job arrived would never be used.
+    if (spareOf(share) > 0 && !share.hasNewJob) continue;
+    share.places = Math.min(
+      share.places,
+      Math.floor((claimOf(share) + claimMin) / 2),
+    );
+  }
+}
+
+export function sum<Item>(
+  items: Iterable<Item>,
+  countOf: (item: Item) => number,
+): number {
+  let total = 0;
+  for (const item of items) total += countOf(item);
+  return total;
+}

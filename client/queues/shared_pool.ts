@@ -1,0 +1,298 @@
+/**
+ * The handlers of a listener for all tenants, which has a session for each shard.
+ *
+ * Without `prefetch`, the pool divides its places among the shards (`places.ts`). It never waits
+ * for a shard to give up a place, because that shard may be down. If a job then arrives without a
+ * free handler, the pool gives the job back at once. With `prefetch`, each shard has all places.
+ *
+ * A job is "stalled" while it waits for the store: it was refused, or a call of its context gets no
+ * answer. A stalled job has no place, so one tenant's trouble doesn't stop the other tenants. The
+ * job needs a place again before it goes on.
+ *
+ * @see docs/decisions.md#a-listener-moves-its-places-between-shards
+ * @module
+ */
+
+import { CLIENT_LIMITS } from "../../base/client_limits.ts";
+import { HandlerPool, type PoolStream } from "./handler_pool.ts";
+import type { StoreWaits } from "./handler_run.ts";
+import type { Held, ListenerSession } from "./listener_session.ts";
+import { dividePlaces, sum } from "./places.ts";
+import { ShardShare, SILENCE_TICKS } from "./shard_share.ts";
+import { SuspectGate } from "./suspect_gate.ts";
+import { claimTurn } from "./turn_budget.ts";
+
+const TICK_MS = 200;
+
+interface SharedPoolOptions {
+  readonly hasPrefetch: boolean;
+  /** Calls a function at the end of this iteration of the event loop. */
+  readonly defer: (callback: () => void) => void;
+}
+
+export class SharedPool extends HandlerPool {
+  readonly #options: SharedPoolOptions;
+  readonly #shares = new WeakMap<ListenerSession, ShardShare>();
+  readonly #suspects = new SuspectGate(this.dispatch);
+  /** The jobs whose contexts have open calls, with the ticks since their last answer. */
+  readonly #calling = new Map<Held, number>();
+  /** The stalled jobs that have got their answer, and wait for a place. */
+  readonly #answered = new Map<Held, PromiseWithResolvers<void>>();
+  #starts = 0;
+  /** True if the job that started last had been refused before. */
+  #hasRetried = false;
+  #isSettling = false;
+  #isClosed = false;
+  #timer: ReturnType<typeof setTimeout> | undefined;
+
+  constructor(concurrency: number, options: SharedPoolOptions) {
+    super(concurrency);
+    this.#options = options;
+  }
+
+  override openStream(session: ListenerSession): PoolStream {
+    this.#divide();
+    const share = this.#shareOf(session);
+    const { capacity } = share;
+    return {
+      capacity,
+      receive: (response) => {
+        share.receive(response, capacity);
+        // If a place must move on, its shard must hear that before the new job ends.
+        if (!this.#options.hasPrefetch) this.#divide();
+        this.dispatch();
+      },
+    };
+  }
+
+  override close(): void {
+    this.#isClosed = true;
+    clearTimeout(this.#timer);
+    this.#suspects.close();
+  }
+
+  #shareOf(session: ListenerSession): ShardShare {
+    let share = this.#shares.get(session);
+    if (share === undefined) {
+      this.#shares.set(session, share = new ShardShare(session));
+    }
+    return share;
+  }
+
+  /** How many places new jobs may fill. Each running job can stall, so it counts for that limit. */
+  get #places(): number {
+    const jobsMax = Math.max(
+      CLIENT_LIMITS.listenerStalledJobsMax,
+      this.concurrency,
+    );
+    return Math.min(
+      this.concurrency,
+      jobsMax - sum(this.sessions, ({ stalled }) => stalled.size),
+    );
+  }
+
+  // ---------------------------------------------------------------- starting jobs
+
+  protected override fillPlaces(): void {
+    this.#settleSoon();
+    for (const held of this.#answered.keys()) {
+      if (this.handlers === this.concurrency) break;
+      this.setPlace(held, true);
+      this.#endStall(held);
+    }
+    while (this.handlers < this.concurrency) {
+      const nowMs = performance.now();
+      const line = this.#nextLine(nowMs);
+      if (line === undefined || !claimTurn(nowMs, this.dispatch)) return;
+      const held = line[0]!;
+      const { session } = held;
+      if (line === session.waiting && this.#hasEnoughStalled(held)) {
+        session.giveBack(line.shift()!);
+        continue;
+      }
+      if (!this.#suspects.admit(held, { nowMs, isIdle: this.handlers === 0 })) {
+        return;
+      }
+      this.#hasRetried = session.stalled.delete(held);
+      session.turn = ++this.#starts;
+      this.start(line.shift()!, { nowMs, waits: this.#waitsOf(held) });
+    }
+  }
+
+  /**
+   * The list whose first message starts next. Refused jobs take turns with new jobs, or slow
+   * handlers that are refused again and again would keep all places.
+   */
+  #nextLine(nowMs: number): Held[] | undefined {
+    const retries = this.#firstLine("retries", nowMs);
+    if (retries && !this.#hasRetried || this.handlers >= this.#places) {
+      return retries;
+    }
+    const waiting = this.#firstLine("waiting", nowMs);
+    if (waiting || !retries) return waiting;
+    const hasBacklog = [...this.sessions].some((session) =>
+      this.#shareOf(session).wanted > 0
+    );
+    return hasBacklog ? undefined : retries;
+  }
+
+  /** The session with the fewest running handlers comes first, and equal sessions take turns. */
+  #firstLine(kind: "waiting" | "retries", nowMs: number): Held[] | undefined {
+    let first: ListenerSession | undefined;
+    for (const session of this.sessions) {
+      if (session[kind].length === 0 || !this.#mayStart(session, nowMs)) {
+        continue;
+      }
+      if (
+        !first ||
+        (session.handlers - first.handlers || session.turn - first.turn) < 0
+      ) {
+        first = session;
+      }
+    }
+    return first?.[kind];
+  }
+
+  #mayStart(session: ListenerSession, nowMs: number): boolean {
+    return !session.closed.signal.aborted && !this.#shareOf(session).isSilent &&
+      session.lease?.allowsStart(nowMs) === true;
+  }
+
+  /** True for a prefetched job whose tenant has got `concurrency` stalled jobs meanwhile. */
+  #hasEnoughStalled(
+    { session: { stalled }, source: { tenant } }: Held,
+  ): boolean {
+    return this.#options.hasPrefetch &&
+      sum(stalled, ({ source }) => Number(source.tenant === tenant)) >=
+        this.concurrency;
+  }
+
+  // ---------------------------------------------------------------- dividing places
+
+  /** Waits for the end of the iteration, by which quick handlers have freed their places. */
+  #settleSoon(): void {
+    if (this.#isSettling) return;
+    this.#isSettling = true;
+    this.#options.defer(() => {
+      this.#isSettling = false;
+      if (this.#isClosed) return;
+      if (!this.#options.hasPrefetch) this.#giveBackSurplus();
+      this.#divide();
+      const isWaiting = this.#calling.size > 0 ||
+        [...this.sessions].some((session) => this.#shareOf(session).isWaiting);
+      if (isWaiting) this.#tickSoon();
+    });
+  }
+
+  /** The number of places for which the shards may hand out jobs, or have done so. */
+  get #free(): number {
+    return this.#suspects.isShut(performance.now())
+      ? 0
+      : this.#places - this.handlers;
+  }
+
+  /**
+   * How many waiting jobs of a session need a free place. The commit that completes a job brings
+   * the next job, often before its own response. That job gets the place of the completed job.
+   */
+  #unplacedOf(session: ListenerSession): number {
+    if (session.waiting.length === 0) return 0;
+    const completing = sum(
+      this.#calling.keys(),
+      (held) =>
+        Number(
+          held.session === session && held.hasPlace && held.run!.isCompleting,
+        ),
+    );
+    return Math.max(0, session.waiting.length - completing);
+  }
+
+  #giveBackSurplus(): void {
+    let free = Math.max(0, this.#free);
+    for (const session of this.sessions) {
+      const unplaced = this.#unplacedOf(session);
+      const kept = Math.min(unplaced, free);
+      free -= kept;
+      if (kept === unplaced) continue;
+      // Otherwise, the shard could hand the same jobs out again.
+      this.#shareOf(session).places = 0;
+      for (const held of session.waiting.splice(kept - unplaced)) {
+        session.giveBack(held);
+      }
+    }
+  }
+
+  #divide(): void {
+    const nowMs = performance.now();
+    const open = [...this.sessions].filter(({ closed }) =>
+      !closed.signal.aborted
+    );
+    const shares = open.map((session) => {
+      const share = this.#shareOf(session);
+      const { hasPrefetch } = this.#options;
+      const starting = hasPrefetch || !this.#mayStart(session, nowMs)
+        ? 0
+        : this.#unplacedOf(session);
+      share.used = session.handlers + starting;
+      share.turn = session.turn;
+      if (hasPrefetch) share.places = this.concurrency;
+      return share;
+    });
+    if (!this.#options.hasPrefetch) {
+      dividePlaces(shares, this.#free + sum(open, ({ handlers }) => handlers));
+    }
+    for (const share of shares) {
+      share.hasNewJob = false;
+      share.publish(this.concurrency);
+    }
+  }
+
+  // ---------------------------------------------------------------- calls without an answer
+
+  #waitsOf(held: Held): StoreWaits {
+    let calls = 0;
+    return {
+      begin: () => {
+        if (calls++ === 0) this.#calling.set(held, 0);
+        this.#tickSoon();
+      },
+      end: () => {
+        if (--calls === 0) this.#calling.delete(held);
+        else this.#calling.set(held, 0);
+        if (held.session.hasWaiting) this.#settleSoon();
+        if (held.hasPlace) return null;
+        const place = this.#answered.get(held) ?? Promise.withResolvers();
+        this.#answered.set(held, place);
+        this.dispatch();
+        return place.promise;
+      },
+      close: () => {
+        this.#calling.delete(held);
+        this.#endStall(held);
+      },
+    };
+  }
+
+  #endStall(held: Held): void {
+    held.session.stalled.delete(held);
+    this.#answered.get(held)?.resolve();
+    this.#answered.delete(held);
+    if (this.#calling.has(held)) this.#calling.set(held, 0);
+  }
+
+  #tickSoon(): void {
+    if (!this.#isClosed) this.#timer ??= setTimeout(this.#tick, TICK_MS);
+  }
+
+  readonly #tick = (): void => {
+    this.#timer = undefined;
+    for (const session of this.sessions) this.#shareOf(session).tick();
+    for (const [held, ticks] of this.#calling) {
+      this.#calling.set(held, ticks + 1);
+      if (ticks < SILENCE_TICKS) continue;
+      this.setPlace(held, false);
+      held.session.stalled.add(held);
+    }
+    this.dispatch();
+  };
+}

@@ -1,0 +1,71 @@
+/**
+ * Isolates suspects in a listener for all tenants. A shard keeps only its own messages away from a
+ * suspect. So the listener starts no message of another shard until the store knows how the suspect
+ * has ended. Otherwise, their crashes would make a harmless suspect a dead letter.
+ *
+ * @module
+ */
+
+import { after } from "../../base/timer.ts";
+import { isolation, reservedMsOf } from "./isolation.ts";
+import type { Held } from "./listener_session.ts";
+
+/** How long a suspect waits for the listener's other handlers to end, as it does in the store. */
+const DRAIN_MS = 2000;
+
+/** All times are by `performance.now()`. */
+export class SuspectGate {
+  readonly #retry: () => void;
+  /** When a suspect stops waiting for other handlers; null if no suspect is next. */
+  #drainEndMs: number | null = null;
+  /** The suspect that has started last, and until when it may keep other messages out. */
+  #isolated: { readonly held: Held; readonly endMs: number } | null = null;
+  #timer: ReturnType<typeof setTimeout> | undefined;
+
+  /** `retry` is called when a wait is over. */
+  constructor(retry: () => void) {
+    this.#retry = retry;
+  }
+
+  /** True while a suspect keeps all other messages out. A stalled suspect doesn't. */
+  isShut(nowMs: number): boolean {
+    if (this.#isolated === null) return false;
+    const { held, endMs } = this.#isolated;
+    return held.session.has(held) && !held.session.stalled.has(held) &&
+      this.#waitsUntil(endMs, nowMs);
+  }
+
+  /** False if the message must wait. If true, the caller must start the message. */
+  admit(
+    held: Held,
+    { nowMs, isIdle }: { nowMs: number; isIdle: boolean },
+  ): boolean {
+    if (this.isShut(nowMs)) return false;
+    const { crashes } = held.message;
+    if (crashes === undefined) {
+      this.#drainEndMs = this.#isolated = null;
+      return true;
+    }
+    this.#drainEndMs ??= nowMs + DRAIN_MS;
+    if (!isIdle && this.#waitsUntil(this.#drainEndMs, nowMs)) return false;
+    if (isolation.reserved !== null) {
+      void isolation.reserved.then(this.#retry);
+      return false;
+    }
+    this.#isolated = { held, endMs: nowMs + reservedMsOf(crashes) };
+    return true;
+  }
+
+  /** Stops the timer, which would keep the program alive. */
+  close(): void {
+    clearTimeout(this.#timer);
+  }
+
+  /** Retries at `endMs`. Returns false instead if that time has come. */
+  #waitsUntil(endMs: number, nowMs: number): boolean {
+    if (endMs <= nowMs) return false;
+    clearTimeout(this.#timer);
+    this.#timer = after(endMs - nowMs, this.#retry);
+    return true;
+  }
+}
