@@ -4,16 +4,22 @@
  *
  * - the transaction of each job is applied exactly once, in the order of its key;
  * - the handlers see the promises of `queue_runs.ts` kept;
+ * - beside a refused tenant, the chores of all other tenants run once, within `concurrency`;
  * - each program that waits for a job gets its result, although the queue keeps none.
  *
- *     deno task torture queue --seconds 1200 --listeners 3 --rate 40 --seed 1
+ *     deno task torture queue --seconds 1200 --listeners 3 --splits 7 --seed 1
  *
  * @module
  */
 
 import { assertEquals, assertLessOrEqual } from "@std/assert";
 import { setTimeout as delay } from "node:timers/promises";
-import { connect, type Keyspace } from "../../client/client.ts";
+import {
+  type Client,
+  connect,
+  type Keyspace,
+  type Queue,
+} from "../../client/client.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
 import { NEW_SEED, optionsOf } from "../harness/options.ts";
 import { keysOf } from "./keyspaces.ts";
@@ -35,6 +41,8 @@ const ROUND_PERIODS = 10;
 /** The waiters of each round. */
 const WAITERS = 8;
 const FREEZE_MS = { min: 1200, max: 3000 };
+/** In each round, each of these tenants gets a chore before each kind of fault. */
+const TENANTS = Array.from({ length: 24 }, (_, at) => `tenant${at}`);
 
 /** With `splits`, the workload runs in a shard that is split this often meanwhile. */
 interface QueueTorture {
@@ -140,11 +148,15 @@ async function failLeaderOfWaiters(
   for (const { id, answer } of waiters) assertEquals(await answer, id);
 }
 
-async function checkCommits(kv: Keyspace, messages: number): Promise<void> {
+async function untilEmpty(queue: Queue): Promise<void> {
   await eventually("an empty queue", async () => {
-    const { ready, delayed, running } = await kv.queue("jobs").status();
+    const { ready, delayed, running } = await queue.status();
     return ready + delayed + running === 0;
   }, TIMEOUT_MS);
+}
+
+async function checkCommits(kv: Keyspace, messages: number): Promise<void> {
+  await untilEmpty(kv.queue("jobs"));
   assertEquals(await counter(kv, "handled"), messages);
   for (const [key, numbers] of Map.groupBy(Array(messages).keys(), keyOf)) {
     const order = (await kv.get(`order/${key}`))?.text();
@@ -152,9 +164,28 @@ async function checkCommits(kv: Keyspace, messages: number): Promise<void> {
   }
 }
 
+/** Enqueues a chore for each tenant, spread over the time that the next fault takes. */
+async function sendChores({ tenants }: Client): Promise<void> {
+  await Promise.all(
+    ["full", ...TENANTS].map((tenant, at) =>
+      tenants.queue("chores").of(tenant).enqueue("", {
+        delayMs: 300 * (at % 8),
+      })
+    ),
+  );
+}
+
+async function checkChores({ tenants }: Client, count: number): Promise<void> {
+  for (const tenant of TENANTS) {
+    await untilEmpty(tenants.queue("chores").of(tenant));
+    assertEquals(await counter(tenants.of(tenant), "chores"), count, tenant);
+  }
+}
+
 function checkRuns(runs: Runs, { rate, listeners }: QueueTorture): void {
   assertEquals(runs.retriesWithoutStart, []);
   assertEquals(runs.overlaps, []);
+  assertEquals(runs.crowdedStarts, 0);
   // A worker can be suspended between the call of its handler and the handler's look at the clock.
   assertLessOrEqual(runs.peak, rate + listeners);
 }
@@ -185,7 +216,7 @@ export async function tortureQueue(
     cluster.addresses.join(),
     database,
   ], {
-    onLine: (line) => line.startsWith("{") && runs.add(JSON.parse(line)),
+    onLine: (line) => runs.read(line),
   });
   for (let at = 0; at < size.listeners; at++) workers.start();
   const startMs = performance.now();
@@ -196,7 +227,9 @@ export async function tortureQueue(
     const start = messages;
     messages += ROUND_PERIODS * size.rate;
     await send(kv, { start, end: messages });
+    await sendChores(client);
     await failLeaderOfWaiters(cluster, { workplace, random });
+    await sendChores(client);
     await workplace.splitUpTo(passedPart());
     await failWorkers(workers, runs, random);
     await eventually(
@@ -210,6 +243,7 @@ export async function tortureQueue(
   } while (passedPart() < 1);
   await workplace.finishSplits();
   await checkCommits(kv, messages);
+  await checkChores(client, 2 * rounds);
   // Waits for the last lines of the workers.
   await workers[Symbol.asyncDispose]();
   checkRuns(runs, size);
@@ -224,7 +258,7 @@ if (import.meta.main) {
   const size = optionsOf({
     seconds: 60,
     listeners: 3,
-    splits: 0,
+    splits: 3,
     rate: 40,
     seed: NEW_SEED,
   });

@@ -7,10 +7,7 @@
 
 /** The period of the rate limit. */
 export const PERIOD_MS = 1000;
-/**
- * By how much a start may be late for its place in the period. docs/queues.md allows 100 ms, and
- * more if all deliveries are slow, as they are on a busy machine.
- */
+/** By how much docs/queues.md allows a start to be late on a busy machine. */
 const TOLERANCE_MS = 250;
 
 /** A line that a worker prints. All workers run on one machine, so their clocks agree. */
@@ -32,7 +29,15 @@ export interface RunEvent {
 type Run = RunEvent & { endMs: number };
 
 export class Runs {
+  /** How often a chore has worked while all places of its listener were taken. */
+  crowdedStarts = 0;
   readonly #runs = new Map<string, Run>();
+
+  /** Takes a line of a worker's output. */
+  read(line: string): void {
+    if (line === "crowded") this.crowdedStarts++;
+    else if (line.startsWith("{")) this.add(JSON.parse(line));
+  }
 
   add(event: RunEvent): void {
     const name = `${event.pid}/${event.run}`;

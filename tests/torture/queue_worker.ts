@@ -1,5 +1,6 @@
 /**
- * A worker of `queue.ts`, which serves two queues.
+ * A worker of `queue.ts`, which serves three queues. In a database with shards, it listens to
+ * `jobs` for all tenants.
  *
  * Each message of `jobs` is a number. Its handler counts it, and appends it to the list of its key,
  * in the commit that completes the message. Some handlers block the event loop, and some outlast
@@ -8,11 +9,18 @@
  *
  * A job of `questions` reports progress, and ends when the key that its value names exists.
  *
+ * Many tenants have `chores`, which compete for two handlers. The tenant `full` is always refused.
+ *
  * @module
  */
 
 import { setTimeout as delay } from "node:timers/promises";
-import { connect, type QueueMessage } from "../../client/client.ts";
+import {
+  connect,
+  DkvError,
+  type MessageContext,
+  type QueueMessage,
+} from "../../client/client.ts";
 import { keysOf } from "./keyspaces.ts";
 import type { RunEvent } from "./queue_runs.ts";
 
@@ -27,6 +35,7 @@ const [endpoints, database = ""] = Deno.args;
 const client = await connect(endpoints, { database, timeoutMs: 60_000 });
 const kv = keysOf(client, database);
 let runs = 0;
+let isStopping = false;
 
 /** Prints the start of a run, and its end on disposal. */
 function record({ id, orderingKey: key, error }: QueueMessage): Disposable {
@@ -59,8 +68,8 @@ async function work(message: QueueMessage, signal: AbortSignal): Promise<void> {
   await delay(number % 10);
 }
 
-const jobs = await kv.queue("jobs").listen(
-  async (message, { atomic, signal }) => {
+const jobs = await (kv === client ? kv : client.tenants).queue("jobs").listen(
+  async (message: QueueMessage, { atomic, signal }: MessageContext) => {
     await work(message, signal);
     await atomic().increment("handled")
       .append(`order/${message.orderingKey}`, `${message.text()} `)
@@ -78,9 +87,27 @@ const questions = await kv.queue("questions").listen(
   { ...OPTIONS, concurrency: 64 },
 );
 
+const CHORE_HANDLERS = 2;
+let working = 0;
+
+const chores = await client.tenants.queue("chores").listen(
+  (_, { tenant, transaction }) =>
+    transaction(async (tx) => {
+      const done = Number((await tx.get("chores"))?.text() ?? 0);
+      if (++working > CHORE_HANDLERS && !isStopping) console.log("crowded");
+      await delay(20);
+      working--;
+      if (tenant === "full") throw new DkvError("QUOTA_EXCEEDED", "No room");
+      tx.put("chores", `${done + 1}`);
+      tx.complete();
+    }),
+  { ...OPTIONS, concurrency: CHORE_HANDLERS },
+);
+
 Deno.addSignalListener("SIGTERM", async () => {
+  isStopping = true;
   await Promise.all(
-    [jobs, questions].map((one) => one.stop({ timeoutMs: 100 })),
+    [jobs, questions, chores].map((one) => one.stop({ timeoutMs: 100 })),
   );
   Deno.exit();
 });
