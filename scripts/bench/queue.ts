@@ -23,6 +23,7 @@ import { deployValkey, IOREDIS } from "./valkey.ts";
 
 const BULLMQ = "npm:bullmq@6.9.0";
 const JOB = { to: "ann@example.com", text: "x".repeat(100) };
+const TENANTS = 100;
 const BACKLOG_JOBS = 1_000_000;
 /** The memory of the nodes is compared after these numbers of finished jobs. */
 const MEMORY_JOBS = [100_000, 1_000_000];
@@ -103,6 +104,27 @@ const openDkv =
       const queue = await open();
       return {
         enqueue: () => queue.enqueue(JSON.stringify(JOB), { timeLimitMs }),
+      };
+    });
+
+/** One listener for all tenants. The jobs go to `TENANTS` tenants in turn. */
+const openTenants =
+  (cluster: TestCluster, database: string): Open => (load, onJob) =>
+    deploy(async (stack) => {
+      const open = async () =>
+        stack.use(await connectTo(cluster, database)).tenants.queue("jobs");
+      const [receiver, sender] = [await open(), await open()];
+      const { concurrency, prefetch = 0 } = load;
+      stack.use(
+        await receiver.listen((job) => (job.json(), onJob()), {
+          concurrency,
+          prefetch,
+        }),
+      );
+      let sent = 0;
+      return {
+        enqueue: () =>
+          sender.of(`t${sent++ % TENANTS}`).enqueue(JSON.stringify(JOB)),
       };
     });
 
@@ -280,6 +302,26 @@ async function underStrain(
   };
 }
 
+async function forAllTenants(
+  { cluster, rounds, divisor }: Setting,
+): Promise<report.Tables> {
+  await using admin = await connectTo(cluster);
+  await admin.databases.create("tenants", { shards: 8 });
+  const open = openTenants(cluster, "tenants");
+  const rows = [];
+  for (const concurrency of [4, 64]) {
+    const load = { ...MANY, jobs: 2000 / divisor, concurrency };
+    const cells = await compared({
+      "without prefetch": () => jobsPerSecond(open, load),
+      "prefetch 128": () => jobsPerSecond(open, { ...load, prefetch: 128 }),
+    }, rounds);
+    rows.push({ Load: `64 senders, ${concurrency} handlers`, ...cells });
+  }
+  return {
+    "Jobs per second of one listener for all tenants, on eight shards": rows,
+  };
+}
+
 /**
  * Each sender waits for a handler after each job. Otherwise a backlog could grow, and its memory
  * would be measured.
@@ -330,6 +372,7 @@ export const queue: Benchmark = {
   --rounds N       number of rounds, after one to warm up (9)
   --memory         instead, the memory of the nodes after 100,000 and a million jobs
   --strain         instead, the rate with a backlog of a million jobs, and with 100 listeners
+  --tenants        instead, the rate of a listener for all tenants on eight shards
   --quick          with few jobs, only to see that it works
   --out DIR        directory whose README.md gets the table of rates (scripts/bench)`,
   async run(options, cleanup) {
@@ -340,6 +383,10 @@ export const queue: Benchmark = {
     };
     if (options.flag("memory")) {
       await report.print(await afterManyJobs(setting));
+      return;
+    }
+    if (options.flag("tenants")) {
+      await report.print(await forAllTenants(setting));
       return;
     }
     if (options.flag("strain")) {
