@@ -125,6 +125,7 @@ import client_queues_listener_finishes_ts from "../../client/queues/listener_fin
 import client_queues_listener_lease_ts from "../../client/queues/listener_lease.ts" with { type: "text" };
 import client_queues_listener_route_ts from "../../client/queues/listener_route.ts" with { type: "text" };
 import client_queues_listener_session_ts from "../../client/queues/listener_session.ts" with { type: "text" };
+import client_queues_places_ts from "../../client/queues/places.ts" with { type: "text" };
 import client_queues_queue_ts from "../../client/queues/queue.ts" with { type: "text" };
 import client_queues_queue_list_ts from "../../client/queues/queue_list.ts" with { type: "text" };
 import client_queues_queue_listener_ts from "../../client/queues/queue_listener.ts" with { type: "text" };
@@ -135,6 +136,9 @@ import client_queues_queue_totals_ts from "../../client/queues/queue_totals.ts" 
 import client_queues_recent_starts_ts from "../../client/queues/recent_starts.ts" with { type: "text" };
 import client_queues_refused_messages_ts from "../../client/queues/refused_messages.ts" with { type: "text" };
 import client_queues_running_handlers_ts from "../../client/queues/running_handlers.ts" with { type: "text" };
+import client_queues_shard_share_ts from "../../client/queues/shard_share.ts" with { type: "text" };
+import client_queues_shared_pool_ts from "../../client/queues/shared_pool.ts" with { type: "text" };
+import client_queues_suspect_gate_ts from "../../client/queues/suspect_gate.ts" with { type: "text" };
 import client_queues_turn_budget_ts from "../../client/queues/turn_budget.ts" with { type: "text" };
 import client_recipes_cache_ts from "../../client/recipes/cache.ts" with { type: "text" };
 import client_recipes_candidate_ts from "../../client/recipes/candidate.ts" with { type: "text" };
@@ -346,6 +350,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/queues/listener_lease.ts": client_queues_listener_lease_ts,
   "client/queues/listener_route.ts": client_queues_listener_route_ts,
   "client/queues/listener_session.ts": client_queues_listener_session_ts,
+  "client/queues/places.ts": client_queues_places_ts,
   "client/queues/queue.ts": client_queues_queue_ts,
   "client/queues/queue_list.ts": client_queues_queue_list_ts,
   "client/queues/queue_listener.ts": client_queues_queue_listener_ts,
@@ -356,6 +361,9 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/queues/recent_starts.ts": client_queues_recent_starts_ts,
   "client/queues/refused_messages.ts": client_queues_refused_messages_ts,
   "client/queues/running_handlers.ts": client_queues_running_handlers_ts,
+  "client/queues/shard_share.ts": client_queues_shard_share_ts,
+  "client/queues/shared_pool.ts": client_queues_shared_pool_ts,
+  "client/queues/suspect_gate.ts": client_queues_suspect_gate_ts,
   "client/queues/turn_budget.ts": client_queues_turn_budget_ts,
   "client/recipes/cache.ts": client_recipes_cache_ts,
   "client/recipes/candidate.ts": client_recipes_candidate_ts,

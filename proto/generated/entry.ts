@@ -2810,12 +2810,12 @@ export function readQueueState(reader: pb.Reader): QueueState {
         $sweepsAgain = reader.bool();
         break;
       }
-      case 162: {
+      case 138: {
         reader.countElement($capacities);
         $capacities.push(reader.message(readListenerCapacity));
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 13, 14, 15, 16, 20]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 13, 14, 15, 16, 17]);
     }
   }
   return { completed: $completed, failed: $failed, enqueued: $enqueued, windowAtMs: $windowAtMs, windowCounts: $windowCounts, term: $term, closedUntilMs: $closedUntilMs, drainingSinceMs: $drainingSinceMs, quickUntilMs: $quickUntilMs, wakeAtMs: $wakeAtMs, lineTurn: $lineTurn, lineRunning: $lineRunning, sweepStart: $sweepStart, sweepsAgain: $sweepsAgain, capacities: $capacities };
@@ -2873,7 +2873,7 @@ export function writeQueueState(writer: pb.Writer, message: QueueState): void {
     writer.boolean(16, message.sweepsAgain);
   }
   for (const element of message.capacities) {
-    const opened = writer.open(20);
+    const opened = writer.open(17);
     writeListenerCapacity(writer, element);
     writer.close(opened);
   }
