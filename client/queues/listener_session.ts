@@ -180,6 +180,11 @@ export class ListenerSession {
     return this.#held.size === 0;
   }
 
+  /** The held messages that take a place of `concurrency`. */
+  get placed(): Held[] {
+    return [...this.#held.values()].filter(({ hasPlace }) => hasPlace);
+  }
+
   /** True if a message of `waiting` may start. */
   get hasWaiting(): boolean {
     return this.waiting.length > 0 && !this.closed.signal.aborted;

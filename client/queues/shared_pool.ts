@@ -106,7 +106,7 @@ export class SharedPool extends HandlerPool {
       if (line === undefined || !claimTurn(nowMs, this.dispatch)) return;
       const held = line[0]!;
       const { session } = held;
-      if (line === session.waiting && this.#hasEnoughStalled(held)) {
+      if (line === session.waiting && this.#couldStallTooMany(held)) {
         session.giveBack(line.shift()!);
         continue;
       }
@@ -158,13 +158,16 @@ export class SharedPool extends HandlerPool {
       session.lease?.allowsStart(nowMs) === true;
   }
 
-  /** True for a prefetched job whose tenant has got `concurrency` stalled jobs meanwhile. */
-  #hasEnoughStalled(
-    { session: { stalled }, source: { tenant } }: Held,
-  ): boolean {
-    return this.#options.hasPrefetch &&
-      sum(stalled, ({ source }) => Number(source.tenant === tenant)) >=
-        this.concurrency;
+  /**
+   * True for a prefetched job that could give its tenant more than `concurrency` stalled jobs. The
+   * tenant's running jobs count too, because each of them can stall.
+   */
+  #couldStallTooMany({ session, source: { tenant } }: Held): boolean {
+    if (!this.#options.hasPrefetch) return false;
+    const count = (jobs: Iterable<Held>) =>
+      sum(jobs, ({ source }) => Number(source.tenant === tenant));
+    const stalled = count(session.stalled);
+    return stalled > 0 && stalled + count(session.placed) >= this.concurrency;
   }
 
   // ---------------------------------------------------------------- dividing places

@@ -147,8 +147,8 @@ clientSteps("tenant_queues", {
 
   "a refused tenant has `concurrency` jobs in a listener, and the other tenants go on":
     inEachLayout(async (kv) => {
-      for (const prefetch of [0, 5]) {
-        const jobs = kv.tenants.queue(`jobs${prefetch}`);
+      for (const [concurrency, prefetch] of [[1, 0], [1, 5], [3, 5]] as const) {
+        const jobs = kv.tenants.queue(`jobs${concurrency}-${prefetch}`);
         await jobs.configure({ defaults: { backoffMs: [] } });
         await times(10, () => jobs.of("full").enqueue(""));
         const refused = new Set<string>();
@@ -157,11 +157,11 @@ clientSteps("tenant_queues", {
           if (tenant !== "full" || !isFull) return void done++;
           refused.add(id);
           throw NO_ROOM;
-        }, { prefetch, onError() {} });
-        await eventually("a refusal", () => refused.size > 0);
+        }, { concurrency, prefetch, onError() {} });
+        await eventually("the refusals", () => refused.size >= concurrency);
         await Promise.all(TENANTS.map((tenant) => jobs.of(tenant).enqueue("")));
         await eventually("the other tenants", () => done === TENANTS.length);
-        assertEquals(refused.size, 1);
+        assertEquals(refused.size, concurrency);
         isFull = false;
         await eventually(
           "the refused tenant",
