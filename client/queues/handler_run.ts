@@ -335,7 +335,7 @@ export class HandlerRun {
       };
       return body(Object.assign(tx, { complete }));
     };
-    return await transaction(this.#requests, run, {
+    const outcome = transaction(this.#requests, run, {
       ...options,
       observe: this.#options.waits && ((call) => this.#observe(call)),
       // Only a timeout that the program has chosen keeps the commit from outlasting an outage.
@@ -346,6 +346,9 @@ export class HandlerRun {
           options: { ...left, timeoutMs: options?.timeoutMs && left.timeoutMs },
         }),
     });
+    if (!this.#options.waits) return await outcome;
+    // At its timeout or signal, a transaction throws without waiting for its reads or for a place.
+    return await outcome.catch(() => this.#observe(outcome));
   }
 
   #report(): Extract<Change, { type: "report" }> {

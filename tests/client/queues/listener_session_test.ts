@@ -32,6 +32,7 @@ class FakeQueue {
   readonly completed: string[] = [];
   /** The ids whose finish gets MESSAGE_NOT_HELD. */
   readonly lost = new Set<string>();
+  timeLimitMs = 0;
   renewals = 0;
   answersRenewals = true;
   /** If set, the pipeline answers only after this promise has resolved. */
@@ -62,7 +63,11 @@ class FakeQueue {
       return void call.write({ results });
     }
     if (call.getPath().endsWith("/Listen")) {
-      const messages = this.#ids.map((id, at) => ({ id, delivery: at + 1 }));
+      const messages = this.#ids.map((id, at) => ({
+        id,
+        delivery: at + 1,
+        timeoutMs: this.timeLimitMs,
+      }));
       // A listener for all tenants takes each id as the name of a tenant, too.
       const origins = this.#ids.map((id) => ({
         prefix: Buffer.from(`${id}/`),
@@ -195,6 +200,79 @@ needs(
       "reader",
       "writer",
     ]]);
+  },
+  OPTIONS,
+);
+
+needs(
+  NODE_NEEDS,
+  "listener: a tenant's job also waits for a place after its transaction has given up",
+  async () => {
+    const queue = new FakeQueue(["stalled", "healthy"]);
+    using node = await serveFake(queue.serve);
+    await using kv = await connect(node.address, { timeoutMs: 60_000 });
+    const outage = Promise.withResolvers<void>();
+    queue.outage = outage.promise;
+    const patience = new AbortController();
+    const ended: string[] = [];
+    await using _ = await kv.tenants.queue("mail").listen(
+      async (_, { tenant, transaction }) => {
+        if (tenant === "stalled") {
+          await transaction((tx) => tx.get("a"), { signal: patience.signal })
+            .catch(() => {});
+        } else {
+          patience.abort();
+          outage.resolve();
+          await kv.get("b");
+        }
+        ended.push(tenant);
+      },
+      { prefetch: 1 },
+    );
+    await eventually("the finishes", () => queue.completed.length === 2);
+    assertEquals(ended, ["healthy", "stalled"]);
+  },
+  OPTIONS,
+);
+
+needs(
+  NODE_NEEDS,
+  "listener: the time limit of a tenant's job pauses while the job waits for a place",
+  async () => {
+    const queue = new FakeQueue(["stalled", "slow"]);
+    queue.timeLimitMs = 50;
+    using node = await serveFake(queue.serve);
+    await using kv = await connect(node.address, { timeoutMs: 60_000 });
+    const outage = Promise.withResolvers<void>();
+    queue.outage = outage.promise;
+    // The wait for the store does count, so the clock stands still until the store has answered.
+    using clock = new DisposableStack();
+    clock.use(stopClock());
+    const events: string[] = [];
+    await using _ = await kv.tenants.queue("mail").listen(
+      async (_, { tenant, progress, signal }) => {
+        if (tenant === "stalled") await progress("");
+        else {
+          outage.resolve();
+          await kv.get("b");
+          clock.dispose();
+        }
+        if (!signal.aborted) events.push(`${tenant} goes on`);
+        await aborted(signal);
+        events.push(`${tenant} times out`);
+      },
+      { prefetch: 1, onError() {} },
+    );
+    await eventually(
+      "the time limit",
+      () => events.includes("stalled times out"),
+    );
+    assertEquals(events, [
+      "slow goes on",
+      "slow times out",
+      "stalled goes on",
+      "stalled times out",
+    ]);
   },
   OPTIONS,
 );
