@@ -738,13 +738,14 @@ function openServices(
     addressOf: (nodeId) => host.addresses.of(nodeId),
     readiness: () => host.health.readiness,
   });
-  const opened = ({ group, disk: storage, database }: HostedReplica) => {
+  const opened = (replica: HostedReplica) => {
+    const { group, disk: storage, database } = replica;
     const service = new KeyValueService(group, {
       ...shared,
       catalogue,
       database,
       users: group.id === DEFAULT ? null : host.users,
-      bytes: () => storage.rows.usedBytes,
+      bytes: () => replica.quotaBytes,
       memory: host.memory,
       isDiskExhausted: () => storage.exhausted,
       readQueue,
@@ -792,7 +793,7 @@ function adminOf(
       host.replicas.votesIn(id)
         ? host.replicas.get(id)!.group.store.quotaKeys
         : host.balancing.quotaKeysOf(id),
-    defaultBytes: () => host.replicas.main.disk.rows.usedBytes,
+    defaultBytes: () => host.replicas.main.quotaBytes,
     state: () => host.balancing.state,
     hasDiskHeadroom: () => host.maintenance.hasHeadroom(),
     splitAdviceOn: (id) => host.balancing.splitAdviceOn(id),
@@ -843,8 +844,13 @@ function spaceOf(host: NodeHost): Space {
     refusal: () => host.maintenance.writeRefusal ?? host.memory.refusal,
     nodesWithFullDisk: () => host.balancing.nodesWithFullDisk,
     raisedAlarms: () => host.replicas.defaultGroup.catalogue.alarms(),
-    sizeOf: (group) =>
-      host.replicas.get(group)?.disk.rows ?? { bytes: 0, usedBytes: 0 },
+    sizeOf: (group) => {
+      const replica = host.replicas.get(group);
+      return {
+        bytes: replica?.disk.rows.bytes ?? 0,
+        usedBytes: replica?.quotaBytes ?? 0,
+      };
+    },
     defragment: () => host.maintenance.defragment(),
   };
 }

@@ -370,6 +370,11 @@ export class Store {
     return this.#parts.kinds.reduce((sum, kind) => sum + kind.quotaKeys(), 0);
   }
 
+  /** The size of the results of jobs that a quota of bytes doesn't count. */
+  get exemptBytes(): number {
+    return this.#parts.messageIndex.heads.exemptResults.bytes;
+  }
+
   /** About how much memory keys, their history and messages take. It differs between replicas. */
   get indexBytes(): number {
     const { compactor, messageIndex } = this.#parts;

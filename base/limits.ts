@@ -120,6 +120,10 @@ export const LIMITS = {
   keptResultsMax: 10_000,
   /** Like `keptResultsMax`, for their size. Each result counts with a few hundred bytes more. */
   keptResultBytesMax: 10_000_000,
+  /** The results of all queues without `keep` in one shard that a quota of keys doesn't count. */
+  exemptResultsMax: 50_000,
+  /** Like `exemptResultsMax`, for their size on disk and a quota of bytes. */
+  exemptResultBytesMax: 50_000_000,
   /** The results of one database's jobs that a node holds until their waiters have read them. */
   heldResultBytesMax: 64 * MIB,
   /** The deliveries that the rate limit of a queue may allow in its period. */

@@ -282,6 +282,11 @@ export class HostedReplica {
     return this.group.core.term;
   }
 
+  /** The size of the data, as a quota of bytes counts it. */
+  get quotaBytes(): number {
+    return Math.max(0, this.disk.rows.usedBytes - this.group.store.exemptBytes);
+  }
+
   get isLeader(): boolean {
     return this.group.core.role === "leader";
   }

@@ -352,7 +352,7 @@ export class Replicas {
         reads: this.#observer?.readsOf(group) ?? 0,
         writtenBytes: disk.appendedBytes,
         readBytes: disk.rows.readBytes,
-        bytes: () => disk.rows.usedBytes,
+        bytes: () => replica.quotaBytes,
         hotShardKey: () => this.#observer?.hotShardKeyOf?.(replica),
         largestShardKey: () => group.store.largestShardKey(),
         contents: group.store.contents,

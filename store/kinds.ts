@@ -71,8 +71,9 @@ function queueKind(parts: QueueParts): StateKind {
   const { messageIndex, queues, keys: { pace } } = parts;
   return {
     quotaKeys() {
-      const { unfinished, completed } = messageIndex.heads.totals;
-      return KEYS_PER_MESSAGE * unfinished + completed;
+      const { totals, exemptResults } = messageIndex.heads;
+      return KEYS_PER_MESSAGE * totals.unfinished + totals.completed -
+        exemptResults.count;
     },
     dueLogMs: () => Infinity,
     dueWallMs: () => queues.nextDueMs,

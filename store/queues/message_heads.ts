@@ -19,7 +19,11 @@ import {
 } from "./head.ts";
 import { QueueGroups } from "./queue_groups.ts";
 import { QueueIndex } from "./queue_index.ts";
-import { type ResultPool, SharedResultPools } from "./result_pools.ts";
+import {
+  ExemptResults,
+  type ResultPool,
+  SharedResultPools,
+} from "./result_pools.ts";
 import { TenantLines } from "./tenant_lines.ts";
 import { SegmentedMap } from "../../base/segmented_map.ts";
 
@@ -52,6 +56,7 @@ export type HeadReader =
     | "declarationOf"
     | "holdingQueue"
     | "resultsOf"
+    | "exemptResults"
     | "names"
     | "waitingQueues"
     | "nextDueMs"
@@ -62,6 +67,7 @@ export class MessageHeads {
   readonly totals: MessageTotals = { unfinished: 0, completed: 0, bytes: 0 };
   readonly lines = new TenantLines();
   readonly groups = new QueueGroups();
+  readonly exemptResults = new ExemptResults();
   readonly #queues = new SegmentedMap<string, QueueIndex>();
   readonly #sharedResults = new SharedResultPools();
   readonly #names = newSortedSet<Key>(compareTexts);
@@ -184,6 +190,7 @@ export class MessageHeads {
     this.#queues.clear();
     this.lines.clear();
     this.groups.clear();
+    this.exemptResults.clear();
     this.#sharedResults.clear();
     this.#names.clear();
     this.#timers.clear();
@@ -225,6 +232,7 @@ export class MessageHeads {
     if (head.state === "completed") this.totals.completed += change;
     else this.totals.unfinished += change;
     this.totals.bytes += change * headBytes(head);
+    if (head.isResultOnly) this.exemptResults.change(head, change);
   }
 
   /** The Unix time of the first timer of a message or a queue; Infinity if there is none. */

@@ -5,6 +5,7 @@
  * @module
  */
 
+import { KIB, LIMITS } from "../../base/limits.ts";
 import type { Mutable } from "../../base/protobuf.ts";
 import { SegmentedMap } from "../../base/segmented_map.ts";
 import type { Key } from "../range.ts";
@@ -15,6 +16,39 @@ import {
   ORDER,
   type SortedSet,
 } from "./head.ts";
+
+/** A row can leave as much of a page unused as it takes itself, up to about half of the page. */
+const UNUSED_BYTES_MAX = 4 * KIB;
+
+/**
+ * Counts the results that quotas ignore. Nobody has asked to keep them, so they must not take the
+ * room of other data. The allowance is limited, because the number of queues isn't.
+ */
+export class ExemptResults {
+  #count = 0;
+  #bytes = 0;
+
+  get count(): number {
+    return Math.min(this.#count, LIMITS.exemptResultsMax);
+  }
+
+  /** A generous estimate of their size on disk. */
+  get bytes(): number {
+    return Math.min(this.#bytes, LIMITS.exemptResultBytesMax);
+  }
+
+  /** Adds or subtracts a message with `isResultOnly`. */
+  change(head: Head, sign: 1 | -1): void {
+    const unusedBytes = Math.min(head.noteBytes, UNUSED_BYTES_MAX);
+    this.#count += sign;
+    this.#bytes += sign * (keptBytesOf(head) + head.queue.length + unusedBytes);
+  }
+
+  clear(): void {
+    this.#count = 0;
+    this.#bytes = 0;
+  }
+}
 
 export interface ResultPool {
   /** The messages with `isResultOnly`, in the order of their completions. */

@@ -1,6 +1,7 @@
 /** Quotas on a real node. */
 
 import { assertEquals, assertLess } from "@std/assert";
+import { quotaWarningsOf } from "../../cli/commands/databases.ts";
 import { rejectsWith } from "../client/helpers.ts";
 import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
 import { connect } from "../../mod.ts";
@@ -52,6 +53,32 @@ clusterTest(
       .find(({ name }) => name === "small");
     assertEquals(listed?.shards[0]?.quotaKeys, 20);
     await lock[Symbol.asyncDispose]();
+
+    // Results leave the quota to the data, even if each wastes half a page of the file.
+    await databases.create("jobs", { quota: { keys: 50, bytes: 1_000_000 } });
+    await using jobs = await connect(cluster.addresses, { database: "jobs" });
+    const sums = jobs.queue("sums");
+    const adder = await sums.listen((_, { complete }) =>
+      complete(new Uint8Array(4200))
+    );
+    for (let round = 0; round < 50; round++) {
+      await Promise.all(
+        Array.from(
+          { length: 10 },
+          async () => sums.result(await sums.enqueue("")),
+        ),
+      );
+    }
+    await adder.stop();
+    assertEquals(
+      (await databases.list()).databases.filter(({ name }) => name === "jobs")
+        .flatMap(quotaWarningsOf),
+      [],
+    );
+    await rejectsWith(
+      "QUOTA_EXCEEDED",
+      jobs.put("a", new Uint8Array(1_000_000)),
+    );
 
     const value = new Uint8Array(100_000);
     await databases.setQuota("small", { bytes: 1_000_000 });

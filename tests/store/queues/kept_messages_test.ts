@@ -109,9 +109,21 @@ Deno.test("kept results: they stay for an hour, within 10 MB", () => {
   const jobs = new Jobs();
   jobs.run(A, "abcdefghijk", { bytes: LIMITS.messageResultBytesMax });
   jobs.wait(HOUR_MS - 1);
-  assertEquals([jobs.kept(A), jobs.store.quotaKeys], ["cdefghijk", 9]);
+  assertEquals([jobs.kept(A), jobs.store.quotaKeys], ["cdefghijk", 0]);
   jobs.wait(1);
   assertEquals([...jobs.store.queues.names()], []);
+});
+
+Deno.test("kept results: quotas count only those beyond the allowance of the shard", () => {
+  using _ = smallerLimits({ exemptResultsMax: 4, exemptResultBytesMax: MIB });
+  const jobs = new Jobs();
+  const counted = () => [jobs.store.quotaKeys, jobs.store.exemptBytes];
+  for (const queue of [A, B, C]) jobs.run(queue, "ab", { bytes: MIB });
+  assertEquals(counted(), [2, MIB]);
+  jobs.restart();
+  assertEquals(counted(), [2, MIB]);
+  jobs.wait(HOUR_MS);
+  assertEquals(counted(), [0, 0]);
 });
 
 Deno.test("kept results: they neither prolong nor shorten the use of an id", () => {

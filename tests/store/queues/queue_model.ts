@@ -441,7 +441,8 @@ export class QueueModel {
 
   /**
    * Messages count in addition to the real keys, which include listeners, settings and schedules. A
-   * completed message counts as one key, even if only its id is kept.
+   * completed message counts as one key, even if only its id is kept, but not if only its result
+   * is.
    */
   #compareQuotaKeys(): void {
     const { store } = this;
@@ -449,9 +450,13 @@ export class QueueModel {
       states.flatMap((state) => this.#messages.inState(state)).length;
     const unfinished = count("ready", "blocked", "delayed", "running", "dead") +
       store.queues.status(CRON_QUEUE, 0).ready;
+    const results = this.#messages.inState("completed").filter((
+      { isResultOnly },
+    ) => isResultOnly);
     assertEquals(
       store.quotaKeys,
-      KEYS_PER_MESSAGE * unfinished + count("completed", "idOnly") +
+      KEYS_PER_MESSAGE * unfinished + count("completed", "idOnly") -
+        results.length +
         store.ranges.size,
       "The keys that count for a quota",
     );
