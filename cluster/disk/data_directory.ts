@@ -40,7 +40,7 @@ import {
   ReplicaStorage,
   type ReplicaStorageOptions,
 } from "./replica_storage.ts";
-import { DiskReserve } from "./reserve.ts";
+import { DiskReserve, usingReserve } from "./reserve.ts";
 import { checkFileFormat } from "./schema.ts";
 import { removeOldSnapshots, SnapshotWorkers } from "./snapshots.ts";
 import { SqliteRows } from "./sqlite.ts";
@@ -328,7 +328,13 @@ export class DataDirectory implements ReplicaFiles {
     const reserveBytes = LIMITS.journalReserveBytes;
     const syncTimes = this.#options.times.sync;
     try {
-      return yield* Journal.load({ path, segments, reserveBytes, syncTimes });
+      return yield* Journal.load({
+        path,
+        segments,
+        reserveBytes,
+        syncTimes,
+        releaseSpace: () => this.reserve.release(),
+      });
     } catch (error) {
       throw translateError(path, error);
     }
@@ -350,15 +356,7 @@ export class DataDirectory implements ReplicaFiles {
    * otherwise.
    */
   #usingReserve<T>(open: () => T): T {
-    for (;;) {
-      try {
-        return open();
-      } catch (error) {
-        if (!hasCode(error, "DISK_FULL") || !this.reserve.release()) {
-          throw error;
-        }
-      }
-    }
+    return usingReserve(open, () => this.reserve.release());
   }
 
   get #listPath(): string {

@@ -54,6 +54,7 @@ import { entryBytes } from "../../replicate/log.ts";
 import type { Index } from "../../replicate/message.ts";
 import type { Segment, Segments } from "./journal_segments.ts";
 import { corruptError, NodeDamageError } from "./errors.ts";
+import { usingReserve } from "./reserve.ts";
 import {
   GroupLog,
   type JournalMark,
@@ -75,6 +76,8 @@ export interface JournalOptions {
   readonly segmentBytes?: number | undefined;
   /** How much space to allocate in advance. Default: none. */
   readonly reserveBytes?: number | undefined;
+  /** Frees some space on a full disk. Returns false if it can't, which is the default. */
+  readonly releaseSpace?: () => boolean;
   /** Gets the duration of each sync, in seconds. */
   readonly syncTimes?: Histogram | undefined;
   /**
@@ -381,8 +384,9 @@ export class Journal {
       all = [...lastUses, ...records];
       frame = encodeFrame(number, all, this.format);
     }
-    sealFrame(frame, { salt: live.salt ??= this.#renewSalt(segment), at: end });
-    segment.write(end, frame);
+    live.salt ??= this.#withSpace(() => this.#renewSalt(segment));
+    sealFrame(frame, { salt: live.salt, at: end });
+    this.#withSpace(() => segment.write(end, frame));
     live.end += frame.length;
     this.#lastFrame++;
     const locations = locateEntries(frame, {
@@ -401,6 +405,14 @@ export class Journal {
     // out, so it is refilled here once a quarter of it is used.
     const lowBytes = this.#reserveBytes * 3 / 4;
     while (!this.#isFull && this.#allocatedBytes < lowBytes) this.reserve();
+  }
+
+  /**
+   * Repeats a write that finds the disk full, as long as space can be released. The allocated space
+   * isn't always enough: the largest entries are larger than a segment.
+   */
+  #withSpace<T>(write: () => T): T {
+    return usingReserve(write, () => this.#options.releaseSpace?.() ?? false);
   }
 
   /**

@@ -15,6 +15,7 @@
  */
 
 import { dirname } from "node:path";
+import { hasCode } from "../../base/errors.ts";
 import { unlessFull } from "../../base/files.ts";
 import { availableBytes, fileBytes } from "./free_space.ts";
 
@@ -43,6 +44,17 @@ const GROWTH_BYTES_MAX = 8 * 1024 * 1024;
  * blocked while the file system frees the space.
  */
 const SHRINK_BYTES_MAX = 32 * 1024 * 1024;
+
+/** Calls `write`, and tries again while the disk is full and `release` frees some space. */
+export function usingReserve<T>(write: () => T, release: () => boolean): T {
+  for (;;) {
+    try {
+      return write();
+    } catch (error) {
+      if (!hasCode(error, "DISK_FULL") || !release()) throw error;
+    }
+  }
+}
 
 export class DiskReserve {
   readonly #path: string;

@@ -33,6 +33,7 @@ interface Options {
   readonly mark?: JournalMark;
   readonly segmentBytes?: number;
   readonly reserveBytes?: number;
+  readonly releaseSpace?: () => boolean;
 }
 
 function openJournal(segments: Segments, options: Options = {}): Journal {
@@ -673,6 +674,19 @@ Deno.test("journal: notices a full disk in time, even if clients are always wait
   while (!journal.full) write();
   assertEquals(journal.exhausted, false);
   while (!journal.exhausted) write();
+});
+
+Deno.test("journal: on a full disk, an entry that is larger than a segment uses the node's reserve", () => {
+  const disk = new SmallDisk(12 * MIB);
+  const releaseSpace = () => {
+    if (disk.bytesMax === 24 * MIB) return false;
+    disk.bytesMax += MIB;
+    return true;
+  };
+  const group = open(disk, { ...RESERVED, releaseSpace });
+  fill(group, { count: 3, bytes: 6 * MIB });
+  assertEquals(open(disk.copy(), RESERVED).log.lastIndex, 3);
+  assertThrows(() => fill(group, { bytes: 8 * MIB }), DkvError);
 });
 
 Deno.test("journal: a segment that a full disk has cut short never has to grow", () => {
