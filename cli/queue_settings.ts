@@ -142,6 +142,10 @@ export async function showStatus(
     listeners: `${status.listeners}${status.isDeclared ? " own" : ""}`,
     ...factsOf(settings),
   };
+  // The status is paused if any shard is, and the settings only if all shards are.
+  if (status.tenants !== undefined && status.isPaused && !settings.isPaused) {
+    facts.state = "paused in some shards";
+  }
   await cli.print({ ...status, ...settings }, factLines(facts));
 }
 

@@ -1,6 +1,7 @@
 /** What an operator sees of tenants in a sharded database: lists, metrics, and the erase. */
 
 import { assertEquals, assertMatch, assertRejects } from "@std/assert";
+import { fromLatin1 } from "../../../base/latin1.ts";
 import { Admin } from "../../../client/admin.ts";
 import {
   type Client,
@@ -8,6 +9,7 @@ import {
   type Queue,
 } from "../../../client/client.ts";
 import { Users } from "../../../client/users.ts";
+import { EVERY_TENANT } from "../../../proto/formats/tenant.ts";
 import {
   clusterTest,
   eventually,
@@ -30,11 +32,31 @@ clusterTest("cli: tenants", ONE_NODE, async (cluster) => {
   await clearDeclarations(dkv, kv);
   await groupQueues(dkv, kv);
   await groupMetrics(cluster);
+  await partialPause(dkv, cluster);
   await configureWhileFull(kv, kv.tenants);
   await configureWhileFull(kv, kv.tenants.of("t1"));
   await revertErase(dkv, kv);
   await limitedUser(dkv, kv);
 });
+
+/** A pause or resume leaves this state behind if a shard is unavailable. */
+async function partialPause(
+  dkv: CommandLine,
+  cluster: TestCluster,
+): Promise<void> {
+  const queue = fromLatin1(`${EVERY_TENANT}queue:half/`);
+  const then = [{ configureQueue: { queue, isPaused: true } }];
+  await cluster.call("node1", "KeyValue.Transact", { then }, {
+    database: "desk#1/4/2",
+  });
+  await dkv.prints(
+    "queue status half --all-tenants",
+    /state +paused in some shards\n/,
+  );
+  await dkv.prints("queue resume half --all-tenants");
+  await dkv.prints("queue status half --all-tenants", /state +active\n/);
+  await dkv.prints("queue undeclare half --all-tenants");
+}
 
 async function eraseDuringSplit(kv: Client): Promise<void> {
   using _ = smallerLimits({ queryDeleteBatchKeys: 1 });
