@@ -72,8 +72,8 @@ function queueKind(parts: QueueParts): StateKind {
   return {
     quotaKeys() {
       const { totals, exemptResults } = messageIndex.heads;
-      return KEYS_PER_MESSAGE * totals.unfinished + totals.completed -
-        exemptResults.count;
+      const { unfinished, completed } = totals;
+      return KEYS_PER_MESSAGE * unfinished + completed - exemptResults.count;
     },
     dueLogMs: () => Infinity,
     dueWallMs: () => queues.nextDueMs,
