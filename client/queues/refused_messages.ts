@@ -2,7 +2,7 @@
  * The messages of a listener whose handlers have failed through no fault of their own: the store
  * has refused a call, for example at a used-up quota. The listener reports no failure for such a
  * message, because that would use up a retry. It keeps the message, and runs the handler again
- * later. Waiting writes nothing to the store, and later messages with the same ordering key stay
+ * later. Waiting adds nothing to the store, and later messages with the same ordering key stay
  * blocked.
  *
  * @see docs/decisions.md#a-refused-job-waits-in-its-listener

@@ -131,7 +131,7 @@ export class SharedPool extends HandlerPool {
     const waiting = this.#firstLine("waiting", nowMs);
     if (waiting || !retries) return waiting;
     const hasBacklog = [...this.sessions].some((session) =>
-      this.#shareOf(session).wanted > 0
+      this.#shareOf(session).wanted > 0 && this.#mayStart(session, nowMs)
     );
     return hasBacklog ? undefined : retries;
   }
