@@ -140,6 +140,9 @@ export class Node {
   readonly #scheduler = new Scheduler(SYSTEM_CLOCK);
   readonly #activity = new Activity();
   readonly #sampler = new RequestSampler();
+  readonly #audit = new Audit((text, fields) =>
+    this.#options.logger.info(text, fields)
+  );
   readonly #known: KnownMembers;
   readonly #server: GrpcServer;
   readonly #http: NodeRoutes;
@@ -232,11 +235,13 @@ export class Node {
       proxyTo: (call) => this.#proxyTo(call),
       clusterId: () =>
         this.#clusterId ||= this.#host?.replicas.defaultGroup.clusterId ?? "",
-      onTick: () =>
+      onTick: () => {
+        this.#runSideTask("the audit log", () => this.#audit.tick());
         this.#runSideTask(
           "sampling the activity",
           () => this.#sampleActivity(),
-        ),
+        );
+      },
       isConnected: (nodeId) => this.#host?.peers.connected(nodeId) ?? false,
       isCutOff: () => this.#host?.health.isCutOff ?? false,
       databaseOf: (credentials) =>
@@ -630,6 +635,7 @@ export class Node {
     const { proxy, resources } = this.#server;
     const { admin, router } = openServices(host, {
       ...this.#options,
+      audit: this.#audit,
       resources,
       sampler: this.#sampler,
       timeZones: () => this.#timeZones.current,
@@ -705,6 +711,7 @@ export class Node {
   }
 
   #end(error: unknown): void {
+    this.#audit.flush();
     this.#state = "stopped";
     this.#scheduler.stop();
     this.#stopWatchingFreezes();
@@ -715,7 +722,8 @@ export class Node {
 /** Creates the administration service, and a key-value service for each open replica. */
 function openServices(
   host: NodeHost,
-  { config, id, logger, resources, sampler, timeZones }: NodeOptions & {
+  { config, id, audit, resources, sampler, timeZones }: NodeOptions & {
+    audit: Audit;
     resources: NodeResources;
     sampler: RequestSampler;
     timeZones: () => TimeZones;
@@ -725,7 +733,7 @@ function openServices(
   const shared = {
     settings: config.settings,
     isExposed: !config.isInsecure && !isLocal(nodeOf(config, id)),
-    audit: new Audit((text, fields) => logger.info(text, fields)),
+    audit,
   };
   const admin = adminOf(host, { ...shared, nodes: config.nodes });
   const readQueue = new ReadQueue(resources);

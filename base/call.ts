@@ -12,8 +12,35 @@ export interface CallHandle {
   readonly cancelled: boolean;
   /** The budgets for the unread responses on the call's connection; undefined if unknown. */
   readonly output?: OutputBudgets;
-  /** The address of the client, with its port. */
+  /** The address at the other end of the connection, with its port. */
   getPeer?(): string;
+  /** If the peer is a node that has passed the call on, the address of the client. */
+  getProxiedPeer?(): string | undefined;
+}
+
+/** The address of the client with its port, also for a call that a node has passed on. */
+export function clientAddressOf(
+  call: CallHandle | undefined,
+): string | undefined {
+  return call?.getProxiedPeer?.() ?? call?.getPeer?.();
+}
+
+export function withoutPort(address: string): string {
+  return address.replace(/:\d+$/, "");
+}
+
+/**
+ * A handle with only the addresses of a call. It is for work that goes on after the client has
+ * cancelled the call, and that doesn't use the budgets of the connection.
+ */
+export function detached(call: CallHandle | undefined): CallHandle | undefined {
+  const [peer, proxied] = [call?.getPeer?.(), call?.getProxiedPeer?.()];
+  if (peer === undefined) return undefined;
+  return {
+    cancelled: false,
+    getPeer: () => peer,
+    getProxiedPeer: () => proxied,
+  };
 }
 
 /** How long a call may wait, and whose memory its response uses. */

@@ -34,6 +34,7 @@ import type { Endpoints } from "./transport/endpoints.ts";
 export type {
   ActivityEvent,
   ActivitySample,
+  BusyClient,
   BusyKey,
   LockCandidate,
   LockQueue,

@@ -145,6 +145,7 @@ export class AdminService {
     passwords: this.#passwords,
     catchUp: () => this.#sharedCatchUp(),
     wallMs: () => this.wallMs(),
+    audit: (event) => this.#options.audit.record(event),
   });
   #time = { tick: -1, wallMs: 0 };
 

@@ -1,72 +1,180 @@
 /**
- * Logs what administrators do: who, from which address, what, and whether it succeeded. It never
- * logs passwords, keys or values. Anyone can fail any number of times, so only some failures are
- * logged.
+ * The audit log: who has done what, from which address, and whether it succeeded. It never has
+ * passwords, tokens or values.
+ *
+ * Every successful action of an administrator gets a line. Clients can cause all other events at
+ * any rate, so these lines are limited twice. Each kind of event has its own rate, so that wrong
+ * passwords can't hide a delete. Within a kind, each source has a lower rate, so that one client
+ * can't hide another. The events above a rate are counted, and reported with their source.
  *
  * @module
  */
 
-import { TokenBucket } from "../base/token_bucket.ts";
+import { withoutPort } from "../base/call.ts";
+import type { Clock } from "../base/clock.ts";
 import { DkvError } from "../base/errors.ts";
-import { type Caller, isUnverified } from "../store/caller.ts";
-import type { PlainUserChange } from "./passwords.ts";
-import { fromName } from "./names.ts";
-import type { CallOptions } from "./admission.ts";
+import type { LogFields } from "../base/log.ts";
+import { TokenBucket } from "../base/token_bucket.ts";
 import { printable } from "../store/validate.ts";
+import type { PlainUserChange } from "./passwords.ts";
+import { namesOf, type Requester, type RequesterNames } from "./requester.ts";
 
-const LOGGED_FAILURES = { perSecond: 1, burst: 60 };
+const LINES_PER_SOURCE = { perSecond: 1, burst: 60 };
+const LINES_PER_KIND = { perSecond: 5, burst: 300 };
+/** Further sources of a kind count as one source without a name. */
+const SOURCES_PER_KIND_MAX = 100;
+const TICKS_PER_FLUSH = 10;
 /** The fields of a change of the users that may appear in the log. Others may be secret. */
 const NAMES: readonly string[] = ["user", "role", "database"];
 
 /** Writes one line to the node's log. */
-type AuditLog = (text: string, fields: Record<string, string>) => void;
+type AuditLog = (text: string, fields: LogFields) => void;
+
+export type AuditKind =
+  | "administer"
+  | "log in"
+  | "use access token"
+  | "delete range"
+  | "delete all keys"
+  | "delete bookkeeping"
+  | "delete by index"
+  | "delete messages"
+  | "drop index"
+  | "erase tenant"
+  | "revert";
+
+export interface AuditEvent extends RequesterNames {
+  readonly kind: AuditKind;
+  /** The text of the line. Default: the kind. */
+  readonly action?: string;
+  readonly database?: string;
+  /** `done`, or the code of the error. */
+  readonly result: string;
+  /** How many keys or messages have changed. */
+  readonly changed?: number | undefined;
+}
 
 export class Audit {
   readonly #log: AuditLog;
-  readonly #failures: TokenBucket;
-  /** How many failures were left out of the log since the last failure that was logged. */
-  #skipped = 0;
+  readonly #clock: Pick<Clock, "nowMs">;
+  /** The failures of a kind have their own limit, because failing needs no permission. */
+  readonly #limits = new Map<string, LineLimit>();
+  #ticks = 0;
 
   constructor(log: AuditLog, nowMs: () => number = () => performance.now()) {
     this.#log = log;
-    this.#failures = new TokenBucket({ nowMs }, LOGGED_FAILURES);
+    this.#clock = { nowMs };
   }
 
-  /** Runs an action and logs its outcome. */
+  /** Runs an action of an administrator, and logs its outcome. */
   async run<T>(
     action: string,
-    { caller, reader }: Pick<CallOptions, "caller" | "reader">,
+    requester: Requester,
     run: () => Promise<T>,
   ): Promise<T> {
-    const log = (result: string) => {
-      const from = reader?.getPeer?.() ?? "this node";
-      this.#log(`audit: ${action}`, { user: nameOf(caller), from, result });
-    };
+    const event = {
+      kind: "administer",
+      action,
+      ...namesOf(requester),
+    } as const;
     try {
       const result = await run();
-      log("done");
+      this.#write({ ...event, result: "done" });
       return result;
     } catch (error) {
-      if (this.#mayLogFailure()) {
-        log(error instanceof DkvError ? error.code : "failed");
-      }
+      this.record({ ...event, result: resultOfError(error) });
       throw error;
     }
   }
 
-  #mayLogFailure(): boolean {
-    const mayLog = this.#failures.tryTake();
-    if (mayLog && this.#skipped > 0) {
-      this.#log(`audit: ${this.#skipped} more actions failed`, {});
+  /** Logs an event, or only counts it if there are too many. */
+  record(event: AuditEvent): void {
+    const limit = this.#limits.getOrInsertComputed(
+      event.result === "done" ? event.kind : `failed ${event.kind}`,
+      () => new LineLimit(this.#clock),
+    );
+    if (limit.admit(event)) this.#write(event);
+  }
+
+  /** Call about once per second. */
+  tick(): void {
+    if (++this.#ticks % TICKS_PER_FLUSH === 0) this.flush();
+  }
+
+  /** Logs how many events got no line. Call it before the node ends. */
+  flush(): void {
+    for (const [kind, limit] of this.#limits) {
+      for (const { skipped, fields } of limit.takeSkipped()) {
+        this.#log(`audit: ${skipped} more of: ${kind}`, fields);
+      }
     }
-    this.#skipped = mayLog ? 0 : this.#skipped + 1;
-    return mayLog;
+  }
+
+  #write(event: AuditEvent): void {
+    const { kind, action = kind, user, from, via, database, result, changed } =
+      event;
+    // Clients choose the names in an action, and a name must not look like the field `user=root`.
+    const text = action.replaceAll("=", "\\x3d");
+    this.#log(`audit: ${text}`, { user, from, via, database, result, changed });
   }
 }
 
-function nameOf(caller: Caller): string {
-  if (isUnverified(caller)) return "anonymous";
-  return caller.type === "user" ? fromName(caller.name) : caller.type;
+/** The events of a kind that have the same user, IP address, database and result. */
+interface Source {
+  readonly fields: LogFields;
+  readonly lines: TokenBucket;
+  /** How many events got no line since the last report. */
+  skipped: number;
+}
+
+/** Limits the lines for one kind of event. */
+class LineLimit {
+  readonly #clock: Pick<Clock, "nowMs">;
+  readonly #lines: TokenBucket;
+  readonly #sources = new Map<string, Source>();
+
+  constructor(clock: Pick<Clock, "nowMs">) {
+    this.#clock = clock;
+    this.#lines = new TokenBucket(clock, LINES_PER_KIND);
+  }
+
+  /** True if the event may have a line. Otherwise, it counts the event as skipped. */
+  admit(event: AuditEvent): boolean {
+    const source = this.#sourceOf(event);
+    const mayLog = source.lines.tryTake() && this.#lines.tryTake();
+    if (!mayLog) source.skipped++;
+    return mayLog;
+  }
+
+  /** Returns the sources with skipped events and resets their counts. Forgets quiet sources. */
+  takeSkipped(): Source[] {
+    const found = [];
+    for (const [id, source] of this.#sources) {
+      if (source.skipped > 0) found.push({ ...source });
+      source.skipped = 0;
+      if (source.lines.tokens >= LINES_PER_SOURCE.burst) {
+        this.#sources.delete(id);
+      }
+    }
+    return found;
+  }
+
+  #sourceOf({ user, from, database, result }: AuditEvent): Source {
+    const fields = { user, from: withoutPort(from), database, result };
+    const id = JSON.stringify(fields);
+    const hasRoom = this.#sources.has(id) ||
+      this.#sources.size < SOURCES_PER_KIND_MAX;
+    return this.#sources.getOrInsertComputed(hasRoom ? id : "", () => ({
+      fields: hasRoom ? fields : {},
+      lines: new TokenBucket(this.#clock, LINES_PER_SOURCE),
+      skipped: 0,
+    }));
+  }
+}
+
+/** Only the code of an error is logged, because its message may quote a value. */
+export function resultOfError(error: unknown): string {
+  return error instanceof DkvError ? error.code : "failed";
 }
 
 /** Describes a change without its secrets. */

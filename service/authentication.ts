@@ -40,6 +40,7 @@ import { LIMITS } from "../base/limits.ts";
 import { ANONYMOUS, type Caller, unverified } from "../store/caller.ts";
 import type { UserDirectory } from "../store/users.ts";
 import type { Subject } from "../base/tls/subject.ts";
+import type { Audit, AuditEvent } from "./audit.ts";
 import { fromName, toName } from "./names.ts";
 import { type Login, LoginQueue } from "./login_queue.ts";
 import { RecentMap } from "../base/recent_map.ts";
@@ -75,6 +76,7 @@ export interface AuthenticationOptions {
   readonly catchUp: () => Promise<void>;
   /** The current Unix time, by which tokens expire. */
   readonly wallMs: () => number;
+  readonly audit: Audit["record"];
 }
 
 export class Authentication {
@@ -224,7 +226,7 @@ export class Authentication {
       throw new DkvError("AUTH_DISABLED", "Authentication is not enabled");
     }
     // The queue keeps names in memory, so refuse a name that is too long before it gets there.
-    if (name.length > LIMITS.userNameBytesMax) throw wrongLogin();
+    if (name.length > LIMITS.userNameBytesMax) this.#refuse(login);
     const known = this.#options.users().passwordOf(name);
     // An unknown user takes as long, so that the time doesn't reveal which names exist.
     const isCorrect = await this.#logins.verify({
@@ -236,7 +238,7 @@ export class Authentication {
     if (
       !isCorrect || !this.isEnabled || current === null ||
       current.credential !== known?.credential
-    ) throw wrongLogin();
+    ) this.#refuse(login);
     const caller = {
       type: "user",
       name,
@@ -281,6 +283,25 @@ export class Authentication {
     return this.userOfToken(token);
   }
 
+  /** Call when the access token of a client at this address is refused. */
+  auditWrongToken(token: string, from: string): void {
+    this.#auditFailure(nameInToken(token), { kind: "use access token", from });
+  }
+
+  #refuse({ name, reader }: Omit<Login, "hash">): never {
+    // Nodes never pass logins on, so the peer is the client.
+    const from = reader?.getPeer?.() ?? "this node";
+    this.#auditFailure(name, { kind: "log in", from });
+    throw new DkvError("AUTH_FAILED", "The user name or password is wrong");
+  }
+
+  /** Logs only the names of users: any other name may be a password in the wrong field. */
+  #auditFailure(name: string, event: Pick<AuditEvent, "kind" | "from">): void {
+    const isUser = this.#options.users().rolesOf(name) !== null;
+    const user = isUser ? fromName(name) : "(unknown)";
+    this.#options.audit({ ...event, user, result: "AUTH_FAILED" });
+  }
+
   #issue(caller: KnownToken["caller"]): KnownToken {
     const expiresMs = this.#options.wallMs() + LIMITS.tokenMs;
     const claims = `${
@@ -315,10 +336,6 @@ export class Authentication {
     this.#known.set(token, renewed);
     return renewed;
   }
-}
-
-function wrongLogin(): DkvError {
-  return new DkvError("AUTH_FAILED", "The user name or password is wrong");
 }
 
 /** @throws {DkvError} AUTH_TOKEN_INVALID */

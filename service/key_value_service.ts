@@ -8,6 +8,7 @@
 
 import { type Encoded, mapErrors } from "../base/bytes.ts";
 import type { KeyRange } from "../store/range.ts";
+import { DataAudit } from "./data_audit.ts";
 import type { ReadQueue } from "./read_queue.ts";
 import type { Request } from "../store/command.ts";
 import { type Access, findIn, type Footprint } from "../store/footprint.ts";
@@ -146,6 +147,7 @@ export class KeyValueService {
   /** Shared by all groups of the node. */
   readonly readQueue: ReadQueue;
   readonly maintenance: ReplicaMaintenance;
+  readonly audit: DataAudit;
   /** See {@linkcode sharedCatchUp}. */
   readonly catchUp: () => Promise<void>;
   readonly #group: ServedReplica;
@@ -193,6 +195,7 @@ export class KeyValueService {
     });
     this.catchUp = sharedCatchUp(gate);
     this.readQueue = queue;
+    this.audit = new DataAudit(audit, database);
     this.#writes = new WriteQueue(group, {
       admission,
       quota: this.quota,
@@ -331,7 +334,8 @@ export class KeyValueService {
       checkTimeZones(request.then, this.#timeZones());
       checkTimeZones(request.else, this.#timeZones());
     }
-    const end = this.#sample(request.type, footprint);
+    waiter = this.audit.observe(request, waiter);
+    const end = this.#sample(request.type, footprint, waiter);
     if (end !== null) {
       const timed = waiter;
       waiter = { ...timed, settle: (result) => (end(), timed.settle(result)) };

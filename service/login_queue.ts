@@ -21,7 +21,7 @@
 
 import { createHmac, randomBytes } from "node:crypto";
 import { Budget } from "../base/budget.ts";
-import type { CallHandle } from "../base/call.ts";
+import { type CallHandle, withoutPort } from "../base/call.ts";
 import { type Clock, SYSTEM_CLOCK } from "../base/clock.ts";
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
@@ -88,7 +88,7 @@ export class LoginQueue {
    *   `LIMITS.loginBytesMax`
    */
   async verify(login: Login): Promise<boolean> {
-    const address = login.reader?.getPeer?.().replace(/:\d+$/, "") ?? "";
+    const address = withoutPort(login.reader?.getPeer?.() ?? "");
     const ofAddress = this.#laneOf(this.#addresses, address);
     const bytes = LOGIN_BYTES + login.password.length;
     ofAddress.bytes.check(bytes, "bytes of waiting logins");

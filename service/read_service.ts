@@ -18,6 +18,7 @@
  * @module
  */
 
+import type { Requester } from "./requester.ts";
 import { allPieces, type Encoded, type Parts } from "../base/bytes.ts";
 import { LIMITS } from "../base/limits.ts";
 import { allSteps, type Steps } from "../base/scheduler.ts";
@@ -132,7 +133,7 @@ export class ReadService {
     checkKey(key);
     checkRevision(options.revision ?? 0);
     const access = keyAccess(key);
-    const end = this.#sample("get", access);
+    const end = this.#sample("get", access, options);
     await waitAt(this.#gate, access, options);
     let bytes = 0;
     const read = () => {
@@ -157,11 +158,11 @@ export class ReadService {
    */
   getAfterWait(
     key: Key,
-    options: Reader & { readonly arrivedMs: number },
+    options: Reader & Requester & { readonly arrivedMs: number },
   ): StoredEntry | null {
     const access = keyAccess(key);
     const entry = this.#gate.get(access, options);
-    this.#sample("get", access)?.(options.arrivedMs);
+    this.#sample("get", access, options)?.(options.arrivedMs);
     return entry;
   }
 
@@ -200,7 +201,7 @@ export class ReadService {
     if (!first.done) return this.#queryInSteps(request, views, options);
     views.close();
     const access = recordsAccess(request.range.index);
-    this.#sample("query", access)?.(options.arrivedMs);
+    this.#sample("query", access, options)?.(options.arrivedMs);
     return first.value;
   }
 
@@ -217,7 +218,7 @@ export class ReadService {
     options: CallOptions & { readonly arrivedMs: number },
   ): Promise<ResultOf<"query">> {
     const access = recordsAccess(request.range.index);
-    const end = this.#sample("query", access);
+    const end = this.#sample("query", access, options);
     const begin = () =>
       queryIndex(request, views.keys, stepsOf(ENTRIES_PER_STEP));
     const call = { ...options, check: () => views.check(access) };
@@ -248,7 +249,7 @@ export class ReadService {
     options: StepOptions<T>,
     begin: (views: Views) => Steps<T>,
   ): Promise<T> {
-    const end = this.#sample("read", access);
+    const end = this.#sample("read", access, options);
     using views = await this.#open(access, options);
     const call = { ...options, check: () => views.check(access) };
     return await this.#queue.runSteps(() => begin(views), call, options.bytesOf)
@@ -308,7 +309,7 @@ export class ReadService {
     checkRevision(options.revision ?? 0);
     checkCount("limit", options.limit ?? 0);
     const access = { type: "read", range } as const;
-    const end = this.#sample("list", access);
+    const end = this.#sample("list", access, options);
     using views = await this.#open(access, options);
     const { hiddenUntilMs } = views.keys;
     let rest = range;
@@ -365,7 +366,7 @@ export class ReadService {
       { type: "look" },
       ...operations.map(({ range }): Access => ({ type: "read", range })),
     );
-    const end = this.#sample("range", access);
+    const end = this.#sample("range", access, options);
     const revision = operations[0]?.revision;
     const read = { caller, timeoutMs, allowStale, revision };
     await waitAt(this.#gate, access, read);
@@ -416,7 +417,7 @@ export class ReadService {
     options: ResponseOptions<ResultOf<"transact">> & { footprint: Footprint },
   ): Promise<Encoded> {
     const { footprint } = options;
-    const end = this.#sample("read", footprint);
+    const end = this.#sample("read", footprint, options);
     const views = await this.#open(footprint, options);
     const { responseBytesMax } = LIMITS;
 

@@ -1,6 +1,6 @@
 /**
- * Finds the busiest keys and the slowest requests, from samples. The requests of all APIs and
- * databases of a node pass one {@linkcode RequestSampler}.
+ * Finds the busiest keys and clients and the slowest requests, from samples. The requests of all
+ * APIs and databases of a node pass one {@linkcode RequestSampler}.
  *
  * Each second begins with a distance between samples that suits the number of requests in the
  * second before. After every 32 sampled keys, the distance doubles, and the sampler weights each
@@ -14,6 +14,7 @@
  * @module
  */
 
+import { withoutPort } from "../base/call.ts";
 import { fromLatin1, prefixEnd, toLatin1 } from "../base/latin1.ts";
 import type { Steps } from "../base/scheduler.ts";
 import { folderOf } from "../proto/formats/folder.ts";
@@ -24,6 +25,7 @@ import {
 } from "../proto/formats/shard_layout.ts";
 import type { HotShardKey } from "../cluster/placement/split_advice.ts";
 import type {
+  BusyClient,
   BusyKey,
   SlowOperation,
   TopResponse,
@@ -41,8 +43,12 @@ import {
   pathsOf,
   rangeOf,
 } from "../store/range.ts";
+import { namesOf, type Requester } from "./requester.ts";
 
-export type Top = Pick<TopResponse, "keys" | "prefixes" | "slowest">;
+export type Top = Pick<
+  TopResponse,
+  "keys" | "prefixes" | "slowest" | "clients"
+>;
 
 /**
  * Call when a request begins. Returns null, or a function to call when the request ends, if the
@@ -52,6 +58,7 @@ export type Top = Pick<TopResponse, "keys" | "prefixes" | "slowest">;
 export type Sample = (
   operation: string,
   footprint: Footprint,
+  requester: Requester,
 ) => ((arrivedMs?: number) => void) | null;
 
 /** Keys that a request has used. */
@@ -64,6 +71,7 @@ interface Use {
 interface Second {
   busy: (Use & Pick<BusyKey, "reads" | "writes">)[];
   slow: (Use & Omit<SlowOperation, "key">)[];
+  clients: BusyClient[];
 }
 
 const SECONDS = 20;
@@ -88,7 +96,7 @@ const ALL_KEYS = { start: "", end: null };
 
 export class RequestSampler {
   /** The newest first. */
-  readonly #seconds: Second[] = [{ busy: [], slow: [] }];
+  readonly #seconds: Second[] = [{ busy: [], slow: [], clients: [] }];
   /** How many requests remain until the next sample. It is random, and `#distance` is its mean. */
   #countdown = 1;
   #distance = 1;
@@ -98,7 +106,7 @@ export class RequestSampler {
 
   /** Call about once per second. */
   tick(): void {
-    this.#seconds.unshift({ busy: [], slow: [] });
+    this.#seconds.unshift({ busy: [], slow: [], clients: [] });
     this.#seconds.splice(SECONDS);
     this.#firstDistance = Math.floor(this.#requests / REQUESTS_PER_DISTANCE) ||
       1;
@@ -108,13 +116,13 @@ export class RequestSampler {
 
   /** Samples the requests of a database. Requests that are likely to be slow are all timed. */
   of(database: string): Sample {
-    return (operation, footprint) => {
+    return (operation, footprint, requester) => {
       this.#requests++;
       const isDue = --this.#countdown === 0;
       const isTimed = isDue ||
         operation !== "get" && findIn(footprint, ifLarge) !== null;
       if (!isTimed) return null;
-      if (isDue) this.#count(database, footprint);
+      if (isDue) this.#count(database, footprint, requester);
       return this.#time({ database, operation }, footprint);
     };
   }
@@ -124,22 +132,25 @@ export class RequestSampler {
    * database with the same name could see the keys of the old database.
    */
   forget(database: string): void {
+    const isOther = (sample: { database: string }) =>
+      sample.database !== database;
     for (const second of this.#seconds) {
-      second.busy = second.busy.filter((sample) =>
-        sample.database !== database
-      );
-      second.slow = second.slow.filter((sample) =>
-        sample.database !== database
-      );
+      second.busy = second.busy.filter(isOther);
+      second.slow = second.slow.filter(isOther);
+      second.clients = second.clients.filter(isOther);
     }
   }
 
-  #count(database: string, footprint: Footprint): void {
-    const { busy } = this.#seconds[0]!;
+  #count(database: string, footprint: Footprint, requester: Requester): void {
+    const { busy, clients } = this.#seconds[0]!;
+    const { user, from } = namesOf(requester);
+    const writes = findIn(footprint, ifWrite) ? this.#distance : 0;
+    const reads = this.#distance - writes;
+    clients.push({ database, user, address: withoutPort(from), reads, writes });
     const writesByKey = new Map<Key, [KeyRange, number]>();
     findIn(footprint, (access) => {
       const range = rangeUsedBy(access);
-      const isWrite = ["store", "delete", "useQueue"].includes(access.type);
+      const isWrite = ifWrite(access);
       if (range !== null && (isWrite || !writesByKey.has(range.start))) {
         writesByKey.set(range.start, [range, isWrite ? this.#distance : 0]);
       }
@@ -204,11 +215,16 @@ export class RequestSampler {
     return { hotShardKey, hotPercent: Math.floor(100 * requests / all) };
   }
 
-  /** Adds up the samples whose keys a user may read. */
-  *top(mayRead: (use: Use) => boolean): Steps<Top> {
-    const [keys, prefixes] = [new Sums(), new Sums()];
+  /** Adds up the samples whose keys a user may read, and the clients if it may know them. */
+  *top(
+    mayRead: (use: Use) => boolean,
+    { withClients = false } = {},
+  ): Steps<Top> {
+    const [keys, prefixes] = [new Sums<BusyKey>(), new Sums<BusyKey>()];
+    const byClient = new Sums<BusyClient>();
     const slowest: SlowOperation[] = [];
-    for (const { busy, slow } of [...this.#seconds]) {
+    for (const { busy, slow, clients } of [...this.#seconds]) {
+      if (withClients) clients.forEach((client) => byClient.addSample(client));
       for (const { range, ...counts } of busy.filter(mayRead)) {
         if (isOneKey(range)) keys.addSample({ ...counts, key: range.start });
         let key: Key | null = "";
@@ -226,37 +242,41 @@ export class RequestSampler {
       keys: keys.ranked().slice(0, NODE_ROWS),
       prefixes: prefixes.ranked().slice(0, NODE_ROWS),
       slowest,
+      clients: byClient.ranked().slice(0, NODE_ROWS),
     };
   }
 }
 
 /** Joins the lists of all nodes. */
 export function joinTops(tops: readonly Top[]): Top {
-  const ranked = (list: "keys" | "prefixes") => {
-    const sums = new Sums();
-    for (const row of tops.flatMap((top) => top[list])) sums.add(row);
+  const ranked = <Row extends Busy>(listOf: (top: Top) => readonly Row[]) => {
+    const sums = new Sums<Row>();
+    for (const row of tops.flatMap(listOf)) sums.add(row);
     return sums.ranked();
   };
   // Leave out a prefix such as `users/` if all its requests are for a longer one, `users/ann/`.
-  const prefixes = ranked("prefixes").filter((row, _, all) =>
+  const prefixes = ranked((top) => top.prefixes).filter((row, _, all) =>
     !all.some((other) =>
       other !== row && total(other) === total(row) &&
       other.database === row.database && other.key.startsWith(row.key)
     )
   );
   return {
-    keys: ranked("keys").slice(0, ROWS),
+    keys: ranked((top) => top.keys).slice(0, ROWS),
+    clients: ranked((top) => top.clients).slice(0, ROWS),
     prefixes: prefixes.slice(0, ROWS),
     slowest: tops.flatMap(({ slowest }) => slowest)
       .sort((a, b) => b.durationUs - a.durationUs).slice(0, ROWS),
   };
 }
 
-/** The reads and writes of each key. */
-class Sums {
-  readonly #rows = new Map<string, BusyKey>();
+type Busy = BusyKey | BusyClient;
 
-  add(row: BusyKey): void {
+/** The reads and writes of each key, or of each client. */
+class Sums<Row extends Busy> {
+  readonly #rows = new Map<string, Row>();
+
+  add(row: Row): void {
     const id = idOf(row);
     const { reads = 0, writes = 0 } = this.#rows.get(id) ?? {};
     const sum = { reads: reads + row.reads, writes: writes + row.writes };
@@ -267,23 +287,28 @@ class Sums {
    * Adds a sample, which represents many requests. But the first sample of a key counts as one
    * request: otherwise, a key that was used once and happened to be sampled would seem busy.
    */
-  addSample(row: BusyKey): void {
+  addSample(row: Row): void {
     const once = { reads: Math.sign(row.reads), writes: Math.sign(row.writes) };
     this.add(this.#rows.has(idOf(row)) ? row : { ...row, ...once });
   }
 
   /** The busiest first. */
-  ranked(): BusyKey[] {
+  ranked(): Row[] {
     return [...this.#rows.values()].sort((a, b) => total(b) - total(a));
   }
 }
 
-function idOf({ database, key }: BusyKey): string {
-  return `${database} ${key}`;
+function idOf(row: Busy): string {
+  const name = "key" in row ? row.key : `${row.address} ${row.user}`;
+  return `${row.database} ${name}`;
 }
 
-function total({ reads, writes }: BusyKey): number {
+function total({ reads, writes }: Busy): number {
   return reads + writes;
+}
+
+function ifWrite({ type }: Access): true | null {
+  return type === "store" || type === "delete" || type === "useQueue" || null;
 }
 
 function ifLarge(access: Access): true | null {

@@ -4,9 +4,10 @@
  * @module
  */
 
-import { formatCount, listed } from "../../base/text.ts";
+import { escaped, formatCount, listed } from "../../base/text.ts";
 import {
   Admin,
+  type BusyClient,
   type BusyKey,
   type SlowOperation,
   type Top,
@@ -32,16 +33,14 @@ import {
 } from "../terminal.ts";
 
 const REFRESH_MS = 1000;
-/**
- * The lines of the screen that aren't rows of its three tables: the time, three headings, two empty
- * lines, and the line of the cursor.
- */
-const OTHER_LINES = 7;
+/** The lines of a table besides its rows: the heading, and the time or an empty line above it. */
+const TABLE_FRAME_LINES = 2;
 
 export const top = command({
   about: "show the busiest keys and the slowest requests",
   details: [
     "It covers the last 20 seconds of all nodes and databases, as far as you may read the keys. Under load, the numbers are estimated from samples.",
+    "Administrators also see the users and addresses that send the most requests.",
     "In a terminal, it refreshes every second until Ctrl-C. In a pipe, or with --json, it prints once.",
   ],
   examples: ["dkv top --once"],
@@ -54,14 +53,15 @@ export const top = command({
       return await refresh(cli.out, query);
     }
     const response = await query();
-    const { keys, prefixes, slowest, missingNodes } = response;
+    const { keys, prefixes, slowest, clients, missingNodes } = response;
     if (missingNodes.length > 0) note(`dkv: ${missingText(missingNodes)}`);
     await cli.print({
       keys: keys.map(jsonOf),
       prefixes: prefixes.map(jsonOf),
       slowest: slowest.map(jsonOf),
+      clients,
       missingNodes,
-    }, tablesOf(response, Infinity));
+    }, joined(tablesOf(response)));
   },
 });
 
@@ -91,23 +91,45 @@ function screenOf(response: Top): string {
   const warning = missingNodes.length > 0
     ? yellow(missingText(missingNodes))
     : "";
-  const rowsMax = Math.max(1, Math.floor((terminalRows() - OTHER_LINES) / 3));
-  return `${warning}\n${tablesOf(response, rowsMax)}`;
+  const height = terminalRows() - 1; // The cursor takes the last line.
+  const tablesMax = Math.max(1, Math.floor(height / (TABLE_FRAME_LINES + 1)));
+  const tables = tablesOf(response).slice(0, tablesMax);
+  const rowsMax = Math.max(
+    1,
+    Math.floor(height / tables.length) - TABLE_FRAME_LINES,
+  );
+  const cut = tables.map((lines) => lines.slice(0, 1 + rowsMax));
+  return `${warning}\n${joined(cut)}`;
 }
 
 function missingText(nodeIds: readonly string[]): string {
   return `The requests of ${listed(nodeIds)} are missing`;
 }
 
-function tablesOf(
-  { keys, prefixes, slowest }: Top,
-  rowsMax: number,
-): string {
-  return [
+/** The lines of each table. */
+function tablesOf({ keys, prefixes, slowest, clients }: Top): string[][] {
+  const tables = [
     table(["READS", "WRITES", "DATABASE", "KEY"], keys.map(busyRow)),
     table(["READS", "WRITES", "DATABASE", "PREFIX"], prefixes.map(busyRow)),
     table(["SLOWEST", "REQUEST", "DATABASE", "KEY"], slowest.map(slowRow)),
-  ].map((lines) => lines.slice(0, 1 + rowsMax).join("\n")).join("\n\n");
+  ];
+  if (clients.length === 0) return tables;
+  const headings = ["READS", "WRITES", "DATABASE", "ADDRESS", "USER"];
+  return [...tables, table(headings, clients.map(clientRow))];
+}
+
+function joined(tables: readonly string[][]): string {
+  return tables.map((lines) => lines.join("\n")).join("\n\n");
+}
+
+function clientRow(client: BusyClient): string[] {
+  const { reads, writes, database, address, user } = client;
+  return [
+    ...[reads, writes].map(formatCount),
+    database,
+    address,
+    escaped(user),
+  ];
 }
 
 function busyRow({ reads, writes, database, key }: BusyKey): string[] {

@@ -28,7 +28,7 @@ import { openStream } from "./response_stream.ts";
 /** One node's requests of the last five minutes, and the last 200 lines of its log. */
 export type Activity = Omit<api.ActivityResponse, "header">;
 
-/** The busiest keys and prefixes, and the slowest requests, of the last 20 seconds. */
+/** The busiest keys, prefixes and clients, and the slowest requests, of the last 20 seconds. */
 export type Top = Omit<api.TopResponse, "header">;
 
 /** The settings that a new or moved member needs to start. */

@@ -52,7 +52,7 @@ export interface WriteWaiter {
   readonly writeId: WriteId | null;
   /** See `defer_reads` in `proto/entry.proto`. */
   readonly deferReads?: boolean | undefined;
-  /** The call of the client, if the write returns entries. */
+  /** The call of the client, for its address and for the memory of returned entries. */
   readonly reader?: CallHandle | undefined;
   /** Called once, usually during a Ready cycle. Must not throw. */
   settle(outcome: Result | Error): void;

@@ -7449,6 +7449,8 @@ export interface TopResponse {
   readonly slowest: readonly (SlowOperation)[];
   /** The nodes that didn't respond, whose requests are missing. */
   readonly missingNodes: readonly (string)[];
+  /** The users and addresses with the most requests. Empty unless the user has the role root. */
+  readonly clients: readonly (BusyClient)[];
 }
 
 export function readTopResponse(reader: pb.Reader): TopResponse {
@@ -7457,6 +7459,7 @@ export function readTopResponse(reader: pb.Reader): TopResponse {
   const $prefixes: TopResponse["prefixes"][number][] = [];
   const $slowest: TopResponse["slowest"][number][] = [];
   const $missingNodes: TopResponse["missingNodes"][number][] = [];
+  const $clients: TopResponse["clients"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -7483,10 +7486,15 @@ export function readTopResponse(reader: pb.Reader): TopResponse {
         $missingNodes.push(reader.string());
         break;
       }
-      default: reader.skipUnknown(tag, 5);
+      case 50: {
+        reader.countElement($clients);
+        $clients.push(reader.message(readBusyClient));
+        break;
+      }
+      default: reader.skipUnknown(tag, 6);
     }
   }
-  return { header: $header, keys: $keys, prefixes: $prefixes, slowest: $slowest, missingNodes: $missingNodes };
+  return { header: $header, keys: $keys, prefixes: $prefixes, slowest: $slowest, missingNodes: $missingNodes, clients: $clients };
 }
 
 export function writeTopResponse(writer: pb.Writer, message: TopResponse): void {
@@ -7512,6 +7520,77 @@ export function writeTopResponse(writer: pb.Writer, message: TopResponse): void 
   }
   for (const element of message.missingNodes) {
     writer.string(5, element);
+  }
+  for (const element of message.clients) {
+    const opened = writer.open(6);
+    writeBusyClient(writer, element);
+    writer.close(opened);
+  }
+}
+
+/** The estimated number of requests that one user has sent from one address to one database. */
+export interface BusyClient {
+  /** The name of the database, without the number of a shard. */
+  readonly database: string;
+  /** The name of the user; `anonymous` without a login. */
+  readonly user: string;
+  /** The IP address, without a port. */
+  readonly address: string;
+  /** Requests that change no keys or messages. */
+  readonly reads: number;
+  /** Requests that may change keys or messages. */
+  readonly writes: number;
+}
+
+export function readBusyClient(reader: pb.Reader): BusyClient {
+  let $database: BusyClient["database"] = "";
+  let $user: BusyClient["user"] = "";
+  let $address: BusyClient["address"] = "";
+  let $reads: BusyClient["reads"] = 0;
+  let $writes: BusyClient["writes"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $database = reader.string();
+        break;
+      }
+      case 18: {
+        $user = reader.string();
+        break;
+      }
+      case 26: {
+        $address = reader.string();
+        break;
+      }
+      case 32: {
+        $reads = reader.int64("reads");
+        break;
+      }
+      case 40: {
+        $writes = reader.int64("writes");
+        break;
+      }
+      default: reader.skipUnknown(tag, 5);
+    }
+  }
+  return { database: $database, user: $user, address: $address, reads: $reads, writes: $writes };
+}
+
+export function writeBusyClient(writer: pb.Writer, message: BusyClient): void {
+  if (message.database !== "") {
+    writer.string(1, message.database);
+  }
+  if (message.user !== "") {
+    writer.string(2, message.user);
+  }
+  if (message.address !== "") {
+    writer.string(3, message.address);
+  }
+  if (message.reads !== 0) {
+    writer.int64(4, message.reads);
+  }
+  if (message.writes !== 0) {
+    writer.int64(5, message.writes);
   }
 }
 

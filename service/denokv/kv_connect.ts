@@ -47,7 +47,7 @@ import { toVersionstamp } from "../../proto/formats/denokv_value.ts";
 import { writeAtomicWriteOutput } from "../../proto/generated/kvconnect.ts";
 import { snapshotRead } from "./snapshot_reads.ts";
 import { KeysWatch } from "./watch.ts";
-import type { CallHandle } from "../../base/call.ts";
+import { type CallHandle, detached } from "../../base/call.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import { hopOf } from "../server/proxy.ts";
 import { keyAccess } from "../../cluster/group/read_gate.ts";
@@ -111,9 +111,9 @@ export class KvConnect {
 
   #metadata(request: HttpRequest): AcceptedRequest {
     const token = tokenOf(request);
-    const known = this.#knownAccess(token);
+    const known = this.#knownAccess(token, request);
     const respond = async (body: Uint8Array) => {
-      const { id } = known ?? await this.#logIn(token);
+      const { id } = known ?? await this.#logIn(token, request);
       const { isSecure, admin } = this.#options;
       const version = versionFor(body);
       // The URL is relative, so that clients keep using their current address. Only version 1 of
@@ -141,7 +141,7 @@ export class KvConnect {
    * The access that a token gives according to this node's own state, which may be stale. Null if
    * the token is invalid, or so new that the node hasn't applied its creation yet.
    */
-  #knownAccess(token: string): Access | null {
+  #knownAccess(token: string, { peer }: HttpRequest): Access | null {
     const { authentication } = this.#options.admin;
     if (token !== DEVELOPMENT_TOKEN) {
       const user = authentication.userOfToken(token);
@@ -150,6 +150,7 @@ export class KvConnect {
     // Authentication would refuse the requests of this token anyway, but with a less helpful
     // message.
     if (!authentication.isEnabled) return this.#development;
+    authentication.auditWrongToken(token, peer);
     const text = "Authentication is enabled, which ends the built-in token";
     throw new RequestError(401, `${text}. ${ADVICE}`);
   }
@@ -158,14 +159,19 @@ export class KvConnect {
    * Checks a token that this node doesn't know. The token may have just been created through
    * another node, so this node catches up with the leader before it refuses the token.
    */
-  async #logIn(token: string): Promise<Access> {
+  async #logIn(token: string, request: HttpRequest): Promise<Access> {
     const { admin } = this.#options;
     const user = await admin.authentication.checkToken(
       token,
       () => admin.catchUp(),
     );
-    if (user === null) throw unauthorized();
+    if (user === null) this.#refuseToken(token, request);
     return accessOf(user, this.#options);
+  }
+
+  #refuseToken(token: string, { peer }: HttpRequest): never {
+    this.#options.admin.authentication.auditWrongToken(token, peer);
+    throw unauthorized();
   }
 
   #data(request: HttpRequest): AcceptedRequest {
@@ -173,14 +179,16 @@ export class KvConnect {
     const handler = DATA_HANDLERS.get(name) ?? refuse("Not found", 404);
     if (request.method !== "POST") refuse("Only POST is allowed", 405);
     const token = tokenOf(request);
-    const known = this.#knownAccess(token);
+    const known = this.#knownAccess(token, request);
     const isWrite = name === "atomic_write";
     const respond = async (body: Uint8Array, reader: CallHandle) => {
-      const access = known ?? await this.#logIn(token);
+      const access = known ?? await this.#logIn(token, request);
       checkHeaders(request, access);
       const { router, proxy, config } = this.#options;
       const target = router.proxyTo(access.home, hopOf(request.header));
-      if (target) return await proxy.forward(request, { ...target, body });
+      if (target) {
+        return await proxy.forward(request, { ...target, body, reader });
+      }
       return await handler(body, {
         database: access.name,
         limits: config.denoKvLimits,
@@ -191,7 +199,9 @@ export class KvConnect {
       });
     };
     const length = Number(request.header("content-length") ?? 0);
-    if (known === null && length > UNVERIFIED_BYTES_MAX) throw unauthorized();
+    if (known === null && length > UNVERIFIED_BYTES_MAX) {
+      this.#refuseToken(token, request);
+    }
     return {
       name,
       hasLogin: known !== null,
@@ -225,7 +235,11 @@ async function read(body: Uint8Array, call: DataCall): Promise<HttpResponse> {
 async function write(body: Uint8Array, call: DataCall): Promise<HttpResponse> {
   const { revision, stampCount, failedChecks } = await call.service.write(
     toAtomicWrite(body, { ...call, nowMs: call.service.replica.clock.wallMs }),
-    { caller: call.caller, timeoutMs: WRITE_WAIT_MS },
+    {
+      caller: call.caller,
+      timeoutMs: WRITE_WAIT_MS,
+      reader: detached(call.reader),
+    },
   );
   const isApplied = failedChecks.length === 0;
   return protobuf(encode(writeAtomicWriteOutput, {

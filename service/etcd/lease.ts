@@ -5,6 +5,7 @@
  */
 
 import { lengthOf, type Pieces } from "../../base/bytes.ts";
+import { detached } from "../../base/call.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { encode } from "../../base/protobuf.ts";
@@ -64,7 +65,7 @@ export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
     const { service, header, toStatus, config: { settings } } = context;
     const timeoutMs = RENEWAL_ELECTIONS * settings.electionTicksMin *
       settings.tickMs;
-    const options = { caller, timeoutMs };
+    const options = { caller, timeoutMs, reader: detached(call) };
     serveRenewals(call, {
       toStatus,
       async renew(request) {

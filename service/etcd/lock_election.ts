@@ -15,6 +15,7 @@
  * @module
  */
 
+import { detached } from "../../base/call.ts";
 import { isLease } from "../../proto/formats/deadline.ts";
 import type * as etcd from "../../proto/generated/etcd.ts";
 import { once } from "node:events";
@@ -59,9 +60,13 @@ const RETRY_MS = 100;
 
 function clientOf(
   { service, stopping }: EtcdContext,
-  { caller }: CallOptions,
+  { caller, reader }: CallOptions,
 ): LockClient {
-  return { service, stopping, write: { caller, timeoutMs: null } };
+  return {
+    service,
+    stopping,
+    write: { caller, timeoutMs: null, reader: detached(reader) },
+  };
 }
 
 export const LOCK: EtcdHandlers<typeof etcd.LOCK_METHODS> = {

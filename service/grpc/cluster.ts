@@ -109,7 +109,10 @@ export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
     const { admin, service, sampler, nodeId } = context;
     const { caller } = options;
     const members = await admin.members({ ...options, allowStale: true });
-    const steps = () => sampler.top((use) => admin.mayRead(caller, use));
+    const access = { type: "administer", action: "see the clients" } as const;
+    const withClients = admin.admission.isAllowed(access, caller);
+    const steps = () =>
+      sampler.top((use) => admin.mayRead(caller, use), { withClients });
     const own = await service.readQueue.runSteps(steps, options);
     if (onlyThisNode) return { ...own, missingNodes: [] };
     const others = members.filter((member) =>

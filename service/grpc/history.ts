@@ -106,38 +106,47 @@ export const HISTORY: HandlersOf<typeof api.HISTORY_METHODS, Context> = {
     return { ...page, ...page.counts, differences: marked };
   },
 
-  /**
-   * Undoes one page of the differences, or the named keys, in one transaction. Keys that have
-   * changed since `toRevision` stay as they are, so it does no more than a preview has shown, and
-   * repeating it has no effect.
-   */
-  async Revert(query, { service }, options) {
-    if (options.writeId && query.toRevision === 0) {
-      const text =
-        "A revert with a write id needs to_revision: a retry must find the same keys";
-      throw new DkvError("MALFORMED", text);
-    }
-    // A shard that has split still serves `toRevision`, so a retry gets the result of its first
-    // attempt. WRONG_SHARD from the read would tell the client that no attempt had an effect.
-    const read = { ...options, revision: query.toRevision };
-    const { differences: some, toRevision, next } = query.keys.length > 0
-      ? await differencesOfKeys(service, query, read)
-      : await differences(service, { ...query, countOnly: false }, read);
-    if (query.fromRevision > toRevision) {
-      const text =
-        `Cannot go back from revision ${toRevision} to the later revision ${query.fromRevision}`;
-      throw new DkvError("REVISION_INVALID", text);
-    }
-    const wanted = some.filter((difference) =>
-      mayUndo(service, difference, options)
-    );
-    // A page with nothing to undo needs no log entry.
-    const run = query.dryRun || wanted.length === 0 ? previewUndo : undoAll;
-    const page = { wanted, range: query.range, toRevision };
-    const skipped = some.length - wanted.length;
-    return { ...await run(service, page, options), skipped, next };
+  Revert(query, { service }, options) {
+    const run = () => revertPage(service, query, options);
+    return query.dryRun ? run() : service.audit.revert(query, options, run);
   },
 };
+
+/**
+ * Undoes one page of the differences, or the named keys, in one transaction. Keys that have
+ * changed since `toRevision` stay as they are, so it does no more than a preview has shown, and
+ * repeating it has no effect.
+ */
+async function revertPage(
+  service: KeyValueService,
+  query: api.RevertRequest,
+  options: CallOptions,
+): Promise<Omit<api.RevertResponse, "header">> {
+  if (options.writeId && query.toRevision === 0) {
+    const text =
+      "A revert with a write id needs to_revision: a retry must find the same keys";
+    throw new DkvError("MALFORMED", text);
+  }
+  // A shard that has split still serves `toRevision`, so a retry gets the result of its first
+  // attempt. WRONG_SHARD from the read would tell the client that no attempt had an effect.
+  const read = { ...options, revision: query.toRevision };
+  const { differences: some, toRevision, next } = query.keys.length > 0
+    ? await differencesOfKeys(service, query, read)
+    : await differences(service, { ...query, countOnly: false }, read);
+  if (query.fromRevision > toRevision) {
+    const text =
+      `Cannot go back from revision ${toRevision} to the later revision ${query.fromRevision}`;
+    throw new DkvError("REVISION_INVALID", text);
+  }
+  const wanted = some.filter((difference) =>
+    mayUndo(service, difference, options)
+  );
+  // A page with nothing to undo needs no log entry.
+  const run = query.dryRun || wanted.length === 0 ? previewUndo : undoAll;
+  const page = { wanted, range: query.range, toRevision };
+  const skipped = some.length - wanted.length;
+  return { ...await run(service, page, options), skipped, next };
+}
 
 /**
  * Finds the revision that was current at the Unix time `timeMs`; 0 means now.

@@ -5,6 +5,7 @@
  */
 
 import { sendOnlyOnce } from "../../base/buffer_pool.ts";
+import { detached } from "../../base/call.ts";
 import { DkvError } from "../../base/errors.ts";
 import { Reader, Writer } from "../../base/protobuf.ts";
 import { readRestoreStep } from "../../proto/generated/entry.ts";
@@ -120,7 +121,7 @@ export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
   /** If a lease doesn't exist, the response contains an error, and the stream continues. */
   KeepAlive(call, { context, caller }) {
     const { service, header, toError, toStatus } = context;
-    const options = { caller, timeoutMs: null };
+    const options = { caller, timeoutMs: null, reader: detached(call) };
     serveRenewals(call, {
       toStatus,
       async renew(request) {

@@ -6,6 +6,7 @@
  * @module
  */
 
+import { detached } from "../../base/call.ts";
 import { DkvError } from "../../base/errors.ts";
 import { after } from "../../base/timer.ts";
 import {
@@ -38,7 +39,10 @@ export async function serveLock(
     }`;
     throw new DkvError("MALFORMED", text);
   }
-  const client = { service, write: { caller, timeoutMs } };
+  const client = {
+    service,
+    write: { caller, timeoutMs, reader: detached(reader) },
+  };
   const key = candidateKey(request);
   const ticket = { prefix: lockPrefix(name), key, lease };
   const revision = request.revision ||

@@ -15,6 +15,7 @@
  */
 
 import { giveBack } from "../../base/buffer_pool.ts";
+import { type CallHandle, detached } from "../../base/call.ts";
 import type { NodeResources } from "../../base/resources.ts";
 import { refusalOfDatabaseId } from "../database_id.ts";
 import {
@@ -159,6 +160,7 @@ class PendingWrite implements RunningOperation, WriteWaiter {
   readonly timeoutMs: number | null;
   readonly writeId: WriteId | null;
   readonly caller: Caller;
+  readonly reader: CallHandle | undefined;
   isSettled = false;
   /** Set for the last write of a large request: lets the node receive the next large request. */
   endReservation: (() => void) | null = null;
@@ -171,6 +173,7 @@ class PendingWrite implements RunningOperation, WriteWaiter {
   ) {
     this.#stream = sender.stream;
     this.caller = sender.stream.caller;
+    this.reader = sender.stream.reader;
     this.startedMs = sender.startedMs;
     this.id = operation.id;
     this.bytes = bytes;
@@ -200,6 +203,8 @@ class PendingWrite implements RunningOperation, WriteWaiter {
 /** The operations in flight on one stream. */
 class PipelineStream {
   readonly caller: Caller;
+  /** Detached, because writes take effect even if the client is gone. */
+  readonly reader: CallHandle | undefined;
   readonly #call: Call;
   readonly #context: PipelineContext;
   /** The id of the database that the client expects; undefined if it has named none. */
@@ -224,6 +229,7 @@ class PipelineStream {
     { context, caller }: { context: PipelineContext; caller: Caller },
   ) {
     this.caller = caller;
+    this.reader = detached(call);
     this.#call = call;
     this.#context = context;
     this.#databaseId = call.header(DATABASE_ID_HEADER);
@@ -504,6 +510,7 @@ class PipelineStream {
       revision: request.revision,
       allowStale: request.allowStale,
       caller: this.caller,
+      reader: this.reader,
       arrivedMs: read.startedMs,
     });
     let bytes = OPERATION_OVERHEAD_BYTES;

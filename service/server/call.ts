@@ -7,6 +7,7 @@
 import { unescape } from "node:querystring";
 import * as grpc from "@grpc/grpc-js";
 import type { Encoded, Pieces } from "../../base/bytes.ts";
+import type { CallHandle } from "../../base/call.ts";
 import type { Cancel } from "../../base/clock.ts";
 import type { OutputBudgets } from "../../base/resources.ts";
 import type { Step } from "../../base/scheduler.ts";
@@ -82,6 +83,8 @@ export interface AttemptedCall {
 export interface Sender extends Responder {
   /** The address of the client, with its port. */
   readonly peer: string;
+  /** See `ClientIdentity.mayBeNode`. */
+  readonly client: { readonly mayBeNode: boolean };
   /** The budgets for the unread responses on the call's connection. */
   readonly output: OutputBudgets;
   /**
@@ -155,6 +158,19 @@ export const CLUSTER_HEADER = "dkv-cluster";
  */
 export const NODE_HEADER = "dkv-node";
 
+/** The header in which a node that passes a call on states the address of the client. */
+export const PROXIED_PEER_HEADER = "dkv-client-address";
+const PEER_REGEXP = /^[\da-f.:]{2,45}(%[\w.-]{1,15})?:\d{1,5}$/i;
+
+/** The address in {@linkcode PROXIED_PEER_HEADER}, if it is valid and comes from a node. */
+export function proxiedPeerOf(
+  headers: Headers,
+  { client }: Pick<Sender, "client">,
+): string | undefined {
+  const stated = headerOf(headers, PROXIED_PEER_HEADER) ?? "";
+  return client.mayBeNode && PEER_REGEXP.test(stated) ? stated : undefined;
+}
+
 /** A response that its handler has encoded, because it is too large to encode at once. */
 export interface EncodedResponse {
   readonly encoded: Uint8Array | Encoded;
@@ -163,8 +179,8 @@ export interface EncodedResponse {
 /**
  * A call with a stream of responses, as its handler sees it. `ServerCall` describes the members.
  */
-export interface DuplexStream<Request = unknown, Response = unknown> {
-  readonly cancelled: boolean;
+export interface DuplexStream<Request = unknown, Response = unknown>
+  extends CallHandle {
   readonly writableNeedDrain: boolean;
   /** A handler sets this to tell when the node may end the stream without any loss. */
   isIdle?: () => boolean;

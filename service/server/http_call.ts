@@ -16,6 +16,7 @@ import type { CallHandle } from "../../base/call.ts";
 import {
   CALL_BYTES,
   type CallPlace,
+  proxiedPeerOf,
   QUEUED_BYTES_MAX,
   REQUEST_TICKS_MAX,
   type StreamOwner,
@@ -101,6 +102,10 @@ export class HttpCall implements StreamOwner, CallHandle {
 
   getPeer(): string {
     return this.#options.sender.peer;
+  }
+
+  getProxiedPeer(): string | undefined {
+    return proxiedPeerOf(this.#headers, this.#options.sender);
   }
 
   /** Begins to collect the body, or responds at once, as the routes have decided. */
@@ -255,7 +260,10 @@ export function headOf(
   };
 }
 
-export function requestOf(headers: Headers, subject: Subject): HttpRequest {
+export function requestOf(
+  headers: Headers,
+  { subject, peer }: { subject: Subject; peer: string },
+): HttpRequest {
   const method = headerOf(headers, ":method") ?? "";
   const [path = ""] = (headerOf(headers, ":path") ?? "").split("?", 1);
   const host = headerOf(headers, "host") ?? "";
@@ -264,6 +272,7 @@ export function requestOf(headers: Headers, subject: Subject): HttpRequest {
     method: method === "HEAD" ? "GET" : method,
     path,
     authority: headerOf(headers, ":authority") ?? host,
+    peer,
     credentials: { token: tokenOf(headers), ...subject },
     header: (name) => headerOf(headers, name) ?? null,
   };

@@ -23,6 +23,8 @@ export interface HttpRequest {
   readonly path: string;
   /** The host and port that the client has connected to, as far as it knows. */
   readonly authority: string;
+  /** The address at the other end of the connection, with its port. */
+  readonly peer: string;
   readonly credentials: Credentials;
   /** The value of a header; null if it is missing. The name must be in lowercase. */
   header(name: string): string | null;

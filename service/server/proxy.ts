@@ -11,6 +11,7 @@
 
 import type { Buffer } from "node:buffer";
 import { Budget } from "../../base/budget.ts";
+import { type CallHandle, clientAddressOf } from "../../base/call.ts";
 import { API_VERSION_HEADER } from "../../proto/formats/api_version.ts";
 import { HEARTBEATS_HEADER } from "../../proto/formats/heartbeat.ts";
 import { WRITE_ID_HEADER } from "../../proto/formats/write_id.ts";
@@ -20,6 +21,7 @@ import {
   DATABASE_ID_HEADER,
   grpcStatus,
   NODE_HEADER,
+  PROXIED_PEER_HEADER,
   REQUIRE_LEADER_HEADER,
   statusIn,
   TOKEN_HEADER,
@@ -186,12 +188,16 @@ export class CallProxy {
    */
   forward(
     request: HttpRequest,
-    { body, ...target }: ProxyTarget & { body: Uint8Array },
+    { body, reader, ...target }: ProxyTarget & {
+      body: Uint8Array;
+      reader?: CallHandle;
+    },
   ): Promise<HttpResponse> {
     const { promise, resolve, reject } = Promise.withResolvers<HttpResponse>();
     const headers = headersOf(target, [
       ...HTTP_HEADERS.map((name) => [name, request.header(name)] as const),
       ["content-length", String(body.length)],
+      [PROXIED_PEER_HEADER, clientAddressOf(reader)],
     ]);
     let head: Headers = [];
     const pieces: Uint8Array[] = [];
@@ -374,7 +380,7 @@ export class CallProxy {
     const open = () => {
       upstream = this.#sharedTo(target);
       try {
-        other = upstream.call(path, grpcHeadersOf(info, target), {
+        other = upstream.call(path, grpcHeadersOf(info, target, { call }), {
           onData: (data) => call.writeEncoded(data),
           onEnd: (trailers) => endWith(call, trailers),
           onError,
@@ -492,6 +498,7 @@ function grpcHeadersOf(
     credentials: Pick<Credentials, "token" | "user">;
   },
   target: ProxyTarget,
+  { call }: { call?: CallHandle } = {},
 ): Headers {
   const { token, user } = info.credentials;
   return headersOf(target, [
@@ -502,6 +509,7 @@ function grpcHeadersOf(
     ...COPIED_HEADERS.map((name) =>
       [name, headerOf(info.headers ?? [], name)] as const
     ),
+    [PROXIED_PEER_HEADER, clientAddressOf(call)],
     // The other node believes this header only if the connection has a node's certificate.
     [PROXIED_USER, user && encodeURIComponent(user)],
   ]);

@@ -36,6 +36,7 @@ import {
   type CallStream,
   GRPC_MESSAGE_BYTES_MAX,
   InvalidRequest,
+  proxiedPeerOf,
   QUEUED_BYTES_MAX,
   REQUEST_TICKS_MAX,
   type Responder,
@@ -595,6 +596,10 @@ export class ServerCall extends EventEmitter
 
   getPeer(): string {
     return this.#sender.peer;
+  }
+
+  getProxiedPeer(): string | undefined {
+    return proxiedPeerOf(this.info.headers, this.#sender);
   }
 
   /** Sends a message. False if the client is behind: then "drain" follows once it has caught up. */

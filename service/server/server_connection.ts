@@ -131,7 +131,10 @@ const HTTP2_LIMITS = {
 export class ServerConnection implements Sender {
   /** The address of the client, with its port. */
   readonly peer: string;
-  readonly client: Pick<ClientIdentity, "isUnauthenticated" | "isPeer">;
+  readonly client: Pick<
+    ClientIdentity,
+    "isUnauthenticated" | "isPeer" | "mayBeNode"
+  >;
   /** True once another node has made a call on this spare connection, which then stays open. */
   hasPriority = false;
   readonly #socket: ClientSocket;
@@ -531,7 +534,10 @@ export class ServerConnection implements Sender {
     const { routes, isSpare } = this.#options;
     // A spare connection serves one request, so that monitoring tools still get a response.
     if (isSpare) this.#closer.finish();
-    const request = requestOf(headers, this.#client.subject);
+    const request = requestOf(headers, {
+      subject: this.#client.subject,
+      peer: this.peer,
+    });
     let accepted = routes.accept(request, { isSpare });
     if ("browser" in accepted && accepted.browser?.isConsole) {
       this.#client.onConsoleRequest();

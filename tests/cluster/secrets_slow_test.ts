@@ -32,6 +32,11 @@ clusterTest(
           .then((kv) => kv.close(), () => {});
       await login(first);
       await login(wrong);
+      await connect(cluster.addresses, {
+        tls: { ca },
+        user: first,
+        password: "ann",
+      }).catch(() => {});
       await users.setPassword("ann", second);
       await users.setPassword("nobody", second).catch(() => {});
       userToken = await users.addTokenUser("web", { database: "default" });
@@ -72,6 +77,15 @@ clusterTest(
       log.includes('audit: addTokenUser user "web" database "default"'),
       log,
     );
+    for (
+      const failure of [
+        "log in user=ann",
+        "log in user=(unknown)",
+        "use access token user=web",
+      ]
+    ) {
+      assert(log.includes(`audit: ${failure} from=127.0.0.1:`), log);
+    }
     const folder = cluster.path("data/node1");
     const files = [...Deno.readDirSync(folder)].filter(({ isFile }) => isFile)
       .map(({ name }) => Deno.readFileSync(`${folder}/${name}`));

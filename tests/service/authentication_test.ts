@@ -28,6 +28,7 @@ async function start() {
     new Authentication({
       users: () => users,
       passwords,
+      audit: () => {},
       catchUp: () => Promise.resolve(),
       wallMs: () => Date.now() + clock.aheadMs,
     });

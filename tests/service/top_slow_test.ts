@@ -1,6 +1,6 @@
 /** The samples behind `dkv top`. */
 
-import { assert, assertEquals } from "@std/assert";
+import { assert, assertEquals, assertMatch } from "@std/assert";
 import { allSteps } from "../../base/scheduler.ts";
 import { connect } from "../../client/client.ts";
 import {
@@ -9,13 +9,15 @@ import {
   rangeOfShard,
 } from "../../proto/formats/shard_layout.ts";
 import { joinTops, RequestSampler } from "../../service/top.ts";
+import { ANONYMOUS } from "../../store/caller.ts";
 import { rangeOf } from "../../store/range.ts";
 import { clusterTest } from "../harness/cluster.ts";
 import { endpoints, run } from "../harness/dkv.ts";
 
+const ANYONE = { caller: ANONYMOUS };
 const read = (key: string) => ({ type: "read", range: rangeOf(key) } as const);
 const topOf = (sampler: RequestSampler) =>
-  joinTops([allSteps(sampler.top(() => true))]);
+  joinTops([allSteps(sampler.top(() => true, { withClients: true }))]);
 
 Deno.test("top: few samples of many requests find the busy keys, until they are old", () => {
   const sampler = new RequestSampler();
@@ -24,13 +26,20 @@ Deno.test("top: few samples of many requests find the busy keys, until they are 
   for (let second = 0; second < 20; second++) {
     sampler.tick();
     for (let at = 0; at < 20_000; at++) {
-      if (sample("get", read(at % 2 ? "cart/hot" : `sess:${second}-${at}`))) {
+      if (
+        sample(
+          "get",
+          read(at % 2 ? "cart/hot" : `sess:${second}-${at}`),
+          ANYONE,
+        )
+      ) {
         timed++;
       }
     }
   }
   assert(timed < 20 * 120, `${timed} samples`);
-  const { keys, prefixes } = topOf(sampler);
+  const { keys, prefixes, clients } = topOf(sampler);
+  assert(Math.abs(clients[0]!.reads - 4e5) < 8e4, `${clients[0]?.reads}`);
   assertEquals(keys[0]?.key, "cart/hot");
   assertEquals(keys[1]?.reads, 1);
   assertEquals(prefixes.map(({ key }) => key).sort(), ["cart/", "sess:"]);
@@ -39,18 +48,28 @@ Deno.test("top: few samples of many requests find the busy keys, until they are 
     assert(Math.abs(reads - 2e5) < 4e4, `${reads}`);
   }
   for (let second = 0; second < 20; second++) sampler.tick();
-  assertEquals(topOf(sampler), { keys: [], prefixes: [], slowest: [] });
+  assertEquals(topOf(sampler), {
+    keys: [],
+    prefixes: [],
+    slowest: [],
+    clients: [],
+  });
 });
 
 Deno.test("top: under load, it times every range, and keeps only the start of a long key", () => {
   const sampler = new RequestSampler();
   const sample = sampler.of("shop");
-  for (let at = 0; at < 20_000; at++) sample("get", read("a"));
+  for (let at = 0; at < 20_000; at++) sample("get", read("a"), ANYONE);
   const start = "x".repeat(100_000);
-  sample("list", { type: "read", range: { start, end: null } })!();
+  sample("list", { type: "read", range: { start, end: null } }, ANYONE)!();
   assertEquals(topOf(sampler).slowest[0]?.key, start.slice(0, 512));
   sampler.forget("shop");
-  assertEquals(topOf(sampler), { keys: [], prefixes: [], slowest: [] });
+  assertEquals(topOf(sampler), {
+    keys: [],
+    prefixes: [],
+    slowest: [],
+    clients: [],
+  });
 });
 
 clusterTest(
@@ -106,6 +125,11 @@ clusterTest(
     assertEquals(rowsOf(own.prefixes), ["shop cart: 1"]);
     assertEquals(new Set(rowsOf(own.slowest)), new Set(["shop cart:1"]));
     assertEquals(own.missingNodes, []);
+    assertEquals(own.clients, []);
+    assertMatch(
+      await dkv("top --user root"),
+      /ADDRESS +USER\n[^]*0 +3 +default +127.0.0.1 +anonymous/,
+    );
   },
 );
 
@@ -118,14 +142,14 @@ Deno.test("top: the busiest shard key of a shard is found among the keys that th
     ownerOf(key, layout) !== ownerOf("ann", layout)
   )!;
   const [events, shop] = [sampler.of("events"), sampler.of("shop")];
-  events("get", read("ann/0"));
+  events("get", read("ann/0"), ANYONE);
   assertEquals(hotKeyAt("ann"), undefined);
   for (let second = 0; second < 19; second++) {
     sampler.tick();
     for (let at = 0; at < 1000; at++) {
-      events("get", read(at % 2 ? `ann/${at}` : `cart:{ann}/${at}`));
-      events("get", read(`${other}/${at}`));
-      shop("get", read(`user${at}`));
+      events("get", read(at % 2 ? `ann/${at}` : `cart:{ann}/${at}`), ANYONE);
+      events("get", read(`${other}/${at}`), ANYONE);
+      shop("get", read(`user${at}`), ANYONE);
     }
   }
   assertEquals(hotKeyAt("ann"), { hotShardKey: "ann", hotPercent: 100 });

@@ -40,6 +40,7 @@ needs(
           method,
           path,
           authority: host,
+          peer: "",
           credentials: { ...NOBODY, token: undefined },
           header: (name) => headers[name] ?? null,
         }, { isSpare: false });

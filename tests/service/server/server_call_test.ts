@@ -60,6 +60,7 @@ class Fixture {
     };
     const sender: Sender = {
       peer: "",
+      client: { mayBeNode: false },
       output: new NodeResources().newOutput(),
       hasRoom: () => this.isReading,
       mayInflate: () => true,

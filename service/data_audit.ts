@@ -1,0 +1,195 @@
+/**
+ * Decides which changes of a database go into the audit log, and describes them: the requests that
+ * can destroy much data at once. The writes of all APIs pass here as requests of the store.
+ *
+ * Only the node that proposes a write logs it. For every replica to log it, each command in the
+ * Raft log would have to carry the address of its client.
+ *
+ * @module
+ */
+
+import type { WriteWaiter } from "../cluster/group/proposals.ts";
+import { isBookkeeping } from "../proto/formats/bookkeeping.ts";
+import type {
+  Index,
+  Operation,
+  RevertRequest,
+} from "../proto/generated/kvstore.ts";
+import type { Request } from "../store/command.ts";
+import { isOneKey, type KeyRange, pathsOf } from "../store/range.ts";
+import {
+  errorOfResult,
+  type OperationResult,
+  type Result,
+} from "../store/result.ts";
+import { printable } from "../store/validate.ts";
+import { type Audit, type AuditKind, resultOfError } from "./audit.ts";
+import { namesOf, type Requester } from "./requester.ts";
+
+/** A transaction can have thousands of deletes. Its line names only the largest deletes. */
+const TARGETS_PER_LINE_MAX = 4;
+
+interface MassDelete {
+  readonly kind: AuditKind;
+  /** The range, the index, or the name of the tenant or queue. Null for the whole database. */
+  readonly target: KeyRange | Index | string | null;
+  readonly changed?: number;
+}
+
+export class DataAudit {
+  readonly #audit: Pick<Audit, "record">;
+  readonly #database: string;
+
+  constructor(audit: Pick<Audit, "record">, database: string) {
+    this.#audit = audit;
+    this.#database = database;
+  }
+
+  /** Returns a waiter that also logs the outcome, or `waiter` itself for an ordinary write. */
+  observe(request: Request, waiter: WriteWaiter): WriteWaiter {
+    return hasMassDelete(request) ? this.#logging(request, waiter) : waiter;
+  }
+
+  /**
+   * Runs and logs one page of a revert. {@linkcode observe} can't do that, because the write of a
+   * revert has neither the range nor the revision that the client has asked for.
+   */
+  async revert<Counts extends { readonly reverted: number }>(
+    { range, fromRevision }: RevertRequest,
+    requester: Requester,
+    run: () => Promise<Counts>,
+  ): Promise<Counts> {
+    const event = {
+      kind: "revert",
+      action: `revert ${describe(range)} back to revision ${fromRevision}`,
+      database: this.#database,
+      ...namesOf(requester),
+    } as const;
+    try {
+      const counts = await run();
+      this.#audit.record({
+        ...event,
+        result: "done",
+        changed: counts.reverted,
+      });
+      return counts;
+    } catch (error) {
+      this.#audit.record({ ...event, result: resultOfError(error) });
+      throw error;
+    }
+  }
+
+  #logging(request: Request, waiter: WriteWaiter): WriteWaiter {
+    const common = { database: this.#database, ...namesOf(waiter) };
+    const settle = (outcome: Result | Error) => {
+      const ended = outcome instanceof Error || outcome.type !== "error"
+        ? outcome
+        : errorOfResult(outcome);
+      const hasFailed = ended instanceof Error;
+      const result = hasFailed ? resultOfError(ended) : "done";
+      const all = massDeletesIn(request, hasFailed ? undefined : ended);
+      for (const [kind, deletes] of Map.groupBy(all, ({ kind }) => kind)) {
+        const action = `${kind} ${describeLargest(deletes)}`.trimEnd();
+        const changed = sumOfChanged(deletes);
+        this.#audit.record({ ...common, kind, action, result, changed });
+      }
+      waiter.settle(outcome);
+    };
+    return { ...waiter, settle };
+  }
+}
+
+/** Every write passes here, so it collects nothing. */
+function hasMassDelete(request: Request | Operation): boolean {
+  return request.type === "transact"
+    ? request.then.some(hasMassDelete) || request.else.some(hasMassDelete)
+    : massDeleteOf(request) !== null;
+}
+
+/** The deletes that have run. Without a result, the deletes of all branches. */
+function massDeletesIn(
+  request: Request | Operation,
+  result: Result | OperationResult | undefined,
+): MassDelete[] {
+  if (request.type === "transact") {
+    if (result?.type !== "transact") {
+      return [...request.then, ...request.else].flatMap((inner) =>
+        massDeletesIn(inner, undefined)
+      );
+    }
+    const branch = result.succeeded ? request.then : request.else;
+    return branch.flatMap((inner, at) =>
+      massDeletesIn(inner, result.results[at])
+    );
+  }
+  const found = massDeleteOf(request);
+  if (found === null) return [];
+  if (result?.type === "changeMessages") {
+    return [{ ...found, changed: result.count }];
+  }
+  return [
+    result && "deleted" in result
+      ? { ...found, changed: result.deleted }
+      : found,
+  ];
+}
+
+function massDeleteOf(request: Request | Operation): MassDelete | null {
+  switch (request.type) {
+    case "delete":
+      return request.range ? deleteOfRange(request.range) : null;
+    case "deleteMatches":
+      // The filter stays out of the log, because it consists of the values of records.
+      return { kind: "delete by index", target: request.range.index };
+    case "dropIndex":
+      return { kind: "drop index", target: request.index };
+    case "eraseTenant":
+      return { kind: "erase tenant", target: request.tenant };
+    case "changeMessages": {
+      const { action, allThrough, queue } = request;
+      const removes = action !== "retry" && action !== "runSchedule";
+      return removes && allThrough !== 0
+        ? { kind: "delete messages", target: queue }
+        : null;
+    }
+    default:
+      return null;
+  }
+}
+
+function deleteOfRange(range: KeyRange): MassDelete | null {
+  if (isOneKey(range)) return null;
+  if (isBookkeeping(range.start)) {
+    return { kind: "delete bookkeeping", target: pathsOf(range) };
+  }
+  // No key is empty, so etcd's range of all keys begins at "\0".
+  return range.start <= "\0" && range.end === null
+    ? { kind: "delete all keys", target: null }
+    : { kind: "delete range", target: range };
+}
+
+/** Undefined if no result has a count: a write with an unknown outcome may have deleted keys. */
+function sumOfChanged(deletes: readonly MassDelete[]): number | undefined {
+  const counts = deletes.flatMap(({ changed }) => changed ?? []);
+  return counts.length > 0
+    ? counts.reduce((sum, count) => sum + count)
+    : undefined;
+}
+
+function describeLargest(deletes: readonly MassDelete[]): string {
+  const targets = deletes
+    .toSorted((a, b) => (b.changed ?? 0) - (a.changed ?? 0))
+    .flatMap(({ target }) => target ?? []);
+  const text = targets.slice(0, TARGETS_PER_LINE_MAX).map(describe).join(", ");
+  const others = targets.length - TARGETS_PER_LINE_MAX;
+  return others > 0 ? `${text} and ${others} more` : text;
+}
+
+function describe(target: KeyRange | Index | string): string {
+  if (typeof target === "string") return printable(target);
+  if ("name" in target) {
+    return `${printable(target.name)} of ${printable(target.prefix)}`;
+  }
+  const { start, end } = target;
+  return `${printable(start)} to ${end === null ? "the end" : printable(end)}`;
+}
