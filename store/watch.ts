@@ -66,7 +66,7 @@ export interface WatchOptions {
   /** If true, the values of the events and of their previous entries are empty. Default: false. */
   readonly keysOnly?: boolean | undefined;
   /**
-   * If true, the watch stays open `PATIENCE_MS` longer while the node has no leader. It is for
+   * If true, the watch stays open for as long as the node has no leader. It is for
    * clients that may not resume a watch that has ended. Default: false.
    */
   readonly isPatient?: boolean;
@@ -170,8 +170,6 @@ const ROWS_PER_CALL_MAX = 1000;
  * them on another node.
  */
 const LEADERLESS_TIMEOUTS_MAX = 3;
-/** How much longer a node without a leader keeps the watches that have `isPatient`. */
-const PATIENCE_MS = 15_000;
 
 /**
  * Watchers are told their progress each time a tenth of the retained history has been replaced, by
@@ -677,20 +675,16 @@ export class Watchers {
     this.checkPermissions();
   }
 
-  /** Must be called in every tick. Ends all watches if the node has had no leader for too long. */
+  /** Must be called in every tick. After too long without a leader, only patient watches stay. */
   tick(hasLeader: boolean): void {
     this.#reportProgress();
     this.#leaderlessTicks = hasLeader ? 0 : this.#leaderlessTicks + 1;
-    const { electionTicksMin, tickMs } = this.#limits;
-    const overdue = this.#leaderlessTicks -
-      LEADERLESS_TIMEOUTS_MAX * electionTicksMin;
-    if (overdue !== 0 && overdue !== Math.ceil(PATIENCE_MS / tickMs)) return;
+    const ticksMax = LEADERLESS_TIMEOUTS_MAX * this.#limits.electionTicksMin;
+    if (this.#leaderlessTicks !== ticksMax) return;
     const text = "Node has no leader and does not receive changes";
     const error = new DkvError("NO_LEADER", text);
     for (const watcher of this.#all()) {
-      if (overdue > 0 || !watcher.options.isPatient) {
-        this.#cancel(watcher, error);
-      }
+      if (!watcher.options.isPatient) this.#cancel(watcher, error);
     }
   }
 

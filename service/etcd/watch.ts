@@ -4,8 +4,9 @@
  *
  * A client may end its side of the stream, as HTTP gateways do. As in etcd, its watches continue.
  *
- * When the node stops or has had no leader for some time, the stream ends with the status
- * UNAVAILABLE. Clients then connect to another node and resume their watches there.
+ * When the node stops, the stream ends with the status UNAVAILABLE. Clients then connect to another
+ * node and resume their watches there. A node without a leader ends only the streams that require a
+ * leader, as etcd does, because clients such as etcd3gw never resume a watch.
  *
  * @module
  */
@@ -186,18 +187,12 @@ class EtcdWatchStream {
     const range = toRange(request.key || "\0", request.rangeEnd);
     const { service } = this.#context;
     const access = { type: "read", range } as const;
-    const call = { caller: this.#caller, timeoutMs: null };
-    await service.admit(access, { ...call, allowStale: true });
+    const call = { caller: this.#caller, timeoutMs: null, allowStale: true };
+    await service.admit(access, call);
     if (range.end !== null && range.end <= range.start) {
       return this.#refuse(EMPTY_RANGE);
     }
-    // Catch up with the leader, so that the watch starts after all acknowledged writes. Skip that
-    // if the node just did: etcd's client for Go may open thousands of watches, one after the
-    // other, and each would wait for a round trip.
-    const nowMs = performance.now();
-    const allowStale = nowMs - this.#readyMs < READY_MS;
-    await service.admit(access, { ...call, allowStale });
-    if (!allowStale) this.#readyMs = nowMs;
+    await this.#catchUp(range);
     if (this.#isStopped) return;
     const watchId = this.#chooseId(request.watchId);
     if (watchId === null) return this.#refuse(DUPLICATE_ID);
@@ -219,6 +214,27 @@ class EtcdWatchStream {
       () => this.#notifyProgress(),
       this.#context.config.settings.watchProgressMs,
     );
+  }
+
+  /**
+   * Catches up with the leader, so that a new watch starts after all acknowledged writes. Without a
+   * leader, the watch starts at this node's revision, unless the client requires a leader. An error
+   * would also end the other watches of the stream.
+   */
+  async #catchUp(range: KeyRange): Promise<void> {
+    const { service } = this.#context;
+    if (!this.#requiresLeader && service.replica.requests.lacksLeader) return;
+    // Skip the round trip if the node has just caught up: etcd's client for Go may open thousands
+    // of watches, one after the other.
+    const nowMs = performance.now();
+    if (nowMs - this.#readyMs < READY_MS) return;
+    try {
+      const call = { caller: this.#caller, timeoutMs: null };
+      await service.admit({ type: "read", range }, call);
+      this.#readyMs = nowMs;
+    } catch (error) {
+      if (this.#requiresLeader || !hasCode(error, "NO_LEADER")) throw error;
+    }
   }
 
   /** The id of a new watch; null if the client chose an id that is in use. */

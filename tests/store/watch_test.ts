@@ -681,12 +681,13 @@ Deno.test("watch: a resumed watch reads few rows of other keys, however many key
   }
 });
 
-Deno.test("watch: a patient watch outlasts a short outage, but not a long one", () => {
+Deno.test("watch: a patient watch outlasts an outage of an hour", () => {
   const { watchers } = new TestStore();
   const consumer = new Consumer(watchers, { isPatient: true });
-  const after10Seconds = () => {
-    for (let ticks = 0; ticks < 200; ticks++) watchers.tick(false);
-    return consumer.canceled?.code;
-  };
-  assertEquals([after10Seconds(), after10Seconds()], [undefined, "NO_LEADER"]);
+  const ordinary = new Consumer(watchers, {});
+  for (let ticks = 0; ticks < 72_000; ticks++) watchers.tick(false);
+  assertEquals([consumer.canceled?.code, ordinary.canceled?.code], [
+    undefined,
+    "NO_LEADER",
+  ]);
 });
