@@ -279,10 +279,11 @@ export class ReadQueue {
     const { sortedKeyBytes } = this.resources;
     const keptBytes = ranges.sortedKeyBytes;
     sortedKeyBytes.charge(keptBytes);
-    const pieces = piecesOf(parts);
+    let pieces = piecesOf(parts);
     const bytes = lengthOf(parts);
     let left = bytes;
     let isStopped = false;
+    let repeats = false;
     const stop = () => {
       if (isStopped) return;
       isStopped = true;
@@ -314,10 +315,14 @@ export class ReadQueue {
         stop();
         throw error;
       }
-      stop();
+      if (repeats) {
+        repeats = false;
+        pieces = piecesOf(parts);
+        left = bytes;
+      } else stop();
       return null;
     };
-    return { bytes, next, stop };
+    return { bytes, next, stop, repeat: () => repeats = true };
   }
 
   /**

@@ -158,8 +158,8 @@ export class EtcdError extends Error {
 }
 
 /**
- * The gRPC status that etcd has for an error. dkv's errors also have their own code in the trailer
- * `dkv-code`.
+ * The gRPC status that etcd has for an error. The metadata keeps dkv's own code for this node;
+ * clients don't get it.
  */
 export function etcdStatus(error: DkvError | EtcdError): grpc.ServiceError {
   if (error instanceof EtcdError) return grpcStatus(error);

@@ -91,6 +91,8 @@ export interface Sender extends Responder {
    * Sends `100 Continue` if the client uses HTTP/1.1 and waits for that before it sends the body.
    */
   continue(stream: CallStream): void;
+  /** In HTTP/1.1, makes the next `bytes` of the body one chunk, however they are sent. */
+  beginChunk(stream: CallStream, bytes: number): void;
   reset(stream: CallStream): void;
   /**
    * Runs work for a call in the scheduler's time slices, at the priority of the client. Returns
@@ -123,6 +125,13 @@ export interface Sender extends Responder {
 export interface CallPlace {
   readonly stream: CallStream;
   readonly sender: Sender;
+}
+
+const ETCD_PATH_REGEXP = /^\/(etcdserverpb|v3lockpb|v3electionpb)\./;
+
+/** True if the headers are those of a call of etcd's API. */
+export function isEtcdCall(headers: Headers): boolean {
+  return ETCD_PATH_REGEXP.test(headerOf(headers, ":path") ?? "");
 }
 
 /** The metadata with the token of a user, as in etcd. */

@@ -31,7 +31,7 @@ export interface HttpRequest {
 }
 
 /** A body that is created at the pace of the client. */
-export interface BodySource extends Omit<ByteStream, "bytes"> {
+export interface BodySource extends Pick<ByteStream, "next" | "stop"> {
   /** The size, if it is known. If the body ends earlier, the response is aborted. */
   readonly bytes?: number | undefined;
 }

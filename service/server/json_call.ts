@@ -38,6 +38,7 @@ import { JsonResponse } from "./json_response.ts";
 import { JsonSplitter } from "./json_splitter.ts";
 import { encodeJson } from "./proto_json.ts";
 import { ByteQueue } from "./request_input.ts";
+import { SEND_TWICE_HEADER } from "./sent_twice.ts";
 import {
   type CallInfo,
   ServerCall,
@@ -57,13 +58,16 @@ const decoder = new TextDecoder();
  */
 export function callHeadersOf(
   { header }: HttpRequest,
-  { method: { parent, name } }: JsonMethod,
+  { method, browser, hasChunks }: JsonMethod & { hasChunks: boolean },
 ): Headers {
+  const { parent, name, responseStream } = method;
+  const isOneChunk = hasChunks && !browser && !responseStream;
   const metadata = (name: string) =>
     header(`grpc-metadata-${name}`) ?? header(name);
   return Object.entries({
     ":path": `/${parent?.fullName.slice(1)}/${name}`,
     "grpc-timeout": header("grpc-timeout"),
+    [SEND_TWICE_HEADER]: isOneChunk ? "1" : null,
     [REQUIRE_LEADER_HEADER]: metadata(REQUIRE_LEADER_HEADER),
     [DATABASE_HEADER]: metadata(DATABASE_HEADER),
     [DATABASE_ID_HEADER]: metadata(DATABASE_ID_HEADER),
@@ -99,6 +103,7 @@ export class JsonCall extends ServerCall {
   constructor(info: CallInfo, options: JsonCallOptions) {
     const response = new JsonResponse({
       ...options,
+      callHeaders: info.headers,
       onIdle: () => this.onSent(),
       onEnd: () => this.cancel(),
     });

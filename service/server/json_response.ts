@@ -35,6 +35,7 @@ import {
   textResponse,
 } from "./http_routes.ts";
 import { JsonPrinter } from "./proto_json.ts";
+import { asksForTwoCopies, isSentTwice } from "./sent_twice.ts";
 import { encodeWebText } from "./web_text.ts";
 
 /** The HTTP status for each gRPC status code, as in grpc-gateway 1.16. Any other code gives 500. */
@@ -62,6 +63,11 @@ const STEP_BYTES = 32 * 1024;
  */
 const BUFFERED_BYTES_MAX = 64 * 1024;
 /**
+ * As in etcd, a larger unary response is a chunk instead of having a `Content-Length`. Net::Etcd
+ * waits for a whole chunk, but takes only the first bytes of any other body.
+ */
+const UNCHUNKED_BYTES_MAX = 2048;
+/**
  * A message of a stream is sent as one chunk, unless it exceeds this size. The limit is needed
  * because the events of one revision can have any size.
  */
@@ -73,6 +79,8 @@ const CHUNK_BYTES_MAX = 8 * 1024 * 1024;
 const GZIPPED_BYTES_MIN = 2048;
 
 export interface JsonResponseOptions extends JsonMethod, CallPlace {
+  /** The headers of the gRPC call. */
+  readonly callHeaders: Headers;
   /** Called when the data that had to wait has been printed. */
   readonly onIdle: () => void;
   /** Called when the response is complete or was cut off. */
@@ -83,6 +91,12 @@ export class JsonResponse implements Responder {
   /** True if each message is sent at once, and an error follows the messages. */
   #isStream: boolean;
   readonly #options: JsonResponseOptions;
+  /** True if the whole body must be one chunk: see `sent_twice.ts`. */
+  readonly #isOneChunk: boolean;
+  /** Which copy of the message is being printed. */
+  #copy: "only" | "first" | "second" = "only";
+  /** The size of the first copy's JSON, less the JSON of the second copy so far. */
+  #chunkLeft = 0;
   /**
    * The gRPC messages that wait to be printed, with their prefixes, in pieces of at most
    * `STEP_BYTES`. They count for the connection's budget of unsent bytes.
@@ -101,6 +115,7 @@ export class JsonResponse implements Responder {
   constructor(options: JsonResponseOptions) {
     this.#isStream = options.method.responseStream === true;
     this.#options = options;
+    this.#isOneChunk = asksForTwoCopies(options.callHeaders);
   }
 
   hasRoom(stream: CallStream, bytesMax: number): boolean {
@@ -162,7 +177,7 @@ export class JsonResponse implements Responder {
       this.#print(data);
     } catch {
       // The message is malformed. This node doesn't produce such messages, so it came from another
-      // node through the proxy.
+      // node through the proxy. Or the second copy doesn't fit into the announced chunk.
       this.#cutOff();
       return false;
     }
@@ -186,6 +201,7 @@ export class JsonResponse implements Responder {
     }
     if (browser) this.#printed.push(data);
     else this.#printJson(data);
+    if (this.#isOneChunk && this.#copy === "only") return;
     const bytesMax = this.#isStream ? CHUNK_BYTES_MAX : BUFFERED_BYTES_MAX;
     const isDue = this.#isStream && browser ||
       lengthOf(this.#printed) > bytesMax;
@@ -202,8 +218,9 @@ export class JsonResponse implements Responder {
       if (this.#printer === null) {
         if (this.#prefix.push(data[at++]!) < PREFIX_BYTES) continue;
         const bytes = Buffer.from(this.#prefix.splice(0)).readUInt32BE(1);
-        const type = this.#options.method.resolvedResponseType!;
-        this.#printer = new JsonPrinter(type, bytes);
+        const { method, callHeaders } = this.#options;
+        this.#printer = new JsonPrinter(method.resolvedResponseType!, bytes);
+        if (isSentTwice(callHeaders, bytes)) this.#beginCopy();
         if (this.#isStream) this.#append('{"result":');
       }
       const part = data.subarray(at, at + this.#printer.missingBytes);
@@ -217,8 +234,23 @@ export class JsonResponse implements Responder {
     }
   }
 
+  #beginCopy(): void {
+    this.#copy = this.#copy === "only" ? "first" : "second";
+    if (this.#copy === "first") return;
+    const { sender, stream } = this.#options;
+    this.#flush(); // Sends only the headers.
+    sender.beginChunk(stream, this.#chunkLeft);
+  }
+
   #append(text: string): void {
-    if (text !== "") this.#printed.push(Buffer.from(text));
+    if (this.#copy === "first") {
+      this.#chunkLeft += Buffer.byteLength(text);
+      return;
+    }
+    const bytes = Buffer.from(text);
+    if (this.#copy === "second") this.#chunkLeft -= bytes.length;
+    if (this.#chunkLeft < 0) throw new RangeError("The copies differ");
+    if (bytes.length > 0) this.#printed.push(bytes);
   }
 
   #flush(): void {
@@ -244,6 +276,7 @@ export class JsonResponse implements Responder {
     const { sender, stream, onEnd, browser } = this.#options;
     const { code, message, ownCode, details } = statusIn(trailers);
     const status = code === 0 || browser ? 200 : HTTP_STATUS[code] ?? 500;
+    if (code === 0 && this.#chunkLeft > 0) return this.#cutOff();
     if (code !== 0) {
       if (this.#hasSentHeaders && !this.#isStream) return this.#cutOff();
       const error = this.#isStream
@@ -258,9 +291,11 @@ export class JsonResponse implements Responder {
     const isGzipped = browser?.acceptsGzip && !this.#hasSentHeaders &&
       plain.length >= GZIPPED_BYTES_MIN;
     const body = isGzipped ? gzipSync(plain) : plain;
+    const isChunked = this.#isStream ||
+      this.#isOneChunk && body.length > UNCHUNKED_BYTES_MAX;
     const headers = [
       ...isGzipped ? ["content-encoding", "gzip"] : [],
-      ...this.#isStream ? [] : ["content-length", `${body.length}`],
+      ...isChunked ? [] : ["content-length", `${body.length}`],
       ...ownCode === undefined ? [] : ["dkv-code", ownCode],
       ...Object.entries(details).flat(),
     ];

@@ -35,6 +35,7 @@ import type { PeerCredentials } from "../../base/tls/peer_credentials.ts";
 import { headerOf } from "../../base/http2/headers.ts";
 import type { Headers } from "../../base/http2/hpack.ts";
 import { MessageReader, prefixOf } from "../../base/http2/message_reader.ts";
+import { SEND_TWICE_HEADER } from "./sent_twice.ts";
 import type { CallInfo, ServerCall } from "./server_call.ts";
 import { Upstream, type UpstreamCall } from "./upstream.ts";
 import { joinBytes, lengthOf } from "../../base/bytes.ts";
@@ -92,6 +93,7 @@ const COPIED_HEADERS: readonly string[] = [
   CLUSTER_HEADER,
   HEARTBEATS_HEADER,
   REQUIRE_LEADER_HEADER,
+  SEND_TWICE_HEADER,
   WRITE_ID_HEADER,
 ];
 /** The headers of Deno KV that the other node needs. */

@@ -29,6 +29,7 @@ import { HEARTBEAT_TICKS } from "../../proto/formats/heartbeat.ts";
 import type { Credentials } from "../authentication.ts";
 import type { CallStatistics } from "./call_statistics.ts";
 import { decompress, memoryOf, RequestQueue } from "./request_input.ts";
+import { isSentTwice } from "./sent_twice.ts";
 import type { StreamUploads } from "./stream_uploads.ts";
 import {
   CALL_BYTES,
@@ -36,6 +37,7 @@ import {
   type CallStream,
   GRPC_MESSAGE_BYTES_MAX,
   InvalidRequest,
+  isEtcdCall,
   proxiedPeerOf,
   QUEUED_BYTES_MAX,
   REQUEST_TICKS_MAX,
@@ -104,7 +106,10 @@ const ENDLESS_REGEXP = /\/(Watch|WatchKeys|WatchMessage|Observe|Listen)$/;
  * each encoded message with the event "data", and gives the buffer back itself.
  */
 const BORROWING_REGEXP = /\.(KeyValue|KV)\/(Put|Transact|Txn|Pipeline)$/;
-const OK_TRAILERS: HeaderList = { constant: ["grpc-status", "0"] };
+/** Like etcd, a node sends an empty `grpc-message`: see {@linkcode trailersFor}. */
+const OK_TRAILERS: HeaderList = {
+  constant: ["grpc-status", "0", "grpc-message", ""],
+};
 /**
  * When this many bytes of a call wait to be handled, its stream is paused. Flow control then stops
  * a client that sends requests faster than the node handles them.
@@ -486,6 +491,12 @@ export class ServerCall extends EventEmitter
         | Uint8Array
         | Encoded;
       if ("next" in message) return void this.#sendStream(message);
+      const pieces = message instanceof Uint8Array ? [message] : message;
+      const bytes = lengthOf(pieces);
+      if (isSentTwice(this.info.headers, bytes)) {
+        this.writeEncoded(prefixOf(bytes));
+        for (const piece of pieces) this.#writeFirstCopy(piece);
+      }
       this.#send(message);
       if (this.message !== null) giveBack(this.message);
       this.end();
@@ -505,24 +516,47 @@ export class ServerCall extends EventEmitter
           `The response has ${message.bytes} bytes, but gRPC allows ${GRPC_MESSAGE_BYTES_MAX}`;
         return this.#fail({ code: grpc.status.RESOURCE_EXHAUSTED, details });
       }
-      // The pieces pass through this function, not through a variable of the loop. A variable would
-      // keep the last piece in memory while the call waits for the client, and no budget would
-      // count it.
-      const send = (piece: Uint8Array | null) => {
-        if (piece !== null) this.writeEncoded(piece);
-        return piece !== null;
-      };
+      if (isSentTwice(this.info.headers, message.bytes)) {
+        message.repeat();
+        this.writeEncoded(prefixOf(message.bytes));
+        await this.#forEachPiece(
+          message,
+          (piece) => this.#writeFirstCopy(piece),
+        );
+      }
       this.beginMessage(message.bytes);
-      do {
-        if (this.writableNeedDrain) await this.drained();
-        if (this.#isDone) return;
-      } while (await message.next().then(send));
+      await this.#forEachPiece(message, (piece) => this.writeEncoded(piece));
       this.end();
     } catch (status) {
       this.#fail(status as Status);
     } finally {
       message.stop();
     }
+  }
+
+  /** Calls `write` at the pace of the client, until the message or the call has ended. */
+  async #forEachPiece(
+    message: ByteStream,
+    write: (piece: Uint8Array) => void,
+  ): Promise<void> {
+    // The pieces pass through this function, not through a variable of the loop. A variable would
+    // keep the last piece in memory while the call waits for the client, and no budget would
+    // count it.
+    const send = (piece: Uint8Array | null) => {
+      if (piece !== null) write(piece);
+      return piece !== null;
+    };
+    do {
+      if (this.writableNeedDrain) await this.drained();
+    } while (!this.#isDone && await message.next().then(send));
+  }
+
+  /**
+   * Writes a view of a piece. The connection may recycle the piece itself once it is sent
+   * (`sendOnlyOnce`), but the second copy of the message may still need its bytes.
+   */
+  #writeFirstCopy(piece: Uint8Array): void {
+    this.writeEncoded(piece.subarray());
   }
 
   #send(message: Uint8Array | Pieces): void {
@@ -554,7 +588,8 @@ export class ServerCall extends EventEmitter
     const more = Object.entries(status.metadata?.getMap() ?? {}).flat();
     const variable = errorTrailers(code, details, more.map(String));
     const constant = this.#hasSentHeaders ? [] : RESPONSE_HEADERS.constant;
-    this.#responder.end(this.#stream, { constant, variable });
+    const trailers = trailersFor(this.info.headers, { constant, variable });
+    this.#responder.end(this.#stream, trailers);
     this.#close(code);
   }
 
@@ -663,6 +698,22 @@ export function refusal(
 ): HeaderList {
   const variable = errorTrailers(status, text, code ? ["dkv-code", code] : []);
   return { ...RESPONSE_HEADERS, variable };
+}
+
+/**
+ * Returns the trailers of an error as the client of a request gets them. etcd's API has none of
+ * dkv's own trailers, because eetcd 0.3.6 notices the end of a stream only if the trailers are
+ * exactly `grpc-status` and `grpc-message`.
+ */
+export function trailersFor(
+  request: Headers,
+  trailers: HeaderList,
+): HeaderList {
+  if (!isEtcdCall(request)) return trailers;
+  const variable = ["grpc-status", "grpc-message"].flatMap((
+    name,
+  ) => [name, headerOf(trailers.variable ?? [], name) ?? ""]);
+  return { ...trailers, variable };
 }
 
 function errorTrailers(status: number, text: string, more: Headers): Headers {

@@ -42,7 +42,12 @@ import { callHeadersOf, JsonCall } from "./json_call.ts";
 import { refusalOf } from "./json_response.ts";
 import { OpenCalls } from "./open_calls.ts";
 import { PROXIED } from "./proxy.ts";
-import { type CallInfo, refusal, ServerCall } from "./server_call.ts";
+import {
+  type CallInfo,
+  refusal,
+  ServerCall,
+  trailersFor,
+} from "./server_call.ts";
 import { stalledTicksMax, UnsentResponses } from "./unsent_responses.ts";
 import { UploadGate } from "./upload_gate.ts";
 
@@ -487,7 +492,9 @@ export class ServerConnection implements Sender {
       // The call is refused. A node that isn't ready may stay so until an operator acts, so the
       // client should reconnect, which lets a load balancer choose another node.
       if (this.#options.notReady() !== null) this.askToReconnect();
-      this.#http?.sendHeaders(stream, info, { isEnd: true });
+      this.#http?.sendHeaders(stream, trailersFor(headers, info), {
+        isEnd: true,
+      });
       return;
     }
     this.#info = info;
@@ -543,7 +550,10 @@ export class ServerConnection implements Sender {
       this.#client.onConsoleRequest();
     }
     if ("method" in accepted) {
-      const info = this.#infoOf(callHeadersOf(request, accepted));
+      const hasChunks = this.#http1 !== null;
+      const info = this.#infoOf(
+        callHeadersOf(request, { ...accepted, hasChunks }),
+      );
       if ("constant" in info) accepted = refusalOf(accepted, info);
       else {
         // HTTP/1.1 has no pings, and a quiet watch or a waiting lock must notice a dead client.
@@ -602,6 +612,10 @@ export class ServerConnection implements Sender {
 
   continue(stream: CallStream): void {
     this.#http1?.continue(stream);
+  }
+
+  beginChunk(stream: CallStream, bytes: number): void {
+    this.#http1?.beginChunk(stream, bytes);
   }
 
   sendBody(

@@ -1,7 +1,7 @@
 /** What callers learn about a write that an index has refused, through each API. */
 
 import type { ServiceError } from "@grpc/grpc-js";
-import { assertEquals, assertRejects } from "@std/assert";
+import { assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { DkvError, json } from "../../../client/client.ts";
 import { LowLevel } from "../../../client/low_level.ts";
 import { Users } from "../../../client/users.ts";
@@ -52,12 +52,19 @@ kindsTest(
       tls: cluster.tls,
     });
     const encoder = new TextEncoder();
-    const status = await etcd.unary<never>("KV.Put", {
-      key: encoder.encode("u/c"),
-      value: encoder.encode('{"n":1}'),
-    }, { metadata: { "dkv-database": database.partOf("u/c") } })
-      .catch((error: ServiceError) => error);
-    assertEquals(status.code, ALREADY_EXISTS);
+    using grpc = await GrpcClient.open(cluster.addresses[0]!, {
+      tls: cluster.tls,
+    });
+    const putDuplicate = (client: GrpcClient, method: string) =>
+      client.unary<never>(method, {
+        key: encoder.encode("u/c"),
+        value: encoder.encode('{"n":1}'),
+      }, { metadata: { "dkv-database": database.partOf("u/c") } })
+        .catch((error: ServiceError) => error);
+    const { code, details } = await putDuplicate(etcd, "KV.Put");
+    assertEquals(code, ALREADY_EXISTS);
+    assertMatch(details, /u\/secret/);
+    const status = await putDuplicate(grpc, "KeyValue.Put");
     assertEquals(
       parseViolation(status.metadata.get("dkv-violation").join()),
       { index: "n", key: "u/c", otherKey: "u/secret" },
@@ -75,9 +82,6 @@ kindsTest(
     assertEquals(await deleteSecret(), { deleted: 1 });
 
     if (database.parts.length === 1) return;
-    using grpc = await GrpcClient.open(cluster.addresses[0]!, {
-      tls: cluster.tls,
-    });
     const everywhere = { prefix: encoder.encode("u"), name, fields: ["n"] };
     const refusal = await grpc.unary<never>("Indexes.CreateIndexes", {
       indexes: [everywhere],
