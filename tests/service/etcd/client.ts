@@ -89,7 +89,7 @@ export class EtcdClient implements Disposable {
       ...options,
     }).then(
       (response) => ({ response: toPlain(response) as Message }),
-      (error) => this.#errorOf(error),
+      (error) => this.errorOf(error),
     );
   }
 
@@ -102,17 +102,22 @@ export class EtcdClient implements Disposable {
     return this.token === "" ? {} : { token: this.token };
   }
 
+  codecOf(name: string) {
+    const [path, encode, parse] = this.#client.method(name);
+    const decode = (bytes: Buffer) => toPlain(parse(bytes)) as Message;
+    return { path, encode, decode };
+  }
+
   /** A stream of responses to one request. */
   stream(
     name: string,
     request: object = {},
   ): Grpc.ClientReadableStream<Message> {
-    const [path, encode, decode] = this.#client.method(name);
-    const plain = (bytes: Buffer) => toPlain(decode(bytes)) as Message;
+    const { path, encode, decode } = this.codecOf(name);
     return this.#client.client.makeServerStreamRequest(
       path,
       encode,
-      plain,
+      decode,
       request,
     );
   }
@@ -123,7 +128,7 @@ export class EtcdClient implements Disposable {
       listener.onMessage(toPlain(message) as Message);
     });
     call.on("status", (status) => {
-      listener.onEnd(status.code === 0 ? null : this.#errorOf(status));
+      listener.onEnd(status.code === 0 ? null : this.errorOf(status));
     });
     return {
       send: (request) => call.write(request),
@@ -140,7 +145,7 @@ export class EtcdClient implements Disposable {
     this.close();
   }
 
-  #errorOf({ code, details }: Grpc.StatusObject): Outcome {
+  errorOf({ code, details }: Omit<Grpc.StatusObject, "metadata">): Outcome {
     return {
       error: { code: this.#client.grpc.status[code], message: details },
     };

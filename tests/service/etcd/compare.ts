@@ -209,7 +209,7 @@ function masked(
   if (call === "Lease.LeaseTimeToLive") {
     response["keys"] = [...response["keys"] as string[]].sort();
   }
-  return { response };
+  return { ...outcome, response };
 }
 
 /** Makes remaining times that are about equal the same. */

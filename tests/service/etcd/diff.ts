@@ -18,7 +18,8 @@ import { NEW_SEED, optionsOf } from "../../harness/options.ts";
 const USAGE = `Usage: deno task diff etcd -- [options]
 
 Starts etcd and dkv, sends the same random sequences of requests to both, and compares every field
-of every response, over gRPC and the HTTP/JSON gateway.
+of every response, over gRPC and the HTTP/JSON gateway. Also compares the framing: the trailers of
+gRPC calls with their order, and whether each message of the gateway arrives as one chunk.
 The exit status is 0 if there is no difference.
 
   --seed N          the seed of the random sequences (default: from the clock; it is printed)

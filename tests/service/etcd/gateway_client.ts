@@ -76,6 +76,18 @@ export function methodOf(name: string): protobuf.Method {
   return root.resolveAll().lookupService(service).methods[method]!;
 }
 
+export interface Post extends RequestInit {
+  readonly url: string;
+  readonly body: string;
+  readonly isStream: boolean;
+}
+
+export interface Reply {
+  readonly status: number;
+  /** The parts of the body. Each must be one message. */
+  readonly texts: AsyncIterable<string> | Iterable<string>;
+}
+
 /** The `code` of its errors is the HTTP status and the gRPC code, such as `400 3`. */
 export class GatewayClient {
   readonly #origin: string;
@@ -124,28 +136,43 @@ export class GatewayClient {
     { signal = null }: { signal?: AbortSignal | null } = {},
   ): AsyncGenerator<Outcome, void> {
     const { resolvedResponseType: type, responseStream } = methodOf(name);
-    const response = await fetch(`${this.#origin}/v3/${PATHS[name]}`, {
+    const { status, texts } = await this.post({
       ...this.#init,
-      method: "POST",
+      url: `${this.#origin}/v3/${PATHS[name]}`,
+      isStream: responseStream === true,
       body: typeof request === "string" ? request : toJson(request),
       signal,
     });
-    const texts = responseStream
-      ? linesOf(response.body!)
-      : [await response.text()];
     for await (const text of texts) {
-      const json = JSON.parse(text);
-      if (response.ok && !(responseStream && "error" in json)) {
+      const json = tryParse(text);
+      if (json === null) {
+        const message = `${text.length} characters are not one message`;
+        yield { error: { code: "FRAMING", message } };
+      } else if (status === 200 && !(responseStream && "error" in json)) {
         yield {
           response: fromJson(responseStream ? json.result : json, type!),
         };
       } else {
         const { code, grpc_code, message } = responseStream ? json.error : json;
         yield {
-          error: { code: `${response.status} ${code ?? grpc_code}`, message },
+          error: { code: `${status} ${code ?? grpc_code}`, message },
         };
       }
     }
+  }
+
+  protected async post({ url, isStream, ...init }: Post): Promise<Reply> {
+    const response = await fetch(url, { ...init, method: "POST" });
+    const texts = isStream ? linesOf(response.body!) : [await response.text()];
+    return { status: response.status, texts };
+  }
+}
+
+function tryParse(text: string) {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return null;
   }
 }
 

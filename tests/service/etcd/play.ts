@@ -22,7 +22,7 @@ import {
   type Revisions,
   type Step,
 } from "./steps.ts";
-import { GatewayClient } from "./gateway_client.ts";
+import { ChunkClient, TrailerClient } from "./framing.ts";
 import { Watches } from "./play_watches.ts";
 
 /** A request and what came of it. */
@@ -42,12 +42,14 @@ const EVERYTHING: Request = { key: "\0", range_end: "\0" };
 /** One server under test. */
 export class Player implements Disposable {
   readonly client: EtcdClient;
-  readonly gateway: GatewayClient;
+  readonly grpc: TrailerClient;
+  readonly gateway: ChunkClient;
   readonly revisions: Revisions = { start: 0, current: 0, compacted: 0 };
 
   constructor(client: EtcdClient) {
     this.client = client;
-    this.gateway = new GatewayClient(`http://${client.address}`);
+    this.grpc = new TrailerClient(client);
+    this.gateway = new ChunkClient(`http://${client.address}`);
   }
 
   /** Plays a sequence, then deletes all keys, leases, users and roles. */
@@ -65,6 +67,7 @@ export class Player implements Disposable {
 
   [Symbol.dispose](): void {
     this.client[Symbol.dispose]();
+    this.grpc[Symbol.dispose]();
   }
 }
 
@@ -242,7 +245,7 @@ class Play {
 
   async #unary({ call, request, isJson }: Step): Promise<Outcome> {
     const { revisions } = this.#player;
-    const client = isJson ? this.#player.gateway : this.#player.client;
+    const client = isJson ? this.#player.gateway : this.#player.grpc;
     const outcome = await client.tryCall(call, resolve(request, revisions));
     this.#player.observe(outcome);
     return outcome;
