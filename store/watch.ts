@@ -680,7 +680,8 @@ export class Watchers {
     this.#reportProgress();
     this.#leaderlessTicks = hasLeader ? 0 : this.#leaderlessTicks + 1;
     const ticksMax = LEADERLESS_TIMEOUTS_MAX * this.#limits.electionTicksMin;
-    if (this.#leaderlessTicks !== ticksMax) return;
+    // The check repeats, because a watch may begin during the outage.
+    if (hasLeader || this.#leaderlessTicks % ticksMax !== 0) return;
     const text = "Node has no leader and does not receive changes";
     const error = new DkvError("NO_LEADER", text);
     for (const watcher of this.#all()) {

@@ -684,8 +684,9 @@ Deno.test("watch: a resumed watch reads few rows of other keys, however many key
 Deno.test("watch: a patient watch outlasts an outage of an hour", () => {
   const { watchers } = new TestStore();
   const consumer = new Consumer(watchers, { isPatient: true });
-  const ordinary = new Consumer(watchers, {});
   for (let ticks = 0; ticks < 72_000; ticks++) watchers.tick(false);
+  const ordinary = new Consumer(watchers, {});
+  for (let ticks = 0; ticks < 200; ticks++) watchers.tick(false);
   assertEquals([consumer.canceled?.code, ordinary.canceled?.code], [
     undefined,
     "NO_LEADER",
