@@ -2,15 +2,27 @@
  * What etcd's clients expect beyond the requests of the differential fuzzer, and hostile requests.
  */
 
-import { assert, assertEquals } from "@std/assert";
+import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { Buffer } from "node:buffer";
+import { ERROR_TABLE } from "../../../base/error_table.ts";
+import type { ErrorCode } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import { connect } from "../../../mod.ts";
 import { clusterTest, eventually, ONE_NODE } from "../../harness/cluster.ts";
 import { ETCD_API, GrpcClient } from "../../harness/grpc_client.ts";
 import { bytes } from "../../harness/load.ts";
-import { assertRefused, type Rpc } from "../../harness/rpc.ts";
+import { refused, type Rpc } from "../../harness/rpc.ts";
 import { clusterSteps } from "../../harness/steps.ts";
+
+/** etcd's API doesn't send dkv's codes, so this checks the code's gRPC status, and the message. */
+async function assertRefused(
+  call: Promise<unknown>,
+  { code, text }: { code: ErrorCode; text: string },
+): Promise<void> {
+  const { status, message } = await refused(call);
+  assertEquals(status, ERROR_TABLE[code].grpc, message);
+  assertStringIncludes(message, text);
+}
 
 /** The fields of all responses. */
 interface Response {
@@ -141,7 +153,7 @@ clusterSteps("etcd", { ...ONE_NODE, protos: ["etcd/election.proto"] }, {
       stream.cancel();
       for (const unknown of [{ result: 4 }, { target: 5 }]) {
         const call = rpc.call("KV.Txn", { compare: [{ key, ...unknown }] });
-        await assertRefused(call, { code: "MALFORMED", includes: ["Unknown"] });
+        await assertRefused(call, { code: "MALFORMED", text: "Unknown" });
       }
     },
 
@@ -157,7 +169,10 @@ clusterSteps("etcd", { ...ONE_NODE, protos: ["etcd/election.proto"] }, {
     }
     stream.cancel();
     const future = rpc.call("KV.Range", { key, revision: INT64_MAX });
-    await assertRefused(future, { code: "REVISION_FUTURE" });
+    await assertRefused(future, {
+      code: "REVISION_FUTURE",
+      text: "is a future revision",
+    });
     // The user `a` with a password that isn't UTF-8.
     await rpc.call("Auth.UserAdd", Buffer.from("0a01611201ff", "hex"));
   },
@@ -168,7 +183,7 @@ clusterSteps("etcd", { ...ONE_NODE, protos: ["etcd/election.proto"] }, {
       rpc.call("Auth.RoleAdd", { name: "r".repeat(max + 1) }),
       {
         code: "USER_LIMIT",
-        includes: [`too long: ${max + 1} bytes, at most ${max}`],
+        text: `too long: ${max + 1} bytes, at most ${max}`,
       },
     );
     const unknownFields = Buffer.alloc(
@@ -178,10 +193,12 @@ clusterSteps("etcd", { ...ONE_NODE, protos: ["etcd/election.proto"] }, {
     );
     await assertRefused(rpc.call("KV.Put", unknownFields), {
       code: "TOO_MANY_OPERATIONS",
+      text: "too many operations",
     });
     const peerURLs = Array(LIMITS.requestElementsMax + 1).fill("");
     await assertRefused(rpc.call("Cluster.MemberAdd", { peerURLs }), {
       code: "TOO_MANY_OPERATIONS",
+      text: "too many operations",
     });
   },
 
