@@ -129,7 +129,7 @@ export interface CallPlace {
 
 const ETCD_PATH_REGEXP = /^\/(etcdserverpb|v3lockpb|v3electionpb)\./;
 
-/** True if the headers are those of a call of etcd's API. */
+/** True if the request with these headers calls etcd's API. */
 export function isEtcdCall(headers: Headers): boolean {
   return ETCD_PATH_REGEXP.test(headerOf(headers, ":path") ?? "");
 }
