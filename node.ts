@@ -806,6 +806,7 @@ function adminOf(
     hasDiskHeadroom: () => host.maintenance.hasHeadroom(),
     splitAdviceOn: (id) => host.balancing.splitAdviceOn(id),
     finalize: () => host.version.finalize(),
+    verify: () => host.verification.request(),
   });
 }
 

@@ -86,6 +86,8 @@ export interface Settings {
   readonly busyShardPercent: number;
   /** A shard that has been busy for this long should be split. */
   readonly busyShardMs: number;
+  /** How often a node reads all its files to find damage. */
+  readonly verifyIntervalMs: number;
 }
 
 // The bounds for the sizes of requests and transactions. The lower bounds are etcd's defaults.
@@ -122,6 +124,7 @@ export const SETTINGS: {
   largeShardBytes: { default: 1024 * MIB, min: MIB, max: TIB },
   busyShardPercent: { default: 60, min: 1, max: 100 },
   busyShardMs: { default: MINUTE_MS, min: 100, max: DAY_MS },
+  verifyIntervalMs: { default: DAY_MS, min: 1000, max: 365 * DAY_MS },
 };
 
 /**

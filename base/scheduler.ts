@@ -70,6 +70,9 @@ const unlimited = (spentMs: number) =>
 const share = (percent: number) => (spentMs: number) =>
   Math.min(spentMs * (100 / percent - 1), PAUSE_MS_MAX);
 
+/** The share of the time in which a node reads its files for their regular verification. */
+export const VERIFY_PERCENT = 4;
+
 const POLICIES = {
   /** Applying committed entries, which writes and linearizable reads wait for. */
   apply: { sliceMs: 20, pauseMs: () => 0 },
@@ -84,6 +87,8 @@ const POLICIES = {
    * outside the slices, takes about twice as long as reading them.
    */
   backup: { sliceMs: 2, pauseMs: /* @__PURE__ */ share(4) },
+  /** The regular verification of the journal. */
+  verification: { sliceMs: 2, pauseMs: /* @__PURE__ */ share(VERIFY_PERCENT) },
   /** All work for connections without a valid login. */
   unauthenticated: { sliceMs: 1, pauseMs: /* @__PURE__ */ share(10) },
 } satisfies Record<string, Policy>;

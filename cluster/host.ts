@@ -54,6 +54,8 @@ import { Splits } from "./split/splits.ts";
 import { removed } from "./start_decision.ts";
 import type { StatusFacts } from "./status.ts";
 import { Ticker } from "./ticker.ts";
+import { Verification } from "./verification.ts";
+import { verifiedFilesOf } from "./verified_files.ts";
 
 /** How often the leader lets connected nodes join, and every node looks for problems. */
 const CHECK_TICKS = 10;
@@ -108,6 +110,7 @@ export class NodeHost<N extends Network = Network> {
   readonly peers: N;
   readonly memory: NodeMemory;
   readonly health: NodeHealth;
+  readonly verification: Verification;
   readonly #options: Omit<NodeHostOptions, "defaultKeys">;
   readonly #environment: Environment<N>;
   readonly #ticker: Ticker;
@@ -189,6 +192,7 @@ export class NodeHost<N extends Network = Network> {
     });
     this.#splits = this.#makeSplits();
     this.health = this.#makeHealth();
+    this.verification = this.#makeVerification();
   }
 
   /**
@@ -242,6 +246,7 @@ export class NodeHost<N extends Network = Network> {
           database: redundancy.nameOf(group.id),
         }))
       ),
+      verification: this.verification.state,
       isReplicated: redundancy.isReplicated,
       weakest: redundancy.weakest,
       shortfallOf: (member) => redundancy.shortfallOf(member),
@@ -269,6 +274,7 @@ export class NodeHost<N extends Network = Network> {
         logBytes: main.disk.logBytes,
       },
       memory: this.memory,
+      verification: this.verification.state,
       clockAheadMs: this.#clockWarning.aheadMs,
       failuresTolerated: this.redundancy.failuresTolerated,
       notVoting: this.redundancy.ownReport.notVoting,
@@ -333,6 +339,7 @@ export class NodeHost<N extends Network = Network> {
     this.#isHalted = true;
     this.#ticker.stop();
     this.#cycles.halt();
+    this.verification.halt();
     this.replicas.halt();
     this.#splits.close();
   }
@@ -384,6 +391,7 @@ export class NodeHost<N extends Network = Network> {
     this.#reports.tick();
     this.balancing.tick();
     this.memory.tick();
+    this.verification.tick();
     if (main.ticks % CHECK_TICKS === 0) {
       this.addresses.joinConnected();
       this.memory.measure(this.replicas.dormancy.awake);
@@ -628,6 +636,18 @@ export class NodeHost<N extends Network = Network> {
       coreOf: (id) => this.replicas.get(id)?.group.core,
       isFull: () =>
         (this.maintenance.writeRefusal ?? this.memory.refusal) !== null,
+    });
+  }
+
+  #makeVerification(): Verification {
+    const { replicas, redundancy } = this;
+    const { clock, files, scheduler } = this.#environment;
+    return new Verification({
+      settings: this.#options.config.settings,
+      clock,
+      files: () => verifiedFilesOf({ replicas, files, redundancy, scheduler }),
+      isOpening: () => replicas.unavailable.opening !== undefined,
+      logger: this.#options.logger,
     });
   }
 

@@ -21,6 +21,7 @@ import { DEFAULT, type GroupId } from "../store/catalogue.ts";
 import { addContents } from "../store/key_index/key_census.ts";
 import { type LedKeys, writeQueueMetrics } from "./queue_metrics.ts";
 import type { ReplicaSummary } from "./replica_summary.ts";
+import type { VerificationState } from "./verification.ts";
 
 const READY_HELP = "Whether the node is ready.";
 const LEADER_HELP = "Whether the node knows a leader.";
@@ -49,6 +50,7 @@ export interface NodeFigures {
   /** For each replica, how far each kind of its background work is behind. */
   readonly lagsMs: readonly Readonly<Record<string, number>>[];
   readonly disk: DiskFigures;
+  readonly verification: VerificationState;
   /** The memory of all key indexes, and its limit. */
   readonly memory: {
     readonly indexBytes: number;
@@ -148,6 +150,7 @@ export class NodeMetrics {
     writePeers(text, peers, node.main);
     writeGroups(text, node);
     writeLags(text, node);
+    writeVerification(text, node.verification);
     writeStore(text, node, mayCount(DEFAULT));
     const counted = node.ledKeys.filter(({ database }) => mayCount(database));
     text.add({
@@ -207,7 +210,10 @@ export class NodeMetrics {
     });
   }
 
-  #writeDisk(text: MetricsText, { main, disk }: NodeFigures): void {
+  #writeDisk(
+    text: MetricsText,
+    { main, disk }: NodeFigures,
+  ): void {
     const { bytes, freeBytes } = disk;
     const spaceBytes = disk.isFull ? 0 : availableBytes(disk.directory);
     text.add({
@@ -325,6 +331,26 @@ function writeGroups(text: MetricsText, node: NodeFigures): void {
     dkv_groups_without_leader: [
       "The groups without a leader, which serve no writes.",
       others.filter(({ leader }) => leader === null).length,
+    ],
+  });
+}
+
+function writeVerification(
+  text: MetricsText,
+  { verifiedAtMs, isOverdue, damaged }: VerificationState,
+): void {
+  text.add({
+    dkv_verified_timestamp_seconds: [
+      "When the last complete verification of the node's files began, in Unix time; 0 before the first.",
+      verifiedAtMs / 1000,
+    ],
+    dkv_verification_overdue: [
+      "Whether the last complete verification began more than two intervals ago.",
+      Number(isOverdue),
+    ],
+    dkv_damaged_files: [
+      "Damaged files that the node still uses, because there is no majority without them.",
+      damaged.length,
     ],
   });
 }

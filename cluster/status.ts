@@ -12,6 +12,7 @@ import { membersOf, placeOf } from "../replicate/members.ts";
 import { nodeOfMember } from "./peer/identity.ts";
 import type { Shortfall, WeakestGroup } from "./placement/redundancy.ts";
 import type { ReplicaSummary } from "./replica_summary.ts";
+import type { VerificationState } from "./verification.ts";
 
 /** The facts from which the status of a node is made. */
 export interface StatusFacts {
@@ -26,6 +27,7 @@ export interface StatusFacts {
   readonly clockWarning: string;
   readonly diskWarning: string;
   readonly copies: readonly Copy[];
+  readonly verification: VerificationState;
   /** True if no database is waiting for a replica that would make the stop of a node safer. */
   readonly isReplicated: boolean;
   /** Null if there are no other databases than `default`. */
@@ -63,6 +65,9 @@ export function statusOf(node: StatusFacts, { cluster, nodes }: Config) {
     timeMs: main.wallMs,
     diskWarning: node.diskWarning,
     copies: node.copies,
+    verifiedAtMs: node.verification.verifiedAtMs,
+    isVerificationOverdue: node.verification.isOverdue,
+    damagedFiles: node.verification.damaged,
     weakestShard: weakest?.name ?? "",
     spareReplicas: weakest?.spareReplicas ?? 0,
     // The caller replaces these fields if the client asks about another database than `default`.

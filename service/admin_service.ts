@@ -114,6 +114,8 @@ export interface AdminServiceOptions
   readonly hasDiskHeadroom?: () => boolean;
   /** Raises the cluster version, or throws UPGRADE_REQUIRED. Absent in tests without a node. */
   readonly finalize?: () => void;
+  /** Starts a verification of this node's files. Absent in tests without a node. */
+  readonly verify?: () => void;
   /** All nodes and groups, as far as this node knows. */
   readonly state: () => ClusterState;
 }
@@ -287,6 +289,12 @@ export class AdminService {
       ...options,
       allowStale: true,
     });
+  }
+
+  /** Starts a verification of this node's files. It works without a majority. */
+  async startVerification(options: CallOptions): Promise<void> {
+    await this.administer("verify the files of a node", options);
+    this.#options.verify?.();
   }
 
   /**

@@ -31,6 +31,7 @@ import { tenant } from "./tenants.ts";
 import { top } from "./top.ts";
 import { txn } from "./txn.ts";
 import { auth, role, user } from "./users.ts";
+import { verify } from "./verify.ts";
 
 const completions = command({
   usage: ["bash | zsh | fish"],
@@ -104,6 +105,7 @@ const GROUPS: Record<string, Commands> = {
     status,
     top,
     events,
+    verify,
     "transfer-leader": transferLeader,
     upgrade,
     member,

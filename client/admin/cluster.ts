@@ -13,6 +13,7 @@ import {
   CLUSTER_FINALIZE_UPGRADE,
   CLUSTER_TOP,
   CLUSTER_TRANSFER_LEADERSHIP,
+  CLUSTER_VERIFY,
   KEY_VALUE_RESTORE,
 } from "../../proto/generated/kvstore_client.ts";
 import {
@@ -125,6 +126,23 @@ export class ClusterAdmin {
       options,
     );
     return { samples, events };
+  }
+
+  /**
+   * Makes a node read all its files in the background, to find damage. When the node has finished,
+   * `verifiedAtMs` in its status is later than this call. Works without a majority.
+   */
+  async startVerification(
+    nodeId: string,
+    options: CallOptions = {},
+  ): Promise<void> {
+    checkArgument("nodeId", { kind: "name", value: nodeId });
+    checkOptions(options, CALL_OPTIONS);
+    const call = callOf(CLUSTER_VERIFY, {});
+    await this.#endpoints.retry(
+      (endpoint, limits) => endpoint.call(call, { ...limits, nodeId }),
+      options,
+    );
   }
 
   /** Returns where the load of all nodes comes from, as far as the user may read the keys. */

@@ -54,7 +54,7 @@ export interface CallLimits {
   readonly signal?: AbortSignal | undefined;
   /** Lets the store recognize a retry of a write. `proto/formats/write_id.ts` has the format. */
   readonly writeId?: string;
-  /** For `Status` and `Activity`: another node, to which the connected node passes the call. */
+  /** For calls about one node: another node, to which the connected node passes the call. */
   readonly nodeId?: string | undefined;
 }
 

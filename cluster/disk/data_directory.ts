@@ -14,6 +14,7 @@
  */
 
 import { z } from "zod";
+import type { Cancel } from "../../base/clock.ts";
 import { assert, type DkvError, hasCode } from "../../base/errors.ts";
 import {
   checked,
@@ -30,7 +31,12 @@ import type { MemberId } from "../../replicate/message.ts";
 import { DEFAULT, type GroupId } from "../../store/catalogue.ts";
 import { KeyLoader } from "../../store/key_loader.ts";
 import { CheckpointThread } from "./checkpointer.ts";
-import { NodeDamageError, translateError, translateErrors } from "./errors.ts";
+import {
+  corruptError,
+  NodeDamageError,
+  translateError,
+  translateErrors,
+} from "./errors.ts";
 import { availableBytes, fileBytes } from "./free_space.ts";
 import { Journal } from "./journal.ts";
 import { SegmentFiles } from "./journal_segments.ts";
@@ -45,6 +51,7 @@ import { checkFileFormat } from "./schema.ts";
 import { removeOldSnapshots, SnapshotWorkers } from "./snapshots.ts";
 import { SqliteRows } from "./sqlite.ts";
 import { ValueCache } from "./value_cache.ts";
+import { cancelWork, newCancelFlag } from "./worker_pace.ts";
 
 /**
  * A file up to this size is verified in the main thread, which takes a few milliseconds. A worker
@@ -88,6 +95,11 @@ export interface ReplicaFiles {
    * null, at once or later.
    */
   verify(storage: ReplicaStorage, done: (error: unknown) => void): void;
+  /**
+   * Like {@linkcode verify}, at a bounded rate, and past the pages that SQLite has cached. Calls
+   * `done` later, unless the verification is cancelled.
+   */
+  verifySlowly(storage: ReplicaStorage, done: (error: unknown) => void): Cancel;
   /**
    * Copies the committed rows of a replica in the background, and verifies the checksums of the
    * copy. Calls `done` later with the copy or the error.
@@ -264,6 +276,28 @@ export class DataDirectory implements ReplicaFiles {
       return done(error);
     }
     done(null);
+  }
+
+  verifySlowly(
+    { path }: ReplicaStorage,
+    done: (error: unknown) => void,
+  ): Cancel {
+    const flag = newCancelFlag();
+    let isWanted = true;
+    const verify = async () => {
+      // The replica has the file open, and wouldn't notice before its next start.
+      if (fileBytes(path) === 0) {
+        throw corruptError(path, "it is missing or empty");
+      }
+      await this.workers.verify(path, flag);
+    };
+    verify().then(() => null, (error) => error).then((error) => {
+      if (isWanted) done(error);
+    });
+    return () => {
+      isWanted = false;
+      cancelWork(flag);
+    };
   }
 
   copy(

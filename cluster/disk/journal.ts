@@ -49,6 +49,7 @@ import {
   type JournalFrame,
   locateEntries,
   sealFrame,
+  verifyFrames,
 } from "./journal_frame.ts";
 import { entryBytes } from "../../replicate/log.ts";
 import type { Index } from "../../replicate/message.ts";
@@ -523,6 +524,32 @@ export class Journal {
    */
   get exhausted(): boolean {
     return this.#isFull && this.#allocatedBytes < this.#reserveBytes / 2;
+  }
+
+  /**
+   * Reads everything that the next start would read. The journal may be used between the steps.
+   *
+   * @throws {DkvError} DATA_CORRUPT, or any error of the file system
+   */
+  *verify(): Steps<void> {
+    const damageIn = (number: number) =>
+      corruptError(
+        this.#options.path,
+        `segment ${number} of its journal fails its checksum`,
+      );
+    for (const { number, segment, salt } of [...this.#live, ...this.#spares]) {
+      if (salt !== null && readSalt(segment) === null) throw damageIn(number);
+    }
+    for (const live of [...this.#live]) {
+      const { number, segment, salt, end } = live;
+      // A segment that was released meanwhile is closed, or has other frames.
+      for (let at = FIRST_FRAME_AT; at < end && this.#live.includes(live);) {
+        const intactBytes = verifyFrames(segment, { salt: salt!, at });
+        if (intactBytes === 0) throw damageIn(number);
+        at += intactBytes;
+        yield;
+      }
+    }
   }
 
   /** Closes the files after an error, ignoring further errors. */

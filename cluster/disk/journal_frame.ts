@@ -55,6 +55,7 @@ const AT = {
 } as const;
 const HEADER_BYTES = AT.format + 1;
 const BLANK_HEADER = new Uint8Array(HEADER_BYTES);
+const VERIFY_STEP_BYTES = 64 * 1024;
 
 /**
  * The encoder of all frames, which reuses its buffer. It leaves three bytes for the length of each
@@ -95,18 +96,53 @@ export function decodeFrame(
   { salt, at }: FramePlace,
 ): JournalFrame | null {
   const buffer = toBuffer(bytes);
-  if (at + HEADER_BYTES > buffer.length) return null;
-  if (!buffer.subarray(at, at + SALT_BYTES).equals(salt)) return null;
-  const length = buffer.readUInt32LE(at + AT.length);
-  if (length < HEADER_BYTES || at + length > buffer.length) return null;
-  const crc = crc32(buffer.subarray(at + AT.length, at + length), at);
-  if (crc !== buffer.readUInt32LE(at + AT.crc)) return null;
+  const length = intactLength(buffer.subarray(at), { salt, at });
+  if (length === null) return null;
   checkFormat(buffer.readUInt8(at + AT.format));
   const { records } = readJournalRecords(
     readerOf(buffer.subarray(at + HEADER_BYTES, at + length)),
   );
   const number = buffer.readDoubleLE(at + AT.number);
   return { number, records, bytes: length };
+}
+
+/** The size of the frame with which `bytes` begin; null unless the frame is whole and intact. */
+function intactLength(
+  bytes: Uint8Array,
+  { salt, at }: FramePlace,
+): number | null {
+  const buffer = toBuffer(bytes);
+  if (buffer.length < HEADER_BYTES) return null;
+  if (!buffer.subarray(0, SALT_BYTES).equals(salt)) return null;
+  const length = buffer.readUInt32LE(AT.length);
+  if (length < HEADER_BYTES || length > buffer.length) return null;
+  const crc = crc32(buffer.subarray(AT.length, length), at);
+  if (crc !== buffer.readUInt32LE(AT.crc)) return null;
+  return length;
+}
+
+/**
+ * Reads the frame at a place, and some of the next frames if they are small. Returns the size of
+ * the intact frames; 0 if the first frame is broken.
+ */
+export function verifyFrames(
+  segment: Segment,
+  { salt, at }: FramePlace,
+): number {
+  const header = toBuffer(segment.read(at, HEADER_BYTES));
+  if (header.length < HEADER_BYTES) return 0;
+  const bytes = segment.read(
+    at,
+    Math.max(header.readUInt32LE(AT.length), VERIFY_STEP_BYTES),
+  );
+  for (let intact = 0;;) {
+    const length = intactLength(bytes.subarray(intact), {
+      salt,
+      at: at + intact,
+    });
+    if (length === null) return intact;
+    intact += length;
+  }
 }
 
 /**

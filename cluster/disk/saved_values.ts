@@ -17,7 +17,7 @@ import type { Statements } from "./schema.ts";
  * - `start`: where the log begins, and which records of the journal are still needed
  */
 export type SavedName = typeof SAVED_NAMES[number];
-const SAVED_NAMES = ["hard", "store", "configuration", "start"] as const;
+export const SAVED_NAMES = ["hard", "store", "configuration", "start"] as const;
 
 /** Writes values in the open transaction. */
 export function writeSaved(

@@ -16,6 +16,7 @@ import { PAGE_BYTES } from "./schema.ts";
 import { metaOf, SqliteRows } from "./sqlite.ts";
 import type { Configuration, SnapshotMeta } from "../../replicate/message.ts";
 import { verifyLiveFile } from "./verify.ts";
+import { type CancelFlag, pauseAfterSteps } from "./worker_pace.ts";
 
 interface CopyRequest {
   readonly source: string;
@@ -24,8 +25,13 @@ interface CopyRequest {
   readonly bootstrap: Configuration;
 }
 
-/** What the worker is asked to do: to copy a file, or to verify the file at a path. */
-export type WorkerRequest = CopyRequest | string;
+interface VerifyRequest {
+  readonly source: string;
+  /** With a flag, the worker pauses between its steps. */
+  readonly slowUntil: CancelFlag | undefined;
+}
+
+export type WorkerRequest = CopyRequest | VerifyRequest;
 
 /**
  * The worker's response: the error, or else which log entry and members the copy has. `meta` is
@@ -49,12 +55,11 @@ const BUSY_MS_MAX = 10_000;
 scope.onmessage = async ({ data }) => {
   try {
     scope.postMessage({
-      meta: typeof data === "string" ? verify(data) : await copy(data),
+      meta: "target" in data ? await copy(data) : verify(data),
     });
   } catch (error) {
-    const path = typeof data === "string" ? data : data.source;
     const { code = "INTERNAL", message } = translateError(
-      path,
+      data.source,
       error,
     ) as DkvError;
     scope.postMessage({ code, message });
@@ -66,9 +71,10 @@ function openReader(path: string): DatabaseSync {
   return new DatabaseSync(path, { readOnly: true, timeout: BUSY_MS_MAX });
 }
 
-function verify(path: string): null {
-  using db = openReader(path);
-  verifyLiveFile(db, path);
+function verify({ source, slowUntil }: VerifyRequest): null {
+  const pause = slowUntil && pauseAfterSteps(slowUntil);
+  using db = openReader(source);
+  verifyLiveFile(db, source, { pause });
   return null;
 }
 

@@ -10,11 +10,13 @@
 import { DkvError } from "../../base/errors.ts";
 import { dirname } from "node:path";
 import { LIMITS, MIB } from "../../base/limits.ts";
+import { VERIFY_PERCENT } from "../../base/scheduler.ts";
 import { availableBytes, fileBytes } from "./free_space.ts";
 import type { ObsoleteFiles } from "./obsolete_files.ts";
 import { randomHex } from "../../base/random.ts";
 import type { Configuration, SnapshotMeta } from "../../replicate/message.ts";
 import type { WorkerRequest, WorkerResult } from "./snapshot_worker.ts";
+import type { CancelFlag } from "./worker_pace.ts";
 
 const FILE_REGEXP = /^(outgoing|incoming)-[0-9a-f]+\.db/;
 /**
@@ -22,6 +24,8 @@ const FILE_REGEXP = /^(outgoing|incoming)-[0-9a-f]+\.db/;
  * a gibibyte in seconds.
  */
 const WORKER_MINUTES_PER_GIB = 10;
+/** Three weeks. A timer can't wait much longer. */
+const WORKER_MINUTES_MAX = 21 * 24 * 60;
 /**
  * Starting a worker takes longer than copying a small shard, so an idle worker waits this long for
  * more work.
@@ -83,9 +87,12 @@ export class SnapshotWorkers {
     }
   }
 
-  /** Verifies a file, which may be in use. It fails like {@linkcode copy}. */
-  async verify(path: string): Promise<void> {
-    await this.#run(path);
+  /**
+   * Verifies a file, which may be in use. It fails like {@linkcode copy}. With `slowUntil`, the
+   * worker pauses between its steps, and gives up when that flag is set.
+   */
+  async verify(source: string, slowUntil?: CancelFlag): Promise<void> {
+    await this.#run({ source, slowUntil }, slowUntil ? VERIFY_PERCENT : 100);
   }
 
   close(): void {
@@ -94,7 +101,11 @@ export class SnapshotWorkers {
     for (const worker of this.#idle.keys()) this.#take(worker).terminate();
   }
 
-  async #run(request: WorkerRequest): Promise<SnapshotMeta | null> {
+  /** `percent` is the share of the time in which the worker works. */
+  async #run(
+    request: WorkerRequest,
+    percent = 100,
+  ): Promise<SnapshotMeta | null> {
     if (this.#isClosed) throw new DkvError(STOPPING.code, STOPPING.message);
     const [idle] = this.#idle.keys();
     const worker = idle === undefined
@@ -107,11 +118,13 @@ export class SnapshotWorkers {
       const message = `The snapshot worker failed: ${reason}`;
       resolve({ code: "INTERNAL", message });
     };
-    const source = typeof request === "string" ? request : request.source;
+    const { source } = request;
     this.#obsolete.keepFor(source, promise);
-    const bytes = fileBytes(source);
-    const minutes = WORKER_MINUTES_PER_GIB *
-      (1 + Math.floor(bytes / (1024 * MIB)));
+    const gibibytes = 1 + Math.floor(fileBytes(source) / (1024 * MIB));
+    const minutes = Math.min(
+      WORKER_MINUTES_PER_GIB * gibibytes * 100 / percent,
+      WORKER_MINUTES_MAX,
+    );
     const timer = setTimeout(
       fail,
       minutes * 60_000,

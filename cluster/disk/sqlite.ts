@@ -684,7 +684,7 @@ export class SqliteRows implements Rows {
 
 /**
  * Returns the last applied entry and the members that a copy of a replica's file has saved. It also
- * verifies the checksums of all saved values, which {@linkcode verifySteps} doesn't.
+ * verifies the checksums of all saved values.
  *
  * @throws {DkvError} DATA_CORRUPT
  */

@@ -11,6 +11,7 @@ import { MessageLog } from "./message_log.ts";
 import { MessageTable } from "./message_table.ts";
 import { RedoLog } from "./redo_log.ts";
 import { leaseOf, RECORD_TABLES, recordOf, sessionOf } from "./row_codec.ts";
+import { readSaved, SAVED_NAMES } from "./saved_values.ts";
 import { integrityProblem, prepareStatements } from "./schema.ts";
 import { TimelineTable } from "./timeline_table.ts";
 import { VersionTable } from "./version_table.ts";
@@ -25,11 +26,21 @@ const STEP_ROWS = 4096;
  * such as the head of a message without its body. One transaction for all steps would make the
  * write-ahead log grow for as long as the verification takes.
  *
+ * @param options `pause` runs between two transactions, and ends the verification by returning
+ *   false.
  * @throws {DkvError} DATA_CORRUPT, or an error of SQLite
  */
-export function verifyLiveFile(db: DatabaseSync, path: string): void {
+export function verifyLiveFile(
+  db: DatabaseSync,
+  path: string,
+  { pause }: { pause?: (() => boolean) | undefined } = {},
+): void {
   db.exec("BEGIN");
-  for (const _step of verifySteps(db, path)) db.exec("COMMIT; BEGIN");
+  for (const _step of verifySteps(db, path)) {
+    db.exec("COMMIT");
+    if (pause?.() === false) return;
+    db.exec("BEGIN");
+  }
   db.exec("COMMIT");
 }
 
@@ -44,6 +55,7 @@ export function* verifySteps(db: DatabaseSync, path: string): Steps<void> {
   if (problem !== null) throw corruptError(path, problem);
   yield;
   const sql = prepareStatements(db, new RedoLog());
+  for (const name of SAVED_NAMES) readSaved(sql, { name, path });
   yield* new VersionTable(sql, { path }).verify();
   yield* new MessageTable(sql, path).verify();
   yield* new MessageLog(sql, path).verify();

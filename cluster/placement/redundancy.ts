@@ -307,8 +307,7 @@ export class Redundancy {
 
   /** How many nodes may fail before any group refuses writes; negative if one already does. */
   get failuresTolerated(): number {
-    const { voters, votersOutgoing } = this.#options.configuration();
-    const sets = [voters, votersOutgoing].filter(({ length }) => length > 0);
+    const sets = this.#defaultVoterSets;
     const spare = (despite: readonly Shortfall[]) =>
       spareOf(sets, (host) => counts(this.shortfallOf(host), despite));
     return Math.min(
@@ -398,6 +397,15 @@ export class Redundancy {
     return this.#spare(group, { without: [this.#options.host] }) >= 0;
   }
 
+  /** True if a majority of `default`, and of each group on this node, counts without this node. */
+  get mayStop(): boolean {
+    const { host: own } = this.#options;
+    const isOther = (host: HostId) =>
+      host !== own && this.shortfallOf(host) === null;
+    return spareOf(this.#defaultVoterSets, isOther) >= 0 &&
+      this.#catalogue.groupsOf(own).every((group) => this.mayLeave(group));
+  }
+
   /** Why a node must not start over with an empty data directory; empty if it may. */
   refusalToReplace(nodeId: string): string {
     const hosts = this.#hosts.filter((host) => nodeOfMember(host) === nodeId);
@@ -472,6 +480,11 @@ export class Redundancy {
 
   get #catalogue(): CatalogueReader {
     return this.#options.catalogue();
+  }
+
+  get #defaultVoterSets(): (readonly HostId[])[] {
+    const { voters, votersOutgoing } = this.#options.configuration();
+    return [voters, votersOutgoing].filter(({ length }) => length > 0);
   }
 
   /** The members of `default` that aren't leaving. */

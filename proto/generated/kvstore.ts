@@ -553,6 +553,17 @@ export const CLUSTER_ACTIVITY: pb.ServerMethod<ActivityRequest, ActivityResponse
 };
 
 /**
+ * Makes the node that Status would describe verify all its files, and doesn't wait for the result.
+ * Only for the role root.
+ */
+export const CLUSTER_VERIFY: pb.ServerMethod<VerifyRequest, VerifyResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/Verify",
+  kind: "unary",
+  readRequest: readVerifyRequest,
+  writeResponse: writeVerifyResponse,
+};
+
+/**
  * Returns the busiest keys and the slowest requests of all nodes and databases in the last 20
  * seconds, from samples. It leaves out requests for keys that the user may not read.
  */
@@ -598,6 +609,7 @@ export const CLUSTER_METHODS: {
   readonly Backup: typeof CLUSTER_BACKUP;
   readonly Status: typeof CLUSTER_STATUS;
   readonly Activity: typeof CLUSTER_ACTIVITY;
+  readonly Verify: typeof CLUSTER_VERIFY;
   readonly Top: typeof CLUSTER_TOP;
   readonly ChangeMembers: typeof CLUSTER_CHANGE_MEMBERS;
   readonly FinalizeUpgrade: typeof CLUSTER_FINALIZE_UPGRADE;
@@ -606,6 +618,7 @@ export const CLUSTER_METHODS: {
   Backup: CLUSTER_BACKUP,
   Status: CLUSTER_STATUS,
   Activity: CLUSTER_ACTIVITY,
+  Verify: CLUSTER_VERIFY,
   Top: CLUSTER_TOP,
   ChangeMembers: CLUSTER_CHANGE_MEMBERS,
   FinalizeUpgrade: CLUSTER_FINALIZE_UPGRADE,
@@ -7954,6 +7967,15 @@ export interface StatusResponse {
   readonly cuts?: readonly (number)[] | undefined;
   /** The copies that this node sends to other nodes, of the databases that the user may use. */
   readonly copies: readonly (Copy)[];
+  /**
+   * The Unix time in milliseconds at which the last complete verification of the node's files
+   * began; 0 while the node verifies them after its start.
+   */
+  readonly verifiedAtMs: number;
+  /** True if the last complete verification began more than twice `verifyIntervalMs` ago. */
+  readonly isVerificationOverdue: boolean;
+  /** The damaged files that the node still uses, because there is no majority without them. */
+  readonly damagedFiles: readonly (string)[];
 }
 
 export function readStatusResponse(reader: pb.Reader): StatusResponse {
@@ -7998,6 +8020,9 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
   let $indexes: StatusResponse["indexes"];
   let $cuts: NonNullable<StatusResponse["cuts"]>[number][] | undefined;
   const $copies: StatusResponse["copies"][number][] = [];
+  let $verifiedAtMs: StatusResponse["verifiedAtMs"] = 0;
+  let $isVerificationOverdue: StatusResponse["isVerificationOverdue"] = false;
+  const $damagedFiles: StatusResponse["damagedFiles"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8122,6 +8147,19 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         $copies.push(reader.message(readCopy));
         break;
       }
+      case 1120: {
+        $verifiedAtMs = reader.int64("verifiedAtMs");
+        break;
+      }
+      case 1128: {
+        $isVerificationOverdue = reader.bool();
+        break;
+      }
+      case 1138: {
+        reader.countElement($damagedFiles);
+        $damagedFiles.push(reader.string());
+        break;
+      }
       case 506: {
         $clockWarning = reader.string();
         break;
@@ -8176,10 +8214,10 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 90, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 120, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54, 100]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 90, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 120, 140, 141, 142, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54, 100]);
     }
   }
-  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes, cuts: $cuts, copies: $copies };
+  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes, cuts: $cuts, copies: $copies, verifiedAtMs: $verifiedAtMs, isVerificationOverdue: $isVerificationOverdue, damagedFiles: $damagedFiles };
 }
 
 export function writeStatusResponse(writer: pb.Writer, message: StatusResponse): void {
@@ -8319,6 +8357,15 @@ export function writeStatusResponse(writer: pb.Writer, message: StatusResponse):
     const opened = writer.open(120);
     writeCopy(writer, element);
     writer.close(opened);
+  }
+  if (message.verifiedAtMs !== 0) {
+    writer.int64(140, message.verifiedAtMs);
+  }
+  if (message.isVerificationOverdue !== false) {
+    writer.boolean(141, message.isVerificationOverdue);
+  }
+  for (const element of message.damagedFiles) {
+    writer.string(142, element);
   }
 }
 
@@ -8576,6 +8623,31 @@ export function writeMember(writer: pb.Writer, message: Member): void {
   }
   if (message.shortfall !== undefined) {
     writer.string(20, message.shortfall);
+  }
+}
+
+export interface VerifyRequest {
+}
+
+export function readVerifyRequest(reader: pb.Reader): VerifyRequest {
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      default: reader.skipUnknown(tag, 0);
+    }
+  }
+  return {  };
+}
+
+export interface VerifyResponse {
+  /** Names the node. */
+  readonly header?: Header | undefined;
+}
+
+export function writeVerifyResponse(writer: pb.Writer, message: VerifyResponse): void {
+  if (message.header !== undefined) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
   }
 }
 

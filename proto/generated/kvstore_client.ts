@@ -553,6 +553,17 @@ export const CLUSTER_ACTIVITY: pb.ClientMethod<ActivityRequest, ActivityResponse
 };
 
 /**
+ * Makes the node that Status would describe verify all its files, and doesn't wait for the result.
+ * Only for the role root.
+ */
+export const CLUSTER_VERIFY: pb.ClientMethod<VerifyRequest, VerifyResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/Verify",
+  kind: "unary",
+  writeRequest: writeVerifyRequest,
+  readResponse: readVerifyResponse,
+};
+
+/**
  * Returns the busiest keys and the slowest requests of all nodes and databases in the last 20
  * seconds, from samples. It leaves out requests for keys that the user may not read.
  */
@@ -598,6 +609,7 @@ export const CLUSTER_METHODS: {
   readonly Backup: typeof CLUSTER_BACKUP;
   readonly Status: typeof CLUSTER_STATUS;
   readonly Activity: typeof CLUSTER_ACTIVITY;
+  readonly Verify: typeof CLUSTER_VERIFY;
   readonly Top: typeof CLUSTER_TOP;
   readonly ChangeMembers: typeof CLUSTER_CHANGE_MEMBERS;
   readonly FinalizeUpgrade: typeof CLUSTER_FINALIZE_UPGRADE;
@@ -606,6 +618,7 @@ export const CLUSTER_METHODS: {
   Backup: CLUSTER_BACKUP,
   Status: CLUSTER_STATUS,
   Activity: CLUSTER_ACTIVITY,
+  Verify: CLUSTER_VERIFY,
   Top: CLUSTER_TOP,
   ChangeMembers: CLUSTER_CHANGE_MEMBERS,
   FinalizeUpgrade: CLUSTER_FINALIZE_UPGRADE,
@@ -6661,6 +6674,15 @@ export interface StatusResponse {
   readonly cuts?: readonly (number)[] | undefined;
   /** The copies that this node sends to other nodes, of the databases that the user may use. */
   readonly copies: readonly (Copy)[];
+  /**
+   * The Unix time in milliseconds at which the last complete verification of the node's files
+   * began; 0 while the node verifies them after its start.
+   */
+  readonly verifiedAtMs: number;
+  /** True if the last complete verification began more than twice `verifyIntervalMs` ago. */
+  readonly isVerificationOverdue: boolean;
+  /** The damaged files that the node still uses, because there is no majority without them. */
+  readonly damagedFiles: readonly (string)[];
 }
 
 export function readStatusResponse(reader: pb.Reader): StatusResponse {
@@ -6705,6 +6727,9 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
   let $indexes: StatusResponse["indexes"];
   let $cuts: NonNullable<StatusResponse["cuts"]>[number][] | undefined;
   const $copies: StatusResponse["copies"][number][] = [];
+  let $verifiedAtMs: StatusResponse["verifiedAtMs"] = 0;
+  let $isVerificationOverdue: StatusResponse["isVerificationOverdue"] = false;
+  const $damagedFiles: StatusResponse["damagedFiles"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -6829,6 +6854,19 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         $copies.push(reader.message(readCopy));
         break;
       }
+      case 1120: {
+        $verifiedAtMs = reader.int64();
+        break;
+      }
+      case 1128: {
+        $isVerificationOverdue = reader.bool();
+        break;
+      }
+      case 1138: {
+        reader.countElement($damagedFiles);
+        $damagedFiles.push(reader.string());
+        break;
+      }
       case 506: {
         $clockWarning = reader.string();
         break;
@@ -6883,11 +6921,11 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 90, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 120, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54, 100]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 90, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 120, 140, 141, 142, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54, 100]);
     }
   }
   $header ??= reader.absent(readHeader);
-  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes, cuts: $cuts, copies: $copies };
+  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes, cuts: $cuts, copies: $copies, verifiedAtMs: $verifiedAtMs, isVerificationOverdue: $isVerificationOverdue, damagedFiles: $damagedFiles };
 }
 
 /** A copy of a replica, for a node that is new or far behind. */
@@ -7091,6 +7129,31 @@ export function readMember(reader: pb.Reader): Member {
     }
   }
   return { memberId: $memberId, nodeId: $nodeId, address: $address, suffrage: $suffrage, matchIndex: $matchIndex, progress: $progress, connected: $connected, shortfall: $shortfall };
+}
+
+export interface VerifyRequest {
+}
+
+export function writeVerifyRequest(_writer: pb.Writer, _message: VerifyRequest): void {
+}
+
+export interface VerifyResponse {
+  /** Names the node. */
+  readonly header: Header | null;
+}
+
+export function readVerifyResponse(reader: pb.Reader): VerifyResponse {
+  let $header: VerifyResponse["header"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $header = reader.message(readHeader);
+        break;
+      }
+      default: reader.skipUnknown(tag, 1);
+    }
+  }
+  return { header: $header };
 }
 
 export interface FinalizeUpgradeRequest {

@@ -105,6 +105,8 @@ export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
     return activity(sinceMs);
   },
 
+  Verify: (_, { admin }, options) => admin.startVerification(options),
+
   async Top({ onlyThisNode }, context, options) {
     const { admin, service, sampler, nodeId } = context;
     const { caller } = options;

@@ -162,8 +162,8 @@ export const DATABASE_ID_HEADER = "dkv-database-id";
 export const CLUSTER_HEADER = "dkv-cluster";
 
 /**
- * The metadata with the id of the node whose `Status` or `Activity` the client wants. The console
- * needs it because a browser reaches only one node, which passes the call on.
+ * The metadata with the id of the node that `Status`, `Activity` or `Verify` is meant for. The
+ * console needs it because a browser reaches only one node, which passes the call on.
  */
 export const NODE_HEADER = "dkv-node";
 

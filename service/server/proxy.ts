@@ -49,7 +49,7 @@ import type { HttpRequest, HttpResponse } from "./http_routes.ts";
 const PATH_REGEXP =
   /^\/(kvstore\.v1\.(KeyValue|Queues|Indexes|History|Databases)|etcdserverpb\.(KV|Watch|Lease|Auth)|v3(lock|election)pb\.\w+)\/(?!Authenticate$)/;
 /** The methods about one node. They are passed on if the client names another node. */
-const NODE_PATH_REGEXP = /^\/kvstore\.v1\.Cluster\/(Status|Activity)$/;
+const NODE_PATH_REGEXP = /^\/kvstore\.v1\.Cluster\/(Status|Activity|Verify)$/;
 
 /** Which method is called, by whom, and for which database. */
 export interface ProxiedCall {

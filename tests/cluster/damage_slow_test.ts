@@ -5,6 +5,7 @@ import { existsSync } from "node:fs";
 import { DatabaseSync } from "node:sqlite";
 import { crc32 } from "node:zlib";
 import { connect } from "../../client/client.ts";
+import { CommandLine } from "../cli/command_line.ts";
 import {
   clusterTest,
   eventually,
@@ -142,6 +143,51 @@ clusterTest(
     flipValue(`${cluster.dataDir("node1")}/g1.db`);
     await assertValues(database, { value, address });
     await replaced(cluster, { before, parts: database.parts });
+  },
+);
+
+clusterTest(
+  "damage: a verification finds what nobody reads, and repairs it once there is a majority",
+  { inProcess: true },
+  async (cluster) => {
+    const dkv = new CommandLine(cluster);
+    const database = await createDatabase(cluster, { name: "plain" });
+    await fill(database, MARK);
+    await cluster.agreed("plain");
+    await cluster.stop("node1");
+    await cluster.restart("node1");
+    // SQLite now has all pages in its cache.
+    const address = cluster.address("node1");
+    await assertValues(database, { value: MARK, address });
+    const before = replicaIds(cluster);
+    const directory = cluster.dataDir("node1");
+    flipValue(`${directory}/g1.db`);
+    await cluster.stop("node3");
+    const askedMs = Date.now();
+    await dkv.exits("verify node9", 4, /node9/);
+    await dkv.prints("verify node1", "node1 verifies its files\n");
+    await eventually(
+      "the pass ends",
+      async () => (await cluster.status("node1")).verifiedAtMs >= askedMs,
+      60_000,
+    );
+    await cluster.logLine("node1", "The file stays in use");
+    assertEquals((await cluster.status("node1")).damagedFiles, ["g1.db"]);
+    await assertValues(database, { value: MARK, address });
+    await cluster.restart("node3");
+    await replaced(cluster, { before, parts: database.parts });
+
+    flipValue(`${directory}/default.db-log.1`);
+    await dkv.prints("verify", /^(node\d verifies its files\n){3}$/);
+    await eventually(
+      "node1 stops",
+      () => !cluster.running().includes("node1"),
+      60_000,
+    );
+    await cluster.logLine(
+      "node1",
+      "of its journal fails its checksum. This node will not",
+    );
   },
 );
 

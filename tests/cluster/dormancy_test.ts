@@ -65,6 +65,25 @@ function dormantCluster(
   };
 }
 
+Deno.test("dormancy: a verification wakes no replica, but repairs a rotten replica", () => {
+  using idle = dormantCluster({ nodes: 3 });
+  const { hosts, runFor, leaders: [replica] } = idle;
+  const { verification, replicas: { dormancy } } = replica!.machine.host!;
+  const { changes } = dormancy;
+  const { verifiedAtMs } = verification.state;
+  verification.request();
+  runFor(15_000);
+  assertGreater(verification.state.verifiedAtMs, verifiedAtMs);
+  assertEquals(dormancy.changes, changes);
+
+  replica!.disk.isRotten = true;
+  idle.cluster.groups.get(replica!.group!.id)!.damaged.add(replica!.member);
+  verification.request();
+  runFor(30_000);
+  assert(!replica!.disk.isRotten && replica!.group!.store.has("a"));
+  assertEquals(hosts[0]!.redundancy.failuresTolerated, 1);
+});
+
 Deno.test("dormancy: no node looks at an idle database, but all still count it", () => {
   using idle = dormantCluster({ nodes: 3 });
   const { cluster, hosts, runFor } = idle;

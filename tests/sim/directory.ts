@@ -5,6 +5,7 @@
  * @module
  */
 
+import type { Cancel } from "../../base/clock.ts";
 import { DkvError } from "../../base/errors.ts";
 import type {
   OpenOptions,
@@ -162,8 +163,22 @@ export class SimFiles implements ReplicaFiles {
     else this.process.after(disk.verifyMs, () => done(damage));
   }
 
+  verifySlowly(disk: SimDisk, done: (error: unknown) => void): Cancel {
+    const read = () => {
+      if (![...this.disks.values()].includes(disk)) {
+        return done(new DkvError("DATA_CORRUPT", "The file is missing"));
+      }
+      // A database in memory has no second connection, and can be copied only after a commit.
+      if (disk.rows.dirty) disk.commit();
+      if (disk.rows.dirty) cancel = this.process.after(10, read);
+      else done(damageIn(disk.image()));
+    };
+    let cancel = this.process.after(disk.verifyMs, read);
+    return () => cancel();
+  }
+
   copy(disk: SimDisk, done: (copy: ReplicaCopy | DkvError) => void): void {
-    const image = disk.rows.image();
+    const image = disk.image();
     // After a restart, a copy may take longer than an election, so that the split overtakes it.
     const { cluster, random } = this.process.machine;
     const isCold = disk.file !== undefined && !cluster.isHealed;

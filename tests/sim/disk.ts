@@ -66,6 +66,8 @@ export class SimDisk extends ReplicaStorage {
   readonly file: ReplicaFile | undefined;
   /** More than 0 if the file counts as large: then the replica runs while it is verified. */
   readonly verifyMs: number;
+  /** True if the file is damaged beneath SQLite's cache: only {@linkcode image} shows it. */
+  isRotten = false;
   readonly #files: SimFiles;
   readonly #id: string;
 
@@ -88,6 +90,12 @@ export class SimDisk extends ReplicaStorage {
     this.#id = id;
     this.written = this.durable = this.#read();
     if (file !== undefined) this.#mustContain(file.held());
+  }
+
+  /** The committed file, as a worker or the next process reads it. */
+  image(): Uint8Array {
+    const image = this.rows.image();
+    return this.isRotten ? edited(image, rot) : image;
   }
 
   override get full(): boolean {
@@ -182,7 +190,7 @@ export class SimDisk extends ReplicaStorage {
     if (!disks.delete(this.#id)) return;
     this.rows.rollback();
     directory.files.set(this.#id, {
-      rows: this.rows.image(),
+      rows: this.image(),
       held: () => this.durable,
     });
     super.abandon();
@@ -208,6 +216,7 @@ export class SimDisk extends ReplicaStorage {
   override installSnapshot(file: SqliteFile, meta: SnapshotMeta): void {
     this.#files.write(() => {
       super.installSnapshot(file, meta);
+      this.isRotten = false;
       this.written = this.#read();
       this.#becomeDurable(this.written);
     });
@@ -267,6 +276,16 @@ const DAMAGES = [
 /** In a file with messages of queues, the value of a message stands in for the first kind. */
 const MESSAGE_DAMAGE =
   "UPDATE message_body SET data = CAST(x'7f' || data AS BLOB) WHERE number = (SELECT max(number) FROM message_body)";
+
+/** Damages the value of a message, or else the oldest value of a key, or else the leases. */
+function rot(db: DatabaseSync): void {
+  const edits = [
+    MESSAGE_DAMAGE,
+    "UPDATE event SET value = CAST(x'7f' || value AS BLOB) WHERE position = (SELECT min(position) FROM event)",
+    "REPLACE INTO lease VALUES ('1', 0, 0, 0, 0)",
+  ];
+  for (const sql of edits) if (db.prepare(sql).run().changes > 0) return;
+}
 
 function edited(
   rows: Uint8Array,

@@ -134,6 +134,15 @@ const STRIKES: Record<Fault, (target: Target) => unknown> = {
     return machine.space = random.chance(400) ? "exhausted" : "full";
   },
   damage,
+  rot(target) {
+    const { cluster, machine, group } = target;
+    if (!mayLoseFile(target)) return null;
+    const { disk, member } = group.on(machine);
+    disk.isRotten = true;
+    machine.backup = null;
+    group.damaged.add(member);
+    if (group === cluster.main) machine.directory.isDamaged = true;
+  },
   diverge(target) {
     const { machine, group } = target;
     // Several replicas with wrong data could outvote the others.
@@ -222,15 +231,21 @@ function pause({ cluster, process }: Machine, ms: number): number {
   return process!.pausedUntilMs = Math.max(process!.pausedUntilMs, untilMs);
 }
 
-/** Stops the node and returns the file of its replica, if the cluster can do without it. */
-function closeFile({ cluster, machine, group }: Target) {
+/** True if a replica runs, and the cluster can do without its file. */
+function mayLoseFile({ cluster, machine, group }: Target): boolean {
   // The node runs for a while before it loses its directory, and might receive an only replica.
   const isSafe = group === cluster.main
     ? cluster.mayLose(machine) &&
       cluster.plan.databases.every(({ replicas }) => replicas > 1)
     : group.mayLose([machine]);
   const { isUp, member } = group.on(machine);
-  if (!isSafe || !isUp || !group.isIntact(member)) return null;
+  return isSafe && isUp && group.isIntact(member);
+}
+
+/** Stops the node and returns the file of its replica, if the cluster can do without it. */
+function closeFile(target: Target) {
+  const { machine, group } = target;
+  if (!mayLoseFile(target)) return null;
   machine.crash(`the file of ${group.id} changes`);
   machine.backup = null;
   return machine.directory.files.get(group.id)!;

@@ -736,7 +736,7 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--groups 1 --only damage",
     what: "checksums of the journal are not verified",
     file: "cluster/disk/journal_frame.ts",
-    find: "if (crc !== buffer.readUInt32LE(at + AT.crc)) return null;",
+    find: "if (crc !== buffer.readUInt32LE(AT.crc)) return null;",
     replace: "if (crc < 0) return null;",
   },
   {
@@ -754,9 +754,9 @@ export const MUTANTS: readonly Mutant[] = [
     what:
       "the verification of a live file reads a message from different commits",
     file: "cluster/disk/verify.ts",
-    find:
-      'for (const _step of verifySteps(db, path)) db.exec("COMMIT; BEGIN");',
-    replace: 'db.exec("COMMIT"); [...verifySteps(db, path)]; db.exec("BEGIN");',
+    find: "for (const _step of verifySteps(db, path)) {",
+    replace:
+      'db.exec("COMMIT"); [...verifySteps(db, path)]; db.exec("BEGIN"); {',
   },
   {
     name: "salt-kept-at-reuse",
@@ -1040,6 +1040,14 @@ export const MUTANTS: readonly Mutant[] = [
     file: "cluster/replicas.ts",
     find: "if (loaded === undefined) this.#verify(slot);",
     replace: "if (false) this.#verify(slot);",
+  },
+  {
+    name: "verified-only-at-start",
+    options: "--groups 1 --only rot --clients 1 --no-noise",
+    what: "a running node never verifies its files",
+    file: "cluster/host.ts",
+    find: "this.verification.tick();",
+    replace: "",
   },
   {
     name: "damage-stops-node",

@@ -34,6 +34,8 @@ const MEAN_MS = {
   slowDisk: 5000,
   fullDisk: 6000,
   damage: 3000,
+  /** A file is damaged while its node runs, in a place that no request reads. */
+  rot: 3000,
   diverge: 5000,
   wipe: 7000,
   restore: 1000,
@@ -200,6 +202,8 @@ export function planOf(seed: number, changes: PlanChanges = {}): Plan {
   const meanMsOf = (fault: Fault) =>
     Math.floor(MEAN_MS[fault] * rarity * random.pick([3, 10, 30]) / 100);
   const faults = new Map(kinds.map((fault) => [fault, meanMsOf(fault)]));
+  const hasRot = drawRot(seed, { kinds, changes });
+  if (hasRot) faults.getOrInsert("rot", MEAN_MS.rot);
   for (const fault of changes.without ?? []) faults.delete(fault);
   const skew = random.pick([0, 0, 50]);
   const quiet = { losses: 0, duplicates: 0, isReordering: false };
@@ -223,11 +227,7 @@ export function planOf(seed: number, changes: PlanChanges = {}): Plan {
     noticeMs: random.pick([0, 100, 1000, 5000, 5000]),
     segmentBytes: random.pick([2048, 16_384]),
     safetyMs: changes.safetyMs ?? (idle ? 3 * idle.periodMs : safetyMs),
-    settings: {
-      catchUpEntries: random.pick([10, 20, 50, 500]),
-      historyRevisionsMax: random.pick([100, 500, 1_000_000]),
-      historyMs: random.pick([2000, 3_600_000]),
-    },
+    settings: drawSettings(random, { hasRot }),
     clockRates: Array.from(
       { length: nodes },
       () => 1000 + random.between(-skew, skew),
@@ -243,11 +243,38 @@ export function planOf(seed: number, changes: PlanChanges = {}): Plan {
   });
 }
 
+/** Files rot in half of the runs with `damage`, unless the run is aimed at one part of dkv. */
+function drawRot(
+  seed: number,
+  { kinds, changes }: { kinds: readonly Fault[]; changes: PlanChanges },
+): boolean {
+  if (changes.only !== undefined) return kinds.includes("rot");
+  return kinds.includes("damage") && isWorkloadDrawn(changes) &&
+    new Random(seed, "has rot").chance(500);
+}
+
+function drawSettings(
+  random: Random,
+  { hasRot }: { hasRot: boolean },
+): Partial<Settings> {
+  return {
+    catchUpEntries: random.pick([10, 20, 50, 500]),
+    historyRevisionsMax: random.pick([100, 500, 1_000_000]),
+    historyMs: random.pick([2000, 3_600_000]),
+    ...hasRot && { verifyIntervalMs: 4000 },
+  };
+}
+
+function isWorkloadDrawn(
+  { groups, hasQueues, hasIndexes, hasSplits }: PlanChanges,
+): boolean {
+  return (groups ?? hasQueues ?? hasIndexes ?? hasSplits) === undefined;
+}
+
 /** Turns some plans into runs with queues, with indexes, or with splits. */
 function withWorkload(changes: PlanChanges, plan: Plan): Plan {
   const { seed } = plan;
-  const isDrawn = (changes.groups ?? changes.hasQueues ?? changes.hasIndexes ??
-    changes.hasSplits) === undefined;
+  const isDrawn = isWorkloadDrawn(changes);
   const {
     hasQueues = isDrawn && seed % 16 === 0,
     hasIndexes = isDrawn && seed % 8 === 4,
@@ -408,8 +435,10 @@ function drawNetwork(random: Random): NetworkPlan {
 
 function drawFaults(random: Random): Fault[] {
   const share = random.pick([100, 200, 300, 500]);
+  // `drawRot` decides about `rot`.
   const faults = FAULTS.filter((fault) =>
-    !RECKLESS.includes(fault) && random.chance(fault === "move" ? 500 : share)
+    fault !== "rot" && !RECKLESS.includes(fault) &&
+    random.chance(fault === "move" ? 500 : share)
   );
   if (random.chance(750)) return faults;
   return [

@@ -37,6 +37,7 @@ const MIXES: readonly [groups: number, only: Fault[]][] = [
   [1, ["disaster", "crash"]],
   [3, ["move", "crashInWrite", "membership"]],
   [2, ["damage", "diverge"]],
+  [2, ["rot"]],
   [2, ["rollout"]],
   [2, ["wrongDirectory"]],
 ];

@@ -21,7 +21,7 @@ import type {
 } from "../../cluster/snapshot_files.ts";
 import type { SnapshotMeta } from "../../replicate/message.ts";
 import { KeyLoader } from "../../store/key_loader.ts";
-import { damageIn } from "./disk.ts";
+import { damageIn, type SimDisk } from "./disk.ts";
 import type { Process } from "./machine.ts";
 
 /** Every file is sent in this many pieces. */
@@ -41,7 +41,7 @@ export class SimSnapshots implements SnapshotFiles {
   copy(done: (file: OutgoingFile | DkvError) => void): void {
     const { id, member, disk } = this.#owner;
     const { cluster, random } = this.#process.machine;
-    const image = this.#image = disk.rows.image();
+    const image = this.#image = (disk as SimDisk).image();
     const { appliedIndex: index, appliedTerm: term } = disk.storeState;
     const file: OutgoingFile = {
       meta: { index, term, configuration: disk.configuration.configuration },

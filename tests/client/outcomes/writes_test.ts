@@ -10,7 +10,7 @@ import { WRITES } from "./writes.ts";
 const EXEMPT: Record<string, Record<string, string>> = {
   "only reads, or sends nothing": {
     Admin: "browse locks",
-    ClusterAdmin: "activity top backup",
+    ClusterAdmin: "activity startVerification top backup",
     Diff: "list count",
     History: "versions diff lastChange revisionAt",
     Cache: "get close",

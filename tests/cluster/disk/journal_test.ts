@@ -842,3 +842,35 @@ Deno.test("journal: a start reads the segments in steps", () => {
   assertEquals(count, segments.list().length - 1);
   assertEquals(step.value.open("default", NEW).lastIndex, 100);
 });
+
+Deno.test("journal: a verification finds any damaged byte of an open journal", () => {
+  const segments = new SegmentsInMemory();
+  const group = open(segments, { segmentBytes: 256 });
+  fill(group, { count: 6, bytes: 20 });
+  assert(segments.list().length > 1);
+  for (const segment of segments.list().map((one) => segments.open(one))) {
+    for (let at = 0; at < segment.bytes; at++) {
+      const [byte = 0] = segment.read(at, 1);
+      segment.write(at, Uint8Array.of(byte ^ 1));
+      assertThrows(
+        () => allSteps(group.journal.verify()),
+        DkvError,
+        "is damaged",
+      );
+      segment.write(at, Uint8Array.of(byte));
+    }
+  }
+  allSteps(group.journal.verify());
+});
+
+Deno.test("journal: segments that are reused during a verification don't look damaged", () => {
+  const group = open(new SegmentsInMemory(), { segmentBytes: 256 * KIB });
+  const { journal, log } = group;
+  for (const bytes of [10 * KIB, 100 * KIB]) fill(group, { count: 10, bytes });
+  allSteps(journal.verify());
+  for (const _step of journal.verify()) {
+    log.mark = { ...NEW, index: log.lastIndex, frame: journal.frame };
+    journal.release();
+    fill(group, { count: 10, bytes: 30 * KIB });
+  }
+});

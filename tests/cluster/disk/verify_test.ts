@@ -6,6 +6,11 @@ import { NO_BYTES, Reader } from "../../../base/protobuf.ts";
 import { fileBytes } from "../../../cluster/disk/free_space.ts";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
 import { verifyLiveFile } from "../../../cluster/disk/verify.ts";
+import {
+  cancelWork,
+  newCancelFlag,
+  pauseAfterSteps,
+} from "../../../cluster/disk/worker_pace.ts";
 import { readMessageHead } from "../../../proto/generated/entry.ts";
 import { directoryTest } from "../../harness/needs.ts";
 import { versionAt } from "./sqlite_rows.ts";
@@ -64,5 +69,25 @@ directoryTest(
     rows.commit();
     const { code } = assertThrows(() => verifyLiveFile(db, path), DkvError);
     assertEquals(code, "DATA_CORRUPT");
+  },
+);
+
+directoryTest(
+  "verify: it pauses outside of transactions, can be cancelled, and covers the vote",
+  (directory) => {
+    const path = `${directory}/g1.db`;
+    new SqliteRows({ path }).close();
+    using db = new DatabaseSync(path);
+    db.exec("INSERT INTO state VALUES ('hard', '{}', 0)");
+    const flag = newCancelFlag();
+    const pauseWorker = pauseAfterSteps(flag);
+    const pause = () => {
+      assertEquals(db.isTransaction, false);
+      return pauseWorker();
+    };
+    assertThrows(() => verifyLiveFile(db, path, { pause }), DkvError, '"hard"');
+    db.exec("ROLLBACK");
+    cancelWork(flag);
+    verifyLiveFile(db, path, { pause });
   },
 );

@@ -1,0 +1,196 @@
+/**
+ * Verifies all files of a node regularly, so that damage in data that nobody reads is found while
+ * other copies exist. A pass reads the file of each replica, and then the journal. Dormant replicas
+ * stay dormant.
+ *
+ * A start verifies the same files, and counts as the first pass. So the node needn't remember its
+ * passes, however often it restarts.
+ *
+ * The repair of a file begins by stopping its replica, or the whole node. If that would cost a
+ * group its majority, an unread byte would cause an outage, and nothing could be repaired. So such
+ * a file stays in use, with a warning. That is safe, because every read checks its own rows.
+ *
+ * @module
+ */
+
+import type { Cancel, Clock } from "../base/clock.ts";
+import type { Settings } from "../base/config.ts";
+import { hasCode } from "../base/errors.ts";
+import type { Logger } from "../base/log.ts";
+
+/** The verification is overdue when the last complete pass began this many intervals ago. */
+const OVERDUE_INTERVALS = 2;
+/** How often the node checks whether the repair of a damaged file has become possible. */
+const REPAIR_CHECK_MS = 5000;
+
+/** The file of a replica, or the journal. */
+export interface VerifiedFile {
+  /** The same in every pass. */
+  readonly name: string;
+  /** Reads the file at a bounded rate. Calls `done` later, with the error or null. */
+  verify(done: (error: unknown) => void): Cancel;
+  /** True if the file is closed, or if a snapshot is about to replace it. */
+  isObsolete(): boolean;
+  /** True if every group keeps its majority after {@linkcode fail}. */
+  isDispensable(): boolean;
+  /** Stops the replica or the node that uses the file. */
+  fail(error: unknown): void;
+}
+
+export interface VerificationOptions {
+  readonly settings: Pick<Settings, "verifyIntervalMs">;
+  readonly clock: Pick<Clock, "nowMs" | "wallMs">;
+  /** The files in use. A file that is opened later is verified at that time. */
+  readonly files: () => VerifiedFile[];
+  /** True while a replica is being opened. */
+  readonly isOpening: () => boolean;
+  readonly logger: Pick<Logger, "info" | "warn" | "error">;
+}
+
+export interface VerificationState {
+  /** The Unix time at which the last complete pass began; 0 before the end of the first pass. */
+  readonly verifiedAtMs: number;
+  readonly isOverdue: boolean;
+  /** The names of the damaged files that are still in use. */
+  readonly damaged: readonly string[];
+}
+
+/** A time by the monotonic clock, and as Unix time. */
+interface Moment {
+  readonly nowMs: number;
+  readonly wallMs: number;
+}
+
+interface Pass {
+  readonly began: Moment;
+  readonly waiting: VerifiedFile[];
+  reading: { readonly file: VerifiedFile; readonly cancel: Cancel } | null;
+  /** True if a file could not be read, for a reason that says nothing about the file. */
+  hasGap: boolean;
+}
+
+export class Verification {
+  readonly #options: VerificationOptions;
+  readonly #started: Moment;
+  /** When the last complete pass began. */
+  #verified: Moment | null = null;
+  #pass: Pass | null = null;
+  #dueMs: number;
+  #repairCheckMs = 0;
+  /** The damaged files that are still in use, by name. */
+  readonly #damaged = new Map<string, VerifiedFile>();
+
+  constructor(options: VerificationOptions) {
+    this.#options = options;
+    this.#started = this.#now;
+    this.#dueMs = this.#started.nowMs + options.settings.verifyIntervalMs;
+  }
+
+  get state(): VerificationState {
+    const { clock, settings } = this.#options;
+    const ageMs = clock.nowMs() - (this.#verified ?? this.#started).nowMs;
+    return {
+      verifiedAtMs: this.#verified?.wallMs ?? 0,
+      isOverdue: ageMs > OVERDUE_INTERVALS * settings.verifyIntervalMs,
+      damaged: [...this.#damaged.keys()],
+    };
+  }
+
+  /** Makes a pass begin now, or right after the pass that is running. */
+  request(): void {
+    this.#dueMs = -Infinity;
+  }
+
+  /** Call on every tick. At most one file begins in a tick. */
+  tick(): void {
+    const { clock, isOpening } = this.#options;
+    if (this.#verified === null && !isOpening()) this.#verified = this.#started;
+    if (this.#damaged.size > 0) this.#reviewDamage();
+    if (this.#pass !== null) this.#continue(this.#pass);
+    else if (clock.nowMs() >= this.#dueMs) this.#begin();
+  }
+
+  /** Gives up the running pass. */
+  halt(): void {
+    this.#pass?.reading?.cancel();
+    this.#pass = null;
+  }
+
+  get #now(): Moment {
+    const { clock } = this.#options;
+    return { nowMs: clock.nowMs(), wallMs: Math.floor(clock.wallMs()) };
+  }
+
+  /**
+   * Asks for a pass once a damaged file can be repaired. The file is read again first, because the
+   * node may have deleted the damaged part meanwhile.
+   */
+  #reviewDamage(): void {
+    const nowMs = this.#options.clock.nowMs();
+    if (nowMs < this.#repairCheckMs) return;
+    this.#repairCheckMs = nowMs + REPAIR_CHECK_MS;
+    for (const [name, file] of this.#damaged) {
+      if (file.isObsolete()) this.#damaged.delete(name);
+      else if (this.#pass === null && file.isDispensable()) this.request();
+    }
+  }
+
+  #begin(): void {
+    const { files, settings } = this.#options;
+    const began = this.#now;
+    const others = files().filter(({ name }) => !this.#damaged.has(name));
+    const waiting = [...this.#damaged.values(), ...others];
+    this.#dueMs = began.nowMs + settings.verifyIntervalMs;
+    this.#pass = { began, waiting, reading: null, hasGap: false };
+  }
+
+  #continue(pass: Pass): void {
+    // A reader would hold up the snapshot, or keep the space of a deleted file.
+    if (pass.reading?.file.isObsolete()) {
+      pass.reading.cancel();
+      pass.reading = null;
+    }
+    if (pass.reading !== null) return;
+    const file = pass.waiting.shift();
+    if (file === undefined) return this.#end(pass);
+    if (file.isObsolete()) return;
+    const cancel = file.verify((error) => {
+      pass.reading = null;
+      if (!file.isObsolete()) this.#onResult(file, { error, pass });
+    });
+    pass.reading = { file, cancel };
+  }
+
+  #onResult(
+    file: VerifiedFile,
+    { error, pass }: { error: unknown; pass: Pass },
+  ): void {
+    const { logger } = this.#options;
+    const isDamage = hasCode(error, "DATA_CORRUPT") ||
+      hasCode(error, "DISK_FAILED");
+    if (error === null) this.#damaged.delete(file.name);
+    else if (!isDamage) {
+      pass.hasGap = true;
+      logger.warn(`${file.name} was not verified`, { reason: String(error) });
+    } else if (file.isDispensable()) {
+      this.#damaged.delete(file.name);
+      file.fail(error);
+    } else {
+      this.#damaged.set(file.name, file);
+      logger.error(
+        `${
+          (error as Error).message
+        }. The file stays in use until there is a majority without it. Don't restart this node`,
+      );
+    }
+  }
+
+  #end({ began, hasGap }: Pass): void {
+    const { clock, logger } = this.#options;
+    this.#pass = null;
+    if (hasGap) return;
+    this.#verified = began;
+    const durationMs = Math.round(clock.nowMs() - began.nowMs);
+    logger.info("the verification of all files has ended", { durationMs });
+  }
+}

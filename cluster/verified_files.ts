@@ -1,0 +1,69 @@
+/**
+ * Lists the files of a node for `verification.ts`, each with what its repair would stop.
+ *
+ * @module
+ */
+
+import type { Scheduler } from "../base/scheduler.ts";
+import { DEFAULT } from "../store/catalogue.ts";
+import type { ReplicaFiles } from "./disk/data_directory.ts";
+import { translateError } from "./disk/errors.ts";
+import type { HostedReplica } from "./hosted_replica.ts";
+import type { Redundancy } from "./placement/redundancy.ts";
+import type { Replicas } from "./replicas.ts";
+import type { VerifiedFile } from "./verification.ts";
+
+export interface VerifiedFilesOptions {
+  readonly replicas: Pick<Replicas, "all" | "main" | "defaultGroup">;
+  readonly files: Pick<ReplicaFiles, "journal" | "verifySlowly">;
+  readonly redundancy: Pick<Redundancy, "mayLeave" | "mayStop">;
+  readonly scheduler: Scheduler;
+}
+
+export function verifiedFilesOf(node: VerifiedFilesOptions): VerifiedFile[] {
+  return [
+    ...node.replicas.all.map((replica) => fileOf(replica, node)),
+    journalOf(node),
+  ];
+}
+
+function fileOf(
+  replica: HostedReplica,
+  { replicas, files, redundancy }: VerifiedFilesOptions,
+): VerifiedFile {
+  const { id } = replica.group;
+  return {
+    name: `${id}.db`,
+    verify: (done) => files.verifySlowly(replica.disk, done),
+    isObsolete: () => replica.isHalted || replica.incoming.isBusy,
+    isDispensable() {
+      if (id === DEFAULT) return redundancy.mayStop;
+      const placement = replicas.defaultGroup.catalogue.group(id);
+      return placement !== null && redundancy.mayLeave(placement);
+    },
+    fail: replica.fail,
+  };
+}
+
+function journalOf(
+  { replicas: { main }, files, redundancy, scheduler }: VerifiedFilesOptions,
+): VerifiedFile {
+  return {
+    name: "the journal",
+    verify(done) {
+      const steps = files.journal.verify();
+      const step = () => {
+        if (!steps.next().done) return true;
+        done(null);
+        return false;
+      };
+      return scheduler.schedule(step, {
+        priority: "verification",
+        onError: (error) => done(translateError(main.disk.path, error)),
+      });
+    },
+    isObsolete: () => main.isHalted,
+    isDispensable: () => redundancy.mayStop,
+    fail: main.fail,
+  };
+}
