@@ -27,6 +27,7 @@ import { size } from "./size.ts";
 import { stall } from "./stall.ts";
 import { summary } from "./summary.ts";
 import { tenants } from "./tenants.ts";
+import { verify } from "./verify.ts";
 
 const BENCHMARKS = new Map(
   Object.entries({
@@ -37,6 +38,7 @@ const BENCHMARKS = new Map(
     growth,
     replica,
     copy,
+    verify,
     tls,
     shards,
     stall,
