@@ -135,6 +135,9 @@ export class Operator {
     const { liveGroups, main } = this.#cluster;
     const { directory, host, member } = machine;
     if (host === undefined) return;
+    // The operator knows of rot only if the node reports it.
+    const isSilent = host.verification.state.damaged.length === 0;
+    if (main.on(machine).disk.isRotten && isSilent) return;
     // A node may never read the damaged bytes, or never learn of its removal.
     if (
       directory.isDamaged || main.everMembers.has(member!) && !main.has(member)

@@ -141,9 +141,10 @@ export class Placements {
         return `${name} still has ${id}`;
       }
       const replica = group.on(machine);
-      const isReported = host!.verification.state.damaged.includes(`${id}.db`);
-      if (replica.isUp && replica.disk.isRotten && !isReported) {
-        return `${name} doesn't notice that its file of ${id} has rotted`;
+      const mustStay = host!.redundancy.failuresTolerated <= 0 &&
+        host!.verification.state.damaged.includes(`${id}.db`);
+      if (replica.isUp && replica.disk.isRotten && !mustStay) {
+        return `${name} still uses its rotten file of ${id}`;
       }
       if (replica.isUp && group.states.differs(replica.member)) {
         return `${name} doesn't report that its replica of ${id} differs`;
