@@ -100,12 +100,11 @@ const GROUPS: Record<string, Commands> = {
   "Look back": { history, diff, revert, compact },
   "Coordinate": { lease, lock, elect, locks, queue },
   "Save and load": { restore, backup, export: exporting, import: importing },
-  "Run nodes": { node, cluster, demo },
+  "Run nodes": { node, cluster, demo, verify },
   "Operate": {
     status,
     top,
     events,
-    verify,
     "transfer-leader": transferLeader,
     upgrade,
     member,
