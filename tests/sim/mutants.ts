@@ -1043,7 +1043,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "verified-only-at-start",
-    seed: 5,
+    seed: 6,
     options: "--groups 1 --only rot --clients 1 --no-noise",
     what: "a running node never verifies its files",
     file: "cluster/host.ts",
