@@ -9,6 +9,8 @@
  * @module
  */
 
+import { readerOf } from "./cluster/database_metrics.ts";
+import { OperationCounts } from "./service/server/operation_counts.ts";
 import { RequestSampler } from "./service/top.ts";
 import { ReadQueue } from "./service/read_queue.ts";
 import { NodeResources } from "./base/resources.ts";
@@ -143,6 +145,9 @@ export class Node {
   readonly #audit = new Audit((text, fields) =>
     this.#options.logger.info(text, fields)
   );
+  readonly #counts = new OperationCounts((name) =>
+    !!this.#host?.replicas.defaultGroup.catalogue.database(name)
+  );
   readonly #known: KnownMembers;
   readonly #server: GrpcServer;
   readonly #http: NodeRoutes;
@@ -229,6 +234,7 @@ export class Node {
         this.#scheduler,
         memoryLimitOf(config.settings),
       ),
+      counts: this.#counts,
       priority: PEER_SERVICE,
       readable: directory,
       tls: this.#certificate,
@@ -317,19 +323,22 @@ export class Node {
     this.#end(undefined);
   }
 
-  #writeMetrics(text: MetricsText, reader: Credentials): void {
+  #writeMetrics(text: MetricsText, credentials: Credentials): void {
     const host = this.#host;
     if (host === null) this.#metrics.writeWaiting(text);
     else {
-      const { connections } = this.#server;
+      const { connections, limits } = this.#server;
       const admin = this.#isHttpUnprotected ? null : this.#services?.admin;
-      const caller = admin?.authentication.validCallerOf(reader) ?? null;
+      const caller = admin?.authentication.validCallerOf(credentials) ?? null;
       const mayCount = (name: string) => admin?.mayCount(caller, name) ?? false;
+      const reader = readerOf(host.replicas.defaultGroup.catalogue, mayCount);
+      this.#counts.write(text, reader.labelOf);
       this.#metrics.write(text, {
         node: host.figures,
         peers: host.peers.outbound,
         connections,
-        mayCount,
+        limits,
+        reader,
       });
     }
     this.#metrics.writeCertificate(text, this.#certificate);
@@ -643,6 +652,7 @@ export class Node {
     const routing = { admin, router, proxy, nodeId: id };
     const context = {
       ...routing,
+      counts: this.#counts,
       backups: backupsOf(host, { ...routing, scheduler: this.#scheduler }),
       isSecure: this.#credentials.isSecure,
       config,

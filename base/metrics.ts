@@ -6,6 +6,7 @@
  */
 
 import { assert } from "./errors.ts";
+import type { LIMITS } from "./limits.ts";
 
 /** Counts values in buckets. Needs no memory per value. */
 export class Histogram {
@@ -72,6 +73,15 @@ export type Metric = readonly [
   help: string,
   value: number | Histogram | Series[],
 ];
+
+/** How much of a quota or a limit is used. */
+export interface Usage {
+  readonly used: number;
+  readonly limit: number;
+}
+
+/** The usage of some limits, by their names in `LIMITS`. */
+export type LimitUsages = { readonly [Name in keyof typeof LIMITS]?: Usage };
 
 /** Collects the metrics of a node as text, in version 0.0.4 of the format. */
 export class MetricsText {

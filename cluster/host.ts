@@ -256,13 +256,20 @@ export class NodeHost<N extends Network = Network> {
 
   /** What the metrics report, as of this moment. */
   get figures(): NodeFigures {
-    const { main, all } = this.replicas;
+    const { main, all, defaultGroup } = this.replicas;
     return {
       isReady: this.health.readiness.isReady,
-      main: main.summary,
-      others: all.filter((replica) => replica !== main).map(({ summary }) =>
-        summary
+      main: main.figures,
+      others: all.filter((replica) => replica !== main).map(({ figures }) =>
+        figures
       ),
+      catalogue: defaultGroup.catalogue,
+      restoring: defaultGroup.restoring,
+      logTimeMs: defaultGroup.logTimeMs,
+      missingReplicasOf: (group) =>
+        this.redundancy.healthOf(group).unavailable.length,
+      needsSplit: (id) => !!this.balancing.splitAdviceOn(id)?.reason,
+      isConnected: (nodeId) => this.peers.connected(nodeId),
       lagsMs: all.map(({ group }) => group.lagsMs),
       ledKeys: all.flatMap(({ ledKeys }) => ledKeys ?? []),
       disk: {

@@ -13,6 +13,7 @@ import type { Logger } from "../base/log.ts";
 import type { Scheduler } from "../base/scheduler.ts";
 import type { TokenBucket } from "../base/token_bucket.ts";
 import type { IndexWork } from "../store/indexes/lifecycle.ts";
+import type { ReplicaFigures } from "./database_metrics.ts";
 import type {
   ReplicaStorage,
   ReplicaStorageOptions,
@@ -293,6 +294,12 @@ export class HostedReplica {
 
   get summary(): ReplicaSummary {
     return summaryOf(this.group);
+  }
+
+  get figures(): ReplicaFigures {
+    const { summary, database, quotaBytes, copies } = this;
+    const failingCopies = copies.filter(({ lastError }) => lastError).length;
+    return { ...summary, database, quotaBytes, failingCopies };
   }
 
   /** The keys of the group; null unless this replica leads, and while a restore loads the keys. */

@@ -5,22 +5,26 @@
  * @module
  */
 
+import {
+  type DatabaseFigures,
+  type MetricsReader,
+  writeDatabaseMetrics,
+} from "./database_metrics.ts";
 import { availableBytes } from "./disk/free_space.ts";
 import process from "node:process";
 import {
   DISK_BOUNDS_S,
   Histogram,
+  type LimitUsages,
   type MetricsText,
   REQUEST_BOUNDS_S,
   type Series,
 } from "../base/metrics.ts";
 import type { DiskTimes } from "./disk/data_directory.ts";
-import { nodeOfMember } from "./peer/identity.ts";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
 import { DEFAULT, type GroupId } from "../store/catalogue.ts";
 import { addContents } from "../store/key_index/key_census.ts";
 import { type LedKeys, writeQueueMetrics } from "./queue_metrics.ts";
-import type { ReplicaSummary } from "./replica_summary.ts";
 import type { VerificationState } from "./verification.ts";
 
 const READY_HELP = "Whether the node is ready.";
@@ -40,12 +44,9 @@ export interface DiskFigures {
 }
 
 /** The state of a node that has data, at the moment at which its metrics are read. */
-export interface NodeFigures {
+export interface NodeFigures extends DatabaseFigures {
   readonly isReady: boolean;
-  /** The replica of `default`. */
-  readonly main: ReplicaSummary;
-  /** The running replicas of all other groups. */
-  readonly others: readonly ReplicaSummary[];
+  isConnected(nodeId: string): boolean;
   readonly ledKeys: readonly LedKeys[];
   /** For each replica, how far each kind of its background work is behind. */
   readonly lagsMs: readonly Readonly<Record<string, number>>[];
@@ -55,6 +56,8 @@ export interface NodeFigures {
   readonly memory: {
     readonly indexBytes: number;
     readonly indexBytesMax: number;
+    /** Why the node refuses to add keys; null if it has memory for them. */
+    readonly refusal: string | null;
   };
   /** How many nodes may fail before any group loses its majority. */
   readonly failuresTolerated: number;
@@ -92,12 +95,19 @@ export class NodeMetrics {
 
   writeCertificate(
     text: MetricsText,
-    certificate: { readonly remainingSeconds: number } | null,
+    certificate: {
+      readonly remainingSeconds: number;
+      readonly hasUnusableFiles: boolean;
+    } | null,
   ): void {
     text.add({
       dkv_certificate_expires_seconds: [
         "The time until the certificate of the node expires.",
         certificate?.remainingSeconds ?? Infinity,
+      ],
+      dkv_certificate_refused: [
+        "Whether the node can't use the newest files of its certificate, and so couldn't start again.",
+        Number(certificate?.hasUnusableFiles ?? false),
       ],
     });
   }
@@ -134,25 +144,29 @@ export class NodeMetrics {
   /**
    * Writes the metrics of a node that has data. `connections` is the number of open connections of
    * clients and other nodes. Metrics about the contents of a database are left out unless
-   * `mayCount` says that the reader of the metrics may count its keys.
+   * `reader` may count its keys.
    */
   write(
     text: MetricsText,
-    { node, peers, connections, mayCount }: {
+    { node, peers, connections, limits, reader }: {
       node: NodeFigures;
       peers: PeerFigures;
       connections: number;
-      mayCount(database: string): boolean;
+      limits: LimitUsages;
+      reader: MetricsReader;
     },
   ): void {
     this.#writeRaft(text, node);
     this.#writeDisk(text, node);
-    writePeers(text, peers, node.main);
+    writePeers(text, peers, node);
+    writeDatabaseMetrics(text, { node, reader, limits });
     writeGroups(text, node);
     writeLags(text, node);
     writeVerification(text, node.verification);
-    writeStore(text, node, mayCount(DEFAULT));
-    const counted = node.ledKeys.filter(({ database }) => mayCount(database));
+    writeStore(text, node, reader.mayCount(DEFAULT));
+    const counted = node.ledKeys.filter(({ database }) =>
+      reader.mayCount(database)
+    );
     text.add({
       dkv_groups_hidden: [
         "The databases and shards that this node leads, but whose keys and queues the caller may not count.",
@@ -170,6 +184,10 @@ export class NodeMetrics {
   ): void {
     text.add({
       dkv_ready: [READY_HELP, Number(isReady)],
+      dkv_cluster_info: [
+        "The id of the cluster. The value is always 1.",
+        main.clusterId === "" ? [] : [[{ cluster_id: main.clusterId }, 1]],
+      ],
       dkv_cluster_version: [
         "The version of the formats and features that the cluster uses.",
         main.clusterVersion,
@@ -287,7 +305,7 @@ export class NodeMetrics {
 function writePeers(
   text: MetricsText,
   peers: PeerFigures,
-  main: ReplicaSummary,
+  { isConnected }: NodeFigures,
 ): void {
   const others = [...peers];
   text.add({
@@ -299,11 +317,9 @@ function writePeers(
       "Messages that could not be sent to another node.",
       others.map(([To, { dropped }]) => [{ To }, dropped]),
     ],
-    dkv_member_lag_entries: [
-      "On the leader: how many log entries a member is behind.",
-      [...main.progress].map((
-        [id, { match }],
-      ) => [{ member: nodeOfMember(id) }, main.lastIndex - match]),
+    dkv_peer_connected: [
+      "Whether this node is connected to another node.",
+      others.map(([peer]) => [{ peer }, Number(isConnected(peer))]),
     ],
   });
 }
@@ -397,7 +413,7 @@ function writeDatabaseContents(
 
 function writeStore(
   text: MetricsText,
-  { main, others, memory }: NodeFigures,
+  { main, others, memory, catalogue }: NodeFigures,
   mayCount: boolean,
 ): void {
   const { sessions, keys, leases } = main.counts;
@@ -411,6 +427,14 @@ function writeStore(
     dkv_index_limit_bytes: [
       "At this size, the node refuses writes.",
       memory.indexBytesMax,
+    ],
+    dkv_memory_full: [
+      "Whether the node refuses writes for lack of memory.",
+      Number(memory.refusal !== null),
+    ],
+    dkv_alarm_raised: [
+      "Whether an administrator has raised the alarm NOSPACE.",
+      Number(catalogue.alarms().length > 0),
     ],
     dkv_sessions: ["Clients whose writes are recognized.", sessions],
     dkv_watchers: ["Watches on this node, in all databases.", watchers],

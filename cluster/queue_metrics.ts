@@ -21,6 +21,8 @@ import type { QueueReader } from "../store/queues/reader.ts";
 
 /** Clients choose the names of queues, so the number of series needs a limit. */
 const QUEUES_MAX = 200;
+/** Beyond that limit, each database still gets this many, so that no other database silences it. */
+const DATABASE_QUEUES_MIN = 10;
 /** Declarations have their own limit, so that no tenant can crowd them out. Each shard counts. */
 const DECLARATIONS_MAX = 1000;
 
@@ -42,8 +44,7 @@ export function writeQueueMetrics(
 ): void {
   const queues = [
     ...queuesIn(groups, EVERY_TENANT).take(DECLARATIONS_MAX),
-    ...queuesIn(groups, "").filter(({ status }) => !isDeclaration(status.queue))
-      .take(QUEUES_MAX),
+    ...ordinaryQueuesIn(groups),
   ];
   const messages = queues.flatMap(({ labels, status }) =>
     ALL_MESSAGE_STATES.map((
@@ -88,6 +89,20 @@ export function writeQueueMetrics(
       seriesOf(({ failedTotal }) => failedTotal),
     ],
   });
+}
+
+function ordinaryQueuesIn(groups: readonly LedKeys[]) {
+  const queues: { labels: Labels; status: QueueStatus }[] = [];
+  for (
+    const shards of Map.groupBy(groups, ({ database }) => database).values()
+  ) {
+    const room = Math.max(DATABASE_QUEUES_MIN, QUEUES_MAX - queues.length);
+    const ordinary = queuesIn(shards, "").filter(({ status }) =>
+      !isDeclaration(status.queue)
+    );
+    queues.push(...ordinary.take(room));
+  }
+  return queues;
 }
 
 /** Yields the queues with a prefix. It lists a declaration instead of its tenants' queues. */

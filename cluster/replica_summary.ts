@@ -5,6 +5,8 @@
  * @module
  */
 
+import { LIMITS } from "../base/limits.ts";
+import type { LimitUsages } from "../base/metrics.ts";
 import type { Role } from "../replicate/effect.ts";
 import type { MemberProgress } from "../replicate/status.ts";
 import type {
@@ -13,7 +15,7 @@ import type {
   MemberId,
   Term,
 } from "../replicate/message.ts";
-import type { GroupId } from "../store/catalogue.ts";
+import { DEFAULT, type GroupId } from "../store/catalogue.ts";
 import type { Contents } from "../store/key_index/key_census.ts";
 import type { Group } from "./group/group.ts";
 
@@ -40,6 +42,8 @@ export interface ReplicaSummary {
   readonly pendingWrites: number;
   /** The number of this node's writes that have failed for other reasons than their content. */
   readonly failedWrites: number;
+  /** See `LeaderChanges.takeovers`. */
+  readonly takeovers: number;
 
   /** Empty until the first leader has written the id. */
   readonly clusterId: string;
@@ -60,6 +64,9 @@ export interface ReplicaSummary {
   >;
   /** The secondary indexes; undefined if there are none. */
   readonly indexes?: Contents["indexes"];
+  /** The number that a quota of keys counts. */
+  readonly quotaKeys: number;
+  readonly limits: LimitUsages;
 }
 
 export function summaryOf(group: Group): ReplicaSummary {
@@ -82,6 +89,7 @@ export function summaryOf(group: Group): ReplicaSummary {
     appliedIndex,
     pendingWrites: group.pending.proposals,
     failedWrites: group.failedProposals,
+    takeovers: group.takeovers,
     clusterId,
     clusterVersion: group.clusterVersion,
     wallMs: group.clock.wallMs,
@@ -96,5 +104,26 @@ export function summaryOf(group: Group): ReplicaSummary {
       watchers: group.watchers.size,
     },
     indexes,
+    quotaKeys: store.quotaKeys,
+    limits: limitsOf(group, indexes),
+  };
+}
+
+function limitsOf(
+  { id, store, budgets }: Group,
+  indexes: Contents["indexes"],
+): LimitUsages {
+  const { leases, sessions } = store.metrics;
+  const { ready = 0, building = 0, failed = 0 } = indexes ?? {};
+  return {
+    leasesMax: { used: leases, limit: LIMITS.leasesMax },
+    sessionsMax: { used: sessions, limit: LIMITS.sessionsMax },
+    indexesMax: { used: ready + building + failed, limit: LIMITS.indexesMax },
+    watchersMax: budgets.watches,
+    pendingProposalsMax: budgets.proposals,
+    pendingProposalBytesMax: budgets.proposalBytes,
+    pendingReadsMax: budgets.reads,
+    ...id === DEFAULT &&
+      { usersMax: { used: store.users.size, limit: LIMITS.usersMax } },
   };
 }

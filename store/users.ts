@@ -124,6 +124,11 @@ export class Users {
     return this.#store.state.tokenSecret;
   }
 
+  /** The number of users or of roles, whichever is nearer to the limit `usersMax`. */
+  get size(): number {
+    return Math.max(this.#users.size, this.#roles.size);
+  }
+
   get isEnabled(): boolean {
     return this.tokenSecret !== "";
   }

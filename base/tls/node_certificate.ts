@@ -80,6 +80,11 @@ export class NodeCertificate {
     return this.#current.files;
   }
 
+  /** True if the node keeps its old certificate, because it can't use the newest files. */
+  get hasUnusableFiles(): boolean {
+    return this.#refusal !== "";
+  }
+
   /** Seconds until the certificate or one of its CAs expires; negative afterwards. */
   get remainingSeconds(): number {
     const { validTo } = this.#current.chain.firstToExpire;

@@ -211,6 +211,11 @@ export class Group {
     return { proposals, proposalBytes, reads: this.#parts.reads.size };
   }
 
+  /** See `LeaderChanges.takeovers`. */
+  get takeovers(): number {
+    return this.#parts.leaderChanges.takeovers;
+  }
+
   /** The number of writes that got no result from the store, for example for lack of a leader. */
   get failedProposals(): number {
     return this.#parts.proposals.failed;

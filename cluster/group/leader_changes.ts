@@ -25,6 +25,7 @@ import { DEFAULT } from "../../store/catalogue.ts";
 import { nodeOfMember } from "../peer/identity.ts";
 import type { GroupClock } from "./group_clock.ts";
 import type { GroupOutputs } from "./group_options.ts";
+import { ROUTINE_REASONS } from "./leadership.ts";
 
 export interface LeaderChangesOptions {
   /** The id of the group. */
@@ -38,6 +39,13 @@ export interface LeaderChangesOptions {
 
 /** Remembers why one replica has lost its leader, until the group has the next leader. */
 export class LeaderChanges {
+  /**
+   * How often this replica has become the leader, except by routine: in the first election, or by a
+   * handover for a restart or the balancer. Otherwise, every rolling restart would raise an alert.
+   */
+  takeovers = 0;
+  /** True if `#cause` is routine. */
+  #isRoutine: boolean;
   readonly #options: LeaderChangesOptions;
   /** The current leader, which may be this replica; null while this replica knows no leader. */
   #leader: MemberId | null = null;
@@ -50,6 +58,7 @@ export class LeaderChanges {
 
   constructor(options: LeaderChangesOptions) {
     this.#options = options;
+    this.#isRoutine = options.core.term === 0;
     this.#cause = options.core.term === 0
       ? "the first election"
       : "no leader was heard since this replica started";
@@ -71,6 +80,7 @@ export class LeaderChanges {
       const { from, reason = "of a reason that it did not send" } =
         input.message;
       this.#cause = `${nodeOfMember(from)} handed over, because ${reason}`;
+      this.#isRoutine = ROUTINE_REASONS.includes(reason);
     } else if (this.#leader === member) this.#stoppedLeading(input);
     else if (this.#leader !== null) {
       this.#cause = this.#causeOfLoss(this.#leader, input);
@@ -78,6 +88,8 @@ export class LeaderChanges {
     this.#leader = leader;
     this.#term = term;
     this.#heardTick = clock.ticks;
+    if (role === "leader" && !this.#isRoutine) this.takeovers++;
+    if (leader !== null) this.#isRoutine = false;
     if (role === "leader") {
       outputs.log("info", BECAME_LEADER, {
         term,

@@ -54,6 +54,12 @@ export const STOPPING = "it is stopping";
 const REMOVED = "it was removed from the group";
 const REQUESTED = "an operator asked for it";
 const PREFERRED = "the balancer places the leader here";
+/** A healthy cluster has transfers for these reasons. */
+export const ROUTINE_REASONS: readonly string[] = [
+  STOPPING,
+  REMOVED,
+  PREFERRED,
+];
 
 export interface LeadershipOptions {
   readonly core: Pick<

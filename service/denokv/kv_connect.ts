@@ -20,6 +20,7 @@
 
 import { type ApiOptions, toError } from "../server/handler.ts";
 import { LIMITS } from "../../base/limits.ts";
+import { NO_DATABASE, type OperationCode } from "../server/operation_counts.ts";
 import {
   type Access,
   accessOf,
@@ -89,15 +90,26 @@ export class KvConnect {
     try {
       return isMetadata ? this.#metadata(request) : this.#data(request);
     } catch (error) {
-      return this.#errorResponse(error, false);
+      return this.#errorResponse(error, { access: null });
     }
   }
 
-  #errorResponse(thrown: unknown, isWrite: boolean): HttpResponse {
+  /** Counts a request. `access` is null if the request has no valid token. */
+  #count(access: Access | null, code: OperationCode): void {
+    this.#options.counts.of(access?.home ?? NO_DATABASE).add(code);
+  }
+
+  /** Counts a failed request, and returns its response. */
+  #errorResponse(
+    thrown: unknown,
+    { access, isWrite = false }: { access: Access | null; isWrite?: boolean },
+  ): HttpResponse {
     if (thrown instanceof RequestError) {
+      this.#count(access, thrown.status === 401 ? "AUTH_FAILED" : "OTHER");
       return textResponse(thrown.status, thrown.message);
     }
     const error = toError(thrown, this.#options);
+    this.#count(access, error.code);
     const text = `${error.message} (${error.code})`;
     if (isWrite && !error.noEffect) return textResponse(409, text);
     // These two errors are temporary, but clients don't retry after their usual HTTP statuses, 429
@@ -111,18 +123,19 @@ export class KvConnect {
 
   #metadata(request: HttpRequest): AcceptedRequest {
     const token = tokenOf(request);
-    const known = this.#knownAccess(token, request);
+    let access = this.#knownAccess(token, request);
     const respond = async (body: Uint8Array) => {
-      const { id } = known ?? await this.#logIn(token, request);
+      access ??= await this.#logIn(token, request);
       const { isSecure, admin } = this.#options;
       const version = versionFor(body);
       // The URL is relative, so that clients keep using their current address. Only version 1 of
       // the protocol needs an absolute URL.
       const scheme = isSecure ? "https" : "http";
       const url = version > 1 ? "./v2" : `${scheme}://${request.authority}/v2`;
+      this.#count(access, "OK");
       return jsonResponse(200, {
         version,
-        databaseId: id,
+        databaseId: access.id,
         endpoints: [{ url, consistency: "strong" }],
         token,
         expiresAt: new Date(admin.wallMs() + METADATA_TTL_MS).toISOString(),
@@ -130,10 +143,11 @@ export class KvConnect {
     };
     return {
       name: "metadata",
-      hasLogin: known !== null,
+      hasLogin: access !== null,
       bytesMax: METADATA_BYTES_MAX,
+      onRefused: (code) => this.#count(access, code),
       respond: (body) =>
-        respond(body).catch((error) => this.#errorResponse(error, false)),
+        respond(body).catch((error) => this.#errorResponse(error, { access })),
     };
   }
 
@@ -179,17 +193,18 @@ export class KvConnect {
     const handler = DATA_HANDLERS.get(name) ?? refuse("Not found", 404);
     if (request.method !== "POST") refuse("Only POST is allowed", 405);
     const token = tokenOf(request);
-    const known = this.#knownAccess(token, request);
+    let access = this.#knownAccess(token, request);
     const isWrite = name === "atomic_write";
     const respond = async (body: Uint8Array, reader: CallHandle) => {
-      const access = known ?? await this.#logIn(token, request);
+      access ??= await this.#logIn(token, request);
       checkHeaders(request, access);
       const { router, proxy, config } = this.#options;
       const target = router.proxyTo(access.home, hopOf(request.header));
       if (target) {
+        // The other node counts the request, because the response has no field for the code.
         return await proxy.forward(request, { ...target, body, reader });
       }
-      return await handler(body, {
+      const response = await handler(body, {
         database: access.name,
         limits: config.denoKvLimits,
         service: router.serviceOf(access.home),
@@ -197,18 +212,23 @@ export class KvConnect {
         reader,
         onError: (error) => void toError(error, this.#options),
       });
+      this.#count(access, "OK");
+      return response;
     };
     const length = Number(request.header("content-length") ?? 0);
-    if (known === null && length > UNVERIFIED_BYTES_MAX) {
+    if (access === null && length > UNVERIFIED_BYTES_MAX) {
       this.#refuseToken(token, request);
     }
     return {
       name,
-      hasLogin: known !== null,
-      bytesMax: known === null ? UNVERIFIED_BYTES_MAX : LIMITS.httpBodyBytesMax,
+      hasLogin: access !== null,
+      bytesMax: access === null
+        ? UNVERIFIED_BYTES_MAX
+        : LIMITS.httpBodyBytesMax,
+      onRefused: (code) => this.#count(access, code),
       respond: (body, client) =>
         respond(body, client)
-          .catch((error) => this.#errorResponse(error, isWrite)),
+          .catch((error) => this.#errorResponse(error, { access, isWrite })),
     };
   }
 }

@@ -66,6 +66,7 @@ export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
     const timeoutMs = RENEWAL_ELECTIONS * settings.electionTicksMin *
       settings.tickMs;
     const options = { caller, timeoutMs, reader: detached(call) };
+    const counts = context.counts.of(service.database);
     serveRenewals(call, {
       toStatus,
       async renew(request) {
@@ -74,6 +75,7 @@ export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
         const renewal = { type: "keepAlive", lease: ID } as const;
         const lease = await service.write(renewal, options)
           .catch(nullIfMissing(service, options));
+        counts.add(lease ? "OK" : "LEASE_NOT_FOUND");
         return { header: header(), ID, TTL: toSeconds(lease?.ttlMs ?? 0) };
       },
     });

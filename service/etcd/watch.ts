@@ -21,6 +21,7 @@ import {
   requiresLeader,
 } from "../server/handler.ts";
 import { DkvError, type ErrorCode, hasCode } from "../../base/errors.ts";
+import type { OperationCode } from "../server/operation_counts.ts";
 import type { EtcdContext } from "./handler.ts";
 import { EtcdError, etcdStatus } from "./errors.ts";
 import { EMPTY_WATCH_RESPONSE } from "./large_responses.ts";
@@ -140,7 +141,7 @@ class EtcdWatchStream {
     if (this.#isStopped) return;
     if (request?.type === "createRequest") {
       await this.#create(request).catch((error) =>
-        this.#refuse(cancelReasonOf(error))
+        this.#refuse(cancelReasonOf(error), error.code)
       );
     } else if (request?.type === "cancelRequest") {
       this.#writer.whenFree(() => this.#cancel(request.watchId));
@@ -208,6 +209,7 @@ class EtcdWatchStream {
         this.#context.service.replica.store.revision,
       isQuiet: false,
     });
+    this.#count("OK");
     this.#write({ watchId, created: true });
     if (!progressNotify) return;
     this.#progressTimer ??= setInterval(
@@ -288,6 +290,7 @@ class EtcdWatchStream {
     const isCompacted = code === "REVISION_COMPACTED";
     if (!isCompacted && code !== "PERMISSION_DENIED") return this.fail(error);
     this.#watches.delete(watchId);
+    this.#count(code);
     this.#ended.set(watchId, true);
     const reason = isCompacted
       ? { compactRevision }
@@ -295,7 +298,13 @@ class EtcdWatchStream {
     this.#write({ watchId, canceled: true, ...reason }, 0);
   }
 
-  #refuse(cancelReason: string): void {
+  #count(code: OperationCode): void {
+    const { counts, service } = this.#context;
+    counts.of(service.database).add(code);
+  }
+
+  #refuse(cancelReason: string, code: OperationCode = "OTHER"): void {
+    this.#count(code);
     const refused = { created: true, canceled: true, cancelReason };
     this.#write({ watchId: NO_WATCH, ...refused });
   }

@@ -122,6 +122,7 @@ export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
   KeepAlive(call, { context, caller }) {
     const { service, header, toError, toStatus } = context;
     const options = { caller, timeoutMs: null, reader: detached(call) };
+    const counts = context.counts.of(service.database);
     serveRenewals(call, {
       toStatus,
       async renew(request) {
@@ -130,9 +131,11 @@ export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
           if (request instanceof InvalidRequest) throw request.error;
           const renewal = { type: "keepAlive", lease } as const;
           const { ttlMs } = await service.write(renewal, options);
+          counts.add("OK");
           return { header: header(), lease, ttlMs, error: null };
         } catch (cause) {
           const error = fromError(toError(cause));
+          counts.add(error.code);
           return { header: header(), lease, ttlMs: 0, error };
         }
       },

@@ -35,6 +35,7 @@ import type {
   QueryRequest,
   WriteId,
 } from "../../proto/generated/kvstore.ts";
+import type { DatabaseCounts } from "../server/operation_counts.ts";
 import {
   checkClient,
   checkRanges,
@@ -67,7 +68,7 @@ type Call = DuplexStream<ReceivedRequest, PipelineResponse>;
 /** What the stream needs from the node. */
 export type PipelineContext = Pick<
   Context,
-  "service" | "operations" | "header" | "toError"
+  "service" | "operations" | "counts" | "header" | "toError"
 >;
 
 /** The common fields of all operations of a request. */
@@ -210,6 +211,7 @@ class PipelineStream {
   /** The id of the database that the client expects; undefined if it has named none. */
   readonly #databaseId: string | undefined;
   readonly #resources: NodeResources;
+  readonly #counts: DatabaseCounts;
   readonly #writer: ResponseWriter<PipelineResponse>;
   /** Operations without a result, or whose result has not been sent. */
   #inFlight = 0;
@@ -234,6 +236,7 @@ class PipelineStream {
     this.#context = context;
     this.#databaseId = call.header(DATABASE_ID_HEADER);
     this.#resources = context.service.readQueue.resources;
+    this.#counts = context.counts.of(context.service.database);
     this.#writer = new ResponseWriter(call, () => this.#flush());
     call.isIdle = () => this.#inFlight === 0;
   }
@@ -552,6 +555,7 @@ class PipelineStream {
     const isTransaction = type === "atomicWrite" || type === "enqueue";
     const counted = isTransaction ? "transact" : type;
     this.#context.operations.succeeded(counted, startedMs);
+    this.#counts.add("OK");
     this.#addResult(result);
   }
 
@@ -589,6 +593,7 @@ class PipelineStream {
   }
 
   #addError(id: OperationId, error: DkvError): void {
+    this.#counts.add(error.code);
     const bytes = OPERATION_OVERHEAD_BYTES;
     const result = { type: "error", ...fromError(error) } as const;
     this.#addResult({ id, result, bytes });

@@ -23,6 +23,7 @@ import {
   checkTarget,
 } from "../../store/validate.ts";
 import { targetOf } from "../../store/range.ts";
+import type { OperationCode } from "../server/operation_counts.ts";
 import { checkRange } from "./requests.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { WatchEvent } from "../../store.ts";
@@ -164,6 +165,7 @@ class WatchStream {
     this.#watches.set(watchId, { stop: watch.stop, confirm });
     const clusterId = historyIdOf(this.#context);
     const created = { fromRevision: watch.fromRevision, clusterId };
+    this.#count("OK");
     this.#write(watchId, { type: "created", ...created });
     if (watch.progress() !== null) caughtUp();
   }
@@ -224,9 +226,15 @@ class WatchStream {
     cause: DkvError | null,
     compactRevision = 0,
   ): void {
+    if (cause !== null) this.#count(cause.code);
     const error = cause && fromError(cause);
     this.#write(watchId, { type: "cancelled", error, compactRevision });
     if (this.#watches.size === 0) this.#onLastWatchEnded?.(cause);
+  }
+
+  #count(code: OperationCode): void {
+    const { counts, service } = this.#context;
+    counts.of(service.database).add(code);
   }
 
   #write(watchId: WatchId, response: WatchResponse["response"]): void {

@@ -21,6 +21,7 @@ import {
   formatViolation,
   VIOLATION_TRAILER,
 } from "../../proto/formats/violation_trailer.ts";
+import type { OperationCounts } from "./operation_counts.ts";
 
 /** The memory of a call without its headers and its request, approximately. */
 export const CALL_BYTES = 2048;
@@ -85,6 +86,7 @@ export interface Sender extends Responder {
   readonly peer: string;
   /** See `ClientIdentity.mayBeNode`. */
   readonly client: { readonly mayBeNode: boolean };
+  readonly counts: OperationCounts;
   /** The budgets for the unread responses on the call's connection. */
   readonly output: OutputBudgets;
   /**

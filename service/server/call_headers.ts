@@ -16,7 +16,7 @@ import {
 } from "../../proto/formats/api_version.ts";
 import { HEARTBEATS_HEADER } from "../../proto/formats/heartbeat.ts";
 import { CLUSTER_HEADER, DATABASE_HEADER, tokenOf } from "./call.ts";
-import { PROXIED_USER } from "./proxy.ts";
+import { PROXIED, PROXIED_USER } from "./proxy.ts";
 import { type CallInfo, refusal, type ServerMethod } from "./server_call.ts";
 
 /** The methods that a node serves, and the cluster for which it serves them. */
@@ -46,6 +46,15 @@ const STATUS_PATH = "/kvstore.v1.Cluster/Status";
 
 /** How the paths of dkv's own API begin. */
 const OWN_API = "/kvstore.v1.";
+
+/** The paths of the APIs for programs, without health checks, reflection and Raft. */
+const API_PATH_REGEXP = /^\/(kvstore\.v1|etcdserverpb|v3(lock|election)pb)\./;
+
+/** True if a call counts as an operation here. A node that passes a call on counts it itself. */
+export function isCounted(headers: Headers): boolean {
+  return API_PATH_REGEXP.test(headerOf(headers, ":path") ?? "") &&
+    headerOf(headers, PROXIED) === undefined;
+}
 
 /** True for a call of gRPC itself. gRPC-Web counts as plain HTTP. */
 export function isGrpcCall(headers: Headers): boolean {
@@ -88,6 +97,7 @@ export function callInfoOf(
       ...subject.nodeId !== null && { user: proxiedUser(headers) },
     },
     database: isForeign ? undefined : headerOf(headers, DATABASE_HEADER),
+    isCounted: isCounted(headers),
     bytes: headers.reduce((sum, text) => sum + text.length, 0),
   };
 }

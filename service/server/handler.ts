@@ -48,6 +48,7 @@ import type { BackupService } from "../backup_service.ts";
 import type { DatabaseRouter } from "../database_router.ts";
 import type { OperationStatistics } from "./call_statistics.ts";
 import type { RequestSampler } from "../top.ts";
+import type { OperationCounts } from "./operation_counts.ts";
 import type { CallProxy } from "./proxy.ts";
 import type { CallInfo, ServerCall } from "./server_call.ts";
 
@@ -61,6 +62,8 @@ export interface ApiOptions {
   readonly nodeId: string;
   readonly config: Config;
   readonly proxy: CallProxy;
+  /** The server counts each gRPC call. Handlers count the operations within their streams. */
+  readonly counts: OperationCounts;
   /** Whether the nodes have certificates, and serve clients only over TLS. */
   readonly isSecure: boolean;
   /** Called after a failed assertion or if data is corrupt; stops the node. */

@@ -151,6 +151,7 @@ export class HttpCall implements StreamOwner, CallHandle {
     this.onSent();
     if (this.#isRunning || ++this.#requestTicks <= REQUEST_TICKS_MAX) return;
     const text = `The request is incomplete after ${REQUEST_TICKS_MAX} seconds`;
+    this.#accepted?.onRefused?.("DEADLINE_EXCEEDED");
     this.#send(textResponse(408, text));
   }
 
@@ -163,6 +164,7 @@ export class HttpCall implements StreamOwner, CallHandle {
   fail(error: DkvError): void {
     // Once a streamed response has begun, its status can't be changed, so it is only cut off.
     if (this.#source !== null) return this.#source.stop();
+    if (!this.#isRunning) this.#accepted?.onRefused?.(error.code);
     this.#send(textResponse(ERROR_TABLE[error.code].http, error.message));
   }
 
@@ -192,6 +194,7 @@ export class HttpCall implements StreamOwner, CallHandle {
 
   #refuseBody(bytes: number, bytesMax: number): void {
     const text = `The body is too large: ${bytes} bytes, at most ${bytesMax}`;
+    this.#accepted?.onRefused?.("REQUEST_TOO_LARGE");
     this.#send(textResponse(413, `${text} (REQUEST_TOO_LARGE)`));
   }
 

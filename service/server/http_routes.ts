@@ -8,6 +8,7 @@
 import type protobuf from "protobufjs";
 import type { ByteStream, Pieces } from "../../base/bytes.ts";
 import { isIpAddress, normalHost } from "../../base/address.ts";
+import type { ErrorCode } from "../../base/errors.ts";
 import { parseHostPort } from "../../base/host_port.ts";
 import {
   Histogram,
@@ -70,6 +71,8 @@ export interface AcceptedRequest {
   readonly browser?: Browser;
   /** True if the request has a valid token. */
   readonly hasLogin?: boolean;
+  /** Called instead of `respond` if the server refuses the body. */
+  onRefused?(code: ErrorCode): void;
   /** Called with the whole body, and with the request's client. */
   respond(
     body: Uint8Array,

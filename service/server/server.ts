@@ -13,10 +13,15 @@ import { clearImmediate, setImmediate } from "node:timers";
 import type { Address } from "../../base/config.ts";
 import { NodeResources } from "../../base/resources.ts";
 import { LIMITS } from "../../base/limits.ts";
-import type { Histogram, MetricsText } from "../../base/metrics.ts";
+import type {
+  Histogram,
+  LimitUsages,
+  MetricsText,
+} from "../../base/metrics.ts";
 import { CallStatistics } from "./call_statistics.ts";
 import type { HttpRoutes } from "./http_routes.ts";
 import { Listener } from "./listener.ts";
+import { OperationCounts } from "./operation_counts.ts";
 import {
   ServerConnection,
   type ServerConnectionOptions,
@@ -43,7 +48,12 @@ const FREE_DESCRIPTORS = 128;
 /** By how many the connections may grow until the free descriptors are counted again. */
 const DESCRIPTOR_CHECK_INTERVAL = 16;
 
-type SharedOption = "resources" | "clusterId" | "refusalOfLogin" | "tls";
+type SharedOption =
+  | "resources"
+  | "counts"
+  | "clusterId"
+  | "refusalOfLogin"
+  | "tls";
 
 /** By default, the server has its own resources, no TLS, no cluster and no logins. */
 export interface GrpcServerOptions
@@ -78,6 +88,7 @@ export class GrpcServer {
   readonly #priorityPaths: readonly string[];
   readonly proxy: CallProxy;
   readonly resources: NodeResources;
+  readonly counts: OperationCounts;
   readonly #behind = new Set<UnsentResponses>();
   #notReady: string | null = null;
   #isStarting = false;
@@ -101,6 +112,7 @@ export class GrpcServer {
     const { priority = {}, tls = null } = options;
     this.#options = options;
     this.resources = options.resources ?? new NodeResources();
+    this.counts = options.counts ?? new OperationCounts();
     this.proxy = new CallProxy({
       route: options.proxyTo ?? (() => null),
       isConnected: options.isConnected ?? (() => true),
@@ -157,6 +169,17 @@ export class GrpcServer {
       .filter(({ definition: { path }, statistics: { started } }) =>
         started > 0 && KEY_CALL_REGEXP.test(path)
       ).map(({ statistics }) => statistics.durations);
+  }
+
+  /** The limits that all clients of the node share. */
+  get limits(): LimitUsages {
+    const { requestBytes, longLivedCalls, unsentBytes } = this.resources;
+    return {
+      connectionsMax: { used: this.connections, limit: LIMITS.connectionsMax },
+      requestMemoryBytesMax: requestBytes,
+      longLivedCallsMax: longLivedCalls,
+      unsentBytesMax: unsentBytes,
+    };
   }
 
   writeMetrics(text: MetricsText): void {
@@ -290,6 +313,7 @@ export class GrpcServer {
       proxy: (info) => this.proxy.route(this.#withDatabase(info)),
       clusterId: this.#options.clusterId ?? (() => ""),
       resources: this.resources,
+      counts: this.counts,
       behind: this.#behind,
       refusalOfLogin: this.#options.refusalOfLogin ?? (() => null),
       isSpare,

@@ -28,6 +28,7 @@ import type { CertifiedCall } from "../../base/tls/subject.ts";
 import { HEARTBEAT_TICKS } from "../../proto/formats/heartbeat.ts";
 import type { Credentials } from "../authentication.ts";
 import type { CallStatistics } from "./call_statistics.ts";
+import { codeOfCall } from "./operation_counts.ts";
 import { decompress, memoryOf, RequestQueue } from "./request_input.ts";
 import { isSentTwice } from "./sent_twice.ts";
 import type { StreamUploads } from "./stream_uploads.ts";
@@ -84,6 +85,8 @@ export interface CallInfo {
   readonly credentials: Credentials;
   /** The name in the header `dkv-database`. */
   readonly database: string | undefined;
+  /** True if the call counts as an operation on this node. */
+  readonly isCounted: boolean;
   /** The size of the headers. */
   readonly bytes: number;
 }
@@ -357,9 +360,14 @@ export class ServerCall extends EventEmitter
     return hasListener && super.emit(event, ...args);
   }
 
-  #close(status: number): void {
+  #close(status: number, ownCode?: string): void {
     const seconds = (performance.now() - this.#startedMs) / 1000;
     this.info.method.statistics.handled(status, seconds);
+    if (this.info.isCounted) {
+      this.#sender.counts.of(this.info.database).add(
+        codeOfCall(status, ownCode),
+      );
+    }
     this.message = null;
     this.#cancelJob?.();
     this.#queue = this.#cancelJob = null;
@@ -590,7 +598,7 @@ export class ServerCall extends EventEmitter
     const constant = this.#hasSentHeaders ? [] : RESPONSE_HEADERS.constant;
     const trailers = trailersFor(this.info.headers, { constant, variable });
     this.#responder.end(this.#stream, trailers);
-    this.#close(code);
+    this.#close(code, headerOf(variable, "dkv-code"));
   }
 
   // ---------------------------------------------------------------- for handlers

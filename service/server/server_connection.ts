@@ -29,8 +29,20 @@ import type { Http2Event } from "../../base/http2/stream.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { NodeResources, OutputBudgets } from "../../base/resources.ts";
 import type { Step } from "../../base/scheduler.ts";
-import type { AttemptedCall, CallStream, Sender, StreamOwner } from "./call.ts";
-import { callInfoOf, isGrpcCall, type OfferedMethods } from "./call_headers.ts";
+import {
+  type AttemptedCall,
+  type CallStream,
+  DATABASE_HEADER,
+  type Sender,
+  statusIn,
+  type StreamOwner,
+} from "./call.ts";
+import {
+  callInfoOf,
+  isCounted,
+  isGrpcCall,
+  type OfferedMethods,
+} from "./call_headers.ts";
 import { ClientIdentity, type IdentityOptions } from "./client_identity.ts";
 import { ConnectionCloser } from "./connection_closer.ts";
 import { ConnectionTimeouts, PING_TICKS } from "./connection_timeouts.ts";
@@ -41,6 +53,7 @@ import { InputBacklog } from "./input_backlog.ts";
 import { callHeadersOf, JsonCall } from "./json_call.ts";
 import { refusalOf } from "./json_response.ts";
 import { OpenCalls } from "./open_calls.ts";
+import { codeOfCall, type OperationCounts } from "./operation_counts.ts";
 import { PROXIED } from "./proxy.ts";
 import {
   type CallInfo,
@@ -79,6 +92,7 @@ export interface ServerConnectionOptions
    */
   readonly proxy: (info: CallInfo) => CallInfo;
   readonly resources: NodeResources;
+  readonly counts: OperationCounts;
   /** One set for all connections of the server: see `UnsentResponsesOptions.behind`. */
   readonly behind: Set<UnsentResponses>;
   /**
@@ -233,6 +247,10 @@ export class ServerConnection implements Sender {
   get unreservedBytes(): number {
     const { reservedBytes } = this.#uploadGate.uploads;
     return Math.max(0, this.#calls.requestBytes.used - 2 * reservedBytes);
+  }
+
+  get counts(): OperationCounts {
+    return this.#options.counts;
   }
 
   get output(): OutputBudgets {
@@ -492,6 +510,7 @@ export class ServerConnection implements Sender {
       // The call is refused. A node that isn't ready may stay so until an operator acts, so the
       // client should reconnect, which lets a load balancer choose another node.
       if (this.#options.notReady() !== null) this.askToReconnect();
+      this.#countRefusal(headers, info);
       this.#http?.sendHeaders(stream, trailersFor(headers, info), {
         isEnd: true,
       });
@@ -499,6 +518,15 @@ export class ServerConnection implements Sender {
     }
     this.#info = info;
     this.#startCall(stream, info);
+  }
+
+  /** Counts a call that was refused by its headers, and so never began. */
+  #countRefusal(headers: Headers, response: HeaderList): void {
+    if (!isCounted(headers)) return;
+    const { code, ownCode } = statusIn(response.variable ?? []);
+    this.counts.of(headerOf(headers, DATABASE_HEADER)).add(
+      codeOfCall(code, ownCode),
+    );
   }
 
   #startCall(stream: CallStream, info: CallInfo, json?: JsonMethod): void {
@@ -551,11 +579,12 @@ export class ServerConnection implements Sender {
     }
     if ("method" in accepted) {
       const hasChunks = this.#http1 !== null;
-      const info = this.#infoOf(
-        callHeadersOf(request, { ...accepted, hasChunks }),
-      );
-      if ("constant" in info) accepted = refusalOf(accepted, info);
-      else {
+      const callHeaders = callHeadersOf(request, { ...accepted, hasChunks });
+      const info = this.#infoOf(callHeaders);
+      if ("constant" in info) {
+        this.#countRefusal(callHeaders, info);
+        accepted = refusalOf(accepted, info);
+      } else {
         // HTTP/1.1 has no pings, and a quiet watch or a waiting lock must notice a dead client.
         if (this.#http1) this.#socket.setKeepAlive(true, PING_TICKS * 1000);
         return this.#startCall(stream, info, accepted);

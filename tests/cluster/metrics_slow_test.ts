@@ -39,6 +39,7 @@ async function usedLeader(cluster: TestCluster): Promise<string> {
   assertEquals(code, 0);
   const declared = await runOn(cluster, "queue", "pause", "b", "--all-tenants");
   assertEquals(declared.code, 0);
+  await runOn(cluster, "database", "quota", "default", "--max-keys", "1000");
   const leader = await cluster.leader();
   await cluster.call(leader, "KeyValue.Get", { key: [97] });
   const body = '{"supportedVersions":[3]}';

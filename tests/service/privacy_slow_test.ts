@@ -27,7 +27,7 @@ async function contentMetrics(cluster: TestCluster, user?: string) {
   const lines = (await response.text()).split("\n");
   assert(lines.includes("dkv_ready 1"));
   return lines.filter((line) =>
-    /^dkv_(keys|revision|leases|queue)|-queue/.test(line)
+    /^dkv_(keys|revision|leases|queue|quota)|-queue|"shop"|leasesMax/.test(line)
   ).join("\n");
 }
 
@@ -54,6 +54,10 @@ clusterTest(
     await enableAuthentication(users);
 
     assertEquals(await contentMetrics(cluster), "");
+    const { text } = await cluster.page("node1", "/metrics");
+    assert(
+      text.includes('dkv_operations_total{database="hidden:g1",code="OK"'),
+    );
     const ofApp = await contentMetrics(cluster, "app");
     assertEquals(new Set(ofApp.match(/\w+-queue|dkv_keys/g)).keys().toArray(), [
       "shop-queue",

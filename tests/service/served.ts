@@ -106,6 +106,7 @@ export async function serve(
     router: new Router(services, proxyTo),
     nodeId: "n1",
     proxy: server.proxy,
+    counts: server.counts,
     backups: backupsOf(services),
     log: () => {},
   };

@@ -1,5 +1,6 @@
 /** The `Pipeline` stream, on a single replica in memory. */
 
+import { OperationCounts } from "../../../service/server/operation_counts.ts";
 import { ANONYMOUS, TRUSTED } from "../../../store/caller.ts";
 import { assert, assertEquals } from "@std/assert";
 import { EventEmitter } from "node:events";
@@ -68,6 +69,7 @@ class Fixture {
     const context = {
       service: this.service,
       operations: new OperationStatistics(),
+      counts: new OperationCounts(),
       header: () => ({ revision: 0, nodeId: "n1", leader: "n1" }),
       toError: (error: unknown) =>
         toError(error, { onFatalError, log: () => {} }),

@@ -2,6 +2,7 @@
 
 import { assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";
+import { OperationCounts } from "../../../service/server/operation_counts.ts";
 import { ManualClock } from "../../harness/manual_clock.ts";
 import { Scheduler } from "../../../base/scheduler.ts";
 import { NodeResources } from "../../../base/resources.ts";
@@ -56,11 +57,13 @@ class Fixture {
       wantsHeartbeats: true,
       credentials: { token: undefined, ...NOBODY },
       database: undefined,
+      isCounted: true,
       bytes: 0,
     };
     const sender: Sender = {
       peer: "",
       client: { mayBeNode: false },
+      counts: new OperationCounts(),
       output: new NodeResources().newOutput(),
       hasRoom: () => this.isReading,
       mayInflate: () => true,

@@ -12,6 +12,7 @@ import {
   HttpRoutes,
   textResponse,
 } from "../../../service/server/http_routes.ts";
+import { OperationCounts } from "../../../service/server/operation_counts.ts";
 import type { ServerMethod } from "../../../service/server/server_call.ts";
 import type {
   ClientSocket,
@@ -92,6 +93,7 @@ class FakeClient extends EventEmitter implements ClientSocket {
         proxy: (info) => info,
         methods: new Map([[ECHO, METHOD], [WATCH, IDLE_STREAM]]),
         noGrpc: null,
+        counts: new OperationCounts(),
         clusterId: () => "",
         routes: new HttpRoutes({
           routes: [
