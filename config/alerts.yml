@@ -46,6 +46,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} isn't ready. Its page /health says why"
 
+      - alert: DkvLinkBroken
+        expr: dkv_peer_connected == 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has no connection to {{ $labels.peer }}. If both are running, their logs say why"
+
+      - alert: DkvClustersDiffer
+        expr: count by (job) (count by (job, cluster_id) (dkv_cluster_info)) > 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The nodes of {{ $labels.job }} are in {{ $value }} different clusters. dkv status names them"
+
       - alert: DkvDataDiffers
         expr: dkv_data_differs == 1
         for: 1m
@@ -60,6 +74,27 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}. Renew it with: dkv certs renew"
 
+      - alert: DkvCertificateRefused
+        expr: dkv_certificate_refused == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} can't use the new files of its certificate, and couldn't start again. dkv status says why"
+
+      - alert: DkvTimeZonesDiffer
+        expr: count by (job) (count by (job, version) (dkv_time_zones_info)) > 1
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "The nodes of {{ $labels.job }} have different releases of tzdata: schedules may run at wrong times"
+
+      - alert: DkvUpgradePending
+        expr: max by (job) (dkv_cluster_version_max) > max by (job) (dkv_cluster_version)
+        for: 1d
+        labels: { severity: warning }
+        annotations:
+          summary: "The upgrade of {{ $labels.job }} isn't finished. dkv upgrade shows the next step"
+
       # Any node may send a backup, and a restarted node has forgotten it.
       - alert: DkvBackupOld
         expr: min by (job) (min_over_time(dkv_backup_age_seconds[25h])) > 3600
@@ -68,54 +103,168 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has had no backup for more than a day"
 
-      - alert: DkvBackupStopped
+      # 1 once dkv backup --follow has run. The rule reads its own result, so it outlasts restarts of the nodes.
+      - record: dkv:backup_followed
         expr: >
-          min by (job) (dkv_backup_age_seconds{kind="follow"}) > 60
-          and min by (job) (min_over_time(dkv_backup_age_seconds{kind="follow"}[25h])) <= 3600
+          group by (job) (dkv_backup_age_seconds{kind="follow"} < Inf)
+          or group by (job) (max_over_time(dkv:backup_followed[1d]))
+
+      - alert: DkvBackupStopped
+        expr: min by (job) (dkv_backup_age_seconds{kind="follow"}) > 60 and on (job) dkv:backup_followed
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "dkv backup --follow no longer saves all changes of {{ $labels.job }}. Its log says why"
 
+      # Only leaders report the metrics of the next alerts. `max by` and `max_over_time` keep an alert
+      # firing while the leader changes.
       - alert: DkvMemberBehind
-        expr: dkv_member_lag_entries > 1000
+        expr: max by (job, database, member) (max_over_time(dkv_member_lag_entries[2m])) > 1000
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.member }} is {{ $value }} log entries behind"
+          summary: "{{ $labels.member }} is {{ $value }} log entries behind in {{ $labels.database }}"
 
-      - alert: DkvLeaderChanges
-        expr: increase(etcd_server_leader_changes_seen_total{job=~".*dkv.*"}[15m]) > 3
+      - alert: DkvReplicasMissing
+        expr: max by (job, database) (max_over_time(dkv_database_replicas_missing[2m])) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.database }} lacks {{ $value }} replicas. dkv status names their nodes"
+
+      - alert: DkvCopyFails
+        expr: max by (job, database) (max_over_time(dkv_copies_failing[2m])) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "A copy of {{ $labels.database }} to another node has failed, and is still unfinished. dkv status shows the error"
+
+      - alert: DkvRestoreUnfinished
+        expr: max by (job, database) (max_over_time(dkv_database_restoring[2m])) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.database }} is unavailable until dkv restore has finished. If it was interrupted, repeat or cancel it"
+
+      - alert: DkvShardNeedsSplit
+        expr: max by (job, database) (max_over_time(dkv_database_shards_to_split[2m])) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} shards of {{ $labels.database }} are too large or too busy. dkv status says what to do"
+
+      - alert: DkvSplitRefused
+        expr: max by (job, database) (max_over_time(dkv_database_split_refused[2m])) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The last split of {{ $labels.database }} was refused. dkv status says why"
+
+      - alert: DkvIndexFailed
+        expr: max by (job, database) (max_over_time(dkv_database_indexes{state="failed"}[2m])) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has seen {{ $value }} new leaders in 15 minutes"
+          summary: "An index of {{ $labels.database }} has failed, and refuses no duplicates. dkv index list shows the error"
+
+      - alert: DkvIndexNotReady
+        expr: max by (job, database) (max_over_time(dkv_database_indexes{state="building"}[2m])) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "An index of {{ $labels.database }} is still being built. dkv index list shows the progress"
+
+      - alert: DkvDatabaseNoLeader
+        expr: dkv_replicas_without_leader > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} knows no leader for {{ $labels.database }}"
+
+      # More than three changes. `increase` extrapolates, so it returns a little more than 3 for three.
+      - alert: DkvLeaderChanges
+        expr: sum by (job, database, group) (increase(dkv_leader_changes_total[15m])) > 3.5
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.database }} has had {{ $value | humanize }} new leaders in 15 minutes. dkv events shows the causes"
 
       - alert: DkvWritesFail
-        expr: rate(etcd_server_proposals_failed_total{job=~".*dkv.*"}[5m]) > 1
+        expr: sum by (job, instance, database) (rate(dkv_writes_failed_total[5m])) > 1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} writes per second fail on {{ $labels.instance }}"
+          summary: "{{ $value }} writes per second to {{ $labels.database }} fail on {{ $labels.instance }}"
 
+      # The series of a code begins with its first operations, which `increase` would overlook. So a
+      # series that an earlier scrape of the node didn't have counts in full.
+      - record: dkv:operations:increase5m
+        expr: >
+          (dkv_operations_total unless dkv_operations_total offset 5m)
+          and on (job, instance) up offset 5m == 1
+          or increase(dkv_operations_total[5m])
+
+      - alert: DkvRequestsRefused
+        expr: sum by (job, database, code) (dkv:operations:increase5m{class="full"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.database }} refuses requests with {{ $labels.code }}: a quota, the memory or a disk is used up"
+
+      # The failures during one restart or election leave the five minutes before the alert fires.
       - alert: DkvRequestsFail
         expr: >
-          sum by (job, instance) (rate(grpc_server_handled_total{job=~".*dkv.*", grpc_code=~"Unavailable|Unknown|Internal|DataLoss"}[5m]))
-          > 0.05 * sum by (job, instance) (rate(grpc_server_handled_total{job=~".*dkv.*"}[5m]))
+          sum by (job, instance, database) (
+            dkv:operations:increase5m{class=~"unavailable|busy|timeout|damaged|unknown", code!="SHUTTING_DOWN"}
+            or dkv:operations:increase5m{code=~"INDEX_NOT_READY|UPGRADE_REQUIRED|CONFIG_INVALID|.*_LIMIT"}
+          ) > 0.05 * sum by (job, instance, database) (dkv:operations:increase5m)
+        for: 6m
+        labels: { severity: warning }
+        annotations:
+          summary: "More than 5 % of the operations of {{ $labels.database }} fail on {{ $labels.instance }}. dkv_operations_total has their codes"
+
+      - alert: DkvRequestsDenied
+        expr: >
+          sum by (job, database) (
+            dkv:operations:increase5m{class="denied"}
+            or dkv:operations:increase5m{code=~"DATABASE_NOT_FOUND|DATABASE_REPLACED"}
+          ) > 0.05 * sum by (job, database) (dkv:operations:increase5m)
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "More than 5 % of the operations of {{ or $labels.database `unknown databases` }} lack a login, a permission or their database"
+
+      - alert: DkvQuotaNearlyUsed
+        expr: max by (job, database, quota) (dkv_quota_used / dkv_quota) >= 0.9
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "More than 5 % of the gRPC calls to {{ $labels.instance }} fail"
+          summary: "{{ $labels.database }} uses {{ $value | humanizePercentage }} of its quota of {{ $labels.quota }}"
+
+      - alert: DkvLimitNearlyReached
+        expr: dkv_limit_used / dkv_limit >= 0.9
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is at {{ $value | humanizePercentage }} of the limit {{ $labels.limit }}. See docs/reference/limits.md"
+
+      - alert: DkvAlarmRaised
+        expr: max by (job) (dkv_alarm_raised) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "An administrator has raised the alarm NOSPACE, so {{ $labels.job }} refuses puts. End it with: etcdctl alarm disarm"
 
       # Locks and elections take as long as somebody else holds them.
       - alert: DkvRequestsSlow
         expr: >
           sum by (job, instance, grpc_method) (rate(grpc_server_handling_seconds_sum{job=~".*dkv.*", grpc_type="unary", grpc_method!~"Lock|Campaign"}[5m]))
           > 0.25 * sum by (job, instance, grpc_method) (rate(grpc_server_handling_seconds_count{job=~".*dkv.*", grpc_type="unary", grpc_method!~"Lock|Campaign"}[5m]))
+          or rate(dkv_pipeline_operation_seconds_sum[5m]) > 0.25 * rate(dkv_pipeline_operation_seconds_count[5m])
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.grpc_method }} takes more than 250 ms on {{ $labels.instance }}"
+          summary: "{{ or $labels.grpc_method $labels.operation }} takes more than 250 ms on {{ $labels.instance }}"
 
       - alert: DkvDiskFull
         expr: dkv_disk_full == 1
@@ -138,6 +287,13 @@ groups:
         annotations:
           summary: "The keys on {{ $labels.instance }} take over 80% of their memory: at 100%, it refuses puts"
 
+      - alert: DkvMemoryFull
+        expr: dkv_memory_full == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} refuses puts for lack of memory. dkv status names the limit"
+
       - alert: DkvClockWrong
         expr: abs(dkv_clock_offset_seconds) > 0
         for: 5m
@@ -149,6 +305,7 @@ groups:
         expr: >
           rate(etcd_disk_wal_fsync_duration_seconds_sum{job=~".*dkv.*"}[5m])
           > 0.1 * rate(etcd_disk_wal_fsync_duration_seconds_count{job=~".*dkv.*"}[5m])
+          or dkv_disk_slow == 1
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -176,12 +333,12 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Prometheus may not read every database of {{ $labels.job }}, so alerts for queues stay silent. See docs/monitoring.md"
+          summary: "Prometheus may not read every database of {{ $labels.job }}, so alerts for queues, indexes and quotas stay silent. See docs/monitoring.md"
 
       # Only a leader reports its queues. `max by` drops the label of that node, so that a change of
       # the leader doesn't restart the time of an alert.
       - alert: DkvQueueDeadLetters
-        expr: max by (job, database, queue) (dkv_queue_messages{state="dead"}) > 0
+        expr: max by (job, database, queue) (max_over_time(dkv_queue_messages{state="dead"}[2m])) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -189,7 +346,7 @@ groups:
 
       # Also for a paused queue, in case nobody remembers to resume it.
       - alert: DkvQueueBacklogOld
-        expr: max by (job, database, queue) (dkv_queue_age_seconds) > 900
+        expr: max by (job, database, queue) (max_over_time(dkv_queue_age_seconds[2m])) > 900
         for: 5m
         labels: { severity: warning }
         annotations:

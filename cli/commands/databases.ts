@@ -21,11 +21,10 @@ import { UsageError } from "../exit.ts";
 import { defined, number, text, toggle } from "../flags.ts";
 import { type Actions, formsOf, type Invocation } from "../invocation.ts";
 import { note, StoppedError, StopSignals, table } from "../terminal.ts";
+import { DATABASE_WARNINGS, troubleOf, warningsOf } from "../warnings.ts";
 
 /** It may take a while until all shards of a new database have elected their leaders. */
 const TIMEOUT_MS = 30_000;
-/** A database gets a line below the table once it uses this much of a quota. */
-const QUOTA_WARNING_PERCENT = 90;
 
 const FLAGS = {
   shards: number(
@@ -190,98 +189,22 @@ async function list(client: Client, name: string, cli: Cli): Promise<void> {
 export function overviewOf(list: DatabaseList): string[] {
   return [
     ...databaseTable(list.databases),
-    ...list.databases.flatMap(({ name, shards }) => {
-      const trouble = troubleOf(shards);
-      return trouble === null ? [] : [`${name}: ${trouble}`];
-    }),
-    ...list.databases.flatMap(quotaWarningsOf),
     ...list.databases.flatMap(splitNotesOf),
-    ...list.databases.flatMap(indexWarningsOf),
+    ...warningsOf(DATABASE_WARNINGS, list),
     ...list.databases.flatMap(({ name, leaderPlace }) =>
       leaderPlace ? [`${name}: leaders belong at ${leaderPlace}`] : []
-    ),
-    ...(list.restoring ?? []).map((name) =>
-      `${name} is unavailable until dkv restore has finished`
     ),
     ...list.drainingNodes.map((node) => drainingText(node, list)),
   ];
 }
 
-/**
- * Describes what is wrong with the replicas of some shards; null if all replicas are available.
- * Example: `no majority for 2 of 8 shards; replicas missing on node4, node5`.
- */
-function troubleOf(shards: DatabaseInfo["shards"]): string | null {
-  const nodes = new Set(shards.flatMap(({ unavailable }) => unavailable));
-  if (nodes.size === 0) return null;
-  const where = `replicas missing on ${[...nodes].sort().join(", ")}`;
-  const lost = shards.filter(({ lacksMajority }) => lacksMajority).length;
-  if (lost === 0) return where;
-  const share = shards.length === 1
-    ? ""
-    : ` for ${lost} of ${shards.length} shards`;
-  return `no majority${share}; ${where}`;
-}
-
-/** Lines about a database's running split, its last refused split, and the shards to split. */
+/** Lines about a database's running split, and about its automatic splits. */
 function splitNotesOf(database: DatabaseInfo): string[] {
-  const { name, shards, splittingShard, splitError, shardsMax } = database;
-  const advice = shards.flatMap(({ splitAdvice, hotShardKey }, at) => {
-    if (splitAdvice === undefined) return [];
-    const key = hotShardKey === undefined ? "" : `: ${hotShardKey}`;
-    return [`shard ${at} ${splitAdvice}${key}`];
-  });
+  const { name, splittingShard, shardsMax } = database;
   return [
     splittingShard !== undefined && `shard ${splittingShard} is being split`,
-    splitError && `the last split was refused: ${splitError.message}`,
     shardsMax && `splits by itself up to ${counted(shardsMax, "shard")}`,
-    ...advice,
   ].flatMap((line) => line ? [`${name}: ${line}`] : []);
-}
-
-/**
- * A line for each quota of a database that is nearly used up. The table alone doesn't show that:
- * the quota applies to each shard, and messages and index entries count towards the quota of keys.
- */
-export function quotaWarningsOf(
-  { name, shards, quota, quotaBytes, quotaKeys }: DatabaseInfo,
-): string[] {
-  const where = shards.length > 1 ? " in its largest shard" : "";
-  // `default` lists no shards.
-  const parts = [...shards, { bytes: quotaBytes, quotaKeys }];
-  const uses = [
-    { unit: "bytes", limit: quota.bytes, field: "bytes" },
-    { unit: "keys", limit: quota.keys, field: "quotaKeys" },
-  ] as const;
-  return uses.flatMap(({ unit, limit, field }) => {
-    const used = Math.max(0, ...parts.map((part) => part[field] ?? 0));
-    const percent = limit === 0 ? 0 : Math.floor(100 * used / limit);
-    if (percent < QUOTA_WARNING_PERCENT) return [];
-    return [`${name}: uses ${percent} % of its quota of ${unit}${where}`];
-  });
-}
-
-/** A line for a database with indexes that can't be queried, if it has any. */
-export function indexWarningsOf(
-  { name, indexes }: Pick<DatabaseInfo, "name" | "indexes">,
-): string[] {
-  const { building = 0, failed = 0 } = indexes ?? {};
-  const parts = [
-    failed > 0 && `${counted(failed, "index", "indexes")} failed`,
-    building > 0 && `${counted(building, "index", "indexes")} being built`,
-  ].filter(Boolean);
-  if (parts.length === 0) return [];
-  return [
-    `${name}: ${parts.join(", ")}; see dkv index list --database ${name}`,
-  ];
-}
-
-/** A line that names the databases with a shard without a known leader, if there are any. */
-export function leaderlessOf({ databases }: DatabaseList): string[] {
-  const names = databases.filter(({ shards }) =>
-    shards.some(({ leader, lacksMajority }) => leader === "" && !lacksMajority)
-  ).map(({ name }) => name);
-  return names.length === 0 ? [] : [`no leader known for: ${names.join(", ")}`];
 }
 
 /** The databases and shards with a replica on a node, except `default`. */

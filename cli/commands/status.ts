@@ -13,7 +13,6 @@ import {
   type Row,
   STALLED,
   summaryOf,
-  timeZoneWarningOf,
   upgradeOf,
 } from "../../client/admin/cluster_summary.ts";
 import { isLimited } from "../../proto/formats/node_status.ts";
@@ -28,12 +27,7 @@ import { EXIT, UsageError } from "../exit.ts";
 import { duration, parseDurationMs, toggle, valued } from "../flags.ts";
 import { targetOf } from "../identity.ts";
 import { formsOf, type Invocation } from "../invocation.ts";
-import {
-  majorityText,
-  Monitor,
-  pollMembers,
-  STATUS_TIMEOUT_MS,
-} from "../monitor.ts";
+import { Monitor, pollMembers, STATUS_TIMEOUT_MS } from "../monitor.ts";
 import {
   CLEAR_SCREEN,
   dim,
@@ -47,11 +41,13 @@ import {
   yellow,
 } from "../terminal.ts";
 import {
-  indexWarningsOf,
-  leaderlessOf,
-  overviewOf,
-  quotaWarningsOf,
-} from "./databases.ts";
+  copyLinesOf,
+  DATABASE_WARNINGS,
+  NODE_WARNINGS,
+  SUMMARY_WARNING,
+  warningsOf,
+} from "../warnings.ts";
+import { overviewOf } from "./databases.ts";
 
 const INTERVAL_MS = 1000;
 const WAIT_INTERVAL_MS = 250;
@@ -192,20 +188,17 @@ async function show(
   }
   await out.line(statusTable(rows).join("\n"));
   const databases = await monitor.databases(rows).then(
-    (list) => list && [...overviewOf(list), ...leaderlessOf(list).map(yellow)],
+    (list) => list && overviewOf(list),
     (error) => {
       if (!(error instanceof DkvError)) throw error;
       return [`Cannot list the databases: ${oneLine(error.message)}`];
     },
   );
   if (databases !== null) return await out.line(`\n${databases.join("\n")}`);
-  const { indexes } = rows.flatMap(({ status }) => status ?? [])
-    .sort((a, b) => b.appliedIndex - a.appliedIndex)[0] ?? {};
   const database = await monitor.defaultDatabase(rows);
-  const warnings = [
-    ...database ? quotaWarningsOf(database) : [],
-    ...indexWarningsOf({ name: "default", indexes }),
-  ];
+  if (database === undefined) return;
+  const list = { databases: [database], drainingNodes: [] };
+  const warnings = warningsOf(DATABASE_WARNINGS, list);
   for (const line of warnings) await out.line(yellow(line));
 }
 
@@ -249,11 +242,6 @@ export function statusTable(rows: readonly Row[]): string[] {
       status.timeZoneVersion,
     ];
   });
-  const majority = majorityText(rows);
-  const upgrade = upgradeOf(rows);
-  const timeZoneWarning = timeZoneWarningOf(statuses);
-  const ownId = rows.some((row) => row.isForeign) &&
-    statuses.find((status) => status.clusterId)?.clusterId;
   return [
     ...summaryLine(rows),
     ...table(
@@ -262,41 +250,17 @@ export function statusTable(rows: readonly Row[]): string[] {
       (line, [, address]) =>
         paint(line, rows.find((row) => row.address === address)!),
     ),
-    ...ownId ? [red(`The other nodes are in cluster ${ownId}`)] : [],
-    ...statuses.flatMap(({ nodeId, diskWarning, clockWarning }) =>
-      [diskWarning, clockWarning].filter(Boolean).map((text) =>
-        yellow(`${nodeId}: ${text}`)
-      )
-    ),
-    ...statuses.flatMap(copyLines),
-    ...timeZoneWarning === null ? [] : [yellow(timeZoneWarning)],
-    ...majority === null ? [] : [majority],
-    ...upgrade.isPending ? [yellow(upgrade.summary)] : [],
-    ...statuses.flatMap((status) => status.certificateWarning || []).map(
-      yellow,
-    ),
+    ...copyLinesOf(rows, { haveFailed: false }),
+    ...warningsOf(NODE_WARNINGS, rows).map(yellow),
   ];
-}
-
-/** One line for each copy that a node sends. */
-function copyLines({ nodeId: from, copies }: NodeStatus): string[] {
-  const size = (bytes: number) => format(bytes, { binary: true });
-  return copies.map((copy) => {
-    const { database, nodeId, state, bytes, receivedBytes, lastError } = copy;
-    const percent = Math.floor(100 * receivedBytes / bytes);
-    const line = `Copy of ${database} from ${from} to ${nodeId}: ${state}, ` +
-      `${size(receivedBytes)} of ${size(bytes)} (${percent} %)`;
-    if (lastError === "") return line;
-    return yellow(`${line}; last error: ${oneLine(lastError)}`);
-  });
 }
 
 function summaryLine(rows: readonly Row[]): string[] {
   const summary = summaryOf(rows);
   if (summary === null) return [];
   const { acceptsWrites, survivesLoss, text } = summary;
-  if (!acceptsWrites) return [red(text)];
-  return [survivesLoss ? green(text) : yellow(text)];
+  if (survivesLoss) return [green(text)];
+  return SUMMARY_WARNING.lines(rows).map(acceptsWrites ? yellow : red);
 }
 
 function paint(line: string, { status, hasResponded }: Row): string {

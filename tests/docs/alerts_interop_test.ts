@@ -3,15 +3,22 @@
  * the metrics of real nodes.
  */
 
-import { assertEquals } from "@std/assert";
+import { assert, assertEquals, assertRejects } from "@std/assert";
 import { setTimeout as delay } from "node:timers/promises";
+import { LIMITS } from "../../base/limits.ts";
+import { encode } from "../../base/protobuf.ts";
 import { connect } from "../../client/client.ts";
+import { writeRestoreStep } from "../../proto/generated/entry.ts";
+import { UNLIMITED } from "../../store/catalogue.ts";
+import { tzifFile } from "../base/tzif_file.ts";
 import {
   eventually,
   ONE_NODE,
   PATIENT,
   TestCluster,
 } from "../harness/cluster.ts";
+import { diverge } from "../harness/diverge.ts";
+import { runOn } from "../harness/dkv.ts";
 import { createDatabase } from "../harness/kinds.ts";
 import { bytes } from "../harness/load.ts";
 import { needs, ROOT } from "../harness/needs.ts";
@@ -19,6 +26,8 @@ import { missingProgram, programTest } from "../harness/programs.ts";
 import {
   alertsIn,
   firing,
+  firingAt,
+  firingDuring,
   type Scrape,
   scrape,
 } from "../harness/prometheus.ts";
@@ -27,6 +36,8 @@ import { smallDisksTest } from "../harness/small_disks.ts";
 
 const RULES = `${ROOT}config/alerts.yml`;
 const MIB = 1024 * 1024;
+/** Options for calls to the database in which most troubles happen. */
+const ORDERS = { database: "orders", timeoutMs: 30_000 };
 
 /** What can be wrong, and the alerts that must fire then. Others may fire, too. */
 const EXPECTED = {
@@ -37,6 +48,7 @@ const EXPECTED = {
     "DkvDatabaseCannotLoseNode",
     "DkvMemberBehind",
     "DkvNodeNotReady",
+    "DkvReplicasMissing",
   ],
   "a lost database": ["DkvDatabaseNoMajority"],
   "different data": ["DkvDataDiffers"],
@@ -44,15 +56,35 @@ const EXPECTED = {
   "an old backup": ["DkvBackupOld"],
   "a stopped follower": ["DkvBackupStopped"],
   "a wrong clock": ["DkvClockWrong"],
-  "no majority": ["DkvNoMajority", "DkvRequestsFail", "DkvWritesFail"],
+  "no majority": [
+    "DkvDatabaseNoLeader",
+    "DkvNoMajority",
+    "DkvRequestsFail",
+    "DkvWritesFail",
+  ],
   "a slow disk": ["DkvDiskSlow", "DkvRequestsSlow"],
   "too little CPU time": ["DkvOverloaded"],
   "a disk that fills up": ["DkvDiskFillsUp"],
-  "many keys": ["DkvKeysFillMemory"],
+  "many keys": ["DkvKeysFillMemory", "DkvMemoryFull"],
   "a full disk": ["DkvDiskFull"],
   "dead letters": ["DkvQueueDeadLetters"],
   "an old backlog": ["DkvQueueBacklogOld"],
   "no listeners": ["DkvQueueNoListeners"],
+  "a broken link": ["DkvLinkBroken"],
+  "a used quota": ["DkvQuotaNearlyUsed", "DkvRequestsRefused"],
+  "a near limit": ["DkvLimitNearlyReached"],
+  "an alarm": ["DkvAlarmRaised"],
+  "a failed index": ["DkvIndexFailed"],
+  "a paused build": ["DkvIndexNotReady"],
+  "an interrupted restore": ["DkvRestoreUnfinished"],
+  "a large shard": ["DkvShardNeedsSplit"],
+  "a refused split": ["DkvSplitRefused"],
+  "a failing copy": ["DkvCopyFails"],
+  "another cluster": ["DkvClustersDiffer"],
+  "other time zones": ["DkvTimeZonesDiffer"],
+  "a pending upgrade": ["DkvUpgradePending"],
+  "a refused certificate": ["DkvCertificateRefused"],
+  "wrong passwords": ["DkvRequestsDenied"],
 } as const;
 /** A busy machine may cause these, too. */
 const SLOWNESS: readonly string[] = [
@@ -66,7 +98,15 @@ const SLOWNESS: readonly string[] = [
 /** Makes writes on a node, one after the other. They may fail. */
 async function write(
   cluster: TestCluster,
-  { id, count, valueBytes = 1, timeoutMs = 5000, parallel = 1 }: {
+  {
+    id,
+    count,
+    valueBytes = 1,
+    timeoutMs = 5000,
+    parallel = 1,
+    database = "default",
+  }: {
+    database?: string;
     id: string;
     count: number;
     valueBytes?: number;
@@ -79,7 +119,10 @@ async function write(
   await Promise.all(Array.from({ length: parallel }, async (_, at) => {
     for (let i = 0; i < count; i++) {
       const key = bytes(`${id}/${at}/${i}`);
-      await rpc.call("KeyValue.Put", { key, value }, { timeoutMs })
+      await rpc.call("KeyValue.Put", { key, value }, {
+        timeoutMs,
+        metadata: { "dkv-database": database },
+      })
         .catch(() => {});
     }
   }));
@@ -108,13 +151,35 @@ function assertFired(
  */
 async function alertsWhen(
   cluster: TestCluster,
-  showsFault: (values: (metric: string) => number[]) => boolean,
+  showsFault: (values: Values) => boolean,
 ): Promise<string[]> {
   const scraped = await eventually("the metrics show the fault", async () => {
     const scraped = await scrape(cluster);
     return showsFault((metric) => valuesOf(scraped, metric)) && scraped;
   });
   return await firing(RULES, { before: scraped, after: scraped });
+}
+
+type Values = (metric: string) => number[];
+
+/** Waits until a metric is positive on any node, and checks the alerts of that state. */
+async function assertFiresWith(
+  cluster: TestCluster,
+  metric: string,
+  state: keyof typeof EXPECTED,
+): Promise<void> {
+  const isPositive = (values: Values) =>
+    values(metric).some((value) => value > 0);
+  assertFired(await alertsWhen(cluster, isPositive), state);
+}
+
+async function dkv(
+  cluster: TestCluster,
+  line: string,
+  expected = 0,
+): Promise<void> {
+  const { code, err } = await runOn(cluster, ...line.split(" "));
+  assertEquals(code, expected, `${line}: ${err}`);
 }
 
 /** The values of a metric on all nodes. */
@@ -150,21 +215,22 @@ async function loseMajority(cluster: TestCluster, id: string): Promise<void> {
     async () => await cluster.metric(id, "dkv_failures_tolerated") === 0,
   );
   assertFired(
-    await alertsOf(cluster, () => write(cluster, { id, count: 50 })),
+    await alertsOf(cluster, () => write(cluster, { ...ORDERS, id, count: 50 })),
     "a lost node",
   );
 
   await cluster.kill(second);
   await eventually(`${id} gives up`, async () => {
     const { leader, notReady } = await cluster.status(id);
-    return leader === "" && notReady !== "";
+    const orders = await cluster.status(id, ORDERS);
+    return leader === "" && orders.leader === "" && notReady !== "";
   });
   const work = () =>
-    write(cluster, { id, count: 1, parallel: 100, timeoutMs: 2000 });
+    write(cluster, { ...ORDERS, id, count: 1, parallel: 100, timeoutMs: 2000 });
   // The client may give up before the node has counted a write, or even received it.
   const failWrites = () =>
     grown(cluster, {
-      metric: "etcd_server_proposals_failed_total",
+      metric: "dkv_writes_failed_total",
       amount: 100,
       work,
     });
@@ -181,6 +247,8 @@ programTest(
       settings: PATIENT,
     });
     for (const id of cluster.ids) await cluster.ready(id);
+    const orders = await createDatabase(cluster, { name: "orders" });
+    await dkv(cluster, "status --wait");
     await write(cluster, { id: "node1", count: 10 });
     await cluster.agreed();
     const healthy = await alertsOf(cluster, async () => {
@@ -191,13 +259,12 @@ programTest(
 
     const elect = async () => {
       for (let at = 0; at < 4; at++) {
-        const { leader } = await cluster.call<{ leader: string }>(
-          await cluster.leader(),
+        await cluster.call(
+          await orders.leaderOf(""),
           "Cluster.TransferLeadership",
           {},
-          { timeoutMs: 30_000 },
+          ORDERS,
         );
-        assertEquals(await cluster.leader(), leader);
       }
     };
     assertFired(await alertsOf(cluster, elect), "many elections");
@@ -213,6 +280,16 @@ programTest(
       });
     assertFired(await alertsOf(cluster, ping), "a slow network");
     link.delay(0);
+
+    const [first = "", second = ""] = await cluster.followers();
+    const broken = cluster.proxy(first, second);
+    broken.refuse();
+    broken.drop();
+    const isBroken = (values: Values) =>
+      values("dkv_peer_connected").includes(0);
+    assertFired(await alertsWhen(cluster, isBroken), "a broken link");
+    broken.accept();
+    await dkv(cluster, "status --wait");
 
     await loseMajority(cluster, leader);
   },
@@ -238,7 +315,6 @@ programTest(
   },
 );
 
-// The tests of these features show that nodes export such values.
 programTest(
   ["promtool"],
   "alerts: fire at the limits of single metrics",
@@ -249,6 +325,8 @@ programTest(
     for (
       const [start, value, fired] of [
         ["dkv_data_differs{", 1, EXPECTED["different data"]],
+        ["dkv_database_split_refused{", 1, EXPECTED["a refused split"]],
+        ["dkv_copies_failing{", 1, EXPECTED["a failing copy"]],
         ["dkv_certificate_expires_seconds{", 31 * daySeconds, []],
         [
           "dkv_certificate_expires_seconds{",
@@ -277,7 +355,7 @@ programTest(
   async () => {
     const settings = { indexBytesMax: MIB };
     await using cluster = await TestCluster.start({ ...ONE_NODE, settings });
-    const key = new Uint8Array(MIB - 1000);
+    const key = new Uint8Array(MIB - 10);
     await cluster.call("node1", "KeyValue.Put", { key }, { timeoutMs: 30_000 });
     const fired = await alertsWhen(
       cluster,
@@ -292,7 +370,8 @@ programTest(
   "alerts: fire if the jobs of a queue fail or have no listener",
   async () => {
     await using cluster = await TestCluster.start(ONE_NODE);
-    await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    await createDatabase(cluster, { name: "orders" });
+    await using kv = await connect(cluster.addresses, ORDERS);
     const alerts = async () =>
       (await alertsOf(cluster, () => {}))
         .filter((alert) => alert.startsWith("DkvQueue"));
@@ -368,6 +447,246 @@ if (missingProgram("promtool") === null) {
     assertFired(fired, "a full disk");
   });
 }
+
+programTest(
+  ["promtool"],
+  "alerts: none fires under load with a rolling restart",
+  async () => {
+    await using cluster = await TestCluster.start({
+      inProcess: true,
+      settings: PATIENT,
+    });
+    const events = await createDatabase(cluster, { name: "events", shards: 4 });
+    await dkv(cluster, `backup ${cluster.path("all.backup")}`);
+    await using kv = await events.connect();
+    const load = async () => {
+      for (let at = 0; at < 20; at++) {
+        await Promise.all([
+          kv.put(`${at}/a`, ""),
+          kv.get(`${at}/b`),
+        ]);
+      }
+    };
+    const scrapes: Scrape[] = [];
+    const minute = async (step?: Promise<unknown>) => {
+      await Promise.all([step, load()]);
+      scrapes.push(await scrape(cluster));
+    };
+    for (let at = 0; at < 6; at++) await minute();
+    for (const id of cluster.ids) {
+      await minute(cluster.stop(id));
+      await minute(cluster.restart(id));
+      await minute(dkv(cluster, "status --wait"));
+    }
+    for (let at = 0; at < 16; at++) await minute();
+    const fired = await firingDuring(RULES, scrapes);
+    assertEquals(fired.filter((alert) => !SLOWNESS.includes(alert)), []);
+  },
+);
+
+programTest(
+  ["promtool"],
+  "alerts: fire for the quotas, indexes and shards of a database",
+  async () => {
+    await using cluster = await TestCluster.start({
+      ...ONE_NODE,
+      settings: { largeShardBytes: MIB },
+    });
+    await createDatabase(cluster, { name: "orders" });
+    await using kv = await connect(cluster.addresses, ORDERS);
+    const city = "x".repeat(500);
+    await Promise.all(
+      Array.from(
+        { length: 2000 },
+        (_, at) => kv.put(`p/${at}`, JSON.stringify({ city })),
+      ),
+    );
+    await dkv(cluster, "database quota orders --max-keys 2010");
+    await dkv(
+      cluster,
+      "index create city --prefix p/ --database orders --no-wait",
+    );
+    await eventually(
+      "the build uses up the quota",
+      async () => valuesOf(await scrape(cluster), "dkv_quota_used")[0]! >= 2010,
+    );
+
+    // One refusal is enough, although its counter is new and never rises again.
+    const before = await scrape(cluster);
+    await assertRejects(() => kv.put("login", ""), Error, "quota");
+    const after = await scrape(cluster);
+    const fired = await firingDuring(RULES, [
+      ...Array(30).fill(before),
+      ...Array(3).fill(after),
+    ]);
+    assertFired(fired, "a used quota");
+    assertFired(fired, "a paused build");
+
+    await dkv(cluster, "database quota orders --max-keys 100000");
+    await dkv(
+      cluster,
+      "index create same --fields city --prefix p/ --unique --database orders",
+      4,
+    );
+    assertFired(await alertsOf(cluster, () => {}), "a failed index");
+
+    const events = await createDatabase(cluster, { name: "events", shards: 2 });
+    await using large = await events.connect();
+    await large.put("a", new Uint8Array(2 * MIB));
+    await assertFiresWith(
+      cluster,
+      "dkv_database_shards_to_split",
+      "a large shard",
+    );
+  },
+);
+
+programTest(
+  ["promtool"],
+  "alerts: fire for different data and a damaged disk",
+  async () => {
+    await using cluster = await TestCluster.start({ inProcess: true });
+    await createDatabase(cluster, { name: "orders" });
+    await diverge(cluster, { database: "orders", group: "g1" });
+    await assertFiresWith(cluster, "dkv_data_differs", "different data");
+
+    await cluster.stop("node3");
+    Deno.truncateSync(`${cluster.dataDir("node3")}/default.db`, 20_000);
+    await assertRejects(() => cluster.restart("node3"));
+    assert((await alertsOf(cluster, () => {})).includes("DkvNodeNotReady"));
+  },
+);
+
+programTest(
+  ["promtool"],
+  "alerts: fire for a node with another cluster, clock and tzdata",
+  async () => {
+    await using cluster = await TestCluster.start(ONE_NODE);
+    await using other = await TestCluster.start({
+      nodes: 1,
+      zoneinfo: "zoneinfo",
+      program: `${ROOT}tests/events/jumping_clock_node.ts`,
+    });
+    Deno.mkdirSync(other.path("zoneinfo/Asia"), { recursive: true });
+    Deno.writeFileSync(
+      other.path("zoneinfo/Asia/Tokyo"),
+      tzifFile("<+10>-10", [[0, 10]]),
+    );
+    Deno.writeTextFileSync(
+      other.path("zoneinfo/tzdata.zi"),
+      "# version 2999a\n",
+    );
+    other.node("node1").kill("SIGUSR2");
+    await assertFiresWith(other, "dkv_clock_offset_seconds", "a wrong clock");
+    await other.logLine("node1", "tzdata 2999a");
+    const both = new Map(await scrape(cluster));
+    for (const [series, value] of await scrape(other)) {
+      both.set(
+        series.replace("node1", "node2"),
+        value,
+      );
+    }
+    const fired = await firing(RULES, { before: both, after: both });
+    assertFired(fired, "another cluster");
+    assertFired(fired, "other time zones");
+  },
+);
+
+programTest(
+  ["promtool"],
+  "alerts: fire for certificates and wrong passwords",
+  async () => {
+    await using cluster = await TestCluster.start({
+      ...ONE_NODE,
+      secure: true,
+    });
+    const logIn = async () => {
+      const login = { user: "ann", password: "wrong" };
+      await assertRejects(() =>
+        cluster.call("node1", "Users.LogIn", login, { timeoutMs: 30_000 })
+      );
+    };
+    assertFired(await alertsOf(cluster, logIn), "wrong passwords");
+
+    const { createCertificate } = await import("../../base/tls/issuer.ts");
+    const { certificate, key } = await createCertificate(
+      { type: "node", id: "node1", hosts: ["localhost", "127.0.0.1"] },
+      cluster.authority!,
+      10,
+    );
+    Deno.writeTextFileSync(
+      cluster.path("data/certs/node1/node.crt"),
+      certificate,
+    );
+    await assertFiresWith(
+      cluster,
+      "dkv_certificate_refused",
+      "a refused certificate",
+    );
+    Deno.writeTextFileSync(cluster.path("data/certs/node1/node.key"), key);
+    const fired = await alertsWhen(
+      cluster,
+      (values) => values("dkv_certificate_refused").includes(0),
+    );
+    assertEquals(fired, [...EXPECTED["an old certificate"]]);
+  },
+);
+
+programTest(
+  ["promtool"],
+  "alerts: last for days, also if the nodes restart",
+  async () => {
+    const node = 'job="dkv",instance="a"';
+    const series = {
+      [`dkv_backup_age_seconds{${node},kind="follow"}`]: `0+60x60${
+        " Inf".repeat(3000)
+      }`,
+      [`dkv_cluster_version{${node}}`]: "7+0x3000",
+      [`dkv_cluster_version_max{${node}}`]: "8+0x3000",
+      [`dkv_limit{${node}}`]: `${LIMITS.leasesMax}+0x3000`,
+      [`dkv_limit_used{${node}}`]: `${0.9 * LIMITS.leasesMax}+0x3000`,
+    };
+    const fired = await firingAt(RULES, { series, minutes: [3000] });
+    assertFired(fired, "a stopped follower");
+    assertFired(fired, "an old backup");
+    assertFired(fired, "a pending upgrade");
+    assertFired(fired, "a near limit");
+  },
+);
+
+programTest(
+  ["promtool"],
+  "alerts: fire for an interrupted restore and an alarm",
+  async () => {
+    await using cluster = await TestCluster.start(ONE_NODE);
+    const database = {
+      name: "orders",
+      isSharded: false,
+      replicas: 1,
+      quota: UNLIMITED,
+      shards: [{ hosts: [] }],
+      cuts: [],
+    };
+    const step = encode(writeRestoreStep, {
+      type: "begin",
+      id: "a",
+      databases: [database],
+    });
+    await cluster.call("node1", "KeyValue.Restore", { step }, {
+      timeoutMs: 30_000,
+    });
+    await assertFiresWith(
+      cluster,
+      "dkv_database_restoring",
+      "an interrupted restore",
+    );
+
+    const body = '{"action":"ACTIVATE","alarm":"NOSPACE","memberID":1}';
+    const url = `http://${cluster.address("node1")}/v3/maintenance/alarm`;
+    await (await fetch(url, { method: "POST", body })).text();
+    await assertFiresWith(cluster, "dkv_alarm_raised", "an alarm");
+  },
+);
 
 needs(["read"], "alerts: each one is tried", async () => {
   // DkvDataHidden needs users, so `monitoring_interop_test.ts` tries it.

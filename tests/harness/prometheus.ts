@@ -60,9 +60,11 @@ export class Prometheus implements AsyncDisposable {
 /** Reads the metrics of all nodes, as Prometheus does. */
 export async function scrape(cluster: TestCluster): Promise<Scrape> {
   const series = new Map<string, number>();
+  using client = cluster.authority &&
+    Deno.createHttpClient({ ...cluster.tls, caCerts: [cluster.tls.ca] });
   await Promise.all(cluster.ids.map(async (id) => {
     const labels = `job="${JOB}",instance="${id}"`;
-    const text = await metricsOf(cluster.address(id));
+    const text = await metricsOf(cluster.address(id), client);
     series.set(`up{${labels}}`, text === null ? 0 : 1);
     for (const line of text?.split("\n") ?? []) {
       const [, name = "", own = "", value = ""] =
@@ -75,10 +77,14 @@ export async function scrape(cluster: TestCluster): Promise<Scrape> {
   return series;
 }
 
-/** Null if the node doesn't respond. */
-export async function metricsOf(address: string): Promise<string | null> {
+/** Null if the node doesn't respond. A node with TLS needs a `client`. */
+export async function metricsOf(
+  address: string,
+  client: Deno.HttpClient | null = null,
+): Promise<string | null> {
   const signal = AbortSignal.timeout(SCRAPE_MS_MAX);
-  const response = await fetch(`http://${address}/metrics`, { signal })
+  const url = `${client ? "https" : "http"}://${address}/metrics`;
+  const response = await fetch(url, { signal, ...client && { client } })
     .catch(() => null);
   return response === null ? null : await response.text();
 }
@@ -109,22 +115,56 @@ export async function firing(
   rules: string,
   { before, after }: { before: Scrape; after: Scrape },
 ): Promise<string[]> {
+  const values = [...after].filter(([, value]) => Number.isFinite(value))
+    .map(([series, value]) => [series, valuesOf(series, { before, value })]);
+  return await firingAt(rules, {
+    series: Object.fromEntries(values),
+    minutes: [MINUTES],
+  });
+}
+
+/** The alerts that fire at any time if the scrapes are a minute apart. */
+export async function firingDuring(
+  rules: string,
+  scrapes: readonly Scrape[],
+): Promise<string[]> {
+  const series: Record<string, string> = {};
+  for (
+    const name of new Set(scrapes.flatMap((scraped) => [...scraped.keys()]))
+  ) {
+    series[name] = scrapes.map((scraped) => scraped.get(name))
+      .map((value) =>
+        value === undefined ? "stale" : fixed(value).replace("Infinity", "Inf")
+      ).join(" ");
+  }
+  return await firingAt(rules, { series, minutes: [...scrapes.keys()] });
+}
+
+/**
+ * The alerts that fire at any of these minutes. Each series has its values in promtool's notation.
+ */
+export async function firingAt(
+  rules: string,
+  { series, minutes }: {
+    series: Readonly<Record<string, string>>;
+    minutes: readonly number[];
+  },
+): Promise<string[]> {
   await using dir = await tempDir();
   const alerts = await alertsIn(rules);
+  const text = await Deno.readTextFile(rules);
   const test = {
     rule_files: [rules],
     evaluation_interval: "1m",
     tests: [{
       interval: "1m",
-      input_series: [...after].flatMap(([series, value]) =>
-        Number.isFinite(value)
-          ? [{ series, values: valuesOf(series, { before, value }) }]
-          : []
+      // Most series are buckets that no rule reads, and would only slow promtool down.
+      input_series: Object.entries(series).filter(([name]) =>
+        text.includes(name.split("{")[0]!)
+      ).map(([series, values]) => ({ series, values })),
+      alert_rule_test: minutes.flatMap((minute) =>
+        alerts.map((alertname) => ({ eval_time: `${minute}m`, alertname }))
       ),
-      alert_rule_test: alerts.map((alertname) => ({
-        eval_time: `${MINUTES}m`,
-        alertname,
-      })),
     }],
   };
   // JSON is also YAML.
@@ -133,6 +173,7 @@ export async function firing(
   const { stdout, stderr } = await run("promtool", ["test", "rules", path]);
   const output = stderr + stdout;
   assert(/SUCCESS|alertname/.test(output), output);
+  assert(!output.includes("error expanding template"), output);
   return alerts.filter((name) =>
     new RegExp(`alertname: ${name}, `).test(output)
   ).sort();

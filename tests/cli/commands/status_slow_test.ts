@@ -2,7 +2,7 @@
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { setColorEnabled } from "@std/fmt/colors";
-import { leaderlessOf, overviewOf } from "../../../cli/commands/databases.ts";
+import { overviewOf } from "../../../cli/commands/databases.ts";
 import { statusTable } from "../../../cli/commands/status.ts";
 import { noResponseText } from "../../../cli/connection.ts";
 import { DEFAULT_ENDPOINTS } from "../../../client/transport/addresses.ts";
@@ -156,7 +156,9 @@ Deno.test("status: a node isn't drained while its last replica is being copied",
       messages: 0,
     }];
     const list = { databases, drainingNodes: ["node1"] };
-    assertEquals(leaderlessOf(list), ["no leader known for: orders"]);
+    assertEquals(overviewOf(list).slice(2, -1), [
+      "no leader known for: orders",
+    ]);
     return overviewOf(list).at(-1);
   };
   assertEquals(

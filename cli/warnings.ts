@@ -1,0 +1,264 @@
+/**
+ * The warnings of `dkv status`, each with its alerts and their metrics. Nobody runs that command at
+ * night, so whatever it warns of must also reach a person through Prometheus.
+ *
+ * To add a warning, add a row here, its rule to `config/alerts.yml`, and its metric to
+ * `docs/reference/metrics.md`. Tests fail until nodes export the metric and the alert has fired.
+ *
+ * @module
+ */
+
+import { format } from "@std/fmt/bytes";
+import { counted } from "../base/text.ts";
+import {
+  type Row,
+  summaryOf,
+  timeZoneWarningOf,
+  upgradeOf,
+} from "../client/admin/cluster_summary.ts";
+import type {
+  DatabaseInfo,
+  DatabaseList,
+  NodeStatus,
+} from "../client/client.ts";
+import { majorityText } from "./monitor.ts";
+import { oneLine } from "./terminal.ts";
+
+/** A database gets a line below the table once it uses this much of a quota. */
+export const QUOTA_WARNING_PERCENT = 90;
+
+/** The name of a rule in `config/alerts.yml`, and the metric that the rule reads. */
+type Alert = readonly [name: `Dkv${string}`, metric: `dkv_${string}`];
+
+/** One kind of trouble. */
+export interface Warning<Facts> {
+  readonly alerts: readonly [Alert, ...Alert[]];
+  /** The lines to print; none if all is well. */
+  lines(facts: Facts): readonly string[];
+}
+
+/** The first line of the status, unless the cluster survives the loss of a node. */
+export const SUMMARY_WARNING: Warning<readonly Row[]> = {
+  alerts: [
+    ["DkvNoMajority", "dkv_ready"],
+    ["DkvCannotLoseNode", "dkv_ready"],
+    ["DkvNodeNotReady", "dkv_ready"],
+    ["DkvDatabaseNoMajority", "dkv_failures_tolerated"],
+    ["DkvDatabaseCannotLoseNode", "dkv_failures_tolerated"],
+    ["DkvLinkBroken", "dkv_peer_connected"],
+    ["DkvMemberBehind", "dkv_member_lag_entries"],
+    ["DkvDataDiffers", "dkv_data_differs"],
+    ["DkvDiskFull", "dkv_disk_full"],
+    ["DkvMemoryFull", "dkv_memory_full"],
+    ["DkvAlarmRaised", "dkv_alarm_raised"],
+  ],
+  lines(rows) {
+    const summary = summaryOf(rows);
+    return summary === null || summary.survivesLoss ? [] : [summary.text];
+  },
+};
+
+/** The warnings below the table of the nodes. */
+export const NODE_WARNINGS: readonly Warning<readonly Row[]>[] = [
+  {
+    alerts: [["DkvClustersDiffer", "dkv_cluster_info"]],
+    lines(rows) {
+      const ownId = rows.some((row) => row.isForeign) &&
+        statusesOf(rows).find((status) => status.clusterId)?.clusterId;
+      return ownId ? [`The other nodes are in cluster ${ownId}`] : [];
+    },
+  },
+  {
+    alerts: [["DkvDiskSlow", "dkv_disk_slow"]],
+    lines: ofEachNode(({ diskWarning }) => diskWarning),
+  },
+  {
+    alerts: [["DkvClockWrong", "dkv_clock_offset_seconds"]],
+    lines: ofEachNode(({ clockWarning }) => clockWarning),
+  },
+  {
+    alerts: [["DkvCopyFails", "dkv_copies_failing"]],
+    lines: (rows) => copyLinesOf(rows, { haveFailed: true }),
+  },
+  {
+    alerts: [["DkvTimeZonesDiffer", "dkv_time_zones_info"]],
+    lines: (rows) => linesOf(timeZoneWarningOf(statusesOf(rows))),
+  },
+  {
+    alerts: [["DkvNoMajority", "dkv_ready"]],
+    lines: (rows) => linesOf(majorityText(rows)),
+  },
+  {
+    alerts: [["DkvUpgradePending", "dkv_cluster_version_max"]],
+    lines(rows) {
+      const { isPending, summary } = upgradeOf(rows);
+      return isPending ? [summary] : [];
+    },
+  },
+  {
+    alerts: [["DkvCertificateExpires", "dkv_certificate_expires_seconds"], [
+      "DkvCertificateRefused",
+      "dkv_certificate_refused",
+    ]],
+    lines: (rows) =>
+      statusesOf(rows).flatMap((status) => linesOf(status.certificateWarning)),
+  },
+];
+
+/** The warnings below the table of the databases. */
+export const DATABASE_WARNINGS: readonly Warning<DatabaseList>[] = [
+  {
+    alerts: [["DkvReplicasMissing", "dkv_database_replicas_missing"]],
+    lines: ofEachDatabase(({ shards }) => linesOf(troubleOf(shards))),
+  },
+  {
+    alerts: [["DkvQuotaNearlyUsed", "dkv_quota_used"]],
+    lines: ({ databases }) => databases.flatMap(quotaWarningsOf),
+  },
+  {
+    alerts: [["DkvSplitRefused", "dkv_database_split_refused"]],
+    lines: ofEachDatabase(({ splitError }) =>
+      splitError ? [`the last split was refused: ${splitError.message}`] : []
+    ),
+  },
+  {
+    alerts: [["DkvShardNeedsSplit", "dkv_database_shards_to_split"]],
+    lines: ofEachDatabase(splitAdviceOf),
+  },
+  {
+    alerts: [["DkvIndexFailed", "dkv_database_indexes"], [
+      "DkvIndexNotReady",
+      "dkv_database_indexes",
+    ]],
+    lines: ({ databases }) => databases.flatMap(indexWarningsOf),
+  },
+  {
+    alerts: [["DkvRestoreUnfinished", "dkv_database_restoring"]],
+    lines: ({ restoring }) =>
+      (restoring ?? []).map((name) =>
+        `${name} is unavailable until dkv restore has finished`
+      ),
+  },
+  {
+    alerts: [["DkvDatabaseNoLeader", "dkv_replicas_without_leader"]],
+    lines: leaderlessOf,
+  },
+];
+
+/** The lines of all warnings in a table that apply. */
+export function warningsOf<Facts>(
+  table: readonly Warning<Facts>[],
+  facts: Facts,
+): string[] {
+  return table.flatMap((warning) => warning.lines(facts));
+}
+
+function statusesOf(rows: readonly Row[]): NodeStatus[] {
+  return rows.flatMap(({ status }) => status ?? []);
+}
+
+function linesOf(text: string | null): string[] {
+  return text ? [text] : [];
+}
+
+/** Makes a line for each node whose text isn't empty. */
+function ofEachNode(textOf: (status: NodeStatus) => string) {
+  return (rows: readonly Row[]) =>
+    statusesOf(rows).flatMap((status) =>
+      linesOf(textOf(status)).map((text) => `${status.nodeId}: ${text}`)
+    );
+}
+
+/** Makes lines that begin with the name of their database. */
+function ofEachDatabase(textsOf: (database: DatabaseInfo) => string[]) {
+  return ({ databases }: DatabaseList) =>
+    databases.flatMap((database) =>
+      textsOf(database).map((text) => `${database.name}: ${text}`)
+    );
+}
+
+/** One line for each copy that has had an error, or for each copy that hasn't. */
+export function copyLinesOf(
+  rows: readonly Row[],
+  { haveFailed }: { haveFailed: boolean },
+): string[] {
+  const size = (bytes: number) => format(bytes, { binary: true });
+  return statusesOf(rows).flatMap(({ nodeId: from, copies }) =>
+    copies.filter(({ lastError }) => !!lastError === haveFailed).map((copy) => {
+      const { database, nodeId, state, bytes, receivedBytes, lastError } = copy;
+      const percent = Math.floor(100 * receivedBytes / bytes);
+      const line = `Copy of ${database} from ${from} to ${nodeId}: ${state}, ` +
+        `${size(receivedBytes)} of ${size(bytes)} (${percent} %)`;
+      return haveFailed ? `${line}; last error: ${oneLine(lastError)}` : line;
+    })
+  );
+}
+
+function splitAdviceOf({ shards }: DatabaseInfo): string[] {
+  return shards.flatMap(({ splitAdvice, hotShardKey }, at) => {
+    if (splitAdvice === undefined) return [];
+    const key = hotShardKey === undefined ? "" : `: ${hotShardKey}`;
+    return [`shard ${at} ${splitAdvice}${key}`];
+  });
+}
+
+/**
+ * Describes what is wrong with the replicas of some shards; null if all replicas are available.
+ * Example: `no majority for 2 of 8 shards; replicas missing on node4, node5`.
+ */
+export function troubleOf(shards: DatabaseInfo["shards"]): string | null {
+  const nodes = new Set(shards.flatMap(({ unavailable }) => unavailable));
+  if (nodes.size === 0) return null;
+  const where = `replicas missing on ${[...nodes].sort().join(", ")}`;
+  const lost = shards.filter(({ lacksMajority }) => lacksMajority).length;
+  if (lost === 0) return where;
+  const share = shards.length === 1
+    ? ""
+    : ` for ${lost} of ${shards.length} shards`;
+  return `no majority${share}; ${where}`;
+}
+
+/**
+ * A line for each quota of a database that is nearly used up. The table alone doesn't show that:
+ * the quota applies to each shard, and messages and index entries count towards the quota of keys.
+ */
+export function quotaWarningsOf(
+  { name, shards, quota, quotaBytes, quotaKeys }: DatabaseInfo,
+): string[] {
+  const where = shards.length > 1 ? " in its largest shard" : "";
+  // `default` lists no shards.
+  const parts = [...shards, { bytes: quotaBytes, quotaKeys }];
+  const uses = [
+    { unit: "bytes", limit: quota.bytes, field: "bytes" },
+    { unit: "keys", limit: quota.keys, field: "quotaKeys" },
+  ] as const;
+  return uses.flatMap(({ unit, limit, field }) => {
+    const used = Math.max(0, ...parts.map((part) => part[field] ?? 0));
+    const percent = limit === 0 ? 0 : Math.floor(100 * used / limit);
+    if (percent < QUOTA_WARNING_PERCENT) return [];
+    return [`${name}: uses ${percent} % of its quota of ${unit}${where}`];
+  });
+}
+
+/** A line for a database with indexes that can't be queried, if it has any. */
+function indexWarningsOf(
+  { name, indexes }: Pick<DatabaseInfo, "name" | "indexes">,
+): string[] {
+  const { building = 0, failed = 0 } = indexes ?? {};
+  const parts = [
+    failed > 0 && `${counted(failed, "index", "indexes")} failed`,
+    building > 0 && `${counted(building, "index", "indexes")} being built`,
+  ].filter(Boolean);
+  if (parts.length === 0) return [];
+  return [
+    `${name}: ${parts.join(", ")}; see dkv index list --database ${name}`,
+  ];
+}
+
+/** A line that names the databases with a shard without a known leader, if there are any. */
+function leaderlessOf({ databases }: DatabaseList): string[] {
+  const names = databases.filter(({ shards }) =>
+    shards.some(({ leader, lacksMajority }) => leader === "" && !lacksMajority)
+  ).map(({ name }) => name);
+  return names.length === 0 ? [] : [`no leader known for: ${names.join(", ")}`];
+}
