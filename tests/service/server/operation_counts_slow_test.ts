@@ -1,12 +1,12 @@
 /** The operations of every API, as the metrics of real nodes count them. */
 
 import { assertEquals, assertGreaterOrEqual, assertRejects } from "@std/assert";
+import { Users } from "../../../client/users.ts";
 import {
   clusterTest,
   eventually,
   type TestCluster,
 } from "../../harness/cluster.ts";
-import { runOn } from "../../harness/dkv.ts";
 import { createDatabase } from "../../harness/kinds.ts";
 import { scrape } from "../../harness/prometheus.ts";
 
@@ -18,26 +18,26 @@ async function total(cluster: TestCluster, pattern: RegExp): Promise<number> {
   );
 }
 
-async function post(url: string, init: RequestInit): Promise<string> {
-  return await (await fetch(url, { method: "POST", ...init })).text();
+async function post(
+  { tls }: TestCluster,
+  url: string,
+  init: RequestInit,
+): Promise<void> {
+  using client = Deno.createHttpClient({ ...tls, caCerts: [tls.ca] });
+  await (await fetch(url, { method: "POST", client, ...init })).text();
 }
 
 clusterTest(
   "operation counts: each operation counts once, through every API and node",
-  { inProcess: true, kvConnect: {} },
+  { inProcess: true, secure: true, kvConnect: {} },
   async (cluster) => {
     const shop = await createDatabase(cluster, { name: "shop", replicas: 1 });
-    await runOn(cluster, "database", "quota", "shop", "--max-keys", "1");
-    const { out } = await runOn(
-      cluster,
-      "user",
-      "add",
-      "app",
-      "--deno-kv",
-      "shop",
-      "--json",
-    );
-    const authorization = `Bearer ${JSON.parse(out).token}`;
+    await using root = await shop.connect({ database: "default" });
+    await root.databases.setQuota("shop", { keys: 1 });
+    const token = await new Users(root).addTokenUser("app", {
+      database: "shop",
+    });
+    const authorization = `Bearer ${token}`;
     await cluster.agreed();
     const options = { database: "shop", timeoutMs: 30_000 };
     await cluster.call("node1", "KeyValue.Put", { key: [97] }, options);
@@ -54,16 +54,16 @@ clusterTest(
         cluster.call(id, "KeyValue.Put", { key: [98] }, options)
       );
       for (const database of ["shop", `invented-${id}`]) {
-        await post(`http://${cluster.address(id)}/v3/kv/put`, {
-          headers: { "grpc-metadata-dkv-database": database },
+        await post(cluster, `https://${cluster.address(id)}/v3/kv/put`, {
+          headers: { "dkv-database": database },
           body: '{"key":"Yg=="}',
         });
       }
       // An atomic write that sets the key ["b"] to no bytes.
       const body = Uint8Array.fromHex("120b0a03026200120210031801");
       const url = `${cluster.httpUrl(id)}/v2/atomic_write`;
-      await post(url, { headers: { authorization }, body });
-      await post(url, { body });
+      await post(cluster, url, { headers: { authorization }, body });
+      await post(cluster, url, { body });
     }
     assertEquals(await total(cluster, /"shop",code="QUOTA_EXCEEDED"/), 12);
     assertEquals(await total(cluster, /"",code="DATABASE_NOT_FOUND"/), 3);
