@@ -182,6 +182,12 @@ export function proxiedPeerOf(
   return client.mayBeNode && PEER_REGEXP.test(stated) ? stated : undefined;
 }
 
+/**
+ * The header that marks a call as passed on. It lists the nodes of `Hop.via`, separated
+ * by commas.
+ */
+export const PROXIED = "dkv-relayed";
+
 /** A response that its handler has encoded, because it is too large to encode at once. */
 export interface EncodedResponse {
   readonly encoded: Uint8Array | Encoded;

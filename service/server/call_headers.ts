@@ -15,8 +15,8 @@ import {
   API_VERSION_MIN,
 } from "../../proto/formats/api_version.ts";
 import { HEARTBEATS_HEADER } from "../../proto/formats/heartbeat.ts";
-import { CLUSTER_HEADER, DATABASE_HEADER, tokenOf } from "./call.ts";
-import { PROXIED, PROXIED_USER } from "./proxy.ts";
+import { CLUSTER_HEADER, DATABASE_HEADER, PROXIED, tokenOf } from "./call.ts";
+import { PROXIED_USER } from "./proxy.ts";
 import { type CallInfo, refusal, type ServerMethod } from "./server_call.ts";
 
 /** The methods that a node serves, and the cluster for which it serves them. */

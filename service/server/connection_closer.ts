@@ -12,7 +12,7 @@
 import { Http2Connection } from "../../base/http2/connection.ts";
 import { headerOf } from "../../base/http2/headers.ts";
 import type { Headers } from "../../base/http2/hpack.ts";
-import { PROXIED } from "./proxy.ts";
+import { PROXIED } from "./call.ts";
 
 /** How long a stopping node waits for a request that an idle client may have sent already. */
 const LINGER_MS = 250;

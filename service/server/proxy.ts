@@ -21,6 +21,7 @@ import {
   DATABASE_ID_HEADER,
   grpcStatus,
   NODE_HEADER,
+  PROXIED,
   PROXIED_PEER_HEADER,
   REQUIRE_LEADER_HEADER,
   statusIn,
@@ -77,11 +78,6 @@ export interface OwnCall extends Pick<Credentials, "token" | "user"> {
   readonly message: Uint8Array;
 }
 
-/**
- * The header that marks a call as passed on. It lists the nodes of {@linkcode Hop.via}, separated
- * by commas.
- */
-export const PROXIED = "dkv-relayed";
 /** The header with {@linkcode Hop.epoch}. */
 const EPOCH = "dkv-epoch";
 /** The header with the user in the client's certificate, which the other node can't see itself. */

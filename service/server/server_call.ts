@@ -39,6 +39,7 @@ import {
   GRPC_MESSAGE_BYTES_MAX,
   InvalidRequest,
   isEtcdCall,
+  PROXIED,
   proxiedPeerOf,
   QUEUED_BYTES_MAX,
   REQUEST_TICKS_MAX,
@@ -718,6 +719,8 @@ export function trailersFor(
   trailers: HeaderList,
 ): HeaderList {
   if (!isEtcdCall(request)) return trailers;
+  // A node that has passed the call on counts it by its code, and then removes the code itself.
+  if (headerOf(request, PROXIED) !== undefined) return trailers;
   const variable = ["grpc-status", "grpc-message"].flatMap((
     name,
   ) => [name, headerOf(trailers.variable ?? [], name) ?? ""]);

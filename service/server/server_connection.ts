@@ -33,6 +33,7 @@ import {
   type AttemptedCall,
   type CallStream,
   DATABASE_HEADER,
+  PROXIED,
   type Sender,
   statusIn,
   type StreamOwner,
@@ -54,7 +55,6 @@ import { callHeadersOf, JsonCall } from "./json_call.ts";
 import { refusalOf } from "./json_response.ts";
 import { OpenCalls } from "./open_calls.ts";
 import { codeOfCall, type OperationCounts } from "./operation_counts.ts";
-import { PROXIED } from "./proxy.ts";
 import {
   type CallInfo,
   refusal,
