@@ -139,11 +139,13 @@ export const DATABASE_WARNINGS: readonly Warning<DatabaseList>[] = [
         `${name} is unavailable until dkv restore has finished`
       ),
   },
-  {
-    alerts: [["DkvDatabaseNoLeader", "dkv_replicas_without_leader"]],
-    lines: leaderlessOf,
-  },
 ];
+
+/** `dkv database` leaves this warning out, because a new database reports its leader late. */
+export const LEADER_WARNING: Warning<DatabaseList> = {
+  alerts: [["DkvDatabaseNoLeader", "dkv_replicas_without_leader"]],
+  lines: leaderlessOf,
+};
 
 /** The lines of all warnings in a table that apply. */
 export function warningsOf<Facts>(

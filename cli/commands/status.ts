@@ -43,6 +43,7 @@ import {
 import {
   copyLinesOf,
   DATABASE_WARNINGS,
+  LEADER_WARNING,
   NODE_WARNINGS,
   SUMMARY_WARNING,
   warningsOf,
@@ -188,7 +189,8 @@ async function show(
   }
   await out.line(statusTable(rows).join("\n"));
   const databases = await monitor.databases(rows).then(
-    (list) => list && overviewOf(list),
+    (list) =>
+      list && [...overviewOf(list), ...LEADER_WARNING.lines(list).map(yellow)],
     (error) => {
       if (!(error instanceof DkvError)) throw error;
       return [`Cannot list the databases: ${oneLine(error.message)}`];

@@ -9,6 +9,7 @@ needs(
   async () => {
     const {
       DATABASE_WARNINGS,
+      LEADER_WARNING,
       NODE_WARNINGS,
       QUOTA_WARNING_PERCENT,
       SUMMARY_WARNING,
@@ -20,7 +21,12 @@ needs(
         "";
     // `metrics_slow_test.ts` compares this page with the metrics of a node.
     const page = Deno.readTextFileSync(`${ROOT}docs/reference/metrics.md`);
-    const warnings = [SUMMARY_WARNING, ...NODE_WARNINGS, ...DATABASE_WARNINGS];
+    const warnings = [
+      SUMMARY_WARNING,
+      LEADER_WARNING,
+      ...NODE_WARNINGS,
+      ...DATABASE_WARNINGS,
+    ];
     for (const [name, metric] of warnings.flatMap(({ alerts }) => alerts)) {
       assert(
         conditionOf(name).split(/\W+/).includes(metric),

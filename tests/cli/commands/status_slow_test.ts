@@ -5,6 +5,7 @@ import { setColorEnabled } from "@std/fmt/colors";
 import { overviewOf } from "../../../cli/commands/databases.ts";
 import { statusTable } from "../../../cli/commands/status.ts";
 import { noResponseText } from "../../../cli/connection.ts";
+import { LEADER_WARNING } from "../../../cli/warnings.ts";
 import { DEFAULT_ENDPOINTS } from "../../../client/transport/addresses.ts";
 import {
   clusterTest,
@@ -156,7 +157,7 @@ Deno.test("status: a node isn't drained while its last replica is being copied",
       messages: 0,
     }];
     const list = { databases, drainingNodes: ["node1"] };
-    assertEquals(overviewOf(list).slice(2, -1), [
+    assertEquals(LEADER_WARNING.lines(list), [
       "no leader known for: orders",
     ]);
     return overviewOf(list).at(-1);
