@@ -131,13 +131,14 @@ export class Quiescence {
 
   /**
    * Call with the leader's "sleep" message. This replica quiesces if it has applied the leader's
-   * whole log and has no requests. Otherwise, it misses the heartbeats and soon campaigns, which
-   * wakes the leader.
+   * whole log, has no requests, and reaches the leader. Otherwise, it misses the heartbeats and
+   * soon campaigns, which wakes the leader.
    */
   requested({ from, term, index }: Message & { type: "sleep" }): void {
     const { core } = this.#options;
     this.#isQuiescent = from === core.leader && term === core.term &&
-      index === core.lastIndex && this.#hasNothingPending;
+      index === core.lastIndex && this.#hasNothingPending &&
+      this.#isConnected();
   }
 
   /** True if the leader has nothing left to do, and every running follower has the whole log. */
@@ -152,10 +153,13 @@ export class Quiescence {
     const isCompared = (id: MemberId) =>
       id === member || !configuration.voters.includes(id) ||
       stateCheck.hasCompared(id, lastIndex);
+    // A silent follower on a connected node may be unable to reach this leader. That follower
+    // would campaign, and without heartbeats, the other followers would soon vote for it.
+    const isDown = (id: MemberId) => !this.#options.outputs.isReachable?.(id);
     return !isJoint(configuration) && this.#hasNothingPending &&
       store().dueLogMs === Infinity &&
       [...core.progress()].every(([id, { isActive, match }]) =>
-        !isActive || match === lastIndex && isCompared(id)
+        isActive ? match === lastIndex && isCompared(id) : isDown(id)
       );
   }
 
