@@ -681,7 +681,10 @@ export class NodeHost<N extends Network = Network> {
       settings: this.#options.config.settings,
       send: (report) =>
         this.peers.send(nodeOfMember(report.to), DEFAULT, report),
-      onReport: (report) => this.balancing.receive(report),
+      onReport: (report) => {
+        this.balancing.receive(report);
+        this.replicas.findDetours(report);
+      },
     });
   }
 

@@ -4,6 +4,7 @@
  *
  * ```text
  *   which replicas don't count                ──▶ every node (`placement/redundancy.ts`)
+ *   which replicas reach no leader            ──▶ every node (`group/detours.ts`)
  *   whether the node's disk is full           ──▶ every node (`balancing.ts`)
  *   the load of the groups that it leads      ──▶ the leader of `default` (`balancing.ts`)
  * ```
@@ -85,6 +86,8 @@ export interface LoadReportsOptions {
   readonly replicas: {
     /** The groups whose replica belongs on this node, and isn't dormant. */
     readonly watchedIds: readonly GroupId[];
+    /** The groups whose replica on this node reaches no leader. */
+    readonly cutOffIds: readonly GroupId[];
     /** `changes` rises whenever a replica begins or ceases to be dormant. */
     readonly dormancy: { readonly changes: number };
     /**
@@ -171,6 +174,7 @@ export class LoadReports {
   ): void {
     const { main, isUp, isDiskFull, hasHeadroom, send } = this.#options;
     const lacksHeadroom = !hasHeadroom();
+    const cutOff = this.#options.replicas.cutOffIds;
     for (const to of futureMembersOf(main.latestConfiguration)) {
       if (!isUp(to)) continue;
       const report: LoadReport = {
@@ -180,6 +184,7 @@ export class LoadReports {
         term: main.term,
         isDiskFull: isDiskFull(),
         lacksHeadroom,
+        cutOff,
         isComplete,
         ...own,
         notVoting: [...own.notVoting],

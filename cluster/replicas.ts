@@ -41,6 +41,7 @@ import { simpleConfiguration } from "../replicate/members.ts";
 import type { Configuration, MemberId, Message } from "../replicate/message.ts";
 import {
   DEFAULT,
+  epochOf,
   type GroupId,
   type GroupPlacement,
   type PlacedReplica,
@@ -58,7 +59,7 @@ import {
   type HostedReplicaOptions,
 } from "./hosted_replica.ts";
 import type { KnownUsers } from "./known_users.ts";
-import type { ReplicaWork } from "./load_reports.ts";
+import type { LoadReport, ReplicaWork } from "./load_reports.ts";
 import type { HotShardKey } from "./placement/split_advice.ts";
 import { Moves } from "./moves.ts";
 import { ReplicaList } from "./replica_list.ts";
@@ -252,6 +253,30 @@ export class Replicas {
     return new Map(
       this.dormancy.awake.map(({ group }) => [group.id, group.stateCheck]),
     );
+  }
+
+  /** The groups whose replica on this node reaches no leader. Such a replica doesn't quiesce. */
+  get cutOffIds(): GroupId[] {
+    return this.dormancy.awake.filter(({ group }) => group.detours.isCutOff)
+      .map(({ group }) => group.id);
+  }
+
+  /** Tells the replicas that reach no leader whether the sender of a report could serve instead. */
+  findDetours({ from, epoch, cutOff, notVoting }: LoadReport): void {
+    const unable = new Set([...cutOff, ...notVoting]);
+    for (const id of this.cutOffIds) {
+      // A node that is cut off in `default` isn't ready, and sends its clients away instead.
+      if (id === DEFAULT) continue;
+      const { replicas = [], former = [] } = this.#catalogue.group(id) ?? {};
+      const placed = [...replicas, ...former];
+      const detours = this.get(id)?.group.detours;
+      detours?.retain(placed.map((replica) => replica.id));
+      const sender = placed.find(({ host }) => host === from);
+      if (sender === undefined) continue;
+      // A report says nothing about a replica that was placed later.
+      const canServe = epoch >= epochOf(sender) && !unable.has(id);
+      detours?.reported(sender.id, { canServe });
+    }
   }
 
   /** True if the cluster can count on this node's replica of a group. */

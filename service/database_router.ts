@@ -6,6 +6,8 @@
  * set aside as damaged. That node passes the request on again. A request names the nodes that it
  * has passed, so it never travels in a loop.
  *
+ * A replica whose link to the leader is broken counts as absent, too (`cluster/group/detours.ts`).
+ *
  * @module
  */
 
@@ -72,6 +74,7 @@ export interface RoutedService extends
     | "leader"
     | "isLeader"
     | "isVoter"
+    | "detours"
     | "isDiverged"
     | "isDiskExhausted"
     | "catchUp"
@@ -229,6 +232,8 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
     const group = this.#knownGroup(name);
     if (group === null) return null;
     const service = this.#services.get(group);
+    const detour = this.#detourOf(group, hop?.via);
+    if (detour !== undefined) return this.#target(detour, { group, hop });
     if (service?.isDiverged || service?.isDiskExhausted()) {
       return this.proxyToLeader(group, hop);
     }
@@ -237,6 +242,12 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
     return replica
       ? this.#target(nodeOfMember(replica.host), { group, hop })
       : null;
+  }
+
+  /** The node that serves in place of this node's cut-off replica, apart from those in `via`. */
+  #detourOf(group: GroupId, via: readonly string[] = []): string | undefined {
+    return this.#services.get(group)?.detours.map(nodeOfMember)
+      .find((node) => !via.includes(node));
   }
 
   /** The leader of a group; null if it is this node, is unknown, or has passed the request on. */
@@ -287,13 +298,17 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
 
   /**
    * Which node leads the group of a database, for clients that look for the leader. If this node
-   * has no replica, it doesn't know the leader, and names a node with a replica instead. `proxies`
+   * has no replica or uses a detour, it names the node that gets its requests instead. `proxies`
    * is true if this node passes the requests for the database on.
    */
   leadership(
     name: string,
   ): { role: "leader" | "follower"; leader: string; proxies: boolean } {
     const group = this.groupOf(name);
+    const detour = this.#detourOf(group);
+    if (detour !== undefined) {
+      return { role: "follower", leader: detour, proxies: true };
+    }
     const better = this.#betterReplica(group);
     const { leader, isLeader } = this.#services.get(group) ??
       { leader: better ? nodeOfMember(better.host) : "", isLeader: false };

@@ -94,6 +94,7 @@ interface ServedReplica extends ParallelReader {
   readonly configuration: Configuration;
   readonly watchers: Pick<Watchers, "add">;
   readonly divergence: DkvError | null;
+  readonly detours: { readonly members: readonly string[] };
   useQuota(quota: Pick<QuotaCheck, "isUsedUp">): void;
 }
 
@@ -231,6 +232,11 @@ export class KeyValueService {
   /** True if this replica is known to have wrong data, and so serves no requests. */
   get isDiverged(): boolean {
     return this.#group.divergence !== null;
+  }
+
+  /** The members that serve in place of this replica, while its link to the leader is broken. */
+  get detours(): readonly string[] {
+    return this.#group.detours.members;
   }
 
   /** False while a new replica copies the data. */

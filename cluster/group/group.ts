@@ -93,6 +93,7 @@ export class Group {
   readonly rowRemoval: RowRemoval;
   readonly stateCheck: StateCheck;
   readonly leadership: Leadership;
+  readonly detours: GroupParts["detours"];
   readonly earlyCampaign: GroupParts["earlyCampaign"];
   readonly quiescence: Quiescence;
   readonly snapshots: SnapshotRequests;
@@ -125,6 +126,7 @@ export class Group {
       enqueue: (input) => this.#input(input),
       send: (message) => this.#sendUrgently(message),
       admit: () => this.#admit(),
+      endRequests: (error) => this.#endRequests(error),
       onVerdict: () => this.#onVerdict(),
       clusterVersion: () => this.clusterVersion,
       isQuotaUsedUp: () => this.#quota?.isUsedUp ?? false,
@@ -140,6 +142,7 @@ export class Group {
     this.rowRemoval = parts.housekeeping.rowRemoval;
     this.stateCheck = parts.stateCheck;
     this.leadership = parts.leadership;
+    this.detours = parts.detours;
     this.earlyCampaign = parts.earlyCampaign;
     this.quiescence = parts.quiescence;
     this.snapshots = parts.snapshots;
@@ -265,6 +268,7 @@ export class Group {
 
   /** Call once for each `settings.tickMs` that has passed. */
   tick(): void {
+    this.detours.tick();
     if (this.quiescence.tick()) return this.#onQuiescentTick();
     this.#parts.clock.tickGiven();
     this.#parts.pacing.tick();
@@ -388,9 +392,11 @@ export class Group {
   #admit(): void {
     this.quiescence.disturb();
     if (this.stateCheck.isDiverged) throw this.divergence;
-    if (!this.#isClosed) return;
-    const text = `The node is stopping. ${NOTHING_CHANGED}`;
-    throw new DkvError("SHUTTING_DOWN", text);
+    if (this.#isClosed) {
+      const text = `The node is stopping. ${NOTHING_CHANGED}`;
+      throw new DkvError("SHUTTING_DOWN", text);
+    }
+    if (this.detours.isInUse) throw this.detours.refusal;
   }
 
   #input(input: GroupInput): void {
@@ -572,10 +578,13 @@ export class Group {
     const text = `the data differs: this replica has other data than ${others}`;
     this.#out.log("warn", text);
     const { divergence } = this;
-    if (divergence === null) return;
-    this.#parts.proposals.close(divergence);
-    this.#parts.reads.close(divergence);
-    this.watchers.cancelAll(divergence);
+    if (divergence !== null) this.#endRequests(divergence);
+  }
+
+  #endRequests(error: DkvError): void {
+    this.#parts.proposals.close(error);
+    this.#parts.reads.close(error);
+    this.watchers.cancelAll(error);
   }
 
   // ---------------------------------------------------------------- ticks

@@ -5,6 +5,7 @@
  * | Part                    | Job                                                               |
  * | ----------------------- | ----------------------------------------------------------------- |
  * | `requests.ts`           | forwards, repeats and times out the writes and reads of clients   |
+ * | `detours.ts`            | finds other nodes for requests while the leader is unreachable    |
  * | `batcher.ts`            | on the leader, puts proposals into log entries                    |
  * | `pacing.ts`             | on the leader, delays the messages that no client waits for       |
  * | `syncs.ts`              | writes entries, and holds back messages until they are durable    |
@@ -29,6 +30,7 @@
  */
 
 import { commandBytesMaxOf } from "../../base/config.ts";
+import type { DkvError } from "../../base/errors.ts";
 import { GroupBudgets } from "../../base/resources.ts";
 import type { Effect, Input } from "../../replicate/effect.ts";
 import type { Message } from "../../replicate/message.ts";
@@ -37,6 +39,7 @@ import type { Store } from "../../store.ts";
 import { Applier } from "./applier.ts";
 import { BackgroundLag } from "./background_lag.ts";
 import { Batcher, type BatcherOptions } from "./batcher.ts";
+import { Detours } from "./detours.ts";
 import { EarlyCampaign } from "./early_campaign.ts";
 import { GroupClock } from "./group_clock.ts";
 import type { GroupOptions } from "./group_options.ts";
@@ -84,6 +87,8 @@ export interface CycleHooks {
   readonly send: (message: Message) => void;
   /** Throws a `DkvError` if the replica takes no requests. */
   readonly admit: () => void;
+  /** Ends all pending writes, reads and watches. */
+  readonly endRequests: (error: DkvError) => void;
   /** Called when the state check has a new result. */
   readonly onVerdict: () => void;
   readonly clusterVersion: () => number;
@@ -149,6 +154,7 @@ export function createParts(
     requests,
     syncs,
     leadership,
+    detours: new Detours(shared),
     earlyCampaign: new EarlyCampaign(shared),
     leaderChanges: new LeaderChanges(shared),
     changes: new MembershipChanges({ ...shared, applier, firstId }),

@@ -1565,6 +1565,8 @@ export interface Load {
    * may leave these groups out.
    */
   readonly isComplete?: boolean | undefined;
+  /** The groups whose replica on the node knows no leader, or has no connection to it. */
+  readonly cutOff: readonly (string)[];
 }
 
 export function writeLoad(writer: pb.Writer, message: Load): void {
@@ -1595,6 +1597,9 @@ export function writeLoad(writer: pb.Writer, message: Load): void {
   }
   if (message.isComplete !== undefined) {
     writer.boolean(13, message.isComplete);
+  }
+  for (const element of message.cutOff) {
+    writer.string(14, element);
   }
 }
 
@@ -2881,6 +2886,7 @@ function readLoadInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
   const $followers: Load["followers"][number][] = [];
   let $lacksHeadroom: Load["lacksHeadroom"] = false;
   let $isComplete: Load["isComplete"];
+  const $cutOff: Load["cutOff"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -2918,10 +2924,15 @@ function readLoadInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
         $isComplete = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 10, 11, 12, 13]);
+      case 114: {
+        reader.countElement($cutOff);
+        $cutOff.push(reader.string());
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 10, 11, 12, 13, 14]);
     }
   }
-  return { type, from: "", to: "", term: 0, isDiskFull: $isDiskFull, groups: $groups, epoch: $epoch, notVoting: $notVoting, isFull: $isFull, followers: $followers, lacksHeadroom: $lacksHeadroom, isComplete: $isComplete };
+  return { type, from: "", to: "", term: 0, isDiskFull: $isDiskFull, groups: $groups, epoch: $epoch, notVoting: $notVoting, isFull: $isFull, followers: $followers, lacksHeadroom: $lacksHeadroom, isComplete: $isComplete, cutOff: $cutOff };
 }
 
 function readEmptyInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {

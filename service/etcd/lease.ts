@@ -61,13 +61,14 @@ export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
   },
 
   /** As in etcd, the response for a lease that does not exist has a TTL of 0. */
-  LeaseKeepAlive(call, { context, caller }) {
+  LeaseKeepAlive(call, { context, caller, takeDetour }) {
     const { service, header, toStatus, config: { settings } } = context;
     const timeoutMs = RENEWAL_ELECTIONS * settings.electionTicksMin *
       settings.tickMs;
     const options = { caller, timeoutMs, reader: detached(call) };
     const counts = context.counts.of(service.database);
     serveRenewals(call, {
+      takeDetour,
       toStatus,
       async renew(request) {
         if (request instanceof InvalidRequest) throw request.error;

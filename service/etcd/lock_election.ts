@@ -173,16 +173,17 @@ async function* leadersOf(
 }
 
 /**
- * If the error means that the replica has left this node, passes the call on to another node, and
- * resolves with true when the call is over.
+ * If the error means that the replica has left this node or has a detour, passes the call on to
+ * another node, and resolves with true when the call is over.
  */
 async function followReplica(
   error: unknown,
-  { admin, proxy, stopping }: EtcdContext,
+  { admin, proxy, service, stopping }: EtcdContext,
   { caller, reader, signal }: StreamCall,
 ): Promise<boolean> {
-  if (!hasCode(error, "SHUTTING_DOWN") || signal.aborted) return false;
-  if (stopping.aborted) return false;
+  const mustMove = hasCode(error, "SHUTTING_DOWN") ||
+    isTransient(error) && service.detours.length > 0;
+  if (!mustMove || signal.aborted || stopping.aborted) return false;
   const login = admin.authentication.credentialsOf(caller);
   if (!proxy.takeOver(reader, login)) return false;
   if (!signal.aborted) await once(signal, "abort");
@@ -214,14 +215,15 @@ async function acquire(
   const renewal = isOwnLease ? setInterval(renew, RENEW_MS) : undefined;
   const ticket = { prefix, lease, key: prefix + lease.toString(16) };
   const candidate = new Candidate(client, ticket);
+  const limits = { signal, givesUp: () => context.service.detours.length > 0 };
   try {
     const attempt = () => candidate.enter(request.value, signal);
     const place = await attempt().catch((error) => {
       if (!hasCode(error, "OUTCOME_UNKNOWN")) throw error;
-      return persist(attempt, signal);
+      return persist(attempt, limits);
     });
     const wait = () => waitUntilFirst(client, place, signal);
-    const end = await persist(wait, signal);
+    const end = await persist(wait, limits);
     if (signal.aborted) throw new EtcdError("watchCanceled");
     if (end === "lost") throw new EtcdError("sessionExpired");
     candidate.hold();
@@ -235,16 +237,18 @@ async function acquire(
   }
 }
 
-/** Repeats an attempt after transient errors, until the signal is aborted. */
+/**
+ * Repeats an attempt after transient errors, until the signal is aborted or the caller gives up.
+ */
 async function persist<T>(
   attempt: () => Promise<T>,
-  signal?: AbortSignal,
+  { signal, givesUp }: { signal?: AbortSignal; givesUp?: () => boolean } = {},
 ): Promise<T> {
   while (!signal?.aborted) {
     try {
       return await attempt();
     } catch (error) {
-      if (!isTransient(error)) throw error;
+      if (!isTransient(error) || givesUp?.()) throw error;
       await delay(RETRY_MS);
     }
   }

@@ -119,11 +119,12 @@ export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
     service.write({ type: "revoke", ...request }, options),
 
   /** If a lease doesn't exist, the response contains an error, and the stream continues. */
-  KeepAlive(call, { context, caller }) {
+  KeepAlive(call, { context, caller, takeDetour }) {
     const { service, header, toError, toStatus } = context;
     const options = { caller, timeoutMs: null, reader: detached(call) };
     const counts = context.counts.of(service.database);
     serveRenewals(call, {
+      takeDetour,
       toStatus,
       async renew(request) {
         const lease = request instanceof InvalidRequest ? 0n : request.lease;

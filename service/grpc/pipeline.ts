@@ -50,7 +50,12 @@ import {
   resultBytes,
   type ResultOf,
 } from "../../store/result.ts";
-import { type Context, fromError, ResponseWriter } from "../server/handler.ts";
+import {
+  type Context,
+  fromError,
+  ResponseWriter,
+  type TakeDetour,
+} from "../server/handler.ts";
 import type { WriteWaiter } from "../../cluster/group/proposals.ts";
 import {
   type OperationId,
@@ -101,10 +106,15 @@ const IN_FLIGHT_HARD_MAX = 4 * LIMITS.pipelineInFlightMax;
 /** Serves one stream. */
 export function servePipeline(
   call: Call,
-  options: { context: PipelineContext; caller: Caller },
+  options: {
+    context: PipelineContext;
+    caller: Caller;
+    takeDetour?: TakeDetour;
+  },
 ): void {
   const stream = new PipelineStream(call, options);
   call.on("data", (request, message) => {
+    if (call.isIdle?.() && options.takeDetour?.(message)) return;
     if (request instanceof InvalidRequest) stream.refuse(request);
     else stream.receive(request, message);
   });

@@ -11,6 +11,7 @@ import {
   fromError,
   limitInFlight,
   ResponseWriter,
+  type TakeDetour,
 } from "../server/handler.ts";
 import type {
   CreateWatch,
@@ -45,10 +46,15 @@ interface StreamWatch extends Pick<Watch, "stop"> {
 /** Serves a call of `Watch`. */
 export function serveWatch(
   call: Call<WatchRequest>,
-  { context, caller }: { context: Context; caller: Caller },
+  { context, caller, takeDetour }: {
+    context: Context;
+    caller: Caller;
+    takeDetour: TakeDetour;
+  },
 ): void {
   const stream = new WatchStream(call, context, caller);
-  call.on("data", (request) => {
+  call.on("data", (request, message) => {
+    if (stream.isEmpty && takeDetour(message)) return;
     if (request instanceof InvalidRequest) {
       stream.stop();
       call.emit("error", toStatus(request.error));
@@ -176,6 +182,10 @@ class WatchStream {
       if (this.#watches.get(watchId) !== watch) return;
       this.cancel(watchId, this.#context.toError(error));
     }).finally(this.#begin());
+  }
+
+  get isEmpty(): boolean {
+    return this.#watches.size === 0;
   }
 
   cancel(watchId: WatchId, cause: DkvError | null = null): void {

@@ -147,8 +147,14 @@ export type StreamHandler<Request, Response, C> = (
 
 export type DuplexHandler<Request, Response, C> = (
   call: DuplexStream<Request, Response>,
-  options: { context: C; caller: Caller },
+  options: { context: C; caller: Caller; takeDetour: TakeDetour },
 ) => void;
+
+/**
+ * Call before handling a request of a stream, if all earlier requests have their responses. Returns
+ * true if the replica has a detour, which serves the stream from this encoded request on.
+ */
+export type TakeDetour = (message: Uint8Array | undefined) => boolean;
 
 /**
  * Serves a method with one request and a stream of responses by writing to the call itself. It is
@@ -426,7 +432,12 @@ function duplexHandler<C extends UnaryContext>(
       const { authentication } = own.admin;
       const { credentials } = call.info;
       const caller = atShard(call, authentication.callerOfStream(credentials));
-      handler(call, { context: visibleTo(caller, own), caller });
+      const takeDetour: TakeDetour = (message) => {
+        if (!message || own.service.detours.length === 0) return false;
+        const login = authentication.credentialsOf(caller);
+        return own.proxy.takeOverStream(call, { login, message });
+      };
+      handler(call, { context: visibleTo(caller, own), caller, takeDetour });
       if (credentials.token === undefined) return;
       call.on("data", () => authentication.renew(credentials));
     } catch (error) {
@@ -500,14 +511,18 @@ export function limitInFlight(
  */
 export function serveRenewals<Request, Response>(
   call: DuplexStream<Request, Response>,
-  { renew, toStatus: statusOf }: {
+  { renew, toStatus: statusOf, takeDetour }: {
+    takeDetour: TakeDetour;
     renew: (request: Request | InvalidRequest) => Promise<Response>;
     toStatus: (error: unknown) => grpc.ServiceError;
   },
 ): void {
   let last = Promise.resolve();
   const begin = limitInFlight(call);
-  call.on("data", (request) => {
+  let unanswered = 0;
+  call.on("data", (request, message) => {
+    if (unanswered === 0 && takeDetour(message)) return;
+    unanswered++;
     const end = begin();
     const renewed = renew(request);
     // A rejection is handled below, perhaps after earlier renewals. Until then, it must not count
@@ -515,6 +530,7 @@ export function serveRenewals<Request, Response>(
     renewed.catch(() => {});
     last = last.then(async () => {
       const response = await renewed;
+      unanswered--;
       end();
       if (!call.cancelled) call.write(response);
     }).catch((error) => {

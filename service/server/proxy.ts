@@ -1,6 +1,7 @@
 /**
  * Passes the calls of clients on to another node if this node can't serve them itself: because its
- * disk is too full for more log entries, or because it has no intact replica of the database.
+ * disk is too full for more log entries, or because it has no intact replica of the database that
+ * reaches the leader.
  *
  * The messages are passed on without decoding them, so this works for all gRPC methods, and for
  * Deno KV. Even Deno KV requests go to the other node's gRPC address, because that is the only
@@ -175,6 +176,25 @@ export class CallProxy {
     method.handler(call, () => {});
     call.emit("data", call.message);
     call.emit("end");
+    return true;
+  }
+
+  /**
+   * Like {@linkcode takeOver}, for a stream whose earlier requests all have their responses.
+   * `message` is the request that has just arrived, and the first that the other node gets.
+   */
+  takeOverStream(
+    call: ServerCall,
+    { login, message }: {
+      login: Pick<Credentials, "token" | "user">;
+      message: Uint8Array;
+    },
+  ): boolean {
+    const credentials = { ...call.info.credentials, ...login };
+    const info = this.route({ ...call.info, credentials });
+    if (info.original === undefined) return false;
+    call.replaceHandler(info);
+    call.emit("data", message);
     return true;
   }
 

@@ -149,7 +149,8 @@ export class ServerCall extends EventEmitter
   isIdle?: () => boolean;
   /** Set by the connection if the large messages of a stream of requests need reservations. */
   uploads: StreamUploads | null = null;
-  readonly info: CallInfo;
+  /** Changes only in {@linkcode replaceHandler}. */
+  info: CallInfo;
   readonly #stream: CallStream;
   readonly #sender: Sender;
   readonly #responder: Responder;
@@ -238,6 +239,16 @@ export class ServerCall extends EventEmitter
       return this.fail(new DkvError("MALFORMED", "Invalid grpc-timeout value"));
     }
     if (this.info.method.definition.requestStream) this.#run();
+  }
+
+  /** Gives the rest of a stream of requests to the handler of `info`. The stream must be idle. */
+  replaceHandler(info: CallInfo): void {
+    for (const event of ["data", "end", "drain"]) {
+      this.removeAllListeners(event);
+    }
+    this.isIdle = () => false;
+    this.info = info;
+    this.#run();
   }
 
   /** Takes data from the client. */

@@ -85,7 +85,10 @@ export class UploadGate {
     const { isPeer, isUnauthenticated } = this.#options.client;
     const messages = isPeer || isUnauthenticated ? null : new StreamUploads({
       uploads: this.uploads,
-      isProxied: stream.owner?.isProxied ?? false,
+      // The proxy may take over an open stream.
+      get isProxied() {
+        return stream.owner?.isProxied ?? false;
+      },
       renewWindow: () => {
         this.#dueStreams.add(stream);
         this.#options.scheduleFlush();

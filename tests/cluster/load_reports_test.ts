@@ -41,6 +41,7 @@ Deno.test("load reports: the load of a replaced replica counts from zero", () =>
     hasHeadroom: () => true,
     replicas: {
       watchedIds: [],
+      cutOffIds: [],
       dormancy: { changes: 0 },
       work: () => new Map([[replica, { ...idle, writes: replica.writes }]]),
     },

@@ -26,6 +26,7 @@ function serviceWith(facts: Partial<RoutedService> = {}): RoutedService {
     leader: "",
     isLeader: false,
     isVoter: false,
+    detours: [],
     isDiverged: false,
     isDiskExhausted: () => false,
     catchUp: () => Promise.resolve(),
@@ -219,6 +220,21 @@ Deno.test("router: a replica with a full disk or wrong data passes on requests o
       router.proxyTo("orders", { epoch: 0, via: [node] })?.nodeId;
     assertEquals(["e", "c"].map(after), ["c", undefined]);
   }
+});
+
+Deno.test("router: a replica that is cut off passes requests to a detour that they haven't passed", () => {
+  const router = duringMove("b");
+  const detours = ["c/2", "a/2"];
+  router.add("g1", serviceWith({ isVoter: true, leader: "d", detours }));
+  assertEquals(router.proxyTo("orders", null)?.nodeId, "c");
+  const after = (nodes: string) =>
+    router.proxyTo("orders", { epoch: 0, via: [...nodes] })?.nodeId;
+  assertEquals(["e", "c", "ac"].map(after), ["c", "a", undefined]);
+  assertEquals(router.leadership("orders"), {
+    role: "follower",
+    leader: "c",
+    proxies: true,
+  });
 });
 
 Deno.test("router: the name of a shard is checked against the splits of its database", () => {

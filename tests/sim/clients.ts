@@ -808,7 +808,7 @@ export class WatchClient {
         if (error.code === "DATABASE_NOT_FOUND" && isDeleted) return;
         const isAlone = error.code === "NO_LEADER" &&
           (group.core.leader === null || replica.disk.exhausted ||
-            group.divergence !== null);
+            group.divergence !== null || group.detours.isInUse);
         must(
           isAlone || error.code === "REVISION_COMPACTED",
           "watches end only for a known reason",

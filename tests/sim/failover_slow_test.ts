@@ -5,6 +5,7 @@
 
 import { assert, assertEquals } from "@std/assert";
 import type { Settings } from "../../base/config.ts";
+import { nodeOfMember } from "../../cluster/peer/identity.ts";
 import { Cluster } from "./cluster.ts";
 import type { Machine } from "./machine.ts";
 import { planOf } from "./plan.ts";
@@ -227,5 +228,91 @@ Deno.test("failover: a slow node keeps its busy and idle groups, and loses them 
   const others = cluster.machines.filter((other) => other !== victim);
   for (const group of cluster.liveGroups) {
     assert(others.some((one) => group.on(one).group!.core.role === "leader"));
+  }
+});
+
+/** Writes through a node, or through its detour as the router does. Returns "ok" or the error. */
+function writeThrough(
+  { cluster, runFor }: ReturnType<typeof newCluster>,
+  { machine, id }: { machine: Machine; id: string },
+): string {
+  const groupOn = (node: Machine) => cluster.groups.get(id)!.on(node).group!;
+  const [detour] = groupOn(machine).detours.members;
+  const server = detour ? cluster.machine(nodeOfMember(detour))! : machine;
+  let outcome = "no result";
+  server.process!.run(() =>
+    groupOn(server).requests.proposeOwn(
+      { type: "endSessions", clients: [] },
+      (result) => outcome = result instanceof Error ? result.message : "ok",
+    )
+  );
+  runFor(500);
+  return outcome;
+}
+
+function detourCount({ liveGroups, machines }: Cluster): number {
+  return liveGroups.flatMap((group) =>
+    machines.filter((machine) => group.on(machine).group?.detours.isInUse)
+  ).length;
+}
+
+for (const direction of ["to", "from", "to and from"]) {
+  for (const state of ["busy", "idle"]) {
+    Deno.test(`failover: a ready node serves a group that is ${state} without its link ${direction} the leader`, () => {
+      using idle = idleCluster(4, 3);
+      const { cluster, runFor } = idle;
+      const hub = cluster.main.leader!.machine;
+      const { machine: leader, group } = idle.leaders().find(({ machine }) =>
+        machine !== hub
+      )!;
+      const follower = cluster.machines.find((one) =>
+        one !== hub && one !== leader
+      )!;
+      const write = (machine: Machine) =>
+        writeThrough(idle, { machine, id: group!.id });
+      const passSeconds = (seconds: number) => {
+        if (state === "idle") return runFor(1000 * seconds);
+        for (let count = 0; count < 2 * seconds; count++) {
+          assertEquals(write(hub), "ok");
+        }
+      };
+      assertEquals(write(follower), "ok");
+      const { term } = group!.core;
+      if (direction !== "from") {
+        cluster.network.block(follower.name, leader.name);
+      }
+      if (direction !== "to") cluster.network.block(leader.name, follower.name);
+      for (const seconds of [6, 4, 5, 7, 20]) {
+        passSeconds(seconds);
+        assert(
+          cluster.machines.every(({ host }) => host!.health.readiness.isReady),
+        );
+        assertEquals(cluster.machines.map(write), ["ok", "ok", "ok"]);
+      }
+      assertEquals(group!.core.term, term, "a broken link causes no election");
+      cluster.network.heal();
+      runFor(3000);
+      assertEquals(detourCount(cluster), 0);
+      assertEquals(write(follower), "ok");
+    });
+  }
+}
+
+Deno.test("failover: no replica takes a detour in an election, without a majority, or afterwards", () => {
+  using idle = idleCluster(5, 5, REAL_TIMEOUT);
+  const { cluster, runFor, victim } = idle;
+  const expectNoDetour = () => {
+    for (let ms = 0; ms < 12_000; ms += 50) {
+      runFor(50);
+      assertEquals(detourCount(cluster), 0);
+    }
+  };
+  freeze(victim, cluster.clock.nowMs + 8000);
+  expectNoDetour();
+  for (const count of [1, 3]) {
+    for (const machine of cluster.machines.slice(0, count)) {
+      machine.crash("killed", 8000);
+    }
+    expectNoDetour();
   }
 });

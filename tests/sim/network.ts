@@ -25,6 +25,8 @@ export interface NetworkPlan {
 interface Link {
   /** The number of partitions that cut the link. */
   cuts: number;
+  /** True if the sender can't connect, although connections in the other direction work. */
+  isBlocked: boolean;
   /** Messages are held back until this time. */
   clogUntilMs: number;
   /** The arrival time of the last message, to preserve the order. */
@@ -84,6 +86,15 @@ export class Network {
     return `${routes.map((route) => route.join(">")).join(" ")} for ${ms} ms`;
   }
 
+  /** Refuses the connections that `from` opens to `to`, as a firewall does, until `heal`. */
+  block(from: string, to: string): void {
+    this.#link(from, to).isBlocked = true;
+  }
+
+  isBlocked(from: string, to: string): boolean {
+    return this.#link(from, to).isBlocked;
+  }
+
   clog(from: string, to: string, ms: number): void {
     this.#link(from, to).clogUntilMs = this.#clock.nowMs + ms;
   }
@@ -92,6 +103,7 @@ export class Network {
   heal(): void {
     for (const link of this.#links.values()) {
       link.cuts = 0;
+      link.isBlocked = false;
       link.clogUntilMs = 0;
     }
     this.plan = {
@@ -107,7 +119,7 @@ export class Network {
     const name = `${from}>${to}`;
     let link = this.#links.get(name);
     if (link === undefined) {
-      link = { cuts: 0, clogUntilMs: 0, lastMs: 0 };
+      link = { cuts: 0, isBlocked: false, clogUntilMs: 0, lastMs: 0 };
       this.#links.set(name, link);
     }
     return link;

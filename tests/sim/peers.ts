@@ -83,18 +83,19 @@ export class SimPeers implements Network {
   }
 
   start(): void {
-    const { clock: { nowMs }, plan } = this.#cluster;
+    const { clock: { nowMs }, network, plan } = this.#cluster;
     for (const one of [...this.#outbound.values(), ...this.#inbound.values()]) {
       const other = one.from === this ? one.to : one.from;
       const reached = this.#reach(other.#name);
-      if (reached === other) one.workedMs = nowMs;
+      if (network.isBlocked(one.from.#name, one.to.#name)) this.#close(one);
+      else if (reached === other) one.workedMs = nowMs;
       else if (reached || nowMs - one.workedMs > plan.noticeMs) {
         this.#close(one);
       }
     }
     for (const nodeId of this.#addresses.keys()) {
       const other = !this.connected(nodeId) && this.#reach(nodeId);
-      if (other) this.#connect(other);
+      if (other && !network.isBlocked(this.#name, nodeId)) this.#connect(other);
     }
     this.#process.after(CHECK_MS, () => this.start());
   }

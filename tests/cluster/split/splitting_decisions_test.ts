@@ -125,6 +125,7 @@ class Leader {
         term: 1,
         isDiskFull: false,
         lacksHeadroom: false,
+        cutOff: [],
         epoch: this.catalogue.epoch,
         notVoting: [],
         isFull: false,

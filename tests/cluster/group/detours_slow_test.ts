@@ -1,0 +1,130 @@
+/** A node that is cut off from the leader of a database serves it through the third node. */
+
+import { assert, assertEquals } from "@std/assert";
+import {
+  clusterTest,
+  eventually,
+  type TestCluster,
+} from "../../harness/cluster.ts";
+import { createDatabase } from "../../harness/kinds.ts";
+import { bytes } from "../../harness/load.ts";
+import { Rpc } from "../../harness/rpc.ts";
+
+const database = "shop";
+const headers = { "dkv-database": database };
+
+/** Calls etcd's API at node3. */
+async function callEtcd(
+  cluster: TestCluster,
+  path: string,
+  request: object,
+): Promise<{ key?: string }> {
+  const url = `http://${cluster.address("node3")}/v3/${path}`;
+  const body = JSON.stringify(request);
+  const signal = AbortSignal.timeout(60_000);
+  const response = await fetch(url, { method: "POST", headers, body, signal });
+  const text = await response.text();
+  assertEquals(response.status, 200, text);
+  return JSON.parse(text);
+}
+
+clusterTest(
+  "detours: new calls, open streams, watches and waits for locks get around a broken link",
+  { proxied: true, inProcess: true },
+  async (cluster) => {
+    const shop = await createDatabase(cluster, { name: database });
+    await using admin = await shop.connect();
+    await admin.databases.placeLeaders("default", "node1");
+    await admin.databases.placeLeaders(database, "node2");
+    await eventually(
+      "the leaders are in their places",
+      async () =>
+        await cluster.leader() === "node1" &&
+        await shop.leaderOf("a") === "node2",
+    );
+
+    using rpc = await Rpc.open(cluster.address("node3"));
+    const pipeline = rpc.duplex<{ results: { error?: object }[] }>(
+      "KeyValue.Pipeline",
+      headers,
+    );
+    const renewals = rpc.duplex<{ error: object | null }>(
+      "KeyValue.KeepAlive",
+      headers,
+    );
+    const useStreams = async (value: Uint8Array) => {
+      pipeline.send({
+        operations: [{ id: 1, put: { key: bytes("a"), value } }],
+      });
+      const { results } = await pipeline.expect();
+      assertEquals(results.map(({ error }) => error), [undefined]);
+      renewals.send({ lease: 1 });
+      assertEquals((await renewals.expect()).error ?? null, null);
+    };
+    for (const ID of [1, 2]) {
+      await callEtcd(cluster, "lease/grant", { ID, TTL: 600 });
+    }
+    await useStreams(bytes("1"));
+    const lock = (lease: number) =>
+      callEtcd(cluster, "lock/lock", { name: btoa("lock"), lease });
+    const { key } = await lock(1);
+    const waiter = lock(2);
+    waiter.catch(() => {}); // If the test fails early, this rejection would hide the cause.
+    await eventually(
+      "the waiter is in line",
+      async () => await admin.get("lock/2") !== null,
+    );
+    await using kv = await shop.connect({
+      addresses: [cluster.address("node3")],
+      followMembers: false,
+    });
+    const { revision } = await kv.put("b", "before");
+    const event = kv.watch({ key: "b", from: revision + 1 })
+      [Symbol.asyncIterator]().next();
+    event.catch(() => {});
+
+    const watches = rpc.duplex<
+      { created?: object; cancelled?: { error: { code: string } } }
+    >("KeyValue.Watch", headers);
+    const createWatch = async () => {
+      watches.send({ create: { watchId: 1, key: bytes("c") } });
+      assert((await watches.expect()).created);
+    };
+    await createWatch();
+
+    // The heartbeats of the leader still arrive.
+    const link = cluster.proxy("node3", "node2");
+    link.refuse();
+    link.drop();
+    const isPassingOn = async () =>
+      (await cluster.status("node3", { database })).proxies;
+    const written = await kv.put("b", "during");
+    assertEquals(written.revision, revision + 1, "the write is applied once");
+    await eventually("node3 passes requests on", isPassingOn);
+    await cluster.ready("node3");
+    assertEquals((await event).done, false);
+    const { error } = await eventually(
+      "the watch ends",
+      async () => (await watches.expect()).cancelled,
+    );
+    assertEquals(error.code, "NO_LEADER");
+    await createWatch();
+    watches.cancel();
+    await useStreams(new Uint8Array(1_000_000));
+    await useStreams(bytes("3"));
+    assertEquals((await kv.get("a"))?.version, 3);
+    await callEtcd(cluster, "lock/unlock", { key });
+    assertEquals((await waiter).key, btoa("lock/2"));
+
+    link.accept();
+    await eventually(
+      "node3 serves by itself",
+      async () => !await isPassingOn(),
+    );
+    await useStreams(bytes("4"));
+    for (const stream of [pipeline, renewals]) {
+      stream.end();
+      assertEquals(await stream.all(), []);
+    }
+  },
+);
