@@ -275,7 +275,7 @@ export class AdminService {
 
   /**
    * Throws unless the caller is an administrator, and writes the attempt to the audit log. It is
-   * for actions that other modules carry out, such as reading a backup, and works without a
+   * for actions that other modules carry out, such as reading hashes, and works without a
    * majority. `action` completes the sentence "… has no permission to".
    */
   administer(action: string, options: CallOptions): Promise<void> {
@@ -295,6 +295,18 @@ export class AdminService {
   async startVerification(options: CallOptions): Promise<void> {
     await this.administer("verify the files of a node", options);
     this.#options.verify?.();
+  }
+
+  /** Throws unless the caller may read a backup. Works without a majority. */
+  authorizeBackup(
+    options: CallOptions,
+    { isAudited }: { isAudited: boolean },
+  ): Promise<void> {
+    const check = () =>
+      this.admit({ type: "backUp" }, { ...options, allowStale: true });
+    return isAudited
+      ? this.#options.audit.run("read a backup", options, check)
+      : check();
   }
 
   /**

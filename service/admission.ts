@@ -111,7 +111,7 @@ export class Admission implements ReadAdmission {
     // and to repair it.
     if (
       divergence !== null && access.type !== "look" &&
-      access.type !== "inspect" &&
+      access.type !== "inspect" && access.type !== "backUp" &&
       access.type !== "administer"
     ) {
       return errorResult(divergence.code, divergence.message);

@@ -45,7 +45,6 @@ import type { CallOptions } from "./admission.ts";
 import type { Credentials } from "./authentication.ts";
 import type { ReplicaReader } from "./replica_reader.ts";
 
-const ACTION = "read a backup";
 /** A full backup waits this long for a group, which is enough for an election. */
 const GROUP_WAIT_MS = 10_000;
 const RETRY_MS = 200;
@@ -133,7 +132,7 @@ export class BackupService {
   /**
    * The bytes of a backup; with `request.group`, the frames of that group's section.
    *
-   * @throws {DkvError} PERMISSION_DENIED except for root; BACKUP_INCOMPLETE, naming the group;
+   * @throws {DkvError} PERMISSION_DENIED; BACKUP_INCOMPLETE, naming the group;
    *   NO_LEADER; for an incremental backup also IDENTITY_MISMATCH
    */
   async *read(
@@ -159,10 +158,9 @@ export class BackupService {
   async #authorize(job: Job): Promise<void> {
     const connection = job.reader?.output ?? {};
     const user = job.caller.type === "user" ? job.caller.name : "";
-    if (job.cursors.size > 0 && this.#audited.get(connection) === user) {
-      return await this.#admin.authorize(ACTION, job);
-    }
-    await this.#admin.administer(ACTION, job);
+    const isAudited = job.cursors.size === 0 ||
+      this.#audited.get(connection) !== user;
+    await this.#admin.authorizeBackup(job, { isAudited });
     this.#audited.set(connection, user);
   }
 

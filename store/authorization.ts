@@ -31,6 +31,7 @@ import { INDEX_KEYS, prefixRange } from "./indexes/layout.ts";
 /** The accesses that touch no keys, leases or history, and so are allowed during a restore. */
 const WITHOUT_DATA: ReadonlySet<Access["type"]> = new Set([
   "administer",
+  "backUp",
   "inspect",
   "look",
   "readRole",
@@ -120,6 +121,8 @@ function refusalOfAccess(access: Access, rules: Rules): ErrorResult | null {
       return refusalOfDatabase(privileges);
     case "look":
       return null;
+    case "backUp":
+      return privileges.mayBackUp ? null : privileges.denied("read a backup");
     case "administer":
       return privileges.denied(access.action);
   }

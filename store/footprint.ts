@@ -90,6 +90,8 @@ export type Access =
   | { readonly type: "readRole"; readonly role: string }
   /** Learn something that any user may know, such as the members of the cluster. */
   | { readonly type: "look" }
+  /** Ask for a backup of the whole cluster. */
+  | { readonly type: "backUp" }
   | {
     /** Everything else, which only root may do. */
     readonly type: "administer";

@@ -10,6 +10,7 @@ import {
   DECLARED_MIGRATIONS,
   pathOf,
 } from "../proto/formats/bookkeeping.ts";
+import { BACKUP_ROLE } from "../proto/formats/roles.ts";
 import { EVERY_TENANT, isDeclaration } from "../proto/formats/tenant.ts";
 import { DEFAULT } from "./catalogue.ts";
 import { isWithin, type Key, type KeyRange, pathsOf } from "./range.ts";
@@ -87,6 +88,10 @@ export class Privileges {
     return this.#ranges === null;
   }
 
+  get mayBackUp(): boolean {
+    return this.isRoot || this.roles.includes(BACKUP_ROLE);
+  }
+
   /**
    * True if the user has any permission for a database, which need not exist. As in etcd, a user
    * without permissions may still use `default`, unless the user belongs to another database.
@@ -98,11 +103,13 @@ export class Privileges {
 
   /**
    * True if the user may use leases, which needs the permission to write at least one key. As in
-   * etcd, a user who belongs only to `default` may always use the leases of `default`.
+   * etcd, a user who belongs only to `default` may use the leases of `default` without that
+   * permission. That exception isn't for a user who backs up, and who must be able to change
+   * nothing.
    */
   get mayUseLeases(): boolean {
     return this.writable?.length !== 0 ||
-      this.#database === DEFAULT && this.#isOnlyInDefault;
+      this.#database === DEFAULT && this.#isOnlyInDefault && !this.mayBackUp;
   }
 
   /**

@@ -11,6 +11,7 @@
  * @module
  */
 import { encode, type Mutable } from "../base/protobuf.ts";
+import { BUILT_IN_ROLES, ROOT_ROLE } from "../proto/formats/roles.ts";
 import { type Caller, isUnverified } from "./caller.ts";
 
 import { entryRange } from "../proto/formats/denokv_keys.ts";
@@ -73,8 +74,6 @@ export interface DatabaseUsers {
   readonly database: string;
 }
 
-/** The role that has all permissions. As in etcd, it can be granted without having been added. */
-const ROOT_ROLE = "root";
 /** While authentication is enabled, this user exists and has the role `root`. */
 export const ROOT_USER = "root";
 const DONE: Result = { type: "done" };
@@ -482,7 +481,7 @@ export class Users {
             `User ${name} can't have roles, only use the Deno KV database ${database}`;
           return errorResult("MALFORMED", text);
         }
-        if (role !== ROOT_ROLE && !this.#roles.has(role)) {
+        if (!BUILT_IN_ROLES.includes(role) && !this.#roles.has(role)) {
           return unknownRole(role);
         }
         if (user.roles.includes(role)) return DONE;

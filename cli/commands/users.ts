@@ -9,6 +9,7 @@ import { afterChange } from "../../base/outcome.ts";
 import { printable } from "../../base/text.ts";
 import type { Keys } from "../../client/client.ts";
 import type { Access, Permission, User, Users } from "../../client/users.ts";
+import { BUILT_IN_ROLES } from "../../proto/formats/roles.ts";
 import { lookUp } from "../arguments.ts";
 import { command } from "../command.ts";
 import { CLIENT_FLAGS, connect } from "../connection.ts";
@@ -83,6 +84,7 @@ export const role = command({
   about: "list and change roles, which allow access to keys",
   details: [
     "ACCESS is read, write or read-write. KEYS is one of --key, --prefix, and --from with --to. --prefix '' allows all keys of the database.",
+    "Two roles are built in: root may do everything, and dkv:backup may read backups.",
   ],
   examples: [
     "dkv role add orders",
@@ -233,8 +235,9 @@ function newPassword(name: string): Promise<string> {
 }
 
 async function checkRole(users: Users, role: string): Promise<void> {
+  if (BUILT_IN_ROLES.includes(role)) return;
   const { roles } = await users.list();
-  if (role === "root" || roles.some(({ name }) => name === role)) return;
+  if (roles.some(({ name }) => name === role)) return;
   throw new UsageError(
     `There is no role ${role}. Add it with: dkv role add ${role}`,
   );

@@ -37,7 +37,8 @@ export type JoinSettings = Omit<api.ChangeMembersResponse, "header">;
 
 /**
  * Maintains a cluster. Every {@linkcode Admin} has these methods. All but `top` throw
- * PERMISSION_DENIED unless the user has the role root.
+ * PERMISSION_DENIED unless the user has the role root. For `backup`, the role `dkv:backup` is
+ * enough.
  */
 export class ClusterAdmin {
   readonly #endpoints: Endpoints;

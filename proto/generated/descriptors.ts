@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "745ce677d21623209f8bd3183debadbcc85f0b4a49417792a462f6f9690f306a";
+export const SOURCES_HASH: string = "6101f7f182d27f91294fb88f68d3230a4770fd1999fd9d2181b581c6c055522d";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

@@ -521,7 +521,7 @@ export const HISTORY_METHODS: {
 
 /**
  * Returns a backup of all databases, users and roles, or their changes since an earlier backup.
- * Only for the role root.
+ * Only for the roles root and dkv:backup.
  */
 export const CLUSTER_BACKUP: pb.ServerMethod<BackupRequest, BackupResponse, "stream"> = {
   path: "/kvstore.v1.Cluster/Backup",

@@ -15,6 +15,7 @@ import type {
 } from "../../client/admin/cluster_summary.ts";
 import { type Permission, type UserList, Users } from "../../client/users.ts";
 import { folderRange } from "../../proto/formats/folder.ts";
+import { BUILT_IN_ROLES } from "../../proto/formats/roles.ts";
 import { type Action, actionButton, commandLine } from "./action.ts";
 import { keysIn, node } from "./api.ts";
 import { bytesOf, commandText, lineOf, quoted } from "./display.ts";
@@ -347,7 +348,9 @@ function roleButton(
 function userTable(
   { users, roles, isAuthEnabled }: UserList,
 ): ComponentChildren {
-  const all = [...new Set([...roles.map(({ name }) => name), "root"])];
+  const all = [
+    ...new Set([...roles.map(({ name }) => name), ...BUILT_IN_ROLES]),
+  ];
   const rows = users.map(({ name: user, roles: own, denoKvDatabase }) => {
     const remove = deleteButton("user", user);
     if (denoKvDatabase) return [user, `token for ${denoKvDatabase}`, remove];

@@ -1,4 +1,6 @@
 import { bookkeepingKey } from "../../proto/formats/bookkeeping.ts";
+import { BACKUP_ROLE } from "../../proto/formats/roles.ts";
+import type { Footprint } from "../../store/footprint.ts";
 import { LeaseIndex, Leases } from "../../store/leases.ts";
 import { assert, assertEquals } from "@std/assert";
 import fc from "fast-check";
@@ -210,6 +212,48 @@ Deno.test("privileges: a declaration needs all keys, even if a range includes th
   };
   assertEquals(allowedFrom("m"), [false, false, false, true]);
   assertEquals(allowedFrom("\0"), [true, true, true, true]);
+});
+
+Deno.test("authorization: the role for backups allows backups, and no change", () => {
+  const world = new World();
+  const refusalOf = (footprint: Footprint) => {
+    const { store } = world;
+    return store.refusalOf(footprint, ANN, {
+      users: store.users,
+      database: "default",
+    })?.code;
+  };
+  for (const key of KEYS) world.do(put(key, "1"));
+  world.do(grant(1n, 60_000));
+  world.secure([]);
+  world.do(changeUsers({ type: "addRole", role: "backup" }));
+  world.do(changeUsers({ type: "grantRole", user: "ann", role: "backup" }));
+  assertEquals(refusalOf({ type: "backUp" }), "PERMISSION_DENIED");
+
+  const membership = { user: "ann", role: BACKUP_ROLE };
+  world.do(changeUsers({ type: "grantRole", ...membership }));
+  assertEquals(refusalOf({ type: "backUp" }), undefined);
+  const forbidden: Footprint[] = [
+    { type: "grantLease" },
+    { type: "renewLease", lease: 1n },
+    { type: "revokeLease", lease: 1n },
+    { type: "useQueue", queue: "mail", addedBytes: 0 },
+    { type: "useDenoKv", database: "default" },
+    { type: "administer", action: "change users" },
+  ];
+  for (const footprint of forbidden) {
+    assertEquals(refusalOf(footprint), "PERMISSION_DENIED", footprint.type);
+  }
+  fc.assert(
+    fc.property(
+      request,
+      (request) => world.do(request, ANN).events.length === 0,
+    ),
+    runs(300),
+  );
+
+  world.do(changeUsers({ type: "revokeRole", ...membership }));
+  assertEquals(refusalOf({ type: "backUp" }), "PERMISSION_DENIED");
 });
 
 Deno.test("authorization: only root changes the catalogue", () => {
