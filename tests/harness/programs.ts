@@ -33,10 +33,13 @@ export type Program =
   | "openssl"
   | "prometheus"
   | "promtool"
+  | "rclone"
   | "valkey-server"
   | "strace"
   | "systemd-analyze"
   | "traefik"
+  /** SeaweedFS, an S3 server. */
+  | "weed"
   /** The compiler in Python's package grpcio-tools. The `python` beside it has that package. */
   | "python-grpc-tools-protoc"
   /** Python with the library grpcio. `.ci/run` makes it from Debian's package of this name. */
@@ -51,6 +54,7 @@ const VERSION_ARGS: Partial<Record<Program, string[]>> = {
   nginx: ["-v"],
   openssl: ["version"],
   traefik: ["version"],
+  weed: ["version"],
 };
 
 /** The reason why a program cannot be run; null if it can. */
