@@ -501,14 +501,14 @@ programTest(
         (_, at) => kv.put(`p/${at}`, JSON.stringify({ city })),
       ),
     );
-    await dkv(cluster, "database quota orders --max-keys 2010");
+    await dkv(cluster, "database quota orders --max-keys 2600");
     await dkv(
       cluster,
       "index create city --prefix p/ --database orders --no-wait",
     );
     await eventually(
       "the build uses up the quota",
-      async () => valuesOf(await scrape(cluster), "dkv_quota_used")[0]! >= 2010,
+      async () => valuesOf(await scrape(cluster), "dkv_quota_used")[0]! >= 2600,
     );
 
     // One refusal is enough, although its counter is new and never rises again.
