@@ -73,6 +73,20 @@ export const NODE_WARNINGS: readonly Warning<readonly Row[]>[] = [
     lines: ofEachNode(({ diskWarning }) => diskWarning),
   },
   {
+    alerts: [["DkvFileDamaged", "dkv_damaged_files"]],
+    lines: ofEachNode(({ damagedFiles }) =>
+      damagedFiles.length === 0
+        ? ""
+        : `damaged, but needed for a majority: ${damagedFiles.join(", ")}`
+    ),
+  },
+  {
+    alerts: [["DkvVerificationOverdue", "dkv_verification_overdue"]],
+    lines: ofEachNode(({ isVerificationOverdue }) =>
+      isVerificationOverdue ? "the verification of its files is overdue" : ""
+    ),
+  },
+  {
     alerts: [["DkvClockWrong", "dkv_clock_offset_seconds"]],
     lines: ofEachNode(({ clockWarning }) => clockWarning),
   },

@@ -301,6 +301,20 @@ groups:
         annotations:
           summary: "The clock of {{ $labels.instance }} is off by {{ $value }} s: a second wrong clock can expire keys early"
 
+      - alert: DkvFileDamaged
+        expr: dkv_damaged_files > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has a damaged file, and no majority to repair it: don't restart the node"
+
+      - alert: DkvVerificationOverdue
+        expr: dkv_verification_overdue == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} hasn't verified its files for two intervals: see its log, or raise verifyIntervalMs"
+
       - alert: DkvDiskSlow
         expr: >
           rate(etcd_disk_wal_fsync_duration_seconds_sum{job=~".*dkv.*"}[5m])

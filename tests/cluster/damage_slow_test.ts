@@ -172,7 +172,11 @@ clusterTest(
       60_000,
     );
     await cluster.logLine("node1", "The file stays in use");
-    assertEquals((await cluster.status("node1")).damagedFiles, ["g1.db"]);
+    await dkv.prints(
+      "status",
+      /node1: damaged, but needed for a majority: g1\.db/,
+    );
+    assertEquals(await cluster.metric("node1", "dkv_damaged_files"), 1);
     await assertValues(database, { value: MARK, address });
     await cluster.restart("node3");
     await replaced(cluster, { before, parts: database.parts });

@@ -56,6 +56,8 @@ const EXPECTED = {
   "an old backup": ["DkvBackupOld"],
   "a stopped follower": ["DkvBackupStopped"],
   "a wrong clock": ["DkvClockWrong"],
+  "a damaged file": ["DkvFileDamaged"],
+  "unverified files": ["DkvVerificationOverdue"],
   "no majority": [
     "DkvDatabaseNoLeader",
     "DkvNoMajority",
@@ -324,6 +326,8 @@ programTest(
     const age = 'dkv_queue_age_seconds{database="default",queue="mail",';
     for (
       const [start, value, fired] of [
+        ["dkv_damaged_files{", 1, EXPECTED["a damaged file"]],
+        ["dkv_verification_overdue{", 1, EXPECTED["unverified files"]],
         ["dkv_data_differs{", 1, EXPECTED["different data"]],
         ["dkv_database_split_refused{", 1, EXPECTED["a refused split"]],
         ["dkv_copies_failing{", 1, EXPECTED["a failing copy"]],
