@@ -11,7 +11,7 @@
  */
 
 import { dirname } from "node:path";
-import { X509Certificate } from "node:crypto";
+import { createPrivateKey, X509Certificate } from "node:crypto";
 import { existsSync, statSync } from "node:fs";
 import { isIpAddress } from "../base/address.ts";
 import type { Config } from "../base/config.ts";
@@ -40,6 +40,8 @@ import { note } from "./terminal.ts";
 
 const CA = "ca";
 const CA_KEY = `${CA}/ca.key`;
+const LOST_KEY_ADVICE =
+  "Copy it back, or create a new CA with: dkv certs renew --ca";
 /**
  * Every node's certificate includes these hosts, so that clients on the node's own machine can
  * connect.
@@ -106,6 +108,7 @@ export class CertificateFolder {
 
   /**
    * Creates a CA, a certificate for each node of the configuration, and one for the administrator.
+   * Until that last certificate exists, another call adds the missing certificates.
    *
    * @param pki The folder of kubeadm, whose CA for etcd takes the place of a new CA.
    */
@@ -113,22 +116,27 @@ export class CertificateFolder {
     const { certificate, key, rootNames } = pki === undefined
       ? { ...await createAuthority(config.cluster), rootNames: [] }
       : kubeadmAuthority(pki);
-    if (this.#has(`${CA}/ca.crt`)) {
+    const existing = readIfExists(`${this.path}/${CA}/ca.crt`);
+    if (existing === null) {
+      this.#write(CA, {
+        "ca.crt": certificate,
+        "ca.key": key,
+        ...pki && { [ROOT_NAMES_FILE]: `${rootNames.join("\n")}\n` },
+      });
+    } else if (
+      this.#has(`${ADMIN}/client.crt`) || pki && existing.text !== certificate
+    ) {
       throw new CommandError(
         `${this.path} already has certificates. Renew them with: dkv certs renew`,
       );
     }
-    this.#write(CA, {
-      "ca.crt": certificate,
-      "ca.key": key,
-      ...pki && { [ROOT_NAMES_FILE]: `${rootNames.join("\n")}\n` },
-    });
     if (pki) {
       note(
         `certificates with these names count as root: ${rootNames.join(", ")}`,
       );
     }
     for (const { id, host, http } of config.nodes) {
+      if (existing !== null && this.#has(`${id}/node.crt`)) continue;
       const hosts = [host, ...http === null ? [] : [http.host]];
       await this.addNode(id, [...hosts, ...config.httpHosts]);
     }
@@ -150,6 +158,11 @@ export class CertificateFolder {
       certificate: this.#authorities()[0] ?? "",
       key: this.#read(CA_KEY),
     };
+    if (!this.#hasAuthorityKey()) {
+      throw new CommandError(
+        `${this.path}/${CA_KEY} is not the key of the CA. ${LOST_KEY_ADVICE}`,
+      );
+    }
     const { certificate, key } = await createCertificate(owner, authority);
     const kind = owner.type === "node" ? "node" : "client";
     const rootNames = kind === "node" &&
@@ -173,16 +186,25 @@ export class CertificateFolder {
   }
 
   /**
-   * Creates a new CA. The old CA stays valid beside it, and so do the certificates that it has
-   * signed: nodes and clients can be updated one after the other.
+   * Creates a new CA. All old CAs stay valid beside it, and so do the certificates that they have
+   * signed: nodes and clients can be updated one after the other. A repeated call keeps a new CA
+   * that has signed nothing yet, because the operator may already have copied that CA to the nodes.
    */
   async renewAuthority(): Promise<void> {
-    const [current = ""] = this.#authorities();
-    const { subject } = new X509Certificate(current);
-    const authority = await createAuthority(subject.replace(/^CN=(dkv )?/, ""));
-    const both = { "ca.crt": authority.certificate + current };
-    this.#write(CA, { ...both, "ca.key": authority.key });
-    for (const name of this.#names()) this.#write(name, both);
+    if (this.#hasUnusedAuthority()) {
+      note(
+        `The new CA already exists. To replace it too, first delete ${this.path}/${CA_KEY}`,
+      );
+    } else {
+      const { subject } = this.#certificateOf(CA);
+      const { certificate, key } = await createAuthority(
+        subject.replace(/^CN=(dkv )?/, ""),
+      );
+      const all = certificate + this.#authorities().join("");
+      this.#write(CA, { "ca.crt": all, "ca.key": key });
+    }
+    const trusted = { "ca.crt": this.#read(`${CA}/ca.crt`) };
+    for (const name of this.#names()) this.#write(name, trusted);
     note(
       "Now copy each folder to its node or client. Then run dkv certs renew, and copy them again. " +
         "The old CA stays valid until you do the same with dkv certs drop-old-ca",
@@ -191,11 +213,8 @@ export class CertificateFolder {
 
   /** Completes the change of the CA: certificates of the old CA are refused from now on. */
   dropOldAuthority(): void {
-    const { publicKey } = this.#certificateOf(CA);
     const names = this.#names();
-    const old = names.find((name) =>
-      !this.#certificateOf(name).verify(publicKey)
-    );
+    const old = names.find((name) => !this.#isFromCurrentAuthority(name));
     if (old !== undefined) {
       throw new CommandError(
         `${this.path}/${old} still needs the old CA. First run: dkv certs renew`,
@@ -217,6 +236,30 @@ export class CertificateFolder {
         : `node ${nodeId}`;
       return { name, owner, expires: new Date(certificate.validTo) };
     });
+  }
+
+  /** True between the first two steps of a change of the CA. */
+  #hasUnusedAuthority(): boolean {
+    return this.#authorities().length > 1 && this.#hasAuthorityKey() &&
+      !this.#names().some((name) => this.#isFromCurrentAuthority(name));
+  }
+
+  /**
+   * False if the key is lost or damaged, or if an interrupted renewal has replaced only the key.
+   */
+  #hasAuthorityKey(): boolean {
+    const certificate = this.#certificateOf(CA);
+    const file = readIfExists(`${this.path}/${CA_KEY}`);
+    try {
+      return file !== null &&
+        certificate.checkPrivateKey(createPrivateKey(file.text));
+    } catch {
+      return false;
+    }
+  }
+
+  #isFromCurrentAuthority(name: string): boolean {
+    return this.#certificateOf(name).verify(this.#certificateOf(CA).publicKey);
   }
 
   #ownerOf(name: string): Owner {
@@ -270,7 +313,7 @@ export class CertificateFolder {
     const file = readIfExists(`${this.path}/${path}`);
     if (file !== null) return file.text;
     const advice = path === CA_KEY && this.#has(`${CA}/ca.crt`)
-      ? "Copy it back, or create a new CA with: dkv certs renew --ca"
+      ? LOST_KEY_ADVICE
       : "Create certificates with: dkv certs init";
     throw new CommandError(`${this.path}/${path} does not exist. ${advice}`);
   }
@@ -278,12 +321,12 @@ export class CertificateFolder {
   #write(name: string, files: Readonly<Record<string, string>>): void {
     const directory = `${this.path}/${name}`;
     makeDirectory(directory);
-    // Keys come first. A crash must not leave the certificate of a new CA without its key, because
-    // a repeated command would take that CA for complete.
-    const keys = Object.entries(files).filter(([file]) =>
-      file.endsWith(".key")
+    // Certificates come last, because a repeated command takes a folder with its certificate for
+    // complete.
+    const first = Object.entries(files).filter(([file]) =>
+      !file.endsWith(".crt")
     );
-    writeTexts(directory, { ...Object.fromEntries(keys), ...files });
+    writeTexts(directory, { ...Object.fromEntries(first), ...files });
     note(`wrote ${directory}/${Object.keys(files).join(", ")}`);
   }
 }

@@ -52,6 +52,19 @@ needs(
     await succeeds("client", "root");
     await succeeds("renew");
 
+    // A repetition keeps the new CA, and no renewal drops a CA.
+    await succeeds("renew", "--ca");
+    const trusted = await read("admin/ca.crt");
+    await succeeds("renew", "--ca");
+    assertEquals(await read("admin/ca.crt"), trusted);
+    await succeeds("renew");
+    await succeeds("renew", "--ca");
+    await Deno.copyFile(`${folder}/node1/node.key`, `${folder}/ca/ca.key`);
+    await refused(["renew"], "not the key of the CA", "dkv certs renew --ca");
+    await succeeds("renew", "--ca");
+    assertStringIncludes(await read("admin/ca.crt"), trusted);
+    assertEquals((await read("admin/ca.crt")).match(/BEGIN/g)?.length, 4);
+
     await Deno.remove(`${folder}/ca/ca.key`);
     await refused(["renew"], "ca/ca.key", "dkv certs renew --ca");
     await succeeds("renew", "--ca");
