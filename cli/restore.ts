@@ -30,6 +30,7 @@ import { scratchDirectory, seekable } from "./backup.ts";
 import { connect } from "./connection.ts";
 import { UsageError } from "./exit.ts";
 import { defined, unixMsOf } from "./flags.ts";
+import { grantCommands } from "./grants.ts";
 import type { Invocation } from "./invocation.ts";
 import type { RESTORE_FLAGS } from "./selection.ts";
 import { note, ProgressBar } from "./terminal.ts";
@@ -80,6 +81,9 @@ export async function restore(cli: Restoring): Promise<void> {
     ...usersLeftOut(whole, backup),
   ];
   for (const warning of warnings) note(`warning: ${warning}`);
+  // Before the load, so that the repetition of a restore that was interrupted at its very end
+  // prints them, too.
+  const grants = as === undefined ? [] : await noteGrants(whole, { cli, as });
 
   const revision = revisionAfter(backup, await clusterMs(cli));
   const seconds = await load(backup, { cli, revision, enablesAuthentication });
@@ -92,7 +96,7 @@ export async function restore(cli: Restoring): Promise<void> {
   const time = formatTime(backup.wallTimeMs);
   const count = counted(databases.length, "database");
   await cli.print(
-    { databases, time, revision, warnings },
+    { databases, time, revision, warnings, grants },
     `Restored ${count} as of ${time} in ${
       seconds.toFixed(1)
     } s. Revisions continue from ${revision}.`,
@@ -232,6 +236,25 @@ function usersLeftOut(whole: Backup, part: Backup): string[] {
   return [
     `The restore of one database leaves out ${text}, with their permissions`,
   ];
+}
+
+/** Prints and returns the commands that grant the permissions for the one database of a backup. */
+async function noteGrants(
+  { users, databases }: Backup,
+  { cli, as }: { cli: Invocation; as: string },
+): Promise<string[]> {
+  await using client = await connect(cli, { ...PATIENT, shard: DEFAULT });
+  const roles = (await new Users(client).list()).roles.map(({ name }) => name);
+  const commands = grantCommands(users, {
+    database: databases[0]!.name,
+    as,
+    roles,
+  });
+  if (commands.length > 0) {
+    note("To grant the permissions of the backup, run afterwards:");
+  }
+  for (const command of commands) note(`  ${command}`);
+  return commands;
 }
 
 function hasRootPassword({ users }: Backup): boolean {

@@ -300,3 +300,10 @@ export class StopSignals implements Disposable {
     this.#listening.dispose();
   }
 }
+
+/** Quotes a word for a shell if necessary, as for IPv6 addresses and wildcards. */
+export function shellWord(word: string): string {
+  return /^[\w=,:./-]+$/.test(word)
+    ? word
+    : `'${word.replaceAll("'", `'\\''`)}'`;
+}

@@ -139,9 +139,9 @@ export class Privileges {
   }
 }
 
-/** The ranges of some permissions, sorted. Ranges that overlap or touch are merged. */
-function merge(permissions: readonly Permission[]): KeyRange[] {
-  const ranges = permissions.map(({ key, rangeEnd }) => ({
+/** The keys that a permission covers. */
+export function rangeOfPermission({ key, rangeEnd }: Permission): KeyRange {
+  return {
     // etcd grants all keys as the range from "\0" on, and dkv's own API asks for them from "" on.
     // No key is empty, so both ranges have the same keys.
     start: key === "\0" ? "" : key,
@@ -150,7 +150,13 @@ function merge(permissions: readonly Permission[]): KeyRange[] {
       : rangeEnd === NO_UPPER_BOUND
       ? null
       : rangeEnd,
-  })).sort((a, b) => a.start < b.start ? -1 : a.start > b.start ? 1 : 0);
+  };
+}
+
+/** The ranges of some permissions, sorted. Ranges that overlap or touch are merged. */
+function merge(permissions: readonly Permission[]): KeyRange[] {
+  const ranges = permissions.map(rangeOfPermission)
+    .sort((a, b) => a.start < b.start ? -1 : a.start > b.start ? 1 : 0);
   const merged: KeyRange[] = [];
   for (const range of ranges) {
     const last = merged.at(-1);

@@ -27,7 +27,7 @@ import {
   type Invocation,
 } from "../invocation.ts";
 import { Monitor } from "../monitor.ts";
-import { note, table } from "../terminal.ts";
+import { note, shellWord, table } from "../terminal.ts";
 import { shardsOn } from "./databases.ts";
 
 const POLL_MS = 500;
@@ -310,11 +310,4 @@ async function find(monitor: Monitor, nodeId: string) {
   const ids = members.map((member) => member.nodeId).join(", ");
   const text = `The cluster has no node ${nodeId}, only ${ids}`;
   throw new DkvError("MEMBERSHIP_REFUSED", text);
-}
-
-/** Quotes a word for a shell if necessary, as for IPv6 addresses and wildcards. */
-function shellWord(word: string): string {
-  return /^[\w=,:./-]+$/.test(word)
-    ? word
-    : `'${word.replaceAll("'", `'\\''`)}'`;
 }

@@ -1,0 +1,53 @@
+import { assertEquals, assertMatch } from "@std/assert";
+import { connect } from "../../client/client.ts";
+import { Users } from "../../client/users.ts";
+import { clusterTest, ONE_NODE } from "../harness/cluster.ts";
+import { CommandLine } from "./command_line.ts";
+
+const KEYS = [
+  { prefix: "" },
+  { prefix: "hooli/" },
+  { prefix: "-ü $x" },
+  { range: { start: "a", end: "a\0" } },
+  { range: { start: "b", end: "x" } },
+  { range: { start: "c" } },
+  { range: { end: "d" } },
+];
+
+clusterTest(
+  "grants: the commands that a restore prints bring the permissions back",
+  ONE_NODE,
+  async (cluster) => {
+    const dkv = new CommandLine(cluster);
+    await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    const users = new Users(kv);
+    const shop = { database: "shop" };
+    await kv.databases.create("shop");
+    for (const role of ["-gone", "bürö"]) await users.addRole(role);
+    for (const keys of KEYS) {
+      await users.grantPermission(
+        "bürö",
+        "readWrite",
+        keys,
+        shop,
+      );
+    }
+    await users.grantPermission("bürö", "write", { prefix: "elsewhere/" });
+    await users.grantPermission("-gone", "read", { prefix: "" }, shop);
+    const { roles } = await users.list();
+    await users.grantPermission("bürö", "read", { prefix: "z\nrm" }, shop);
+    const path = cluster.path("all.backup");
+    await dkv.prints(`backup ${path}`);
+    await kv.databases.delete("shop");
+    await users.deleteRole("-gone");
+
+    const { out, err } = await dkv.run(
+      `restore ${path} --database shop --json`,
+    );
+    const grants: string[] = JSON.parse(out).grants;
+    assertEquals(err.match(/(?<=^ {2}).*/gm)?.slice(), grants);
+    assertMatch(grants.pop()!, /^# Not text.*'z\\nrm'/);
+    for (const line of grants) await dkv.prints(line.slice("dkv ".length));
+    assertEquals((await users.list()).roles, roles);
+  },
+);
