@@ -4,6 +4,7 @@
  * @module
  */
 
+import { DkvError } from "../../base/errors.ts";
 import { toLatin1 } from "../../base/latin1.ts";
 import { afterChange } from "../../base/outcome.ts";
 import { printable } from "../../base/text.ts";
@@ -23,7 +24,7 @@ import {
   type Invocation,
 } from "../invocation.ts";
 import { KEYS_FLAGS, rangeOf } from "../selection.ts";
-import { note, table } from "../terminal.ts";
+import { note, shellWord, table } from "../terminal.ts";
 
 type Action<F extends Flags> = (
   users: Users,
@@ -221,7 +222,7 @@ async function addUser(
   }
   if (isReadOnly) throw new UsageError("--read-only needs --deno-kv");
   const password = noPassword ? undefined : await newPassword(name);
-  if (role !== undefined) await checkRole(users, role);
+  if (role !== undefined) await checkRole(users, { name, role });
   await users.add(name, password, defined({ database }));
   if (role === undefined) return;
   await afterChange(
@@ -234,12 +235,28 @@ function newPassword(name: string): Promise<string> {
   return readPassword(`New password of ${name}: `);
 }
 
-async function checkRole(users: Users, role: string): Promise<void> {
-  if (BUILT_IN_ROLES.includes(role)) return;
-  const { roles } = await users.list();
-  if (roles.some(({ name }) => name === role)) return;
-  throw new UsageError(
-    `There is no role ${role}. Add it with: dkv role add ${role}`,
+/** Checks that a new user can get a role. */
+async function checkRole(
+  all: Users,
+  { name, role }: { name: string; role: string },
+): Promise<void> {
+  const { users, roles } = await all.list();
+  if (
+    !BUILT_IN_ROLES.includes(role) &&
+    !roles.some((known) => known.name === role)
+  ) {
+    throw new UsageError(
+      `There is no role ${role}. Add it with: dkv role add ${role}`,
+    );
+  }
+  // An interrupted command leaves its user without the role. But an existing user may also be
+  // somebody else with the same name, so only the operator can decide to grant the role.
+  const existing = users.find((user) => user.name === name);
+  if (existing === undefined || existing.roles.includes(role)) return;
+  throw new DkvError(
+    "USER_EXISTS",
+    `User ${name} already exists, but lacks the role ${role}. If this command was interrupted, ` +
+      `finish with: dkv user grant ${shellWord(name)} ${shellWord(role)}`,
   );
 }
 
