@@ -132,6 +132,7 @@ export async function followCluster(
   await follow(directory, {
     retainMs,
     fetch: (request, signal) => fetchBackup(client, { request, signal }),
+    status: () => client.status(),
     isTransient,
     log: (text) => note(`${formatTime(Date.now())} ${text}`),
     signal: stop.abortSignal,

@@ -93,11 +93,11 @@ export class ChangesWriter implements Disposable {
       saved = await copyBackup(this.#afterMark(mark, chunks), {
         sink: this.#file,
       });
+      await this.#file.syncData();
     } catch (error) {
       await this.#file.truncate(this.#bytes);
       throw error;
     }
-    await this.#file.syncData();
     this.#last = mark;
     this.#bytes += MARK_BYTES + saved.bytes;
     return saved;

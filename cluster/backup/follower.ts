@@ -12,7 +12,7 @@
 
 import { setTimeout as delay } from "node:timers/promises";
 import { DkvError } from "../../base/errors.ts";
-import { makeDirectory, NEW_FILE, syncDirectory } from "../../base/files.ts";
+import { isNoSpace, makeDirectory, NEW_FILE } from "../../base/files.ts";
 import { formatTime } from "../../base/text.ts";
 import type { GroupId } from "../../store/catalogue.ts";
 import {
@@ -24,6 +24,7 @@ import {
 } from "./archive.ts";
 import { ChangesWriter, sealChanges } from "./changes_file.ts";
 import { type BackupRequest, FULL_BACKUP } from "./request.ts";
+import { completedMs, markCompleted, Retention } from "./retention.ts";
 import { saveBackup, type Saved } from "./save.ts";
 import { headerAt } from "./scan.ts";
 import type { Cursor } from "./section.ts";
@@ -45,6 +46,11 @@ export interface FollowOptions {
     request: BackupRequest,
     signal?: AbortSignal,
   ): AsyncIterable<Uint8Array>;
+  /**
+   * Asks the cluster for its id and its Unix time. On a full disk, no round can be saved that would
+   * tell the time, so without this function, the old files stay.
+   */
+  status?(): Promise<{ clusterId: string; timeMs: number }>;
   /** True if a later request may succeed after this error. */
   isTransient(error: DkvError): boolean;
   log(text: string): void;
@@ -58,7 +64,7 @@ export interface FollowOptions {
  *
  * @throws {DkvError} CONFIG_INVALID if another process writes to the directory; BACKUP_INVALID if
  *   it is damaged; IDENTITY_MISMATCH if it belongs to another cluster; FORMAT_UNSUPPORTED;
- *   a lasting error of the first base
+ *   DISK_FULL if the retention period doesn't fit; a lasting error of the first base
  */
 export async function follow(
   directory: string,
@@ -90,8 +96,34 @@ export async function follow(
     markCompleted(path, header.wallTimeMs);
     options.log(`saved the base ${path}`);
   }
-  await using follower = await resume(directory, options);
-  await follower.run();
+  const retention = new Retention(directory, options.retainMs);
+  do {
+    try {
+      await using follower = await resume(directory, options);
+      return await follower.run(retention);
+    } catch (error) {
+      if (!isNoSpace(error)) throw error;
+    }
+  } while (await makeRoom(directory, { ...options, retention }));
+  throw new DkvError(
+    "DISK_FULL",
+    `No space left in ${directory}, whose backups are intact. Free some space or shorten --retain, and repeat the command`,
+  );
+}
+
+/**
+ * Deletes the old files of a verified directory, without any write. Returns false if none is old.
+ */
+async function makeRoom(
+  directory: string,
+  { status, retention }: Pick<FollowOptions, "status"> & {
+    retention: Retention;
+  },
+): Promise<boolean> {
+  const base = archiveFiles(directory).findLast(({ kind }) => kind === "base")!;
+  const { clusterId } = await headerAt(base.path, 0);
+  const cluster = await status?.();
+  return cluster?.clusterId === clusterId && retention.prune(cluster.timeMs);
 }
 
 /** Verifies a directory that has a base, drops a torn append, and begins a new file of changes. */
@@ -144,12 +176,6 @@ class Follower implements AsyncDisposable {
   #nextBaseMs: number;
   /** The Unix time of the last round by the clocks of the cluster. */
   #clusterMs = 0;
-  /**
-   * The later of this machine's and the cluster's clock at the first pruning, minus the monotonic
-   * time. Together with the monotonic clock, it caps all later readings, so a clock that jumps
-   * forward can't get backups deleted early.
-   */
-  #originMs: number | undefined;
   #base: Promise<void> = Promise.resolve();
   #status = "";
 
@@ -172,13 +198,13 @@ class Follower implements AsyncDisposable {
     this.#nextBaseMs = performance.now() - ageMs + this.#baseIntervalMs;
   }
 
-  async run(): Promise<void> {
+  async run(retention: Retention): Promise<void> {
     const { signal } = this.#options;
     while (!signal.aborted) {
       const startMs = performance.now();
       if (await this.#appendRound()) {
         if (performance.now() >= this.#nextBaseMs) await this.#beginBase();
-        this.#prune();
+        retention.prune(this.#clusterMs);
       }
       const tookMs = performance.now() - startMs;
       const pauseMs = Math.min(Math.max(PAUSE_MS.min, tookMs), PAUSE_MS.max);
@@ -199,12 +225,18 @@ class Follower implements AsyncDisposable {
    */
   async #appendRound(): Promise<boolean> {
     const { fetch, isTransient } = this.#options;
+    const isWritingBase = this.#nextBaseMs === Infinity;
     let saved: Saved;
     try {
       const request = { ...this.#request, cursors: this.#cursors };
       const chunks = fetch({ ...request, round: request.round + 1 });
       saved = await this.#changes.append(chunks);
     } catch (error) {
+      if (isWritingBase && isNoSpace(error)) {
+        // A base that doesn't fit fails too, and gives its space back.
+        await this.#base;
+        return await this.#appendRound();
+      }
       if (!(error instanceof DkvError && isTransient(error))) throw error;
       this.#report("waiting for the cluster", error.message);
       return false;
@@ -273,27 +305,6 @@ class Follower implements AsyncDisposable {
     });
   }
 
-  /**
-   * Deletes the files before the newest base that is older than the retention period. The base must
-   * be that old by this machine's clock, by the cluster's clock and by the monotonic clock, because
-   * either of the first two may jump ahead.
-   */
-  #prune(): void {
-    const clocks = [Date.now(), this.#clusterMs];
-    this.#originMs ??= Math.max(...clocks) - performance.now();
-    const nowMs = Math.min(...clocks, this.#originMs + performance.now());
-    const horizonMs = nowMs - this.#options.retainMs;
-    const files = archiveFiles(this.#directory);
-    const first = files.findLastIndex(({ kind, path }) =>
-      kind === "base" && completedMs(path) <= horizonMs
-    );
-    // Delete the oldest files first, so that a crash leaves no gap between the remaining files.
-    for (const { path } of files.slice(0, Math.max(0, first))) {
-      Deno.removeSync(path);
-      syncDirectory(this.#directory);
-    }
-  }
-
   #report(status: string, reason?: string): void {
     if (status === this.#status) return;
     this.#status = status;
@@ -308,23 +319,4 @@ class Follower implements AsyncDisposable {
   get #baseIntervalMs(): number {
     return this.#options.retainMs / BASES_PER_RETENTION;
   }
-}
-
-/**
- * Raises the modification time of a new base to the cluster's time, if that is later. Otherwise, a
- * base that was written while this machine's clock was behind would seem old, and the files before
- * it would be deleted too early.
- */
-function markCompleted(basePath: string, clusterMs: number): void {
-  const time = new Date(Math.max(completedMs(basePath), clusterMs));
-  Deno.utimeSync(basePath, time, time);
-}
-
-/**
- * The Unix time at which a base was completed: the modification time of its file. Copying the
- * directory may reset that time, which is safe, because bases that seem newer only keep files
- * longer.
- */
-function completedMs(basePath: string): number {
-  return Deno.statSync(basePath).mtime?.getTime() ?? Date.now();
 }

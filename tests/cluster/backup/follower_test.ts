@@ -1,0 +1,80 @@
+/** The follower on a full disk. Its source throws the error of the disk. */
+
+import { assertEquals, assertRejects } from "@std/assert";
+import { joinBytes } from "../../../base/bytes.ts";
+import { DkvError } from "../../../base/errors.ts";
+import {
+  Archive,
+  archiveFiles,
+  archivePath,
+} from "../../../cluster/backup/archive.ts";
+import { follow } from "../../../cluster/backup/follower.ts";
+import { directoryTest } from "../../harness/needs.ts";
+import { encoded } from "./replica.ts";
+
+const HOUR_MS = 3_600_000;
+const NO_SPACE = new Error("No space left on device (os error 28)");
+const OPTIONS = { retainMs: HOUR_MS, isTransient: () => false, log() {} };
+
+/** Writes two bases from two hours ago, and returns the id of their cluster. */
+async function writeOldBases(directory: string): Promise<string> {
+  const time = new Date(Date.now() - 2 * HOUR_MS);
+  for (const number of [1, 2]) {
+    const path = archivePath(directory, { number, kind: "base" });
+    Deno.writeFileSync(path, joinBytes(await encoded([])));
+    Deno.utimeSync(path, time, time);
+  }
+  return (await Archive.read(directory)).header!.clusterId;
+}
+
+directoryTest(
+  "backup/follower: a full disk loses only the files that are old for their own cluster",
+  async (directory) => {
+    const own = await writeOldBases(directory);
+    const basesLeft = async (clusterId: string, timeMs: number) => {
+      const following = follow(directory, {
+        ...OPTIONS,
+        signal: AbortSignal.abort(),
+        status: () => Promise.resolve({ clusterId, timeMs }),
+        fetch() {
+          throw NO_SPACE;
+        },
+      });
+      await assertRejects(() => following, DkvError, "shorten --retain");
+      assertEquals((await Archive.read(directory)).warnings, []);
+      return archiveFiles(directory).filter(({ kind }) => kind === "base")
+        .length;
+    };
+    assertEquals(await basesLeft("another cluster", Date.now()), 2);
+    assertEquals(await basesLeft(own, Date.now() - 2 * HOUR_MS), 2);
+    assertEquals(await basesLeft(own, Date.now()), 1);
+  },
+);
+
+directoryTest(
+  "backup/follower: goes on after a new base has filled the disk",
+  async (directory) => {
+    await writeOldBases(directory);
+    const stop = new AbortController();
+    const base = Promise.withResolvers<void>();
+    let calls = 0;
+    await follow(directory, {
+      ...OPTIONS,
+      signal: stop.signal,
+      async *fetch({ round }) {
+        // The base continues round 1, and fails together with the first attempt at round 2.
+        if (round === 1 && ++calls === 2) {
+          await base.promise;
+          throw NO_SPACE;
+        }
+        if (round === 2 && !stop.signal.aborted) {
+          stop.abort();
+          base.resolve();
+          throw NO_SPACE;
+        }
+        yield* await encoded([], { round, isIncremental: true });
+      },
+    });
+    assertEquals((await Archive.read(directory)).header!.round, 3);
+  },
+);
