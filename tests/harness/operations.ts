@@ -19,6 +19,8 @@
  *     node3$ … /var/lib/dkv/data     its data directory
  *     node3$ … /etc/dkv/certs        the folder with its certificate
  *
+ * `drills.ts` runs each command again: twice, after interruptions, and on full disks.
+ *
  * @module
  */
 
@@ -36,7 +38,7 @@ import { type Program, programTest } from "./programs.ts";
 /** A user who may read and write the database `orders`. */
 export const ANN = { user: "ann", password: "correct horse battery staple" };
 
-const COMMAND_MS_MAX = 120_000;
+export const COMMAND_MS_MAX = 120_000;
 
 export function readOperationsPage(): string {
   return Deno.readTextFileSync(`${ROOT}docs/operations.md`);
