@@ -3,9 +3,9 @@
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { Admin } from "../../client/admin.ts";
 import { connect } from "../../client/client.ts";
-import { proxiedPeerOf } from "../../service/server/call.ts";
 import { clusterTest, ONE_NODE, type TestCluster } from "../harness/cluster.ts";
 import { endpoints, run } from "../harness/dkv.ts";
+import { needs, NODE_NEEDS } from "../harness/needs.ts";
 
 /** Returns a function that returns the new audit lines of node1, without their address. */
 function follow(cluster: TestCluster): () => string[] {
@@ -162,10 +162,16 @@ clusterTest("audit: a node that passes a request on names the client", {
   );
 });
 
-Deno.test("audit: only a node can state the address of a client", () => {
-  const stated = (address: string, mayBeNode: boolean) =>
-    proxiedPeerOf(["dkv-client-address", address], { client: { mayBeNode } });
-  assertEquals(stated("::1:80", true), "::1:80");
-  assertEquals(stated("10.0.0.1:80", false), undefined);
-  assertEquals(stated("user=root 10.0.0.1:80", true), undefined);
-});
+needs(
+  NODE_NEEDS,
+  "audit: only a node can state the address of a client",
+  async () => {
+    // This module loads grpc-js, which reads the environment.
+    const { proxiedPeerOf } = await import("../../service/server/call.ts");
+    const stated = (address: string, mayBeNode: boolean) =>
+      proxiedPeerOf(["dkv-client-address", address], { client: { mayBeNode } });
+    assertEquals(stated("::1:80", true), "::1:80");
+    assertEquals(stated("10.0.0.1:80", false), undefined);
+    assertEquals(stated("user=root 10.0.0.1:80", true), undefined);
+  },
+);

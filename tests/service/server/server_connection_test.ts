@@ -402,14 +402,14 @@ test("unauthenticated clients who fill the memory are closed first", async () =>
     "../../../service/server/server.ts"
   );
   const user = {
-    client: { isUnauthenticated: false, isPeer: false },
+    client: { isUnauthenticated: false, isPeer: false, mayBeNode: false },
     unreservedBytes: 60 * MIB,
   };
   for (const length of [1, 70]) {
     const others = Array.from(
       { length },
       () => ({
-        client: { isUnauthenticated: true, isPeer: false },
+        client: { isUnauthenticated: true, isPeer: false, mayBeNode: false },
         unreservedBytes: MIB,
       }),
     );
@@ -423,10 +423,10 @@ test("a connection of Raft isn't closed for the memory of clients", async () => 
     "../../../service/server/server.ts"
   );
   const user = {
-    client: { isUnauthenticated: false, isPeer: false },
+    client: { isUnauthenticated: false, isPeer: false, mayBeNode: false },
     unreservedBytes: MIB,
   };
-  const client = { isUnauthenticated: false, isPeer: true };
+  const client = { isUnauthenticated: false, isPeer: true, mayBeNode: true };
   const closesPeer = (unreservedBytes: number) =>
     connectionToClose(new Set([user, { client, unreservedBytes }])) !== user;
   assertEquals([12 * MIB, LIMITS.requestMemoryBytesMax].map(closesPeer), [
