@@ -131,9 +131,9 @@ export class Outbound {
   /** The configured address. */
   #address: string;
   /**
-   * The address that the other node has named in its own hello, if that address is new; otherwise
-   * the same as `#address`. Dials alternate between the two, so a node that has moved is found even
-   * if the configured address is outdated.
+   * The address that the other node has named in its own hello. If that address is new, dials
+   * alternate between it and `#address`, so a node that has moved is found even if the
+   * configured address is outdated.
    */
   #reported: string;
   #isReportedNext = false;
@@ -225,7 +225,7 @@ export class Outbound {
    * @param reported The address that the other node has named in its hello.
    */
   retryNow(reported = this.#address): void {
-    this.#reported = reported === this.#knownReport ? this.#address : reported;
+    this.#reported = reported;
     this.#isReportedNext = false;
     if (this.#stream !== null || this.#isStopped) return;
     this.#failures = 0;
@@ -314,7 +314,10 @@ export class Outbound {
   #dial(): void {
     clearTimeout(this.#timer);
     const credentials = this.#options.credentials.to(this.#nodeId);
-    this.dialed = this.#isReportedNext ? this.#reported : this.#address;
+    const mayHaveMoved = this.#reported !== this.#knownReport;
+    this.dialed = this.#isReportedNext && mayHaveMoved
+      ? this.#reported
+      : this.#address;
     this.#isReportedNext = !this.#isReportedNext;
     const stream = this.#stream = new OutboundStream(
       dial(this.dialed, { method: "Exchange", credentials }),

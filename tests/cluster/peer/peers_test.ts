@@ -279,6 +279,33 @@ check(
   },
 );
 
+check(
+  "peers: a node behind a proxy hasn't moved, even if it connects first",
+  async () => {
+    const bound = await bind();
+    await using proxy = new Proxy(`127.0.0.1:${bound.port}`);
+    proxy.pause();
+    await using n1 = await startedPeer("n1", {
+      addresses: { n2: proxy.address },
+      limits: { peerHandshakeMsMax: 60_000 },
+    });
+    await using n2 = await startedPeer("n2", {
+      bound,
+      addresses: { n1: n1.address },
+    });
+    await until(() => n1.peers.isReachedBy("n2"));
+    proxy.resume();
+    await connected(n1, n2);
+    for (let drops = 0; drops < 2; drops++) {
+      const { length } = n1.unreachable;
+      proxy.drop();
+      await until(() => n1.unreachable.length > length);
+      await connected(n1, n2);
+      assertEquals(n1.peers.outbound.get("n2")!.dialed, proxy.address);
+    }
+  },
+);
+
 check("peers: an address without permission is not dialed", async () => {
   const told: string[] = [];
   await using n1 = await startedPeer("n1", {
