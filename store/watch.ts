@@ -683,7 +683,11 @@ export class Watchers {
     // The check repeats, because a watch may begin during the outage.
     if (hasLeader || this.#leaderlessTicks % ticksMax !== 0) return;
     const text = "Node has no leader and does not receive changes";
-    const error = new DkvError("NO_LEADER", text);
+    this.cancelImpatient(new DkvError("NO_LEADER", text));
+  }
+
+  /** Ends the watches that don't wait for a leader. */
+  cancelImpatient(error: DkvError): void {
     for (const watcher of this.#all()) {
       if (!watcher.options.isPatient) this.#cancel(watcher, error);
     }

@@ -26,7 +26,7 @@ export interface DetoursOptions {
   readonly core: Pick<ReplicaStatus, "role" | "leader">;
   readonly settings: Pick<Settings, "electionTicksMin">;
   readonly outputs: Pick<GroupOutputs, "isReachable" | "log">;
-  /** Ends the writes, reads and watches of this replica, so that their clients call again. */
+  /** Ends the writes, reads and impatient watches, so that their clients call again. */
   readonly endRequests: (error: DkvError) => void;
 }
 

@@ -578,13 +578,15 @@ export class Group {
     const text = `the data differs: this replica has other data than ${others}`;
     this.#out.log("warn", text);
     const { divergence } = this;
-    if (divergence !== null) this.#endRequests(divergence);
+    if (divergence === null) return;
+    this.#endRequests(divergence);
+    this.watchers.cancelAll(divergence);
   }
 
   #endRequests(error: DkvError): void {
     this.#parts.proposals.close(error);
     this.#parts.reads.close(error);
-    this.watchers.cancelAll(error);
+    this.watchers.cancelImpatient(error);
   }
 
   // ---------------------------------------------------------------- ticks

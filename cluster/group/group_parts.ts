@@ -87,7 +87,7 @@ export interface CycleHooks {
   readonly send: (message: Message) => void;
   /** Throws a `DkvError` if the replica takes no requests. */
   readonly admit: () => void;
-  /** Ends all pending writes, reads and watches. */
+  /** Ends all pending writes and reads, and the watches that don't wait for a leader. */
   readonly endRequests: (error: DkvError) => void;
   /** Called when the state check has a new result. */
   readonly onVerdict: () => void;

@@ -1,6 +1,6 @@
 /** A node that is cut off from the leader of a database serves it through the third node. */
 
-import { assert, assertEquals } from "@std/assert";
+import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import {
   clusterTest,
   eventually,
@@ -92,6 +92,16 @@ clusterTest(
     };
     await createWatch();
 
+    // Some of etcd's clients never resume a watch.
+    const patient = await fetch(`http://${cluster.address("node3")}/v3/watch`, {
+      method: "POST",
+      headers,
+      body: JSON.stringify({ create_request: { key: btoa("d") } }),
+    });
+    const chunks = patient.body!.pipeThrough(new TextDecoderStream())
+      .getReader();
+    assertStringIncludes((await chunks.read()).value!, '"created":true');
+
     // The heartbeats of the leader still arrive.
     const link = cluster.proxy("node3", "node2");
     link.refuse();
@@ -112,6 +122,7 @@ clusterTest(
     watches.cancel();
     await useStreams(new Uint8Array(1_000_000));
     await useStreams(bytes("3"));
+    await kv.put("d", "during");
     assertEquals((await kv.get("a"))?.version, 3);
     await callEtcd(cluster, "lock/unlock", { key });
     assertEquals((await waiter).key, btoa("lock/2"));
@@ -122,6 +133,8 @@ clusterTest(
       async () => !await isPassingOn(),
     );
     await useStreams(bytes("4"));
+    assertStringIncludes((await chunks.read()).value!, btoa("during"));
+    await chunks.cancel();
     for (const stream of [pipeline, renewals]) {
       stream.end();
       assertEquals(await stream.all(), []);
