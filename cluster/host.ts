@@ -48,6 +48,7 @@ import type { BalancerOptions } from "./placement/balancer.ts";
 import { Redundancy } from "./placement/redundancy.ts";
 import { ReadyCycles } from "./ready_cycles.ts";
 import { RemovalCheck } from "./removal_check.ts";
+import { hasRepairTurn } from "./repair_turns.ts";
 import { Replicas } from "./replicas.ts";
 import { SlowDisk } from "./slow_disk.ts";
 import { Splits } from "./split/splits.ts";
@@ -649,10 +650,13 @@ export class NodeHost<N extends Network = Network> {
   #makeVerification(): Verification {
     const { replicas, redundancy } = this;
     const { clock, files, scheduler } = this.#environment;
+    const { settings } = this.#options.config;
     return new Verification({
-      settings: this.#options.config.settings,
+      settings,
       clock,
       files: () => verifiedFilesOf({ replicas, files, redundancy, scheduler }),
+      hasRepairTurn: () =>
+        hasRepairTurn(replicas.defaultGroup, settings.tickMs),
       isOpening: () => replicas.unavailable.opening !== undefined,
       logger: this.#options.logger,
     });

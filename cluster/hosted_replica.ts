@@ -180,6 +180,8 @@ export class HostedReplica {
   readonly fail: (error: unknown) => void;
   /** True once nothing more may be written or sent. */
   isHalted = false;
+  /** True while the replica runs although a verification has found damage in its file. */
+  isDamaged = false;
   readonly #snapshotFiles: SnapshotFiles;
   /** The snapshots that this replica sends, by their receivers. */
   readonly #outgoing = new Map<MemberId, OutgoingSnapshot>();
@@ -409,6 +411,7 @@ export class HostedReplica {
       group: this.group,
       disk: this.disk,
       isDiskFull: () => links.outputs.writeRefusal() !== null,
+      isDamaged: () => this.isDamaged,
       files: this.#snapshotFiles,
       slot: links.snapshotSlots.getOrInsert(nodeId, new Budget(1)),
       randomId: () => links.environment.randomHex(8),
@@ -420,6 +423,14 @@ export class HostedReplica {
       logger,
     });
     this.#outgoing.set(to, snapshot);
+  }
+
+  /** Why this replica shouldn't lead, although its node could; null if it is fit. */
+  #unfitReason({ children }: ReplicaLinks): string | null {
+    if (this.isDamaged) return "its file is damaged";
+    return children().isStuck(this)
+      ? "it can't copy a shard that splits"
+      : null;
   }
 
   #outputs(options: HostedReplicaOptions, links: ReplicaLinks): GroupOutputs {
@@ -438,10 +449,7 @@ export class HostedReplica {
       hasChild: (handover) => children().hasChild(this, handover),
       standbyIndex: () => children().standbyIndex(this),
       unfitReason: (role) =>
-        links.outputs.unfitReason(role) ??
-          (children().isStuck(this)
-            ? "it can't copy a shard that splits"
-            : null),
+        links.outputs.unfitReason(role) ?? this.#unfitReason(links),
       ...tuning.quiesces && {
         isReachable: (member: MemberId) =>
           links.isConnected(nodeOfMember(member)),

@@ -59,6 +59,8 @@ export interface OutgoingSnapshotOptions {
   readonly disk: { readonly rows: { bytes: number } };
   /** True if this node refuses writes for lack of space, which it does before any write fails. */
   readonly isDiskFull: () => boolean;
+  /** True if the replica's file is known to be damaged. */
+  readonly isDamaged: () => boolean;
   readonly files: Pick<SnapshotFiles, "copy" | "verify">;
   /**
    * One slot that all groups share for the receiver's node. Without it, a new node would make this
@@ -181,9 +183,13 @@ export class OutgoingSnapshot {
   }
 
   #isWanted(): boolean {
-    const { group: { core, stateCheck }, isDiskFull } = this.#options;
+    const { group: { core, stateCheck }, isDiskFull, isDamaged } =
+      this.#options;
     if (stateCheck.isDiverged) return false; // A snapshot would spread the wrong data.
     if (this.#attempt.index === undefined) {
+      // Copying would stop this replica, which a majority needs. The next leader sends the
+      // snapshot.
+      if (isDamaged()) return false;
       const follower = core.progress().get(this.#to);
       return follower?.state === "snapshot" && this.#silentTicks < SILENT_TICKS;
     }

@@ -33,6 +33,8 @@ export interface VerifiedFile {
   isObsolete(): boolean;
   /** True if every group keeps its majority after {@linkcode fail}. */
   isDispensable(): boolean;
+  /** A replica with a damaged file can't send snapshots, so it must leave leading to another. */
+  setDamaged?(isDamaged: boolean): void;
   /** Stops the replica or the node that uses the file. */
   fail(error: unknown): void;
 }
@@ -44,6 +46,8 @@ export interface VerificationOptions {
   readonly files: () => VerifiedFile[];
   /** True while a replica is being opened. */
   readonly isOpening: () => boolean;
+  /** True while no other node would stop a replica: see `repair_turns.ts`. */
+  readonly hasRepairTurn: () => boolean;
   readonly logger: Pick<Logger, "info" | "warn" | "error">;
 }
 
@@ -61,10 +65,17 @@ interface Moment {
   readonly wallMs: number;
 }
 
+interface Damage {
+  readonly file: VerifiedFile;
+  readonly error: Error;
+}
+
 interface Pass {
   readonly began: Moment;
   readonly waiting: VerifiedFile[];
   reading: { readonly file: VerifiedFile; readonly cancel: Cancel } | null;
+  /** The damage that waits for this node's turn. The pass doesn't end before that turn. */
+  found: Damage[];
   /** True if a file could not be read, for a reason that says nothing about the file. */
   hasGap: boolean;
 }
@@ -129,8 +140,8 @@ export class Verification {
     const nowMs = this.#options.clock.nowMs();
     if (nowMs < this.#repairCheckMs) return;
     this.#repairCheckMs = nowMs + REPAIR_CHECK_MS;
-    for (const [name, file] of this.#damaged) {
-      if (file.isObsolete()) this.#damaged.delete(name);
+    for (const file of this.#damaged.values()) {
+      if (file.isObsolete()) this.#forget(file);
       else if (this.#pass === null && file.isDispensable()) this.request();
     }
   }
@@ -141,10 +152,12 @@ export class Verification {
     const others = files().filter(({ name }) => !this.#damaged.has(name));
     const waiting = [...this.#damaged.values(), ...others];
     this.#dueMs = began.nowMs + settings.verifyIntervalMs;
-    this.#pass = { began, waiting, reading: null, hasGap: false };
+    this.#pass = { began, waiting, reading: null, found: [], hasGap: false };
   }
 
   #continue(pass: Pass): void {
+    pass.found = pass.found.filter((damage) => !this.#tryToSettle(damage));
+    if (this.#pass === null) return; // The repair has stopped the node.
     // A reader would hold up the snapshot, or keep the space of a deleted file.
     if (pass.reading?.file.isObsolete()) {
       pass.reading.cancel();
@@ -152,8 +165,8 @@ export class Verification {
     }
     if (pass.reading !== null) return;
     const file = pass.waiting.shift();
-    if (file === undefined) return this.#end(pass);
-    if (file.isObsolete()) return;
+    if (file === undefined && pass.found.length === 0) return this.#end(pass);
+    if (file === undefined || file.isObsolete()) return;
     const cancel = file.verify((error) => {
       pass.reading = null;
       if (!file.isObsolete()) this.#onResult(file, { error, pass });
@@ -168,21 +181,37 @@ export class Verification {
     const { logger } = this.#options;
     const isDamage = hasCode(error, "DATA_CORRUPT") ||
       hasCode(error, "DISK_FAILED");
-    if (error === null) this.#damaged.delete(file.name);
+    if (error === null) this.#forget(file);
     else if (!isDamage) {
       pass.hasGap = true;
       logger.warn(`${file.name} was not verified`, { reason: String(error) });
-    } else if (file.isDispensable()) {
-      this.#damaged.delete(file.name);
-      file.fail(error);
     } else {
+      file.setDamaged?.(true);
+      pass.found.push({ file, error: error as Error });
+    }
+  }
+
+  /**
+   * Begins the repair of a file, or keeps the file in use. False if the repair must await a turn.
+   */
+  #tryToSettle({ file, error }: Damage): boolean {
+    const { hasRepairTurn, logger } = this.#options;
+    if (file.isObsolete()) this.#forget(file);
+    else if (!file.isDispensable()) {
       this.#damaged.set(file.name, file);
       logger.error(
-        `${
-          (error as Error).message
-        }. The file stays in use until there is a majority without it. Don't restart this node`,
+        `${error.message}. The file stays in use until there is a majority without it. Don't restart this node`,
       );
-    }
+    } else if (hasRepairTurn()) {
+      this.#forget(file);
+      file.fail(error);
+    } else return false;
+    return true;
+  }
+
+  #forget(file: VerifiedFile): void {
+    this.#damaged.delete(file.name);
+    file.setDamaged?.(false);
   }
 
   #end({ began, hasGap }: Pass): void {

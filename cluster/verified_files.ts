@@ -41,6 +41,11 @@ function fileOf(
       const placement = replicas.defaultGroup.catalogue.group(id);
       return placement !== null && redundancy.mayLeave(placement);
     },
+    setDamaged(isDamaged) {
+      replica.isDamaged = isDamaged;
+      // A quiescent leader wouldn't hand over.
+      if (isDamaged) replica.group.quiescence.disturb();
+    },
     fail: replica.fail,
   };
 }

@@ -84,6 +84,28 @@ Deno.test("dormancy: a verification wakes no replica, but repairs a rotten repli
   assertEquals(hosts[0]!.redundancy.failuresTolerated, 1);
 });
 
+for (const intact of [0, 1, 2]) {
+  Deno.test(`dormancy: if all replicas but number ${intact} rot, they are repaired in turn`, () => {
+    using idle = dormantCluster({ nodes: 3 });
+    const { cluster, hosts, runFor, groups } = idle;
+    const group = cluster.groups.get(groups[0]!.id)!;
+    const replicas = () => cluster.machines.map((one) => group.on(one));
+    for (const { disk, member } of replicas().toSpliced(intact, 1)) {
+      disk.isRotten = true;
+      group.damaged.add(member);
+    }
+    for (const { verification } of hosts) verification.request();
+    for (let ms = 0; ms < 60_000; ms += 100) {
+      runFor(100);
+      assertGreater(replicas().filter(({ isUp }) => isUp).length, 1);
+    }
+    for (const { disk, group } of replicas()) {
+      assert(!disk.isRotten && group!.store.has("a"));
+    }
+    assertEquals(hosts[0]!.redundancy.failuresTolerated, 1);
+  });
+}
+
 Deno.test("dormancy: no node looks at an idle database, but all still count it", () => {
   using idle = dormantCluster({ nodes: 3 });
   const { cluster, hosts, runFor } = idle;

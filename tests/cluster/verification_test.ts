@@ -42,6 +42,7 @@ function scene({ openMs = 0 } = {}) {
     clock: { nowMs: () => nowMs, wallMs: () => START_MS + nowMs },
     files: () => [a, b],
     isOpening: () => nowMs < openMs,
+    hasRepairTurn: () => true,
     logger: { info() {}, warn() {}, error() {} },
   });
   const runFor = (ms: number) => {
