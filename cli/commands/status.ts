@@ -252,9 +252,17 @@ export function statusTable(rows: readonly Row[]): string[] {
       (line, [, address]) =>
         paint(line, rows.find((row) => row.address === address)!),
     ),
+    ...verificationLine(statuses),
     ...copyLinesOf(rows, { haveFailed: false }),
     ...warningsOf(NODE_WARNINGS, rows).map(yellow),
   ];
+}
+
+/** The oldest of the nodes' last passes. Empty without a login, and during a node's first pass. */
+function verificationLine(statuses: readonly NodeStatus[]): string[] {
+  const times = statuses.map(({ verifiedAtMs }) => verifiedAtMs);
+  if (times.length === 0 || times.includes(0)) return [];
+  return [`Last verification of the files: ${formatTime(Math.min(...times))}`];
 }
 
 function summaryLine(rows: readonly Row[]): string[] {

@@ -16,7 +16,7 @@ export const verify = command({
   usage: ["[NODE]"],
   about: "make the nodes look for damaged files now",
   details: [
-    "Without NODE, all nodes begin. They work in the background, and verifiedAtMs in dkv status --json says when the last complete verification began. Only for the role root.",
+    "Without NODE, all nodes begin. They work in the background, and dkv status says when the last complete verification began. Only for the role root.",
     "If a node doesn't respond, the others still begin, and the exit code is 5.",
   ],
   examples: ["dkv verify"],

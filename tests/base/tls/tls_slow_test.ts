@@ -194,7 +194,7 @@ clusterTest(
       await Deno.writeTextFile(`${folder}/node.crt`, certificate);
     };
 
-    await reported("0.3.0");
+    await reported("Last verification");
     for (const command of [["status"], ["get", "a"]]) {
       const { code, out, err } = await run([...command, ...admin.slice(2)]);
       assertEquals(code, 3);
@@ -225,7 +225,7 @@ clusterTest(
     await use("node2", 365);
     await reported("it belongs to node2, and this is node1");
     await use("node1", 365);
-    await reported("0.3.0");
+    await reported("Last verification");
     await using kv = await connect(cluster.addresses, { tls: cluster.tls });
     assertEquals((await kv.status()).certificateWarning, "");
   },

@@ -71,7 +71,7 @@ Deno.test("status: lag is counted from the highest index", () => {
     version: "1.2.3",
     timeZoneVersion: nodeId === "node1" ? "2027a" : "2026f",
     uptimeMs: 5,
-    verifiedAtMs: 0,
+    verifiedAtMs: 1000 * appliedIndex,
     isVerificationOverdue: nodeId === "node2",
     damagedFiles: [],
     writeRefusal: appliedIndex === 9 ? "" : "full",
@@ -94,6 +94,7 @@ Deno.test("status: lag is counted from the highest index", () => {
       "node2  b:1      follower  6    3         2     1 kiB  1.2.3    2026f",
       "node3  c:1      waiting for another node",
       "?      d:1      unreachable",
+      "Last verification of the files: 1970-01-01T00:00:04.000Z",
       "node2: the verification of its files is overdue",
       "Copy of a#1 from node1 to node3: sending, 1 kiB of 4 kiB (25 %); last error: reset",
       "Schedules may run at wrong times: update tzdata to 2027a on node2",
@@ -242,7 +243,10 @@ clusterTest(
       running.join(", ")
     } \\(`;
     await dkv.exits(`transfer-leader ${dead}`, 4, new RegExp(refusal));
-    const table = await dkv.prints(`status ${one}`, /^(.*\n){5}$/);
+    const table = await dkv.prints(
+      `status ${one}`,
+      /^(.*\n){5}Last verification.*\n$/,
+    );
     assert(
       table.startsWith(`cannot lose another node: ${dead} is unreachable\n`),
     );
