@@ -106,6 +106,27 @@ for (const intact of [0, 1, 2]) {
   });
 }
 
+Deno.test("dormancy: a rotten leader that a majority needs hands over to an intact replica", () => {
+  using idle = dormantCluster({ nodes: 3 });
+  const { cluster, runFor, leaders: [rotten] } = idle;
+  const group = cluster.groups.get(rotten!.group!.id)!;
+  const [intact, lost] = cluster.machines.filter((one) =>
+    one !== rotten!.machine
+  );
+  for (const { disk, member } of [rotten!, group.on(lost!)]) {
+    disk.isRotten = true;
+    group.damaged.add(member);
+  }
+  lost!.crash("killed", 20_000);
+  runFor(8000);
+  rotten!.machine.host!.verification.request();
+  runFor(10_000);
+  assertEquals(group.leader!.machine.name, intact!.name);
+  runFor(60_000);
+  assert(!rotten!.disk.isRotten);
+  assertEquals(intact!.host!.redundancy.failuresTolerated, 1);
+});
+
 Deno.test("dormancy: no node looks at an idle database, but all still count it", () => {
   using idle = dormantCluster({ nodes: 3 });
   const { cluster, hosts, runFor } = idle;
