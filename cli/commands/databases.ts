@@ -21,7 +21,11 @@ import { UsageError } from "../exit.ts";
 import { defined, number, text, toggle } from "../flags.ts";
 import { type Actions, formsOf, type Invocation } from "../invocation.ts";
 import { note, StoppedError, StopSignals, table } from "../terminal.ts";
-import { DATABASE_WARNINGS, troubleOf, warningsOf } from "../warnings.ts";
+import {
+  DATABASE_WARNINGS,
+  troubleOf,
+  warningsOf,
+} from "../../client/admin/warnings.ts";
 
 /** It may take a while until all shards of a new database have elected their leaders. */
 const TIMEOUT_MS = 30_000;

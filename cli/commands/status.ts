@@ -27,7 +27,12 @@ import { EXIT, UsageError } from "../exit.ts";
 import { duration, parseDurationMs, toggle, valued } from "../flags.ts";
 import { targetOf } from "../identity.ts";
 import { formsOf, type Invocation } from "../invocation.ts";
-import { Monitor, pollMembers, STATUS_TIMEOUT_MS } from "../monitor.ts";
+import {
+  majorityText,
+  Monitor,
+  pollMembers,
+  STATUS_TIMEOUT_MS,
+} from "../monitor.ts";
 import {
   CLEAR_SCREEN,
   dim,
@@ -41,13 +46,12 @@ import {
   yellow,
 } from "../terminal.ts";
 import {
-  copyLinesOf,
   DATABASE_WARNINGS,
   LEADER_WARNING,
   NODE_WARNINGS,
   SUMMARY_WARNING,
   warningsOf,
-} from "../warnings.ts";
+} from "../../client/admin/warnings.ts";
 import { overviewOf } from "./databases.ts";
 
 const INTERVAL_MS = 1000;
@@ -253,8 +257,8 @@ export function statusTable(rows: readonly Row[]): string[] {
         paint(line, rows.find((row) => row.address === address)!),
     ),
     ...verificationLine(statuses),
-    ...copyLinesOf(rows, { haveFailed: false }),
-    ...warningsOf(NODE_WARNINGS, rows).map(yellow),
+    ...rows.flatMap(copyLinesOf),
+    ...warningLinesOf(rows).map(yellow),
   ];
 }
 
@@ -263,6 +267,25 @@ function verificationLine(statuses: readonly NodeStatus[]): string[] {
   const times = statuses.map(({ verifiedAtMs }) => verifiedAtMs);
   if (times.length === 0 || times.includes(0)) return [];
   return [`Last verification of the files: ${formatTime(Math.min(...times))}`];
+}
+
+/** The progress of each copy that a node sends. */
+function copyLinesOf({ status }: Row): string[] {
+  if (status === undefined) return [];
+  const size = (bytes: number) => format(bytes, { binary: true });
+  return status.copies.map((copy) => {
+    const { database, nodeId, state, bytes, receivedBytes } = copy;
+    const percent = Math.floor(100 * receivedBytes / bytes);
+    return `Copy of ${database} from ${status.nodeId} to ${nodeId}: ${state}, ` +
+      `${size(receivedBytes)} of ${size(bytes)} (${percent} %)`;
+  });
+}
+
+/** The warnings of the nodes, and the advice for a first line that says `no majority`. */
+function warningLinesOf(rows: readonly Row[]): string[] {
+  const lines = warningsOf(NODE_WARNINGS, rows).map(oneLine);
+  const advice = majorityText(rows);
+  return advice === null ? lines : [...lines, advice];
 }
 
 function summaryLine(rows: readonly Row[]): string[] {

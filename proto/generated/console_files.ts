@@ -70,6 +70,7 @@ import client_admin_queue_overview_ts from "../../client/admin/queue_overview.ts
 import client_admin_response_stream_ts from "../../client/admin/response_stream.ts" with { type: "text" };
 import client_admin_revisions_ts from "../../client/admin/revisions.ts" with { type: "text" };
 import client_admin_single_node_ts from "../../client/admin/single_node.ts" with { type: "text" };
+import client_admin_warnings_ts from "../../client/admin/warnings.ts" with { type: "text" };
 import client_arguments_ts from "../../client/arguments.ts" with { type: "text" };
 import client_batch_ts from "../../client/batch.ts" with { type: "text" };
 import client_clear_ts from "../../client/clear.ts" with { type: "text" };
@@ -296,6 +297,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/admin/response_stream.ts": client_admin_response_stream_ts,
   "client/admin/revisions.ts": client_admin_revisions_ts,
   "client/admin/single_node.ts": client_admin_single_node_ts,
+  "client/admin/warnings.ts": client_admin_warnings_ts,
   "client/arguments.ts": client_arguments_ts,
   "client/batch.ts": client_batch_ts,
   "client/clear.ts": client_clear_ts,

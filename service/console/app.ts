@@ -13,7 +13,7 @@ import {
 } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { hasCode } from "../../base/errors.ts";
-import type { DatabaseInfo } from "../../client/databases.ts";
+import type { DatabaseInfo, DatabaseList } from "../../client/databases.ts";
 import type { NodeStatus } from "../../proto/formats/node_status.ts";
 import { Dialog } from "./action.ts";
 import { node, session } from "./api.ts";
@@ -106,8 +106,6 @@ function App(): VNode {
   return div(null, bar, main(null, content), h(Dialog, null));
 }
 
-type DatabaseList = Pick<PageProps, "databases" | "drainingNodes">;
-
 interface ContentProps extends Place {
   /** The status of the node that has served the console. */
   readonly status: Loaded<NodeStatus>;
@@ -130,6 +128,7 @@ function Content(
     parameters,
     databases,
     drainingNodes,
+    restoring: list.data?.restoring ?? [],
     database: database ?? DEFAULT,
     isStale: notReady !== "",
   };

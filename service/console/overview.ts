@@ -19,12 +19,15 @@ import {
   membersOf,
   type Row,
   summaryOf,
-  timeZoneWarningOf,
   UNREACHABLE,
-  upgradeOf,
 } from "../../client/admin/cluster_summary.ts";
 import type { StatusOptions } from "../../client/admin/single_node.ts";
-import type { DatabaseInfo, ShardPlace } from "../../client/databases.ts";
+import { firstWarningsOf } from "../../client/admin/warnings.ts";
+import type {
+  DatabaseInfo,
+  DatabaseList,
+  ShardPlace,
+} from "../../client/databases.ts";
 import { isLimited, type NodeStatus } from "../../proto/formats/node_status.ts";
 import { node } from "./api.ts";
 import { Chart } from "./chart.ts";
@@ -124,7 +127,9 @@ function downOf(rows: readonly Row[]): string[] {
   );
 }
 
-export function Overview({ databases }: PageProps): ComponentChildren {
+export function Overview(
+  { databases, drainingNodes, restoring }: PageProps,
+): ComponentChildren {
   const members = useLoad(pollMembers, [], POLL);
   const rows = members.data ?? [];
   const running = rows.flatMap(({ status }) => status?.nodeId ?? []);
@@ -140,8 +145,9 @@ export function Overview({ databases }: PageProps): ComponentChildren {
   }
   if (members.data === undefined) return verdict("plain", "Loading…", []);
   const mayLook = rows.some(({ status }) => status && !isLimited(status));
+  const list = { databases, drainingNodes, restoring };
   return [
-    headline(rows, mayLook),
+    headline(rows, { mayLook, list }),
     columns(
       card("Nodes", null, nodeTable(rows)),
       mayLook && card("Replicas", legend(), replicaMap(rows, databases)),
@@ -187,7 +193,10 @@ function verdict(tone: string, title: string, notes: readonly string[]): VNode {
   );
 }
 
-function headline(rows: readonly Row[], mayLook: boolean): VNode {
+function headline(
+  rows: readonly Row[],
+  { mayLook, list }: { mayLook: boolean; list: DatabaseList },
+): VNode {
   const { text, acceptsWrites, survivesLoss, isWarning } = summaryOf(rows)!;
   const statuses = rows.flatMap(({ status }) => status ?? []);
   if (!mayLook) {
@@ -198,7 +207,6 @@ function headline(rows: readonly Row[], mayLook: boolean): VNode {
       statuses.flatMap(({ notReady, warning }) => notReady || warning || []),
     );
   }
-  const upgrade = upgradeOf(rows);
   const down = downOf(rows);
   // A node that is alone can't tell whether the other nodes are down or it is cut off from them, so
   // the advice covers both.
@@ -208,16 +216,9 @@ function headline(rows: readonly Row[], mayLook: boolean): VNode {
     : `This node can't reach ${down.join(" or ")}. ` +
       "If they are running, the network has failed: look at their consoles. " +
       "Otherwise start them. If their disks are lost, see docs/operations.md.";
-  const warnings = statuses.flatMap((status) =>
-    [status.diskWarning, status.clockWarning, status.certificateWarning]
-      .flatMap((text) => text ? `${status.nodeId}: ${text}` : [])
-  );
-  const timeZoneWarning = timeZoneWarningOf(statuses);
   const notes = [
     ...down.length > 0 ? [advice] : [],
-    ...warnings,
-    ...timeZoneWarning === null ? [] : [timeZoneWarning],
-    ...upgrade.isPending ? [upgrade.summary] : [],
+    ...firstWarningsOf(rows, list),
   ];
   const isHealthy = survivesLoss && notes.length === 0 &&
     membersOf(rows).every(({ problem }) => problem === "");

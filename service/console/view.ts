@@ -45,6 +45,8 @@ export interface PageProps {
    */
   readonly databases: readonly DatabaseInfo[];
   readonly drainingNodes: readonly string[];
+  /** The names of the databases whose restore hasn't finished. */
+  readonly restoring: readonly string[];
   /** True while the node can only show its own copy of the data, which may be outdated. */
   readonly isStale: boolean;
 }

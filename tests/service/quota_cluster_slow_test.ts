@@ -1,7 +1,7 @@
 /** Quotas on a real node. */
 
 import { assertEquals, assertLess } from "@std/assert";
-import { quotaWarningsOf } from "../../cli/warnings.ts";
+import { quotaWarningsOf } from "../../client/admin/warnings.ts";
 import { rejectsWith } from "../client/helpers.ts";
 import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
 import { connect } from "../../mod.ts";

@@ -5,7 +5,7 @@ import { setColorEnabled } from "@std/fmt/colors";
 import { overviewOf } from "../../../cli/commands/databases.ts";
 import { statusTable } from "../../../cli/commands/status.ts";
 import { noResponseText } from "../../../cli/connection.ts";
-import { LEADER_WARNING } from "../../../cli/warnings.ts";
+import { LEADER_WARNING } from "../../../client/admin/warnings.ts";
 import { DEFAULT_ENDPOINTS } from "../../../client/transport/addresses.ts";
 import {
   clusterTest,
@@ -95,10 +95,11 @@ Deno.test("status: lag is counted from the highest index", () => {
       "node3  c:1      waiting for another node",
       "?      d:1      unreachable",
       "Last verification of the files: 1970-01-01T00:00:04.000Z",
+      "Copy of a#1 from node1 to node3: sending, 1 kiB of 4 kiB (25 %)",
       "node2: the verification of its files is overdue",
-      "Copy of a#1 from node1 to node3: sending, 1 kiB of 4 kiB (25 %); last error: reset",
+      "node1: last error of the copy of a#1 to node3: reset",
       "Schedules may run at wrong times: update tzdata to 2027a on node2",
-      "The certificate expires",
+      "node1: The certificate expires",
     ],
   );
   setColorEnabled(true);

@@ -72,6 +72,15 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.assertAccessible();
   },
 
+  async "see a warning of dkv status"({ kv, tab }) {
+    await kv.put("counted", "");
+    await kv.databases.setQuota("default", { keys: 1 });
+    await tab.go("");
+    await tab.see(/^default: uses \d+ % of its quota of keys$/);
+    await kv.databases.setQuota("default", { keys: 0 });
+    await kv.delete("counted");
+  },
+
   async "browse and search, with keys and values of all kinds"({ kv, tab }) {
     await Promise.all(
       Array.from(

@@ -1,6 +1,6 @@
 /**
- * The warnings of `dkv status`, each with its alerts and their metrics. Nobody runs that command at
- * night, so whatever it warns of must also reach a person through Prometheus.
+ * The warnings of `dkv status` and of the console, each with its alerts and their metrics. Nobody
+ * looks there at night, so every warning must also reach a person through Prometheus.
  *
  * To add a warning, add a row here, its rule to `config/alerts.yml`, and its metric to
  * `docs/reference/metrics.md`. Tests fail until nodes export the metric and the alert has fired.
@@ -8,24 +8,19 @@
  * @module
  */
 
-import { format } from "@std/fmt/bytes";
-import { counted } from "../base/text.ts";
+import { counted } from "../../base/text.ts";
 import {
   type Row,
   summaryOf,
   timeZoneWarningOf,
   upgradeOf,
-} from "../client/admin/cluster_summary.ts";
-import type {
-  DatabaseInfo,
-  DatabaseList,
-  NodeStatus,
-} from "../client/client.ts";
-import { majorityText } from "./monitor.ts";
-import { oneLine } from "./terminal.ts";
+} from "./cluster_summary.ts";
+import type { NodeStatus } from "../../proto/formats/node_status.ts";
+import type { DatabaseInfo, DatabaseList } from "../databases.ts";
 
 /** A database gets a line below the table once it uses this much of a quota. */
 export const QUOTA_WARNING_PERCENT = 90;
+const FIRST_WARNINGS_MAX = 10;
 
 /** The name of a rule in `config/alerts.yml`, and the metric that the rule reads. */
 type Alert = readonly [name: `Dkv${string}`, metric: `dkv_${string}`];
@@ -92,15 +87,11 @@ export const NODE_WARNINGS: readonly Warning<readonly Row[]>[] = [
   },
   {
     alerts: [["DkvCopyFails", "dkv_copies_failing"]],
-    lines: (rows) => copyLinesOf(rows, { haveFailed: true }),
+    lines: (rows) => statusesOf(rows).flatMap(copyErrorsOf),
   },
   {
     alerts: [["DkvTimeZonesDiffer", "dkv_time_zones_info"]],
     lines: (rows) => linesOf(timeZoneWarningOf(statusesOf(rows))),
-  },
-  {
-    alerts: [["DkvNoMajority", "dkv_ready"]],
-    lines: (rows) => linesOf(majorityText(rows)),
   },
   {
     alerts: [["DkvUpgradePending", "dkv_cluster_version_max"]],
@@ -114,8 +105,7 @@ export const NODE_WARNINGS: readonly Warning<readonly Row[]>[] = [
       "DkvCertificateRefused",
       "dkv_certificate_refused",
     ]],
-    lines: (rows) =>
-      statusesOf(rows).flatMap((status) => linesOf(status.certificateWarning)),
+    lines: ofEachNode(({ certificateWarning }) => certificateWarning),
   },
 ];
 
@@ -169,6 +159,23 @@ export function warningsOf<Facts>(
   return table.flatMap((warning) => warning.lines(facts));
 }
 
+/**
+ * The warnings for the top of the console. A lost node causes a warning for each of its databases,
+ * so the list is cut short.
+ */
+export function firstWarningsOf(
+  rows: readonly Row[],
+  list: DatabaseList,
+): string[] {
+  const lines = [
+    ...warningsOf(NODE_WARNINGS, rows),
+    ...warningsOf(DATABASE_WARNINGS, list),
+  ];
+  const rest = lines.splice(FIRST_WARNINGS_MAX);
+  if (rest.length === 0) return lines;
+  return [...lines, `dkv status shows ${counted(rest.length, "more warning")}`];
+}
+
 function statusesOf(rows: readonly Row[]): NodeStatus[] {
   return rows.flatMap(({ status }) => status ?? []);
 }
@@ -193,20 +200,11 @@ function ofEachDatabase(textsOf: (database: DatabaseInfo) => string[]) {
     );
 }
 
-/** One line for each copy that has had an error, or for each copy that hasn't. */
-export function copyLinesOf(
-  rows: readonly Row[],
-  { haveFailed }: { haveFailed: boolean },
-): string[] {
-  const size = (bytes: number) => format(bytes, { binary: true });
-  return statusesOf(rows).flatMap(({ nodeId: from, copies }) =>
-    copies.filter(({ lastError }) => !!lastError === haveFailed).map((copy) => {
-      const { database, nodeId, state, bytes, receivedBytes, lastError } = copy;
-      const percent = Math.floor(100 * receivedBytes / bytes);
-      const line = `Copy of ${database} from ${from} to ${nodeId}: ${state}, ` +
-        `${size(receivedBytes)} of ${size(bytes)} (${percent} %)`;
-      return haveFailed ? `${line}; last error: ${oneLine(lastError)}` : line;
-    })
+function copyErrorsOf({ nodeId: from, copies }: NodeStatus): string[] {
+  return copies.flatMap(({ database, nodeId, lastError }) =>
+    lastError
+      ? `${from}: last error of the copy of ${database} to ${nodeId}: ${lastError}`
+      : []
   );
 }
 

@@ -1,19 +1,33 @@
 /** Ties each warning of `dkv status` to its rule and its metric. */
 
-import { assert, assertStringIncludes } from "@std/assert";
-import { needs, ROOT } from "../harness/needs.ts";
+import { assert, assertEquals, assertStringIncludes } from "@std/assert";
+import {
+  DATABASE_WARNINGS,
+  firstWarningsOf,
+  LEADER_WARNING,
+  NODE_WARNINGS,
+  QUOTA_WARNING_PERCENT,
+  SUMMARY_WARNING,
+} from "../../../client/admin/warnings.ts";
+import { needs, ROOT } from "../../harness/needs.ts";
+
+Deno.test("warnings: the console gets ten, and the number of the others", () => {
+  const linesOf = (count: number) =>
+    firstWarningsOf([], {
+      databases: [],
+      drainingNodes: [],
+      restoring: Array(count).fill("a"),
+    });
+  const ten = Array(10).fill("a is unavailable until dkv restore has finished");
+  assertEquals(linesOf(0), []);
+  assertEquals(linesOf(10), ten);
+  assertEquals(linesOf(12), [...ten, "dkv status shows 2 more warnings"]);
+});
 
 needs(
   ["read"],
   "warnings: each has an alert that reads its metric",
-  async () => {
-    const {
-      DATABASE_WARNINGS,
-      LEADER_WARNING,
-      NODE_WARNINGS,
-      QUOTA_WARNING_PERCENT,
-      SUMMARY_WARNING,
-    } = await import("../../cli/warnings.ts");
+  () => {
     const rules = Deno.readTextFileSync(`${ROOT}config/alerts.yml`)
       .replaceAll("dkv:node_ready", "dkv_ready").split("- alert: ");
     const conditionOf = (name: string) =>
