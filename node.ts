@@ -130,6 +130,7 @@ export interface NodeOptions {
 interface Services {
   readonly admin: AdminService;
   readonly router: DatabaseRouter;
+  readonly requestBuckets: RequestBuckets;
   readonly grpc: GrpcServices;
   readonly etcd: EtcdServices;
   readonly denoKv: KvConnect;
@@ -339,6 +340,8 @@ export class Node {
         connections,
         limits,
         reader,
+        requestRateOf: (name) =>
+          this.#services?.requestBuckets.rateOf(name) ?? 0,
       });
     }
     this.#metrics.writeCertificate(text, this.#certificate);
@@ -642,7 +645,7 @@ export class Node {
   #makeServices(host: NodeHost<Peers>): Services {
     const { config, id, logger } = this.#options;
     const { proxy, resources } = this.#server;
-    const { admin, router } = openServices(host, {
+    const { admin, router, requestBuckets } = openServices(host, {
       ...this.#options,
       audit: this.#audit,
       resources,
@@ -680,7 +683,8 @@ export class Node {
           }),
       }),
     });
-    return { ...context, grpc, etcd, denoKv: new KvConnect(context) };
+    const denoKv = new KvConnect(context);
+    return { ...context, grpc, etcd, denoKv, requestBuckets };
   }
 
   // ---------------------------------------------------------------- end
@@ -738,7 +742,7 @@ function openServices(
     sampler: RequestSampler;
     timeZones: () => TimeZones;
   },
-): Pick<Services, "admin" | "router"> {
+): Pick<Services, "admin" | "router" | "requestBuckets"> {
   const catalogue = () => host.replicas.defaultGroup.catalogue;
   const shared = {
     settings: config.settings,
@@ -787,7 +791,7 @@ function openServices(
       return range && sampler.hotShardKey(database, range);
     },
   });
-  return { admin, router };
+  return { admin, router, requestBuckets };
 }
 
 /** Connects the administration service to the parts of a node. */

@@ -77,6 +77,8 @@ export function readerOf(
 interface HostedDatabase extends Pick<Database, "name" | "quota"> {
   readonly labels: Labels;
   readonly replicas: readonly ReplicaFigures[];
+  /** The requests per second on this node that count towards the quota. */
+  readonly requestRate: number;
 }
 
 /**
@@ -84,10 +86,11 @@ interface HostedDatabase extends Pick<Database, "name" | "quota"> {
  */
 export function writeDatabaseMetrics(
   text: MetricsText,
-  { node, reader, limits }: {
+  { node, reader, limits, requestRateOf }: {
     node: DatabaseFigures;
     reader: MetricsReader;
     limits: LimitUsages;
+    requestRateOf: (database: string) => number;
   },
 ): void {
   const { main, others, catalogue } = node;
@@ -100,6 +103,7 @@ export function writeDatabaseMetrics(
       name,
       quota,
       replicas,
+      requestRate: requestRateOf(name),
       labels: { database: reader.labelOf(name) },
     };
   });
@@ -214,28 +218,22 @@ function writeQuotas(
 ): void {
   const used: Series[] = [];
   const limits: Series[] = [];
-  for (const { labels, quota, replicas } of databases) {
-    for (
-      const [name, field] of [["bytes", "quotaBytes"], [
-        "keys",
-        "quotaKeys",
-      ]] as const
-    ) {
+  for (const { labels, quota, replicas, requestRate } of databases) {
+    const uses = [
+      ["bytes", Math.max(...replicas.map(({ quotaBytes }) => quotaBytes))],
+      ["keys", Math.max(...replicas.map(({ quotaKeys }) => quotaKeys))],
+      ["requestsPerSecond", requestRate],
+    ] as const;
+    for (const [name, use] of uses) {
       if (quota[name] === 0) continue;
-      const largest = Math.max(...replicas.map((replica) => replica[field]));
-      used.push([{ ...labels, quota: name }, largest]);
+      used.push([{ ...labels, quota: name }, use]);
       limits.push([{ ...labels, quota: name }, quota[name]]);
     }
-    if (quota.requestsPerSecond === 0) continue;
-    limits.push([
-      { ...labels, quota: "requestsPerSecond" },
-      quota.requestsPerSecond,
-    ]);
   }
   text.add({
     dkv_quota: ["The quotas of a database.", limits],
     dkv_quota_used: [
-      "How much of a quota the largest shard on this node uses.",
+      "How much of a quota the largest shard on this node uses; for requests, all its shards together.",
       used,
     ],
   });

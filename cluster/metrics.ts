@@ -148,18 +148,19 @@ export class NodeMetrics {
    */
   write(
     text: MetricsText,
-    { node, peers, connections, limits, reader }: {
+    { node, peers, connections, limits, reader, requestRateOf }: {
       node: NodeFigures;
       peers: PeerFigures;
       connections: number;
       limits: LimitUsages;
       reader: MetricsReader;
+      requestRateOf: (database: string) => number;
     },
   ): void {
     this.#writeRaft(text, node);
     this.#writeDisk(text, node);
     writePeers(text, peers, node);
-    writeDatabaseMetrics(text, { node, reader, limits });
+    writeDatabaseMetrics(text, { node, reader, limits, requestRateOf });
     writeGroups(text, node);
     writeLags(text, node);
     writeVerification(text, node.verification);

@@ -8,7 +8,6 @@
  * @module
  */
 
-import type { TokenBucket } from "../base/token_bucket.ts";
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import type { NodeMemory } from "../cluster/node_memory.ts";
@@ -34,7 +33,7 @@ import {
 } from "../store/indexes/growth.ts";
 import type { Store } from "../store.ts";
 import { PendingValues } from "./pending_values.ts";
-import { RequestBuckets } from "./request_buckets.ts";
+import { type RequestBucket, RequestBuckets } from "./request_buckets.ts";
 
 /** How often the size on disk is measured at most. */
 const MEASURE_MS = 100;
@@ -91,7 +90,7 @@ export class QuotaCheck {
   );
   #measuredMs = -Infinity;
   /** Has a token for each request that may run now. Null if the rate of requests is not limited. */
-  #requests: TokenBucket | null = null;
+  #requests: RequestBucket | null = null;
 
   constructor(options: QuotaCheckOptions) {
     this.#options = options;
