@@ -18,10 +18,10 @@ import {
   TestCluster,
 } from "../harness/cluster.ts";
 import { diverge } from "../harness/diverge.ts";
-import { runOn } from "../harness/dkv.ts";
+import { endpoints, OutputReader, runOn, start } from "../harness/dkv.ts";
 import { createDatabase } from "../harness/kinds.ts";
 import { bytes } from "../harness/load.ts";
-import { needs, ROOT } from "../harness/needs.ts";
+import { needs, ROOT, tempDir } from "../harness/needs.ts";
 import { missingProgram, programTest } from "../harness/programs.ts";
 import {
   alertsIn,
@@ -33,6 +33,7 @@ import {
 } from "../harness/prometheus.ts";
 import { Rpc } from "../harness/rpc.ts";
 import { smallDisksTest } from "../harness/small_disks.ts";
+import { writeNextRelease } from "../versions/releases.ts";
 
 const RULES = `${ROOT}config/alerts.yml`;
 const MIB = 1024 * 1024;
@@ -326,11 +327,7 @@ programTest(
     const age = 'dkv_queue_age_seconds{database="default",queue="mail",';
     for (
       const [start, value, fired] of [
-        ["dkv_damaged_files{", 1, EXPECTED["a damaged file"]],
-        ["dkv_verification_overdue{", 1, EXPECTED["unverified files"]],
-        ["dkv_data_differs{", 1, EXPECTED["different data"]],
         ["dkv_database_split_refused{", 1, EXPECTED["a refused split"]],
-        ["dkv_copies_failing{", 1, EXPECTED["a failing copy"]],
         ["dkv_certificate_expires_seconds{", 31 * daySeconds, []],
         [
           "dkv_certificate_expires_seconds{",
@@ -449,6 +446,40 @@ if (missingProgram("promtool") === null) {
       return values("dkv_disk_full").includes(1);
     });
     assertFired(fired, "a full disk");
+  });
+
+  smallDisksTest("alerts: fire if a node has no room for a copy", {
+    inProcess: true,
+    diskBytes: 256 * MIB,
+    settings: { catchUpEntries: 10 },
+  }, async (cluster, disks) => {
+    await createDatabase(cluster, { name: "orders" });
+    await dkv(cluster, "status --wait");
+    await cluster.stop("node3");
+    const { lastIndex } = await cluster.status("node1", ORDERS);
+    await write(cluster, {
+      ...ORDERS,
+      id: "node1",
+      count: 100,
+      valueBytes: MIB / 4,
+    });
+    // A node that stops commits its files, and can then drop the entries that node3 lacks.
+    for (const id of ["node1", "node2"]) {
+      await cluster.stop(id);
+      await cluster.restart(id);
+      await eventually(
+        `${id} has dropped the entries`,
+        async () =>
+          (await cluster.status(id, ORDERS)).firstIndex > lastIndex + 50,
+      );
+    }
+    disks.addBallast("node3", MIB);
+    await cluster.restart("node3");
+    const fired = await alertsWhen(cluster, (values) => {
+      disks.addBallast("node3", MIB);
+      return values("dkv_copies_failing").includes(1);
+    });
+    assertFired(fired, "a failing copy");
   });
 }
 
@@ -645,15 +676,12 @@ programTest(
       [`dkv_backup_age_seconds{${node},kind="follow"}`]: `0+60x60${
         " Inf".repeat(3000)
       }`,
-      [`dkv_cluster_version{${node}}`]: "7+0x3000",
-      [`dkv_cluster_version_max{${node}}`]: "8+0x3000",
       [`dkv_limit{${node}}`]: `${LIMITS.leasesMax}+0x3000`,
       [`dkv_limit_used{${node}}`]: `${0.9 * LIMITS.leasesMax}+0x3000`,
     };
     const fired = await firingAt(RULES, { series, minutes: [3000] });
     assertFired(fired, "a stopped follower");
     assertFired(fired, "an old backup");
-    assertFired(fired, "a pending upgrade");
     assertFired(fired, "a near limit");
   },
 );
@@ -689,6 +717,113 @@ programTest(
     const url = `http://${cluster.address("node1")}/v3/maintenance/alarm`;
     await (await fetch(url, { method: "POST", body })).text();
     await assertFiresWith(cluster, "dkv_alarm_raised", "an alarm");
+  },
+);
+
+programTest(
+  ["promtool"],
+  "alerts: fire if a node has a damaged file, or verifies too slowly",
+  async () => {
+    // Each file takes at least a tick, so no pass ends within the interval.
+    await using cluster = await TestCluster.start({
+      ...ONE_NODE,
+      settings: {
+        tickMs: 300,
+        verifyIntervalMs: 1000,
+        requestTimeoutMs: 30_000,
+      },
+    });
+    await createDatabase(cluster, { name: "orders" });
+    const value = "a value that rots";
+    await dkv(cluster, "status --wait");
+    await cluster.call("node1", "KeyValue.Put", {
+      key: bytes("a"),
+      value: bytes(value),
+    }, ORDERS);
+    await assertFiresWith(
+      cluster,
+      "dkv_verification_overdue",
+      "unverified files",
+    );
+
+    // A node that stops copies SQLite's log into the file.
+    await cluster.stop("node1");
+    await cluster.restart("node1");
+    await cluster.ready("node1");
+    const path = `${cluster.dataDir("node1")}/g1.db`;
+    const text = new TextDecoder("latin1").decode(Deno.readFileSync(path));
+    using file = Deno.openSync(path, { write: true });
+    file.seekSync(text.indexOf(value), Deno.SeekMode.Start);
+    file.writeSync(Uint8Array.of(0));
+    await assertFiresWith(cluster, "dkv_damaged_files", "a damaged file");
+  },
+);
+
+programTest(
+  ["promtool"],
+  "alerts: fire if a node has an old backlog, or uses up a quota of requests",
+  async () => {
+    await using cluster = await TestCluster.start({
+      nodes: 1,
+      settings: { clockHoldMs: 0 },
+      program: `${ROOT}tests/events/jumping_clock_node.ts`,
+    });
+    await createDatabase(cluster, { name: "orders" });
+    await using kv = await connect(cluster.addresses, ORDERS);
+    await kv.queue("mail").enqueue("hello");
+    cluster.node("node1").kill("SIGUSR2"); // An hour passes.
+    const isOld = (values: Values) => values("dkv_queue_age_seconds")[0]! > 900;
+    assertFired(await alertsWhen(cluster, isOld), "an old backlog");
+
+    await dkv(cluster, "database quota orders --max-requests 2");
+    const before = await scrape(cluster);
+    assertEquals(valuesOf(before, "dkv_quota_used"), [0]);
+    const after = await eventually("the quota is used up", async () => {
+      await write(cluster, { ...ORDERS, id: "node1", count: 1, parallel: 5 });
+      const scraped = await scrape(cluster);
+      return valuesOf(scraped, "dkv_quota_used")[0]! >= 2 && scraped;
+    }, 60_000);
+    assertFired(await firing(RULES, { before, after }), "a used quota");
+  },
+);
+
+programTest(
+  ["promtool"],
+  "alerts: fire if a node has a new release, and its backups have stopped",
+  async () => {
+    await using dir = await tempDir();
+    writeNextRelease(dir.path);
+    let isUpgraded = false;
+    await using cluster = await TestCluster.start({
+      nodes: 1,
+      checkout: () => isUpgraded ? dir.path : undefined,
+    });
+    const follower = start(["backup", cluster.path("archive"), "--follow"], {
+      env: endpoints(cluster),
+    });
+    try {
+      await new OutputReader(follower.stderr).until(/following/);
+    } finally {
+      follower.kill();
+      await follower.status;
+    }
+    const before = await scrape(cluster);
+    await cluster.stop("node1");
+    isUpgraded = true;
+    await cluster.restart("node1");
+    await cluster.ready("node1");
+
+    const minutes = 26 * 60;
+    const series: Record<string, string> = {};
+    for (const [name, value] of await scrape(cluster)) {
+      if (!/^dkv_(backup|cluster_version)/.test(name)) continue;
+      const values = [before.get(name), ...Array(minutes).fill(value)];
+      series[name] = values.join(" ").replaceAll("Infinity", "Inf");
+    }
+    const fired = await firingAt(RULES, { series, minutes: [minutes] });
+    assertFired(fired, "a stopped follower");
+    assertFired(fired, "an old backup");
+    assertFired(fired, "a pending upgrade");
   },
 );
 
