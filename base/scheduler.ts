@@ -71,7 +71,7 @@ const share = (percent: number) => (spentMs: number) =>
   Math.min(spentMs * (100 / percent - 1), PAUSE_MS_MAX);
 
 /** The share of the time in which a node reads its files for their regular verification. */
-export const VERIFY_PERCENT = 4;
+export const VERIFY_PERCENT = 2;
 
 const POLICIES = {
   /** Applying committed entries, which writes and linearizable reads wait for. */
