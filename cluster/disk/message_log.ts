@@ -138,8 +138,9 @@ export class MessageLog {
 
   /** @throws {DkvError} DATA_CORRUPT unless all blocks pass their checksums */
   *verify(): Steps<void> {
+    const [last] = this.#sql.messageLogIndexMax.get()!;
     let row = this.#rowAfter(0);
-    while (row !== null) {
+    while (row !== null && row.lastIndex < last) {
       yield;
       row = this.#rowAfter(row.lastIndex);
     }

@@ -245,7 +245,7 @@ export class MessageTable {
 
   /** @throws {DkvError} DATA_CORRUPT unless all messages are whole, and pass their checksums */
   *verify(): Steps<void> {
-    const last = Number.MAX_SAFE_INTEGER;
+    const [last] = this.#sql.messageNumberMax.get()!;
     for (let after = 0; after < last;) {
       after = this.#rows({ after, last, bytesMax: VERIFIED_BYTES }).last;
       yield;

@@ -372,6 +372,9 @@ function rowStatements({ write, rows }: Preparer) {
     timelineAfter: rows<row.TimelineColumns>(
       "SELECT * FROM timeline WHERE last_index > ? ORDER BY last_index LIMIT 1",
     ),
+    timelineIndexMax: rows<[number]>(
+      "SELECT ifnull(max(last_index), 0) FROM timeline",
+    ),
     timelineLast: rows<row.TimelineColumns>(
       "SELECT * FROM timeline ORDER BY last_index DESC LIMIT 1",
     ),
@@ -390,6 +393,7 @@ function sessionStatements({ write, rows }: Preparer) {
     atOrAfter: select("client >= ? ORDER BY client LIMIT 1"),
     before: select("client < ? ORDER BY client DESC LIMIT 1"),
     firstFrom: select("place >= ? ORDER BY place LIMIT 1"),
+    placeMax: rows<[number]>("SELECT ifnull(max(place), 0) FROM session"),
     bytes: rows<[number]>(bytes),
     bytesOf: rows<[number]>(`${bytes} WHERE client = ?`),
   };
@@ -437,6 +441,9 @@ function messageStatements({ write, rows }: Preparer) {
     messageLogAfter: rows<row.MessageLogColumns>(`SELECT * ${nextBlock}`),
     messageLogSummary: rows<[lastIndex: number, timeMs: number, bytes: number]>(
       `SELECT last_index, time_ms, bytes ${nextBlock}`,
+    ),
+    messageLogIndexMax: rows<[number]>(
+      "SELECT ifnull(max(last_index), 0) FROM message_log",
     ),
     messageLogBytes: rows<[number]>("SELECT total(bytes) FROM message_log"),
   };

@@ -46,7 +46,8 @@ export function verifyLiveFile(
 
 /**
  * Reads a whole file, and changes nothing. The file may change between two steps, but not within a
- * step.
+ * step. It leaves the rows that are appended to a table meanwhile to the next verification, or it
+ * would never end while the node writes faster than it reads.
  *
  * @throws {DkvError} DATA_CORRUPT, or an error of SQLite
  */
@@ -68,14 +69,16 @@ export function* verifySteps(db: DatabaseSync, path: string): Steps<void> {
     after = page.map((row) => leaseOf(row, path)).at(-1)?.lease.toString();
     yield;
   }
-  for (let place = 0, count = 1;; count++) {
+  const [lastPlace] = sql.session.placeMax.get()!;
+  for (let place = 0, count = 1; place <= lastPlace; count++) {
     const row = sql.session.firstFrom.get(place);
     if (row === undefined) break;
     place = sessionOf(row, path).place + 1;
     if (count % STEP_ROWS === 0) yield;
   }
   const timeline = new TimelineTable(sql, path);
-  for (let block = timeline.after(0); block !== null;) {
+  const [lastIndex] = sql.timelineIndexMax.get()!;
+  for (let block = timeline.after(0); block && block.lastIndex < lastIndex;) {
     yield;
     block = timeline.after(block.lastIndex);
   }

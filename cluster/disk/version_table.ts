@@ -287,7 +287,7 @@ export class VersionTable {
 
   /** @throws {DkvError} DATA_CORRUPT unless all blocks pass their checksums */
   *verify(): Steps<void> {
-    const last = Number.MAX_SAFE_INTEGER;
+    const [last] = this.#sql.eventAt.get(Number.MAX_SAFE_INTEGER)!;
     for (let after = 0; after < last;) {
       after = this.blocks({ after, last, bytesMax: BUFFER_BYTES_MAX }).last;
       yield;

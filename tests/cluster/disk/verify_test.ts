@@ -1,4 +1,9 @@
-import { assertEquals, assertGreater, assertThrows } from "@std/assert";
+import {
+  assertEquals,
+  assertGreater,
+  assertLess,
+  assertThrows,
+} from "@std/assert";
 import { DatabaseSync } from "node:sqlite";
 import { DkvError } from "../../../base/errors.ts";
 import { KIB } from "../../../base/limits.ts";
@@ -89,5 +94,29 @@ directoryTest(
     db.exec("ROLLBACK");
     cancelWork(flag);
     verifyLiveFile(db, path, { pause });
+  },
+);
+
+directoryTest(
+  "verify: it ends although the node writes faster than it reads",
+  (directory) => {
+    const path = `${directory}/g1.db`;
+    using stack = new DisposableStack();
+    const rows = stack.adopt(
+      new SqliteRows({ path }),
+      (rows) => rows.abandon(),
+    );
+    let [position, writes] = [0, 0];
+    const write = () => {
+      assertLess(++writes, 40, "The verification chases the writes");
+      for (let count = 0; count < 150; count++) {
+        rows.appendVersion(versionAt(++position, VALUE));
+      }
+      rows.commit();
+      return true;
+    };
+    write();
+    using db = new DatabaseSync(path, { readOnly: true });
+    verifyLiveFile(db, path, { pause: write });
   },
 );
