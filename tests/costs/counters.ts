@@ -161,7 +161,7 @@ function searchSpies(counts: Counts): Disposable[] {
 type Method = (...args: never[]) => unknown;
 
 /** Replaces a method until the result is disposed. `around` must call the original. */
-function wrap<Name extends string, Owner extends Record<Name, Method>>(
+export function wrap<Name extends string, Owner extends Record<Name, Method>>(
   owner: Owner,
   name: Name,
   around: (
@@ -182,7 +182,10 @@ function wrap<Name extends string, Owner extends Record<Name, Method>>(
 }
 
 /** Calls `after` with the arguments and the result of each call of a method. */
-function observe<Name extends string, Owner extends Record<Name, Method>>(
+export function observe<
+  Name extends string,
+  Owner extends Record<Name, Method>,
+>(
   owner: Owner,
   name: Name,
   after: (

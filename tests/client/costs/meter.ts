@@ -1,0 +1,167 @@
+/**
+ * Compares what a call of the client library costs in a small and in a large database. It counts,
+ * and never measures time. The nodes must run in this process, or their visits aren't seen.
+ *
+ *     using meter = new Meter(); // Before the clients connect.
+ *     await meter.compare({ small: () => countIn(small), large: () => countIn(large) });
+ *
+ * @module
+ */
+
+import { assert, assertEquals } from "@std/assert";
+import { encode, Reader } from "../../../base/protobuf.ts";
+import type { ClientCall } from "../../../client/transport/channel.ts";
+import { SocketChannel } from "../../../client/transport/socket_channel.ts";
+import { readPipelineRequest } from "../../../proto/generated/kvstore.ts";
+import { LEAF_IDS_MAX } from "../../../store/key_index/leaf.ts";
+import { Mvcc } from "../../../store/mvcc.ts";
+import { newSortedSet, type SortedSet } from "../../../store/queues/head.ts";
+import { countDuring, observe, wrap } from "../../costs/counters.ts";
+
+export interface Cost {
+  /** Each operation in a pipeline counts, because their batches depend on timing. */
+  requests: number;
+  /** The size of the messages that the clients have received. */
+  bytes: number;
+  /** The rows, keys, queues and messages that the nodes have looked at. */
+  visits: number;
+}
+
+/** The same call in two databases. Both must be repeatable, and return equal answers. */
+export interface Comparison {
+  small(): Promise<unknown>;
+  large(): Promise<unknown>;
+  /** The counts that must grow. All others must not. Default: none. */
+  readonly grows?: readonly (keyof Cost)[] | undefined;
+  /**
+   * How often the call searches a leaf of the key index for changes. The node visits the whole
+   * leaf, whose size is limited, but which the small database doesn't fill. Default: 0.
+   */
+  readonly leaves?: number | undefined;
+}
+
+const KINDS = ["requests", "bytes", "visits"] as const;
+/**
+ * The lowest counts of several rounds are compared. A first call, a retry on a busy machine, and
+ * work in the background can only add to a count.
+ */
+const ROUNDS = { min: 2, max: 8 };
+
+/** Sees the calls that begin while it exists, so create it before the clients connect. */
+export class Meter implements Disposable {
+  readonly #spies = new DisposableStack();
+  #cost: Cost = { requests: 0, bytes: 0, visits: 0 };
+
+  constructor() {
+    this.#spyOnCalls();
+    this.#spyOnVisits();
+  }
+
+  /** Makes a call once. The cost includes all that this process does meanwhile. */
+  async measure(
+    call: () => Promise<unknown>,
+  ): Promise<{ answer: unknown; cost: Cost }> {
+    const cost = this.#cost = { requests: 0, bytes: 0, visits: 0 };
+    let answer: unknown;
+    const { total } = await countDuring(async () => {
+      answer = await call();
+    });
+    const visits = cost.visits + total.rows + total.lookups + total.visits;
+    return { answer, cost: { ...cost, visits } };
+  }
+
+  /** Throws unless the answers are equal, and exactly the expected counts grow. */
+  async compare(comparison: Comparison): Promise<void> {
+    const { grows = [], leaves = 0 } = comparison;
+    const smallCosts: Cost[] = [], largeCosts: Cost[] = [];
+    for (let round = 1;; round++) {
+      const inSmall = await this.measure(comparison.small);
+      const inLarge = await this.measure(comparison.large);
+      assertEquals(inLarge.answer, inSmall.answer, "The answers differ");
+      smallCosts.push(inSmall.cost);
+      largeCosts.push(inLarge.cost);
+      if (round < ROUNDS.min) continue;
+      const small = lowest(smallCosts), large = lowest(largeCosts);
+      const allowed = allowedAfter(small, leaves);
+      const grown = KINDS.filter((kind) => large[kind] > allowed[kind]);
+      if (
+        KINDS.every((kind) => grown.includes(kind) === grows.includes(kind))
+      ) return;
+      const costs = JSON.stringify({ small, large });
+      assert(
+        round < ROUNDS.max,
+        `Grown: [${grown}], expected: [${grows}]. ${costs}`,
+      );
+    }
+  }
+
+  [Symbol.dispose](): void {
+    this.#spies.dispose();
+  }
+
+  #spyOnCalls(): void {
+    this.#spies.use(
+      wrap(
+        SocketChannel.prototype,
+        "call",
+        (open, [method, handlers, settings]) => {
+          const call: ClientCall = open(method, {
+            onMessage: (message) => {
+              this.#cost.bytes += message.length;
+              handlers.onMessage(message);
+            },
+            onHeartbeat: () => handlers.onHeartbeat?.(),
+            onEnd: (error) => handlers.onEnd(error),
+          }, settings);
+          if (method.path.endsWith("/Pipeline")) {
+            observe(call, "queue", ([write]) => {
+              const request = readPipelineRequest(
+                new Reader(encode(write, null)),
+              );
+              this.#cost.requests += request.operations.length;
+            });
+          } else observe(call, "send", () => this.#cost.requests++);
+          return call;
+        },
+      ),
+    );
+  }
+
+  /** Adds the visits that bypass the rows and the order of keys: in queues, and of leased keys. */
+  #spyOnVisits(): void {
+    const count = () => this.#cost.visits++;
+    const sets: SortedSet<unknown> = Object.getPrototypeOf(
+      newSortedSet(() => 0),
+    );
+    const spies = [
+      observe(sets, "nextHigherKey", count),
+      observe(sets, "nextLowerKey", count),
+      observe(sets, "getPairOrNextHigher", count),
+      observe(sets, "entries", (_, entries) => observe(entries, "next", count)),
+      wrap(
+        Mvcc.prototype,
+        "visitLeased",
+        (visitLeased, [visit]) =>
+          visitLeased((key, lease) => {
+            count();
+            visit(key, lease);
+          }),
+      ),
+    ];
+    for (const spy of spies) this.#spies.use(spy);
+  }
+}
+
+function lowest(costs: readonly Cost[]): Cost {
+  const of = (kind: keyof Cost) => Math.min(...costs.map((cost) => cost[kind]));
+  return { requests: of("requests"), bytes: of("bytes"), visits: of("visits") };
+}
+
+/** Higher revisions take more bytes, and a search may look at a few more neighbours. */
+function allowedAfter(small: Cost, leaves: number): Cost {
+  return {
+    requests: small.requests,
+    bytes: 1.25 * small.bytes + 16,
+    visits: 1.25 * small.visits + 16 + leaves * LEAF_IDS_MAX,
+  };
+}
