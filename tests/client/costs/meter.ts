@@ -114,11 +114,14 @@ export class Meter implements Disposable {
             onEnd: (error) => handlers.onEnd(error),
           }, settings);
           if (method.path.endsWith("/Pipeline")) {
-            observe(call, "queue", ([write]) => {
+            wrap(call, "queue", (queue, [write]) => {
+              // `write` also marks the operations as sent, so it must run only once.
+              const message = encode(write, null);
               const request = readPipelineRequest(
-                new Reader(encode(write, null)),
+                new Reader(message),
               );
               this.#cost.requests += request.operations.length;
+              queue((writer) => writer.raw(message), message.length);
             });
           } else observe(call, "send", () => this.#cost.requests++);
           return call;
