@@ -14,7 +14,7 @@ import type { Mutable } from "../base/protobuf.ts";
 import type { Steps } from "../base/scheduler.ts";
 import { WORK } from "../base/work.ts";
 import { isDeadline, leaseOfDeadline } from "../proto/formats/deadline.ts";
-import type { DeadlineHeap } from "./key_index/deadline_heap.ts";
+import type { DeadlineHeap } from "../base/deadline_heap.ts";
 import type { KeyIndex, KeyRecord } from "./key_index/key_index.ts";
 import type { KeyFilter } from "./ownership.ts";
 import type { Pace } from "./pace.ts";

@@ -14,6 +14,7 @@
  *
  * @module
  */
+import { DeadlineHeap } from "../../base/deadline_heap.ts";
 import { assert } from "../../base/errors.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import {
@@ -21,7 +22,6 @@ import {
   bookkeepingKey,
 } from "../../proto/formats/bookkeeping.ts";
 import { deadlineOf, isLease } from "../../proto/formats/deadline.ts";
-import { DeadlineHeap } from "./deadline_heap.ts";
 import { inSteps, sortByKey } from "./key_sort.ts";
 import { HashIndex, hashOf } from "./hash_index.ts";
 import { KeyArena, KeyView } from "./key_arena.ts";

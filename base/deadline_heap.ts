@@ -1,12 +1,12 @@
 /**
- * Sorts the keys that have a TTL by their deadlines, so that the store finds the next key to expire
- * without a search. It is a binary heap of the ids that the key index (`key_index.ts`) gives its
- * keys. It takes 16 bytes per key, in typed arrays, which the garbage collector doesn't visit.
+ * Sorts the keys that have a TTL by their deadlines, so that the store or a mirror finds the next
+ * key to expire without a search. It is a binary heap of ids: small integers that the owner gives
+ * its keys. It takes 16 bytes per key, in typed arrays, which the garbage collector doesn't visit.
  *
  * @module
  */
 
-import { assert } from "../../base/errors.ts";
+import { assert } from "./errors.ts";
 
 /**
  * The arrays of the heap consist of chunks of at most this many numbers, and each chunk grows by
@@ -33,9 +33,9 @@ export class DeadlineHeap {
   #size = 0;
 
   /**
-   * `positionOf` returns the row position of a key's newest version, which orders keys with equal
-   * deadlines. Ids can't do that: they differ between replicas, so the replicas would delete
-   * expired keys in different orders. Call `set` again whenever a key gets a new version.
+   * `positionOf` orders keys with equal deadlines. Call `set` again whenever the position of a key
+   * changes. The store passes the row position of a key's newest version: ids differ between
+   * replicas, so with ids the replicas would delete expired keys in different orders.
    */
   constructor(positionOf: (id: number) => number) {
     this.#positionOf = positionOf;

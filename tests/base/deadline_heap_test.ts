@@ -1,7 +1,7 @@
 import { assertEquals } from "@std/assert";
 import fc from "fast-check";
-import "../../harness/seed.ts";
-import { DeadlineHeap } from "../../../store/key_index/deadline_heap.ts";
+import "../harness/seed.ts";
+import { DeadlineHeap } from "../../base/deadline_heap.ts";
 
 Deno.test("deadline_heap: agrees with a sorted list", () => {
   const change = fc.tuple(
