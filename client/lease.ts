@@ -8,7 +8,8 @@
  *
  * A lease counts as lost one TTL after the last successful renewal was sent, so the program notices
  * before the cluster deletes the keys. A suspended program can't notice, which is why locks and
- * elections have fencing tokens.
+ * elections have fencing tokens. When the wall clock jumps ahead, as it does after a suspension of
+ * the machine, the lease is renewed at once, and the cluster's answer tells whether it is lost.
  *
  * @module
  */
@@ -16,6 +17,7 @@
 import { DkvError, hasCode, lastFailureOf } from "../base/errors.ts";
 import { after, TIMER_MS_MAX } from "../base/timer.ts";
 import { CALL_OPTIONS, type CallOptions, checkOptions } from "./arguments.ts";
+import { watchJumps } from "./transport/elapsed_time.ts";
 import { backoffMs } from "./transport/retry.ts";
 import { closedError, type Connections } from "./transport/connections.ts";
 
@@ -89,6 +91,7 @@ export class Lease implements AsyncDisposable {
   #expiry: ReturnType<typeof setTimeout> | undefined;
   /** When the lease counts as lost, by `performance.now()`. Each renewal moves it forward. */
   #expiresMs = 0;
+  readonly #unwatchJumps = watchJumps(() => void this.#renew());
   #isRevoked = false;
   /**
    * False for good once the lease is lost or `revoke` was called, even if that call has failed. A
@@ -150,7 +153,8 @@ export class Lease implements AsyncDisposable {
   }
 
   #renewed(sentMs: number): void {
-    this.#expiresMs = sentMs + this.ttlMs;
+    // The renewal after a jump may overtake an earlier renewal.
+    this.#expiresMs = Math.max(this.#expiresMs, sentMs + this.ttlMs);
     this.#failures = 0;
     this.#renewIn(this.ttlMs * RENEW_SHARE);
     clearTimeout(this.#expiry);
@@ -190,6 +194,7 @@ export class Lease implements AsyncDisposable {
 
   #stop(): void {
     this.#isRenewing = false;
+    this.#unwatchJumps();
     clearTimeout(this.#renewal);
     clearTimeout(this.#expiry);
     this.#dependents.delete(this.#dependent);

@@ -25,6 +25,7 @@ import { KEY_VALUE_KEEP_ALIVE } from "../../proto/generated/kvstore_client.ts";
 import type { Owner } from "../owner.ts";
 import type { CallLimits } from "../transport/channel.ts";
 import { closedError } from "../transport/connections.ts";
+import { isJumpPending, watchJumps } from "../transport/elapsed_time.ts";
 import { callOf, type Endpoint } from "../transport/endpoints.ts";
 import { errorOf } from "../transport/messages.ts";
 import { TURN_MS_MAX } from "./turn_budget.ts";
@@ -69,11 +70,16 @@ export class ListenerLease {
   readonly #intervalMs: number;
   readonly #closed = new AbortController();
   readonly #dependent = { close: () => this.#lose(closedError()) };
+  /** The machine may have been suspended. Only the store knows whether the lease has survived. */
+  readonly #unwatchJumps = watchJumps(() => {
+    this.#blockedMs = performance.now();
+    void this.#renew();
+  });
   /** When the latest successful renewal was sent. */
   #confirmedMs: number;
   /** When the latest renewal began, which may still wait for a node or for its answer. */
   #sentMs: number;
-  /** When the event loop was last found to have been blocked. */
+  /** When the event loop was last found to have been blocked, or the wall clock to have jumped. */
   #blockedMs = -Infinity;
   /** When the lease comes into doubt. Renewals and outages move this time forward. */
   #doubtAtMs = 0;
@@ -105,11 +111,11 @@ export class ListenerLease {
   /**
    * True if a handler may start at `nowMs`. After the event loop was blocked, a renewal must
    * succeed first. Otherwise, handlers that each block for less than the TTL could together lose
-   * the lease. `onRenewed` tells when to ask again.
+   * the lease. The same holds after a jump of the wall clock. `onRenewed` tells when to ask again.
    */
   allowsStart(nowMs: number): boolean {
     return this.doubt === null && !this.#isRenewalLate(nowMs) &&
-      this.#confirmedMs >= this.#blockedMs;
+      this.#confirmedMs >= this.#blockedMs && !isJumpPending();
   }
 
   /** From now on, outages count like any other silence, and a lease in doubt is lost. */
@@ -121,6 +127,7 @@ export class ListenerLease {
   /** Stops renewing the lease, which then expires unless it is revoked. */
   close(): void {
     this.#closed.abort();
+    this.#unwatchJumps();
     clearTimeout(this.#renewalTimer);
     clearTimeout(this.#doubtTimer);
     this.#owner.endpoints.connections.dependents.delete(this.#dependent);

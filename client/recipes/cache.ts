@@ -25,6 +25,7 @@ import {
   checkBytes,
   checkOptions,
 } from "../arguments.ts";
+import { coarseElapsedMs, skippedMs } from "../transport/elapsed_time.ts";
 import { bytesOf, Feeds, type LocalOptions } from "./feed.ts";
 import { type Key, keyOf, nameOf, toBytes } from "../keys.ts";
 import type { Requests } from "../requests.ts";
@@ -147,9 +148,8 @@ export class Cache implements Disposable {
     }
     const name = nameOf(key);
     const slot = this.#slots.get(name);
-    const nowMs = performance.now();
     if (
-      slot?.entry !== undefined && this.#isCurrent(slot.entry, nowMs) &&
+      slot?.entry !== undefined && this.#isCurrent(slot.entry) &&
       !this.#hasWaitingWrite(name)
     ) {
       this.hits++;
@@ -159,7 +159,7 @@ export class Cache implements Disposable {
     this.misses++;
     const { timeoutMs = this.#requests.connections.timeoutMs, signal } =
       options ?? {};
-    return this.#miss(name, { startMs: nowMs, timeoutMs, signal });
+    return this.#miss(name, { startMs: performance.now(), timeoutMs, signal });
   }
 
   /** Ends the watch and frees the memory. Closing the client does that, too. */
@@ -174,7 +174,8 @@ export class Cache implements Disposable {
     this.close();
   }
 
-  #isCurrent(entry: Entry | null, nowMs: number): boolean {
+  #isCurrent(entry: Entry | null): boolean {
+    const nowMs = coarseElapsedMs();
     return nowMs < this.#feeds.freshUntilMs && this.#wideWrites === 0 &&
       !this.#feeds.isExpired(entry, nowMs);
   }
@@ -188,13 +189,12 @@ export class Cache implements Disposable {
     { requests = this.#requests } = {},
   ): Promise<Entry | null> {
     const slot = this.#slots.get(name);
-    const nowMs = performance.now();
     // A read can't be shared if it may be staler than allowed, or may lack a write of this client.
     const mayShare = slot?.read &&
-      nowMs < slot.read.startMs + this.#feeds.staleMsMax &&
+      slot.read.ageMs < this.#feeds.staleMsMax &&
       slot.epoch === this.#epoch && !this.#hasWaitingWrite(name);
     if (!mayShare) {
-      return this.#read(name, caller, { requests, startMs: nowMs });
+      return this.#read(name, caller, { requests, startMs: performance.now() });
     }
     slot.isUsed = true;
     return this.#share(slot.read!, { name, caller, changedAt: slot.changedAt });
@@ -228,7 +228,7 @@ export class Cache implements Disposable {
       const isOutdated = entry === undefined ||
         read.startMs <= caller.startMs &&
           (revisionOf(entry) < changedAt ||
-            this.#feeds.isExpired(entry, caller.startMs));
+            this.#feeds.isExpired(entry, caller.startMs + skippedMs()));
       if (!isOutdated) return entry;
     } finally {
       joiners.callers.delete(caller);
@@ -300,7 +300,7 @@ export class Cache implements Disposable {
    */
   #isWorthKeeping(name: string): boolean {
     return this.#slots.has(name) &&
-      performance.now() < this.#feeds.freshUntilMs;
+      this.#feeds.isFresh;
   }
 
   /** Lets a put of this client stand in for the read of its key. If the put fails, callers read. */

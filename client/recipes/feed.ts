@@ -13,6 +13,9 @@
  *        └─ the watch failed ┘  └────────────────────────────────────────┘
  * ```
  *
+ * The age of a confirmation includes the time for which the machine was suspended
+ * (`elapsed_time.ts`). A jump of the wall clock also ends the pause.
+ *
  * Linearizable local reads would need clocks, and would make each writer wait for every holder of a
  * copy, as in Chubby.
  *
@@ -33,12 +36,14 @@ import {
 } from "../transport/connections.ts";
 import { Deadline } from "../transport/deadline.ts";
 import { type FullTarget, isKey, type Key, nameOf, toBytes } from "../keys.ts";
+import { elapsedMs, watchJumps } from "../transport/elapsed_time.ts";
 import { backoffMs } from "../transport/retry.ts";
 import type { Prefix } from "../prefix.ts";
 import type { Requests } from "../requests.ts";
 import type { Change, Entry } from "../result.ts";
 import type { Shard, Shards } from "../shards.ts";
 import { ShardWatch, sizeOf } from "../watch.ts";
+import { ClusterClock } from "./cluster_clock.ts";
 
 /** The options that a cache and a mirror share. */
 export interface LocalOptions {
@@ -70,10 +75,12 @@ export interface Copy {
    */
   load(feed: Feed, revision: number): Promise<void> | void;
   /**
-   * Called after `load`, once the time of the cluster is known. The copy stays stale until this has
-   * resolved.
+   * Called when a node has confirmed a stale feed, and has sent the time of the cluster. The copy
+   * stays stale until this has resolved.
    */
   prepare?(): Promise<void>;
+  /** Called when a node has sent the time of the cluster, which may be later than estimated. */
+  onTime?(): void;
   /** Applies changes to the copy. A call always has all changes of each of its revisions. */
   apply(feed: Feed, changes: readonly Change[]): void;
   /**
@@ -117,11 +124,6 @@ const CONFIRMATIONS_PER_BOUND = 4;
  * How often a feed asks for a confirmation while its watch is being opened again, or catches up.
  */
 const POLL_MS = 25;
-/**
- * The feeds believe that the cluster's clock was set back only if it seems to be this far behind. A
- * smaller difference comes from a slow response, and following it would bring an expired key back.
- */
-const CLOCK_STEP_MS_MIN = 1000;
 
 /** The feeds of one cache or mirror: one feed for each shard that can have its keys. @internal */
 export class Feeds {
@@ -139,12 +141,9 @@ export class Feeds {
   readonly closing: AbortController = new AbortController();
   /** Resolves when all feeds have been confirmed for the first time. */
   readonly confirmed: PromiseWithResolvers<void> = Promise.withResolvers();
-  /** The copy is stale from this time on, by `performance.now()`. */
+  /** The copy is stale from this time on, by `elapsedMs()`. */
   freshUntilMs = -Infinity;
-  /**
-   * The Unix time of the cluster minus `performance.now()`. This program's own clock may be wrong.
-   */
-  #clockOffsetMs = -Infinity;
+  readonly clock: ClusterClock = new ClusterClock();
   readonly #connections: Connections;
 
   constructor(
@@ -166,34 +165,24 @@ export class Feeds {
     queueMicrotask(() => this.all.forEach((feed) => void feed.run()));
   }
 
-  /** When the TTL of an entry ends, by `performance.now()`; Infinity without a TTL. */
-  expiryOf({ expiresAtMs }: Entry): number {
-    return expiresAtMs === null ? Infinity : expiresAtMs - this.#clockOffsetMs;
+  get isFresh(): boolean {
+    return elapsedMs() < this.freshUntilMs;
   }
 
   /**
-   * True if the TTL of an entry had ended at `atMs`, by `performance.now()`. Until a node has sent
+   * True if the TTL of an entry had ended at `atMs`, by `elapsedMs()`. Until a node has sent
    * the time of the cluster, this program's clock decides.
    */
   isExpired(entry: Entry | null, atMs: number): boolean {
     if (!entry?.lease) return false;
-    if (this.#clockOffsetMs > -Infinity) return this.expiryOf(entry) <= atMs;
-    return (entry.expiresAtMs ?? Infinity) <= Date.now();
+    const unixMs = this.clock.isKnown ? this.clock.latestAt(atMs) : Date.now();
+    return (entry.expiresAtMs ?? Infinity) <= unixMs;
   }
 
   /** Call when the `freshUntilMs` of a feed has changed. */
   update(): void {
     this.freshUntilMs = Math.min(...this.all.map((feed) => feed.freshUntilMs));
     if (this.freshUntilMs > -Infinity) this.confirmed.resolve();
-  }
-
-  /** Sets the estimate of the cluster's clock from the Unix time that a node has just sent. */
-  setTime(wallMs: number): void {
-    const offsetMs = wallMs - performance.now();
-    const backMs = this.#clockOffsetMs - offsetMs;
-    if (backMs < 0 || backMs > CLOCK_STEP_MS_MIN) {
-      this.#clockOffsetMs = offsetMs;
-    }
   }
 
   beforeWrite(targets: readonly FullTarget[]): void {
@@ -279,6 +268,8 @@ export class Feed {
   /** The callers of `catchUp`. Each waits for a confirmation that was requested after its call. */
   #waiters = new Set<() => void>();
   #endPause = () => {};
+  /** True if the wall clock has jumped ahead since the last confirmation was requested. */
+  #hasJumped = false;
   /** The `from` of the constructor, until the first watch has used it. */
   #from: string | null;
   /** True if the copy has the state from which the current watch began. */
@@ -303,7 +294,8 @@ export class Feed {
   /** Resolves when the copy has all writes from before this call, or is stale until it has them. */
   catchUp(endMs: number, signal?: AbortSignal): Promise<void> | void {
     const untilMs = Math.max(this.freshUntilMs, this.#askedUntilMs);
-    if (untilMs <= performance.now()) return;
+    const freshForMs = untilMs - elapsedMs();
+    if (freshForMs <= 0) return;
     this.#endPause();
     return new Promise((resolve) => {
       const done = () => {
@@ -313,7 +305,10 @@ export class Feed {
         resolve();
       };
       const giveUp = () => this.#makeStale();
-      const timer = after(Math.min(untilMs, endMs) - performance.now(), giveUp);
+      const timer = after(
+        Math.min(freshForMs, endMs - performance.now()),
+        giveUp,
+      );
       this.#waiters.add(done);
       signal?.addEventListener("abort", giveUp);
       if (signal?.aborted) giveUp();
@@ -385,7 +380,15 @@ export class Feed {
     this.#isLoaded = true;
     forward = this.#forwarder(watch);
     forward();
-    while (true) await this.#confirm(watch);
+    const unwatchJumps = watchJumps(() => {
+      this.#hasJumped = true;
+      this.#endPause();
+    });
+    try {
+      while (true) await this.#confirm(watch);
+    } finally {
+      unwatchJumps();
+    }
   }
 
   /**
@@ -412,13 +415,16 @@ export class Feed {
 
   /** Asks for one confirmation, and waits until the next one is due. */
   async #confirm(watch: ShardWatch): Promise<void> {
-    const { staleMsMax, copy } = this.#feeds;
+    const { staleMsMax, copy, clock } = this.#feeds;
     const waiters = [...this.#waiters];
-    const untilMs = this.#askedUntilMs = performance.now() + staleMsMax;
+    const untilMs = this.#askedUntilMs = elapsedMs() + staleMsMax;
+    this.#hasJumped = false;
+    const setTime = clock.ask();
     const wallMs = await watch.confirm();
-    if (wallMs !== null) this.#feeds.setTime(wallMs);
-    if (wallMs !== null && this.freshUntilMs === -Infinity) {
-      await copy.prepare?.();
+    if (wallMs !== null) {
+      setTime(wallMs);
+      copy.onTime?.();
+      if (this.freshUntilMs <= elapsedMs()) await copy.prepare?.();
     }
     const counts = this.#askedUntilMs === untilMs && !watch.signal.aborted;
     this.#askedUntilMs = -Infinity;
@@ -427,10 +433,10 @@ export class Feed {
       this.#feeds.update();
       for (const done of waiters) done();
       if (this.#waiters.size > 0) return;
-    } else if (this.freshUntilMs <= performance.now()) {
+    } else if (this.freshUntilMs <= elapsedMs()) {
       for (const done of this.#waiters) done();
     }
-    if (watch.signal.aborted) return;
+    if (watch.signal.aborted || this.#hasJumped) return;
     const pause = new AbortController();
     this.#endPause = () => pause.abort();
     await delay(

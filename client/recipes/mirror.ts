@@ -9,11 +9,13 @@
 
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { SegmentedMap } from "../../base/segmented_map.ts";
-import { after } from "../../base/timer.ts";
+import { after, TIMER_MS_MAX } from "../../base/timer.ts";
 import { type CallOptions, checkBytes } from "../arguments.ts";
 import { closedError } from "../transport/connections.ts";
 import { Deadline } from "../transport/deadline.ts";
+import { elapsedMs } from "../transport/elapsed_time.ts";
 import { isOutage } from "../transport/retry.ts";
+import { ExpiringKeys } from "./expiring_keys.ts";
 import { bytesOf, type Feed, Feeds, type LocalOptions } from "./feed.ts";
 import { type Key, nameOf } from "../keys.ts";
 import { list } from "../list.ts";
@@ -54,8 +56,7 @@ export class Mirror implements Disposable {
    * comes and goes would get slower with each change.
    */
   readonly #items = new SegmentedMap<string, { entry: Entry; feed: Feed }>();
-  /** The names of the keys with a TTL. */
-  readonly #expiring = new SegmentedMap<string, true>();
+  readonly #expiring = new ExpiringKeys();
   /**
    * The names of the keys whose TTL couldn't be read again. It may have been renewed, so the mirror
    * counts as stale while there are any.
@@ -66,6 +67,7 @@ export class Mirror implements Disposable {
    * the mirror throw it.
    */
   readonly #refusals = new Map<Feed, unknown>();
+  /** When the next round of reads is due, by `performance.now()`. */
   #renewAtMs = Infinity;
   #renewTimer: ReturnType<typeof after>;
 
@@ -75,6 +77,7 @@ export class Mirror implements Disposable {
       keysOnly: false,
       load: (feed, revision) => this.#load(feed, revision),
       prepare: () => this.#renew(),
+      onTime: () => this.#scheduleRenewal(),
       handOver: (feed, heirOf) => {
         this.#refusals.delete(feed);
         for (const name of this.#items.keys()) {
@@ -93,8 +96,7 @@ export class Mirror implements Disposable {
       write: (write, { names, catchUp }) =>
         write.finally(async () => {
           await catchUp();
-          const isFresh = performance.now() < this.#feeds.freshUntilMs;
-          if (isFresh) await this.#reread(names ?? []);
+          if (this.#feeds.isFresh) await this.#reread(names ?? []);
         }),
     }, { ...options, bytesMax: this.#bytesMax });
     this.#feeds.closing.signal.onabort = () => {
@@ -124,7 +126,7 @@ export class Mirror implements Disposable {
    * work.
    */
   get isStale(): boolean {
-    return performance.now() >= this.#feeds.freshUntilMs ||
+    return !this.#feeds.isFresh ||
       this.#unverified.size > 0;
   }
 
@@ -174,7 +176,7 @@ export class Mirror implements Disposable {
   }
 
   #isAlive(entry: Entry): boolean {
-    return !entry.lease || performance.now() < this.#feeds.expiryOf(entry);
+    return !entry.lease || !this.#feeds.isExpired(entry, elapsedMs());
   }
 
   /** Replaces the keys of a feed in one step. */
@@ -224,36 +226,36 @@ export class Mirror implements Disposable {
     this.#bytes += bytesOf(name, item.entry);
     this.#items.set(name, item);
     if (item.entry.expiresAtMs === null) return;
-    this.#expiring.set(name, true);
-    this.#renewBy(this.#renewalOf(name));
+    this.#expiring.set(name, item.entry.expiresAtMs);
+    this.#scheduleRenewal();
   }
 
-  /** When to read a key with a TTL again, by `performance.now()`. */
-  #renewalOf(name: string): number {
-    if (this.#unverified.has(name)) return 0;
-    return this.#feeds.expiryOf(this.#items.get(name)!.entry) - RENEWAL_LEAD_MS;
-  }
-
-  #renewBy(atMs: number): void {
+  /**
+   * Sets the timer for the next key that must be read again. A jump of the wall clock alone makes
+   * no key due, or a clock that is set ahead would make the mirror read all its keys.
+   */
+  #scheduleRenewal(): void {
+    const atMs = this.#unverified.size > 0
+      ? 0
+      : this.#feeds.clock.toMonotonic(this.#expiring.firstMs) - RENEWAL_LEAD_MS;
     if (atMs >= this.#renewAtMs || this.#feeds.closing.signal.aborted) return;
     this.#renewAtMs = atMs;
     clearTimeout(this.#renewTimer);
     const ms = Math.max(atMs - performance.now(), RENEWAL_PAUSE_MS);
-    this.#renewTimer = after(ms, () => void this.#renew());
+    this.#renewTimer = after(
+      Math.min(ms, TIMER_MS_MAX),
+      () => void this.#renew(),
+    );
   }
 
   async #renew(): Promise<void> {
     clearTimeout(this.#renewTimer);
     this.#renewAtMs = -Infinity; // No timer begins another round meanwhile.
-    const nowMs = performance.now();
-    await this.#reread(
-      this.#expiring.keys().filter((name) => this.#renewalOf(name) <= nowMs),
-    );
+    const unixMs = this.#feeds.clock.fromMonotonic(performance.now());
+    const due = this.#expiring.due(unixMs + RENEWAL_LEAD_MS);
+    await this.#reread([...new Set([...this.#unverified, ...due])]);
     this.#renewAtMs = Infinity;
-    this.#renewBy(
-      this.#expiring.keys().map((name) => this.#renewalOf(name))
-        .reduce((min, atMs) => Math.min(min, atMs), Infinity),
-    );
+    this.#scheduleRenewal();
   }
 
   /**
@@ -287,7 +289,7 @@ export class Mirror implements Disposable {
       }
       if (entry !== undefined) return;
       this.#unverified.add(name);
-      this.#renewBy(0);
+      this.#scheduleRenewal();
     }));
   }
 }

@@ -10,6 +10,7 @@
 import type { Entry } from "../result.ts";
 import { withCaller } from "../transport/caller.ts";
 import { Deadline } from "../transport/deadline.ts";
+import { elapsedMs } from "../transport/elapsed_time.ts";
 import { isOutage } from "../transport/retry.ts";
 import { attend } from "../transport/worker_requests.ts";
 
@@ -25,6 +26,7 @@ export class SharedRead<Result = Entry | null | undefined> {
   /** When the read began, by `performance.now()`. */
   readonly startMs: number;
   readonly #result: Promise<Result>;
+  readonly #startElapsedMs = elapsedMs();
   readonly #starter: Caller;
 
   /** If `result` resolves with undefined, the callers that have joined must read the key again. */
@@ -35,6 +37,11 @@ export class SharedRead<Result = Entry | null | undefined> {
     this.#result = result;
     this.#starter = starter;
     this.startMs = startMs;
+  }
+
+  /** The time since the read began, including any suspension of the machine. */
+  get ageMs(): number {
+    return elapsedMs() - this.#startElapsedMs;
   }
 
   /**

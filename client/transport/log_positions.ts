@@ -13,6 +13,7 @@
 
 import type { NodeStatus } from "../../proto/formats/node_status.ts";
 import { type Method, restoresDefault } from "./channel.ts";
+import { elapsedMs } from "./elapsed_time.ts";
 
 /**
  * How long an index serves a client that may have no session. Within this time, `endedSessionsMax`
@@ -32,14 +33,12 @@ const CLUSTER_WRITE_REGEXP =
 /** The newest index of one log that the client has seen. */
 export class LogPosition {
   index = 0;
-  /** By `performance.now()`, which may stand still while the machine sleeps. */
+  /** By `elapsedMs()`, because an index also gets old while the machine sleeps. */
   #freshUntilMs = -Infinity;
-  /** The same time by `Date.now()`, which goes on during a sleep, but may be set back. */
-  #freshUntilWallMs = -Infinity;
 
   /** False if the client should ask for the current index before it sends a new write. */
   get isFresh(): boolean {
-    return this.#leftMs() > 0;
+    return elapsedMs() < this.#freshUntilMs;
   }
 
   /** Call with the applied index that a node has just reported. */
@@ -59,17 +58,7 @@ export class LogPosition {
   }
 
   #keepFresh(ms: number): void {
-    const leftMs = Math.max(this.#leftMs(), ms);
-    this.#freshUntilMs = performance.now() + leftMs;
-    this.#freshUntilWallMs = Date.now() + leftMs;
-  }
-
-  /** How long the index stays fresh, by the clock that has advanced more. */
-  #leftMs(): number {
-    return Math.min(
-      this.#freshUntilMs - performance.now(),
-      this.#freshUntilWallMs - Date.now(),
-    );
+    this.#freshUntilMs = Math.max(this.#freshUntilMs, elapsedMs() + ms);
   }
 }
 

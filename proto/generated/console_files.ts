@@ -44,6 +44,7 @@ export const PACKAGES: Readonly<Record<string, string>> = {
 import base_buffer_pool_ts from "../../base/buffer_pool.ts" with { type: "text" };
 import base_byte_order_ts from "../../base/byte_order.ts" with { type: "text" };
 import base_client_limits_ts from "../../base/client_limits.ts" with { type: "text" };
+import base_deadline_heap_ts from "../../base/deadline_heap.ts" with { type: "text" };
 import base_error_table_ts from "../../base/error_table.ts" with { type: "text" };
 import base_errors_ts from "../../base/errors.ts" with { type: "text" };
 import base_host_port_ts from "../../base/host_port.ts" with { type: "text" };
@@ -143,7 +144,9 @@ import client_queues_suspect_gate_ts from "../../client/queues/suspect_gate.ts" 
 import client_queues_turn_budget_ts from "../../client/queues/turn_budget.ts" with { type: "text" };
 import client_recipes_cache_ts from "../../client/recipes/cache.ts" with { type: "text" };
 import client_recipes_candidate_ts from "../../client/recipes/candidate.ts" with { type: "text" };
+import client_recipes_cluster_clock_ts from "../../client/recipes/cluster_clock.ts" with { type: "text" };
 import client_recipes_election_ts from "../../client/recipes/election.ts" with { type: "text" };
+import client_recipes_expiring_keys_ts from "../../client/recipes/expiring_keys.ts" with { type: "text" };
 import client_recipes_feed_ts from "../../client/recipes/feed.ts" with { type: "text" };
 import client_recipes_lock_ts from "../../client/recipes/lock.ts" with { type: "text" };
 import client_recipes_mirror_ts from "../../client/recipes/mirror.ts" with { type: "text" };
@@ -178,6 +181,7 @@ import client_transport_connect_target_ts from "../../client/transport/connect_t
 import client_transport_connections_ts from "../../client/transport/connections.ts" with { type: "text" };
 import client_transport_deadline_ts from "../../client/transport/deadline.ts" with { type: "text" };
 import client_transport_deadline_watcher_ts from "../../client/transport/deadline_watcher.ts" with { type: "text" };
+import client_transport_elapsed_time_ts from "../../client/transport/elapsed_time.ts" with { type: "text" };
 import client_transport_endpoints_ts from "../../client/transport/endpoints.ts" with { type: "text" };
 import client_transport_fetch_channel_ts from "../../client/transport/fetch_channel.ts" with { type: "text" };
 import client_transport_known_layout_ts from "../../client/transport/known_layout.ts" with { type: "text" };
@@ -271,6 +275,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "base/buffer_pool.ts": base_buffer_pool_ts,
   "base/byte_order.ts": base_byte_order_ts,
   "base/client_limits.ts": base_client_limits_ts,
+  "base/deadline_heap.ts": base_deadline_heap_ts,
   "base/error_table.ts": base_error_table_ts,
   "base/errors.ts": base_errors_ts,
   "base/host_port.ts": base_host_port_ts,
@@ -370,7 +375,9 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/queues/turn_budget.ts": client_queues_turn_budget_ts,
   "client/recipes/cache.ts": client_recipes_cache_ts,
   "client/recipes/candidate.ts": client_recipes_candidate_ts,
+  "client/recipes/cluster_clock.ts": client_recipes_cluster_clock_ts,
   "client/recipes/election.ts": client_recipes_election_ts,
+  "client/recipes/expiring_keys.ts": client_recipes_expiring_keys_ts,
   "client/recipes/feed.ts": client_recipes_feed_ts,
   "client/recipes/lock.ts": client_recipes_lock_ts,
   "client/recipes/mirror.ts": client_recipes_mirror_ts,
@@ -405,6 +412,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/transport/connections.ts": client_transport_connections_ts,
   "client/transport/deadline.ts": client_transport_deadline_ts,
   "client/transport/deadline_watcher.ts": client_transport_deadline_watcher_ts,
+  "client/transport/elapsed_time.ts": client_transport_elapsed_time_ts,
   "client/transport/endpoints.ts": client_transport_endpoints_ts,
   "client/transport/fetch_channel.ts": client_transport_fetch_channel_ts,
   "client/transport/known_layout.ts": client_transport_known_layout_ts,

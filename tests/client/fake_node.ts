@@ -48,8 +48,15 @@ export async function serveFake<Request>(
 export function stopClock(): { advance(ms: number): void } & Disposable {
   let nowMs = performance.now();
   performance.now = () => nowMs;
+  // A wall clock that went on would look like a suspension of the machine.
+  const realWallMs = Date.now;
+  const leadMs = realWallMs() - nowMs;
+  Date.now = () => Math.floor(nowMs + leadMs);
   return {
     advance: (ms) => nowMs += ms,
-    [Symbol.dispose]: () => Reflect.deleteProperty(performance, "now"),
+    [Symbol.dispose]() {
+      Date.now = realWallMs;
+      Reflect.deleteProperty(performance, "now");
+    },
   };
 }

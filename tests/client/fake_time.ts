@@ -17,7 +17,9 @@ interface Timer {
 export class FakeTime implements Disposable {
   readonly #timers = new Set<Timer>();
   readonly #real = { setTimeout, setInterval, clearTimeout, clearInterval };
+  readonly #realWallMs = Date.now;
   #nowMs = 0;
+  #wallLeadMs = Date.now();
 
   constructor() {
     const set = (repeats: boolean) => (run: () => void, ms: number) => {
@@ -37,6 +39,12 @@ export class FakeTime implements Disposable {
       clearInterval: clear,
     });
     performance.now = () => this.#nowMs;
+    Date.now = () => Math.floor(this.#nowMs + this.#wallLeadMs);
+  }
+
+  /** Moves only the wall clock, as a suspension of the machine does. */
+  jump(ms: number): void {
+    this.#wallLeadMs += ms;
   }
 
   /** The number of timers that are set. A real timer would keep the process alive. */
@@ -61,6 +69,7 @@ export class FakeTime implements Disposable {
 
   [Symbol.dispose](): void {
     Object.assign(globalThis, this.#real);
+    Date.now = this.#realWallMs;
     Reflect.deleteProperty(performance, "now");
   }
 }

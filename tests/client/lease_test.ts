@@ -4,6 +4,7 @@ import type { KeyValue } from "../../client/key_value.ts";
 import { Prefix } from "../../client/prefix.ts";
 import { type Contest, win } from "../../client/recipes/candidate.ts";
 import { Lease } from "../../client/lease.ts";
+import { JUMP_CHECK_MS } from "../../client/transport/elapsed_time.ts";
 import { FakeTime } from "./fake_time.ts";
 
 /** A lease whose calls of `revoke` have these outcomes, one after the other; null is success. */
@@ -89,6 +90,28 @@ Deno.test("lease: it is renewed, and lost one TTL after the last successful rene
   assertEquals(lease.signal.aborted, false);
   await time.advance(1);
   assertEquals(lease.signal.reason.code, "LEASE_NOT_FOUND");
+});
+
+Deno.test("lease: after a jump of the wall clock it is renewed at once, and only the store ends it", async () => {
+  using time = new FakeTime();
+  const outcomes = [null, new DkvError("LEASE_NOT_FOUND", "ended")];
+  const lease = new Lease(
+    {
+      keepAlive: () => {
+        const error = outcomes.shift();
+        return error ? Promise.reject(error) : Promise.resolve();
+      },
+      revoke: () => Promise.resolve(),
+    },
+    { id: 1n, ttlMs: 3000, sentMs: 0 },
+    { dependents: new Set() },
+  );
+  for (const isLost of [false, true]) {
+    time.jump(60_000);
+    await time.advance(JUMP_CHECK_MS);
+    assertEquals(lease.signal.aborted, isLost);
+  }
+  assertEquals(time.timers, 0);
 });
 
 for (const outcome of ["succeeds", "fails"]) {

@@ -49,6 +49,13 @@ function countReceived(proxy: Proxy): { bytes: number } {
   return received;
 }
 
+/** Sets this program's wall clock ahead, which is all that it sees of a suspension. */
+function jumpAhead(ms: number): Disposable {
+  const { now } = Date;
+  Date.now = () => now() + ms;
+  return { [Symbol.dispose]: () => void (Date.now = now) };
+}
+
 function refusalOf(mirror: Mirror): unknown {
   try {
     mirror.get("a");
@@ -287,6 +294,53 @@ clientSteps("local reads", {
     }
     assertEquals(mirror.list().map(({ key }) => key), ["renewed"]);
     assert(await cache.get("renewed"));
+  },
+
+  async "a jump of the wall clock counts until the cluster has answered"(kv) {
+    await kv.put("f/lasting", "");
+    await kv.put("f/short", "", { ttlMs: 200_000 });
+    using cache = kv.cache("f/", PATIENT);
+    using mirror = await kv.mirror("f/", PATIENT);
+    for (const ms of [300_000, 700_000]) {
+      await cached(cache, "lasting");
+      await cached(cache, "short");
+      const { misses } = cache;
+      const isStale = ms > PATIENT.staleMsMax;
+      using _jump = jumpAhead(ms);
+      assertEquals([mirror.get("short"), mirror.isStale], [null, isStale]);
+      await Promise.all([cache.get("lasting"), cache.get("short")]);
+      assertEquals(cache.misses - misses, isStale ? 2 : 1);
+      await eventually(
+        "the mirror has recovered",
+        () => !mirror.isStale && mirror.list().length === 2,
+      );
+    }
+  },
+
+  async "a caller doesn't share a read from before a suspension"(kv) {
+    await kv.put("c/a", "1");
+    using cache = kv.cache("c/", PATIENT);
+    const before = cache.get("a");
+    using _jump = jumpAhead(700_000);
+    const after = cache.get("a");
+    assert(await before !== await after);
+  },
+
+  async "a mirror doesn't look at other keys when a key expires"(kv) {
+    await kv.put("f/lasting", "", { ttlMs: 600_000 });
+    using mirror = await kv.mirror("f/");
+    const lasting = mirror.get("lasting")!;
+    const { expiresAtMs } = lasting;
+    let looks = 0;
+    Object.defineProperty(lasting, "expiresAtMs", {
+      get() {
+        looks++;
+        return expiresAtMs;
+      },
+    });
+    await kv.put("f/short", "", { ttlMs: 1000 });
+    await eventually("the key has expired", () => !mirror.get("short"));
+    assertEquals(looks, 0);
   },
 
   async "a cache keeps within its size, and keeps the keys in use"(kv) {

@@ -1,0 +1,48 @@
+/**
+ * The names of a mirror's keys that have a TTL, sorted by the end of that TTL. The mirror's work
+ * therefore follows the keys that expire, not the keys that stay.
+ *
+ * @module
+ */
+
+import { DeadlineHeap } from "../../base/deadline_heap.ts";
+import { SegmentedMap } from "../../base/segmented_map.ts";
+
+/** All times are Unix times by the cluster's clock. @internal */
+export class ExpiringKeys {
+  readonly #heap = new DeadlineHeap((id) => id);
+  readonly #ids = new SegmentedMap<string, number>();
+  /** The name of each key, by its id in the heap. */
+  readonly #names: string[] = [];
+  readonly #freeIds: number[] = [];
+
+  /** When the next key expires; Infinity without keys. */
+  get firstMs(): number {
+    return this.#heap.firstDeadlineMs;
+  }
+
+  has(name: string): boolean {
+    return this.#ids.has(name);
+  }
+
+  set(name: string, expiresAtMs: number): void {
+    const id = this.#ids.get(name) ?? this.#freeIds.pop() ?? this.#names.length;
+    this.#ids.set(name, id);
+    this.#names[id] = name;
+    this.#heap.set(id, expiresAtMs);
+  }
+
+  delete(name: string): void {
+    const id = this.#ids.get(name);
+    if (id === undefined) return;
+    this.#ids.delete(name);
+    this.#names[id] = "";
+    this.#freeIds.push(id);
+    this.#heap.set(id, Infinity);
+  }
+
+  /** The keys that expire at `timeMs` or earlier, in no particular order. */
+  due(timeMs: number): string[] {
+    return this.#heap.due(timeMs, Infinity).map((id) => this.#names[id]!);
+  }
+}
