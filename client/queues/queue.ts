@@ -44,6 +44,7 @@ import {
   QueueMessage,
   type QueueTarget,
 } from "../queue_message.ts";
+import { type QueueDetail, queueRequest } from "./queue_request.ts";
 import { awaitResult, type ResultOptions } from "./queue_result.ts";
 import { bindHandler, toJson } from "./queue_schemas.ts";
 import {
@@ -371,7 +372,7 @@ export class Queue<
   async listeners(
     options: CallOptions = {},
   ): Promise<readonly ListenerStatus[]> {
-    return (await this.#describe(options)).listeners;
+    return (await this.#describe(options, "listeners")).listeners;
   }
 
   /**
@@ -412,7 +413,7 @@ export class Queue<
 
   /** Returns the first 1000 schedules, sorted by name. */
   async schedules(options: CallOptions = {}): Promise<readonly Schedule[]> {
-    return (await this.#describe(options)).schedules;
+    return (await this.#describe(options, "schedules")).schedules;
   }
 
   /** Counts the messages. */
@@ -574,8 +575,12 @@ export class Queue<
     await this.#requests.changeQueue(queue, { ...options, change });
   }
 
-  #describe(options: CallOptions): Promise<api.GetQueueResponse> {
-    return this.#read(QUEUES_GET_QUEUE, { queue: this[QUEUE_PATH] }, options);
+  #describe(
+    options: CallOptions,
+    detail?: QueueDetail,
+  ): Promise<api.GetQueueResponse> {
+    const request = queueRequest(this[QUEUE_PATH], detail);
+    return this.#read(QUEUES_GET_QUEUE, request, options);
   }
 
   #read<Request, Response>(

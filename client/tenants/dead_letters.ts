@@ -1,6 +1,6 @@
 /**
  * Finds the tenants whose queue has dead letters, and retries or drops these messages. It goes once
- * through the list of the queues in use, so it ends even if the messages fail again at once.
+ * through the list of these queues, so it ends even if the messages fail again at once.
  *
  * @module
  */
@@ -42,8 +42,10 @@ export function queuesWithDead(
     do {
       const { queues, next } = await shard.endpoints.call(QUEUES_LIST_QUEUES, {
         prefix: "",
+        deadLettersOf: declaredPath(name),
         ...progress,
       }, limits);
+      // An older node ignores `deadLettersOf`, and lists all queues.
       const found = queues.filter(({ queue, dead }) =>
         dead > 0 && declarationOf(toLatin1(queue)) === declaration
       );

@@ -34,6 +34,7 @@ import {
   QueueListener,
 } from "../queues/queue_listener.ts";
 import type { QueueMessage } from "../queue_message.ts";
+import { type QueueDetail, queueRequest } from "../queues/queue_request.ts";
 import { bindHandler, type QueueSchemas } from "../queues/queue_schemas.ts";
 import {
   changesOf,
@@ -181,9 +182,9 @@ export class TenantQueues<
   async listeners(
     options: CallOptions = {},
   ): Promise<readonly ListenerStatus[]> {
-    return (await this.#describe(options)).flatMap(({ listeners }) =>
-      listeners
-    );
+    return (await this.#describe(options, "listeners")).flatMap((
+      { listeners },
+    ) => listeners);
   }
 
   /** Counts the messages of all tenants, once `listen` or `configure` has declared the queue. */
@@ -200,7 +201,7 @@ export class TenantQueues<
    * letters, and the 50 whose ready messages have waited longest. Dead letters come first.
    */
   async backlogs(options: CallOptions = {}): Promise<TenantBacklog[]> {
-    const shards = await this.#describe(options);
+    const shards = await this.#describe(options, "backlogs");
     const statuses = shards.flatMap(({ backlogs }) => backlogs).sort(byUrgency);
     return statuses.map(({ queue, ...status }) => ({
       tenant: textOfKey(tenantPrefixOf(toLatin1(queue)).slice(0, -1)),
@@ -210,8 +211,7 @@ export class TenantQueues<
 
   /**
    * Iterates over the dead letters of all tenants, one tenant after the other. Each has its
-   * `tenant`, unless that name isn't UTF-8. Like `retry` and `drop`, it reads the list of all
-   * queues in use. For other states, ask `of(tenant)`.
+   * `tenant`, unless that name isn't UTF-8. For other states, ask `of(tenant)`.
    */
   async *messages(
     state: "dead",
@@ -286,14 +286,16 @@ export class TenantQueues<
     );
   }
 
-  #describe(options: CallOptions): Promise<api.GetQueueResponse[]> {
+  #describe(
+    options: CallOptions,
+    detail?: QueueDetail,
+  ): Promise<api.GetQueueResponse[]> {
     checkOptions(options, CALL_OPTIONS);
-    const queue = declaredPath(this.name);
+    const request = queueRequest(declaredPath(this.name), detail);
     return this.#requests.across(
       ALL_KEYS,
       options,
-      ({ endpoints }, left) =>
-        endpoints.call(QUEUES_GET_QUEUE, { queue }, left),
+      ({ endpoints }, left) => endpoints.call(QUEUES_GET_QUEUE, request, left),
     );
   }
 }

@@ -131,6 +131,7 @@ import client_queues_places_ts from "../../client/queues/places.ts" with { type:
 import client_queues_queue_ts from "../../client/queues/queue.ts" with { type: "text" };
 import client_queues_queue_list_ts from "../../client/queues/queue_list.ts" with { type: "text" };
 import client_queues_queue_listener_ts from "../../client/queues/queue_listener.ts" with { type: "text" };
+import client_queues_queue_request_ts from "../../client/queues/queue_request.ts" with { type: "text" };
 import client_queues_queue_result_ts from "../../client/queues/queue_result.ts" with { type: "text" };
 import client_queues_queue_schemas_ts from "../../client/queues/queue_schemas.ts" with { type: "text" };
 import client_queues_queue_settings_ts from "../../client/queues/queue_settings.ts" with { type: "text" };
@@ -362,6 +363,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/queues/queue.ts": client_queues_queue_ts,
   "client/queues/queue_list.ts": client_queues_queue_list_ts,
   "client/queues/queue_listener.ts": client_queues_queue_listener_ts,
+  "client/queues/queue_request.ts": client_queues_queue_request_ts,
   "client/queues/queue_result.ts": client_queues_queue_result_ts,
   "client/queues/queue_schemas.ts": client_queues_queue_schemas_ts,
   "client/queues/queue_settings.ts": client_queues_queue_settings_ts,

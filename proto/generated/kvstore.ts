@@ -6533,12 +6533,18 @@ export interface ListQueuesRequest {
    * Leave out the tenants' queues that a declaration covers, if the user may read the declaration.
    */
   readonly skipDeclared?: boolean | undefined;
+  /**
+   * The path of a declaration, which needn't exist. List only the tenants' queues that it would
+   * cover and that have dead letters. `skip_declared` then has no effect.
+   */
+  readonly deadLettersOf?: string | undefined;
 }
 
 export function readListQueuesRequest(reader: pb.Reader): ListQueuesRequest {
   let $prefix: ListQueuesRequest["prefix"] = "";
   let $start: ListQueuesRequest["start"] = "";
   let $skipDeclared: ListQueuesRequest["skipDeclared"];
+  let $deadLettersOf: ListQueuesRequest["deadLettersOf"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -6553,10 +6559,14 @@ export function readListQueuesRequest(reader: pb.Reader): ListQueuesRequest {
         $skipDeclared = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, 3);
+      case 34: {
+        $deadLettersOf = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
     }
   }
-  return { prefix: $prefix, start: $start, skipDeclared: $skipDeclared };
+  return { prefix: $prefix, start: $start, skipDeclared: $skipDeclared, deadLettersOf: $deadLettersOf };
 }
 
 export interface ListQueuesResponse {
@@ -6691,20 +6701,41 @@ export function writeQueueStatus(writer: pb.Writer, message: QueueStatus): void 
 export interface GetQueueRequest {
   /** PREFIX + "queue:NAME/". */
   readonly queue: string;
+  /** Leave `listeners` empty in the response. */
+  readonly skipListeners?: boolean | undefined;
+  /** Leave `schedules` empty in the response. */
+  readonly skipSchedules?: boolean | undefined;
+  /** Leave `backlogs` empty in the response. */
+  readonly skipBacklogs?: boolean | undefined;
 }
 
 export function readGetQueueRequest(reader: pb.Reader): GetQueueRequest {
   let $queue: GetQueueRequest["queue"] = "";
+  let $skipListeners: GetQueueRequest["skipListeners"];
+  let $skipSchedules: GetQueueRequest["skipSchedules"];
+  let $skipBacklogs: GetQueueRequest["skipBacklogs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
         $queue = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, 1);
+      case 16: {
+        $skipListeners = reader.bool();
+        break;
+      }
+      case 24: {
+        $skipSchedules = reader.bool();
+        break;
+      }
+      case 32: {
+        $skipBacklogs = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
     }
   }
-  return { queue: $queue };
+  return { queue: $queue, skipListeners: $skipListeners, skipSchedules: $skipSchedules, skipBacklogs: $skipBacklogs };
 }
 
 export interface GetQueueResponse {

@@ -5217,6 +5217,11 @@ export interface ListQueuesRequest {
    * Leave out the tenants' queues that a declaration covers, if the user may read the declaration.
    */
   readonly skipDeclared?: boolean | undefined;
+  /**
+   * The path of a declaration, which needn't exist. List only the tenants' queues that it would
+   * cover and that have dead letters. `skip_declared` then has no effect.
+   */
+  readonly deadLettersOf?: string | Uint8Array | undefined;
 }
 
 export function writeListQueuesRequest(writer: pb.Writer, message: ListQueuesRequest): void {
@@ -5228,6 +5233,9 @@ export function writeListQueuesRequest(writer: pb.Writer, message: ListQueuesReq
   }
   if (message.skipDeclared !== undefined) {
     writer.boolean(3, message.skipDeclared);
+  }
+  if (message.deadLettersOf !== undefined) {
+    writer.textOrBytes(4, message.deadLettersOf);
   }
 }
 
@@ -5412,11 +5420,26 @@ export function readQueueStatus(reader: pb.Reader): QueueStatus {
 export interface GetQueueRequest {
   /** PREFIX + "queue:NAME/". */
   readonly queue: string | Uint8Array;
+  /** Leave `listeners` empty in the response. */
+  readonly skipListeners?: boolean | undefined;
+  /** Leave `schedules` empty in the response. */
+  readonly skipSchedules?: boolean | undefined;
+  /** Leave `backlogs` empty in the response. */
+  readonly skipBacklogs?: boolean | undefined;
 }
 
 export function writeGetQueueRequest(writer: pb.Writer, message: GetQueueRequest): void {
   if (message.queue.length !== 0) {
     writer.textOrBytes(1, message.queue);
+  }
+  if (message.skipListeners !== undefined) {
+    writer.boolean(2, message.skipListeners);
+  }
+  if (message.skipSchedules !== undefined) {
+    writer.boolean(3, message.skipSchedules);
+  }
+  if (message.skipBacklogs !== undefined) {
+    writer.boolean(4, message.skipBacklogs);
   }
 }
 

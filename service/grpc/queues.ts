@@ -47,14 +47,11 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
       function* (views) {
         const { prefix } = request;
         const queues: api.QueueStatus[] = [];
-        const skips = request.skipDeclared && viewerOf(views).seesDeclaration;
         let bytes = 0;
         for (let { start } = request;;) {
           while (!views.queues.advanceGroups()) yield;
           // Each step searches anew, because a snapshot may have replaced the store meanwhile.
-          const [queue] = skips
-            ? views.queues.ungroupedNames({ prefix, start })
-            : views.queues.names({ prefix, start });
+          const [queue] = namesFor({ ...request, start }, views);
           if (queue === undefined) break;
           if (views.ownsQueue(queue) && views.isAllowed(readQueue(queue))) {
             bytes += queue.length + STATUS_BYTES;
@@ -79,18 +76,22 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
       },
     ),
 
-  GetQueue: ({ queue }, { service }, options) =>
+  GetQueue: ({ queue, ...request }, { service }, options) =>
     inspect({ service, queue, ...options }, function* (views) {
-      const schedules = yield* schedulesOf(queue, views);
+      const schedules = request.skipSchedules
+        ? []
+        : yield* schedulesOf(queue, views);
       const { queues, timeline } = views;
       return {
         status: queues.status(queue, timeline.wallMs),
-        listeners: queues.listeners(queue),
+        listeners: request.skipListeners ? [] : queues.listeners(queue),
         schedules,
         settings: queues.settings(queue),
         ownDefaults: queues.ownSettings(queue).defaults ?? undefined,
         sequence: queues.sequence,
-        backlogs: queues.backlogs(queue, timeline.wallMs),
+        backlogs: request.skipBacklogs
+          ? []
+          : queues.backlogs(queue, timeline.wallMs),
       };
     }),
 
@@ -132,6 +133,17 @@ export const QUEUES: HandlersOf<typeof api.QUEUES_METHODS, Context> = {
     }
   },
 };
+
+/** The queues that a list selects, whether or not the caller may read them. */
+function namesFor(request: api.ListQueuesRequest, views: Views): Iterable<Key> {
+  const { deadLettersOf, skipDeclared } = request;
+  if (deadLettersOf !== undefined) {
+    return views.queues.namesWithDead(deadLettersOf, request);
+  }
+  return skipDeclared && viewerOf(views).seesDeclaration
+    ? views.queues.ungroupedNames(request)
+    : views.queues.names(request);
+}
 
 function viewerOf(views: Views): Viewer {
   return { seesDeclaration: views.isAllowed(readQueue(EVERY_TENANT)) };

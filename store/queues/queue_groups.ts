@@ -101,6 +101,14 @@ export class QueueGroups {
   readonly #shares = new Map<QueueIndex, Share | null>();
   /** The declarations, and the owned queues that no declaration covers. */
   readonly #ungrouped = newSortedSet<Key>(compareTexts);
+  /** The owned queues with dead letters, by the declaration that would cover them, and by name. */
+  readonly #withDead = newSortedSet<Pick<QueueIndex, "declaration" | "queue">>((
+    a,
+    b,
+  ) =>
+    compareTexts(a.declaration ?? "", b.declaration ?? "") ||
+    compareTexts(a.queue, b.queue)
+  );
   readonly #changed = new Set<QueueIndex>();
   /** True if a declaration has come or gone, so that all queues must be counted again. */
   #isOutdated = false;
@@ -115,6 +123,13 @@ export class QueueGroups {
   /** The first declaration, or queue outside of all groups, from the name `start` on. */
   firstUngrouped(start: Key): Key | undefined {
     return this.#ungrouped.getPairOrNextHigher(start)?.[0];
+  }
+
+  /** A declaration's first queue with dead letters from the name `start` on, declared or not. */
+  firstWithDead(declaration: Key, start: Key): Key | undefined {
+    const [found] =
+      this.#withDead.getPairOrNextHigher({ declaration, queue: start }) ?? [];
+    return found?.declaration === declaration ? found.queue : undefined;
   }
 
   /** Call after a queue was added or has changed. */
@@ -137,6 +152,7 @@ export class QueueGroups {
     this.#groups.clear();
     this.#shares.clear();
     this.#ungrouped.clear();
+    this.#withDead.clear();
     this.#changed.clear();
   }
 
@@ -175,6 +191,7 @@ export class QueueGroups {
       readySinceMs: index.readySinceMs,
     };
     this.unfinished += share.unfinished;
+    if (share.counts.dead > 0) this.#withDead.set(index, undefined);
     if (group) group.add(share);
     else this.#ungrouped.set(queue, undefined);
     return share;
@@ -184,6 +201,7 @@ export class QueueGroups {
     const share = this.#shares.get(queue);
     if (!share) return;
     this.unfinished -= share.unfinished;
+    if (share.counts.dead > 0) this.#withDead.delete(queue);
     if (share.group) share.group.remove(share);
     else this.#ungrouped.delete(queue.queue);
   }

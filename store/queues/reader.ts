@@ -130,8 +130,26 @@ export class QueueReader {
   }
 
   /**
+   * Like {@linkcode names}, for the owned queues with dead letters that a declaration would cover.
+   */
+  *namesWithDead(
+    declaration: Key,
+    { prefix = "", start = "" }: { prefix?: Key; start?: Key } = {},
+  ): Generator<Key> {
+    let name = this.#groups.firstWithDead(
+      declaration,
+      start > prefix ? start : prefix,
+    );
+    while (name?.startsWith(prefix)) {
+      yield name;
+      name = this.#groups.firstWithDead(declaration, `${name}\x01`);
+    }
+  }
+
+  /**
    * Makes one step of adding up the queues of declarations, and returns true after the last step.
-   * Until then, `ungroupedNames`, `backlogs` and the status of a declaration lag behind.
+   * Until then, `ungroupedNames`, `namesWithDead`, `backlogs` and the status of a declaration lag
+   * behind.
    */
   advanceGroups(): boolean {
     return this.#index.heads.groups.advance(this.#ownership);

@@ -88,6 +88,12 @@ function checkSums({ queues, ownership }: Store): string[] {
     [...queues.ungroupedNames()],
     names.filter((name) => !isGrouped(name)),
   );
+  assertEquals(
+    [...queues.namesWithDead(MAIL)],
+    names.filter((name) =>
+      declarationOf(name) === MAIL && queues.status(name, NOW_MS).dead > 0
+    ),
+  );
   const parts = names.filter(isGrouped).map((name) =>
     queues.status(name, NOW_MS)
   );

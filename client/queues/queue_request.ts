@@ -1,0 +1,24 @@
+/**
+ * Asks a node about a queue, without the long lists that the caller doesn't need.
+ *
+ * @module
+ */
+
+import type { GetQueueRequest } from "../../proto/generated/kvstore_client.ts";
+import type { Key } from "../keys.ts";
+
+/** A list in the response to `GetQueue`. @internal */
+export type QueueDetail = "listeners" | "schedules" | "backlogs";
+
+/** The request for the status and the settings of a queue, and for at most one list. @internal */
+export function queueRequest(
+  queue: Key,
+  detail?: QueueDetail,
+): GetQueueRequest {
+  return {
+    queue,
+    skipListeners: detail !== "listeners",
+    skipSchedules: detail !== "schedules",
+    skipBacklogs: detail !== "backlogs",
+  };
+}
