@@ -51,7 +51,6 @@ import {
   type KeyRange,
   rangeAfter,
   type RangeOperation,
-  readOf,
   type ReadPoint,
   type StoredEntry,
 } from "../store/range.ts";
@@ -387,25 +386,11 @@ export class ReadService {
     });
   }
 
-  /** Counts the keys of a range. */
+  /** Counts the keys of a range. For a past revision, it visits only the changes since. */
   async count(range: KeyRange, options: ReadOptions): Promise<number> {
-    const { revision = 0 } = options;
-    checkRevision(revision);
-    const operation = readOf(range, {
-      revision,
-      countOnly: true,
-      keysOnly: true,
-    });
-    let count = 0;
-    const empty = await this.respond([operation], {
-      ...options,
-      *layout(at, ranges) {
-        ({ count } = yield* ranges.select({ operation, at }));
-        return [];
-      },
-    });
-    if ("stop" in empty) empty.stop();
-    return count;
+    checkRevision(options.revision ?? 0);
+    const access = { type: "read", range } as const;
+    return await this.read(access, options, ({ keys }) => keys.count(range));
   }
 
   /**

@@ -46,7 +46,7 @@ import {
   prefixRange,
   recordKeyOfEntry,
 } from "../indexes/layout.ts";
-import type { RangeSource } from "./range_read.ts";
+import { KEYS_PER_STEP, type RangeSource } from "./range_read.ts";
 
 /** The state that a query reads. */
 export interface IndexSource
@@ -56,6 +56,11 @@ export interface IndexSource
   readonly hiddenUntilMs: number | undefined;
   /** See `IndexReader.findReady`. */
   readyIndex(index: Index): FoundIndex;
+  /**
+   * See `View.count`. A command has no such method: it reads only the current state, and the work
+   * of this count differs between replicas.
+   */
+  count?(range: KeyRange): Steps<number>;
 }
 
 /** A read visits entries in parts. The first part is small, because most queries want few. */
@@ -181,6 +186,15 @@ function walkAgain(
   }
 }
 
+/** Runs the count of a view, and meters each of its steps as a full step. */
+function* metered(steps: Steps<number>, meter: Meter): Steps<number> {
+  while (true) {
+    if (meter(KEYS_PER_STEP * WORK.visit)) yield;
+    const step = steps.next();
+    if (step.done) return step.value;
+  }
+}
+
 /** Gets a record and the position of its entry, and returns false to end the walk. */
 type Visitor = (record: EntryMeta, position: string) => boolean;
 
@@ -225,10 +239,15 @@ class EntryWalk {
     this.#hasSeenAll = this.#seen === null || cursor === "";
   }
 
+  /** True if the ranges have exactly one entry for each record of the walk. */
+  get #hasEntryPerRecord(): boolean {
+    return this.#seen === null && this.#source.hiddenUntilMs === undefined;
+  }
+
   /** The number of records, if the key index can tell it without visiting them; otherwise null. */
   get knownCount(): number | null {
     const source = this.#source;
-    if (this.#seen !== null || source.hiddenUntilMs !== undefined) return null;
+    if (!this.#hasEntryPerRecord) return null;
     let sum = 0;
     for (const range of this.#ranges) {
       const count = source.countIfCurrent(range, source.point);
@@ -243,7 +262,13 @@ class EntryWalk {
     if (meter(workToCount(known ?? 0))) yield;
     if (known !== null) return known;
     let count = 0;
-    yield* this.visit(() => ++count > 0, meter);
+    if (!this.#hasEntryPerRecord || this.#source.count === undefined) {
+      yield* this.visit(() => ++count > 0, meter);
+      return count;
+    }
+    for (const range of this.#ranges) {
+      count += yield* metered(this.#source.count(range), meter);
+    }
     return count;
   }
 

@@ -506,6 +506,16 @@ Deno.test("reads: a named revision keeps a key that has expired since", async ()
   assertEquals(await service.reads.count(ALL, options), 2);
 });
 
+Deno.test("reads: a count of a past revision doesn't scan its range", async () => {
+  const { service, group } = startSingle();
+  const { revision } = await service.write(put("a"), CALL);
+  await service.write(put("b"), CALL);
+  group.store.ranges.scan = () => {
+    throw new Error("The count has scanned");
+  };
+  assertEquals(await service.reads.count(ALL, { ...CALL, revision }), 1);
+});
+
 Deno.test("reads: with too many expired keys, a stale range waits for their deletion", async () => {
   const expired = numbered("k", LIMITS.expiredKeysSkippedMax + 1);
   const { service } = await startExpired({ kept: ["kept"], expired });

@@ -258,7 +258,7 @@ Deno.test("index queries: large ranges are read, counted and compared in steps",
     "the key index knows the current count",
   );
   applyOne(store, put("other"));
-  assertGreater(stepsToCount(revision), 3);
+  assertEquals(stepsToCount(revision), 1, "the range is unchanged");
   assertGreater(stepsToCompare(), 3);
 
   const { keysPerStep } = STEP_LIMITS;
@@ -271,6 +271,27 @@ Deno.test("index queries: large ranges are read, counted and compared in steps",
     outcome(applyOne(store, comparing(queried))),
     "REQUEST_TOO_LARGE",
   );
+});
+
+Deno.test("index queries: a count of the past costs as much as the changes since", () => {
+  const count = 5000;
+  const store = filledStore(count);
+  const { revision } = store;
+  const workAfter = (change: Request) => {
+    applyOne(store, change);
+    let work = 0;
+    const steps = queryIndex(
+      indexQuery(INDEX, { countOnly: true }),
+      new View(() => store, { revision }),
+      (more) => (work += more) > 0,
+    );
+    assertEquals(allSteps(steps).count, count);
+    return work;
+  };
+  const unchanged = workAfter(put("other"));
+  assertLess(unchanged, count / 10);
+  assertLess(workAfter(del("r/7")), count / 10);
+  assertGreater(workAfter(delRange(ALL)), 2 * unchanged);
 });
 
 Deno.test("index queries: a command that has paused doesn't show", () => {
