@@ -27,6 +27,7 @@ import { size } from "./size.ts";
 import { stall } from "./stall.ts";
 import { summary } from "./summary.ts";
 import { tenants } from "./tenants.ts";
+import { transactions } from "./transactions.ts";
 import { verify } from "./verify.ts";
 
 const BENCHMARKS = new Map(
@@ -47,6 +48,7 @@ const BENCHMARKS = new Map(
     backup,
     queue,
     indexes,
+    transactions,
     tenants,
     schedules,
     idle,

@@ -71,6 +71,7 @@ needs(CLUSTER_NEEDS, "bench: an interrupted run cleans up", async () => {
 for (
   const [line, expected] of Object.entries({
     "age --seconds=0.1 --keys=1024 --workloads=jobs": /jobs( +[\d.,]+){6}/,
+    "transactions --seconds=0.1 --rounds=1": /50 records( +[\d.,]+){3}/,
     "tenants --tenants=200 --signups=10 --rounds=1":
       /job, both( +[\d.,]+){3}[^]*elapsed( +[\d.,]+){3}/,
     "auth --seconds=0.1 --keys=1024 --rounds=1 --out=.tmp/bench":
