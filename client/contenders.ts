@@ -29,9 +29,18 @@ import type { Deadline } from "./transport/deadline.ts";
 export interface Contested {
   /** The names of the keys, and of the keys that the attempt has read and its client updates. */
   readonly keys: readonly string[];
-  /** The ranges that the attempt has listed or counted, and in which it has changed a key. */
-  readonly ranges?: readonly Span[];
+  /** The ranges that the attempt has read, and whose answers its own writes change. */
+  readonly ranges?: readonly ContestedRange[];
 }
+
+/** A range of keys, or of the positions in an index. @internal */
+export interface ContestedRange extends Span {
+  /** Identifies the index. */
+  readonly index?: string;
+}
+
+/** Finding the queue of a range passes all queues, so a call waits only for its first ranges. */
+const RANGES_MAX = 100;
 
 /** The calls that have had a conflict on one key, or on overlapping ranges, and have not ended. */
 interface ConflictQueue {
@@ -60,7 +69,7 @@ export class Contender {
   /** The names of the queues that this call has joined, sorted. */
   #names: readonly string[] = [];
   /** The contested ranges of this call, by the name of the queue that it has joined for each. */
-  #ranges: ReadonlyMap<string, Span> | undefined;
+  #ranges: ReadonlyMap<string, ContestedRange> | undefined;
   #timer: ReturnType<typeof setTimeout> | undefined;
 
   constructor(
@@ -82,7 +91,9 @@ export class Contender {
     // All calls join their queues in one order, and join no others later. Otherwise, two calls
     // could wait for each other.
     if (this.#names.length === 0) {
-      this.#ranges = new Map(ranges.map((span) => [this.#queueOf(span), span]));
+      this.#ranges = new Map(
+        ranges.slice(0, RANGES_MAX).map((span) => [this.#queueOf(span), span]),
+      );
       this.#names = [...keys, ...this.#ranges.keys()].sort();
     }
     let hasWaited = false;
@@ -114,12 +125,14 @@ export class Contender {
    * The name of the queue for a range. Calls also conflict if their ranges merely overlap, such as
    * the times of two bookings, so a call joins any queue whose running call has such a range.
    */
-  #queueOf(span: Span): string {
+  #queueOf(span: ContestedRange): string {
     for (const [name, { running }] of this.#queues) {
       const other = running.#ranges?.get(name);
-      if (other !== undefined && overlap(span, other)) return name;
+      if (other && other.index === span.index && overlap(span, other)) {
+        return name;
+      }
     }
-    return [RANGE_MARK, span.start, RANGE_MARK, span.end].join("");
+    return ["", span.index, span.start, span.end].join(RANGE_MARK);
   }
 
   #waitIn(queue: ConflictQueue): Promise<void> {

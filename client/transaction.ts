@@ -157,14 +157,15 @@ export class Tx {
     return { ...query, index: { ...query.index, prefix } };
   }
 
-  /** Counts the keys in a `prefix` or `range`, by listing them. */
+  /**
+   * Counts the keys in a `prefix` or `range`. An edit of a value isn't a conflict. The count also
+   * looks up each key that the transaction has written there without reading it.
+   */
   async count(
     keys: Pick<ListOptions, "prefix" | "range"> = {},
   ): Promise<number> {
     checkOptions(keys, KEYS);
-    let count = 0;
-    for await (const _ of this.list({ ...keys, keysOnly: true })) count++;
-    return count;
+    return await this.run.count(this.#prefix.range(listedKeys(keys)));
   }
 
   /** Stores a value. The options mean the same as in `Client.put`. */

@@ -1,13 +1,14 @@
 /**
- * Sorts the writes of a transaction into the result of a query. The store hasn't seen these writes
- * yet, so the client computes their index entries, by the same rules as the store.
+ * Sorts the writes of a transaction into the result of a query.
+ * `transaction_index.ts` computes their index entries.
  *
  * @module
  */
 
 import type { IndexSelection } from "../proto/formats/index_selection.ts";
-import type { QueryOperation } from "./index_query.ts";
+import type { QueriedRange, QueryOperation } from "./index_query.ts";
 import type { Entry } from "./result.ts";
+import { type Span, without } from "./span.ts";
 
 /**
  * A record that a query has found, and its position in the index.
@@ -81,6 +82,21 @@ export async function* mergeMatches(
     if (!isReplaced(match.entry)) yield match;
   }
   for (; next; next = rest.next().value) yield next;
+}
+
+/** The positions of an index that a query has passed. @internal */
+export function passedRanges(
+  { query, last }: QueriedRange,
+  { ranges, checksum, reverse }: IndexSelection,
+): Span[] {
+  const [from, to] = [query.after, last].map((cursor) =>
+    cursor?.slice(checksum.length)
+  );
+  const [lowest, highest] = reverse ? [to, from] : [from, to];
+  const outside: Span[] = [];
+  if (lowest) outside.push({ start: "", end: lowest });
+  if (highest) outside.push({ start: `${highest}\0`, end: "" });
+  return ranges.flatMap((range) => without(range, outside));
 }
 
 function precedes(a: string, b: string, reverse: boolean): boolean {

@@ -8,7 +8,7 @@
  *   key       the same modRevision, which is 0 if the key is absent
  *   range     no key has a later modRevision, and the number of keys is the same
  *   query     the same, for the records in a range of an index
- *   count     the number of records in a range of an index is the same
+ *   count     the number of keys in a range, or of records in a range of an index, is the same
  * ```
  *
  * So a transaction that writes takes effect at its commit, and a transaction that only reads takes
@@ -19,22 +19,21 @@
 
 import { DkvError, hasCode } from "../base/errors.ts";
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
-import { allSteps } from "../base/scheduler.ts";
-import { UNMETERED } from "../base/work.ts";
+import type { IndexSelection } from "../proto/formats/index_selection.ts";
 import type { Range } from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
-import type { Contested } from "./contenders.ts";
+import type { Contested, ContestedRange } from "./contenders.ts";
 import type { Deadline } from "./transport/deadline.ts";
 import {
   type QueriedRange,
   type QueryOperation,
   type QueryResult,
   selectionOf,
-  toIndex,
 } from "./index_query.ts";
 import {
   describeKey,
   type FullTarget,
+  isKey,
   type Key,
   keyOf,
   nameOf,
@@ -57,14 +56,23 @@ import { PendingIncrement } from "./pending_increment.ts";
 import type { Requests } from "./requests.ts";
 import { type CollectionIndexes, writeWhenReady } from "./required_indexes.ts";
 import { Entry } from "./result.ts";
-import { includes, overlap, type Span, spanOf } from "./span.ts";
+import {
+  includes,
+  overlap,
+  rangeOfSpan,
+  type Span,
+  spanOf,
+  without,
+} from "./span.ts";
+import { KeyCounts } from "./transaction_count.ts";
+import { IndexChanges } from "./transaction_index.ts";
 import {
   type Match,
   matchesAmong,
   mergeMatches,
-  type OwnIndexEntry,
+  passedRanges,
 } from "./transaction_query.ts";
-import { WrittenKeys } from "./written_keys.ts";
+import { lookUpAll, WrittenKeys } from "./written_keys.ts";
 
 /** @internal */
 export type Commit = (
@@ -99,6 +107,8 @@ type Scan = Pick<ScanOptions, "expected" | "reverse" | "keysOnly">;
  * them, and reads them again if necessary.
  */
 const CACHED_BYTES_MAX = 8 * 1024 * 1024;
+/** About the memory of an entry besides its key and value. */
+const ENTRY_BYTES = 200;
 
 /**
  * The promise of a collection's write in a transaction. It records whether the program has awaited
@@ -132,9 +142,9 @@ export class TransactionRun {
   /** True if the run enqueues or completes a message, and so must commit even without writes. */
   changesQueue = false;
   /**
-   * True once a read has found that this run can't commit: a key that it has read has changed,
-   * its revision was compacted, or an index wasn't ready at its revision. The transaction then runs
-   * again, even if the function has caught the error of that read.
+   * True once a read has found that this run can't go on: its revision was compacted, or an index
+   * wasn't ready at its revision. The transaction then runs again, even if the function has caught
+   * the error of that read.
    */
   isOvertaken = false;
   /** True once the function has returned or failed. Further calls of its `Tx` then throw. */
@@ -155,22 +165,32 @@ export class TransactionRun {
     const isChanged = write !== undefined || increment !== undefined;
     return isChanged ? [{ position: name, write, increment }] : [];
   });
-  /** The written records in the order of each queried index, by the JSON of its definition. */
-  readonly #byIndex = new Map<string, WrittenKeys<OwnIndexEntry>>();
+  /** The changes of each queried index, by the JSON of its definition. */
+  readonly #byIndex = new Map<string, IndexChanges>();
   /**
    * The ranges that the function has deleted. A write in `#writes` is newer, and takes precedence.
    */
   readonly #cleared: Span[] = [];
   /** The `modRevision` of each key that was read. */
   readonly #reads = new Map<string, number>();
+  /** Stored entries that gets and queries have returned. The commit checks all of them. */
   readonly #cached = new Map<string, Entry | null>();
   #cachedBytes = 0;
-  /** The whole range of each list, also if the function has seen only a part. */
+  /** The whole range of each list, count and queried collection, for the message of an error. */
   readonly #listed: Span[] = [];
   /** Of the entries in lists and queries, the entry that was changed last. */
   #newestListed: Entry | undefined;
   /** The part of each list that the function has seen. */
   readonly #ranges: (Span & { count: number })[] = [];
+  /** The range of each count of keys. */
+  readonly #counted: Span[] = [];
+  readonly #keyCounts = new KeyCounts({
+    count: (span) => this.#countStored(rangeOfSpan(span)),
+    exists: (name) => {
+      if (this.#reads.has(name)) return this.#reads.get(name) !== 0;
+      return this.#cached.get(name) ? true : undefined;
+    },
+  });
   /** The part of each query's result that the function has seen. */
   readonly #queried: QueriedRange[] = [];
   /**
@@ -183,12 +203,6 @@ export class TransactionRun {
   readonly #observe: Observe;
   /** The first key or range that the run has used. All others need the same shard key. */
   #first: FullTarget | null = null;
-  /**
-   * The first read of the run, if that is a get. It simply reads the current value; only a second
-   * read makes `#pin` choose a revision. So a transaction with one read costs just a get and a
-   * commit.
-   */
-  #firstGet: Promise<unknown> | null = null;
   #pinning: Promise<unknown> | null = null;
   #revision = 0;
   /** By the name of a key: the last step that `inOrder` got for it, until that step has ended. */
@@ -217,16 +231,44 @@ export class TransactionRun {
    */
   get contested(): Contested {
     const { updateQueues } = this.requests.shards;
-    const isChanged = (span: Span) =>
-      this.#byName.count(span) > 0 ||
-      this.#cleared.some((deleted) => overlap(span, deleted));
+    const read = new Set([...this.#reads.keys(), ...this.#cached.keys()]);
     return {
-      keys: [...this.#reads.keys()].filter((name) =>
+      keys: [...read].filter((name) =>
         this.#writes.has(name) || this.#increments.has(name) ||
         updateQueues.has(name)
       ),
-      ranges: this.#listed.filter(isChanged),
+      ranges: [
+        ...this.#ranges.filter((span) => this.#hasChanges(span)),
+        ...this.#counted.filter((span) => this.#mayChangeCount(span)),
+        ...this.#queried.flatMap((queried) => this.#contestedIn(queried)),
+      ],
     };
+  }
+
+  #hasCleared(span: Span): boolean {
+    return this.#cleared.some((deleted) => overlap(span, deleted));
+  }
+
+  #hasChanges(span: Span): boolean {
+    return this.#byName.count(span) > 0 || this.#hasCleared(span);
+  }
+
+  #mayChangeCount(span: Span): boolean {
+    const mayAddOrRemove = ({ position, write }: Change) =>
+      this.#keyCounts.exists(position) !== (write !== null);
+    return this.#hasCleared(span) ||
+      this.#byName.within(span).some(mayAddOrRemove);
+  }
+
+  #contestedIn(queried: QueriedRange): ContestedRange[] {
+    const { query, query: { countOnly = false } } = queried;
+    const selection = selectionOf(query, this.requests.prefix);
+    const changes = this.#changesOf(selection);
+    const hasCleared = this.#hasCleared(spanOf(toRange(query.index)));
+    const index = JSON.stringify(selection.index);
+    return passedRanges(queried, selection)
+      .filter((range) => hasCleared || changes.affects(range, { countOnly }))
+      .map((range) => ({ ...range, index }));
   }
 
   /**
@@ -334,21 +376,16 @@ export class TransactionRun {
 
   /** Reads a key from the store, without the run's own writes. */
   async #getStored(key: Key, name: string): Promise<Entry | null> {
-    if (this.#cached.has(name)) return this.#cached.get(name)!;
-    const read = (revision: number) =>
-      this.#observe(
-        this.requests.get(key, { revision, ...this.deadline.left() }),
-      );
-    if (this.#firstGet === null && this.#pinning === null) {
-      const first = read(0).then((entry) => this.#note(name, entry));
-      this.#firstGet = first;
-      return await first;
+    let entry = this.#cached.get(name);
+    if (entry === undefined) {
+      const result = await this.#pin({ type: "get", key });
+      entry = result?.type === "get"
+        ? result.entry
+        : await this.#readPinned((at) => this.requests.get(key, at));
+      this.#cache(name, entry);
     }
-    const result = await this.#pin({ type: "get", key });
-    const entry = result?.type === "get"
-      ? result.entry
-      : await read(this.#revision).catch((error) => this.#fail(error));
-    return this.#note(name, entry);
+    this.#reads.set(name, entry?.modRevision ?? 0);
+    return entry;
   }
 
   /**
@@ -400,6 +437,32 @@ export class TransactionRun {
     yield* ownWhile(() => true);
   }
 
+  /** Counts the keys that `list` would yield. */
+  async count(range: Range): Promise<number> {
+    this.use(range);
+    const span = spanOf(range);
+    this.#listed.push(span);
+    this.#counted.push(span);
+    let count =
+      this.#byName.within(span).filter(({ write }) => write !== null).length;
+    const parts = without(span, this.#cleared).map((part) => ({
+      part,
+      written: this.#pendingIn(part),
+    }));
+    await lookUpAll(parts, async ({ part, written }) => {
+      const others = await this.#keyCounts.countOthers(part, written);
+      count += others;
+    });
+    return count;
+  }
+
+  async #countStored(range: Range): Promise<number> {
+    await this.#pin({ type: "list", range, limit: 1, keysOnly: true });
+    return await this.#readPinned((at) =>
+      this.requests.count({ range, ...at })
+    );
+  }
+
   /**
    * Queries an index as the function must see it: the stored records, merged with the run's own
    * writes. Writes made after the iteration has begun don't show. `expected` is how many records
@@ -418,43 +481,69 @@ export class TransactionRun {
       return (this.#replacedAt.get(name) ?? Infinity) < logLength ||
         cleared.some((deleted) => includes(deleted, name));
     };
-    const own = written === 0 ? [] : this.#ownMatches(query, span);
-    const stored = this.#storedMatches(query, expected + written);
+    const own = written === 0 ? [] : this.#ownMatches(query);
+    const stored = this.#storedMatches(query, { expected, written });
     yield* mergeMatches(stored, { own, isReplaced, reverse: query.reverse });
   }
 
-  /** The matches of a query among the run's own writes. `span` has the keys of its index. */
-  #ownMatches(query: QueryOperation, span: Span): Iterable<Match> {
-    const { prefix } = this.requests;
-    const selection = selectionOf(query, prefix);
-    const entriesOf = (name: string) => {
-      // Increments don't matter: they work only on numbers, which are in no index.
-      const put = includes(span, name) && this.#writes.get(name);
-      if (!put) return [];
-      const read = () => entryOf(name, put);
-      const record = { key: name, value: toBytes(put.value) };
-      return allSteps(selection.positionsInIndex(record, UNMETERED))
-        .map((position) => ({ position, name, read }));
-    };
-    const id = JSON.stringify(toIndex(query.index, prefix));
-    const written = this.#byIndex.get(id) ??
-      new WrittenKeys(this.#log, entriesOf);
-    this.#byIndex.set(id, written);
-    const ranges = selection.ranges.map((range) => written.within(range));
+  /** The matches of a query among the run's own writes. */
+  #ownMatches(query: QueryOperation): Iterable<Match> {
+    const selection = selectionOf(query, this.requests.prefix);
+    const { added } = this.#changesOf(selection);
+    const ranges = selection.ranges.map((range) => added.within(range));
     return matchesAmong(ranges, { query, selection });
   }
 
-  /** Counts what `matches` would yield. The store counts, unless the run has changed records. */
+  #changesOf(selection: IndexSelection): IndexChanges {
+    const id = JSON.stringify(selection.index);
+    const changes = this.#byIndex.get(id) ?? new IndexChanges(selection, {
+      log: this.#log,
+      has: (name) => this.#replacedAt.has(name),
+      written: (name) => {
+        const put = this.#writes.get(name);
+        return put ? () => entryOf(name, put) : undefined;
+      },
+      cached: (name) => this.#cached.get(name),
+      // The check of a query covers its records, so a cached record needs no further check.
+      stored: async (name) =>
+        this.#cached.get(name) ?? await this.#getStored(keyOf(name), name),
+    });
+    this.#byIndex.set(id, changes);
+    return changes;
+  }
+
+  /**
+   * Counts the records that `matches` would yield: the stored matches, without the records that the
+   * run has replaced or deleted, and the matches among its own writes.
+   */
   async countMatches(query: QueryOperation): Promise<number> {
     const span = this.#useIndex(query);
-    const hasChanges = this.#byName.count(span) > 0 ||
-      this.#cleared.some((deleted) => overlap(span, deleted));
-    if (hasChanges) {
-      let count = 0;
-      for await (const _ of this.matches(query, Infinity)) count++;
-      return count;
+    if (!this.#hasChanges(span)) return await this.#countStoredMatches(query);
+    const selection = selectionOf(query, this.requests.prefix);
+    const { ranges } = selection;
+    const changes = this.#changesOf(selection);
+    const own = changes.addedTo(ranges).size;
+    const logLength = this.#log.length;
+    const kept = without(span, this.#cleared);
+    let stored = kept.length === 0 ? 0 : await this.#countStoredMatches(query);
+    if (stored === 0) return own;
+    await changes.readReplaced();
+    for (const name of changes.removedFrom(ranges)) {
+      const isEarlier = this.#replacedAt.get(name)! < logLength;
+      if (isEarlier && kept.some((part) => includes(part, name))) stored--;
     }
-    const { count } = await this.#queryPage({ ...query, countOnly: true });
+    for (const cleared of without(span, kept)) {
+      for await (const record of this.#scan(rangeOfSpan(cleared), {})) {
+        const name = toLatin1(record.keyBytes);
+        if (changes.isIn(ranges, { name, record })) stored--;
+      }
+    }
+    return stored + own;
+  }
+
+  async #countStoredMatches(filter: QueryOperation): Promise<number> {
+    const query = { ...filter, countOnly: true };
+    const { count } = await this.#queryPage(query);
     // The function has seen no record, so the commit accepts records of any revision.
     this.#queried.push({ query, count, revision: Number.MAX_SAFE_INTEGER });
     return count;
@@ -572,50 +661,46 @@ export class TransactionRun {
     return write && entryOf(name, write);
   }
 
-  #note(name: string, entry: Entry | null): Entry | null {
-    this.#reads.set(name, entry?.modRevision ?? 0);
+  #cache(name: string, entry: Entry | null): void {
     this.#cached.set(name, entry);
-    this.#cachedBytes += entry?.value.length ?? 0;
-    if (this.#cachedBytes <= CACHED_BYTES_MAX) return entry;
+    this.#cachedBytes += ENTRY_BYTES + name.length + (entry?.value.length ?? 0);
+    if (this.#cachedBytes <= CACHED_BYTES_MAX) return;
     this.#cached.clear();
     this.#cachedBytes = 0;
-    return entry;
   }
 
   /**
-   * Chooses the revision of all further reads, once for each run, and checks that the first get is
-   * still valid at that revision. The same request runs `read`, whose result is returned. Later
-   * calls only wait for the revision, and return undefined.
+   * Chooses the revision of all reads, once for each run. The same request runs `read`, whose
+   * result is returned. Later calls only wait for the revision, and return undefined.
    */
   async #pin(read: Operation) {
     if (this.#pinning !== null) return void await this.#pinning;
-    const send = async (then: Operation) =>
-      await this.requests.transact(
-        { compares: this.#checks(), then: [then], isSnapshot: true },
-        this.deadline.left(),
-      );
+    const send = async (requests: Requests, then: Operation[]) =>
+      await requests.transact({ then, isSnapshot: true }, this.deadline.left());
+    // The other reads of the run must not fail because of `read`. So an empty request chooses the
+    // revision, and the caller meets the error again when it repeats its read.
+    const sendEmpty = (error: unknown) => {
+      const first = this.#first!;
+      const inShard = this.requests.beside(isKey(first) ? first : first.start);
+      return send(inShard, []).catch(() => Promise.reject(error));
+    };
     const pin = async () => {
-      await this.#firstGet?.catch(() => {});
-      const { succeeded, revision, results } = await send(read).catch(
-        (error) => {
-          if (read.type !== "query") throw error;
-          // The other reads of the run must not fail because of an index. So a list chooses the
-          // revision, and the caller meets the error again when it repeats its query.
-          return send({
-            type: "list",
-            prefix: read.index.prefix,
-            limit: 1,
-            keysOnly: true,
-          });
-        },
+      const { revision, results } = await send(this.requests, [read]).catch(
+        sendEmpty,
       );
       this.#revision = revision;
-      if (succeeded) return results[0];
-      this.isOvertaken = true;
-      throw new Error("A key has changed, so the transaction runs again");
+      return results[0];
     };
     const pinning = this.#pinning = this.#observe(pin());
     return await pinning;
+  }
+
+  /** Makes a request at the revision of the run. Await `#pin` first. */
+  #readPinned<Result>(
+    read: (at: CallOptions & { revision: number }) => Promise<Result>,
+  ): Promise<Result> {
+    const at = { revision: this.#revision, ...this.deadline.left() };
+    return this.#observe(read(at)).catch((error) => this.#fail(error));
   }
 
   /**
@@ -650,24 +735,34 @@ export class TransactionRun {
   /** Like `#scan`, for the stored records that match a query. */
   async *#storedMatches(
     query: QueryOperation,
-    expected: number,
+    { expected, written }: { expected: number; written: number },
   ): AsyncGenerator<Match> {
     const limit = Number.isFinite(expected) ? Math.ceil(expected) : undefined;
     let page = await this.#queryPage({ ...query, limit });
     const seen = { query, count: 0, last: "", revision: this.#revision };
     this.#queried.push(seen);
+    // The caller skips the records that the run has written, and may need that many more.
+    let nextLimit = limit && written > 0 ? written : undefined;
     while (true) {
       for (const [at, entry] of page.entries.entries()) {
         seen.count++;
         seen.last = page.positions[at]!;
         this.#noteListed(entry);
+        // Copies the entry, because the program may change the bytes that it gets.
+        const value = new Uint8Array(entry.value);
+        const keyBytes = new Uint8Array(entry.keyBytes);
+        this.#cache(
+          toLatin1(keyBytes),
+          new Entry({ ...entry, keyBytes, value }),
+        );
         yield { entry, position: seen.last };
       }
       if (!page.more) break;
       page = await this.#queryPage(
-        { ...query, after: seen.last },
+        { ...query, after: seen.last, limit: nextLimit },
         page.hiddenUntilMs,
       );
+      nextLimit = undefined;
     }
     seen.last = "";
   }
@@ -679,14 +774,9 @@ export class TransactionRun {
   ): Promise<QueryResult> {
     const result = await this.#pin(query);
     if (result?.type === "query") return result;
-    const at = {
-      revision: this.#revision,
-      hiddenUntilMs,
-      ...this.deadline.left(),
-    };
-    return await this.#observe(this.requests.query({ ...query, ...at })).catch((
-      error,
-    ) => this.#fail(error));
+    return await this.#readPinned((at) =>
+      this.requests.query({ ...query, hiddenUntilMs, ...at })
+    );
   }
 
   #fail(error: unknown): never {
@@ -703,12 +793,13 @@ export class TransactionRun {
     for (const [name, lease] of this.#ttls) {
       checks.push({ key: keyOf(name), lease });
     }
-    for (const { start, end, count } of this.#ranges) {
-      // No key is empty, and a comparison needs a key.
-      const range = { key: fromLatin1(start || "\0"), end: fromLatin1(end) };
-      const modRevision = this.#revision + 1;
-      checks.push({ ...range, count });
-      if (count > 0) checks.push({ ...range, relation: "less", modRevision });
+    for (const span of [...this.#ranges, ...this.#keyCounts.seen]) {
+      checks.push({ ...comparedKeys(span), count: span.count });
+    }
+    const modRevision = this.#revision + 1;
+    for (const span of this.#ranges) {
+      if (span.count === 0) continue;
+      checks.push({ ...comparedKeys(span), relation: "less", modRevision });
     }
     return [...checks, ...this.#queried.map(isUnchanged)];
   }
@@ -720,11 +811,16 @@ export class TransactionRun {
   #deleteAroundWrites(span: Span): void {
     let { start } = span;
     for (const end of [...this.#pendingIn(span), span.end]) {
-      const range = { start: fromLatin1(start), end: fromLatin1(end) };
+      const range = rangeOfSpan({ start, end });
       if (start !== end || end === "") this.atomic.delete({ range });
       start = `${end}\0`;
     }
   }
+}
+
+function comparedKeys({ start, end }: Span) {
+  // No key is empty, and a comparison needs a key.
+  return { key: fromLatin1(start || "\0"), end: fromLatin1(end) };
 }
 
 /** The entry that a run shows for its own write of the key with this name. */

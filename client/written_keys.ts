@@ -8,6 +8,8 @@
 
 import type { Span } from "./span.ts";
 
+const LOOKUPS_AT_ONCE = 100;
+
 /**
  * The written keys of a run, as items that are sorted by their positions in one order.
  *
@@ -73,5 +75,15 @@ export class WrittenKeys<Item extends { readonly position: string }> {
       else high = middle;
     }
     return low;
+  }
+}
+
+/** Asks the store about each of a run's writes, which can be thousands. @internal */
+export async function lookUpAll<Item>(
+  items: readonly Item[],
+  lookUp: (item: Item) => Promise<unknown>,
+): Promise<void> {
+  for (let at = 0; at < items.length; at += LOOKUPS_AT_ONCE) {
+    await Promise.all(items.slice(at, at + LOOKUPS_AT_ONCE).map(lookUp));
   }
 }

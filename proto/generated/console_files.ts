@@ -171,6 +171,8 @@ import client_tenants_tenant_requests_ts from "../../client/tenants/tenant_reque
 import client_tenants_tenant_scan_ts from "../../client/tenants/tenant_scan.ts" with { type: "text" };
 import client_tenants_tenants_ts from "../../client/tenants/tenants.ts" with { type: "text" };
 import client_transaction_ts from "../../client/transaction.ts" with { type: "text" };
+import client_transaction_count_ts from "../../client/transaction_count.ts" with { type: "text" };
+import client_transaction_index_ts from "../../client/transaction_index.ts" with { type: "text" };
 import client_transaction_query_ts from "../../client/transaction_query.ts" with { type: "text" };
 import client_transaction_run_ts from "../../client/transaction_run.ts" with { type: "text" };
 import client_transport_addresses_ts from "../../client/transport/addresses.ts" with { type: "text" };
@@ -403,6 +405,8 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/tenants/tenant_scan.ts": client_tenants_tenant_scan_ts,
   "client/tenants/tenants.ts": client_tenants_tenants_ts,
   "client/transaction.ts": client_transaction_ts,
+  "client/transaction_count.ts": client_transaction_count_ts,
+  "client/transaction_index.ts": client_transaction_index_ts,
   "client/transaction_query.ts": client_transaction_query_ts,
   "client/transaction_run.ts": client_transaction_run_ts,
   "client/transport/addresses.ts": client_transport_addresses_ts,

@@ -126,7 +126,7 @@ clientSteps("transactions", {
       const c = await tx.get("c").catch(() => null);
       return [a, b, c].map((one) => one?.text());
     });
-    assertEquals(seen, ["2", "2", "2"]);
+    assertEquals(seen, ["1", "1", "1"]);
   },
 
   "no attempt sees a key that has expired before it began": async (kv) => {

@@ -53,6 +53,22 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "false",
   },
   {
+    name: "count-unchecked",
+    test: "tests/client/transaction_run_slow_test.ts",
+    what: "a commit doesn't check the counts of keys",
+    file: "client/transaction_run.ts",
+    find: ", ...this.#keyCounts.seen]",
+    replace: "]",
+  },
+  {
+    name: "replaced-key-counted-twice",
+    test: "tests/client/transaction_run_slow_test.ts",
+    what: "a count has a key that its transaction has replaced twice",
+    file: "client/transaction_count.ts",
+    find: "return count - replaced;",
+    replace: "return count;",
+  },
+  {
     name: "work-unlimited",
     test: "tests/store/command_budget_test.ts",
     what: "a transaction may do any amount of work",

@@ -55,7 +55,9 @@ class FakeQueue {
           return { id, error: { code: "MESSAGE_NOT_HELD" } };
         }
         this.completed.push(...ids);
-        return { id, transact: { succeeded: true } };
+        const results = transact.then.filter((one) => "get" in one && one.get)
+          .map(() => ({ get: {} }));
+        return { id, transact: { succeeded: true, results } };
       });
       if (this.outage) {
         return void this.outage.then(() => call.write({ results }));

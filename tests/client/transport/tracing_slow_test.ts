@@ -131,7 +131,7 @@ clusterTest(
     assertEquals(roots.map(pathsBelow), [
       ["update > get", "update > transact"],
       ["update > transact"],
-      ["transaction > get", "transaction > transact"],
+      ["transaction > transact"],
       ["collection.update > get", "collection.update > transact"],
       ["collection.by.get > query"],
       ["collection.list > list", "get"],
