@@ -247,8 +247,9 @@ export class KeyValue extends KeyReader {
    * for I/O. After a conflict, such a function can delay others by up to half of their timeouts.
    *
    * Later calls don't wait for an update, so await it. `timeoutMs` is for all attempts together.
-   * Without it, the timeout of the client limits each request, and the update goes on until it
-   * succeeds. Each update is a write of its own: for a busy counter, `increment` is much faster.
+   * Without it, the client's timeout applies, counted from when the update is first among this
+   * client's updates of the key. Clients get no fair turns, and each update is a write of its own:
+   * change a busy key with `increment`, or under a lock.
    *
    * ```ts
    * import { connect } from "@dkv/client";
@@ -257,8 +258,7 @@ export class KeyValue extends KeyReader {
    * await kv.update("motto", (old) => new TextDecoder().decode(old ?? undefined).toUpperCase());
    * ```
    *
-   * @throws {DkvError} DEADLINE_EXCEEDED if the key keeps changing for the `timeoutMs` of this
-   *   call.
+   * @throws {DkvError} DEADLINE_EXCEEDED if the key keeps changing until the timeout.
    * @throws {OutcomeUnknownError} if the value may or may not have been changed.
    */
   async update(

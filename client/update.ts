@@ -17,6 +17,7 @@
 
 import { isBytes } from "../base/is_bytes.ts";
 import { type CallOptions, checkBytes } from "./arguments.ts";
+import type { Contender } from "./contenders.ts";
 import { describeKey, type Key, nameOf, toBytes, type Value } from "./keys.ts";
 import type { Operation, Transaction } from "./operation.ts";
 import type { Requests } from "./requests.ts";
@@ -37,9 +38,9 @@ interface UpdateOptions extends CallOptions {
 }
 
 /**
- * Runs an update until it succeeds. Without `timeoutMs`, the timeout of the client limits each
- * request, but not the whole update. Otherwise, the last of many updates of a busy key would fail
- * although the cluster is healthy.
+ * Runs an update until it succeeds or its time is up. `timeoutMs` counts from the call. Without it,
+ * the client's timeout counts from the end of the wait for the client's other updates of the key.
+ * Otherwise, the last of many updates of a key would fail although the cluster is healthy.
  *
  * @internal
  */
@@ -65,6 +66,7 @@ class Update {
    */
   readonly #name: string;
   readonly #deadline: Deadline;
+  readonly #hasOwnTimeout: boolean;
   readonly #place: QueuePlace;
   readonly #required: RequiredIndexes | undefined;
 
@@ -72,7 +74,10 @@ class Update {
     this.#requests = requests;
     this.#key = key;
     this.#name = nameOf(requests.prefix.key(key));
-    this.#deadline = new Deadline(options);
+    const { timeoutMs, signal } = options;
+    const describe = () => `The update of ${describeKey(this.#name)}`;
+    this.#deadline = new Deadline({ timeoutMs, signal, describe });
+    this.#hasOwnTimeout = timeoutMs !== undefined;
     this.#required = options.required;
     this.#place = new QueuePlace(requests.shards.updateQueues, this.#name);
   }
@@ -81,6 +86,7 @@ class Update {
     const place = this.#place;
     const contender = this.#requests.contender(this.#deadline);
     try {
+      if (place.isFirst) this.#startTimeout();
       let old = await (place.isFirst ? this.#read() : this.#waitForState());
       while (true) {
         const value = await this.#changed(old, change);
@@ -88,16 +94,29 @@ class Update {
         // The caller gets a copy, because the next update may still need the value.
         if (succeeded) return value.slice();
         const hasWaited = !place.isFirst &&
-          await contender.waitForOthers({ keys: [this.#name] });
+          await this.#waitForOthers(contender);
         // The failed write has read the key, which saves a get unless the update has waited since.
         // That gives the loser of a conflict a head start: otherwise, another client that updates
         // the key without a break could win every time.
         old = hasWaited ? await this.#read() : state;
       }
     } finally {
-      place.leave();
+      place.end();
       contender.leave();
     }
+  }
+
+  /** Counts the client's timeout from now, unless the call has its own timeout. */
+  #startTimeout(): void {
+    if (this.#hasOwnTimeout) return;
+    this.#deadline.restart(this.#requests.connections.timeoutMs);
+  }
+
+  /** Waits after a conflict outside of the queue. False if no other call was ahead. */
+  async #waitForOthers(contender: Contender): Promise<boolean> {
+    const pause = contender.waitForOthers({ keys: [this.#name] });
+    if (await this.#place.movesUpDuring(pause)) this.#startTimeout();
+    return await pause;
   }
 
   /** Waits for the earlier updates. Returns what they hand over, or else reads the key. */
@@ -109,8 +128,9 @@ class Update {
       Math.min(requestMs, deadline.left().timeoutMs ?? Infinity) / 2;
     await deadline.wait(
       place.wait(stalledMsMax),
-      "The earlier updates of the key did not end",
+      () => `The earlier updates of ${describeKey(this.#name)} did not end`,
     );
+    this.#startTimeout();
     if (place.givesWay) {
       const contender = this.#requests.contender(deadline);
       await contender.waitForOthers({ keys: [this.#name] }).finally(() =>
@@ -122,13 +142,14 @@ class Update {
     const limits = deadline.left();
     const { handedOver } = place;
     if (handedOver !== undefined) return handedOver;
+    if (this.#hasOwnTimeout) return await this.#read(limits);
     // The time for which the queue has stood still counts toward the timeout of the read.
     // Otherwise, an outage would take more than one timeout to fail the update.
     const stalledMs = Math.min(
       place.stalledMs(performance.now()),
       stalledMsMax,
     );
-    return await this.#read({ timeoutMs: requestMs - stalledMs, ...limits });
+    return await this.#read({ ...limits, timeoutMs: requestMs - stalledMs });
   }
 
   async #read(limits = this.#deadline.left()): Promise<KeyState> {
@@ -175,9 +196,8 @@ class Update {
       ? result.entry
       : { value, modRevision: revision, lease: old?.lease ?? 0n };
     this.#place.noteOutcome(state);
-    if (!succeeded) {
-      this.#deadline.noteConflict(startMs, describeKey(this.#name));
-    }
+    if (succeeded) this.#place.noteSuccess();
+    else this.#deadline.noteConflict(startMs, describeKey(this.#name));
     return { succeeded, state };
   }
 }

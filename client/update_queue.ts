@@ -39,6 +39,10 @@ export type KeyState = Pick<Entry, "value" | "modRevision" | "lease"> | null;
 interface UpdateQueue {
   readonly places: SlidingMap<QueuePlace>;
   lastTicket: number;
+  /** How many updates have not ended, including the updates that have left the queue. */
+  unfinished: number;
+  /** How many updates have succeeded. */
+  successes: number;
   /** The outcome of the latest request; undefined while it is in flight, or if it has failed. */
   state: KeyState | undefined;
   /** `lastTicket` when that request was made. Updates with higher tickets can't use `state`. */
@@ -62,6 +66,8 @@ export class QueuePlace {
   readonly #ticket: number;
   readonly #joinedMs = performance.now();
   #endWait: (() => void) | undefined;
+  /** How many more successes of other updates can move this update up: see `movesUpDuring`. */
+  #ahead: number | undefined;
 
   /** Joins the queue of the key with this name, at its end. */
   constructor(queues: UpdateQueues, name: string) {
@@ -70,6 +76,8 @@ export class QueuePlace {
     this.#queue = queues.get(name) ?? {
       places: new SlidingMap(),
       lastTicket: 0,
+      unfinished: 0,
+      successes: 0,
       state: undefined,
       coveredTicket: 0,
       requestedMs: 0,
@@ -79,6 +87,7 @@ export class QueuePlace {
     queues.set(name, this.#queue);
     this.#ticket = ++this.#queue.lastTicket;
     this.#queue.places.set(this.#ticket, this);
+    this.#queue.unfinished++;
   }
 
   /** False while the update waits, and after it has left the queue. */
@@ -123,6 +132,20 @@ export class QueuePlace {
     });
   }
 
+  /**
+   * Awaits a pause of an update that has left the queue. True if an update ahead of it has
+   * succeeded meanwhile. Only as many updates count as were unfinished at the first pause, so that
+   * a stream of new updates can't keep this update waiting forever.
+   */
+  async movesUpDuring(pause: Promise<unknown>): Promise<boolean> {
+    const { successes, unfinished } = this.#queue;
+    this.#ahead ??= unfinished - 1;
+    await pause;
+    const steps = Math.min(this.#ahead, this.#queue.successes - successes);
+    this.#ahead -= steps;
+    return steps > 0;
+  }
+
   /** Call just before each request of the update. */
   noteRequest(): void {
     if (!this.isFirst) return;
@@ -139,6 +162,11 @@ export class QueuePlace {
     queue.roundTripMs = performance.now() - queue.requestedMs;
   }
 
+  /** Call when the update has written its value. */
+  noteSuccess(): void {
+    this.#queue.successes++;
+  }
+
   /** Leaves the queue, which lets the next update run. Further calls do nothing. */
   leave(): void {
     const { places, state } = this.#queue;
@@ -147,7 +175,12 @@ export class QueuePlace {
     this.#endWait?.();
     if (!wasFirst) return;
     if (state !== undefined) this.#queue.advancedMs = performance.now();
-    if (places.first === undefined) this.#queues.delete(this.#name);
-    else places.get(places.first)!.#endWait?.();
+    if (places.first !== undefined) places.get(places.first)!.#endWait?.();
+  }
+
+  /** Call once, when the update ends. */
+  end(): void {
+    this.leave();
+    if (--this.#queue.unfinished === 0) this.#queues.delete(this.#name);
   }
 }

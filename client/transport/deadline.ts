@@ -22,21 +22,34 @@ const LAST_PART = { min: 0.05, max: 0.25 };
  * @internal
  */
 export class Deadline {
-  readonly #timeoutMs: number;
-  readonly #endMs: number;
+  #timeoutMs: number;
+  #endMs: number;
   readonly #signal: AbortSignal | undefined;
   /** False if neither the call nor its caller has given a timeout. */
-  readonly #hasTimeout: boolean;
+  #hasTimeout: boolean;
+  /** Names the call at the start of an error message. */
+  readonly #describe: (() => string) | undefined;
   #lastPartMs = 0;
   #conflicts = 0;
   /** What the last conflict was about. */
   #contested = "";
 
-  constructor({ timeoutMs, signal }: CallOptions, defaultMs?: number) {
+  constructor(
+    { timeoutMs, signal, describe }: CallOptions & { describe?: () => string },
+    defaultMs?: number,
+  ) {
     this.#hasTimeout = (timeoutMs ?? defaultMs) !== undefined;
     this.#timeoutMs = timeoutMs ?? defaultMs ?? Infinity;
     this.#endMs = performance.now() + this.#timeoutMs;
     this.#signal = signal;
+    this.#describe = describe;
+  }
+
+  /** Gives the call a new timeout, which counts from now. */
+  restart(timeoutMs: number): void {
+    this.#hasTimeout = true;
+    this.#timeoutMs = timeoutMs;
+    this.#endMs = performance.now() + timeoutMs;
   }
 
   /**
@@ -75,11 +88,14 @@ export class Deadline {
   /**
    * Waits for a promise, but only until the deadline or the abort. The step itself goes on, so it
    * should be a step that changes nothing. `failure` begins the message of the error, such as "The
-   * watch did not open".
+   * watch did not open". Pass a function if that text is too costly to make for each call.
    *
    * @throws {DkvError} DEADLINE_EXCEEDED, the reason of the abort, or the error of the step.
    */
-  wait<Result>(step: Promise<Result>, failure?: string): Promise<Result> {
+  wait<Result>(
+    step: Promise<Result>,
+    failure?: string | (() => string),
+  ): Promise<Result> {
     const signal = this.#signal;
     return attend(
       new Promise((resolve, reject) => {
@@ -99,16 +115,18 @@ export class Deadline {
     );
   }
 
-  #late(failure?: string): DkvError {
+  #late(failure?: string | (() => string)): DkvError {
+    if (typeof failure === "function") failure = failure();
     const within = `within ${this.#timeoutMs} ms`;
     const reason = this.#conflicts > 0
       ? `other writes kept changing ${this.#contested} (conflicts: ${this.#conflicts})`
       : this.#lastPartMs > 0
       ? "earlier updates of the key, or a function of the program, took too long"
       : "no node responded, or a function of the program took too long";
+    const call = this.#describe?.() ?? "The call";
     const text = failure
       ? `${failure} ${within}`
-      : `The call did not end ${within}: ${reason}`;
+      : `${call} did not end ${within}: ${reason}`;
     const advice = this.#conflicts > 0
       ? "in a transaction, write only through `tx` and `in(tx)`; change a busy key with `increment`, or under a lock"
       : undefined;
