@@ -210,7 +210,8 @@ export class Keyspace extends KeyValue {
 
   /**
    * Waits for a lock and holds it until it is released. Programs that wait for the same lock
-   * acquire it one after the other, in the order of their calls.
+   * acquire it one after the other, in the order of their calls. The wait outlasts an outage: a
+   * waiter that loses its lease queues again, at the end.
    *
    * ```ts
    * import { connect } from "@dkv/client";

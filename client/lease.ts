@@ -18,6 +18,7 @@ import { DkvError, hasCode, lastFailureOf } from "../base/errors.ts";
 import { after, TIMER_MS_MAX } from "../base/timer.ts";
 import { CALL_OPTIONS, type CallOptions, checkOptions } from "./arguments.ts";
 import { watchJumps } from "./transport/elapsed_time.ts";
+import { Condition } from "./condition.ts";
 import { backoffMs } from "./transport/retry.ts";
 import { closedError, type Connections } from "./transport/connections.ts";
 
@@ -79,6 +80,7 @@ export class Lease implements AsyncDisposable {
   readonly #dependents: Connections["dependents"];
   readonly #dependent = { close: () => this.fail(closedError()) };
   readonly #lost = new AbortController();
+  readonly #renewals = new Condition();
   /**
    * Aborted when the lease and its keys are lost: another program revoked it, or it could not be
    * renewed for `ttlMs`. The reason is a {@linkcode DkvError} `LEASE_NOT_FOUND`, or `CANCELLED` if
@@ -147,6 +149,19 @@ export class Lease implements AsyncDisposable {
     if (!this.#isRevoked && !this.signal.aborted) this.#lost.abort(reason);
   }
 
+  /**
+   * Resolves once more than half of the TTL is left, which is usually at once. A lease that was
+   * granted or renewed across an outage may be about to be lost. If it is, the promise stays
+   * pending.
+   *
+   * @internal
+   */
+  untilFresh(): Promise<void> {
+    return this.#renewals.until(() =>
+      this.#expiresMs - performance.now() > this.ttlMs / 2
+    );
+  }
+
   /** Calls {@linkcode Lease.revoke}, for `await using`. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.revoke();
@@ -156,7 +171,10 @@ export class Lease implements AsyncDisposable {
     // The renewal after a jump may overtake an earlier renewal.
     this.#expiresMs = Math.max(this.#expiresMs, sentMs + this.ttlMs);
     this.#failures = 0;
-    this.#renewIn(this.ttlMs * RENEW_SHARE);
+    this.#renewals.notify();
+    // After a slow response, the usual pause could outlast the lease.
+    const pauseMs = this.ttlMs * RENEW_SHARE;
+    this.#renewIn(performance.now() - sentMs < pauseMs ? pauseMs : 0);
     clearTimeout(this.#expiry);
     this.#expiry = after(this.#expiresMs - performance.now(), () => {
       const text = `Lease ${this.id} could not be renewed for ${this.ttlMs} ms`;

@@ -324,7 +324,7 @@ async function noteWait<T>(
     const holder = await client.election(name).leader({ signal }).catch(
       (error) => {
         // Ignore a failure: if the cluster has a problem, the call that waits for the lock reports
-        // it.
+        // or outlasts it.
         if (!signal.aborted && !(error instanceof DkvError)) throw error;
       },
     );

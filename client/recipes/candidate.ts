@@ -6,9 +6,9 @@
  */
 
 import { LeftoverError } from "../../base/outcome.ts";
-import { DkvError, hasCode } from "../../base/errors.ts";
+import { DkvError, hasCode, lastFailureOf } from "../../base/errors.ts";
 import { fromLatin1 } from "../../base/latin1.ts";
-import { after } from "../../base/timer.ts";
+import { after, delay } from "../../base/timer.ts";
 import { lockPrefix } from "../../proto/formats/lock_key.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { KEY_VALUE_LOCK } from "../../proto/generated/kvstore_client.ts";
@@ -19,7 +19,8 @@ import {
   checkOptions,
   type OptionKinds,
 } from "../arguments.ts";
-import { isOutage } from "../transport/retry.ts";
+import { Deadline } from "../transport/deadline.ts";
+import { backoffMs, isOutage } from "../transport/retry.ts";
 import { KeyValue } from "../key_value.ts";
 import { nameOf, type Value } from "../keys.ts";
 import type { Lease } from "../lease.ts";
@@ -65,14 +66,14 @@ export interface Contest {
 interface CandidateOptions extends WaitOptions {
   /** The value of the candidate's key, for others to read. Default: empty. */
   readonly value?: Value;
-  /** Don't wait for other candidates. */
+  /** Don't wait for other candidates, or for the end of an outage. */
   readonly ifFree?: boolean;
 }
 
 const TTL_MS = 10_000;
 /**
- * The timeout of one `Lock` call. A node responds after half of this time even if the lock isn't
- * free, so a node that stays silent for longer has failed.
+ * The timeout of one `Lock` call that waits. A node responds after half of this time even if the
+ * lock isn't free, so a node that stays silent for longer has failed.
  */
 const CALL_MS = 6000;
 
@@ -95,7 +96,7 @@ export function contestOf(requests: Requests, name: string): Contest {
   const lock: Contest["lock"] = (request, options) =>
     own.ownerOf(home).call(KEY_VALUE_LOCK, { ...request, name: path }, {
       ...options,
-      firstAttemptMs: CALL_MS,
+      ...!request.ifFree && { timeoutMs: CALL_MS, firstAttemptMs: CALL_MS },
     });
   return { name, prefix, candidates: new KeyValue(own), lock };
 }
@@ -104,8 +105,7 @@ export function contestOf(requests: Requests, name: string): Contest {
  * Enters the queue with a new lease, and resolves when this candidate is first. Null only with
  * `ifFree`.
  *
- * @throws the reason of the signal; {@linkcode DkvError} DEADLINE_EXCEEDED after `waitMs`,
- * LEASE_NOT_FOUND if the place in the queue was lost.
+ * @throws the reason of the signal; {@linkcode DkvError} DEADLINE_EXCEEDED after `waitMs`.
  */
 export async function win(
   contest: Contest,
@@ -123,7 +123,8 @@ export async function win(
     );
   });
   try {
-    return await enter(contest, { ...options, signal: waiting.signal });
+    const compete = options.ifFree ? enter : enterUntilFirst;
+    return await compete(contest, { ...options, signal: waiting.signal });
   } catch (error) {
     if (error instanceof LeftoverError && !signal?.aborted) throw error;
     // After an abort or a timeout, throws its reason, even if the grant of the lease has an unknown
@@ -135,6 +136,30 @@ export async function win(
   }
 }
 
+/**
+ * Enters the queue again whenever the candidate loses its lease, or gets none because of an outage.
+ * That is safe, because a waiter holds nothing yet. The key of a lost lease expires with that
+ * lease.
+ */
+async function enterUntilFirst(
+  contest: Contest,
+  options: CandidateOptions & { signal: AbortSignal },
+): Promise<Candidate | null> {
+  const { signal } = options;
+  for (let failures = 1;; failures++) {
+    try {
+      return await enter(contest, options);
+    } catch (error) {
+      // With `fetch`, even a grant that is refused for good has an unknown outcome.
+      const failure = lastFailureOf(error);
+      const mayPass = isOutage(failure) || hasCode(failure, "LEASE_NOT_FOUND");
+      if (!mayPass) throw error;
+      await delay(backoffMs(failures, { random: Math.random() }), signal);
+      if (signal.aborted) throw error;
+    }
+  }
+}
+
 /** Creates a lease, and waits with it for the lock. Revokes the lease unless it gets the lock. */
 async function enter(
   contest: Contest,
@@ -142,20 +167,27 @@ async function enter(
 ): Promise<Candidate | null> {
   const { value = "", ttlMs = TTL_MS, signal, ifFree = false } = options;
   const lease = await contest.candidates.lease({ ttlMs, signal });
-  const either = anySignal([signal, lease.signal]);
+  const ended = new AbortController();
+  const either = ended.signal;
+  const stopForwarding = forwardAbort(signal, ended);
+  forwardAbort(lease.signal, ended);
+  const limits = { signal: either };
   const request = { lease: lease.id, holder: holderName(), value, ifFree };
   try {
+    // A lease that is about to be lost would only block the queue.
+    await new Deadline(limits).wait(lease.untilFresh());
     for (let revision = 0;;) {
-      const limits = { timeoutMs: CALL_MS, signal: either };
       const place = await contest.lock({ ...request, revision }, limits)
         .catch((error) => {
-          // During an outage, the candidate keeps trying until its lease is lost.
-          if (either.aborted || !isOutage(error)) throw error;
+          // During an outage, a waiter keeps its place until its lease is lost.
+          if (ifFree || either.aborted || !isOutage(error)) throw error;
           return null;
         });
       if (place === null) continue;
       ({ revision } = place);
       if (place.isHeld) {
+        // A waiter that loses its lease queues again, whereas a holder must give up its work.
+        await new Deadline(limits).wait(lease.untilFresh());
         const key = contest.prefix.strip(place.key);
         return { contest, lease, key, token: revision };
       }
@@ -167,6 +199,8 @@ async function enter(
     if (hasLeft || !(cause instanceof DkvError)) throw cause;
     // The candidate may keep its place in the queue until its lease expires.
     throw new LeftoverError(cause);
+  } finally {
+    stopForwarding();
   }
   await revoke(lease);
   return null;

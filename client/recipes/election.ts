@@ -60,7 +60,7 @@ export class Election {
 
   /**
    * Joins the election and waits until this program leads. `value` describes it to observers, for
-   * example a name or an address.
+   * example a name or an address. The wait outlasts an outage, like the wait for a lock.
    *
    * @throws {DkvError} DEADLINE_EXCEEDED if it doesn't lead within `waitMs`.
    */

@@ -43,7 +43,7 @@ Deno.test("lease: revoke succeeds if the lease has already expired", async () =>
   assertEquals(outcomes, []);
 });
 
-Deno.test("lease: a candidate that loses its lease while entering the queue gets LEASE_NOT_FOUND", async () => {
+Deno.test("lease: a tryLock that loses its lease while entering the queue gets LEASE_NOT_FOUND", async () => {
   const lease = leaseOf([], { ttlMs: 20 });
   const store: Pick<KeyValue, "lease"> = {
     lease: () => Promise.resolve(lease),
@@ -62,7 +62,7 @@ Deno.test("lease: a candidate that loses its lease while entering the queue gets
     },
   };
   const lost = await assertRejects(
-    () => win(contest, {}),
+    () => win(contest, { ifFree: true }),
     DkvError,
   );
   assertEquals(lost.code, "LEASE_NOT_FOUND");

@@ -7,6 +7,7 @@ import {
   assertRejects,
 } from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";
+import { Admin } from "../../../client/admin.ts";
 import { LowLevel } from "../../../client/low_level.ts";
 import { eventually } from "../../harness/cluster.ts";
 import { Proxy } from "../../harness/proxy.ts";
@@ -96,6 +97,18 @@ clientSteps("lock", {
     await new LowLevel(kv).revoke(taken.lease);
     await untilLost(taken);
     await taken.release();
+  },
+
+  "a waiter that loses its lease queues again, at the end": async (kv) => {
+    const holder = await kv.lock("again");
+    const early = kv.lock("again");
+    await untilCandidates(kv, "again", 2);
+    const late = kv.lock("again");
+    await untilCandidates(kv, "again", 3);
+    const { locks } = await new Admin(kv).locks({ prefix: "again" });
+    await new LowLevel(kv).revoke(locks[0]!.candidates[1]!.lease);
+    await untilCandidates(kv, "again", 3);
+    for (const lock of [holder, late, early]) await (await lock).release();
   },
 
   "the guard stops the writes of a former holder": async (kv, cluster) => {
