@@ -224,8 +224,9 @@ export class Collection<Input, Output = Input, Declared = unknown>
    * The record keeps the stored fields that the schema doesn't know, also in nested objects, and
    * each unchanged value keeps its text.
    *
-   * @throws {DkvError} VALUE_INVALID if the stored value or the new value is invalid, or if an
-   *   element of an array has an unknown field, and was moved, replaced or removed.
+   * @throws {DkvError} VALUE_INVALID if the stored value or the new value is invalid, if `change`
+   *   sets a field that the schema strips, or if an element of an array has an unknown field, and
+   *   was moved, replaced or removed.
    */
   async update(
     key: string,
@@ -249,7 +250,7 @@ export class Collection<Input, Output = Input, Declared = unknown>
         },
       });
     if (indexes.mayDelayWrites) {
-      // The client's default timeout limits the wait for indexes, but not a whole update.
+      // The client's timeout limits the wait for indexes, and then starts anew for the update.
       const whole = new Deadline(options);
       await writeWhenReady(() => write(whole.left()), {
         collections: [indexes],

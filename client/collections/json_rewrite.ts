@@ -22,6 +22,7 @@ import {
   validateSafely,
   withDefaults,
 } from "./json_schema.ts";
+import { checkNotStripped } from "./json_stripped_fields.ts";
 import {
   displacedField,
   type OldVersions,
@@ -68,7 +69,12 @@ export async function updated<Output>(
 ): Promise<Stored<Output>> {
   const { schema } = rewrite;
   if (bytes === null) {
-    return await toStored({ key, value: await change(null) }, schema);
+    const input = await change(null);
+    const stored = await toStored({ key, value: input }, schema);
+    if (schema !== undefined) {
+      await checkNotStripped(key, { schema, input, output: stored.output });
+    }
+    return stored;
   }
   const old = await readOld({ key, value: bytes }, schema);
   if (old.error !== null) throw old.error;
@@ -114,7 +120,7 @@ export function copyOfValue({ value }: OldRecord): unknown {
 /**
  * Computes what to store if `value` replaces a record.
  *
- * @throws {InvalidValueError} like `toStored`, and if a part of the record can't be kept.
+ * @throws {InvalidValueError} like `toStored`, and if a part of either value would be lost.
  * @internal
  */
 export async function rewritten<Output>(
@@ -145,5 +151,12 @@ export async function rewritten<Output>(
   const stored = decode(key, text);
   const again = await validateSafely(deepCopy(stored), schema);
   checkUnchanged(key, { output: stored, again, unknown });
+  await checkNotStripped(key, {
+    schema,
+    input: value,
+    output,
+    old,
+    dropUnknownFields,
+  });
   return { text, output: stored as Output };
 }

@@ -100,13 +100,18 @@ function elementOn(path: Path): Path | null {
   return array && path.slice(0, array.length + 1);
 }
 
-function removedFields(before: unknown, after: unknown): Path[] {
+/** The paths of the fields that only `before` has. @internal */
+export function removedFields(before: unknown, after: unknown): Path[] {
   return differences(before, after).filter(({ kind }) => kind === "removed")
     .map(({ path }) => path);
 }
 
-/** Also true for a field that is `undefined`: a schema that puts it there knows the field. */
-function hasField(value: unknown, path: Path): boolean {
+/**
+ * Also true for a field that is `undefined`: a schema that puts it there knows the field.
+ *
+ * @internal
+ */
+export function hasField(value: unknown, path: Path): boolean {
   const parent = partAt(value, path.slice(0, -1));
   return isPlainObject(parent) && Object.hasOwn(parent, path.at(-1)!);
 }

@@ -87,6 +87,7 @@ import client_collections_json_results_ts from "../../client/collections/json_re
 import client_collections_json_rewrite_ts from "../../client/collections/json_rewrite.ts" with { type: "text" };
 import client_collections_json_rounding_ts from "../../client/collections/json_rounding.ts" with { type: "text" };
 import client_collections_json_schema_ts from "../../client/collections/json_schema.ts" with { type: "text" };
+import client_collections_json_stripped_fields_ts from "../../client/collections/json_stripped_fields.ts" with { type: "text" };
 import client_collections_json_unknown_fields_ts from "../../client/collections/json_unknown_fields.ts" with { type: "text" };
 import client_collections_migration_checkpoint_ts from "../../client/collections/migration_checkpoint.ts" with { type: "text" };
 import client_condition_ts from "../../client/condition.ts" with { type: "text" };
@@ -321,6 +322,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/collections/json_rewrite.ts": client_collections_json_rewrite_ts,
   "client/collections/json_rounding.ts": client_collections_json_rounding_ts,
   "client/collections/json_schema.ts": client_collections_json_schema_ts,
+  "client/collections/json_stripped_fields.ts": client_collections_json_stripped_fields_ts,
   "client/collections/json_unknown_fields.ts": client_collections_json_unknown_fields_ts,
   "client/collections/migration_checkpoint.ts": client_collections_migration_checkpoint_ts,
   "client/condition.ts": client_condition_ts,

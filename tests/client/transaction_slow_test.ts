@@ -626,10 +626,11 @@ clientSteps("transactions", {
           "item/",
           z.object({ id, price }).refine(() => Promise.resolve(true)),
         );
-        const created = await collection.update(
-          "a",
-          () => ({ price: 2, secret: "" }),
+        await rejectsWith(
+          "VALUE_INVALID",
+          collection.update("a", () => ({ price: 2, secret: "" })),
         );
+        const created = await collection.update("a", () => ({ price: 2 }));
         assertEquals(await collection.get("a"), created);
         assertEquals((await kv.get("item/a"))?.json(), {
           id: created.id,

@@ -113,6 +113,26 @@ clientSteps("values", {
     assertEquals(await storedTexts(kv), ['{"logins":2}']);
   },
 
+  "updates and migrations refuse a misspelled field, and a put strips it":
+    async (kv) => {
+      const users = kv.collection("user/", User);
+      const misspell = () => ({ logins: 1, plna: "paid" });
+      await users.put("a", misspell());
+      for (const key of ["a", "new"]) {
+        await rejectsWith("VALUE_INVALID", users.update(key, misspell));
+        await rejectsWith(
+          "VALUE_INVALID",
+          kv.transaction((tx) => users.in(tx).update(key, misspell)),
+        );
+      }
+      await putAll(kv, { invalid: "{}" });
+      for (const dropUnknownFields of [false, true]) {
+        const { failed } = await users.migrate(misspell, { dropUnknownFields });
+        assertEquals(failed, 2);
+      }
+      assertEquals(await storedTexts(kv), ['{"logins":1,"plan":"free"}', "{}"]);
+    },
+
   "migrate stores defaults and conversions once, and keeps TTLs and unknown fields":
     async (kv) => {
       const schema = User.extend({ born: z.coerce.date().optional() });

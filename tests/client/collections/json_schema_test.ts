@@ -103,6 +103,58 @@ Deno.test("values: an update keeps no fields of another member of a union, or of
   );
 });
 
+Deno.test("values: an update may set a field that the schema moves, renames or clears", async () => {
+  const note = z.string().optional();
+  const sorted = z.array(z.object({ id: z.number(), note }))
+    .transform((all) => all.sort((a, b) => a.id - b.id));
+  const renaming = z.object({ note, text: note })
+    .transform(({ note, text }) => ({ note: text ?? note }));
+  const clearing = z.object({
+    note: note.transform((text) => text || undefined),
+  });
+  const omitting = z.object({ note }).transform(({ note }) =>
+    note ? { note } : {}
+  );
+  for (
+    const [schema, before, value, after] of [
+      [
+        sorted,
+        "[]",
+        [{ id: 2, note: "a" }, { id: 1 }],
+        '[{"id":1},{"id":2,"note":"a"}]',
+      ],
+      [renaming, "{}", { text: "a" }, '{"note":"a"}'],
+      [clearing, "{}", { note: "" }, "{}"],
+      [omitting, '{"note":"a"}', { note: "" }, "{}"],
+      [omitting, "{}", { other: undefined }, "{}"],
+    ] as const
+  ) assertEquals(await replaced(before, { schema, value }), after);
+  await assertRejects(
+    () =>
+      replaced("[]", {
+        schema: sorted,
+        value: [{ id: 2, not: "a" }, { id: 1 }],
+      }),
+    InvalidValueError,
+    "0.not",
+  );
+});
+
+Deno.test("values: dropUnknownFields drops stored fields, also of moved elements, but no new field", async () => {
+  const replace = (value: unknown) =>
+    updated({ key, value: toBytes('[{"id":1},{"id":2,"x":1}]') }, {
+      schema: z.array(z.object({ id: z.number() })),
+      change: () => value,
+      dropUnknownFields: true,
+    });
+  assertEquals((await replace([{ id: 2, x: 1 }])).output, [{ id: 2 }]);
+  await assertRejects(
+    () => replace([{ id: 2, y: 1 }]),
+    InvalidValueError,
+    "add the field to the schema, or leave it out",
+  );
+});
+
 Deno.test("values: an update writes anew what has changed or moved, and nothing else", async () => {
   for (
     const [before, value, after] of [

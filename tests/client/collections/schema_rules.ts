@@ -164,6 +164,24 @@ export const RULES: Record<string, (schemas: Schemas) => Promise<void>> = {
       }
     },
 
+  "an update stores each field that it sets, or is refused": async (
+    { account },
+  ) => {
+    const isLoose = (await write(account, NEWER)).text.includes("team");
+    const changes = {
+      "nikname": { nikname: "Annie" },
+      "team": { team: "blue" },
+      "profile.cty": { profile: { ...NEWER.profile, cty: null } },
+      "cards.1.brand": { cards: [...NEWER.cards, ...NEWER.cards] },
+    };
+    for (const [field, fields] of Object.entries(changes)) {
+      const change = (old: Account) => ({ ...old, ...fields });
+      const call = update(account, { stored: NEWER, change });
+      if (isLoose) deepStrictEqual(await call, change(NEWER));
+      else await isRefused(field, call);
+    }
+  },
+
   "an update removes known fields, and unknown fields on request": async (
     { account, dictionary },
   ) => {
