@@ -152,6 +152,8 @@ export class Admin extends ClusterAdmin {
    * Iterates over the keys and folders directly below a prefix, page by page. A folder is a prefix
    * that ends in `/` or `:`. This is fast with any number of keys.
    *
+   * With `search`, the cost grows with the keys below the prefix, because any of them may match.
+   *
    * ```ts
    * import { connect } from "@dkv/client";
    * import { Admin } from "@dkv/client/admin";
@@ -180,6 +182,8 @@ export class Admin extends ClusterAdmin {
   /**
    * Returns the locks and elections whose names begin with a prefix, sorted by name, each with its
    * holder and then its waiters. If there are too many, `isComplete` is false.
+   *
+   * The cost grows with all keys that have a lease, because a lock of etcd's API is such a key.
    *
    * @throws {DkvError} PERMISSION_DENIED unless the user may read the prefix.
    */

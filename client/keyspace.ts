@@ -213,6 +213,8 @@ export class Keyspace extends KeyValue {
    * acquire it one after the other, in the order of their calls. The wait outlasts an outage: a
    * waiter that loses its lease queues again, at the end.
    *
+   * The cost grows with the waiting programs, because the node looks for the last one among them.
+   *
    * ```ts
    * import { connect } from "@dkv/client";
    *

@@ -119,7 +119,12 @@ export class IndexQueries {
     return { entries, cursor };
   }
 
-  /** Counts the records that {@linkcode IndexQueries.query} would return, without reading them. */
+  /**
+   * Counts the records that {@linkcode IndexQueries.query} would return, without reading them.
+   *
+   * In an index of arrays, unless each field has one value in the query, the cost grows with the
+   * matches, because the node must count each record only once.
+   */
   async count(
     index: IndexDefinition,
     options: QueryCountOptions = {},

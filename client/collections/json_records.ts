@@ -104,7 +104,12 @@ export interface CollectionIndex<
   page(
     options?: IndexPageOptions<Values, Read>,
   ): Promise<Page<CollectionRecord<Output>>>;
-  /** Counts the records that `list` would return. */
+  /**
+   * Counts the records that `list` would return.
+   *
+   * In an index of arrays, unless each field has one value in the query, the cost grows with the
+   * matches, because the node must count each record only once.
+   */
   count(options?: IndexCountOptions<Values, Read>): Promise<number>;
   /**
    * Deletes the records that `list` would return, in batches, like `IndexQueries.delete`. In a

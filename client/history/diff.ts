@@ -112,7 +112,11 @@ export class Diff {
     return sums;
   }
 
-  /** Undoes these differences, as {@linkcode History.revert} describes. It can be repeated. */
+  /**
+   * Undoes these differences, as {@linkcode History.revert} describes. It can be repeated.
+   *
+   * The cost grows with the database's named migrations, because it checks each for `leftOut`.
+   */
   async revert(options: RevertOptions = {}): Promise<RevertResult> {
     checkOptions(options, REVERT_OPTIONS);
     const { range, visits } = this.#plan;

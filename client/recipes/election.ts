@@ -62,6 +62,8 @@ export class Election {
    * Joins the election and waits until this program leads. `value` describes it to observers, for
    * example a name or an address. The wait outlasts an outage, like the wait for a lock.
    *
+   * The cost grows with the waiting programs, because the node looks for the last one among them.
+   *
    * @throws {DkvError} DEADLINE_EXCEEDED if it doesn't lead within `waitMs`.
    */
   async campaign(
@@ -76,6 +78,8 @@ export class Election {
   /**
    * Returns the entry of the leader, with its description as the value; null if there is no leader.
    * The key is the leader's lease in hexadecimal, a space, and its host and process.
+   *
+   * The cost grows with the waiting candidates, because it reads them all to find the oldest.
    */
   async leader(options: CallOptions = {}): Promise<Entry | null> {
     checkOptions(options, CALL_OPTIONS);
@@ -93,6 +97,8 @@ export class Election {
    * description changes; null while there is no leader. Leaders that succeed each other quickly may
    * be skipped. Like a watch, it outlasts every outage, unless you pass `timeoutMs`, which applies
    * to each read.
+   *
+   * The cost grows with the waiting candidates, because it calls `leader` after each change.
    */
   async *observe(
     options: CallOptions = {},

@@ -65,6 +65,9 @@ export class TenantCollections<Input, Output = Input, Declared = unknown> {
    * get whole keys, such as `acme/fare/OSL`. A `name` belongs to all tenants together: once that
    * migration has ended, it changes no record again, whichever tenants come or go.
    *
+   * The cost grows with all tenants and with the keys that have no tenant, because the node
+   * searches among them for the records.
+   *
    * ```ts
    * import { connect } from "@dkv/client";
    *

@@ -73,6 +73,8 @@ export class Tenants {
    * pages, each with the timeout of `options`, and jumps over the keys of each tenant. It leaves
    * out names that aren't UTF-8, which `of` couldn't take.
    *
+   * The cost grows with the keys that have no tenant, because the node can't jump over them.
+   *
    * ```ts
    * import { connect } from "@dkv/client";
    *
