@@ -22,6 +22,8 @@ export interface Member {
   readonly owner: string;
   readonly name: string;
   readonly isMethod: boolean;
+  /** The text of the docstring, in one line. */
+  readonly docstring: string;
 }
 
 const KIND = "(?:abstract |async )?(class|interface|type|function|const)";
@@ -85,10 +87,11 @@ function findDeclaration(name: string, path: string): Declaration | null {
   )!;
   const own = [...body.matchAll(MEMBER)]
     .filter(([, docstring]) => !docstring?.includes("@internal"))
-    .map(([, , modifiers = "", member = "", rest = ""]) => ({
+    .map(([, docstring = "", modifiers = "", member = "", rest = ""]) => ({
       owner: name,
       name: member,
       isMethod: !modifiers.includes("get") && /[(<]$/.test(rest),
+      docstring: docstring.replace(/\n +\*? */g, " "),
     }));
   const inherited = basesIn(head).flatMap((base) =>
     findDeclaration(base, path)?.members ?? []

@@ -5,7 +5,6 @@
  * @module
  */
 
-import process from "node:process";
 import { DkvRateLimitStore } from "../../../client/adapters/express_rate_limit.ts";
 import { KeyvDkv as Keyv5 } from "../../../client/adapters/keyv5.ts";
 import { KeyvDkv as Keyv6 } from "../../../client/adapters/keyv6.ts";
@@ -28,6 +27,7 @@ import { Users } from "../../../client/users.ts";
 import { KEY_VALUE_LIST_LEASES } from "../../../proto/generated/kvstore_client.ts";
 import { smallerLimits } from "../../harness/limits.ts";
 import { rawCalls } from "../../harness/raw_calls.ts";
+import { importSessionStore } from "../adapters/session_store.ts";
 
 /** What one run of a scenario may use. */
 export interface Stage {
@@ -431,17 +431,6 @@ const DENO_KV = scenarios(async ({ client, name }) => {
   "Kv.enqueue": (db) => db.enqueue(1),
   "AtomicOperation.commit": (db) => db.atomic().sum(["b"], 1n).commit(),
 });
-
-/** express-session lists the whole environment while it loads, which tests may not do. */
-async function importSessionStore() {
-  const { env } = process;
-  process.env = {};
-  try {
-    return await import("../../../client/adapters/express_session.ts");
-  } finally {
-    process.env = env;
-  }
-}
 
 const ADAPTERS = scenarios(async ({ client, kv, name }) => {
   await Promise.all([kv.put("a", "5"), kv.put(":a", "5")]);

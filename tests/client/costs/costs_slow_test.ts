@@ -1,0 +1,61 @@
+/**
+ * A call costs what its answer costs. Each method that reads gives the same answer in a small
+ * database and in one that is a hundred times larger, for the same requests, bytes and visits.
+ */
+
+import { assert } from "@std/assert";
+import { connect } from "../../../client/client.ts";
+import { ONE_NODE, TestCluster } from "../../harness/cluster.ts";
+import { CLUSTER_NEEDS, needs } from "../../harness/needs.ts";
+import { Meter } from "./meter.ts";
+import { type Read, READS } from "./reads.ts";
+import { buildStage, type Stage } from "./stage.ts";
+
+/** More than the entries that the query of an index reads ahead. */
+const SMALL_SIZE = 40;
+const timeoutMs = 120_000;
+/** The fields of answers that depend on the time, on chance, or on the number of earlier writes. */
+const INCIDENTAL =
+  /revision$|Revision$|Ms$|^(version|versionstamp|lease|cursor|token)$/;
+
+async function answerOf(read: Read, stage: Stage): Promise<string> {
+  const answer = await read.call(stage);
+  const text = JSON.stringify(
+    answer,
+    (field, value) => INCIDENTAL.test(field) ? undefined : value,
+  );
+  assert(answer && text !== "[]", `The call has found nothing: ${text}`);
+  return text;
+}
+
+needs(
+  CLUSTER_NEEDS,
+  "costs: a call costs what its answer costs",
+  async (test) => {
+    using meter = new Meter();
+    await using cleanup = new AsyncDisposableStack();
+    const start = async (size: number) => {
+      const settings = { requestTimeoutMs: 60_000 };
+      const { addresses } = cleanup.use(
+        await TestCluster.start({ ...ONE_NODE, settings }),
+      );
+      const client = cleanup.use(await connect(addresses, { timeoutMs }));
+      await client.databases.create("sharded", { shards: 2 });
+      await client.databases.setShardsMax("sharded", 2);
+      const sharded = cleanup.use(
+        await connect(addresses, { database: "sharded", timeoutMs }),
+      );
+      return await buildStage({ client, sharded }, size);
+    };
+    const small = await start(SMALL_SIZE),
+      large = await start(100 * SMALL_SIZE);
+    for (const read of READS) {
+      await test.step(read.name, () =>
+        meter.compare({
+          ...read,
+          small: () => answerOf(read, small),
+          large: () => answerOf(read, large),
+        }));
+    }
+  },
+);

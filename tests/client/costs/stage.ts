@@ -1,0 +1,159 @@
+/**
+ * The database that the calls of `reads.ts` read. It has a few things that the calls ask for, and
+ * `size` others of each kind, as near to them as possible: in the same collection, index or queue.
+ *
+ * @module
+ */
+
+import {
+  type Client,
+  type Keyspace,
+  unchecked,
+} from "../../../client/client.ts";
+import { Kv } from "../../../client/denokv/kv.ts";
+import { defaultSerializer } from "../../../client/denokv/serializer.ts";
+import { LowLevel } from "../../../client/low_level.ts";
+import { Users } from "../../../client/users.ts";
+import { requestsOf } from "../../../client/key_reader.ts";
+import { contestOf } from "../../../client/recipes/candidate.ts";
+import { times } from "../../costs/scenario.ts";
+import { passedMoment } from "../helpers.ts";
+
+/** Nothing expires or is renewed during the test. */
+export const ttlMs = 3_600_000;
+/** The keys of the users who live in Oslo. They sort into the middle of the other users. */
+export const FEW = ["m1", "m2", "m3"];
+/** Queues, schedules, indexes and the like are expensive, so there is one for this many keys. */
+const KEYS_PER_OBJECT = 20;
+
+export type Stage = Awaited<ReturnType<typeof buildStage>>;
+
+export function userNamed(key: string) {
+  const city = FEW.includes(key) ? "Oslo" : "Rome";
+  return { email: `${key}@example.com`, city, tags: ["a", city] };
+}
+
+function usersIn(kv: Keyspace) {
+  return kv.collection("user/", unchecked<ReturnType<typeof userNamed>>(), {
+    indexes: { email: { unique: true }, city: {}, tags: {} },
+  });
+}
+
+/** Names of equal length. One half sorts before `FEW`, and the other half after them. */
+function otherNames(count: number): string[] {
+  return times(count, (at) => (at % 2 ? "a" : "z") + `${at}`.padStart(5, "0"));
+}
+
+/** Fills the databases of two clients. Everything that runs ends when the clients close. */
+export async function buildStage(
+  { client, sharded }: Record<"client" | "sharded", Client>,
+  size: number,
+) {
+  const kv = client.prefix("app/"), users = usersIn(kv);
+  const denoKv = new Kv(client, {
+    name: "deno",
+    serializer: defaultSerializer(),
+    concurrency: 1,
+  });
+  const { revision: firstRevision } = await kv.put("old", "1");
+  const names = [...FEW, ...otherNames(size)];
+  await kv.transaction((tx) => {
+    for (const name of names) users.in(tx).put(name, userNamed(name));
+  });
+  await kv.transaction((tx) => {
+    for (const name of names) tx.put(`gone/${name}`, "1");
+  });
+  await kv.delete({ prefix: "gone/" });
+  await Promise.all(
+    FEW.flatMap((
+      name,
+    ) => [kv.put(`gone/${name}`, "1"), kv.put(`few/:${name}`, "{}")]),
+  );
+  const objects = otherNames(size / KEYS_PER_OBJECT);
+  await Promise.all([...FEW, ...objects].flatMap((name) => [
+    denoKv.set([name], name),
+    kv.put(`hits/:${name}`, "1", { ttlMs }),
+    kv.put("busy", name),
+    kv.indexes.create({ prefix: `indexed/${name}/`, name: "n" }),
+    kv.collection(`migrated/${name}/`).migrate(undefined, { name: "first" }),
+    new Users(client).addRole(name),
+    new Users(client).add(name),
+  ]));
+  // All but one of these keys have no tenant.
+  await Promise.all(
+    ["app/few/1", ...otherNames(size / 2)].map((key) => sharded.put(key, "1")),
+  );
+  await addQueues(client, objects);
+  const lease = await addLeases(kv, objects);
+  const time = await passedMoment(client);
+  // The last change, for the calls that read the history.
+  const { revision } = await kv.put(
+    "user/m1",
+    JSON.stringify(userNamed("m1"), null, 1),
+  );
+  return {
+    client,
+    sharded,
+    kv,
+    users,
+    denoKv,
+    lease,
+    time,
+    firstRevision,
+    revision,
+    userCount: names.length,
+    hitCount: FEW.length + objects.length,
+  };
+}
+
+async function addQueues(client: Client, others: string[]): Promise<void> {
+  const all = client.tenants.queue("mail"), mail = all.of("app");
+  {
+    await using _ = await all.listen(({ id }) => {
+      if (id === "dead") throw new Error("Failed for the test");
+      return "sent";
+    }, { onError() {} });
+    for (const id of ["dead", "done"]) {
+      await mail.result(await mail.enqueue("", { id, backoffMs: [] })).catch(
+        () => {},
+      );
+    }
+  }
+  await all.pause();
+  const idle = client.prefix("app/idle/").queue("idle");
+  const rarely = { cron: "0 0 29 2 *" };
+  await idle.schedule("m1", "", rarely);
+  for (const queue of [all, mail]) {
+    await queue.listen(() => {}, { leaseTtlMs: ttlMs });
+  }
+  await Promise.all(others.flatMap((id) => [
+    mail.enqueue("", { id }),
+    mail.schedule(id, "", rarely),
+    all.of(id).enqueue(""),
+    client.tenants.queue("later").of(id).enqueue("", { delayMs: ttlMs }),
+    idle.listen(() => {}, { leaseTtlMs: ttlMs }),
+  ]));
+  await client.tenants.queue("later").pause();
+  await client.tenants.queue("later").of("app").enqueue("");
+}
+
+/** Returns a lease with one key. */
+async function addLeases(kv: Keyspace, others: string[]): Promise<bigint> {
+  const grant = async () => (await new LowLevel(kv).grant({ ttlMs })).lease;
+  const lease = await grant();
+  await kv.put("leased", "1", { lease });
+  for (const name of ["calm", "crowded"]) {
+    await kv.election(name).campaign("ann", { ttlMs });
+  }
+  // Real candidates would keep polling, and so disturb the meter.
+  const { candidates } = contestOf(requestsOf(kv), "crowded");
+  await Promise.all(
+    others.map(async (name) =>
+      candidates.put(name, "", { lease: await grant() })
+    ),
+  );
+  // A node searches candidates without a lease like the others, but nobody must wait for them.
+  const abandoned = contestOf(requestsOf(kv), "abandoned").candidates;
+  await Promise.all(others.map((name) => abandoned.put(name, "")));
+  return lease;
+}
