@@ -229,7 +229,12 @@ export class Tx {
     this.run.increment(this.#full(key), options);
   }
 
-  /** Deletes a key, an array of keys, or all keys in a `{ prefix }` or `{ range }`. */
+  /**
+   * Deletes a key, an array of keys, or all keys in a `{ prefix }` or `{ range }`.
+   *
+   * For a later query of an index, the cost grows with the deleted records, because the store finds
+   * them until the commit.
+   */
   delete(target: Key | readonly Key[] | Keys): void {
     if (isKey(target)) return this.run.delete(this.#full(target));
     if (isKeyList(target)) {

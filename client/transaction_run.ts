@@ -412,7 +412,7 @@ export class TransactionRun {
     const span = spanOf(range);
     this.#listed.push(span);
     const changes = this.#byName.within(span);
-    const cleared = [...this.#cleared];
+    const kept = without(span, this.#cleared);
     // Sorts the changes against the order of the list, so that `pop` returns the next change.
     if (!reverse) changes.reverse();
     function* ownWhile(isDue: (name: string) => boolean, stored: Write = null) {
@@ -423,16 +423,14 @@ export class TransactionRun {
       }
     }
     const scan = { ...options, expected: expected + changes.length };
-    for await (const entry of this.#scan(range, scan)) {
+    for await (const entry of this.#scanAll(kept, scan)) {
       const name = toLatin1(entry.keyBytes);
       yield* ownWhile((written) => reverse ? written > name : written < name);
       if (changes.at(-1)?.position === name) {
         // A list with `keysOnly` has no stored value for an increment to add to.
         const stored = options.keysOnly ? null : contentOf(entry);
         yield* ownWhile((written) => written === name, stored);
-      } else if (!cleared.some((deleted) => includes(deleted, name))) {
-        yield entry;
-      }
+      } else yield entry;
     }
     yield* ownWhile(() => true);
   }
@@ -730,6 +728,16 @@ export class TransactionRun {
     }
     if (seen.count === 0) this.#ranges.push(seen);
     Object.assign(seen, span);
+  }
+
+  /** Like `#scan`, for several ranges, which must be sorted. */
+  async *#scanAll(
+    spans: readonly Span[],
+    options: Scan,
+  ): AsyncGenerator<Entry> {
+    for (const span of options.reverse ? [...spans].reverse() : spans) {
+      yield* this.#scan(rangeOfSpan(span), options);
+    }
   }
 
   /** Like `#scan`, for the stored records that match a query. */

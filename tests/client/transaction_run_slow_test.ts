@@ -178,6 +178,25 @@ clientSteps("runs of transactions", {
     },
   ),
 
+  async "a list doesn't conflict with changes in a range that the run has deleted"(
+    client,
+  ) {
+    const kv = client.prefix("holes/");
+    await Promise.all([..."abcde"].map((key) => kv.put(key, "")));
+    let runs = 0;
+    await kv.transaction(async (tx) => {
+      tx.delete({ prefix: "b" });
+      tx.delete({ prefix: "d" });
+      tx.put("d2", "");
+      const keys = (reverse: boolean) =>
+        Array.fromAsync(tx.list({ reverse }), ({ key }) => key);
+      assertEquals(await keys(false), ["a", "c", "d2", "e"]);
+      assertEquals(await keys(true), ["e", "d2", "c", "a"]);
+      if (runs++ === 0) await kv.put("b2", "");
+    });
+    assertEquals([runs, await kv.get("b2")], [1, null]);
+  },
+
   async "a transaction that only reads runs once"(kv) {
     await kv.put("visits", "1");
     let runs = 0;

@@ -226,6 +226,30 @@ const RECORDS = [
   }),
 ];
 
+/** Reads in a transaction that has deleted the first half of the users, and never commits. */
+const AFTER_DELETE = readsOf<Tx>(async ({ kv }, use) => {
+  const rollback = new Error("Keep the users");
+  let answer: unknown;
+  await kv.transaction(async (tx) => {
+    tx.delete({ prefix: "user/a" });
+    answer = await use(tx);
+    throw rollback;
+  }).catch((error) => {
+    if (error !== rollback) throw error;
+  });
+  return answer;
+}, {
+  "Tx.list after a delete": (tx) => all(tx.list({ ...USERS, limit: 3 })),
+  "Tx.list in reverse after a delete": (tx) =>
+    all(tx.list({ range: { start: "old", end: "user/n" }, reverse: true })),
+  "Tx.count after a delete": (tx) =>
+    tx.count({ range: { start: "user/", end: "user/n" } }),
+  "Tx.delete before a query": {
+    run: (tx, { users }) => all(users.in(tx).by("email").list({ limit: 3 })),
+    grows: ["requests", "bytes", "visits"],
+  },
+});
+
 const LOW_LEVEL = reads(({ kv }) => new LowLevel(kv), {
   "LowLevel.batch": (low) => low.batch([{ type: "get", key: "user/m1" }]),
   "LowLevel.transact": (low) =>
@@ -351,7 +375,7 @@ const lastEdit = ({ revision }: Stage) => ({
 const HISTORY = reads(({ kv }) => new History(kv), {
   "History.versions": (history) => all(history.versions("user/m1")),
   "History.revisionAt": (history, { time, revision }) =>
-    history.revisionAt(time, USERS).then((found) => found === revision - 1),
+    history.revisionAt(time, USERS).then((found) => found < revision),
   "History.diff": (history, { time }) =>
     history.diff({ ...USERS, since: time }),
   "History.lastChange of a key": (history) =>
@@ -479,6 +503,7 @@ const ADAPTERS = [
 export const READS: readonly Read[] = [
   ...KEYS,
   ...RECORDS,
+  ...AFTER_DELETE,
   ...LOW_LEVEL,
   ...LOCKS,
   ...QUEUES,

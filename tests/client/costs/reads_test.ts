@@ -36,7 +36,7 @@ const EXEMPT: Record<string, Record<string, string>> = {
     CollectionTx: "put delete",
     HandlerAtomic: "complete",
     HandlerTx: "complete",
-    Tx: "put increment delete enqueue guard",
+    Tx: "put increment enqueue guard",
   },
   "reads only what it changes or checks, and tests/costs/ limits that work": {
     Admin: "clear compact compactAll",
@@ -91,7 +91,7 @@ const EXEMPT: Record<string, Record<string, string>> = {
   "reports recent requests, so no two answers are the same": {
     ClusterAdmin: "activity top",
   },
-  "needs a library that only tests/client/adapters/ installs": {
+  "needs its library, so tests/projects/frameworks/ has its calls": {
     "": "dkvAdapter dkvSecondaryStorage",
     DkvSaver: "getTuple list put putWrites deleteThread",
   },
