@@ -38,7 +38,7 @@ import {
   type WritesSortKey,
   writesSortKey,
 } from "npm:@langchain/langgraph-checkpoint@^1.2.3";
-import type { Entry, Keyspace, Tx } from "../client.ts";
+import type { Entry, Keyspace, ListOptions, Tx } from "../client.ts";
 import { type AdapterOptions, checkNames, keysOf } from "./adapter_keys.ts";
 
 /**
@@ -75,7 +75,20 @@ interface WriteHeader {
   readonly sortKey: WritesSortKey;
 }
 
+/** The stored values and pending writes of some checkpoints. */
+interface Parts {
+  /** By their keys. */
+  readonly values: ReadonlyMap<string, Entry>;
+  /** By the result of `writesPrefixOf`. */
+  readonly writes: ReadonlyMap<string, readonly Entry[]>;
+}
+
 const NEWLINE = 0x0a;
+/**
+ * How many checkpoints `list` reads together. Each batch is `factor` times as large as the batch
+ * before, up to `max`, and up to about `bytes` if the checkpoints keep their size.
+ */
+const BATCH = { first: 8, factor: 4, max: 64, bytes: 8 * 1024 * 1024 };
 
 /** The option `checkpointer` of a graph. Each write is one transaction, and throws its errors. */
 export class DkvSaver extends BaseCheckpointSaver {
@@ -106,31 +119,44 @@ export class DkvSaver extends BaseCheckpointSaver {
         ? (await tx.list({ prefix: key, reverse: true, limit: 1 }).next()).value
         : await tx.get(key);
       if (!entry) return undefined;
-      return await this.#tupleOf((await this.#load<Saved>(entry)).value, tx);
+      const { value: saved } = await this.#load<Saved>(entry);
+      return await this.#tupleOf(saved, await partsOf([saved], tx));
     });
   }
 
   /**
-   * Iterates over checkpoints, newest first. Without a thread, it scans the keys of all threads.
+   * Iterates over checkpoints, newest first. Without a thread or a namespace, its cost grows with
+   * the keys of all threads or subgraphs, because keys sort by these names before their ids. A
+   * `filter` scans the checkpoints, because metadata has no index.
    */
   async *list(
     config: Config,
     { before, filter = {}, limit = Infinity }: CheckpointListOptions = {},
   ): AsyncGenerator<CheckpointTuple> {
     const keys = await this.#keys();
-    const beforeId = before && getCheckpointId(before);
-    for (const { key, id } of await checkpointsOf(keys, config)) {
-      if (limit <= 0) return;
-      if (beforeId && id >= beforeId) continue;
-      const tuple = await keys.transaction(async (tx) => {
-        const entry = await tx.get(key);
-        const saved = entry && (await this.#load<Saved>(entry)).value;
-        if (saved === null || !contains(saved.metadata, filter)) return null;
-        return await this.#tupleOf(saved, tx);
-      });
-      if (tuple === null) continue;
-      limit--;
-      yield tuple;
+    if (limit <= 0) return;
+    const left = await checkpointsOf(keys, {
+      config,
+      beforeId: before ? getCheckpointId(before) : "",
+      limit: Object.keys(filter).length === 0 ? limit : Infinity,
+    });
+    for (let size = BATCH.first; left.length > 0;) {
+      const batch = left.splice(0, size);
+      // A transaction stays in one shard, and each thread may be in another.
+      const threads = await Promise.all(
+        groupsOf(batch, 1).map((group) =>
+          keys.transaction((tx) => this.#read(group, { filter, limit, tx }))
+        ),
+      );
+      for (const key of batch) {
+        const thread = threads.find(({ found }) => found.has(key));
+        if (thread === undefined) continue;
+        yield await this.#tupleOf(thread.found.get(key)!, thread.parts);
+        if (--limit <= 0) return;
+      }
+      const bytes = threads.reduce((sum, { parts }) => sum + bytesOf(parts), 0);
+      const factor = Math.min(BATCH.factor, BATCH.bytes / bytes);
+      size = Math.min(BATCH.max, Math.ceil(size * factor));
     }
   }
 
@@ -205,25 +231,35 @@ export class DkvSaver extends BaseCheckpointSaver {
     await (await this.#keys()).delete({ prefix: pathOf([threadId, ""]) });
   }
 
-  async #tupleOf(saved: Saved, tx: Tx): Promise<CheckpointTuple> {
+  /** Reads the first `limit` checkpoints with these keys whose metadata contains `filter`. */
+  async #read(
+    keys: readonly string[],
+    { filter, limit, tx }: { filter: object; limit: number; tx: Tx },
+  ): Promise<{ found: Map<string, Saved>; parts: Parts }> {
+    const found = new Map<string, Saved>();
+    for (const entry of await tx.getMany(keys)) {
+      if (entry === null || found.size >= limit) continue;
+      const { value: saved } = await this.#load<Saved>(entry);
+      if (contains(saved.metadata, filter)) found.set(entry.key, saved);
+    }
+    return { found, parts: await partsOf([...found.values()], tx) };
+  }
+
+  async #tupleOf(saved: Saved, parts: Parts): Promise<CheckpointTuple> {
     const { place, parentId, checkpoint, metadata } = saved;
     const { channel_values: values, channel_versions: versions } = checkpoint;
     const channels = Object.entries(versions);
-    const [pendingWrites, entries] = await Promise.all([
-      this.#writesOf(place, tx),
-      tx.getMany(channels.map((pair) => keyOf(place, ["channel", ...pair]))),
-    ]);
-    for (const [at, [name]] of channels.entries()) {
-      const entry = entries[at];
+    const pendingWrites = await this.#writesOf(place, parts);
+    for (const [name, version] of channels) {
+      const entry = parts.values.get(keyOf(place, ["channel", name, version]));
       if (entry) values[name] = (await this.#load(entry)).value;
     }
     const config = { configurable: place };
     const tuple = { config, checkpoint, metadata, pendingWrites };
     if (parentId === "") return tuple;
     const parent = { ...place, checkpoint_id: parentId };
-    // Before format 4, the `Send`s of a checkpoint were only among the writes of its parent.
-    if (checkpoint.v < 4) {
-      values[TASKS] = (await this.#writesOf(parent, tx))
+    if (hasSendsInParent(saved)) {
+      values[TASKS] = (await this.#writesOf(parent, parts))
         .filter(([, channel]) => channel === TASKS).map(([, , send]) => send);
       versions[TASKS] = channels.length > 0
         ? maxChannelVersion(...Object.values(versions))
@@ -233,10 +269,12 @@ export class DkvSaver extends BaseCheckpointSaver {
   }
 
   /** The pending writes of a checkpoint, in the order in which the graph has applied them. */
-  async #writesOf(place: Place, tx: Tx): Promise<CheckpointPendingWrite[]> {
-    const prefix = keyOf(place, ["write", place.checkpoint_id, ""]);
+  async #writesOf(
+    place: Place,
+    parts: Parts,
+  ): Promise<CheckpointPendingWrite[]> {
     const writes = [];
-    for await (const entry of tx.list({ prefix })) {
+    for (const entry of parts.writes.get(writesPrefixOf(place))!) {
       writes.push(await this.#load<unknown, WriteHeader>(entry));
     }
     return writes.sort((a, b) => compareWritesSortKeys(a.sortKey, b.sortKey))
@@ -281,21 +319,122 @@ function pathOf(parts: readonly (string | number)[]): string {
   return parts.map(encodeURIComponent).join("/");
 }
 
-/** The checkpoints with the thread, namespace and id of `config`, if it has them; newest first. */
+function writesPrefixOf(place: Place): string {
+  return keyOf(place, ["write", place.checkpoint_id, ""]);
+}
+
+/** The first `depth` parts of a key, each with its slash. */
+function prefixOf(key: string, depth: number): string {
+  return `${key.split("/", depth).join("/")}/`;
+}
+
+/** The first key after all keys with a prefix that ends in a slash. */
+function endOf(prefix: string): string {
+  return `${prefix.slice(0, -1)}0`;
+}
+
+/** Groups keys by their first `depth` parts, and keeps their order within each group. */
+function groupsOf(keys: readonly string[], depth: number): string[][] {
+  const prefixes = new Set(keys.map((key) => prefixOf(key, depth)));
+  return Array.from(
+    prefixes,
+    (prefix) => keys.filter((key) => key.startsWith(prefix)),
+  );
+}
+
+/** Before format 4, the `Send`s of a checkpoint were only among the writes of its parent. */
+function hasSendsInParent({ checkpoint, parentId }: Saved): boolean {
+  return checkpoint.v < 4 && parentId !== "";
+}
+
+/**
+ * Reads each value of a thread's checkpoints once, and their writes in a list for each namespace.
+ */
+async function partsOf(checkpoints: readonly Saved[], tx: Tx): Promise<Parts> {
+  const valueKeys = new Set<string>();
+  const writes = new Map<string, Entry[]>();
+  for (const saved of checkpoints) {
+    const { place, parentId, checkpoint } = saved;
+    for (const pair of Object.entries(checkpoint.channel_versions)) {
+      valueKeys.add(keyOf(place, ["channel", ...pair]));
+    }
+    writes.set(writesPrefixOf(place), []);
+    if (hasSendsInParent(saved)) {
+      writes.set(writesPrefixOf({ ...place, checkpoint_id: parentId }), []);
+    }
+  }
+  const readWrites = async (prefixes: readonly string[]) => {
+    const range = { start: prefixes[0]!, end: endOf(prefixes.at(-1)!) };
+    for await (const entry of tx.list({ range })) {
+      writes.get(prefixOf(entry.key, 4))?.push(entry);
+    }
+  };
+  const [entries] = await Promise.all([
+    tx.getMany([...valueKeys]),
+    ...groupsOf([...writes.keys()].sort(), 3).map(readWrites),
+  ]);
+  const values = new Map<string, Entry>();
+  for (const entry of entries) if (entry) values.set(entry.key, entry);
+  return { values, writes };
+}
+
+function bytesOf({ values, writes }: Parts): number {
+  return [...values.values(), ...writes.values()].flat()
+    .reduce((sum, { value }) => sum + value.length, 0);
+}
+
+/** Selects the checkpoints with the thread, namespace and id of `config`, if it has them. */
+interface Selection {
+  readonly config: Config;
+  /** Empty to begin at the newest checkpoint. */
+  readonly beforeId: string;
+  readonly limit: number;
+}
+
+/** The keys of the selected checkpoints, newest first. */
 async function checkpointsOf(
   keys: Keyspace,
-  config: Config,
-): Promise<{ key: string; id: string }[]> {
-  const { thread_id: thread, checkpoint_ns: only } = config.configurable ?? {};
-  const onlyId = getCheckpointId(config);
-  const prefix = thread === undefined ? "" : pathOf([thread, "checkpoint", ""]);
-  const found = [];
-  for await (const { key } of keys.list({ prefix, keysOnly: true })) {
-    const [, kind, namespace, id = ""] = key.split("/").map(decodeURIComponent);
-    if (kind !== "checkpoint" || namespace !== (only ?? namespace)) continue;
-    if (onlyId === "" || id === onlyId) found.push({ key, id });
-  }
-  return found.sort((a, b) => Number(a.id < b.id) - Number(a.id > b.id));
+  selection: Selection,
+): Promise<string[]> {
+  const { config, limit } = selection;
+  const only = config.configurable?.checkpoint_ns ?? null;
+  const onlyId = pathOf([getCheckpointId(config)]);
+  const beforeId = pathOf([selection.beforeId]);
+  const found: { key: string; id: string }[] = [];
+  await Promise.all(
+    listsOf(selection).map(async (list) => {
+      for await (const { key } of keys.list({ ...list, keysOnly: true })) {
+        const [, kind, namespace, id = ""] = key.split("/");
+        if (kind !== "checkpoint") continue;
+        if (only !== null && namespace !== pathOf([only])) continue;
+        if (beforeId !== "" && id >= beforeId) continue;
+        if (onlyId === "" || id === onlyId) found.push({ key, id });
+      }
+    }),
+  );
+  found.sort((a, b) => Number(a.id < b.id) - Number(a.id > b.id));
+  return found.slice(0, limit).map(({ key }) => key);
+}
+
+/** Lists that include the keys of the selected checkpoints. */
+function listsOf({ config, beforeId, limit }: Selection): ListOptions[] {
+  const { thread_id: thread, checkpoint_ns: only = null } =
+    config.configurable ?? {};
+  if (thread === undefined) return [{}];
+  const all = pathOf([thread, "checkpoint", ""]);
+  const start = all + pathOf([only ?? "", ""]);
+  const end = beforeId === "" ? endOf(start) : start + pathOf([beforeId]);
+  const id = getCheckpointId(config);
+  const namespace = id === ""
+    ? { range: { start, end }, reverse: true, limit }
+    : { prefix: start + pathOf([id]), limit: 1 };
+  if (only !== null) return [namespace];
+  // The namespaces of subgraphs sort on both sides of the graph's own, empty namespace.
+  return [
+    { range: { start: all, end: start } },
+    namespace,
+    { range: { start: endOf(start), end: endOf(all) } },
+  ];
 }
 
 /** Whether `whole` has all fields and elements of `part`, like PostgreSQL's operator `@>`. */

@@ -163,6 +163,35 @@ test("threads stay apart whatever their ids, and are listed newest first", async
   expect(await listedThreads({}, { filter, limit: 1 })).toEqual(["a/b"]);
 });
 
+test("a history of several batches and namespaces equals its single checkpoints", async () => {
+  const graph = graphOf(graphOf(() => ({ messages: ["ok"] })), {
+    checkpointer,
+  });
+  for (const text of times(8, String)) {
+    await graph.invoke({ messages: [text] }, thread);
+  }
+  await save({ configurable: { thread_id: "ann", checkpoint_ns: "!" } });
+  const history = async (options) => {
+    const tuples = [];
+    for await (const tuple of checkpointer.list(thread, options)) {
+      tuples.push(tuple);
+    }
+    return tuples;
+  };
+  const all = await history();
+  expect(all).toHaveLength(49);
+  expect(all).toEqual(
+    await Promise.all(all.map(({ config }) => checkpointer.getTuple(config))),
+  );
+  expect(await history({ before: all[4].config, limit: 20 })).toEqual(
+    all.slice(5, 25),
+  );
+  expect(await history({ filter: { source: "input" }, limit: 9 }))
+    .toEqual(
+      all.filter(({ metadata }) => metadata.source === "input").slice(0, 9),
+    );
+});
+
 test("a thread of more than 10,000 keys is deleted", async () => {
   const config = await save(thread);
   for (const task of ["a", "b"]) {
