@@ -11,7 +11,10 @@
 // a program imports that peer only dynamically, as dkv's client does. This empty import avoids the
 // failure; the npm package leaves it out.
 import {} from "@opentelemetry/api";
-import { tryGetCurrentAuthEndpointContext } from "npm:@better-auth/core@^1.7.30/context";
+import {
+  getCurrentAdapter,
+  tryGetCurrentAuthEndpointContext,
+} from "npm:@better-auth/core@^1.7.30/context";
 import {
   getAuthTables,
   type SecondaryStorage,
@@ -32,7 +35,13 @@ import {
   keysOf,
   putFor,
 } from "./adapter_keys.ts";
-import { type Change, Database } from "./better_auth_database.ts";
+import {
+  Batches,
+  type Change,
+  type Deletion,
+  type Target,
+} from "./better_auth_batches.ts";
+import { Database } from "./better_auth_database.ts";
 import type { Filter, Row } from "./better_auth_filter.ts";
 import { tablesOf } from "./better_auth_schema.ts";
 import type { Table } from "./better_auth_table.ts";
@@ -50,6 +59,9 @@ export interface DatabaseOptions extends AdapterOptions {
  * The option `database` of Better Auth. It needs no migrations. In a sharded database, the prefix
  * must determine the shard, as the default does.
  *
+ * A call's cost grows with the table if no index answers its filter or order, because the adapter
+ * then compares the rows itself. `docs/frameworks.md` lists these filters.
+ *
  * @throws {TypeError} without a client, or for an empty prefix or an unknown option.
  */
 export function dkvAdapter(options: DatabaseOptions): DBAdapterInstance {
@@ -58,22 +70,25 @@ export function dkvAdapter(options: DatabaseOptions): DBAdapterInstance {
   checkDuration("transactionTimeoutMs", timeoutMs);
   const keys = keysOf(options.client, options.prefix ?? "auth/");
   return (authOptions) => {
-    const schemas = tablesOf(getAuthTables(authOptions));
+    const models = getAuthTables(authOptions);
+    const { generateId: ids, defaultFindManyLimit = 100 } =
+      authOptions.advanced?.database ?? {};
+    const schemas = tablesOf(models, ids === "serial" ? "number" : "string");
     let opened: Database | undefined;
     const open = async () => {
       const keyspace = await keys();
       return opened ??= new Database(keyspace, { schemas, timeoutMs });
     };
-    const adapterIn = (tx?: Tx) =>
+    const adapterIn = (attempt?: Attempt) =>
       createAdapterFactory({
         config: {
           adapterId: "dkv",
-          transaction: tx ? false : transaction,
+          transaction: attempt ? false : transaction,
           customTransformInput: (
             { data, fieldAttributes: { type, references } },
           ) => references?.field === "id" ? data : toStored(data, type),
         },
-        adapter: (helpers) => new Statements(open, { helpers, tx }),
+        adapter: (helpers) => new Statements(open, { helpers, attempt }),
       })(authOptions);
     async function transaction<Result>(
       run: (adapter: DBTransactionAdapter) => Promise<Result>,
@@ -81,13 +96,28 @@ export function dkvAdapter(options: DatabaseOptions): DBAdapterInstance {
       const database = await open();
       await database.untilIndexed();
       let restore: (() => void) | undefined;
-      return await database.transaction((tx) => {
+      let deletion: Deletion | undefined;
+      const runOnce = async (tx: Tx) => {
         restore?.();
         restore = saveResponse();
-        return run(adapterIn(tx));
-      });
+        deletion = undefined;
+        const attempt: Attempt = new Attempt(
+          tx,
+          async () => await getCurrentAdapter(outside) === inside,
+        );
+        const inside = adapterIn(attempt);
+        const result = await run(inside);
+        const users = database.table(models.user!.modelName);
+        deletion = attempt.deletionFrom(users, defaultFindManyLimit);
+        return result;
+      };
+      return await new Batches(database).run(
+        () => database.transaction(runOnce),
+        () => deletion,
+      );
     }
-    return adapterIn();
+    const outside = adapterIn();
+    return outside;
   };
 }
 
@@ -149,6 +179,46 @@ function toStored(value: unknown, type: unknown): unknown {
   return type === "string" && typeof value === "number" ? `${value}` : value;
 }
 
+/**
+ * One run of a transaction. Better Auth wraps each deletion of a user in a transaction of its own,
+ * so a user with too many tokens could never be deleted. An attempt recognizes that transaction,
+ * whose cascade may then be divided, as outside of a transaction.
+ */
+class Attempt {
+  readonly tx: Tx;
+  readonly #isOfLibrary: () => Promise<boolean>;
+  readonly #deletes: Target[] = [];
+  #movesRows = false;
+
+  /** `isOfLibrary` returns false in a program's own call of `adapter.transaction`. */
+  constructor(tx: Tx, isOfLibrary: () => Promise<boolean>) {
+    this.tx = tx;
+    this.#isOfLibrary = isOfLibrary;
+  }
+
+  async noteDelete(target: Target): Promise<void> {
+    if (await this.#isOfLibrary()) this.#deletes.push(target);
+  }
+
+  /** A hook may give rows to another user. Batches wouldn't see that, and would delete the rows. */
+  noteUpdate({ schema }: Table, values: Row): void {
+    this.#movesRows ||= schema.references.some(({ column }) =>
+      column in values
+    );
+  }
+
+  /**
+   * The attempt's only delete of users, if batches may take over its cascade. Better Auth runs the
+   * hooks of each delete for the first `rows` rows.
+   */
+  deletionFrom(users: Table, rows: number): Deletion | undefined {
+    const [only, second] = this.#deletes.filter(({ table }) => table === users);
+    if (only === undefined || second || this.#movesRows) return undefined;
+    const tables = new Set(this.#deletes.map(({ table }) => table));
+    return { ...only, hooked: { tables, rows } };
+  }
+}
+
 type Helpers = Parameters<AdapterFactoryCustomizeAdapterCreator>[0];
 type Call<Name extends Exclude<keyof CustomAdapter, "options">> = Parameters<
   NonNullable<CustomAdapter[Name]>
@@ -162,15 +232,19 @@ type Call<Name extends Exclude<keyof CustomAdapter, "options">> = Parameters<
 class Statements implements CustomAdapter {
   readonly #open: () => Promise<Database>;
   readonly #helpers: Helpers;
-  readonly #tx: Tx | undefined;
+  readonly #attempt: Attempt | undefined;
 
   constructor(
     open: () => Promise<Database>,
-    { helpers, tx }: { helpers: Helpers; tx: Tx | undefined },
+    { helpers, attempt }: { helpers: Helpers; attempt: Attempt | undefined },
   ) {
     this.#open = open;
     this.#helpers = helpers;
-    this.#tx = tx;
+    this.#attempt = attempt;
+  }
+
+  get #tx(): Tx | undefined {
+    return this.#attempt?.tx;
   }
 
   async findOne<T>({ model, where }: Call<"findOne">): Promise<T | null> {
@@ -211,6 +285,7 @@ class Statements implements CustomAdapter {
 
   update<T>({ model, where, update }: Call<"update">): Promise<T | null> {
     return this.#write(model, async (table, tx) => {
+      this.#attempt?.noteUpdate(table, update as Row);
       const rows = await table.update(where, { values: update as Row, tx });
       return rows[0] as T ?? null;
     });
@@ -224,35 +299,49 @@ class Statements implements CustomAdapter {
       for (const [column, by] of Object.entries(call.increment)) {
         values[column] = Number(old[column]) + by;
       }
+      this.#attempt?.noteUpdate(table, values);
       return await table.change(old, { values, tx }) as T;
     });
   }
 
-  consumeOne<T>({ model, where }: Call<"consumeOne">): Promise<T | null> {
-    return this.#write(model, async (table, tx) => {
-      const rows = await table.delete(where, { tx, limit: 1 });
-      return rows[0] as T ?? null;
-    });
+  async consumeOne<T>(call: Call<"consumeOne">): Promise<T | null> {
+    return (await this.#delete(call, 1))[0] as T ?? null;
   }
 
-  async delete({ model, where }: Call<"delete">): Promise<void> {
-    if (where.length === 0) return;
-    await this.#write(model, (table, tx) => table.delete(where, { tx }));
+  async delete(call: Call<"delete">): Promise<void> {
+    if (call.where.length > 0) await this.#delete(call);
   }
 
   updateMany(call: Call<"updateMany">): Promise<number> {
-    return this.#writeMany(
-      call,
-      (table) => (where, tx) =>
-        table.update(where, { values: call.update, tx }),
-    );
+    return this.#writeMany(call, (table) => ({
+      isDelete: false,
+      apply: (where, tx) => {
+        this.#attempt?.noteUpdate(table, call.update);
+        return table.update(where, { values: call.update, tx });
+      },
+    }));
   }
 
   deleteMany(call: Call<"deleteMany">): Promise<number> {
-    return this.#writeMany(
-      call,
-      (table) => (where, tx) => table.delete(where, { tx }),
-    );
+    return this.#writeMany(call, (table) => ({
+      isDelete: true,
+      apply: async (where, tx) => {
+        await this.#attempt?.noteDelete({ table, where });
+        return await table.delete(where, { tx });
+      },
+    }));
+  }
+
+  async #delete(
+    { model, where }: Call<"delete">,
+    limit?: number,
+  ): Promise<Row[]> {
+    const write = () =>
+      this.#write(model, (table, tx) => table.delete(where, { tx, limit }));
+    if (this.#tx !== undefined) return await write();
+    const database = await this.#open();
+    const deletion = { table: database.table(model), where, limit };
+    return await new Batches(database).run(write, () => deletion);
   }
 
   async #write<Result>(
@@ -271,9 +360,9 @@ class Statements implements CustomAdapter {
     const database = await this.#open();
     const table = database.table(model), change = changeOf(table);
     if (this.#tx === undefined) {
-      return await database.changeInBatches(table, { where, change });
+      return await new Batches(database).change({ table, where }, change);
     }
-    const write = (tx: Tx) => change(where, tx);
+    const write = (tx: Tx) => change.apply(where, tx);
     return (await database.transaction(write, this.#tx)).length;
   }
 }

@@ -4,16 +4,9 @@
  * @module
  */
 
-import type { DkvError, Keyspace, Tx } from "../client.ts";
-import type { Filter, Row } from "./better_auth_filter.ts";
+import type { Keyspace, Tx } from "../client.ts";
 import type { TableSchema } from "./better_auth_schema.ts";
 import { Table } from "./better_auth_table.ts";
-
-/** Changes the rows that match a filter, and returns them. */
-export type Change = (where: Filter, tx: Tx) => Promise<readonly Row[]>;
-
-/** The most matches that `changeInBatches` changes in one transaction. */
-const BATCH_ROWS = 500;
 
 /** The tables below one prefix. */
 export class Database {
@@ -79,47 +72,4 @@ export class Database {
       return result;
     }, { timeoutMs: this.#timeoutMs });
   }
-
-  /**
-   * Changes any number of rows, and returns that number. Each batch is a transaction that checks
-   * the filter again, so a row that has stopped matching stays as it is.
-   *
-   * @throws {Error} with the error of a batch as its cause, if earlier batches have changed rows.
-   */
-  async changeInBatches(
-    table: Table,
-    { where, change }: { where: Filter; change: Change },
-  ): Promise<number> {
-    let changed = 0;
-    const commit = async (ids: readonly unknown[]) => {
-      const batch = [{ field: "id", operator: "in", value: ids }, ...where];
-      try {
-        changed += (await this.transaction((tx) => change(batch, tx))).length;
-      } catch (error) {
-        // Large rows, or a cascade, can make a batch exceed the limits of a transaction.
-        if (ids.length === 1 || !isTooLarge(error)) throw error;
-        const half = Math.ceil(ids.length / 2);
-        await commit(ids.slice(0, half));
-        await commit(ids.slice(half));
-      }
-    };
-    try {
-      const ids = [];
-      for await (const { id } of table.rows(where)) {
-        if (ids.push(id) === BATCH_ROWS) await commit(ids.splice(0));
-      }
-      if (ids.length > 0) await commit(ids);
-      return changed;
-    } catch (cause) {
-      if (changed === 0) throw cause;
-      throw new Error(`${changed} rows were changed before ${cause}`, {
-        cause,
-      });
-    }
-  }
-}
-
-function isTooLarge(error: unknown): boolean {
-  const { code } = error as DkvError;
-  return code === "TOO_MANY_OPERATIONS" || code === "REQUEST_TOO_LARGE";
 }

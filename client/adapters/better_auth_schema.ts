@@ -5,7 +5,7 @@
  * @module
  */
 
-import type { Row, TableIndex } from "./better_auth_filter.ts";
+import type { Filter, Row } from "./better_auth_filter.ts";
 
 /** The part of Better Auth's `BetterAuthDBSchema` that the adapter needs. */
 export type Schema = Readonly<Record<string, Model>>;
@@ -28,6 +28,12 @@ interface Field {
     | undefined;
 }
 
+/** An index of a table. */
+export interface TableIndex {
+  readonly fields: readonly string[];
+  readonly unique: boolean;
+}
+
 /** What the adapter knows about a table. */
 export interface TableSchema {
   readonly name: string;
@@ -37,6 +43,8 @@ export interface TableSchema {
   readonly nulls: Row;
   /** Better Auth's type of each column, except for ids, whose type depends on its options. */
   readonly types: Readonly<Record<string, unknown>>;
+  /** The type of ids, and of the columns that refer to ids. */
+  readonly idType: "string" | "number";
   /** The indexes of the table, by their names. */
   readonly indexes: Readonly<Record<string, TableIndex>>;
   /** The foreign keys of this table. */
@@ -61,10 +69,18 @@ export interface ForeignKey {
  */
 const UNDECLARED_LOOKUPS: Readonly<Record<string, readonly string[][]>> = {
   account: [["accountId", "providerId"]],
-  invitation: [["email", "organizationId"], ["teamId"]],
+  invitation: [["email", "organizationId"], ["organizationId", "status"], [
+    "teamId",
+  ]],
   member: [["userId", "organizationId"]],
+  oauthClient: [["referenceId"]],
+  organization: [["stripeCustomerId"]],
   rateLimit: [["lastRequest"]],
+  subscription: [["referenceId"], ["stripeCustomerId"], [
+    "stripeSubscriptionId",
+  ]],
   teamMember: [["userId", "teamId"]],
+  user: [["stripeCustomerId"]],
   walletAddress: [["address"]],
 };
 
@@ -82,7 +98,10 @@ const BOOLEANS = new Map([
  *
  * @throws {TypeError} if an indexed column has a dot in its name, which an index takes as a path.
  */
-export function tablesOf(schema: Schema): TableSchema[] {
+export function tablesOf(
+  schema: Schema,
+  idType: TableSchema["idType"],
+): TableSchema[] {
   const foreignKeys = foreignKeysOf(schema);
   return Object.entries(schema).map(([key, model]) => {
     const name = model.modelName, fields = Object.keys(model.fields);
@@ -98,6 +117,7 @@ export function tablesOf(schema: Schema): TableSchema[] {
           )
           .map(([field, { type }]) => [column(field), type]),
       ),
+      idType,
       indexes: indexesOf(model, UNDECLARED_LOOKUPS[key] ?? []),
       references: foreignKeys.filter(({ table }) => table === name),
       referrers: foreignKeys.filter(({ parent }) => parent === name),
@@ -122,6 +142,24 @@ export function typed(values: Row, { name, types }: TableSchema): Row {
       throw new TypeError(`${name}.${column} must be a ${type}`);
     }),
   );
+}
+
+/** True if a column holds text, as the columns for JSON and arrays do, too. */
+export function isText(
+  column: string,
+  { types, idType }: TableSchema,
+): boolean {
+  const type = types[column] ?? idType;
+  return type !== "number" && type !== "date" && type !== "boolean";
+}
+
+/** The filter for the rows that refer to one of `parents` by a foreign key. */
+export function referringTo(
+  parents: readonly Row[],
+  { column, target }: ForeignKey,
+): Filter {
+  const value = parents.map((row) => row[target]);
+  return [{ field: column, operator: "in", value }];
 }
 
 function convert(value: unknown, type: unknown): unknown {

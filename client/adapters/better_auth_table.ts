@@ -4,39 +4,70 @@
  * @module
  */
 
-import type { Collection, CollectionRecord, Keyspace, Tx } from "../client.ts";
+import { CLIENT_LIMITS } from "../../base/client_limits.ts";
+import type { Collection, Keyspace, Tx } from "../client.ts";
 import {
   compare,
   type Filter,
   matches,
-  planOf,
   type Row,
-  valuesOf,
 } from "./better_auth_filter.ts";
-import { type TableSchema, typed } from "./better_auth_schema.ts";
+import {
+  choosePlan,
+  type Plan,
+  type Search,
+  valuesOf,
+} from "./better_auth_plan.ts";
+import {
+  type ForeignKey,
+  isText,
+  referringTo,
+  type TableSchema,
+  typed,
+} from "./better_auth_schema.ts";
 
 /** Options of {@linkcode Table.find}. */
-export interface FindOptions {
+export interface FindOptions extends Omit<Search, "where"> {
   /** Default: read outside of a transaction. */
   readonly tx?: Tx | undefined;
-  readonly limit?: number | undefined;
   readonly offset?: number | undefined;
-  readonly sortBy?: { field: string; direction: "asc" | "desc" } | undefined;
 }
 
+/** Rows that include all matches of a search. */
+interface Candidates {
+  /** True if the rows come in the order of the search. */
+  readonly isSorted: boolean;
+  /** Counts the rows in the store. Undefined unless each row is a match. */
+  readonly count: (() => Promise<number>) | undefined;
+  /** Reads the first `limit` rows, or more. */
+  read(limit: number): AsyncIterable<{ readonly value: Row }>;
+}
+
+/**
+ * If some candidates may not match, `find` reads `spare` more of them than it needs. If that wasn't
+ * enough, it starts again with `factor` times as many, and beyond `max` without a limit.
+ */
+const READ_AHEAD = { spare: 8, factor: 4, max: 1000 };
+/** A cascade stops after this many rows of a table, because the store will refuse its commit. */
+const TOO_MANY_ROWS = CLIENT_LIMITS.transactionOperationsMax + 1;
 /** How long `prepareIndexes` waits. A long build must not hold up calls that need no new index. */
 const BUILD_WAIT_MS = 5000;
 const PRIMARY_KEY = { fields: ["id"], unique: true };
 /** Better Auth recognizes errors by PostgreSQL's codes. */
-const SQL_CODES = { foreignKey: "23503", unique: "23505" };
+export const SQL_CODES = { foreignKey: "23503", unique: "23505" };
 
 function violation(constraint: keyof typeof SQL_CODES, text: string): Error {
   return Object.assign(new Error(text), { code: SQL_CODES[constraint] });
 }
 
+/** The error for a delete that a foreign key forbids. */
+export function forbiddenBy({ table, column, parent }: ForeignKey): Error {
+  return violation("foreignKey", `${table}.${column} refers to the ${parent}`);
+}
+
 /** Reads rows, and changes them in transactions. */
 export class Table {
-  readonly #schema: TableSchema;
+  readonly schema: TableSchema;
   readonly #collection: Collection<Row, Row, TableSchema["indexes"]>;
   readonly #tables: ReadonlyMap<string, Table>;
 
@@ -46,7 +77,7 @@ export class Table {
     { keys, tables }: { keys: Keyspace; tables: ReadonlyMap<string, Table> },
   ) {
     const { prefix, indexes } = schema;
-    this.#schema = schema;
+    this.schema = schema;
     this.#collection = keys.collection(prefix, undefined, { indexes });
     this.#tables = tables;
   }
@@ -56,61 +87,50 @@ export class Table {
    * Errors are left to the calls that need the index.
    */
   async prepareIndexes(): Promise<void> {
-    const queries = Object.keys(this.#schema.indexes).map((name) =>
+    const queries = Object.keys(this.schema.indexes).map((name) =>
       this.#collection.by(name).get([null], { timeoutMs: BUILD_WAIT_MS })
     );
     await Promise.allSettled(queries);
   }
 
-  /** Iterates over the first matching rows, in no particular order. A missing column is null. */
-  async *rows(
-    where: Filter,
-    { tx, limit = Infinity }: Pick<FindOptions, "tx" | "limit"> = {},
-  ): AsyncGenerator<Row> {
-    if (limit <= 0) return;
-    for (const records of await this.#candidates(where, { tx, limit })) {
-      for await (const { value } of records) {
-        const row = value && { ...this.#schema.nulls, ...value };
-        if (row === null || !matches(row, where)) continue;
-        yield row;
-        if (--limit <= 0) return;
-      }
-    }
+  /** Iterates over the matching rows, in no particular order. A missing column is null. */
+  async *rows(where: Filter): AsyncGenerator<Row> {
+    yield* this.#matchesAmong(await this.#candidates({ where }), where);
   }
 
-  /** Returns a page of the matching rows. To sort, it reads all matches. */
+  /** Returns a page of the matching rows. It also reads the rows that the offset skips. */
   async find(where: Filter, options: FindOptions): Promise<Row[]> {
     const { tx, sortBy, offset = 0, limit = Infinity } = options;
+    if (limit <= 0) return [];
     const end = offset + limit;
-    const sign = sortBy?.direction === "desc" ? -1 : 1;
+    const candidates = await this.#candidates({ where, sortBy, limit }, tx);
+    if (sortBy === undefined || candidates.isSorted) {
+      return await this.#pageAmong(candidates, { where, offset, end });
+    }
+    const sign = sortBy.direction === "desc" ? -1 : 1;
     const order = (a: Row, b: Row) =>
-      sortBy ? sign * compare(a[sortBy.field], b[sortBy.field]) : 0;
+      sign * compare(a[sortBy.field], b[sortBy.field]);
     let found: Row[] = [];
-    const rows = this.rows(where, { tx, limit: sortBy ? Infinity : end });
-    for await (const row of rows) {
+    for await (const row of this.#matchesAmong(candidates, where)) {
       // Drops the rows that can't be on the page, or a large table would fill the memory.
       if (found.push(row) > 2 * end) found = found.sort(order).slice(0, end);
     }
     return found.sort(order).slice(offset, end);
   }
 
-  /** Counts the matching rows, if possible without reading them. */
+  /** Counts the matching rows, without reading them if one index answers the whole filter. */
   async count(where: Filter, tx?: Tx): Promise<number> {
-    const collection = tx ? this.#collection.in(tx) : this.#collection;
-    if (where.length === 0) return await collection.count();
-    const plan = planOf(where, this.#schema.indexes);
-    if (plan?.isExact) {
-      return await collection.by(plan.name).count(plan.queries[0]);
-    }
+    const candidates = await this.#candidates({ where }, tx);
+    if (candidates.count) return await candidates.count();
     let count = 0;
-    for await (const _ of this.rows(where, { tx })) count++;
+    for await (const _ of this.#matchesAmong(candidates, where)) count++;
     return count;
   }
 
   /** Adds a row, and returns it with all columns. @throws {Error} with the code 23503 or 23505. */
   async insert(values: Row, tx: Tx): Promise<Row> {
-    values = typed(values, this.#schema);
-    const row = { ...this.#schema.nulls, ...values };
+    values = typed(values, this.schema);
+    const row = { ...this.schema.nulls, ...values };
     await this.#checkConstraints(row, { tx });
     await this.#collection.in(tx).put(`${row.id}`, values);
     return row;
@@ -121,15 +141,12 @@ export class Table {
     old: Row,
     { values, tx }: { values: Row; tx: Tx },
   ): Promise<Row> {
-    const row = { ...old, ...typed(values, this.#schema) };
+    const row = { ...old, ...typed(values, this.schema) };
     await this.#checkConstraints(row, { old, tx });
-    for (const { table, column, target } of this.#schema.referrers) {
+    for (const key of this.schema.referrers) {
+      const { table, column, target } = key;
       if (compare(row[target], old[target]) === 0) continue;
-      const referring = [{
-        field: column,
-        operator: "in",
-        value: [old[target]],
-      }];
+      const referring = referringTo([old], key);
       if (await this.#tables.get(table)!.count(referring, tx) === 0) continue;
       throw violation(
         "foreignKey",
@@ -144,10 +161,10 @@ export class Table {
   /** Sets columns in the matching rows, and returns the new rows. */
   async update(
     where: Filter,
-    { values, tx }: { values: Row; tx: Tx },
+    { values, tx, limit }: { values: Row; tx: Tx; limit?: number },
   ): Promise<Row[]> {
     const rows = [];
-    for (const old of await this.find(where, { tx })) {
+    for (const old of await this.find(where, { tx, limit })) {
       rows.push(await this.change(old, { values, tx }));
     }
     return rows;
@@ -161,54 +178,144 @@ export class Table {
    */
   async delete(
     where: Filter,
-    options: { tx: Tx; limit?: number },
+    options: { tx: Tx; limit?: number | undefined },
   ): Promise<Row[]> {
     const { tx } = options;
     const rows = await this.find(where, options);
     if (rows.length === 0) return rows;
     await this.#collection.in(tx).delete(rows.map(({ id }) => `${id}`));
-    for (const { table, column, target, onDelete } of this.#schema.referrers) {
-      const children = this.#tables.get(table)!;
-      const value = rows.map((row) => row[target]);
-      const referring = [{ field: column, operator: "in", value }];
-      if (onDelete === "cascade") await children.delete(referring, { tx });
-      else if (onDelete === "set null") {
-        await children.update(referring, { values: { [column]: null }, tx });
-      } else if (await children.count(referring, tx) > 0) {
-        const text = `${table}.${column} refers to the ${this.#schema.name}`;
-        throw violation("foreignKey", text);
-      }
+    for (const key of this.schema.referrers) {
+      await this.#tables.get(key.table)!.release(referringTo(rows, key), {
+        key,
+        tx,
+      });
     }
     return rows;
   }
 
   /**
-   * Returns lists of rows that include the first `limit` matches of a filter, and perhaps other
-   * rows. It reads them by their ids if it can, else from an index, and else scans the table.
+   * Applies `onDelete` of one of this table's foreign keys to the matching rows, and returns them.
+   *
+   * @throws {Error} with the code 23503 if a foreign key forbids the delete.
    */
-  async #candidates(
-    filter: Filter,
-    { tx, limit }: { tx: Tx | undefined; limit: number },
-  ): Promise<
-    (AsyncIterable<CollectionRecord<Row>> | { value: Row | null }[])[]
-  > {
-    const collection = tx ? this.#collection.in(tx) : this.#collection;
-    const ids = valuesOf(filter, "id")?.filter((id) => id !== "");
+  async release(
+    where: Filter,
+    { key, tx }: { key: ForeignKey; tx: Tx },
+  ): Promise<Row[]> {
+    const options = { tx, limit: TOO_MANY_ROWS };
+    if (key.onDelete === "cascade") return await this.delete(where, options);
+    if (key.onDelete === "set null") {
+      const values = { [key.column]: null };
+      return await this.update(where, { ...options, values });
+    }
+    if (await this.count(where, tx) > 0) throw forbiddenBy(key);
+    return [];
+  }
+
+  async *#matchesAmong(
+    candidates: Candidates,
+    where: Filter,
+  ): AsyncGenerator<Row> {
+    for await (const { value } of candidates.read(Infinity)) {
+      const row = { ...this.schema.nulls, ...value };
+      if (matches(row, where)) yield row;
+    }
+  }
+
+  /** Returns the matches from `offset` to `end`, in the order of the candidates. */
+  async #pageAmong(
+    candidates: Candidates,
+    { where, offset, end }: { where: Filter; offset: number; end: number },
+  ): Promise<Row[]> {
+    const { spare, factor, max } = READ_AHEAD;
+    let limit = candidates.count ? end : end + spare;
+    while (true) {
+      const page = [];
+      let read = 0, matched = 0;
+      for await (const { value } of candidates.read(limit)) {
+        read++;
+        const row = { ...this.schema.nulls, ...value };
+        if (!matches(row, where)) continue;
+        if (++matched > offset) page.push(row);
+        if (matched >= end) return page;
+      }
+      if (read !== limit) return page;
+      limit = limit * factor > max ? Infinity : limit * factor;
+    }
+  }
+
+  /** Finds rows by their ids if it can, else in an index, and else by a scan of the table. */
+  async #candidates(search: Search, tx?: Tx): Promise<Candidates> {
+    const { where, sortBy } = search, schema = this.schema;
+    const collection = this.#collectionIn(tx);
+    const ids = valuesOf(where, "id")?.values.filter((id) => id !== "");
     if (ids !== undefined) {
-      const values = await Promise.all(
-        ids.map((id) => collection.get(`${id}`)),
-      );
-      return [values.map((value) => ({ value }))];
+      const rows = await Promise.all(ids.map((id) => collection.get(`${id}`)));
+      return {
+        isSorted: false,
+        count: undefined,
+        async *read() {
+          for (const value of rows) if (value !== null) yield { value };
+        },
+      };
     }
-    const plan = planOf(filter, this.#schema.indexes);
-    const first = (plan?.isExact ?? filter.length === 0) ? { limit } : {};
-    if (plan === undefined) return [collection.list(first)];
-    const index = collection.by(plan.name);
-    // A get costs less CPU time than a list, and each check of a session looks up one row.
-    if (first.limit === 1) {
-      return [[{ value: await index.get(plan.queries[0]!.equals!) }]];
+    const reverse = sortBy?.direction === "desc";
+    // These counts stay outside of the transaction, which would conflict with each change of them.
+    const plan = await choosePlan(search, {
+      schema,
+      count: (plan) => this.#countPlan(plan),
+    });
+    if (plan === undefined) {
+      const isSorted = sortBy?.field === "id" && isText("id", schema);
+      return {
+        isSorted,
+        count: where.length === 0 ? () => collection.count() : undefined,
+        read: (limit) =>
+          collection.list({ limit, reverse: reverse && isSorted }),
+      };
     }
-    return plan.queries.map((query) => index.list({ ...query, ...first }));
+    const { isSorted, met } = plan;
+    const isExact = where.every((condition) => met.includes(condition));
+    return {
+      isSorted,
+      count: isExact ? () => this.#countPlan(plan, tx) : undefined,
+      read: (limit) =>
+        this.#readPlan(plan, { tx, limit, reverse: reverse && isSorted }),
+    };
+  }
+
+  async #countPlan({ name, queries }: Plan, tx?: Tx): Promise<number> {
+    const index = this.#collectionIn(tx).by(name);
+    let count = 0;
+    for (const query of queries) count += await index.count(query);
+    return count;
+  }
+
+  async *#readPlan(
+    { name, queries, isUnique }: Plan,
+    { tx, limit, reverse }: {
+      tx: Tx | undefined;
+      limit: number;
+      reverse: boolean;
+    },
+  ): AsyncGenerator<{ readonly value: Row }> {
+    const index = this.#collectionIn(tx).by(name);
+    for (const query of reverse ? [...queries].reverse() : queries) {
+      // A get costs less CPU time than a list, and each check of a session looks up one row.
+      if (isUnique && query.anyOf === undefined) {
+        const value = await index.get(query.equals!);
+        if (value !== null) yield { value };
+        return;
+      }
+      for await (const record of index.list({ ...query, limit, reverse })) {
+        yield record;
+        if (--limit <= 0) return;
+      }
+    }
+  }
+
+  #collectionIn(tx: Tx | undefined) {
+    return tx ? this.#collection.in(tx) : this.#collection;
   }
 
   /**
@@ -219,7 +326,7 @@ export class Table {
     row: Row,
     { old = {}, tx }: { old?: Row; tx: Tx },
   ): Promise<void> {
-    const { name, indexes, references } = this.#schema;
+    const { name, indexes, references } = this.schema;
     const areNew = (columns: readonly string[]) =>
       columns.every((column) => row[column] !== null) &&
       columns.some((column) => compare(row[column], old[column]) !== 0);

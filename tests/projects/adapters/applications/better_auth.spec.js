@@ -1,5 +1,6 @@
 /** What the suites of Better Auth leave out: sizes, races, indexes and shards. */
 
+import { getCurrentAdapter } from "@better-auth/core/context";
 import { isUniqueViolation } from "@better-auth/core/db/internal";
 import { connect } from "@dkv/client";
 import { dkvAdapter, dkvSecondaryStorage } from "@dkv/client/better-auth";
@@ -193,6 +194,129 @@ test("10,500 matches are changed, but not in one transaction", async () => {
   expect(await adapter.findMany({ model })).toMatchObject([{ value: "old" }]);
 });
 
+/** Ann has 10,500 tokens, which also refer to her session. A hold forbids deleting its token. */
+async function withTokens(options) {
+  const to = (model, onDelete) => ({
+    type: "string",
+    references: { model, field: "id", onDelete },
+  });
+  const schema = {
+    token: {
+      fields: { userId: to("user"), sessionId: to("session", "set null") },
+    },
+    hold: { fields: { tokenId: to("token", "restrict") } },
+  };
+  const app = await startAuth(client, {
+    user: { deleteUser: { enabled: true } },
+    plugins: [{ id: "tokens", schema }],
+    ...options,
+  });
+  const { headers, user: { id: userId } } = await app.signUp("ann");
+  const sessionId = (await app.api.getSession({ headers })).session.id;
+  await app.fill(
+    "token",
+    times(10_500, (n) => ({ id: `${n}`, userId, sessionId })),
+  );
+  const count = (model, ...where) => app.adapter.count({ model, where });
+  const ann = { model: "user", where: [is("id", userId)] };
+  return { ...app, headers, count, ann };
+}
+
+test("a user with 10,500 tokens deletes her account, and each after hook runs once", async () => {
+  const models = ["session", "account", "user"], calls = [];
+  const hooks = models.map((
+    model,
+  ) => [model, { delete: { after: () => void calls.push(model) } }]);
+  const { api, headers, count } = await withTokens({
+    databaseHooks: Object.fromEntries(hooks),
+  });
+  await api.deleteUser({ headers, body: { password: PASSWORD } });
+  expect(calls).toEqual(models);
+  for (const model of [...models, "token"]) expect(await count(model)).toBe(0);
+});
+
+test("a large cascade sets null, and deletes nothing in a transaction or against a foreign key", async () => {
+  const { api, adapter, headers, count, fill, ann } = await withTokens();
+  await api.signOut({ headers });
+  expect(await count("token", is("sessionId", null))).toBe(10_500);
+  await expect(adapter.transaction((tx) => tx.deleteMany(ann)))
+    .rejects.toMatchObject({ code: "TOO_MANY_OPERATIONS" });
+  await fill("hold", [{ id: "1", tokenId: "9999" }]);
+  await expect(adapter.delete(ann)).rejects.toMatchObject({ code: "23503" });
+  expect([await count("account"), await count("token")]).toEqual([1, 10_500]);
+  await adapter.deleteMany({ model: "hold", where: [] });
+  expect(await adapter.deleteMany(ann)).toBe(1);
+  expect(await count("token")).toBe(0);
+});
+
+test("batches don't delete the rows that a hook gives to another user", async () => {
+  const before = async () => {
+    const update = { userId: "bob" }, tx = await getCurrentAdapter();
+    await tx.update({ model: "token", where: [is("id", "1")], update });
+  };
+  const { api, headers, count, fill } = await withTokens({
+    databaseHooks: { user: { delete: { before } } },
+  });
+  await fill("user", [{ id: "bob" }]);
+  await expect(api.deleteUser({ headers, body: { password: PASSWORD } }))
+    .rejects.toMatchObject({ code: "TOO_MANY_OPERATIONS" });
+  expect(await count("token")).toBe(10_500);
+});
+
+test("a large cascade passes a cycle, and a child with too many children", async () => {
+  const item = { type: "string", references: { model: "item", field: "id" } };
+  const { adapter, fill } = await withItems({ twin: item, parent: item });
+  await fill("item", [
+    { id: "root", twin: "twin" },
+    { id: "twin", twin: "root" },
+    { id: "child", parent: "root" },
+    { id: "other" },
+    ...times(10_100, (n) => ({ id: `${n}`, parent: "child" })),
+  ]);
+  expect(await adapter.consumeOne({ model: "item", where: [is("id", "root")] }))
+    .toMatchObject({ id: "root" });
+  expect(await adapter.findMany({ model: "item" })).toMatchObject([{
+    id: "other",
+  }]);
+});
+
+test("pages have the right rows, whichever index reads them", async () => {
+  const indexed = { type: "number", index: true };
+  const { adapter, fill } = await withItems(
+    { rank: indexed, few: indexed, half: indexed, plain: { type: "number" } },
+    [{ fields: ["few", "rank"] }],
+  );
+  const rows = times(
+    300,
+    (n) => ({
+      id: `${n}`,
+      rank: n < 299 ? n : null,
+      few: n % 13,
+      half: n % 2,
+      plain: n % 23,
+    }),
+  );
+  await fill("item", rows);
+  for (const fields of [[], ["few"], ["half"], ["plain"], ["few", "half"]]) {
+    const where = fields.map((field) => is(field, rows[299][field]));
+    const matches = rows.filter((row) =>
+      where.every(({ field, value }) => row[field] === value)
+    );
+    for (const direction of ["asc", "desc"]) {
+      for (const offset of [0, 5, matches.length - 2]) {
+        const sortBy = { field: "rank", direction };
+        const call = { model: "item", where, sortBy, offset, limit: 4 };
+        const page = matches.slice(offset, offset + 4);
+        expect(await adapter.findMany(call)).toEqual(page);
+        expect(await adapter.transaction((tx) => tx.findMany(call))).toEqual(
+          page,
+        );
+      }
+      matches.reverse();
+    }
+  }
+});
+
 test("updateMany writes more than one request holds", async () => {
   const { adapter, fill } = await startAuth(client);
   await fill("user", times(9, (n) => ({ id: `${n}` })));
@@ -363,6 +487,7 @@ test("lookups by equality and range use indexes", async () => {
   const now = new Date();
   const lookups = [
     ["user", is("email", "a")],
+    ["user", is("email", "x".repeat(20_000), "starts_with")],
     ["user", is("id", ["a", "b"], "in")],
     ["session", is("token", ["a", "b"], "in")],
     ["session", is("userId", "a")],
@@ -408,15 +533,27 @@ test.each([
     all.map((value, n) => ({ id: `${n}`, indexed: value, plain: value })),
   );
   const filters = all.flatMap((a) => [
-    ...["eq", "lt", "lte", "gt", "gte"].map((operator) => [[a, operator]]),
-    ...all.flatMap((b) => [[[a, "gte"], [b, "lte"]], [[[a, b], "in"]]]),
+    ...["eq", "lt", "lte", "gt", "gte", "starts_with"].map((
+      operator,
+    ) => [[a, operator]]),
+    ...all.flatMap((
+      b,
+    ) => [[[a, "gte"], [b, "lte"]], [[a, "gt"], [b, "lt"]], [[[a, b], "in"]]]),
   ]);
-  await Promise.all(filters.map(async (filter) => {
-    const find = (field) =>
-      adapter.findMany({
+  await Promise.all([[], ...filters].map(async (filter) => {
+    const find = (field) => {
+      const call = {
         model: "item",
         where: filter.map((part) => is(field, ...part)),
-      });
+      };
+      return Promise.all([
+        adapter.count(call),
+        adapter.findMany(call),
+        ...["asc", "desc"].map((direction) =>
+          adapter.findMany({ ...call, sortBy: { field, direction } })
+        ),
+      ]);
+    };
     expect(await find("indexed"), JSON.stringify(filter)).toEqual(
       await find("plain"),
     );
