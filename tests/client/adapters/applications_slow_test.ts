@@ -1,5 +1,5 @@
 /**
- * One scenario each for Better Auth and LangGraph, on the sources of their adapters.
+ * A scenario and the costs for Better Auth and LangGraph, on the sources of their adapters.
  * `applications_interop_test.ts` runs their whole suites on the npm package.
  */
 
@@ -12,6 +12,7 @@ const CONFIG = ["-q", `--config=${PROJECT}/deno.json`, "--frozen"];
 const SCENARIOS = {
   "better_auth.js": "a user signs up, in and out with Better Auth",
   "langgraph.js": "LangGraph resumes an interrupted graph",
+  "costs.js": "calls cost the same with a hundred times more data",
 };
 
 for (const [file, name] of Object.entries(SCENARIOS)) {
