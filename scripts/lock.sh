@@ -17,5 +17,6 @@ extend() {
 }
 
 extend scripts/bench/deno.lock scripts/bench/main.ts client/adapters/better_auth.ts \
-  npm:ioredis@5.11.1 npm:bullmq@6.9.0 npm:pg@8.23.1 npm:better-auth@1.7.30
+  npm:ioredis@5.11.1 npm:bullmq@6.9.0 npm:pg@8.23.1 npm:better-auth@1.7.30 \
+  npm:@better-auth/api-key@1.7.29 npm:@better-auth/oauth-provider@1.7.30
 extend tests/projects/browser/deno.lock tests/projects/browser/main.ts

@@ -29,6 +29,10 @@ export interface Postgres extends AsyncDisposable {
   readonly version: string;
   /** The driver's `Pool`, for a library that runs its own statements. */
   readonly pool: unknown;
+  /** The primary, as `host:port`. */
+  readonly address: string;
+  /** Opens another pool, to a proxy of the primary. */
+  poolAt(address: string): unknown;
   /** Runs a statement on the primary and returns its rows. A statement with a name is prepared. */
   query(statement: Statement): Promise<unknown[]>;
 }
@@ -65,25 +69,30 @@ export async function deployPostgres(
       ...["-h", "127.0.0.1", "-p", `${port}`, "-U", USER, "--checkpoint=fast"],
     );
     await serve(stack, { dir: `${path}/standby`, port: standbyPort! });
-    const pool = new Pool({
-      host: "127.0.0.1",
-      port,
-      user: USER,
-      database: "postgres",
-      max: connections,
-      // Otherwise, a measurement would begin with opening the connections again.
-      idleTimeoutMillis: 0,
-    });
-    // Failed statements reject their promises. Without a listener, the pool would also throw.
-    pool.on("error", () => {});
-    stack.defer(() => pool.end());
+    const pools = stack.use(new AsyncDisposableStack());
+    const poolAt = (address: string) => {
+      const pool = new Pool({
+        host: "127.0.0.1",
+        port: Number(address.split(":")[1]),
+        user: USER,
+        database: "postgres",
+        max: connections,
+        // Otherwise, a measurement would begin with opening the connections again.
+        idleTimeoutMillis: 0,
+      });
+      // Failed statements reject their promises. Without a listener, the pool would also throw.
+      pool.on("error", () => {});
+      pools.defer(() => pool.end());
+      return pool;
+    };
+    const address = `127.0.0.1:${port}`, pool = poolAt(address);
     const query = async (statement: Statement): Promise<unknown[]> =>
       (await pool.query(statement)).rows;
     await eventually("the standby is synchronous", async () => {
       const text = "SELECT FROM pg_stat_replication WHERE sync_state = 'sync'";
       return (await query({ text })).length === 1;
     });
-    return { version, pool, query };
+    return { version, pool, address, poolAt, query };
   });
 }
 

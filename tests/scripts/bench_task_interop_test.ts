@@ -29,7 +29,9 @@ needs(
     );
     const names = more.map((name) => name.match(/:(.+)@/)?.[1]);
     assertEquals(names, [
+      "@better-auth/api-key",
       "@better-auth/core",
+      "@better-auth/oauth-provider",
       "better-auth",
       "bullmq",
       "ioredis",
@@ -75,7 +77,7 @@ for (
     "tenants --tenants=200 --signups=10 --rounds=1":
       /job, both( +[\d.,]+){3}[^]*elapsed( +[\d.,]+){3}/,
     "auth --seconds=0.1 --keys=1024 --rounds=1 --out=.tmp/bench":
-      /default( +[\d.,]+){3}|PostgreSQL isn't installed/,
+      /default( +[\d.,]+){3}[^]*sign out( +[\d.,]+){3}|PostgreSQL isn't installed/,
     "stall --parts=reads --megabytes=1 --rounds=1":
       /(once +dkv( +[\d.,]+){6}[^]*){3}/,
     "shards --parts=rate --seconds=0.2 --rounds=1":
