@@ -68,8 +68,14 @@ async function showNoEntries({ cluster, kv, dkv }: Setting): Promise<void> {
   await dkv.prints("browse", /^ +3 .* p\/\n$/);
   await dkv.prints("diff --prefix p/ --revision 1", /^(created\tp\/.*\n){3}$/);
   await dkv.prints("status", new RegExp(`${database}: 1 index failed`));
-  const [status] = await dkv.json("status");
-  const counts = status.databases?.at(-1) ?? status;
+  const counts = await eventually(
+    "the failed index has lost its entries",
+    async () => {
+      const [status] = await dkv.json("status");
+      const counts = status.databases?.at(-1) ?? status;
+      return counts.indexes.entries <= 6 && counts;
+    },
+  );
   assertEquals([counts.keys, counts.indexes], [3, {
     ready: 2,
     building: 0,

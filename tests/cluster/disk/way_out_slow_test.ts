@@ -140,8 +140,11 @@ smallDisksTest(
     let count = 0;
     const put = () => kv.put(`logs/${count++}`, randomBytes(MIB / 4));
     while (count < 120) await put();
-    disks.addBallast(id, 0);
-    while (!hasLogged("the disk is full")) await kv.put("small", "");
+    for (let puts = 0; !hasLogged("the disk is full"); puts++) {
+      // The node may shrink its logs before it checks its space, and then has room again.
+      if (puts % 2000 === 0) disks.addBallast(id, 0);
+      await kv.put("small", "");
+    }
     for (let more = 0; more < 10; more++) await put();
     await kv.delete({ prefix: "logs/" });
     assertEquals((await runOn(cluster, "compact")).code, 0);

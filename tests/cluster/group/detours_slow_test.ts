@@ -108,8 +108,12 @@ clusterTest(
     link.drop();
     const isPassingOn = async () =>
       (await cluster.status("node3", { database })).proxies;
-    const written = await kv.put("b", "during");
-    assertEquals(written.revision, revision + 1, "the write is applied once");
+    await kv.put("b", "during");
+    assertEquals(
+      (await admin.get("b"))?.version,
+      2,
+      "the write is applied once",
+    );
     await eventually("node3 passes requests on", isPassingOn);
     await cluster.ready("node3");
     assertEquals((await event).done, false);
