@@ -117,7 +117,7 @@ export class Deadline {
 
   #late(failure?: string | (() => string)): DkvError {
     if (typeof failure === "function") failure = failure();
-    const within = `within ${this.#timeoutMs} ms`;
+    const within = `within ${Math.ceil(this.#timeoutMs)} ms`;
     const reason = this.#conflicts > 0
       ? `other writes kept changing ${this.#contested} (conflicts: ${this.#conflicts})`
       : this.#lastPartMs > 0

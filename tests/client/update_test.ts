@@ -78,6 +78,15 @@ Deno.test("update: a call's own timeout includes the wait for earlier updates", 
   assertMatch(ends[69]!, /^DEADLINE_EXCEEDED.*the key "n"/);
 });
 
+Deno.test("update: an error gives the timeout in whole milliseconds", async () => {
+  using time = new FakeTime();
+  const { start, ends } = clientOf({ isBusy: true });
+  // A collection with a unique index passes on the time that is left of its call.
+  start(() => "", { timeoutMs: 299.992 });
+  await time.advance(TIMEOUT_MS);
+  assertMatch(ends.join(), / within 300 ms:/);
+});
+
 Deno.test("update: a function that hangs fails at the client's timeout", async () => {
   using time = new FakeTime();
   const { start, ends } = clientOf({ isBusy: false });
