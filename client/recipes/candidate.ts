@@ -115,7 +115,8 @@ export async function win(
   const waiting = new AbortController();
   const stopForwarding = forwardAbort(signal, waiting);
   const timer = after(waitMs, () => {
-    const text = `${contest.name} was not free within ${waitMs} ms`;
+    const text =
+      `The lock or leadership "${contest.name}" was not acquired within ${waitMs} ms`;
     waiting.abort(
       new DkvError("DEADLINE_EXCEEDED", text, {
         advice: "try again later, or with a longer `waitMs`",

@@ -79,7 +79,7 @@ async function locks(dkv: CommandLine, address: string): Promise<void> {
   await holder.out.until(/\d+\n/);
   assertGreater(Number(holder.out.text), Number(first.out));
   const [held] = await dkv.json("locks jobs/");
-  await dkv.exits("lock jobs/a --wait 200ms", 1, /not free within 200 ms/);
+  await dkv.exits("lock jobs/a --wait 200ms", 1, /not acquired within 200 ms/);
   // A waiting command says who holds the lock. When it is terminated, it leaves the queue.
   const queued = async () => (await dkv.json("locks jobs/")).length;
   const patient = dkv.start("lock jobs/a -- true");

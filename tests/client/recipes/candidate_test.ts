@@ -1,6 +1,6 @@
 /** Candidates for a lock during an outage, with a fake clock and a fake store. */
 
-import { assertEquals } from "@std/assert";
+import { assertEquals, assertMatch } from "@std/assert";
 import { DkvError, type ErrorCode } from "../../../base/errors.ts";
 import { delay } from "../../../base/timer.ts";
 import type { CallOptions } from "../../../client/arguments.ts";
@@ -20,6 +20,7 @@ class Scene {
   isFree = false;
   refusal: ErrorCode | null = null;
   state = "waits";
+  errorMessage = "";
   #lease: Lease | undefined;
 
   constructor(options: Parameters<typeof win>[1] = {}) {
@@ -52,7 +53,10 @@ class Scene {
       this.state = "holds";
       this.#lease = candidate!.lease;
       this.#lease.signal.onabort = () => this.state = "has lost";
-    }, (error) => this.state = error.code);
+    }, (error) => {
+      this.state = error.code;
+      this.errorMessage = error.message;
+    });
   }
 
   [Symbol.dispose](): void {
@@ -106,6 +110,18 @@ for (
     assertEquals([scene.state, time.timers], [code, 0]);
   });
 }
+
+Deno.test("candidate: a timeout during an outage doesn't claim that the lock is held", async () => {
+  using time = new FakeTime();
+  using scene = new Scene({ waitMs: 200 });
+  scene.isFree = true;
+  scene.isDown = true;
+  await time.advance(TIMEOUT_MS);
+  assertMatch(
+    scene.errorMessage,
+    /^The lock or leadership "job" was not acquired within 200 ms/,
+  );
+});
 
 Deno.test("candidate: tryLock fails at the client's timeout, however long its TTL is", async () => {
   using time = new FakeTime();
