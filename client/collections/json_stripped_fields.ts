@@ -7,11 +7,13 @@
 
 import type { Path } from "../../proto/formats/extended_json.ts";
 import {
+  type Difference,
   differences,
   fieldOf,
   idOf,
   isEqual,
   partAt,
+  setField,
   withFields,
 } from "./json_difference.ts";
 import {
@@ -86,23 +88,32 @@ function isInAnyElement(value: unknown, path: Path): boolean {
 }
 
 /**
- * True if the schema has the same output without the fields. A field is also missing from its place
- * in the output if the schema renames the field, or sorts its array.
+ * True if the schema has the same output without the fields, and with other values in them. A field
+ * is also missing from its place in the output if the schema renames the field, sorts its array, or
+ * omits only some values, such as empty text.
  */
 async function isIgnored(
   paths: readonly Path[],
   { schema, input, output }: Write,
 ): Promise<boolean> {
   const cleared = withFields(input, { from: undefined, paths });
-  const without = await validateSafely(cleared, schema);
+  const changed = withFields(input, { from: undefined, paths });
+  for (const path of paths) {
+    setField(changed, { path, part: [partAt(input, path)] });
+  }
+  const effects: Difference[][] = [];
+  for (const variant of [cleared, changed]) {
+    const result = await validateSafely(variant, schema);
+    if (result.issues) return false;
+    effects.push(differences(output, result.value));
+  }
+  // A default, such as a random id or the time, may differ in each run of the schema. This run is
+  // the last, so that it notices a tick of the clock during the other runs.
   const again = await validateSafely(input, schema);
-  if (without.issues || again.issues) return false;
+  if (again.issues) return false;
   if (paths.every((path) => hasField(again.value, path))) return false;
-  // A default, such as a random id, may differ in each run of the schema.
   const varying = new Set(
     differences(output, again.value).map(({ path }) => idOf(path)),
   );
-  return differences(output, without.value).every(({ path }) =>
-    varying.has(idOf(path))
-  );
+  return effects.flat().every(({ path }) => varying.has(idOf(path)));
 }

@@ -124,6 +124,8 @@ Deno.test("values: an update may set a field that the schema moves, renames or c
         '[{"id":1},{"id":2,"note":"a"}]',
       ],
       [renaming, "{}", { text: "a" }, '{"note":"a"}'],
+      [renaming, '{"note":"a"}', { note: "a", text: "a" }, '{"note":"a"}'],
+      [omitting, "{}", { note: "" }, "{}"],
       [clearing, "{}", { note: "" }, "{}"],
       [omitting, '{"note":"a"}', { note: "" }, "{}"],
       [omitting, "{}", { other: undefined }, "{}"],
