@@ -50,6 +50,8 @@ interface Candidates {
 const READ_AHEAD = { spare: 8, factor: 4, max: 1000 };
 /** A cascade stops after this many rows of a table, because the store will refuse its commit. */
 const TOO_MANY_ROWS = CLIENT_LIMITS.transactionOperationsMax + 1;
+/** The transactions in which a cascade has stopped at `TOO_MANY_ROWS`. */
+const cutShort = new WeakSet<Tx>();
 /** How long `prepareIndexes` waits. A long build must not hold up calls that need no new index. */
 const BUILD_WAIT_MS = 5000;
 const PRIMARY_KEY = { fields: ["id"], unique: true };
@@ -183,6 +185,7 @@ export class Table {
     const { tx } = options;
     const rows = await this.find(where, options);
     if (rows.length === 0) return rows;
+    if (rows.length >= TOO_MANY_ROWS) cutShort.add(tx);
     await this.#collection.in(tx).delete(rows.map(({ id }) => `${id}`));
     for (const key of this.schema.referrers) {
       await this.#tables.get(key.table)!.release(referringTo(rows, key), {
@@ -208,6 +211,8 @@ export class Table {
       const values = { [key.column]: null };
       return await this.update(where, { ...options, values });
     }
+    // The whole cascade might have deleted these rows, so the commit's refusal is the right error.
+    if (cutShort.has(tx)) return [];
     if (await this.count(where, tx) > 0) throw forbiddenBy(key);
     return [];
   }
