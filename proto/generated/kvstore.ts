@@ -4773,6 +4773,11 @@ export interface QueryRequest {
    * For a call that continues a query at its `revision`: the `hidden_until_ms` of its first page.
    */
   readonly hiddenUntilMs?: number | undefined;
+  /**
+   * Skip this many records after `cursor`. The node visits each of them, so a cursor is cheaper. It
+   * has no effect with `count_only`.
+   */
+  readonly offset?: number | undefined;
 }
 
 export function readQueryRequest(reader: pb.Reader): QueryRequest {
@@ -4784,6 +4789,7 @@ export function readQueryRequest(reader: pb.Reader): QueryRequest {
   let $allowStale: QueryRequest["allowStale"] = false;
   let $countOnly: QueryRequest["countOnly"] = false;
   let $hiddenUntilMs: QueryRequest["hiddenUntilMs"];
+  let $offset: QueryRequest["offset"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -4818,11 +4824,15 @@ export function readQueryRequest(reader: pb.Reader): QueryRequest {
         $hiddenUntilMs = reader.int64("hiddenUntilMs");
         break;
       }
-      default: reader.skipUnknown(tag, 8);
+      case 72: {
+        $offset = reader.int64("offset");
+        break;
+      }
+      default: reader.skipUnknown(tag, 9);
     }
   }
   $range ??= reader.absent(readIndexRange);
-  return { range: $range, limit: $limit, reverse: $reverse, cursor: $cursor, revision: $revision, allowStale: $allowStale, countOnly: $countOnly, hiddenUntilMs: $hiddenUntilMs };
+  return { range: $range, limit: $limit, reverse: $reverse, cursor: $cursor, revision: $revision, allowStale: $allowStale, countOnly: $countOnly, hiddenUntilMs: $hiddenUntilMs, offset: $offset };
 }
 
 export function writeQueryRequest(writer: pb.Writer, message: QueryRequest): void {
@@ -4852,6 +4862,9 @@ export function writeQueryRequest(writer: pb.Writer, message: QueryRequest): voi
   if (message.hiddenUntilMs !== undefined) {
     writer.int64(8, message.hiddenUntilMs);
   }
+  if (message.offset !== undefined) {
+    writer.int64(9, message.offset);
+  }
 }
 
 export interface QueryResponse {
@@ -4868,7 +4881,7 @@ export interface QueryResponse {
   readonly positions: readonly (string)[];
   /** True if the range has further records. */
   readonly more: boolean;
-  /** Only with `count_only`. */
+  /** With `count_only`, the number of records. Otherwise, how many records `offset` has skipped. */
   readonly count: number;
   /** As in ListResponse. */
   readonly hiddenUntilMs?: number | undefined;
@@ -10104,6 +10117,7 @@ function readQueryRequestInOneof<Tag extends string>(reader: pb.Reader, type: Ta
   let $allowStale: QueryRequest["allowStale"] = false;
   let $countOnly: QueryRequest["countOnly"] = false;
   let $hiddenUntilMs: QueryRequest["hiddenUntilMs"];
+  let $offset: QueryRequest["offset"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -10138,11 +10152,15 @@ function readQueryRequestInOneof<Tag extends string>(reader: pb.Reader, type: Ta
         $hiddenUntilMs = reader.int64("hiddenUntilMs");
         break;
       }
-      default: reader.skipUnknown(tag, 8);
+      case 72: {
+        $offset = reader.int64("offset");
+        break;
+      }
+      default: reader.skipUnknown(tag, 9);
     }
   }
   $range ??= reader.absent(readIndexRange);
-  return { type, range: $range, limit: $limit, reverse: $reverse, cursor: $cursor, revision: $revision, allowStale: $allowStale, countOnly: $countOnly, hiddenUntilMs: $hiddenUntilMs };
+  return { type, range: $range, limit: $limit, reverse: $reverse, cursor: $cursor, revision: $revision, allowStale: $allowStale, countOnly: $countOnly, hiddenUntilMs: $hiddenUntilMs, offset: $offset };
 }
 
 function readReportRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {

@@ -3805,6 +3805,11 @@ export interface QueryRequest {
    * For a call that continues a query at its `revision`: the `hidden_until_ms` of its first page.
    */
   readonly hiddenUntilMs?: number | undefined;
+  /**
+   * Skip this many records after `cursor`. The node visits each of them, so a cursor is cheaper. It
+   * has no effect with `count_only`.
+   */
+  readonly offset?: number | undefined;
 }
 
 export function writeQueryRequest(writer: pb.Writer, message: QueryRequest): void {
@@ -3834,6 +3839,9 @@ export function writeQueryRequest(writer: pb.Writer, message: QueryRequest): voi
   if (message.hiddenUntilMs !== undefined) {
     writer.int64(8, message.hiddenUntilMs);
   }
+  if (message.offset !== undefined) {
+    writer.int64(9, message.offset);
+  }
 }
 
 export interface QueryResponse {
@@ -3850,7 +3858,7 @@ export interface QueryResponse {
   readonly positions: readonly (string)[];
   /** True if the range has further records. */
   readonly more: boolean;
-  /** Only with `count_only`. */
+  /** With `count_only`, the number of records. Otherwise, how many records `offset` has skipped. */
   readonly count: number;
   /** As in ListResponse. */
   readonly hiddenUntilMs?: number | undefined;

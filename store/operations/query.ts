@@ -12,8 +12,11 @@ import type { OperationDefinition } from "./definition.ts";
 import { checkCount, checkRevision, refuseReadOptions } from "../validate.ts";
 
 /** Checks a query that isn't part of a transaction. Its values are checked when it runs. */
-export function checkQuery({ limit, revision }: QueryRequest): void {
+export function checkQuery(
+  { limit, offset = 0, revision }: QueryRequest,
+): void {
   checkCount("limit", limit);
+  checkCount("offset", offset);
   checkRevision(revision);
 }
 

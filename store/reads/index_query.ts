@@ -109,7 +109,12 @@ export function* queryIndex(
   const positions: string[] = [];
   let bytes = 0;
   let more = false;
+  let skipped = 0;
   const add: Visitor = (record, position) => {
+    if (skipped < (request.offset ?? 0)) {
+      skipped++;
+      return true;
+    }
     bytes += ENTRY_OVERHEAD_BYTES + record.key.length + record.valueBytes +
       position.length;
     more = records.length === limit ||
@@ -119,8 +124,8 @@ export function* queryIndex(
     positions.push(walk.selection.cursorOf(position));
     return true;
   };
-  const count = request.countOnly ? yield* walk.count(meter) : 0;
   if (!request.countOnly) yield* walk.visit(add, meter);
+  const count = request.countOnly ? yield* walk.count(meter) : skipped;
   const values = source.values(records, point);
   return {
     type: "query",

@@ -130,6 +130,13 @@ async function* largeRecords(user: User): AsyncGenerator<WorstRequest, void> {
     send: () => user.call("Indexes.Query", { range, cursor, countOnly: true }),
   };
   yield {
+    name: "an offset that must read the records that it skips",
+    covers: "Indexes.Query",
+    exemption: "read",
+    send: () =>
+      user.call("Indexes.Query", { range, cursor, offset: keys.length }),
+  };
+  yield {
     name: "small puts that replace large records",
     covers: "put",
     refusedBy: "transactionWorkMax",

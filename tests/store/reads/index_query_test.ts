@@ -294,6 +294,45 @@ Deno.test("index queries: a count of the past costs as much as the changes since
   assertGreater(workAfter(delRange(ALL)), 2 * unchanged);
 });
 
+Deno.test("index queries: an offset skips records, and counts them", () => {
+  const store = filledStore(5);
+  // This record has two entries, and is skipped once.
+  applyOne(store, put("r/0", JSON.stringify({ group: 0, n: [0, 2] })));
+  for (const reverse of [false, true]) {
+    const all = indexQuery(INDEX, { reverse });
+    for (const cursor of ["", ...read(store, all).positions]) {
+      const rest = read(store, { ...all, cursor }).entries;
+      for (let offset = 0; offset <= 6; offset++) {
+        const request = { ...all, cursor, offset, limit: 2 };
+        const { entries, count, more } = read(store, request);
+        assertEquals(entries, rest.slice(offset, offset + 2));
+        assertEquals(count, Math.min(offset, rest.length));
+        assertEquals(more, offset + 2 < rest.length);
+        assertEquals(
+          read(store, { ...request, countOnly: true }).count,
+          rest.length,
+        );
+      }
+    }
+  }
+});
+
+Deno.test("index queries: an offset is checked, pauses, and counts as work", () => {
+  const store = filledStore(5000);
+  const skipping = (offset: number) =>
+    transact(indexQuery(INDEX, { offset, limit: 1 }));
+  assertThrows(
+    () => checkRequest(skipping(-1), REQUEST_LIMITS),
+    DkvError,
+    "offset",
+  );
+  assertEquals(countSteps(inView(store, skipping(1))), 1);
+  assertGreater(countSteps(inView(store, skipping(5000))), 1);
+  using _limits = smallerLimits({ transactionWorkMax: 5000 });
+  assertEquals(applyOne(store, skipping(1)).type, "transact");
+  assertEquals(outcome(applyOne(store, skipping(5000))), "REQUEST_TOO_LARGE");
+});
+
 Deno.test("index queries: a command that has paused doesn't show", () => {
   const store = filledStore(20);
   const requests = [indexQuery(INDEX), indexQuery(INDEX, { countOnly: true })];
