@@ -441,7 +441,7 @@ const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
     check: checkQuery,
     writes: false,
     // Only a query outside of a transaction has options.
-    request: (query: QueryOperation & QueryConsistency, prefix) => ({
+    request: (query: QueryOperation & QueryReadOptions, prefix) => ({
       type: "query",
       range: toIndexRange(query, prefix),
       limit: query.limit ?? 0,
@@ -451,6 +451,7 @@ const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
       revision: query.revision ?? 0,
       allowStale: query.allowStale === true,
       hiddenUntilMs: query.hiddenUntilMs,
+      offset: query.offset,
     }),
     targets: ({ range }) => [recordsOf(range.index)],
     result: (response, prefix) => ({
@@ -538,10 +539,10 @@ const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
   },
 };
 
-/** Which state a query outside of a transaction reads. @internal */
-export type QueryConsistency =
+/** The options that only a query outside of a transaction has: see `QueryRequest`. @internal */
+export type QueryReadOptions =
   & Pick<GetOptions, "revision" | "allowStale">
-  & Pick<QueryResult, "hiddenUntilMs">;
+  & Pick<api.QueryRequest, "hiddenUntilMs" | "offset">;
 
 /** The keys that an index covers. */
 export function recordsOf(index: api.Index): api.Range {

@@ -37,7 +37,7 @@ import {
   type DeleteResult,
   type GetOptions,
   type Operation,
-  type QueryConsistency,
+  type QueryReadOptions,
   recordsOf,
   type ResultOf,
   transactRequest,
@@ -268,7 +268,7 @@ export class Requests {
    * @throws {DkvError} CROSS_SHARD, at once, if the prefix doesn't determine the shard.
    */
   query(
-    query: QueryOperation & QueryConsistency & CallOptions,
+    query: QueryOperation & QueryReadOptions & CallOptions,
   ): Promise<QueryResult> {
     // The pipeline would retry.
     if (this.connections.readOnce) return this.#queryCurrentNode(query);
@@ -292,7 +292,7 @@ export class Requests {
    * sizes the first page.
    */
   async *queryPages(
-    query: QueryOperation & QueryConsistency & CallOptions,
+    query: QueryOperation & QueryReadOptions & CallOptions,
     expected = Infinity,
   ): AsyncGenerator<QueryResult, void, undefined> {
     let left = query.limit ?? Infinity;
@@ -307,7 +307,8 @@ export class Requests {
       }
       left -= page.entries.length;
       const { revision, hiddenUntilMs, positions } = page;
-      rest = { ...query, revision, hiddenUntilMs, after: positions.at(-1) };
+      const after = positions.at(-1);
+      rest = { ...query, revision, hiddenUntilMs, after, offset: undefined };
     }
   }
 
@@ -316,7 +317,7 @@ export class Requests {
    * may not have reached the revision of the first page.
    */
   async #queryCurrentNode(
-    query: QueryOperation & QueryConsistency & CallOptions,
+    query: QueryOperation & QueryReadOptions & CallOptions,
   ): Promise<QueryResult> {
     const request = definitionOf(query).request(query, this.prefix);
     const owner = this.ownerOfIndex(request.range.index);

@@ -6,12 +6,14 @@
 
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import type { Collection, Keyspace, Tx } from "../client.ts";
+import { toInteger } from "../transport/messages.ts";
 import {
   compare,
   type Filter,
   matches,
   type Row,
 } from "./better_auth_filter.ts";
+import { PlanReader, type Slice } from "./better_auth_index.ts";
 import {
   choosePlan,
   type Plan,
@@ -39,8 +41,10 @@ interface Candidates {
   readonly isSorted: boolean;
   /** Counts the rows in the store. Undefined unless each row is a match. */
   readonly count: (() => Promise<number>) | undefined;
-  /** Reads the first `limit` rows, or more. */
-  read(limit: number): AsyncIterable<{ readonly value: Row }>;
+  /** True if each row is a match, and the store can skip rows. */
+  readonly canSkip?: boolean;
+  /** Reads the first `limit` rows, or more. An `offset` above 0 needs `canSkip`. */
+  read(limit: number, offset?: number): AsyncIterable<{ readonly value: Row }>;
 }
 
 /**
@@ -71,6 +75,7 @@ export function forbiddenBy({ table, column, parent }: ForeignKey): Error {
 export class Table {
   readonly schema: TableSchema;
   readonly #collection: Collection<Row, Row, TableSchema["indexes"]>;
+  readonly #planReader: PlanReader;
   readonly #tables: ReadonlyMap<string, Table>;
 
   /** `tables` has all tables by name, for the foreign keys. */
@@ -81,6 +86,7 @@ export class Table {
     const { prefix, indexes } = schema;
     this.schema = schema;
     this.#collection = keys.collection(prefix, undefined, { indexes });
+    this.#planReader = new PlanReader(keys, schema);
     this.#tables = tables;
   }
 
@@ -100,7 +106,10 @@ export class Table {
     yield* this.#matchesAmong(await this.#candidates({ where }), where);
   }
 
-  /** Returns a page of the matching rows. It also reads the rows that the offset skips. */
+  /**
+   * Returns a page of the matching rows. It also receives the rows that the offset skips, unless
+   * one index answers the whole search outside of a transaction.
+   */
   async find(where: Filter, options: FindOptions): Promise<Row[]> {
     const { tx, sortBy, offset = 0, limit = Infinity } = options;
     if (limit <= 0) return [];
@@ -233,11 +242,12 @@ export class Table {
     { where, offset, end }: { where: Filter; offset: number; end: number },
   ): Promise<Row[]> {
     const { spare, factor, max } = READ_AHEAD;
-    let limit = candidates.count ? end : end + spare;
+    const skipped = candidates.canSkip && offset > 0 ? toInteger(offset) : 0;
+    let limit = candidates.count ? end - skipped : end + spare;
     while (true) {
       const page = [];
-      let read = 0, matched = 0;
-      for await (const { value } of candidates.read(limit)) {
+      let read = 0, matched = skipped;
+      for await (const { value } of candidates.read(limit, skipped)) {
         read++;
         const row = { ...this.schema.nulls, ...value };
         if (!matches(row, where)) continue;
@@ -284,8 +294,14 @@ export class Table {
     return {
       isSorted,
       count: isExact ? () => this.#countPlan(plan, tx) : undefined,
-      read: (limit) =>
-        this.#readPlan(plan, { tx, limit, reverse: reverse && isSorted }),
+      canSkip: isExact && tx === undefined,
+      read: (limit, offset = 0) =>
+        this.#readPlan(plan, {
+          tx,
+          offset,
+          limit,
+          reverse: reverse && isSorted,
+        }),
     };
   }
 
@@ -297,21 +313,24 @@ export class Table {
   }
 
   async *#readPlan(
-    { name, queries, isUnique }: Plan,
-    { tx, limit, reverse }: {
-      tx: Tx | undefined;
-      limit: number;
-      reverse: boolean;
-    },
+    plan: Plan,
+    { tx, offset, limit, reverse }: Slice & { tx: Tx | undefined },
   ): AsyncGenerator<{ readonly value: Row }> {
+    const { name, isUnique } = plan;
+    const queries = reverse ? [...plan.queries].reverse() : plan.queries;
     const index = this.#collectionIn(tx).by(name);
-    for (const query of reverse ? [...queries].reverse() : queries) {
-      // A get costs less CPU time than a list, and each check of a session looks up one row.
-      if (isUnique && query.anyOf === undefined) {
-        const value = await index.get(query.equals!);
-        if (value !== null) yield { value };
-        return;
-      }
+    const [first] = queries;
+    // A get costs less CPU time than a list, and each check of a session looks up one row.
+    if (isUnique && first && first.anyOf === undefined && offset === 0) {
+      const value = await index.get(first.equals!);
+      if (value !== null) yield { value };
+      return;
+    }
+    if (tx === undefined) {
+      const slice = { offset, limit, reverse };
+      return yield* this.#planReader.read({ name, queries }, slice);
+    }
+    for (const query of queries) {
       for await (const record of index.list({ ...query, limit, reverse })) {
         yield record;
         if (--limit <= 0) return;

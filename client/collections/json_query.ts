@@ -15,8 +15,9 @@ import {
   positionOf,
   type QueryDeleteResult,
   type QueryOperation,
+  type QueryResult,
 } from "../index_query.ts";
-import type { GetOptions } from "../operation.ts";
+import type { GetOptions, QueryReadOptions } from "../operation.ts";
 import { deleteMatches } from "../query_delete.ts";
 import type { Requests } from "../requests.ts";
 import type { Entry } from "../result.ts";
@@ -120,14 +121,22 @@ export class ClientIndexSource implements IndexSource {
     return (await this.#read({ ...query, countOnly: true })).count;
   }
 
-  async *matches(query: Query, expected: number): AsyncGenerator<Match> {
+  /** Like `Requests.queryPages`. */
+  async *pages(
+    query: Query & QueryReadOptions,
+    expected: number,
+  ): AsyncGenerator<QueryResult> {
     const open = async (limited: Query) => {
       const pages = this.#requests.queryPages(limited, expected);
       return { pages, first: await pages.next() };
     };
     const { pages, first } = await this.#whenReady(query, open);
-    for (let page = first; !page.done; page = await pages.next()) {
-      const { entries, positions } = page.value;
+    if (!first.done) yield first.value;
+    yield* pages;
+  }
+
+  async *matches(query: Query, expected: number): AsyncGenerator<Match> {
+    for await (const { entries, positions } of this.pages(query, expected)) {
       for (const [at, entry] of entries.entries()) {
         query.signal?.throwIfAborted();
         yield { entry, position: positions[at]! };

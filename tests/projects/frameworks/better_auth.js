@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { connect } from "@dkv/client";
 import { dkvAdapter } from "@dkv/client/better-auth";
 import { betterAuth } from "better-auth";
+import { Requests } from "../../../client/requests.ts";
 
 await using client = await connect(Deno.args[0], { timeoutMs: 60_000 });
 const { api, $context } = betterAuth({
@@ -39,4 +40,21 @@ assert.equal((await api.getSession({ headers })).user.name, "Ann");
 
 await api.signOut({ headers });
 assert.equal(await api.getSession({ headers }), null);
+
+// A sort finds a row once, although its field becomes null, or gets a value, after each query.
+const row = { id: "a", identifier: null };
+const flip = () => {
+  row.identifier = row.identifier === null ? "a" : null;
+  return client.put("auth/verification/a", JSON.stringify(row));
+};
+const { query } = Requests.prototype;
+Requests.prototype.query = function (request) {
+  return query.call(this, request).finally(flip);
+};
+for (const direction of ["asc", "asc", "desc", "desc"]) {
+  await flip();
+  const sortBy = { field: "identifier", direction };
+  const found = await adapter.findMany({ model: "verification", sortBy });
+  assert.deepEqual(found.map(({ id }) => id), ["a"]);
+}
 console.log("done");

@@ -198,6 +198,11 @@ await compare(SAVER, {
   run: ({ saver }, call) => call(saver),
 });
 
+// The store skips the rows before a page.
+const pageAt = (offset) => async () =>
+  (await large.adapter.findMany({ ...users(), ...by("email"), offset })).length;
+await meter.compare({ small: pageAt(0), large: pageAt(1100) });
+
 // A history is read in batches. A round trip ends when an answer follows data from the client.
 let roundTrips = 0, isAsking = false;
 proxy.before("forward", () => isAsking = true);

@@ -317,6 +317,32 @@ test("pages have the right rows, whichever index reads them", async () => {
   }
 });
 
+test("an offset applies once, across responses and null values", async () => {
+  const { adapter, fill } = await withItems({
+    rank: { type: "number", unique: true },
+  });
+  const rows = times(
+    1020,
+    (n) => ({ id: `${1000 + n}`, rank: n < 1010 ? n : null }),
+  );
+  await fill("item", rows);
+  for (const direction of ["asc", "desc"]) {
+    const call = {
+      model: "item",
+      sortBy: { field: "rank", direction },
+      limit: 1012,
+    };
+    for (const offset of [3, 10, 13, 1010, 1013, 1020, 1e12]) {
+      expect(await adapter.findMany({ ...call, offset })).toEqual(
+        rows.slice(offset, offset + call.limit),
+      );
+    }
+    rows.reverse();
+  }
+  const one = { model: "item", where: [is("rank", 7)] };
+  expect(await adapter.findMany({ ...one, offset: 1 })).toEqual([]);
+});
+
 test("updateMany writes more than one request holds", async () => {
   const { adapter, fill } = await startAuth(client);
   await fill("user", times(9, (n) => ({ id: `${n}` })));

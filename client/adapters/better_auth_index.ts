@@ -1,0 +1,62 @@
+/**
+ * Reads a table's indexes outside of a transaction. The public methods of a collection can't skip
+ * records, and don't tell which revision they have read.
+ *
+ * @module
+ */
+
+import type { Keyspace } from "../client.ts";
+import {
+  type DeclaredIndexes,
+  declareIndexes,
+} from "../collections/json_index.ts";
+import { ClientIndexSource, queryOf } from "../collections/json_query.ts";
+import { parseJson } from "../collections/json_schema.ts";
+import { requestsOf } from "../key_reader.ts";
+import type { QueryReadOptions } from "../operation.ts";
+import type { Row } from "./better_auth_filter.ts";
+import type { Plan } from "./better_auth_plan.ts";
+import type { TableSchema } from "./better_auth_schema.ts";
+
+/** The part of a plan's rows to read. */
+export interface Slice {
+  readonly offset: number;
+  readonly limit: number;
+  readonly reverse: boolean;
+}
+
+/** Reads the rows of plans for one table. */
+export class PlanReader {
+  readonly #indexes: DeclaredIndexes;
+  readonly #source: ClientIndexSource;
+
+  constructor(keys: Keyspace, { prefix, indexes }: TableSchema) {
+    const requests = requestsOf(keys.prefix(prefix));
+    this.#indexes = declareIndexes(requests, indexes);
+    this.#source = new ClientIndexSource(requests, this.#indexes);
+  }
+
+  /**
+   * Reads the queries in the given order, all at the revision of the first. Otherwise, a row that
+   * moves from one query's range to another's would come twice, or not at all.
+   */
+  async *read(
+    { name, queries }: Pick<Plan, "name" | "queries">,
+    { offset, limit, reverse }: Slice,
+  ): AsyncGenerator<{ readonly value: Row }> {
+    const index = this.#indexes.named(name);
+    let state: QueryReadOptions = {};
+    for (const filter of queries) {
+      const query = { ...queryOf(index, filter), ...state, offset, reverse };
+      for await (const page of this.#source.pages(query, limit)) {
+        const { revision, hiddenUntilMs, count: skipped } = page;
+        state = { revision, hiddenUntilMs };
+        offset -= skipped;
+        for (const entry of page.entries) {
+          yield { value: await parseJson<Row>(entry, undefined) };
+          if (--limit <= 0) return;
+        }
+      }
+    }
+  }
+}
