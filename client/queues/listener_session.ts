@@ -118,13 +118,13 @@ export class ListenerSession {
   /** Null until the node has created the lease. */
   lease: ListenerLease | null = null;
   /** Aborted when the session takes no more messages. Its running handlers may still finish. */
-  readonly closed = new AbortController();
+  readonly closed: AbortController = new AbortController();
   /** The held messages whose handler hasn't started, such as the prefetched messages. */
   readonly waiting: Held[] = [];
   /** In a listener for all tenants: the refused messages whose pause is over. */
   readonly retries: Held[] = [];
   /** The held messages that wait for the store without a place (`shared_pool.ts`). */
-  readonly stalled = new Set<Held>();
+  readonly stalled: Set<Held> = new Set();
   readonly #requests: Requests;
   readonly #options: SessionOptions;
   /** Aborted when the lease is lost or given up, so that other listeners get the held messages. */
