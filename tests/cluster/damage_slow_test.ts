@@ -156,6 +156,12 @@ clusterTest(
     await cluster.agreed("plain");
     await cluster.stop("node1");
     await cluster.restart("node1");
+    // Otherwise, the verification of the start could find the damage.
+    await eventually(
+      "node1 has verified its files",
+      async () => (await cluster.status("node1")).verifiedAtMs > 0,
+    );
+    await cluster.ready("node1");
     // SQLite now has all pages in its cache.
     const address = cluster.address("node1");
     await assertValues(database, { value: MARK, address });
