@@ -82,8 +82,8 @@ export const LIMITS = {
    */
   responseBytesMax: COMMAND_BYTES,
   /**
-   * How many expired keys a stale read of a range may skip before the read fails. Expired keys pile
-   * up while there is no leader to delete them.
+   * How many expired keys a stale read of a range may skip before the read fails. Only a leader
+   * deletes expired keys, so they pile up during an outage.
    */
   expiredKeysSkippedMax: 20_000,
   /** The id that a client sends so that its retried writes are recognized. */

@@ -160,7 +160,7 @@ export class History {
     const range = this.#checkedRange(options, { revision: "any" });
     const { revision, timeoutMs, signal } = options;
     checkArgument("revision", { kind: "count", value: revision });
-    // Revision 1 is the empty store, so there is no write to undo.
+    // Revision 1 is the empty store, so undoing revision 1 changes nothing.
     const moments = { since: Math.max(1, revision - 1), until: revision };
     const { visits } = await this.#plan(range, { ...options, ...moments });
     return await new Reverter(this.#requests, { range, timeoutMs, signal }).run(

@@ -366,7 +366,7 @@ function writeVerification(
       Number(isOverdue),
     ],
     dkv_damaged_files: [
-      "Damaged files that the node still uses, because there is no majority without them.",
+      "Damaged files that the node still uses, because a repair would cost a database its majority.",
       damaged.length,
     ],
   });

@@ -1,6 +1,6 @@
 /**
- * The audit log: who has done what, from which address, and whether it succeeded. It never has
- * passwords, tokens or values.
+ * The audit log. Each line names an action, its user, the user's address and the result. No line
+ * contains passwords, tokens or values.
  *
  * Every successful action of an administrator gets a line. Clients can cause all other events at
  * any rate, so these lines are limited twice. Each kind of event has its own rate, so that wrong

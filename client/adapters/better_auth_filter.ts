@@ -1,5 +1,5 @@
 /**
- * Better Auth's filters. A filter means what it means in Better Auth's adapter for PostgreSQL,
+ * Better Auth's filters. A filter selects the same rows as in Better Auth's adapter for PostgreSQL,
  * except that text sorts by code points, and that `%` and `_` are ordinary characters.
  *
  * @module

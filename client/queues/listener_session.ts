@@ -140,8 +140,8 @@ export class ListenerSession {
   readonly #ages = new DeliveryAges();
   readonly #starts: StartsByTenant;
   /**
-   * The messages whose runs ended after the session closed. If the store hasn't heard of such an
-   * end, it must still count the run as an attempt, and against the rate limit.
+   * The messages whose runs ended after the session closed. If the finish of such a run
+   * doesn't arrive, the store must still count the run as an attempt, and against the rate limit.
    */
   readonly #stoppedDeliveries: number[] = [];
   /** The functions to call when the next response arrives. */

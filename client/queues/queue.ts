@@ -293,9 +293,9 @@ export class Queue<
   /**
    * Waits until the message with this id is completed, and returns the message with its `result`.
    * It waits through retries and outages. A connected waiter gets the end whatever the queue keeps.
-   * A program that asks or reconnects after the end gets what is kept: by default the result, with
-   * an empty value (see {@linkcode QueueConfiguration.keep}). If only the id is kept by then, the
-   * message is completed, but has no result either.
+   * A program that asks or reconnects after the job ends gets the kept message. By default, that
+   * message has the result and an empty value (see {@linkcode QueueConfiguration.keep}). If only
+   * the id is kept by then, the message is completed, but has no result either.
    *
    * @throws {DkvError} MESSAGE_FAILED if the message won't be retried, with the handler's error as
    *   its `cause`; MESSAGE_NOT_KEPT if the message is cancelled, or doesn't exist (any more);

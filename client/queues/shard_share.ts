@@ -64,7 +64,8 @@ export class ShardShare implements Share {
   tick(): void {
     if (this.#requestTicks !== null) this.#requestTicks++;
     this.#idleTicks = this.#awaitsJob ? this.#idleTicks + 1 : 0;
-    // Other shards may now take the places. The shard reports its backlog again when it hears that.
+    // Other shards may now take the places. This shard reports its backlog again when it receives
+    // its lower capacity.
     if (this.#idleTicks >= SILENCE_TICKS) this.wanted = 0;
   }
 

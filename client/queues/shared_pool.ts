@@ -58,7 +58,8 @@ export class SharedPool extends HandlerPool {
       capacity,
       receive: (response) => {
         share.receive(response, capacity);
-        // If a place must move on, its shard must hear that before the new job ends.
+        // Divides the places before the new job starts. Otherwise, a quick job could end before its
+        // shard receives a lower capacity, and the shard would hand out another job.
         if (!this.#options.hasPrefetch) this.#divide();
         this.dispatch();
       },

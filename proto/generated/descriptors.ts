@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "42c4773f9b0ee4b65042f42d73862beb08f5500c9a73c5733758ab86f51e4098";
+export const SOURCES_HASH: string = "47fb2679a49c4cc1d56a869f321eb9fd50318fa837e3bc31be6e94309d1a4894";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

@@ -6712,7 +6712,10 @@ export interface StatusResponse {
   readonly verifiedAtMs: number;
   /** True if the last complete verification began more than twice `verifyIntervalMs` ago. */
   readonly isVerificationOverdue: boolean;
-  /** The damaged files that the node still uses, because there is no majority without them. */
+  /**
+   * The damaged files that the node still uses, because a repair would cost a database its
+   * majority.
+   */
   readonly damagedFiles: readonly (string)[];
 }
 

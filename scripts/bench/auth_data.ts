@@ -84,7 +84,7 @@ async function fill(
   await closedLoop((batch) => storeBatch(batch + 1), { inFlight: 2, count });
 }
 
-/** The rows of a user who has signed in. */
+/** Returns the rows that Better Auth stores for the signed-in user number `n`. */
 export function signedIn(n: number) {
   const times = { createdAt: new Date(), updatedAt: new Date() };
   const user = {

@@ -15,7 +15,7 @@ import { DEFAULT } from "../../store/catalogue.ts";
 /** How an operation has ended. OTHER is an error that only etcd or Deno KV has a name for. */
 export type OperationCode = "OK" | "OTHER" | ErrorCode;
 
-/** Stands for the database of an operation if that database doesn't exist, or isn't known. */
+/** The label `database` of an operation whose database doesn't exist, or isn't known. */
 export const NO_DATABASE = "";
 
 /** The codes for the gRPC statuses that can come without the trailer `dkv-code`. */
