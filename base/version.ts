@@ -3,7 +3,7 @@
  *
  * ```text
  *   release   cluster version   data directory, journal   SQLite files   peer protocol
- *   0.3.0     7                 7                         10             8
+ *   0.3.0     8                 8                         11             9
  * ```
  *
  * A node uses the formats of its cluster's version, not the formats of its release. So the previous
@@ -20,9 +20,9 @@ import { DkvError } from "./errors.ts";
 export const RELEASE: string = manifest.version;
 
 /** The oldest cluster version that this release supports. */
-export const CLUSTER_VERSION_MIN = 7;
+export const CLUSTER_VERSION_MIN = 8;
 /** The newest cluster version that this release supports. New clusters start with it. */
-export const CLUSTER_VERSION_MAX = 7;
+export const CLUSTER_VERSION_MAX = 8;
 
 /** The oldest cluster version whose backups this release reads. */
 const BACKUP_CLUSTER_VERSION_MIN = 4;

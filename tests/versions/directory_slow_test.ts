@@ -19,6 +19,7 @@ const ADVICE = {
   "0.2.0": COPY_KEYS_ADVICE,
   "0.3.0-preview": "dkv restore",
   b19c75b2: "dkv restore",
+  "33f1a846": "dkv restore",
 };
 
 for (const [folder, advice] of Object.entries(ADVICE)) {

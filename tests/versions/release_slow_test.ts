@@ -129,7 +129,7 @@ async function replayCalls(cluster: TestCluster): Promise<void> {
  * The folder `unmarked` is from before the appends of `--follow` had marks. A folder with the name
  * of a commit was written by `freeze.ts` at that commit, and must never be renewed.
  */
-const BACKUPS = ["0.3.0", "unmarked", "a55531dc", "b19c75b2"]
+const BACKUPS = ["0.3.0", "unmarked", "a55531dc", "b19c75b2", "33f1a846"]
   .flatMap((folder) => [`${folder}/all.backup`, `${folder}/followed`]);
 
 for (const file of BACKUPS) {

@@ -457,7 +457,7 @@ check(
 const FOREIGN_HELLOS: readonly [string, Partial<Hello>, string][] = [
   ["an unknown node", { nodeId: "n7" }, 'n1 refuses "n7": expected "n2"'],
   ["the node's own id", { nodeId: "n1" }, "has the same id"],
-  ["another protocol", { protocolVersion: 9 }, "speaks version 9"],
+  ["another protocol", { protocolVersion: 99 }, "speaks version 99"],
   [
     "a node of dkv 0.2.0",
     { protocolVersion: 3, protocolVersionMax: 3 },
