@@ -319,10 +319,12 @@ function* defragment(replica: MaintainedReplica): Steps<void> {
 
 /**
  * Runs `step` until it returns false, or the replica stops. It waits while the replica is in the
- * middle of a log entry, because no commit is possible then.
+ * middle of a log entry, because no commit is possible then. It gives up if that entry waits for
+ * space.
  */
 function* repeat(replica: MaintainedReplica, step: () => boolean): Steps<void> {
   for (let hasMore = true; hasMore; yield) {
+    if (replica.disk.isEntryBlocked) return;
     if (replica.disk.isInEntry && !replica.isHalted) continue;
     hasMore = false;
     replica.guard(() => hasMore = step());

@@ -2,7 +2,7 @@
 # SQLite 3.53.2, in Deno 2.9.3: `PRAGMA cache_spill` has two surprises. The documentation says that a number
 # sets the threshold in pages (https://sqlite.org/pragma.html#pragma_cache_spill), but a multiple of 256 turns
 # spilling off. And within a transaction, ON and OFF change what the pragma reports, but not what SQLite does.
-# So dkv leaves spilling on, and moves the threshold between two odd numbers (cluster/disk/schema.ts).
+# So dkv turns spilling off once, before its first transaction (cluster/disk/schema.ts).
 #
 # Output seen, with the reported threshold and whether 8 MB of rows reach the disk before the commit:
 # 255: 255 true; 256: 0 false; OFF then ON: 10 false; ON then OFF: 0 true

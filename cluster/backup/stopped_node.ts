@@ -10,6 +10,7 @@ import { DkvError, hasCode } from "../../base/errors.ts";
 import { readJson } from "../../base/files.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { checkDirectoryFormat } from "../../base/version.ts";
+import { STEP_LIMITS } from "../../store/pace.ts";
 import { NodeDamageError } from "../disk/errors.ts";
 import { allSteps } from "../../base/scheduler.ts";
 import { Journal } from "../disk/journal.ts";
@@ -263,7 +264,13 @@ export function replay(
     if (entry.type === "configuration") {
       storage.saveConfiguration(entry.configuration, index);
     }
-    store.apply(toAppliedEntry(entry));
+    const steps = store.applyInSteps(toAppliedEntry(entry));
+    for (let isApplied = false; !isApplied;) {
+      store.pace.beginStep(STEP_LIMITS.keysPerStep);
+      isApplied = steps.next().done === true;
+      store.takeEvents();
+      rows.commitPartIfDue();
+    }
     // Commit only the rows of the temporary copy. `storage.commit` would also release segments of
     // the journal, which is the original and must not change.
     if (rows.isCommitOverdue) rows.commit();

@@ -18,6 +18,7 @@ import { corruptError } from "./errors.ts";
 import { fileBytes } from "./free_space.ts";
 import type { RedoLog, WriteStatement } from "./redo_log.ts";
 import type * as row from "./row_codec.ts";
+import { UNDO_SCHEMA } from "./undo_log.ts";
 import type { BlockColumns, BlockMetaColumns } from "./version_block.ts";
 
 /** The format of a SQLite file is the cluster version of its store plus this offset. */
@@ -84,6 +85,7 @@ CREATE TABLE message_log (
   last_index INTEGER PRIMARY KEY, time_ms INTEGER NOT NULL, bytes INTEGER NOT NULL,
   crc INTEGER NOT NULL, data BLOB NOT NULL
 ) STRICT;
+${UNDO_SCHEMA}
 `;
 
 /**
@@ -155,7 +157,7 @@ function checkFormat(path: string, format: number): void {
  */
 export function openDatabase(
   path: string,
-  { image, cacheBytes }: {
+  { image, cacheBytes = CACHE_BYTES }: {
     /** The initial contents of a database in memory. */
     readonly image?: Uint8Array | undefined;
     readonly cacheBytes?: number | undefined;
@@ -177,7 +179,9 @@ export function openDatabase(
     // A statement that changes many pages would otherwise keep their old contents in a temporary
     // file, and fail on a full disk.
     db.exec("PRAGMA temp_store=MEMORY");
-    keepPages(db, cacheBytes);
+    // SQLite keeps all changed pages in memory until the commit, so that only the commit can fail
+    // for lack of disk space. It would otherwise write ("spill") pages when its cache is full.
+    db.exec(`PRAGMA cache_size=-${cacheBytes / 1024}; PRAGMA cache_spill=OFF`);
     if (format === 0) {
       db.exec(`BEGIN; ${SCHEMA} PRAGMA user_version=${FORMAT_OLDEST}; COMMIT`);
     }
@@ -187,26 +191,6 @@ export function openDatabase(
     db.close();
     throw error;
   }
-}
-
-/**
- * Makes SQLite keep all changed pages in memory until the commit, so that only the commit can fail
- * for lack of disk space. SQLite would otherwise write ("spill") pages when its cache is full. This
- * sets the highest possible threshold for spills, because SQLite 3.53 can't switch `cache_spill` on
- * or off within a transaction (`findings/sqlite-cache-spill.sh`).
- */
-export function keepPages(db: DatabaseSync, cacheBytes = CACHE_BYTES): void {
-  db.exec(
-    `PRAGMA cache_size=-${cacheBytes / 1024}; PRAGMA cache_spill=2147483647`,
-  );
-}
-
-/**
- * The opposite of {@linkcode keepPages}: shrinks SQLite's cache, so that for each page that the
- * transaction changes, SQLite writes an older changed page to the write-ahead log.
- */
-export function spillPages(db: DatabaseSync): void {
-  db.exec("PRAGMA cache_size=32; PRAGMA cache_spill=1");
 }
 
 /**

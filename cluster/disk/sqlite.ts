@@ -17,7 +17,7 @@ import {
   type RecordTable,
   TABLE_OF_KIND,
 } from "./row_codec.ts";
-import { assert, type DkvError, hasCode } from "../../base/errors.ts";
+import { assert, DkvError, hasCode } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { CLUSTER_VERSION_MIN } from "../../base/version.ts";
 import {
@@ -28,6 +28,7 @@ import {
 } from "./timeline_table.ts";
 import { isLease } from "../../proto/formats/deadline.ts";
 import type { Point, SettingRow } from "./timeline_block.ts";
+import { UndoLog } from "./undo_log.ts";
 import {
   type BlockPage,
   type BlockRange,
@@ -52,17 +53,15 @@ import { fileBytes } from "./free_space.ts";
 import type { OnDurable } from "./journal.ts";
 import { SqliteMessageRows } from "./message_rows.ts";
 import { ObsoleteFiles } from "./obsolete_files.ts";
-import { RedoLog, type WriteStatement } from "./redo_log.ts";
+import { RedoLog } from "./redo_log.ts";
 import type { DiskReserve } from "./reserve.ts";
 import { readSaved, type SavedName, writeSaved } from "./saved_values.ts";
 import {
   fileFormatAt,
   imageOf,
-  keepPages,
   openDatabase,
   PAGE_BYTES,
   prepareStatements,
-  spillPages,
   type Statements,
 } from "./schema.ts";
 import { SessionTable } from "./session_table.ts";
@@ -105,6 +104,18 @@ export interface SqliteRowsOptions extends SqliteFile {
 const FULL_COMMIT_BYTES = 1024 * 1024;
 
 /**
+ * A transaction of this size doesn't wait for the end of its log entry, but is committed in parts
+ * (`undo_log.ts`). Ordinary entries don't reach it, because a commit is overdue at half this size.
+ */
+const PARTIAL_COMMIT_BYTES = 16 * 1024 * 1024;
+
+/**
+ * A commit is overdue once rows of this size are removed. If a long entry followed, its first
+ * partial commit would have to save all these rows at once.
+ */
+const REMOVED_BYTES_MAX = 32 * 1024 * 1024;
+
+/**
  * By how much one commit shrinks a file. SQLite may have to move as many used pages from the end of
  * the file, and these pages need space in the write-ahead log.
  */
@@ -121,6 +132,7 @@ export class SqliteRows implements Rows {
   #db!: DatabaseSync;
   #sql!: Statements;
   #wal!: WriteAheadLog;
+  #undo!: UndoLog;
   #versions!: VersionTable;
   #timeline!: TimelineTable;
   /** Values to write before the next commit. */
@@ -130,14 +142,15 @@ export class SqliteRows implements Rows {
   #damage: DkvError | null = null;
   #failure: Error | null = null;
   #isCommitPostponed = false;
-  /**
-   * True if the open transaction was rolled back on a full disk, and rebuilt from the redo log.
-   * From then on, it keeps all its pages in memory until the commit.
-   */
-  #hasRestarted = false;
+  /** The size of the rows that the open transaction has added to the undo log. */
+  #savedBytes = 0;
+  /** The size of the pages that the open transaction has freed by removing versions. */
+  #removedBytes = 0;
+  /** True if the open transaction has removed all keys. */
+  #hasCleared = false;
 
   /**
-   * Opens or creates the file.
+   * Opens or creates the file, and undoes the partial commits of an unfinished entry.
    *
    * @throws {DkvError} DATA_CORRUPT if the file is damaged, DISK_FULL, or CONFIG_INVALID if
    * another process has it open.
@@ -193,7 +206,12 @@ export class SqliteRows implements Rows {
   removeVersions(positions: readonly number[]): number {
     if (positions.length === 0) return 0;
     this.#dirty = true;
-    return this.#run(() => this.#versions.remove(positions));
+    return this.#run(() => {
+      const { freeBytes } = this;
+      const count = this.#versions.remove(positions);
+      this.#removedBytes += this.freeBytes - freeBytes;
+      return count;
+    });
   }
 
   scanVersions(from: number, limit: number): ScannedVersion[] {
@@ -213,6 +231,10 @@ export class SqliteRows implements Rows {
   clearKeys(): void {
     this.#versions = new VersionTable(this.#sql, this.#options);
     this.#write(() => {
+      // The undo log would copy the whole file. Without keys, the rest of the entry is short, and
+      // needs no partial commit.
+      this.#redo.recording({ run: () => this.#undo.stopSaving() }).run();
+      this.#hasCleared = true;
       this.#sql.eventClear.run();
       this.#sql.leaseClear.run();
     });
@@ -360,7 +382,8 @@ export class SqliteRows implements Rows {
 
   /** True if the open transaction takes too much memory, or too much space for a full disk. */
   get isCommitOverdue(): boolean {
-    return this.#redo.isFull ||
+    return this.#redo.isFull || this.#hasCleared ||
+      this.#removedBytes + this.messages.removedBytes >= REMOVED_BYTES_MAX ||
       this.#changedBytes >= FULL_COMMIT_BYTES && this.full;
   }
 
@@ -372,15 +395,46 @@ export class SqliteRows implements Rows {
    * in the background and calls `onDurable` at once or later, but never for a postponed commit.
    */
   commit(onDurable?: OnDurable): void {
-    this.#run(() => {
-      const largeBytes = this.#redo.isFull ? this.#redo.bytes : 0;
-      if (this.#end(onDurable)) {
-        if (this.full) this.#wal.truncateUsingReserve(this.bytes);
-        else this.#wal.checkpointIfDue(largeBytes);
-        this.#sql.begin.run();
-      }
-      this.#options.reserve?.refill();
+    this.#commitAndContinue(() => this.#end(onDurable));
+  }
+
+  /** Call between two steps of a log entry. Makes a partial commit if the transaction is large. */
+  commitPartIfDue(): void {
+    this.#savedBytes += this.#run(() => this.#undo.takeSavedBytes());
+    const isDue = this.#needsPartialCommit ||
+      this.#undo.hasBegun && this.isCommitOverdue;
+    if (isDue && !this.#isCommitPostponed) this.commitPart();
+  }
+
+  /**
+   * Moves the changes so far from memory to the disk, in the middle of a log entry. A crash before
+   * the next {@linkcode commit} still discards them. On a full disk, it may be postponed, too.
+   */
+  commitPart(): void {
+    if (!this.#dirty || this.#hasCleared) return;
+    this.#commitAndContinue(() => {
+      if (this.#isCommitHopeless) return false;
+      // The undo log must also see the changes that the transaction has made so far.
+      if (!this.#undo.hasBegun) this.#restart(() => this.#undo.begin());
+      this.#flushVersions();
+      // A verification reads partial commits, too, and must find each message whole.
+      this.messages.flush();
+      return this.#commitUsingReserve(() => this.#undo.markPartial());
     });
+    this.#dirty = true;
+  }
+
+  /**
+   * True if a log entry must not go on until {@linkcode commitPart} has found space, because the
+   * entry's changes would fill the memory.
+   */
+  get awaitsSpace(): boolean {
+    return this.#isCommitPostponed && this.#needsPartialCommit;
+  }
+
+  /** True while each commit frees some of the space that partial commits have taken. */
+  get hasObsoleteUndo(): boolean {
+    return this.#undo.hasObsoleteRows;
   }
 
   /**
@@ -427,12 +481,13 @@ export class SqliteRows implements Rows {
     return this.#wal.hasBacklog;
   }
 
-  /** Discards everything written since the last commit. */
+  /** Discards everything written since the last complete commit. */
   rollback(): void {
     this.#run(() => {
       if (this.#db.isTransaction) this.#sql.rollback.run();
+      this.#undo.end();
       this.#sql.begin.run();
-      this.#forget();
+      this.#recover();
     });
   }
 
@@ -490,7 +545,7 @@ export class SqliteRows implements Rows {
    * open transaction has reached its limit in memory.
    */
   get exhausted(): boolean {
-    return this.#isCommitPostponed && this.#redo.isFull;
+    return this.#isCommitPostponed && this.#redo.isFull || this.awaitsSpace;
   }
 
   /** Reads the whole file and verifies its checksums: see {@linkcode verifySteps}. */
@@ -540,22 +595,64 @@ export class SqliteRows implements Rows {
 
   /** About how many bytes of pages the open transaction changes. */
   get #changedBytes(): number {
-    return this.#redo.bytes + this.messages.pendingBytes;
+    return this.#writtenBytes + this.messages.pendingBytes;
+  }
+
+  /** The size of the rows that the open transaction has written. */
+  get #writtenBytes(): number {
+    return this.#redo.bytes + this.#savedBytes;
+  }
+
+  get #needsPartialCommit(): boolean {
+    return this.#writtenBytes >= PARTIAL_COMMIT_BYTES && !this.#hasCleared;
+  }
+
+  /**
+   * True while the disk has no room to retry a postponed commit. Each attempt would write the whole
+   * transaction, and block the node meanwhile.
+   */
+  get #isCommitHopeless(): boolean {
+    return this.#isCommitPostponed &&
+      this.#options.reserve?.hasRoomFor(2 * this.#writtenBytes) === false;
   }
 
   #open(image: Uint8Array | undefined): void {
     this.#run(() => {
       this.#db = openDatabase(this.#path, { ...this.#options, image });
-      const sql = prepareStatements(this.#db, this.#redo);
-      this.#sql = { ...sql, eventInsert: this.#spilling(sql.eventInsert) };
+      this.#sql = prepareStatements(this.#db, this.#redo);
+      this.#undo = new UndoLog(this.#db);
       this.#wal = new WriteAheadLog(this.#sql, this.#options);
       // A killed process may have left its last commit in the cache of the operating system.
       this.#wal.sync();
     });
-    this.#forget();
+    try {
+      this.#run(() => this.#recover());
+    } catch (error) {
+      this.abandon();
+      throw error;
+    }
   }
 
-  /** Discards all buffers and caches, after the file was opened or rolled back. */
+  /** Returns to the last complete commit, after the file was opened or rolled back. */
+  #recover(): void {
+    this.#forget();
+    const undo = this.#undo;
+    while (undo.isUnfinished) {
+      this.#commitAndContinue(() =>
+        this.#commitUsingReserve(() => undo.undoBatch())
+      );
+      if (this.#isCommitPostponed) {
+        throw new DkvError(
+          "DISK_FULL",
+          `No space left to open ${this.#path}: free some space on its disk`,
+        );
+      }
+      this.#forget();
+    }
+    undo.end();
+  }
+
+  /** Discards all buffers and caches. */
   #forget(): void {
     this.#timeline = new TimelineTable(this.#sql, this.#path);
     this.#versions = new VersionTable(this.#sql, this.#options);
@@ -569,7 +666,8 @@ export class SqliteRows implements Rows {
   #clean(): void {
     this.#redo.clear();
     this.messages.committed();
-    this.#isCommitPostponed = this.#hasRestarted = this.#dirty = false;
+    this.#isCommitPostponed = this.#hasCleared = this.#dirty = false;
+    this.#savedBytes = this.#removedBytes = 0;
   }
 
   /**
@@ -577,47 +675,53 @@ export class SqliteRows implements Rows {
    * the commit: the transaction then stays open.
    */
   #end(onDurable?: OnDurable): boolean {
-    const { reserve } = this.#options;
-    // Don't retry a postponed commit until there is room for it. Each attempt writes the whole
-    // transaction, which blocks the node for a second after a large delete.
-    const isHopeless = this.#isCommitPostponed &&
-      reserve?.hasRoomFor(2 * this.#redo.bytes) === false;
-    if (isHopeless) return false;
+    if (this.#isCommitHopeless) return false;
     this.endBlocks();
     this.messages.flush();
     this.sessions.flush();
     writeSaved(this.#sql, this.#unsaved);
     this.#unsaved.clear();
-    while (!this.#tryWriting(() => this.#sql.commit.run())) {
-      if (reserve?.release(this.#changedBytes)) continue;
-      this.#isCommitPostponed = true;
+    if (!this.#commitUsingReserve(() => this.#undo.markComplete())) {
       return false;
     }
-    this.#clean();
+    this.#undo.end();
     this.#wal.sync(onDurable);
     return true;
   }
 
   /**
-   * Wraps an insert statement, so that it writes changed pages to the write-ahead log early once
-   * the transaction is very large. That usually happens when a commit must wait for the end of a
-   * long log entry. Otherwise, a commit with the pages of a million keys would block the node for
-   * half a second.
+   * Calls `commit`. Unless that returns false, it starts or makes a checkpoint if one is due, and
+   * begins the next transaction.
    */
-  #spilling(insert: WriteStatement): WriteStatement {
-    const run: WriteStatement["run"] = (...values) => {
-      const spill = () => {
-        try {
-          spillPages(this.#db);
-          insert.run(...values);
-        } finally {
-          keepPages(this.#db, this.#options.cacheBytes);
-        }
-      };
-      const spills = this.#redo.isFull && !this.#hasRestarted;
-      if (!spills || !this.#tryWriting(spill)) insert.run(...values);
+  #commitAndContinue(commit: () => boolean): void {
+    this.#run(() => {
+      const isLarge = this.#redo.isFull || this.#undo.hasBegun;
+      const largeBytes = isLarge ? this.#writtenBytes : 0;
+      if (commit()) {
+        if (this.full) this.#wal.truncateUsingReserve(this.bytes);
+        else this.#wal.checkpointIfDue(largeBytes);
+        this.#sql.begin.run();
+      }
+      this.#options.reserve?.refill();
+    });
+  }
+
+  /**
+   * Commits, or postpones the commit and returns false. `finish` makes the last changes before each
+   * attempt. The redo log doesn't record those, so a postponed transaction doesn't have them.
+   */
+  #commitUsingReserve(finish: () => void): boolean {
+    const attempt = () => {
+      finish();
+      this.#sql.commit.run();
     };
-    return { run };
+    while (!this.#tryWriting(attempt)) {
+      if (this.#options.reserve?.release(this.#changedBytes)) continue;
+      this.#isCommitPostponed = true;
+      return false;
+    }
+    this.#clean();
+    return true;
   }
 
   /**
@@ -631,13 +735,19 @@ export class SqliteRows implements Rows {
       return true;
     } catch (error) {
       if (!isFull(this.#path, error)) throw error;
-      if (this.#db.isTransaction) this.#sql.rollback.run();
-      this.#wal.truncate();
-      this.#sql.begin.run();
-      this.#redo.replay();
-      this.#hasRestarted = true;
+      this.#restart(() => this.#wal.truncate());
       return false;
     }
+  }
+
+  /**
+   * Rolls the transaction back, calls `between`, and rebuilds the transaction from the redo log.
+   */
+  #restart(between: () => void): void {
+    if (this.#db.isTransaction) this.#sql.rollback.run();
+    between();
+    this.#sql.begin.run();
+    this.#redo.replay();
   }
 
   #flushVersions(): void {

@@ -4,7 +4,8 @@
  *
  * An entry that deletes or compares many keys takes several steps, and is _paused_ between them.
  * The rows then have only a part of the entry, so they must not be committed or copied into a
- * snapshot: after a crash, the entry would be applied on top of its own first part.
+ * snapshot: after a crash, the entry would be applied on top of its own first part. The disk only
+ * makes partial commits, which a crash undoes (`../disk/undo_log.ts`).
  *
  * @module
  */
@@ -46,6 +47,8 @@ export interface ApplierOptions {
     | "rows"
     | "storeState"
     | "isInEntry"
+    | "isEntryBlocked"
+    | "afterEntryStep"
     | "isCommitDue"
     | "commit"
     | "saveStoreState"
@@ -141,6 +144,7 @@ export class Applier {
   /** True if committed entries are waiting, and no job will apply them before the next cycle. */
   get needsCycle(): boolean {
     return this.#committed.length > 0 && !this.isStoppedAtSplit &&
+      !this.#options.disk.isEntryBlocked &&
       !this.#options.jobs.isScheduled(this.#job);
   }
 
@@ -151,7 +155,10 @@ export class Applier {
 
   /** Applies the queued entries: at once if the time slice allows it, and the rest in a job. */
   apply(): void {
-    if (this.#committed.length === 0) return;
+    // The cycle of a later tick continues an entry that waits for disk space.
+    if (this.#committed.length === 0 || this.#options.disk.isEntryBlocked) {
+      return;
+    }
     const job = this.#job;
     this.#options.jobs.run(job, () => this.#applyStep(job));
   }
@@ -237,7 +244,8 @@ export class Applier {
       pacing.flush();
       if (job === "resume") this.#afterPause();
     }
-    if (this.isStoppedAtSplit) return false;
+    if (this.isPaused) disk.afterEntryStep();
+    if (this.isStoppedAtSplit || disk.isEntryBlocked) return false;
     return this.#committed.length > 0 && job === this.#job;
   }
 

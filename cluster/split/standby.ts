@@ -219,15 +219,18 @@ export class Standby {
     store: Store,
     { entry, keysPerStep }: { entry: Entry; keysPerStep: number },
   ): Steps<void> {
+    const { rows } = this.#copy!;
     const steps = store.applyInSteps(toAppliedEntry(entry));
     while (!steps.next().done) {
       store.takeEvents();
+      rows.commitPartIfDue();
+      if (rows.isCommitPostponed) throw this.#noSpace();
       yield;
       store.pace.beginStep(keysPerStep);
     }
     store.takeEvents();
     store.takeQueueSignals();
-    this.#copy!.rows.endEntry(store.state);
+    rows.endEntry(store.state);
     this.#index = entry.index;
     this.#uncommittedBytes += entryBytes(entry);
   }

@@ -407,6 +407,14 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "if (!done) disk.commit();",
   },
   {
+    name: "partial-commit-stays",
+    seed: 3,
+    what: "a crash doesn't undo the partial commits of an entry",
+    file: "cluster/disk/sqlite.ts",
+    find: "while (undo.isUnfinished) {",
+    replace: "while (false) {",
+  },
+  {
     name: "witness-of-any-term",
     seed: 25,
     options: "--groups 1 --only partition,suspend",

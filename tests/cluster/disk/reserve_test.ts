@@ -19,6 +19,7 @@ import {
   assertCommits,
   commitRow,
   countOf,
+  versionAt,
 } from "./sqlite_rows.ts";
 
 const ROW_BYTES = 60_000;
@@ -88,11 +89,11 @@ smallDiskTest(
     const count = 50_000;
     const rows = new SqliteRows({ path, reserve });
     disks.addBallast("a", MIB);
-    appendRows(rows, count);
     // Each attempt writes all rows, and ends with a release.
     let attempts = 0;
     const release = reserve.release.bind(reserve);
     reserve.release = (bytes) => (attempts++, release(bytes));
+    appendRows(rows, count);
     rows.commit();
     disks.dropBallast("a");
     disks.addBallast("a", RESERVE_BYTES + MIB);
@@ -110,6 +111,37 @@ smallDiskTest(
     assertCommits(path, count);
   },
   48 * MIB,
+);
+
+smallDiskTest(
+  "full disk: a long entry is blocked before it fills the memory, and goes on with more space",
+  ({ path, reserve, disks }) => {
+    const journal = journalInMemory();
+    const disk = new ReplicaStorage({ path, bootstrap, reserve, journal });
+    disks.addBallast("a", 36 * MIB);
+    disk.isInEntry = true;
+    let count = 0;
+    while (!disk.isEntryBlocked) {
+      disk.rows.appendVersion(versionAt(++count, new Uint8Array(MIB)));
+      disk.afterEntryStep();
+      assert(count < 64);
+    }
+    disk.makeSpace();
+    assertEquals([disk.isEntryBlocked, disk.exhausted], [true, true]);
+    disks.dropBallast("a");
+    disk.makeSpace();
+    assertEquals(disk.isEntryBlocked, false);
+    disk.rows.verify();
+    assertEquals(disk.rows.scanVersions(1, 99).length, count);
+
+    // After a crash, the reserve has the space to undo the entry.
+    disk.abandon();
+    disks.addBallast("a", 64 * 1024);
+    const rows = new SqliteRows({ path, reserve });
+    assertEquals(rows.scanVersions(1, 99), []);
+    rows.close();
+  },
+  128 * MIB,
 );
 
 smallDiskTest(

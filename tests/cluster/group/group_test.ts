@@ -29,7 +29,13 @@ import type { MemberId, Message } from "../../../replicate/message.ts";
 import { summaryOf } from "../../../cluster/replica_summary.ts";
 import { memberStatus } from "../../../cluster/status.ts";
 import { messagesIn } from "../../store/queues/queue_model.ts";
-import { del, enqueue, grant, transact } from "../../store/requests.ts";
+import {
+  del,
+  delRange,
+  enqueue,
+  grant,
+  transact,
+} from "../../store/requests.ts";
 import { runCycle } from "./cycle.ts";
 import { TestClock, testOutputs } from "./outputs.ts";
 
@@ -1725,6 +1731,25 @@ Deno.test("group: a backlog is applied in steps, between which Raft goes on and 
   }
   world.run();
   assertEquals(seen, [5, 5, 5]);
+});
+
+Deno.test("group: a long entry waits for disk space without a busy loop, while Raft goes on", () => {
+  const world = new World();
+  const leader = world.elect();
+  const { term } = leader.core;
+  for (let at = 0; at < 2000; at++) {
+    world.put(leader, `k${at}`);
+    if (at % 100 === 99) world.run();
+  }
+  const { rows } = world.disks.get(leader.member)!;
+  let [steps, isFull] = [0, true];
+  rows.commitPartIfDue = () => void steps++;
+  Object.defineProperty(rows, "awaitsSpace", { get: () => isFull });
+  const call = world.propose(leader, delRange({ start: "k", end: "l" }));
+  world.tick(50);
+  assertEquals([steps, call.outcome, world.leader.core.term], [1, null, term]);
+  isFull = false;
+  assertEquals(world.finish(call), "done");
 });
 
 Deno.test("group: a quiescent leader that is cut off steps down", () => {

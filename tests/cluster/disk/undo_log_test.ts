@@ -1,0 +1,134 @@
+import { assert, assertEquals, assertLess } from "@std/assert";
+import fc from "fast-check";
+import { DatabaseSync } from "node:sqlite";
+import { MIB } from "../../../base/limits.ts";
+import { fileBytes } from "../../../cluster/disk/free_space.ts";
+import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
+import { UNDO_SCHEMA, UndoLog } from "../../../cluster/disk/undo_log.ts";
+import { simpleConfiguration } from "../../../replicate/members.ts";
+import { directoryTest } from "../../harness/needs.ts";
+import {
+  appendRows,
+  assertCommits,
+  commitRow,
+  versionAt,
+} from "./sqlite_rows.ts";
+import { TestStorage } from "./storage.ts";
+
+const TABLES = `
+CREATE TABLE one (a INTEGER PRIMARY KEY, b INTEGER UNIQUE) STRICT;
+CREATE TABLE two (c INTEGER, a TEXT, b BLOB, PRIMARY KEY (a, b)) STRICT, WITHOUT ROWID;`;
+
+const change = fc.tuple(fc.nat(3), fc.nat(3)).chain(([a, b]) =>
+  fc.constantFrom(
+    `INSERT OR REPLACE INTO one VALUES (${a}, ${b})`,
+    `UPDATE OR REPLACE one SET a = ${a} WHERE b = ${b}`,
+    `DELETE FROM one WHERE a = ${a}`,
+    "DELETE FROM one",
+    // These rows take more than one batch.
+    `WITH RECURSIVE n(i) AS (SELECT 0 UNION SELECT i + 1 FROM n LIMIT 600)
+      INSERT OR REPLACE INTO one SELECT i + ${a}, i + ${b} FROM n`,
+    `INSERT OR REPLACE INTO two VALUES (random() % 99, '0${a}', x'000${b}')`,
+    `DELETE FROM two WHERE a = '0${a}'`,
+  )
+);
+
+Deno.test("undo log: takes back any changes of an unfinished series, and none of a finished one", () => {
+  const series = fc.record({
+    changes: fc.array(change),
+    crashes: fc.boolean(),
+  });
+  const property = fc.property(fc.array(series), (all) => {
+    using db = new DatabaseSync(":memory:");
+    db.exec(TABLES + UNDO_SCHEMA);
+    const contents = () =>
+      ["one", "two"].map((table) =>
+        JSON.stringify(db.prepare(`SELECT * FROM ${table} ORDER BY a, b`).all())
+      );
+    const undo = new UndoLog(db);
+    for (const { changes, crashes } of all) {
+      const before = contents();
+      undo.begin();
+      for (const sql of changes) db.exec(sql);
+      undo.markPartial();
+      const after = contents();
+      if (!crashes) undo.markComplete();
+      undo.end();
+      while (undo.isUnfinished) undo.undoBatch();
+      assertEquals(contents(), crashes ? before : after);
+    }
+  });
+  fc.assert(property, { numRuns: 40 });
+});
+
+directoryTest(
+  "undo log: a long entry keeps its transaction and the write-ahead log small",
+  (directory) => {
+    const path = `${directory}/file.db`;
+    const rows = new SqliteRows({ path });
+    const value = new Uint8Array(MIB / 4);
+    for (let position = 1; position <= 256; position++) {
+      rows.appendVersion(versionAt(position, value));
+      rows.commitPartIfDue();
+      assertLess(rows.pendingBytes, 36 * MIB);
+    }
+    rows.save("store", 256);
+    rows.commit();
+    assertLess(fileBytes(`${path}-wal`), 20 * MIB);
+    rows.abandon();
+    assertCommits(path, 256);
+  },
+);
+
+directoryTest(
+  "undo log: opening a file undoes its partial commits",
+  (directory) => {
+    const path = `${directory}/file.db`;
+    const rows = new SqliteRows({ path });
+    for (let count = 0; count < 3; count++) commitRow(rows, 9000);
+    const versions = rows.scanVersions(1, 9);
+    rows.removeVersions([1]);
+    rows.commitPart();
+    rows.removeVersions([2]);
+    appendRows(rows, 20_000);
+    rows.commitPart();
+    rows.abandon();
+    const opened = new SqliteRows({ path });
+    assertEquals(opened.scanVersions(1, 9), versions);
+    opened.close();
+    assertCommits(path, 3);
+  },
+);
+
+Deno.test("undo log: commits are due until the saved rows are gone", () => {
+  const bootstrap = simpleConfiguration(["a"]);
+  const disk = new TestStorage({ path: ":memory:", bootstrap });
+  const { rows } = disk;
+  const positions = Array.from({ length: 40 }, (_, at) => at + 1);
+  for (const at of positions) {
+    rows.appendVersion(versionAt(at, new Uint8Array(MIB)));
+  }
+  disk.commit();
+  for (const at of positions) rows.removeVersions([at]);
+  assert(rows.isCommitOverdue, "large removals don't pile up");
+  rows.commitPart();
+  disk.commit();
+  assert(rows.usedBytes > 30 * MIB, "one commit deletes only a batch");
+  while (disk.isCommitDue) disk.commit();
+  assertLess(rows.usedBytes, MIB);
+  disk.close();
+});
+
+Deno.test("undo log: clearing all keys saves no rows, and a crash still takes it back", () => {
+  const rows = new SqliteRows({ path: ":memory:" });
+  for (let count = 0; count < 40; count++) commitRow(rows, 60_000);
+  const versions = rows.scanVersions(1, 99);
+  appendRows(rows, 1);
+  rows.commitPart();
+  rows.clearKeys();
+  rows.commitPart();
+  assertLess(rows.usedBytes, MIB);
+  rows.rollback();
+  assertEquals(rows.scanVersions(1, 99), versions);
+  rows.close();
+});
