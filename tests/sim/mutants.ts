@@ -408,7 +408,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "partial-commit-stays",
-    seed: 3,
+    seed: 9,
     what: "a crash doesn't undo the partial commits of an entry",
     file: "cluster/disk/sqlite.ts",
     find: "while (undo.isUnfinished) {",
