@@ -1,0 +1,68 @@
+/**
+ * A branch of a run: a sorted page with one key for each child, the child's _fence_. A child has
+ * the keys from its fence to the next fence.
+ *
+ * @module
+ */
+
+import type { Key } from "../range.ts";
+import type { ByteReader } from "./buffers.ts";
+import type { Summary } from "./layer.ts";
+import type { PageBatch } from "./page_file.ts";
+import { PageBuilder } from "./sorted_page.ts";
+
+/** The height of a _segment_: a branch whose children are leaves, which have the height 0. */
+export const SEGMENT_HEIGHT = 1;
+/** The ids of a segment's two Bloom filters are this far above the id of the segment. */
+export const FILTER_OFFSETS = { keys: 1, stems: 2 } as const;
+
+/** A reference to a leaf or a branch, with the summary of all items below it. */
+export interface Child extends Summary {
+  readonly page: number;
+  readonly height: number;
+}
+
+export interface FencedChild {
+  readonly fence: Key;
+  readonly child: Child;
+}
+
+export function readChild(reader: ByteReader): Child {
+  const page = reader.varint();
+  const height = reader.varint();
+  const revision = reader.varint();
+  const effectiveItems = reader.varint();
+  const addedKeys = effectiveItems - reader.varint();
+  return { page, height, revision, effectiveItems, addedKeys };
+}
+
+/** Adds a branch with at least one child to a batch. */
+export function writeBranch(
+  batch: PageBatch,
+  children: readonly FencedChild[],
+): FencedChild {
+  const builder = new PageBuilder();
+  const { values } = builder;
+  let revision = 0;
+  let effectiveItems = 0;
+  let addedKeys = 0;
+  for (const { fence, child } of children) {
+    values.varint(child.page);
+    values.varint(child.height);
+    values.varint(child.revision);
+    values.varint(child.effectiveItems);
+    // Unlike `addedKeys` itself, this difference is never negative.
+    values.varint(child.effectiveItems - child.addedKeys);
+    builder.add(fence);
+    revision = Math.max(revision, child.revision);
+    effectiveItems += child.effectiveItems;
+    addedKeys += child.addedKeys;
+  }
+  const { fence, child: first } = children[0]!;
+  const page = batch.add(builder.finish());
+  const height = first.height + 1;
+  return {
+    fence,
+    child: { page, height, revision, effectiveItems, addedKeys },
+  };
+}

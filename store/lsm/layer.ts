@@ -1,0 +1,111 @@
+/**
+ * A layer of a tree (`tree.ts`) has the changes of one period, sorted by key. It is either a
+ * memtable or a run. This module defines the interface of both.
+ *
+ * @module
+ */
+
+import type { Key } from "../range.ts";
+import type { Version } from "./version.ts";
+
+/** The keys from `start` to `end` (exclusive; `NO_END` for no bound). */
+export interface Span {
+  readonly start: Key;
+  readonly end: Key;
+}
+
+/** A page with consecutive versions of one key, the newest first. */
+export interface Chunk {
+  readonly page: number;
+  readonly count: number;
+  readonly oldestRevision: number;
+}
+
+/** The versions of one key, the newest first: some in memory, and then the older ones in chunks. */
+export interface VersionList {
+  readonly versions: readonly Version[];
+  readonly chunks: readonly Chunk[];
+}
+
+/** The versions of one key in one layer. */
+export interface Item {
+  readonly key: Key;
+  /** True if the key exists according to the older layers. */
+  readonly existed: boolean;
+  /** True if the newest version is a put. */
+  readonly exists: boolean;
+  readonly newest: Version;
+  /** The last version up to a revision; null if all versions of the item are later. */
+  at(revision: number): Version | null;
+  /** The versions from a revision on, the oldest first. */
+  since(revision: number): Iterable<Version>;
+  list(): VersionList;
+}
+
+/** Describes some items, so that counts and walks needn't read them. */
+export interface Summary {
+  /** The number of keys that the items add, less the number that they remove. */
+  readonly addedKeys: number;
+  /**
+   * The number of items whose key exists or existed. Any other item has created and deleted its
+   * key, and so has no effect on the present.
+   */
+  readonly effectiveItems: number;
+  /** The revision of the newest version. */
+  readonly revision: number;
+}
+
+/** Selects items of a layer. */
+export interface Walk extends Span {
+  readonly reverse: boolean;
+  /** Selects the items with a version at this revision or later. */
+  readonly changedFrom: number;
+  /** Also selects all effective items: see {@linkcode Summary.effectiveItems}. */
+  readonly withPresent: boolean;
+  /** The hash of the stem (`bloom_filter.ts`) of all keys of the span; null if they share none. */
+  readonly stemHash: number | null;
+  /** False for a walk that reads each page once, and would push useful pages out of the cache. */
+  readonly fillsCache: boolean;
+}
+
+/** Is true for all keys up to some key, and false for all later keys. */
+export type KeyTest = (key: Key) => boolean;
+
+export interface Layer {
+  /** `hash` is the key's hash for Bloom filters. */
+  find(key: Key, hash: number): Item | null;
+  /** The {@linkcode Summary.addedKeys} of the items in a span, which must not be empty. */
+  count(span: Span): number;
+  /** The layer must not change during the walk. */
+  walk(walk: Walk): Iterator<Item, undefined> & Iterable<Item>;
+  /** Makes a binary search, in which `test` gets the layer's last key that passes, among others. */
+  bisect(test: KeyTest): void;
+}
+
+export function addedKeysOf(item: Pick<Item, "exists" | "existed">): number {
+  return Number(item.exists) - Number(item.existed);
+}
+
+export function isEffective(item: Pick<Item, "exists" | "existed">): boolean {
+  return item.exists || item.existed;
+}
+
+/** True if a walk selects at least one of the items of a summary. */
+export function selectsAny(walk: Walk, summary: Summary): boolean {
+  return summary.revision >= walk.changedFrom ||
+    walk.withPresent && summary.effectiveItems > 0;
+}
+
+/** The first index below `length` that fails a test which only the first indexes pass. */
+export function firstFailing(
+  length: number,
+  test: (at: number) => boolean,
+): number {
+  let low = 0;
+  for (let high = length; low < high;) {
+    const middle = low + high >>> 1;
+    if (test(middle)) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}

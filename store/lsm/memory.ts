@@ -1,0 +1,112 @@
+/**
+ * The one budget of memory for the key indexes of all replicas of a node. Memtables take up to
+ * about a quarter of it, and cached pages the rest.
+ *
+ * @module
+ */
+
+import { MIB } from "../../base/limits.ts";
+import { type CachedPage, PageCache } from "./page_cache.ts";
+
+/** The sizes in which trees write. Readers accept all sizes, so tests can make them tiny. */
+export interface TreeSizes {
+  /** The size of a leaf, unless a single item is larger. */
+  readonly leafBytes: number;
+  /** The number of children of a branch, and so of leaves in a segment. */
+  readonly fanout: number;
+  /** An item with more versions moves the older versions into chunks. */
+  readonly inlineVersionsMax: number;
+  /** After this many deleted keys in a row, a visit searches for the next key by counts. */
+  readonly skippedKeysMax: number;
+}
+
+/** Two leaves fill one of SQLite's pages of 8192 bytes. */
+const SIZES: TreeSizes = {
+  leafBytes: 4060,
+  fanout: 64,
+  inlineVersionsMax: 32,
+  skippedKeysMax: 512,
+};
+
+/** The budget of a store that doesn't belong to a node, such as the store of a backup. */
+const DEFAULT_BYTES = 32 * MIB;
+/** The share of the budget at which the larger memtables are written to the disk. */
+const MEMTABLES_PART = 1 / 5;
+/** No memtable grows beyond this size, which a start replays in a few tenths of a second. */
+const MEMTABLE_BYTES_MAX = 48 * MIB;
+const TREES_PER_REPLICA = 2;
+
+export class IndexMemory {
+  readonly bytesMax: number;
+  readonly sizes: TreeSizes;
+  readonly cache: PageCache = new PageCache();
+  /** The size of the memtables of each share that has reported one. */
+  readonly #memtables = new Map<MemoryShare, number>();
+  #memtableBytes = 0;
+
+  constructor(bytesMax = DEFAULT_BYTES, sizes = SIZES) {
+    this.bytesMax = bytesMax;
+    this.sizes = sizes;
+  }
+
+  /** About how much of the budget is in use. */
+  get bytes(): number {
+    return this.#memtableBytes + this.cache.bytes;
+  }
+
+  /**
+   * A memtable of this size must be written to the disk. While the memtables together have room,
+   * one busy replica may take all of that room. Otherwise, each tree may keep an equal part.
+   */
+  get memtableBytesMax(): number {
+    const allBytesMax = MEMTABLES_PART * this.bytesMax;
+    if (this.#memtableBytes < allBytesMax) return MEMTABLE_BYTES_MAX;
+    const trees = TREES_PER_REPLICA * this.#memtables.size;
+    return Math.min(MEMTABLE_BYTES_MAX, allBytesMax / trees);
+  }
+
+  /** Sets the size of one replica's memtables; null if the replica has closed its file. */
+  report(share: MemoryShare, bytes: number | null): void {
+    this.#memtableBytes += (bytes ?? 0) - (this.#memtables.get(share) ?? 0);
+    if (bytes === null) this.#memtables.delete(share);
+    else this.#memtables.set(share, bytes);
+    this.shrinkCache();
+  }
+
+  shrinkCache(): void {
+    this.cache.shrinkTo(Math.max(0, this.bytesMax - this.#memtableBytes));
+  }
+}
+
+/** The part of the budget that one open file uses. */
+export class MemoryShare {
+  readonly memory: IndexMemory;
+  readonly #pages = new Map<number, CachedPage>();
+
+  constructor(memory: IndexMemory = new IndexMemory()) {
+    this.memory = memory;
+  }
+
+  cached(id: number): Uint8Array | undefined {
+    const page = this.#pages.get(id);
+    if (page !== undefined) page.isUsed = true;
+    return page?.data;
+  }
+
+  /** Caches a page. With `isUsed`, the page needs no second read to stay. */
+  cache(id: number, data: Uint8Array, { isUsed }: { isUsed: boolean }): void {
+    this.memory.cache.add({ id, file: this.#pages, data, isUsed });
+    this.memory.shrinkCache();
+  }
+
+  evict(id: number): void {
+    const page = this.#pages.get(id);
+    if (page !== undefined) this.memory.cache.delete(page);
+  }
+
+  /** Gives everything back. Call it when the file is closed, cleared or rolled back. */
+  release(): void {
+    for (const page of this.#pages.values()) this.memory.cache.delete(page);
+    this.memory.report(this, null);
+  }
+}

@@ -1,0 +1,142 @@
+/**
+ * A merge turns a full memtable, or several neighbouring runs, into one run.
+ *
+ * ```text
+ *   inputs    · · · · · · · │ k  m  p  t        reads take the keys from the boundary on from here,
+ *   output    a  b  c  f  g │                   and the keys before it from here
+ *                        boundary
+ * ```
+ *
+ * It collects one segment in memory, over several steps. It then writes that segment, frees what it
+ * has consumed, and moves the boundary, all in one step. So the disk never holds much twice, and
+ * after a crash, the merge continues at its boundary.
+ *
+ * @module
+ */
+
+import type { Steps } from "../../base/scheduler.ts";
+import { type Key, NO_END } from "../range.ts";
+import type { StemRule } from "./bloom_filter.ts";
+import type { Memtable } from "./memtable.ts";
+import { MergedItem } from "./merged_item.ts";
+import { MergedWalk } from "./merged_walk.ts";
+import { PageBatch, type PageFile } from "./page_file.ts";
+import { Run } from "./run.ts";
+import { SegmentWriter } from "./segment_writer.ts";
+import { separator } from "./sorted_page.ts";
+import { type Horizon, weightOf } from "./version.ts";
+
+/** What the merges of a tree need from its owner. */
+export interface MergeContext {
+  readonly file: PageFile;
+  readonly stemRule: StemRule;
+  /** May advance between two steps. */
+  readonly horizon: Horizon;
+}
+
+/** A step consumes the weight of this many leaves, which takes about half a millisecond. */
+const STEP_LEAVES = 12;
+/**
+ * A segment ends early when the merge has consumed this many times its size. Otherwise, a merge
+ * that drops nearly everything would free all its inputs in one step.
+ */
+const CONSUMED_SEGMENTS_MAX = 8;
+
+export class Merge {
+  /** The newest first. */
+  readonly inputs: readonly (Run | Memtable)[];
+  /** Null until a segment is written. */
+  output: Run | null = null;
+  /** `NO_END` when the merge is complete. */
+  boundary: Key = "";
+  /** The weight that the merge must consume to keep up with the writes; negative if it is ahead. */
+  debt = 0;
+  readonly #context: MergeContext;
+
+  constructor(inputs: readonly (Run | Memtable)[], context: MergeContext) {
+    this.inputs = inputs;
+    this.#context = context;
+  }
+
+  /** Makes the next segment. Returns the weight of the versions that it has dropped. */
+  *writeSegment(): Steps<number> {
+    const { file, stemRule } = this.#context;
+    const batch = new PageBatch(file);
+    const writer = new SegmentWriter(batch, { fence: this.boundary, stemRule });
+    const progress = {
+      batch,
+      writer,
+      walk: this.#walk(),
+      lastKey: "",
+      consumed: 0,
+      kept: 0,
+    };
+    while (this.#step(progress)) yield;
+
+    const { walk: { item: next }, lastKey, consumed, kept } = progress;
+    const end = next === null ? NO_END : separator(lastKey, next.key);
+    const segment = writer.finish();
+    if (segment !== null) {
+      const root = this.output?.rootWith(segment, batch) ?? segment.child;
+      this.output = new Run(file, {
+        root,
+        weight: (this.output?.weight ?? 0) + kept,
+      });
+    }
+    for (const input of this.inputs) {
+      if (input instanceof Run) {
+        input.free({ start: this.boundary, end }, batch);
+      }
+    }
+    batch.apply();
+    this.boundary = end;
+    return consumed - kept;
+  }
+
+  #walk(): MergedWalk {
+    const walk = {
+      start: this.boundary,
+      end: NO_END,
+      reverse: false,
+      changedFrom: 0,
+      withPresent: true,
+      stemHash: null,
+      fillsCache: false,
+    };
+    return new MergedWalk(this.inputs.map((input) => input.walk(walk)), walk);
+  }
+
+  /** Adds some keys to the segment. Returns false if the segment is complete. */
+  #step(progress: SegmentProgress): boolean {
+    const { batch, writer, walk } = progress;
+    const { leafBytes, fanout } = batch.file.sizes;
+    const segmentBytes = fanout * leafBytes;
+    const stepEnd = progress.consumed + STEP_LEAVES * leafBytes;
+    while (progress.consumed < stepEnd) {
+      const isFull = batch.bytes >= segmentBytes ||
+        progress.consumed >= CONSUMED_SEGMENTS_MAX * segmentBytes;
+      if (isFull || walk.item === null) return false;
+      const items = [walk.item];
+      while (walk.advance()) items.push(walk.item);
+      const merged = new MergedItem(items, batch, this.#context.horizon);
+      if (merged.keptCount > 0) writer.add(merged);
+      progress.lastKey = items[0]!.key;
+      const weight = weightOf(progress.lastKey.length);
+      progress.consumed += merged.inputCount * weight;
+      progress.kept += merged.keptCount * weight;
+      this.debt -= merged.inputCount * weight;
+    }
+    return true;
+  }
+}
+
+/** The segment that a merge is collecting. */
+interface SegmentProgress {
+  readonly batch: PageBatch;
+  readonly writer: SegmentWriter;
+  readonly walk: MergedWalk;
+  lastKey: Key;
+  /** The weights of the versions that the merge has read for the segment, and has kept. */
+  consumed: number;
+  kept: number;
+}

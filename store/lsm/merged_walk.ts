@@ -1,0 +1,75 @@
+/**
+ * Walks through several layers at once, key by key.
+ *
+ * @module
+ */
+
+import type { Key } from "../range.ts";
+import type { Item } from "./layer.ts";
+
+/** The next item of one layer, and the items after it. */
+interface Head {
+  key: Key;
+  item: Item;
+  readonly rest: Iterator<Item, undefined>;
+  /** 0 for the newest layer. */
+  readonly age: number;
+}
+
+export class MergedWalk {
+  /** In the order in which their items come. A tree has too few layers for a heap to be faster. */
+  readonly #heads: Head[] = [];
+  readonly #reverse: boolean;
+
+  /** `walks` has a walk of each layer, the newest layer first, all in the same direction. */
+  constructor(
+    walks: readonly Iterator<Item, undefined>[],
+    { reverse }: { reverse: boolean },
+  ) {
+    this.#reverse = reverse;
+    for (let age = 0; age < walks.length; age++) {
+      const rest = walks[age]!;
+      const item = rest.next().value;
+      if (item === undefined) continue;
+      this.#heads.unshift({ key: item.key, item, rest, age });
+      this.#sortFirst();
+    }
+  }
+
+  /** The next item; null at the end. The items of one key come with the newest first. */
+  get item(): Item | null {
+    return this.#heads.length === 0 ? null : this.#heads[0]!.item;
+  }
+
+  /** Passes {@linkcode item}. Returns true if the next item has the same key. */
+  advance(): boolean {
+    const heads = this.#heads;
+    const head = heads[0]!;
+    const hasOlder = heads.length > 1 && heads[1]!.key === head.key;
+    const item = head.rest.next().value;
+    if (item === undefined) heads.shift();
+    else {
+      head.item = item;
+      head.key = item.key;
+      this.#sortFirst();
+    }
+    return hasOlder;
+  }
+
+  /** Moves the first head back to its place. */
+  #sortFirst(): void {
+    const heads = this.#heads;
+    const head = heads[0]!;
+    let at = 1;
+    for (; at < heads.length && this.#isBefore(heads[at]!, head); at++) {
+      heads[at - 1] = heads[at]!;
+    }
+    heads[at - 1] = head;
+  }
+
+  #isBefore(a: Head, b: Head): boolean {
+    const low = this.#reverse ? b.key : a.key;
+    const high = this.#reverse ? a.key : b.key;
+    return a.age < b.age ? low <= high : low < high;
+  }
+}

@@ -1,0 +1,69 @@
+/**
+ * A queue of records on disk: they are appended at the end, and dropped from the front in whole
+ * pages. Each memtable has such a log, and so have the rows that await their removal.
+ *
+ * @module
+ */
+
+import { ByteReader, ByteWriter } from "./buffers.ts";
+import type { PageFile } from "./page_file.ts";
+
+/** The ids of the pages of a log, from `first` to `end` (exclusive). */
+export interface LogState {
+  readonly first: number;
+  readonly end: number;
+}
+
+/** A page of a log is as large as this many leaves, unless a commit ends it early. */
+const PAGE_LEAVES = 8;
+const IDS_PER_LOG = 2 ** 48;
+
+/**
+ * A new log. The logs of a file are numbered from 1. Their pages have negative ids, so that the
+ * pages of runs come last in their table, where SQLite inserts fastest.
+ */
+export function emptyLog(number: number): LogState {
+  return { first: -number * IDS_PER_LOG, end: -number * IDS_PER_LOG };
+}
+
+export class PageLog implements LogState {
+  first: number;
+  end: number;
+  /** Takes the next record. Call {@linkcode endRecord} after each. */
+  writer: ByteWriter = new ByteWriter();
+  readonly #file: PageFile;
+
+  constructor(file: PageFile, { first, end }: LogState) {
+    this.#file = file;
+    this.first = first;
+    this.end = end;
+  }
+
+  endRecord(): void {
+    this.#file.changed();
+    const bytesMax = PAGE_LEAVES * this.#file.sizes.leafBytes;
+    if (this.writer.length >= bytesMax) this.#writePage();
+  }
+
+  /** Writes the buffered records, and frees their buffer. */
+  flush(): LogState {
+    if (this.writer.length > 0) this.#writePage();
+    this.writer = new ByteWriter();
+    return { first: this.first, end: this.end };
+  }
+
+  read(id: number): ByteReader {
+    return new ByteReader(this.#file.read(id, "once"));
+  }
+
+  dropBefore(id: number): void {
+    const ids: number[] = [];
+    while (this.first < id) ids.push(this.first++);
+    this.#file.remove(ids);
+  }
+
+  #writePage(): void {
+    this.#file.rows.write(this.end++, this.writer.view());
+    this.writer.length = 0;
+  }
+}

@@ -1,0 +1,217 @@
+/**
+ * A run: a layer (`layer.ts`) on disk, as a B-tree. The merge that makes a run appends segments on
+ * the right, and the merge that consumes the run frees its pages from the left.
+ *
+ * ```text
+ *   branch                  ┌──────┴──────┐
+ *   segments, filters    ┌──┼──┐       ┌──┼──┐
+ *   leaves               a  c  f       k  p  t
+ * ```
+ *
+ * @module
+ */
+
+import { type Key, NO_END } from "../range.ts";
+import { mayContain } from "./bloom_filter.ts";
+import {
+  type Child,
+  type FencedChild,
+  FILTER_OFFSETS,
+  readChild,
+  SEGMENT_HEIGHT,
+  writeBranch,
+} from "./branch.ts";
+import {
+  firstFailing,
+  type Item,
+  type KeyTest,
+  type Layer,
+  selectsAny,
+  type Span,
+  type Walk,
+} from "./layer.ts";
+import type { PageBatch, PageFile } from "./page_file.ts";
+import { SortedPage } from "./sorted_page.ts";
+import { isSelected, readAddedKeys, StoredItem } from "./stored_item.ts";
+
+/** A run as the manifest describes it. */
+export interface RunState {
+  readonly root: Child;
+  /** The weight of all its versions (`version.ts`). */
+  readonly weight: number;
+}
+
+/** A branch takes this many children however long their fences are, so that trees stay low. */
+const CHILDREN_MIN = 3;
+/** With more children, the fences of a branch take at most the size of this many leaves. */
+const FENCE_LEAVES_MAX = 4;
+
+export class Run implements Layer, RunState {
+  readonly root: Child;
+  readonly weight: number;
+  readonly #file: PageFile;
+
+  constructor(file: PageFile, { root, weight }: RunState) {
+    this.#file = file;
+    this.root = root;
+    this.weight = weight;
+  }
+
+  find(key: Key, hash: number): Item | null {
+    let node = this.root;
+    while (node.height > 0) {
+      if (this.#lacks(node, FILTER_OFFSETS.keys, hash)) return null;
+      const branch = this.#open(node);
+      node = readChild(branch.valueAt(branch.lastUpTo(key)));
+    }
+    const leaf = this.#open(node);
+    const at = leaf.search(key);
+    return at < 0 ? null : new StoredItem(this.#file, key, leaf.valueAt(at));
+  }
+
+  count(span: Span): number {
+    return this.#count(this.root, span);
+  }
+
+  *walk(walk: Walk): Generator<Item, undefined> {
+    if (!this.#maySelect(this.root, walk)) return;
+    for (const { page } of this.#leaves(this.root, walk)) {
+      const leaf = new SortedPage(
+        this.#file.read(page, walk.fillsCache ? "leaf" : "once"),
+      );
+      const first = leaf.countBefore(walk.start);
+      const last = leaf.countBefore(walk.end) - 1;
+      for (let done = 0; done <= last - first; done++) {
+        const at = walk.reverse ? last - done : first + done;
+        if (!isSelected(leaf.valueAt(at), walk)) continue;
+        yield new StoredItem(this.#file, leaf.keyAt(at), leaf.valueAt(at));
+      }
+    }
+  }
+
+  bisect(test: KeyTest): void {
+    for (let node = this.root;;) {
+      const page = this.#open(node);
+      const passed = firstFailing(page.count, (at) => test(page.keyAt(at)));
+      if (node.height === 0 || passed === 0) return;
+      node = readChild(page.valueAt(passed - 1));
+    }
+  }
+
+  /** The root of this run after a segment with later keys has been added. */
+  rootWith(segment: FencedChild, batch: PageBatch): Child {
+    const tops = this.#append({ fence: "", child: this.root }, segment, batch);
+    return (tops.length === 1 ? tops[0]! : writeBranch(batch, tops)).child;
+  }
+
+  /**
+   * Frees the pages that have only keys before `consumed.end`. An earlier call must have done that
+   * up to `consumed.start`. Branches keep their references to the freed pages, so nothing before
+   * `consumed.end` may be read afterwards. Chunks stay, because the merge takes them over.
+   */
+  free(consumed: Span, batch: PageBatch): void {
+    const freeBelow = (node: Child, nodeEnd: Key) => {
+      if (nodeEnd <= consumed.end) {
+        for (const id of pagesOf(node)) batch.remove(id);
+      }
+      if (node.height === 0) return;
+      const branch = this.#open(node);
+      const end = branch.countBefore(consumed.end);
+      for (let at = branch.lastUpTo(consumed.start); at < end; at++) {
+        const childEnd = at + 1 < branch.count ? branch.keyAt(at + 1) : nodeEnd;
+        freeBelow(readChild(branch.valueAt(at)), childEnd);
+      }
+    };
+    freeBelow(this.root, NO_END);
+  }
+
+  #open({ page, height }: Child): SortedPage {
+    return new SortedPage(
+      this.#file.read(page, height === 0 ? "leaf" : "inner"),
+    );
+  }
+
+  /** True if a node is a segment whose filter proves that it lacks a hash. */
+  #lacks({ page, height }: Child, filterOffset: number, hash: number): boolean {
+    return height === SEGMENT_HEIGHT &&
+      !mayContain(this.#file.read(page + filterOffset, "inner"), hash);
+  }
+
+  #maySelect(node: Child, walk: Walk): boolean {
+    if (!selectsAny(walk, node)) return false;
+    return walk.stemHash === null ||
+      !this.#lacks(node, FILTER_OFFSETS.stems, walk.stemHash);
+  }
+
+  *#leaves(node: Child, walk: Walk): Generator<Child> {
+    const branch = this.#open(node);
+    const first = branch.lastUpTo(walk.start);
+    const last = branch.countBefore(walk.end) - 1;
+    for (let done = 0; done <= last - first; done++) {
+      const child = readChild(
+        branch.valueAt(walk.reverse ? last - done : first + done),
+      );
+      if (!this.#maySelect(child, walk)) continue;
+      if (child.height === 0) yield child;
+      else yield* this.#leaves(child, walk);
+    }
+  }
+
+  /**
+   * Reads only the children that have an end of the span. A span ends nowhere at "" or `NO_END`.
+   */
+  #count(node: Child, { start, end }: Span): number {
+    const isWhole = start === "" && end === NO_END;
+    if (isWhole || node.effectiveItems === 0) return node.addedKeys;
+    const page = this.#open(node);
+    const first = node.height === 0
+      ? page.countBefore(start)
+      : page.lastUpTo(start);
+    const last = page.countBefore(end) - 1;
+    let count = 0;
+    for (let at = first; at <= last; at++) {
+      const value = page.valueAt(at);
+      count += node.height === 0
+        ? readAddedKeys(value)
+        : this.#count(readChild(value), {
+          start: at === first ? start : "",
+          end: at === last ? end : NO_END,
+        });
+    }
+    return count;
+  }
+
+  /** Adds a segment below a node. Returns the one or two nodes that take that node's place. */
+  #append(
+    node: FencedChild,
+    segment: FencedChild,
+    batch: PageBatch,
+  ): FencedChild[] {
+    if (node.child.height === SEGMENT_HEIGHT) return [node, segment];
+    const branch = this.#open(node.child);
+    const children = Array.from({ length: branch.count }, (_, at) => ({
+      fence: branch.keyAt(at),
+      child: readChild(branch.valueAt(at)),
+    }));
+    children.push(...this.#append(children.pop()!, segment, batch));
+    batch.remove(node.child.page);
+    const parts = this.#fit(children)
+      ? [children]
+      : [children.slice(0, -1), children.slice(-1)];
+    return parts.map((part) => writeBranch(batch, part));
+  }
+
+  /** True if one branch can take these children. */
+  #fit(children: readonly FencedChild[]): boolean {
+    const { fanout, leafBytes } = this.#file.sizes;
+    const bytes = children.reduce((sum, { fence }) => sum + fence.length, 0);
+    return children.length <= CHILDREN_MIN ||
+      children.length <= fanout && bytes <= FENCE_LEAVES_MAX * leafBytes;
+  }
+}
+
+/** The page of a node, and its filters. */
+function pagesOf({ page, height }: Child): number[] {
+  if (height !== SEGMENT_HEIGHT) return [page];
+  return [page, page + FILTER_OFFSETS.keys, page + FILTER_OFFSETS.stems];
+}

@@ -1,0 +1,81 @@
+/**
+ * Makes the pages of one segment of a run (`run.ts`): its leaves, its branch and its filters.
+ *
+ * @module
+ */
+
+import type { Key } from "../range.ts";
+import { filterOf, hashOf, type StemRule } from "./bloom_filter.ts";
+import { type FencedChild, writeBranch } from "./branch.ts";
+import type { PageBatch } from "./page_file.ts";
+import { PageBuilder, separator } from "./sorted_page.ts";
+import { type NewItem, writeItem } from "./stored_item.ts";
+import { isPut } from "./version.ts";
+
+export class SegmentWriter {
+  readonly #batch: PageBatch;
+  readonly #stemRule: StemRule;
+  readonly #builder = new PageBuilder();
+  readonly #leaves: FencedChild[] = [];
+  readonly #keyHashes: number[] = [];
+  readonly #stemHashes: number[] = [];
+  /** The fence and the summary of the leaf in `#builder`. */
+  #fence: Key;
+  #summary = { revision: 0, effectiveItems: 0, addedKeys: 0 };
+  #lastKey = "";
+
+  /** `fence` must sort after all earlier keys of the run, and not after the segment's first key. */
+  constructor(
+    batch: PageBatch,
+    { fence, stemRule }: { fence: Key; stemRule: StemRule },
+  ) {
+    this.#batch = batch;
+    this.#fence = fence;
+    this.#stemRule = stemRule;
+  }
+
+  /** Adds the item of the next key. */
+  add(item: NewItem): void {
+    const newest = item.versions[0]!;
+    const { key } = newest;
+    writeItem(this.#builder.values, item);
+    if (!this.#builder.add(key, this.#batch.file.sizes.leafBytes)) {
+      this.#endLeaf();
+      this.#fence = separator(this.#lastKey, key);
+      this.#builder.add(key);
+    }
+    this.#lastKey = key;
+    const summary = this.#summary;
+    summary.revision = Math.max(summary.revision, newest.modRevision);
+    summary.effectiveItems += Number(isPut(newest) || item.existed);
+    summary.addedKeys += Number(isPut(newest)) - Number(item.existed);
+    this.#addToFilters(key);
+  }
+
+  /** Adds the remaining pages to the batch. Returns the segment; null if it has no item. */
+  finish(): FencedChild | null {
+    if (this.#builder.count === 0) return null;
+    this.#endLeaf();
+    const segment = writeBranch(this.#batch, this.#leaves);
+    this.#batch.add(filterOf(this.#keyHashes));
+    this.#batch.add(filterOf(this.#stemHashes));
+    return segment;
+  }
+
+  #addToFilters(key: Key): void {
+    this.#keyHashes.push(hashOf(key));
+    const stemBytes = this.#stemRule(key);
+    if (stemBytes === 0) return;
+    const hash = hashOf(key, stemBytes);
+    if (hash !== this.#stemHashes.at(-1)) this.#stemHashes.push(hash);
+  }
+
+  #endLeaf(): void {
+    const page = this.#batch.add(this.#builder.finish());
+    this.#leaves.push({
+      fence: this.#fence,
+      child: { page, height: 0, ...this.#summary },
+    });
+    this.#summary = { revision: 0, effectiveItems: 0, addedKeys: 0 };
+  }
+}

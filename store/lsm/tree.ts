@@ -1,0 +1,290 @@
+/**
+ * A sorted map of keys to their versions, on disk: a log-structured merge tree (O'Neil, Cheng,
+ * Gawlick and O'Neil, "The Log-Structured Merge-Tree", 1996) with tiers of runs. This module takes
+ * the writes, and decides what is merged when. `tree_reader.ts` does the reads.
+ *
+ * Each write puts every running merge in debt, and the writer must pay that debt before it goes on
+ * (after Sears and Ramakrishnan, "bLSM", 2012). So each merge ends before its tier is full again,
+ * and no write waits for a whole merge.
+ *
+ * @see docs/key-index.md
+ * @module
+ */
+
+import type { Steps } from "../../base/scheduler.ts";
+import { type Key, NO_END } from "../range.ts";
+import { Memtable } from "./memtable.ts";
+import { Merge, type MergeContext } from "./merge.ts";
+import { emptyLog, type LogState, PageLog } from "./page_log.ts";
+import { Run, type RunState } from "./run.ts";
+import { type OpenLayer, TreeReader } from "./tree_reader.ts";
+import {
+  readVersion,
+  type Version,
+  weightOf,
+  writeVersion,
+} from "./version.ts";
+
+/** A merge as the manifest describes it. The merge of a memtable has no `runs`. */
+interface MergeState {
+  readonly runs: readonly RunState[];
+  readonly output: RunState | null;
+  readonly boundary: Key;
+}
+
+/** A tree as the manifest describes it. */
+export interface TreeState {
+  readonly log: LogState;
+  /** The first page of the log that belongs to the memtable which takes the writes. */
+  readonly activePage: number;
+  /** The newest first. */
+  readonly parts: readonly (RunState | MergeState)[];
+  /** The weight of all stored versions, and of the versions that haven't been released. */
+  readonly storedWeight: number;
+  readonly neededWeight: number;
+}
+
+/**
+ * A run is merged with the newer runs once these have this many times its weight. So four runs of
+ * about the same weight are merged. A higher ratio writes less, and leaves more runs to search.
+ */
+const TIER_RATIO = 2.5;
+/** The weight that each running merge must consume for each unit of weight that is written. */
+const MERGE_SPEED = 3;
+/**
+ * Each commit adds a page to the log, which a start must read. So a page counts as this part of a
+ * leaf towards the size of its memtable.
+ */
+const LOG_PAGE_LEAVES = 1 / 2;
+
+/** The state of a new tree, whose log has this number (`page_log.ts`). */
+export function emptyTree(logNumber: number): TreeState {
+  const log = emptyLog(logNumber);
+  return {
+    log,
+    activePage: log.first,
+    parts: [],
+    storedWeight: 0,
+    neededWeight: 0,
+  };
+}
+
+export class Tree {
+  readonly reader: TreeReader;
+  readonly #context: MergeContext;
+  readonly #log: PageLog;
+  #activePage: number;
+  #active = new Memtable();
+  /** A full memtable that is being merged. Its log has the pages before `#activePage`. */
+  #frozen: Memtable | null = null;
+  /** Everything but the active memtable, the newest first. */
+  #parts: (Run | Merge)[];
+  /** The merges among the parts. */
+  #merges: Merge[] = [];
+  /** The segment that a merge is collecting. There is only one at a time, to bound the memory. */
+  #segment: Steps<void> | null = null;
+  #storedWeight: number;
+  #neededWeight: number;
+
+  /** Unless the tree is empty, complete {@linkcode replay} before any other call. */
+  constructor(context: MergeContext, state: TreeState) {
+    this.#context = context;
+    this.reader = new TreeReader(context);
+    this.#log = new PageLog(context.file, state.log);
+    this.#activePage = state.activePage;
+    this.#storedWeight = state.storedWeight;
+    this.#neededWeight = state.neededWeight;
+    this.#parts = state.parts.map((part) =>
+      "root" in part ? new Run(context.file, part) : this.#resume(part)
+    );
+    this.#partsChanged();
+  }
+
+  /** Fills the memtables from the log, one page in each step. */
+  *replay(): Steps<void> {
+    for (let page = this.#log.first; page < this.#log.end; page++) {
+      this.#replayPage(page);
+      yield;
+    }
+  }
+
+  /** Writes the buffer of the log, and returns the tree's part of the manifest. */
+  save(): TreeState {
+    const parts = this.#parts.map((part) => {
+      if (part instanceof Run) return part;
+      const runs = part.inputs.filter((input) => input instanceof Run);
+      return { runs, output: part.output, boundary: part.boundary };
+    });
+    return {
+      log: this.#log.flush(),
+      activePage: this.#activePage,
+      parts,
+      storedWeight: this.#storedWeight,
+      neededWeight: this.#neededWeight,
+    };
+  }
+
+  /** About how much memory the memtables take. */
+  get memtableBytes(): number {
+    return this.#active.bytes + (this.#frozen?.bytes ?? 0);
+  }
+
+  /**
+   * Adds the next version of a key, whose revision must be the highest in the tree. `existed` says
+   * whether the key existed before; all counts rely on it.
+   */
+  add(version: Version, existed: boolean): void {
+    const { key } = version;
+    this.#active.add(version, existed);
+    const { writer } = this.#log;
+    writer.varint(2 * key.length + Number(existed));
+    writer.key(key);
+    writeVersion(writer, version);
+    this.#log.endRecord();
+    const weight = weightOf(key.length);
+    this.#storedWeight += weight;
+    this.#neededWeight += weight;
+    for (const merge of this.#merges) merge.debt += MERGE_SPEED * weight;
+  }
+
+  /** Notes that a version with a key of this length is now behind the horizon. */
+  release(keyBytes: number): void {
+    this.#neededWeight -= weightOf(keyBytes);
+    this.#context.file.changed();
+  }
+
+  /** Begins a merge if the memtable has reached this size, or if half of the tree is obsolete. */
+  plan(memtableBytesMax: number): void {
+    if (this.#frozen !== null) return;
+    const logBytes = (this.#log.end - this.#activePage) * LOG_PAGE_LEAVES *
+      this.#context.file.sizes.leafBytes;
+    const isFull = this.#active.weight > 0 &&
+      this.#active.bytes + logBytes >= memtableBytesMax;
+    if (isFull || this.#isMostlyObsolete) this.#freeze();
+  }
+
+  get isMerging(): boolean {
+    return this.#merges.length > 0;
+  }
+
+  /** True if a merge is in debt. */
+  get isBehind(): boolean {
+    return this.#merges.some(({ debt }) => debt > 0);
+  }
+
+  /** Makes a short step of a merge. There must be one. */
+  mergeStep(): void {
+    this.#segment ??= this.#writeSegment();
+    if (this.#segment.next().done) this.#segment = null;
+  }
+
+  get #segmentBytes(): number {
+    const { leafBytes, fanout } = this.#context.file.sizes;
+    return leafBytes * fanout;
+  }
+
+  /** Only when no merge runs, because a merge may be dropping the obsolete versions already. */
+  get #isMostlyObsolete(): boolean {
+    return this.#storedWeight > 2 * this.#neededWeight + this.#segmentBytes &&
+      this.#parts.every((part) => part instanceof Run);
+  }
+
+  #resume({ runs, output, boundary }: MergeState): Merge {
+    const { file } = this.#context;
+    if (runs.length === 0) this.#frozen = new Memtable();
+    const inputs = runs.length === 0
+      ? [this.#frozen!]
+      : runs.map((run) => new Run(file, run));
+    const merge = new Merge(inputs, this.#context);
+    merge.output = output && new Run(file, output);
+    merge.boundary = boundary;
+    return merge;
+  }
+
+  #replayPage(page: number): void {
+    const memtable = page < this.#activePage ? this.#frozen! : this.#active;
+    for (const reader = this.#log.read(page); reader.hasMore;) {
+      const lengthAndFlag = reader.varint();
+      const key = reader.key(lengthAndFlag >> 1);
+      memtable.add(readVersion(reader, key), (lengthAndFlag & 1) === 1);
+    }
+  }
+
+  #freeze(): void {
+    this.#activePage = this.#log.flush().end;
+    this.#frozen = this.#active;
+    this.#active = new Memtable();
+    this.#parts.unshift(new Merge([this.#frozen], this.#context));
+    this.#context.file.changed();
+    this.#partsChanged();
+  }
+
+  /** Advances the merge with the highest debt. If all are ahead, the newest and smallest merge. */
+  *#writeSegment(): Steps<void> {
+    const merge = this.#merges.reduce((chosen, other) =>
+      other.debt > Math.max(0, chosen.debt) ? other : chosen
+    );
+    const droppedWeight = yield* merge.writeSegment();
+    this.#storedWeight -= droppedWeight;
+    if (merge.boundary === NO_END) {
+      this.#parts = this.#parts.flatMap((part) =>
+        part === merge ? merge.output ?? [] : part
+      );
+      if (merge.inputs[0] === this.#frozen) {
+        this.#frozen = null;
+        this.#log.dropBefore(this.#activePage);
+      }
+      this.#mergeRuns();
+    }
+    this.#partsChanged();
+  }
+
+  /** Begins the merges of runs that are due. */
+  #mergeRuns(): void {
+    const parts = this.#parts;
+    // The put of an obsolete delete may be in any older run, so only a merge of all drops both.
+    const mergesAll = this.#isMostlyObsolete;
+    for (let at = 0; at < parts.length; at++) {
+      const runs = leadingRuns(parts.slice(at));
+      const inputs = mergesAll ? runs : fullTier(runs);
+      if (inputs.length > 0) {
+        parts.splice(at, inputs.length, new Merge(inputs, this.#context));
+      }
+    }
+  }
+
+  #partsChanged(): void {
+    const layers: OpenLayer[] = [{ layer: this.#active, start: "" }];
+    for (const part of this.#parts) {
+      const complete = part instanceof Run ? part : part.output;
+      if (complete !== null) layers.push({ layer: complete, start: "" });
+      if (part instanceof Run) continue;
+      for (const layer of part.inputs) {
+        layers.push({ layer, start: part.boundary });
+      }
+    }
+    this.reader.layers = layers;
+    this.#merges = this.#parts.filter((part) => part instanceof Merge);
+  }
+}
+
+/** The runs before the first merge. */
+function leadingRuns(parts: readonly (Run | Merge)[]): Run[] {
+  const runs: Run[] = [];
+  for (const part of parts) {
+    if (part instanceof Merge) break;
+    runs.push(part);
+  }
+  return runs;
+}
+
+/** The runs up to the oldest run that the newer runs outweigh by `TIER_RATIO`; otherwise none. */
+function fullTier(runs: readonly Run[]): Run[] {
+  let count = 0;
+  let newerWeight = 0;
+  for (const [at, { weight }] of runs.entries()) {
+    if (newerWeight >= TIER_RATIO * weight) count = at + 1;
+    newerWeight += weight;
+  }
+  return runs.slice(0, count);
+}

@@ -1,0 +1,241 @@
+/**
+ * Reads the layers of a tree (`tree.ts`) as one sorted map of keys to their versions. The results
+ * don't depend on how the versions are divided among the layers.
+ *
+ * @module
+ */
+
+import { prefixEnd } from "../../base/latin1.ts";
+import { KIB } from "../../base/limits.ts";
+import { type Key, keyAfter } from "../range.ts";
+import { hashOf } from "./bloom_filter.ts";
+import type { Layer, Span, Walk } from "./layer.ts";
+import type { MergeContext } from "./merge.ts";
+import { MergedWalk } from "./merged_walk.ts";
+import { Run } from "./run.ts";
+import { isPut, type Version, weightOf } from "./version.ts";
+
+/** A layer, of which a merge has consumed the keys before `start`. */
+export interface OpenLayer {
+  readonly layer: Layer;
+  readonly start: Key;
+}
+
+/** Selects the keys that exist now, or the keys that have changed from a revision on, or both. */
+export type Selection = Pick<Walk, "reverse" | "changedFrom" | "withPresent">;
+
+/** Selects the keys that exist now, in ascending order. */
+export const PRESENT: Selection = {
+  reverse: false,
+  changedFrom: Infinity,
+  withPresent: true,
+};
+
+/** Gets the newest version of a key, and returns false to end a visit. It must change no key. */
+export type Visitor = (newest: Version) => boolean;
+
+/** How far {@linkcode TreeReader.existing} reads ahead: little at first, and then ever more. */
+const READ_AHEAD_WEIGHT = { first: 1, max: 16 * KIB, factor: 16 } as const;
+
+/** All methods throw `DkvError` DATA_CORRUPT if a page is damaged. */
+export class TreeReader {
+  /** The newest first. The tree replaces the list after each segment of a merge. */
+  layers: readonly OpenLayer[] = [];
+  readonly #context: MergeContext;
+
+  constructor(context: MergeContext) {
+    this.#context = context;
+  }
+
+  /** The last put or delete of a key up to a revision; null if there is none. */
+  at(key: Key, revision = Infinity): Version | null {
+    let hash = 0;
+    for (const { layer, start } of this.layers) {
+      if (start !== "" && key < start) continue;
+      if (layer instanceof Run) hash ||= hashOf(key);
+      const version = layer.find(key, hash)?.at(revision);
+      if (version) return version;
+    }
+    return null;
+  }
+
+  /** The versions of a key from a revision on, the oldest first. */
+  *since(key: Key, revision: number): Generator<Version> {
+    const hash = hashOf(key);
+    for (const { layer, start } of this.layers.toReversed()) {
+      const isOlder = layer instanceof Run && layer.root.revision < revision;
+      if (key < start || isOlder) continue;
+      yield* layer.find(key, hash)?.since(revision) ?? [];
+    }
+  }
+
+  /** Counts the keys that exist now. It reads two paths of each run, whatever the count is. */
+  count({ start, end }: Span): number {
+    let count = 0;
+    for (const open of this.layers) {
+      const first = start > open.start ? start : open.start;
+      if (first < end) count += open.layer.count({ start: first, end });
+    }
+    return count;
+  }
+
+  /** Counts the keys that existed at a revision. It visits each item that has changed since. */
+  countAt(span: Span, revision: number): number {
+    const changed = {
+      reverse: false,
+      changedFrom: revision + 1,
+      withPresent: false,
+    };
+    let count = this.count(span);
+    for (const walk of this.#walks(span, changed)) {
+      for (const item of walk) {
+        const version = item.at(revision);
+        const existedThen = version === null ? item.existed : isPut(version);
+        count += Number(existedThen) - Number(item.exists);
+      }
+    }
+    return count;
+  }
+
+  /** Visits the selected keys of a span in order. */
+  visit(span: Span, selection: Selection, visit: Visitor): void {
+    for (let rest: Span | null = span; rest !== null;) {
+      const unvisited: Span | null = this.#visitUntilGap(
+        rest,
+        selection,
+        visit,
+      );
+      rest = unvisited && this.#fromFirstSelected(unvisited, selection);
+    }
+  }
+
+  /**
+   * The keys that exist, in ascending order. Unlike during a visit, the tree may change meanwhile.
+   * The iterator reads ahead, so it may miss a change of the next few keys.
+   */
+  *existing({ start, end }: Span): Generator<Version, undefined> {
+    const { first, max, factor } = READ_AHEAD_WEIGHT;
+    for (
+      let weightMax: number = first;;
+      weightMax = Math.min(factor * weightMax, max)
+    ) {
+      const found: Version[] = [];
+      let weight = 0;
+      this.visit({ start, end }, PRESENT, (version) => {
+        found.push(version);
+        weight += weightOf(version.key.length);
+        return weight < weightMax;
+      });
+      yield* found;
+      if (weight < weightMax) return;
+      start = keyAfter(found.at(-1)!.key);
+      weightMax = weight;
+    }
+  }
+
+  /**
+   * Finds the existing key of a span that has `rank` existing keys of the span before it. That is
+   * the last key of any layer with so few keys before it. `rank` must be below the span's count.
+   */
+  keyAt(span: Span, rank: number): Key {
+    // The result is `low` or later, and before `high`.
+    let { start: low, end: high } = span;
+    let keysFromLow = rank;
+    for (const { layer, start } of this.layers.toReversed()) {
+      layer.bisect((key) => {
+        if (key <= low || key < start) return true;
+        if (key < high) {
+          const count = this.count({ start: low, end: key });
+          if (count > keysFromLow) high = key;
+          else [low, keysFromLow] = [key, keysFromLow - count];
+        }
+        // The search must not turn to the pages before `start`, which are freed.
+        return key === low || key === start;
+      });
+    }
+    return low;
+  }
+
+  #walks(
+    { start, end }: Span,
+    selection: Selection,
+  ): ReturnType<Layer["walk"]>[] {
+    const { reverse, changedFrom, withPresent } = selection;
+    const stemHash = this.layers.length > 1
+      ? this.#stemHashOf({ start, end })
+      : null;
+    const whole = {
+      start,
+      end,
+      reverse,
+      changedFrom,
+      withPresent,
+      stemHash,
+      fillsCache: true,
+    };
+    const walks: ReturnType<Layer["walk"]>[] = [];
+    if (start >= end) return walks;
+    for (const { layer, start: first } of this.layers) {
+      if (first === "" || first <= start) walks.push(layer.walk(whole));
+      else if (first < end) walks.push(layer.walk({ ...whole, start: first }));
+    }
+    return walks;
+  }
+
+  #stemHashOf({ start, end }: Span): number | null {
+    const stemBytes = this.#context.stemRule(start);
+    const hasOneStem = stemBytes > 0 &&
+      end <= prefixEnd(start.slice(0, stemBytes));
+    return hasOneStem ? hashOf(start, stemBytes) : null;
+  }
+
+  /**
+   * Visits keys until it has met too many deleted keys in a row, and then returns the rest of the
+   * span. A layer can't skip these keys by itself, because their puts and their deletes are in
+   * different layers. Returns null if the visit is complete.
+   */
+  #visitUntilGap(
+    span: Span,
+    selection: Selection,
+    visit: Visitor,
+  ): Span | null {
+    const walk = new MergedWalk(this.#walks(span, selection), selection);
+    let skipped = 0;
+    for (let item = walk.item; item !== null; item = walk.item) {
+      const { newest } = item;
+      if (item.exists || newest.modRevision >= selection.changedFrom) {
+        if (!visit(newest)) return null;
+        skipped = 0;
+      } else if (++skipped > this.#context.file.sizes.skippedKeysMax) {
+        return restFrom(span, item.key, selection);
+      }
+      while (walk.advance());
+    }
+    return null;
+  }
+
+  /** Cuts the keys that aren't selected off the beginning of a span. Null if no key is left. */
+  #fromFirstSelected(span: Span, selection: Selection): Span | null {
+    const { reverse } = selection;
+    const changed = this.#walks(span, { ...selection, withPresent: false });
+    const firstChanged = new MergedWalk(changed, selection).item?.key;
+    const count = this.count(span);
+    const firstExisting = count === 0
+      ? undefined
+      : this.keyAt(span, reverse ? count - 1 : 0);
+    const first = [firstChanged, firstExisting].filter((key) =>
+      key !== undefined
+    ).sort()
+      .at(reverse ? -1 : 0);
+    return first === undefined ? null : restFrom(span, first, selection);
+  }
+}
+
+/** The part of a span that a visit has yet to pass when it reaches `key`. */
+function restFrom(
+  { start, end }: Span,
+  key: Key,
+  { reverse }: Selection,
+): Span {
+  return reverse ? { start, end: keyAfter(key) } : { start: key, end };
+}

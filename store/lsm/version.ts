@@ -1,0 +1,82 @@
+/**
+ * One version of a key in a tree (`tree.ts`), and its encoding in memtables, logs and runs.
+ *
+ * @module
+ */
+
+import type { EntryMeta, Key } from "../range.ts";
+import type { ByteReader, ByteWriter } from "./buffers.ts";
+
+/**
+ * Everything about a version but its value. For a delete, `createRevision`, `version`, `valueBytes`
+ * and `lease` are 0.
+ */
+export type Version = EntryMeta;
+
+/** Says which versions nobody can read any more. */
+export interface Horizon {
+  /** The versions that were replaced at this revision or earlier. */
+  readonly revision: number;
+  /** The deletes at this row position or earlier. */
+  readonly deletePosition: number;
+}
+
+/** About how many bytes a version takes besides its key. */
+const VERSION_BYTES = 32;
+
+/** A lease and its four quarters. Splitting a bigint by shifts would allocate at each step. */
+const wholeLease = new BigInt64Array(1);
+const leaseParts = new Uint16Array(wholeLease.buffer);
+
+/** The size of a version before any compression. Trees measure runs and merges by this weight. */
+export function weightOf(keyBytes: number): number {
+  return keyBytes + VERSION_BYTES;
+}
+
+export function isPut({ version }: Version): boolean {
+  return version > 0;
+}
+
+export function isForgottenDelete(version: Version, horizon: Horizon): boolean {
+  return !isPut(version) && version.position <= horizon.deletePosition;
+}
+
+/** Writes a version without its key. The revision comes first, so that searches read no more. */
+export function writeVersion(writer: ByteWriter, version: Version): void {
+  writer.varint(version.modRevision);
+  writer.varint(version.position);
+  writer.varint(version.version);
+  if (!isPut(version)) return;
+  const hasLease = version.lease !== 0n;
+  writer.varint(version.modRevision - version.createRevision);
+  writer.varint(2 * version.valueBytes + Number(hasLease));
+  if (!hasLease) return;
+  wholeLease[0] = version.lease;
+  for (const part of leaseParts) writer.varint(part);
+}
+
+export function readVersion(reader: ByteReader, key: Key): Version {
+  const modRevision = reader.varint();
+  const position = reader.varint();
+  const version = reader.varint();
+  const createRevision = version === 0 ? 0 : modRevision - reader.varint();
+  const sizeAndFlag = version === 0 ? 0 : reader.varint();
+  const valueBytes = sizeAndFlag >> 1;
+  const lease = sizeAndFlag & 1 ? readLease(reader) : 0n;
+  return {
+    key,
+    modRevision,
+    position,
+    version,
+    createRevision,
+    valueBytes,
+    lease,
+  };
+}
+
+function readLease(reader: ByteReader): bigint {
+  for (let at = 0; at < leaseParts.length; at++) {
+    leaseParts[at] = reader.varint();
+  }
+  return wholeLease[0]!;
+}
