@@ -91,6 +91,9 @@ const LEASE_EXPIRIES_PER_ENTRY_MAX = 2000;
  */
 const EXPIRED_KEYS_SEARCHED_MAX = 256;
 
+/** The units of work (`base/work.ts`) that one step of a merge takes. */
+const MERGE_STEP_WORK = 250;
+
 /** A decoded log entry; `batch` is null for an empty or a configuration entry. */
 export interface AppliedEntry {
   readonly index: number;
@@ -161,6 +164,8 @@ export class Store {
   readonly leases: Pick<Leases, "rows">;
   readonly schedules: Pick<Queues["schedules"], "overdueRevision">;
   readonly compactor: Pick<Compactor, "removeCompacted">;
+  /** Merges the key index in spare time. Without that, the writes do all merges themselves. */
+  readonly merges: Pick<KeyIndex, "isMerging" | "mergeAhead">;
   /** The {@linkcode StoreState.hash} after each of the latest log entries, to compare replicas. */
   readonly recentHashes: Pick<RecentHashes, "after">;
   /**
@@ -192,15 +197,12 @@ export class Store {
     const budget = new CommandBudget(base);
     while (loader.step(rows));
     const shardBase = (state.shard ?? initialShard)?.range.base;
-    const leases = new Leases({ ...base, shardBase }, loader.leases);
+    const index = this.merges = this.#index = loader.keys;
+    index.attach(rows.pages);
+    const leases = new Leases({ ...base, index, shardBase }, loader.leases);
     this.leases = this.#leases = leases;
-    const renewals = this.#renewals = new Renewals(base, loader.renewals);
-    assert(
-      loader.position <= state.position,
-      `Row ${loader.position} is after the last position ${state.position}`,
-    );
-    const index = this.#index = loader.keys;
-    const versions = { rows, state, index, renewals };
+    const renewals = this.#renewals = new Renewals({ ...base, index });
+    const versions = { rows, state, index };
     const mvcc = this.#mvcc = new Mvcc(versions);
     const visible = this.#visible = new VisibleKeys(mvcc);
     const forReaders = { ...versions, mvcc: visible };
@@ -247,10 +249,6 @@ export class Store {
     this.schedules = queues.schedules;
     this.compactor = parts.compactor;
     this.indexWork = parts.indexLifecycle;
-    assert(
-      this.isRestoring || this.#leases.missing === 0,
-      "Keys are attached to unknown leases",
-    );
     const last = { index: state.appliedIndex, hash: state.hash };
     this.recentHashes = this.#recentHashes = new RecentHashes(last);
   }
@@ -375,17 +373,15 @@ export class Store {
     return this.#parts.messageIndex.heads.exemptResults.bytes;
   }
 
-  /** About how much memory keys, their history and messages take. It differs between replicas. */
+  /** About how much memory the messages take. */
   get indexBytes(): number {
-    const { compactor, messageIndex } = this.#parts;
-    return this.#index.bytes + compactor.bytes +
-      messageIndex.heads.totals.bytes;
+    return this.#parts.messageIndex.heads.totals.bytes;
   }
 
-  /** About how many bytes a delete of all keys would write: each key once more, without a value. */
+  /** About how many bytes a delete of all keys would write: each key to a row and to the index. */
   get deletionBytes(): number {
-    const { live, liveKeyBytes } = this.#index;
-    return liveKeyBytes + live * VERSION_OVERHEAD_BYTES;
+    const { keys, keyBytes } = this.#index.totals;
+    return 2 * (keyBytes + keys * VERSION_OVERHEAD_BYTES);
   }
 
   /**
@@ -402,7 +398,7 @@ export class Store {
    */
   apply(entry: AppliedEntry): Applied {
     this.pace.beginStep(Infinity);
-    const results = allSteps(this.#entrySteps(entry));
+    const results = allSteps(this.applyInSteps(entry));
     this.takeQueueSignals();
     return { results, events: this.takeEvents() };
   }
@@ -416,12 +412,21 @@ export class Store {
    */
   *applyInSteps(entry: AppliedEntry): Steps<AppliedResult[]> {
     const steps = this.#entrySteps(entry);
-    for (let step = steps.next();; step = steps.next()) {
+    this.#visible.markComplete();
+    while (true) {
+      while (this.#index.mergeIfBehind()) {
+        if (this.#parts.keys.pace.meter(MERGE_STEP_WORK)) yield* this.#pause();
+      }
+      const step = steps.next();
       if (step.done) return step.value;
-      this.#visible.pause();
-      yield;
-      this.#visible.resume();
+      yield* this.#pause();
     }
+  }
+
+  *#pause(): Steps<void> {
+    this.#visible.pause();
+    yield;
+    this.#visible.resume();
   }
 
   /**
@@ -607,12 +612,12 @@ export class Store {
     return this.#visible.get(key, revision);
   }
 
-  /** Whether a key exists now. Doesn't read the disk. */
+  /** Whether a key exists now. Doesn't read its value. */
   has(key: Key): boolean {
     return this.#visible.find(key) !== undefined;
   }
 
-  /** The size of a key's current value; 0 if the key doesn't exist. Doesn't read the disk. */
+  /** The size of a key's current value; 0 if the key doesn't exist. Doesn't read its value. */
   valueBytesOf(key: Key): number {
     return this.#visible.find(key)?.valueBytes ?? 0;
   }
@@ -715,7 +720,7 @@ export class Store {
    * an unfinished command.
    */
   leaseKeys(lease: bigint): Key[] {
-    return this.#leases.keys(lease).keysArray();
+    return this.#leases.keys(lease).toArray();
   }
 
   /** The log time at which the next lease expires; null if there are no leases. */

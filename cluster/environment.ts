@@ -8,7 +8,8 @@
  */
 
 import { getHeapStatistics } from "node:v8";
-import type { ProcessMemory } from "./node_memory.ts";
+import { IndexMemory } from "../store/lsm/memory.ts";
+import { keyIndexBytesMax, type ProcessMemory } from "./node_memory.ts";
 import { isAddress } from "../base/address.ts";
 import { collectGarbage } from "../base/garbage.ts";
 import { randomHex } from "../base/random.ts";
@@ -57,13 +58,15 @@ export function processEnvironment(
   },
 ): Environment<Peers> & { readonly files: DataDirectory } {
   const { scheduler } = options;
-  const files = new DataDirectory(directory, options);
+  const memory = processMemory(options.memoryBytesMax);
+  const indexMemory = new IndexMemory(keyIndexBytesMax(memory));
+  const files = new DataDirectory(directory, { ...options, indexMemory });
   let peers: Peers;
   return {
     clock: scheduler.clock,
     scheduler,
     files,
-    memory: processMemory(options.memoryBytesMax),
+    memory,
     randomHex,
     mayReach,
     timeZones: options.timeZones,

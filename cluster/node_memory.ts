@@ -79,6 +79,15 @@ export interface ProcessMemory {
   collectGarbage(): void;
 }
 
+/** The budget for the memtables and the cached pages of all key indexes of a process. */
+export function keyIndexBytesMax(
+  { bytesMax, heapBytesMax }: ProcessMemory,
+): number {
+  return Math.floor(
+    Math.min(PROCESS_PARTS.index * (bytesMax - RUNTIME_BYTES), heapBytesMax),
+  );
+}
+
 /** A replica, as far as the memory of its key index goes. */
 export interface IndexedReplica {
   /** About how much memory the keys and their history take. */

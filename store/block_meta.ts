@@ -10,8 +10,8 @@
  * @module
  */
 
+import { type Key, latin1At } from "../base/latin1.ts";
 import { Reader, Writer } from "../base/protobuf.ts";
-import { KeyView } from "./key_index/key_arena.ts";
 import type { VersionRow, VersionView } from "./rows.ts";
 
 /**
@@ -73,7 +73,7 @@ export class VersionCursor implements VersionView {
   valueBytes = 0;
   /** Where the value begins among the values of the block. */
   valueStart = 0;
-  readonly key = new KeyView();
+  keyBytes = 0;
   /** The position of the last version. */
   readonly last: number;
   readonly #first: number;
@@ -85,6 +85,10 @@ export class VersionCursor implements VersionView {
     this.#meta = meta;
     this.#reader = new Reader(meta, "A block of versions");
     this.last = position + this.#reader.packedSint64();
+  }
+
+  get key(): Key {
+    return latin1At(this.#meta, this.#reader.at - this.keyBytes, this.keyBytes);
   }
 
   /** Moves to the next version from position `from` on. False if there is none. */
@@ -100,10 +104,8 @@ export class VersionCursor implements VersionView {
       const hasLease = reader.tag() === LEASE_TAG;
       this.lease = hasLease ? reader.sfixed64() : 0n;
       if (hasLease) reader.tag();
-      const keyBytes = reader.skipBytes();
-      if (this.position < from) continue;
-      this.key.ofBytes(this.#meta, reader.at - keyBytes, keyBytes);
-      return true;
+      this.keyBytes = reader.skipBytes();
+      if (this.position >= from) return true;
     }
     return false;
   }

@@ -8,23 +8,18 @@
 
 import { assert } from "../base/errors.ts";
 import type { Mutable } from "../base/protobuf.ts";
+import { isIndexKey } from "./indexes/layout.ts";
 import type { KeyIndex } from "./key_index/key_index.ts";
-import { PositionQueue } from "./key_index/position_queue.ts";
 import type { Ownership } from "./ownership.ts";
 import { type DeletedSpan, spanOf, summarize } from "./removed_deletes.ts";
-import type { Renewals } from "./renewals.ts";
 import type { Rows, StoreState } from "./rows.ts";
-
-/**
- * Removing a row from the disk takes about as long as dropping this many versions from the index.
- */
-const DROPS_PER_ROW = 8;
-/** The bytes of memory for each row that is waiting to be removed from the disk. */
-const DROPPED_BYTES = 8;
 
 /** What {@linkcode Compactor} needs from the store. */
 export interface CompactorNeeds {
-  readonly index: Pick<KeyIndex, "records" | "dropCompacted">;
+  readonly index: Pick<
+    KeyIndex,
+    "obsoleteRows" | "forgetReplaced" | "rowRemoved"
+  >;
   readonly rows: Pick<Rows, "removeVersions">;
   readonly state: Mutable<
     Pick<
@@ -37,7 +32,6 @@ export interface CompactorNeeds {
       | "physicalPosition"
     >
   >;
-  readonly renewals: Pick<Renewals, "remove">;
   readonly ownership: Pick<Ownership, "historyFilter">;
 }
 
@@ -45,30 +39,23 @@ export class Compactor {
   readonly #index: CompactorNeeds["index"];
   readonly #rows: CompactorNeeds["rows"];
   readonly #state: CompactorNeeds["state"];
-  readonly #renewals: CompactorNeeds["renewals"];
   readonly #ownership: CompactorNeeds["ownership"];
-  /**
-   * The positions of the rows whose versions the index has dropped, but which are still on the
-   * disk.
-   */
-  #dropped = new PositionQueue();
+  /** The positions that the current removal has yet to take; null before its first step. */
+  #positions: Iterator<number | null, undefined> | null = null;
+  /** The positions that it has taken, and whose rows are still on the disk. */
+  #taken: number[] = [];
 
   constructor(store: CompactorNeeds) {
     this.#index = store.index;
     this.#rows = store.rows;
     this.#state = store.state;
-    this.#renewals = store.renewals;
     this.#ownership = store.ownership;
-  }
-
-  /** About how many bytes of memory the list of rows that await their removal takes. */
-  get bytes(): number {
-    return DROPPED_BYTES * this.#dropped.size;
   }
 
   /** Forgets all compactions. A restore calls this after it has removed all rows. */
   clear(): void {
-    this.#dropped = new PositionQueue();
+    this.#positions = null;
+    this.#taken = [];
     const state = this.#state;
     state.compactRevision = state.physicalRevision = state.physicalPosition = 0;
   }
@@ -104,10 +91,10 @@ export class Compactor {
    *   kept           k: put 9                                   j: delete 7
    * ```
    *
-   * The index first drops all of these versions. Their rows are then removed in the order of their
+   * The index first forgets the replaced versions. The rows are then removed in the order of their
    * positions, for two reasons. The disk stores consecutive rows in blocks, and must rewrite a
    * block to remove some of its rows. And if a delete were removed before the older versions of its
-   * key, a restart in between would bring the key back.
+   * key, a backup in between would bring the key back.
    *
    * `pinnedRevision` is the oldest revision that an unfinished read uses. The rows that it needs
    * are kept.
@@ -119,48 +106,51 @@ export class Compactor {
       if (state.physicalRevision >= wanted) return false;
       state.physicalPosition = 1;
       state.physicalRevision = wanted;
+      this.#index.forgetReplaced(wanted);
     }
-    const target = state.physicalRevision;
-    if (this.#dropVersions(target, DROPS_PER_ROW * rowsMax)) return true;
-    const dropped = this.#dropped;
-    const positions = dropped.first(rowsMax);
-    const count = this.#rows.removeVersions(positions);
-    for (const position of positions.slice(0, count)) {
-      this.#renewals.remove(position);
+    const hasMore = this.#takePositions(rowsMax);
+    this.#removeTaken();
+    if (hasMore || this.#taken.length > 0) return true;
+    if (this.#index.obsoleteRows.dropRemoved(state.physicalRevision)) {
+      return true;
     }
-    dropped.removeFirst(count);
-    state.physicalPosition = dropped.size === 0 ? 0 : positions[count - 1]! + 1;
-    return dropped.size > 0 || target < wanted;
+    this.#positions = null;
+    state.physicalPosition = 0;
+    return state.physicalRevision < wanted;
+  }
+
+  /** Fills `#taken` with up to `countMax` positions. Returns false if no more will follow. */
+  #takePositions(countMax: number): boolean {
+    const { physicalRevision: revision, physicalPosition: from } = this.#state;
+    this.#positions ??= this.#index.obsoleteRows.positions({ revision, from });
+    while (this.#taken.length < countMax) {
+      const { value, done } = this.#positions.next();
+      if (done || value === null) return !done;
+      this.#taken.push(value);
+    }
+    return true;
   }
 
   /**
-   * Drops up to `countMax` versions from the index that a compaction to `target` has made
-   * unreadable. It adds the deletes among them to the summary in `removed_deletes.ts`, except for
-   * the keys of other shards, which no watch of this shard sees. Returns true if more versions may
-   * be left.
+   * Removes the first of the taken rows. It adds the deletes among them to the summary in
+   * `removed_deletes.ts`, except for the keys that no watch of this shard sees.
    */
-  #dropVersions(target: number, countMax: number): boolean {
+  #removeTaken(): void {
+    const state = this.#state;
     const spans: DeletedSpan[] = [];
     const isOwned = this.#ownership.historyFilter;
-    const hasMore = this.#index.dropCompacted(
-      target,
-      countMax,
-      (position, deleted) => {
-        this.#dropped.add(position);
-        if (
-          deleted === undefined ||
-          deleted.revision < this.#state.watchableRevision
-        ) return;
-        const key = this.#index.records.keys.key(deleted.id);
-        if (isOwned?.(key) ?? true) spans.push(spanOf(key, deleted.revision));
-      },
-    );
+    const count = this.#rows.removeVersions(this.#taken, (row) => {
+      this.#index.rowRemoved(row);
+      state.physicalPosition = row.position + 1;
+      if (row.version > 0 || row.revision < state.watchableRevision) return;
+      const { key, revision } = row;
+      if (!isIndexKey(key) && (isOwned?.(key) ?? true)) {
+        spans.push(spanOf(key, revision));
+      }
+    });
+    this.#taken.splice(0, count);
     if (spans.length > 0) {
-      this.#state.removedDeletes = summarize([
-        ...this.#state.removedDeletes,
-        ...spans,
-      ]);
+      state.removedDeletes = summarize([...state.removedDeletes, ...spans]);
     }
-    return hasMore;
   }
 }

@@ -23,7 +23,7 @@ import { keyAfter, type KeyRange, type StoredEntry } from "./range.ts";
 
 /** The command that compares. `Execution` explains each member. */
 interface Comparing {
-  readonly mvcc: Pick<Mvcc, "read" | "visitUnnamed">;
+  readonly mvcc: Pick<Mvcc, "read" | "existing">;
   readonly keys: { readonly pace: Pace };
   readonly budget: Pick<CommandBudget, "meter" | "reserve">;
   count(range: KeyRange): number;
@@ -78,7 +78,7 @@ export function compareAccess(compare: Compare): Access {
 /** Compares the current version of a key; `record` is undefined if the key does not exist. */
 export function isTrue(
   compare: Compare,
-  record: Omit<KeyRecord, "key"> | undefined,
+  record: KeyRecord | undefined,
   { mvcc, budget }: Comparing,
 ): boolean {
   if (compare.value === undefined) return isTrueFor(compare, record);
@@ -102,10 +102,12 @@ export function* isTrueForAll(
     return isTrueOfCount(compare, command.count(range));
   }
   let result = isTrueFor(compare);
-  yield* command.mvcc.visitUnnamed(range, command.keys.pace, (record) => {
+  for (const record of command.mvcc.existing(range)) {
+    while (!command.keys.pace.take(WORK.visit)) yield;
     command.budget.reserve(WORK.comparedKey);
-    return result = isTrue(compare, record, command);
-  });
+    result = isTrue(compare, record, command);
+    if (!result) break;
+  }
   return result;
 }
 

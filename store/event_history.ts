@@ -6,6 +6,7 @@
  */
 
 import { NO_BYTES } from "../base/protobuf.ts";
+import { changedRows } from "./changed_rows.ts";
 import type { KeyIndex } from "./key_index/key_index.ts";
 import type { KeyHistory } from "./key_history.ts";
 import { compactedError, type Mvcc, type WatchEvent } from "./mvcc.ts";
@@ -20,13 +21,8 @@ import {
   type VersionMeta,
 } from "./rows.ts";
 
-/**
- * The most rows that a scan reads from the disk at a time. Most pages are short, so more would be
- * wasted.
- */
-const HISTORY_SCAN_ROWS = 256;
-/** Scanning one row on the disk takes about as long as visiting this many keys in the index. */
-const KEYS_PER_ROW = 64;
+/** A page ends after it has passed this many rows of other keys. */
+const OTHER_ROWS_MAX = 10_000;
 /**
  * How many keys one search for compacted changes examines at most, so that the search can't stall
  * the node.
@@ -89,7 +85,7 @@ export interface HistoryPage {
 export interface EventHistoryNeeds {
   readonly index: Pick<
     KeyIndex,
-    "get" | "order" | "positionAt" | "positionsFrom"
+    "get" | "visit" | "positionsSince"
   >;
   readonly rows: Pick<Rows, "readVersion" | "scanVersions">;
   readonly state: Pick<
@@ -145,12 +141,10 @@ export class EventHistory {
     // The summary of removed deletes is approximate, and may blame a key for the delete of its
     // neighbor. For a single key, the index is exact: if the key existed at the compact revision
     // and hadn't changed since `fromRevision`, it wasn't deleted in between.
-    const only = isOneKey(range) ? this.#index.get(range.start) : undefined;
-    if (
-      only && this.#index.positionAt(only.id, this.#state.compactRevision) > 0
-    ) {
-      return true;
-    }
+    const only = isOneKey(range)
+      ? this.#index.get(range.start, this.#state.compactRevision)
+      : undefined;
+    if (only !== undefined && only.version > 0) return true;
     return !mayHaveDelete(this.#state.removedDeletes, { range, fromRevision });
   }
 
@@ -194,7 +188,7 @@ export class EventHistory {
       }
       if (
         events.length >= eventsMax || bytes >= bytesMax ||
-        rowsInRange >= rowsMax ||
+        rowsInRange >= rowsMax || rows - rowsInRange >= OTHER_ROWS_MAX ||
         options.isOneRevision && revision > fromRevision
       ) {
         if (!isNext && revision === fromRevision) {
@@ -226,55 +220,15 @@ export class EventHistory {
     return { events, rows, ...atEnd };
   }
 
-  /**
-   * Yields the rows of a range's keys in order, from a revision or a position on. It may also yield
-   * rows of other keys, which the caller must skip.
-   *
-   * There are two ways to find the rows: scan all rows, or ask the index for the positions. A scan
-   * is faster if most changes are in the range, which isn't known in advance. The first page has no
-   * position to scan from, and uses the index. Later pages scan until the rows of other keys have
-   * cost as much as the index would, and then use the index. At worst, that takes about twice as
-   * long as the better way.
-   */
-  *#rowsFrom(
-    options: HistoryOptions,
-  ): Generator<VersionMeta> {
-    const { range, fromRevision: revision, eventsMax } = options;
-    let position = options.fromPosition;
+  #rowsFrom(options: HistoryOptions): Iterable<VersionMeta> {
+    const { range, fromRevision: revision, fromPosition: position } = options;
     // A page counts only the values that it returns, so it must not read the others.
-    const skipsValues = options.keysOnly || options.noPuts || options.skip ||
-      options.filter;
-    let spareRows = position &&
-      this.#index.order.countChanged(range, revision) / KEYS_PER_ROW;
-    for (let limit = Math.ceil(spareRows); spareRows > 0; limit *= 2) {
-      const rows = this.#rows.scanVersions(
-        position,
-        Math.min(limit, HISTORY_SCAN_ROWS),
-      );
-      if (rows.length === 0) return;
-      for (const row of rows) {
-        if (!isWithin(range, row.key)) spareRows--;
-        yield row;
-      }
-      position = rows.at(-1)!.position + 1;
-    }
-    // Asks for one row more than a page has events, because `page` must see the next row to know
-    // whether the last revision is complete.
-    const count = eventsMax + 1;
-    while (true) {
-      const positions = this.#index.positionsFrom(range, {
-        revision,
-        position,
-        count,
-      });
-      for (const found of positions) {
-        yield skipsValues
-          ? this.#rows.scanVersions(found, 1)[0]!
-          : this.#rows.readVersion(found);
-      }
-      if (positions.length < count) return;
-      position = positions.at(-1)! + 1;
-    }
+    const withValues =
+      !(options.keysOnly || options.noPuts || options.skip || options.filter);
+    // `page` must see one more row to know whether the last revision is complete.
+    const count = options.eventsMax + 1;
+    const store = { index: this.#index, rows: this.#rows, mvcc: this.#mvcc };
+    return changedRows({ range, revision, position, count, withValues }, store);
   }
 
   #eventOf(
@@ -288,11 +242,11 @@ export class EventHistory {
       : NO_BYTES;
     // The previous entry counts as gone if its revision is compacted, even if its row is still
     // there. Otherwise the event would depend on how far this replica has got with removing rows.
-    const record = this.#index.get(key);
-    const previousPosition =
-      record === undefined || modRevision - 1 < this.#state.compactRevision
-        ? 0
-        : this.#index.positionAt(record.id, modRevision - 1);
+    const hasPrevious = version !== 1 &&
+      modRevision > this.#state.compactRevision;
+    const previousPosition = hasPrevious
+      ? this.#index.get(key, modRevision - 1)?.position ?? 0
+      : 0;
     const previous = !withPrevious || previousPosition === 0
       ? null
       : keysOnly

@@ -336,14 +336,13 @@ export class Execution {
     const { mvcc, keys: { pace } } = this;
     const isOwned = this.#store.ownership.currentFilter!;
     const owned: Key[] = [];
-    let error: ErrorResult | null = null;
-    yield* mvcc.visitInSteps(range, pace, ({ key, valueBytes }) => {
-      if (!isOwned(key)) return true;
+    for (const { key, valueBytes } of mvcc.existing(range)) {
+      while (!pace.take()) yield;
+      if (!isOwned(key)) continue;
       owned.push(key);
-      error = this.spend(ENTRY_OVERHEAD_BYTES + key.length + valueBytes);
-      return error === null;
-    });
-    if (error !== null) return error;
+      const error = this.spend(ENTRY_OVERHEAD_BYTES + key.length + valueBytes);
+      if (error !== null) return error;
+    }
     const entries: StoredEntry[] = [];
     for (const key of owned) {
       if (this.budget.meter(WORK.row)) yield;

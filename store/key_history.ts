@@ -6,11 +6,10 @@
  */
 
 import { deadlineOf } from "../proto/formats/deadline.ts";
-import type { KeyIndex } from "./key_index/key_index.ts";
+import type { KeyIndex, KeyRecord } from "./key_index/key_index.ts";
 import type { Mvcc } from "./mvcc.ts";
 import type { KeyFilter } from "./ownership.ts";
-import { type Key, type KeyRange, rangeOf, type StoredEntry } from "./range.ts";
-import type { Renewals } from "./renewals.ts";
+import { type Key, type KeyRange, type StoredEntry } from "./range.ts";
 import type { Rows } from "./rows.ts";
 
 /**
@@ -23,10 +22,9 @@ const LATER_VERSIONS_MAX = 16;
 export interface KeyHistoryNeeds {
   readonly index: Pick<
     KeyIndex,
-    "get" | "order" | "records" | "positionAt" | "positionsFrom"
+    "get" | "asOf" | "visit" | "positionsSince" | "renewed"
   >;
   readonly rows: Pick<Rows, "scanVersions">;
-  readonly renewals: Pick<Renewals, "deadlineMsOf">;
   readonly mvcc: Pick<Mvcc, "pointOf">;
 }
 
@@ -41,13 +39,11 @@ interface Search {
 export class KeyHistory {
   readonly #index: KeyHistoryNeeds["index"];
   readonly #rows: KeyHistoryNeeds["rows"];
-  readonly #renewals: KeyHistoryNeeds["renewals"];
   readonly #mvcc: KeyHistoryNeeds["mvcc"];
 
   constructor(store: KeyHistoryNeeds) {
     this.#index = store.index;
     this.#rows = store.rows;
-    this.#renewals = store.renewals;
     this.#mvcc = store.mvcc;
   }
 
@@ -56,32 +52,40 @@ export class KeyHistory {
    * version.
    */
   revisionAt(key: Key, revision: number): number {
-    const record = this.#index.get(key);
-    return record ? this.#index.records.revisionAt(record.id, revision) : 0;
+    return this.#index.get(key, revision)?.modRevision ?? 0;
   }
 
   /**
-   * Visits at most `keysMax` keys of a range that may have changed after the revision `after`. The
-   * index skips unchanged keys only in groups, so some visited keys haven't changed. `visit` gets a
-   * {@linkcode revisionAt} function for the key, and its id. Returns the part of the range that is
-   * still to be visited, or null.
+   * Visits at most `keysMax` keys of a range that have changed after the revision `after`. `visit`
+   * gets a {@linkcode revisionAt} function for the key, and its newest version. Returns the part of
+   * the range that is still to be visited, or null.
    */
   visitChanged(
     range: KeyRange,
     { after, keysMax, filter }: Search & { after: number },
-    visit: (revisionAt: (revision: number) => number, id: number) => void,
+    visit: (
+      revisionAt: (revision: number) => number,
+      newest: KeyRecord,
+    ) => void,
   ): KeyRange | null {
-    const { order, records } = this.#index;
+    const index = this.#index;
     let rest: KeyRange | null = null;
     let visited = 0;
-    order.visit(range, (id) => {
-      if (visited++ === keysMax) {
-        rest = { ...range, start: records.keys.key(id) };
-      } else if (!filter || filter(records.keys.key(id))) {
-        visit((revision) => records.revisionAt(id, revision), id);
+    const changed = {
+      reverse: false,
+      changedFrom: after + 1,
+      withPresent: false,
+    };
+    index.visit(range, changed, (newest) => {
+      if (visited++ === keysMax) rest = { ...range, start: newest.key };
+      else if (!filter || filter(newest.key)) {
+        visit(
+          (revision) => index.asOf(newest, revision)?.modRevision ?? 0,
+          newest,
+        );
       }
       return rest === null;
-    }, { changedFrom: after + 1 });
+    });
     return rest;
   }
 
@@ -113,9 +117,14 @@ export class KeyHistory {
     const [a, b] = revisions;
     const after = this.#mvcc.pointOf(Math.min(a, b)).revision;
     const keys: Key[] = [];
-    const rest = this.visitChanged(range, { ...search, after }, (_, id) => {
-      if (index.positionAt(id, a) === index.positionAt(id, b)) return;
-      keys.push(index.records.keys.key(id));
+    const putPosition = (record: KeyRecord | undefined) =>
+      record?.version ? record.position : 0;
+    const rest = this.visitChanged(range, { ...search, after }, (_, newest) => {
+      if (
+        putPosition(index.asOf(newest, a)) ===
+          putPosition(index.asOf(newest, b))
+      ) return;
+      keys.push(newest.key);
     });
     return { keys, rest };
   }
@@ -127,10 +136,7 @@ export class KeyHistory {
    * a rename.
    */
   lastDeadlineMs({ key, modRevision }: StoredEntry): number {
-    const position = this.#index.positionAt(
-      this.#index.get(key)!.id,
-      modRevision,
-    );
+    const { position } = this.#index.get(key, modRevision)!;
     let [row] = this.#rows.scanVersions(position, 1);
     let lastMs = 0;
     for (
@@ -138,11 +144,9 @@ export class KeyHistory {
       row !== undefined && later <= LATER_VERSIONS_MAX;
       later++
     ) {
-      const ownMs = this.#renewals.deadlineMsOf(row.position) ??
-        deadlineOf(row.lease);
+      const ownMs = deadlineOf(this.#index.renewed.leaseOf(row));
       lastMs = Math.max(lastMs, ownMs);
-      const after = { revision: row.revision + 1, position: 0, count: 1 };
-      const [next] = this.#index.positionsFrom(rangeOf(row.key), after);
+      const [next] = this.#index.positionsSince(row.key, row.revision + 1);
       const [own, other] = next ? this.#rows.scanVersions(next, 2) : [];
       // If the next version is a delete, it may be half of a rename, which writes the new key in
       // the following row. The search then continues with the new key.

@@ -1,40 +1,34 @@
 /**
- * Builds the indexes of keys, leases, renewals and messages from the rows on disk when a replica
- * starts. A million keys take seconds, so a node does this in steps, and serves its other databases
- * in between.
+ * Opens the key index, and reads the leases and the heads of messages, when a replica starts. A
+ * node does this in steps, and serves its other databases in between.
  *
  * @module
  */
 
-import { leaseOfDeadline, renewedPosition } from "../proto/formats/deadline.ts";
 import { KeyIndex } from "./key_index/key_index.ts";
 import { LeaseIndex } from "./leases.ts";
 import { MessageHeads } from "./queues/message_heads.ts";
-import { newRenewalIndex } from "./renewals.ts";
 import type { MessageRows, Rows } from "./rows.ts";
 
-/** How many versions one step loads. That takes about a millisecond. */
-const STEP_VERSIONS = 2048;
+/** How many rows one step loads. That takes about a millisecond. */
 const STEP_LEASES = 512;
 const STEP_MESSAGES = 1024;
 
 /** The rows that a {@linkcode KeyLoader} reads. */
-interface LoadedRows extends Pick<Rows, "visitVersions" | "leases"> {
+interface LoadedRows extends Pick<Rows, "pages" | "leases"> {
   readonly messages: Pick<MessageRows, "heads" | "queues">;
 }
 
 export class KeyLoader {
-  readonly keys = new KeyIndex({ isLoading: true });
   readonly leases = new LeaseIndex();
-  readonly renewals = newRenewalIndex();
   readonly messages = new MessageHeads();
   readonly #steps = this.#load();
   #rows!: LoadedRows;
-  #position = 0;
+  #keys!: KeyIndex;
 
-  /** The position of the last row that has been loaded into the index. */
-  get position(): number {
-    return this.#position;
+  /** Only valid after the last step. */
+  get keys(): KeyIndex {
+    return this.#keys;
   }
 
   /**
@@ -49,28 +43,7 @@ export class KeyLoader {
   *#load(): Generator<void> {
     yield* this.#loadLeases();
     yield* this.#loadMessages();
-    for (; this.#loadVersions(); yield) {
-      if (this.keys.mustSort) yield* this.keys.sort();
-    }
-    yield* this.keys.sort();
-    yield* this.keys.records.visitLeased((key, lease) =>
-      this.leases.byId.has(lease)
-        ? this.leases.attach(key, lease)
-        : this.leases.addOrphan(key, lease)
-    );
-  }
-
-  /** Loads the versions of one step into the index. Returns false if no row was left. */
-  #loadVersions(): boolean {
-    const before = this.#position;
-    this.#rows.visitVersions(before + 1, STEP_VERSIONS, (row) => {
-      const id = this.keys.load(row);
-      const renewedMs = row.lease !== 0n && this.renewals.get(row.position);
-      if (renewedMs) this.keys.renew(id, leaseOfDeadline(renewedMs));
-      this.#position = row.position;
-      return !this.keys.mustSort;
-    });
-    return this.#position > before;
+    this.#keys = yield* KeyIndex.open(this.#rows.pages);
   }
 
   /** Loads the queues and the heads of their messages. Bodies and notes stay on the disk. */
@@ -91,11 +64,7 @@ export class KeyLoader {
   *#loadLeases(): Generator<void> {
     for (let last: bigint | null = null;; yield) {
       const page = this.#rows.leases(last, STEP_LEASES);
-      for (const row of page) {
-        const position = renewedPosition(row.lease);
-        if (position === null) this.leases.insert(row);
-        else this.renewals.set(position, row.deadlineMs);
-      }
+      for (const row of page) this.leases.insert(row);
       if (page.length < STEP_LEASES) return;
       last = page.at(-1)!.lease;
     }

@@ -23,7 +23,7 @@ import type { Leases } from "./leases.ts";
 import type { Mvcc, WatchEvent } from "./mvcc.ts";
 import type { Ownership } from "./ownership.ts";
 import type { Pace } from "./pace.ts";
-import { type Key, keyAfter, type KeyRange } from "./range.ts";
+import { type Key, type KeyRange } from "./range.ts";
 import type { Renewals } from "./renewals.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
 import type { Digest } from "./digest.ts";
@@ -47,15 +47,14 @@ export interface KeysNeeds {
     | "revision"
     | "record"
     | "find"
-    | "visitInSteps"
+    | "existing"
     | "deadlines"
     | "nextToExpire"
     | "change"
-    | "renew"
   >;
   readonly leases: Pick<
     Leases,
-    "checkPut" | "keys" | "attach" | "detach" | "end"
+    "checkPut" | "keys" | "bind" | "end"
   >;
   readonly renewals: Pick<Renewals, "add">;
   readonly indexUpkeep: IndexUpkeep;
@@ -159,6 +158,7 @@ export class Keys {
       this.#indexes.replace(entries, old, revision);
     }
     const lease = this.#leaseAfter(write);
+    if (isLease(lease)) this.#leases.bind(lease, key);
     const event = this.#mvcc.change({
       type: "put",
       key,
@@ -167,11 +167,6 @@ export class Keys {
       lease,
       revision,
     });
-    const isAttached = isLease(lease);
-    if (!isAttached || lease !== record?.lease) {
-      if (record !== undefined) this.#detach(record);
-      if (isAttached) this.#leases.attach(key, lease);
-    }
     this.#recordEvent(event);
     return event.version;
   }
@@ -182,9 +177,7 @@ export class Keys {
    */
   renew(write: KeyWrite): number {
     const record = this.#mvcc.record(write.key)!;
-    const lease = this.#leaseAfter(write);
-    this.#mvcc.renew(record, lease);
-    this.#renewals.add(record, lease);
+    this.#renewals.add(record, this.#leaseAfter(write));
     return record.version;
   }
 
@@ -203,22 +196,14 @@ export class Keys {
     if (this.hasUpkeep) yield* this.finishUpkeep();
     const isOwned = this.#ownership.currentFilter;
     let deleted = 0;
-    let last = range.start;
-    const visit = (record: KeyRecord): boolean => {
-      if (isOwned !== null && !isOwned(record.key)) return true;
+    for (const record of this.#mvcc.existing(range)) {
+      while (!this.pace.take()) yield;
+      if (isOwned !== null && !isOwned(record.key)) continue;
       deleted++;
-      last = record.key;
       this.deleteRecord(record, revision);
-      return !this.hasUpkeep;
-    };
-    // Deleting an indexed record also deletes its entries, and a visit must not change other keys.
-    // So the visit stops at each such record, and begins again after it.
-    for (let rest = range;;) {
-      yield* this.#mvcc.visitInSteps(rest, this.pace, visit);
-      if (!this.hasUpkeep) return deleted;
-      yield* this.finishUpkeep();
-      rest = { start: keyAfter(last), end: range.end };
+      if (this.hasUpkeep) yield* this.finishUpkeep();
     }
+    return deleted;
   }
 
   /**
@@ -226,8 +211,7 @@ export class Keys {
    * index.
    */
   deleteRecord(record: KeyRecord, revision: number): void {
-    this.#detach(record);
-    this.#deleteDetached(record, { revision, isExpired: false });
+    this.#delete(record, { revision, isExpired: false });
   }
 
   /**
@@ -235,18 +219,17 @@ export class Keys {
    * keys that belong to another shard.
    */
   *endLease(lease: bigint, { isExpired = false } = {}): Steps<number> {
-    const keys = this.#leases.keys(lease);
     const revision = this.#mvcc.revision + 1;
     const isOwned = this.#ownership.currentFilter;
     let deleted = 0;
-    for (const key of keys.keys()) {
+    for (const key of this.#leases.keys(lease)) {
       while (!this.pace.take()) yield;
       const record = this.#mvcc.find(key);
       assert(
         record?.lease === lease,
         "A lease has a key that isn't attached to it",
       );
-      this.#deleteDetached(record, { revision, isExpired });
+      this.#delete(record, { revision, isExpired });
       if (this.hasUpkeep) yield* this.finishUpkeep();
       if (isBookkeeping(key)) this.#endedBookkeeping.push(record);
       if (isOwned === null || isOwned(key)) deleted++;
@@ -265,7 +248,7 @@ export class Keys {
     while (this.isExpiryDue) {
       while (!this.pace.take()) yield;
       const record = this.#mvcc.nextToExpire;
-      this.#deleteDetached(record, { revision, isExpired: true });
+      this.#delete(record, { revision, isExpired: true });
       if (this.hasUpkeep) yield* this.finishUpkeep();
       if (isBookkeeping(record.key)) this.#endedBookkeeping.push(record);
     }
@@ -292,15 +275,7 @@ export class Keys {
       : leaseOfDeadline(this.wallTimeMs + ttlMs);
   }
 
-  /** Removes a key from the list of its lease's keys, if it has a lease. */
-  #detach({ key, lease }: KeyRecord): void {
-    if (isLease(lease)) this.#leases.detach(key, lease);
-  }
-
-  /**
-   * Deletes a key without updating its lease: it has none, it has left it, or the lease is ending.
-   */
-  #deleteDetached(
+  #delete(
     record: KeyRecord,
     { revision, isExpired }: { revision: number; isExpired: boolean },
   ): void {

@@ -13,7 +13,6 @@ import type { StoreParts } from "./parts.ts";
 import { KEYS_PER_MESSAGE } from "./queues/keys.ts";
 import type { Key } from "./range.ts";
 import type { VisibleKeys } from "./reads/visible_keys.ts";
-import type { Renewals } from "./renewals.ts";
 import type { StateKind } from "./state_kind.ts";
 
 /** A step of trimming looks at this many keys or queues at most. */
@@ -32,7 +31,6 @@ type QueueParts = Pick<StoreParts, "messageIndex" | "queues" | "keys">;
 type LeaseParts = Pick<StoreParts, "leases">;
 interface KeyParts extends Pick<StoreParts, "mvcc" | "keys" | "compactor"> {
   readonly visible: Pick<VisibleKeys, "size" | "firstDeadlineMs">;
-  readonly renewals: Pick<Renewals, "clear">;
 }
 
 /** The order matters: no entry of an index may outlive its record. */
@@ -100,7 +98,7 @@ function queueKind(parts: QueueParts): StateKind {
 }
 
 function keyKind(
-  { mvcc, keys, visible, compactor, renewals }: KeyParts,
+  { mvcc, keys, visible, compactor }: KeyParts,
 ): StateKind {
   return {
     quotaKeys: () => visible.size,
@@ -134,7 +132,6 @@ function keyKind(
     clear(revision) {
       mvcc.clear(revision);
       compactor.clear();
-      renewals.clear();
     },
     restored() {},
   };

@@ -1,7 +1,7 @@
 /**
  * Leases. A lease ends unless its client keeps it alive, and the keys that are attached to it are
- * then deleted. This module keeps the deadlines, in log time, and the keys of each lease; `keys.ts`
- * deletes the keys.
+ * then deleted. This module keeps the deadlines, in log time. The key index has the keys of each
+ * lease, and `keys.ts` deletes them.
  *
  * In a sharded database, a lease is bound to one shard key, so that no split separates its keys:
  * to the shard key that its grant names, or else to the shard key of its first key.
@@ -16,6 +16,7 @@ import { isLease } from "../proto/formats/deadline.ts";
 import { positionOfLatin1 } from "../proto/formats/shard_layout.ts";
 import { assert } from "../base/errors.ts";
 import { isDeclaration } from "../proto/formats/tenant.ts";
+import type { KeyIndex } from "./key_index/key_index.ts";
 import { endOf, type Key, type KeyRange, rangeOf } from "./range.ts";
 import { covering } from "./privileges.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
@@ -32,27 +33,11 @@ import type { StoreLimits } from "./limits.ts";
  */
 const BTree = sortedBtree.default;
 
-const compareKeys = (a: Key, b: Key) => a < b ? -1 : a > b ? 1 : 0;
-const newKeySet = () => new BTree<Key, undefined>(undefined, compareKeys);
-type KeySet = ReturnType<typeof newKeySet>;
-
-/** Turns a single key, or no key, into a new set. A set is returned as it is, without a copy. */
-function toKeySet(keys: KeySet | Key | undefined): KeySet {
-  if (typeof keys === "object") return keys;
-  const set = newKeySet();
-  if (keys !== undefined) set.set(keys, undefined);
-  return set;
-}
-
-interface Lease extends LeaseRow {
-  readonly keys: KeySet;
-}
-
 /**
  * Leases with the same deadline are sorted by id, so that they end in the same order on all
  * replicas.
  */
-function compareDeadlines(a: Lease, b: Lease): number {
+function compareDeadlines(a: LeaseRow, b: LeaseRow): number {
   return a.deadlineMs - b.deadlineMs ||
     (a.lease < b.lease ? -1 : a.lease > b.lease ? 1 : 0);
 }
@@ -74,51 +59,22 @@ export function unknownLease(lease: bigint): ErrorResult {
 
 /** The leases in memory. It writes no rows, so it can be loaded before there is a store. */
 export class LeaseIndex {
-  readonly byId = new SegmentedMap<bigint, Lease>();
+  readonly byId = new SegmentedMap<bigint, LeaseRow>();
   /** The same leases, sorted by deadline. */
-  readonly byDeadline = new BTree<Lease, undefined>(
+  readonly byDeadline = new BTree<LeaseRow, undefined>(
     undefined,
     compareDeadlines,
   );
-  /**
-   * The "orphans": keys whose lease doesn't exist yet, by the id of that lease. A restore loads all
-   * keys before their leases. A lease's only key is stored without a set, to save memory.
-   */
-  readonly orphans = new SegmentedMap<bigint, KeySet | Key>();
 
-  addOrphan(key: Key, lease: bigint): void {
-    const others = this.orphans.get(lease);
-    if (others === undefined) return void this.orphans.set(lease, key);
-    const keys = toKeySet(others);
-    keys.set(key, undefined);
-    this.orphans.set(lease, keys);
-  }
-
-  removeOrphan(key: Key, lease: bigint): void {
-    const keys = this.orphans.get(lease);
-    if (typeof keys === "object" && keys.size > 1) keys.delete(key);
-    else this.orphans.delete(lease);
-  }
-
-  /** Adds a lease. The set `keys` becomes the lease's own set of attached keys. */
-  insert(
-    { lease, ttlMs, deadlineMs, position }: LeaseRow,
-    keys = newKeySet(),
-  ): void {
-    const added = { lease, ttlMs, deadlineMs, position, keys };
-    this.byId.set(lease, added);
-    this.byDeadline.set(added, undefined);
-  }
-
-  attach(key: Key, lease: bigint): void {
-    const found = this.byId.get(lease);
-    assert(found !== undefined, `Key attached to an unknown lease: ${lease}`);
-    found.keys.set(key, undefined);
+  insert(row: LeaseRow): void {
+    this.byId.set(row.lease, row);
+    this.byDeadline.set(row, undefined);
   }
 }
 
 /** What {@linkcode Leases} needs from the store. */
 export interface LeasesNeeds {
+  readonly index: Pick<KeyIndex, "leased">;
   readonly rows: Pick<Rows, "putLease" | "removeLease">;
   readonly limits: Pick<StoreLimits, "leasesMax">;
   readonly digest: Digest;
@@ -149,9 +105,8 @@ export class Leases {
    * not on the number of keys.
    */
   isWithin(lease: bigint, ranges: readonly KeyRange[]): boolean {
-    const keys = this.#index.byId.get(lease)?.keys;
     for (let from: Key | null = ""; from !== null;) {
-      const key: Key | undefined = keys?.getPairOrNextHigher(from)?.[0];
+      const key: Key | undefined = this.keys(lease, from).next().value;
       if (key === undefined) break;
       const range = covering(ranges, rangeOf(key));
       if (range === undefined) return false;
@@ -173,9 +128,14 @@ export class Leases {
     return this.#index.byDeadline.clone().keys();
   }
 
-  /** The keys that are attached to a lease, sorted. Empty if the lease doesn't exist. */
-  keys(lease: bigint): KeySet {
-    return this.#index.byId.get(lease)?.keys ?? newKeySet();
+  /** The keys of a lease from `from` on, sorted. The caller may delete the keys that it has got. */
+  keys(lease: bigint, from?: Key): IteratorObject<Key, undefined> {
+    return this.#store.index.leased.of(lease, from);
+  }
+
+  /** The number of keys of a lease, even if it is unknown. Default: of all leases. */
+  countKeys(lease?: bigint): number {
+    return this.#store.index.leased.count(lease);
   }
 
   grant(request: GrantRequest, at: LogPosition): Result {
@@ -206,28 +166,11 @@ export class Leases {
   clear(): void {
     this.#index.byId.clear();
     this.#index.byDeadline.clear();
-    this.#index.orphans.clear();
   }
 
-  /** The number of unknown leases that keys are attached to. It is 0 except during a restore. */
-  get missing(): number {
-    return this.#index.orphans.size;
-  }
-
-  /**
-   * Notes that a restore has loaded a version of a key with the lease `to`, or replaced a version
-   * with the lease `from`. The key is attached when the lease itself is loaded. 0n means no
-   * lease.
-   */
-  moveOrphan(key: Key, { from, to }: { from: bigint; to: bigint }): void {
-    if (isLease(from)) this.#index.removeOrphan(key, from);
-    if (isLease(to)) this.#index.addOrphan(key, to);
-  }
-
-  /** Adds a lease of a backup, and attaches its keys. Returns an error if the lease is invalid. */
+  /** Adds a lease of a backup, after its keys. Returns an error if the lease is invalid. */
   restore(restored: RestoredLease, timeMs: number): ErrorResult | null {
     const { lease, ttlMs, remainingMs } = restored;
-    const keys = toKeySet(this.#index.orphans.get(lease));
     const error = checkTtl(ttlMs, timeMs);
     if (error !== null) return error;
     if (!isLease(lease) || this.#index.byId.has(lease)) {
@@ -235,9 +178,8 @@ export class Leases {
     }
     const deadlineMs = timeMs + Math.max(0, Math.min(remainingMs, ttlMs));
     // In a backup of an old release, a lease may have keys of several shard keys. It stays unbound.
-    const position = this.#commonPosition(keys);
-    this.#add({ lease, ttlMs, deadlineMs, position }, keys);
-    this.#index.orphans.delete(lease);
+    const position = this.#commonPosition(lease);
+    this.#add({ lease, ttlMs, deadlineMs, position });
     return null;
   }
 
@@ -262,7 +204,7 @@ export class Leases {
     return { type: "lease", lease, ttlMs };
   }
 
-  /** Removes a lease. The caller must have deleted its keys, but needn't have detached them. */
+  /** Removes a lease. The caller must have deleted its keys. */
   end(lease: bigint): void {
     const old = this.#index.byId.get(lease);
     assert(old !== undefined, `Unknown lease ended: ${lease}`);
@@ -273,20 +215,18 @@ export class Leases {
     this.#store.digest.bigint(lease);
   }
 
-  /** Attaches a key. The first key of an unbound lease binds the lease to its shard key. */
-  attach(key: Key, lease: bigint): void {
-    if (this.#store.shardBase !== undefined) {
-      const old = this.#index.byId.get(lease);
-      if (old?.keys.size === 0 && old.position === undefined) {
-        this.#replace(old, { ...old, position: this.#positionOf(key) });
-      }
+  /** Call before a key is attached. The first key of an unbound lease binds it to its shard key. */
+  bind(lease: bigint, key: Key): void {
+    const old = this.#index.byId.get(lease);
+    assert(
+      old !== undefined,
+      () => `Key attached to an unknown lease: ${lease}`,
+    );
+    if (this.#store.shardBase === undefined || old.position !== undefined) {
+      return;
     }
-    this.#index.attach(key, lease);
-  }
-
-  detach(key: Key, lease: bigint): void {
-    const wasAttached = this.#index.byId.get(lease)?.keys.delete(key) ?? false;
-    assert(wasAttached, `Key is not attached to lease ${lease}`);
+    if (this.countKeys(lease) > 0) return;
+    this.#replace(old, { ...old, position: this.#positionOf(key) });
   }
 
   /**
@@ -313,35 +253,34 @@ export class Leases {
   }
 
   /** The position of the shard key that all keys have; undefined if there is no such shard key. */
-  #commonPosition(keys: KeySet): number | undefined {
-    const first = keys.minKey();
+  #commonPosition(lease: bigint): number | undefined {
+    const keys = this.keys(lease);
+    const first = keys.next().value;
     const position = first === undefined ? undefined : this.#positionOf(first);
     if (position === undefined) return undefined;
-    for (const key of keys.keys()) {
+    for (const key of keys) {
       if (this.#positionOf(key) !== position) return undefined;
     }
     return position;
   }
 
-  #add(row: LeaseRow, keys?: KeySet): void {
-    this.#index.insert(row, keys);
+  #add(row: LeaseRow): void {
+    this.#index.insert(row);
     this.#store.rows.putLease(row);
     this.#store.digest.tag("leaseGrant");
     this.#store.digest.bigint(row.lease);
     this.#store.digest.number(row.ttlMs);
   }
 
-  #renew(old: Lease, deadlineMs: number): void {
+  #renew(old: LeaseRow, deadlineMs: number): void {
     if (old.deadlineMs === deadlineMs) return;
     this.#replace(old, { ...old, deadlineMs });
   }
 
-  #replace(old: Lease, changed: Lease): void {
-    const { lease, ttlMs, deadlineMs, position } = changed;
+  #replace(old: LeaseRow, changed: LeaseRow): void {
     this.#index.byDeadline.delete(old);
-    this.#index.byId.set(lease, changed);
-    this.#index.byDeadline.set(changed, undefined);
-    this.#store.rows.putLease({ lease, ttlMs, deadlineMs, position });
+    this.#index.insert(changed);
+    this.#store.rows.putLease(changed);
   }
 }
 

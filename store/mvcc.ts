@@ -1,25 +1,20 @@
 /**
  * Multi-version concurrency control: every change of a key appends a row, so that past revisions
- * stay readable until they are compacted. This module keeps the rows on disk and the key index in
- * memory consistent.
+ * stay readable until they are compacted. This module keeps the rows and the key index consistent.
  *
  * Its reads include the changes of the command that is being applied, as that command needs them.
  * All other readers use `store/reads/visible_keys.ts`, which hides an unfinished command.
  *
- * @see docs/decisions.md#versions-are-appended-to-disk-and-the-key-index-is-in-memory
+ * @see docs/decisions.md#versions-are-appended-to-disk
  * @module
  */
 import { assert, DkvError } from "../base/errors.ts";
 import type { Mutable } from "../base/protobuf.ts";
-import type { Steps } from "../base/scheduler.ts";
-import { WORK } from "../base/work.ts";
-import { isDeadline, leaseOfDeadline } from "../proto/formats/deadline.ts";
-import type { DeadlineHeap } from "../base/deadline_heap.ts";
+import { stepsOf } from "../base/work.ts";
 import type { KeyIndex, KeyRecord } from "./key_index/key_index.ts";
+import { PRESENT, type Selection } from "./lsm/tree_reader.ts";
 import type { KeyFilter } from "./ownership.ts";
-import type { Pace } from "./pace.ts";
 import {
-  endOf,
   type EntryMeta,
   entryWith,
   isOneKey,
@@ -30,12 +25,12 @@ import {
   type StoredEntry,
 } from "./range.ts";
 import { ReplacedTtls } from "./replaced_ttls.ts";
-import type { Renewals } from "./renewals.ts";
-import { entryBytes } from "./result.ts";
+import { ENTRY_OVERHEAD_BYTES } from "./result.ts";
 import {
   EXPIRED,
   type Rows,
   type StoreState,
+  type VersionMeta,
   type VersionRow,
   type VersionView,
 } from "./rows.ts";
@@ -57,6 +52,7 @@ export interface WatchEvent extends StoredEntry {
 
 /** A pinned page ends after it has left out this many keys, so that reading it stays short. */
 const SKIPPED_KEYS_MAX = 4000;
+const LEASED_KEYS_PER_STEP = 1000;
 
 export interface ListOptions {
   /** The revision at which to read; 0 for the current revision. */
@@ -144,14 +140,13 @@ export interface KeyChange {
 export interface MvccNeeds {
   readonly rows: Pick<
     Rows,
-    "appendVersion" | "readVersion" | "readValues" | "scanVersions"
+    "appendVersion" | "readVersion" | "readValues"
   >;
   readonly state:
     & Mutable<Pick<StoreState, "revision" | "position">>
     & Pick<StoreState, "compactRevision" | "physicalRevision" | "restore">;
   /** Must contain every version that `rows` has. */
   readonly index: KeyIndex;
-  readonly renewals: Pick<Renewals, "deadlineMsOf">;
 }
 
 export class Mvcc {
@@ -160,10 +155,8 @@ export class Mvcc {
   readonly #rows: MvccNeeds["rows"];
   readonly #state: MvccNeeds["state"];
   readonly #index: KeyIndex;
-  readonly #renewals: MvccNeeds["renewals"];
 
-  constructor({ rows, state, index, renewals }: MvccNeeds) {
-    this.#renewals = renewals;
+  constructor({ rows, state, index }: MvccNeeds) {
     this.#rows = rows;
     this.#state = state;
     this.#index = index;
@@ -185,7 +178,7 @@ export class Mvcc {
 
   /** The number of keys that exist now. */
   get size(): number {
-    return this.#index.live;
+    return this.#index.totals.keys;
   }
 
   /** Returns the record of a key that has any version. `version` is 0 if the key was deleted. */
@@ -195,19 +188,24 @@ export class Mvcc {
 
   /** Returns the record of a key that exists now. */
   find(key: Key): KeyRecord | undefined {
-    const record = this.record(key);
-    return record?.version === 0 ? undefined : record;
+    return ifPut(this.record(key));
   }
 
   /** Like {@linkcode find}, at a revision that isn't compacted. */
   findAt(key: Key, revision: number): KeyRecord | undefined {
-    const newest = this.#index.get(key);
-    return newest && this.#recordAt(newest.id, revision);
+    return ifPut(this.#index.get(key, revision));
   }
 
-  #recordAt(id: number, revision: number): KeyRecord | undefined {
-    const position = this.#index.positionAt(id, revision);
-    return position === 0 ? undefined : this.#metaOf(id, position);
+  /** The record that a read finds for a key with this newest version; undefined if it has none. */
+  #recordAt(
+    newest: KeyRecord,
+    { revision, position }: ReadPoint,
+  ): KeyRecord | undefined {
+    if (position !== undefined) {
+      const next = this.#index.asOf(newest, revision + 1);
+      if (next === undefined || next.position <= position) return ifPut(next);
+    }
+    return ifPut(this.#index.asOf(newest, revision));
   }
 
   /** The size of a key's current value; 0 if the key doesn't exist. */
@@ -215,40 +213,31 @@ export class Mvcc {
     return this.find(key)?.valueBytes ?? 0;
   }
 
-  /** Reads the entry of a row, which must be a put. */
+  /**
+   * Reads the entry of a row, which must be a put, with the deadline after its last renewal.
+   * Otherwise, an export of a past revision would show a renewed key as long expired.
+   */
   read(position: number): StoredEntry {
     const row = this.#rows.readVersion(position);
     assert(row.type === "put", `Row ${position} is not a put`);
     const entry = toEntry(row);
-    const lease = this.#renewedLease(position, row.lease);
+    const lease = this.#index.renewed.leaseOf(row);
     return lease === row.lease ? entry : { ...entry, lease };
   }
 
-  /**
-   * A row has the deadline with which its key was written. This returns the deadline after the last
-   * renewal of that version. Otherwise, an export of a past revision would show a renewed key as
-   * long expired, and an import would skip the key.
-   */
-  #renewedLease(position: number, written: bigint): bigint {
-    if (!isDeadline(written)) return written;
-    const renewedMs = this.#renewals.deadlineMsOf(position);
-    return renewedMs === undefined ? written : leaseOfDeadline(renewedMs);
-  }
-
   /** The keys with a TTL. */
-  get deadlines(): Pick<DeadlineHeap, "firstDeadlineMs" | "due"> {
+  get deadlines(): { readonly firstDeadlineMs: number } {
     return this.#index.deadlines;
   }
 
   /** At most `countMax` of the keys whose deadline is the Unix time `wallMs` or earlier. */
   keysDue(wallMs: number, countMax: number): Key[] {
-    const ids = this.#index.deadlines.due(wallMs, countMax);
-    return ids.map((id) => this.#index.records.get(id).key);
+    return this.#index.deadlines.due(wallMs, countMax);
   }
 
   /** The key that expires next. There must be one. */
   get nextToExpire(): KeyRecord {
-    return this.#index.records.get(this.#index.deadlines.firstId);
+    return this.#index.get(this.#index.deadlines.firstKey)!;
   }
 
   /** The Unix time at which the next timer of a schedule is due; Infinity if never. */
@@ -258,25 +247,15 @@ export class Mvcc {
 
   /** The timer of a schedule that is due next. There must be one. */
   get nextTimer(): KeyRecord {
-    return this.#index.records.get(this.#index.timers.firstId);
-  }
-
-  /** Changes the deadline of a key in memory. `store/renewals.ts` stores it. */
-  renew({ id }: KeyRecord, lease: bigint): void {
-    this.#index.renew(id, lease);
+    return this.#index.get(this.#index.timers.firstKey)!;
   }
 
   /**
-   * Visits the keys of a range that exist now, in order, until `visit` returns false. `visit` may
-   * delete the key that it is given, but must not change other keys.
+   * Visits the keys of a range that exist now, in order, until `visit` returns false. `visit` must
+   * change no key.
    */
   visit(range: KeyRange, visit: (record: KeyRecord) => boolean): void {
-    const index = this.#index;
-    index.order.visit(
-      range,
-      (id) => visit(index.records.get(id)),
-      { liveAt: Infinity },
-    );
+    this.#index.visit(range, PRESENT, visit);
   }
 
   /** Like {@linkcode visit}, for the keys at a revision that isn't compacted. */
@@ -285,65 +264,18 @@ export class Mvcc {
     revision: number,
     visit: (record: KeyRecord) => boolean,
   ): void {
-    this.#index.order.visit(range, (id) => {
-      const record = this.#recordAt(id, revision);
+    this.#index.visit(range, this.#candidatesAt({ revision }), (newest) => {
+      const record = this.#recordAt(newest, { revision });
       return record === undefined || visit(record);
-    }, { liveAt: revision });
+    });
   }
 
   /**
-   * Like {@linkcode visit}, but pauses whenever `pace` says that the step is used up, so that a
-   * large range doesn't stall the node.
+   * The keys of a range that exist now, for a command. The command may pause between two keys, and
+   * may change any key but the later keys of the range.
    */
-  visitInSteps(
-    range: KeyRange,
-    pace: Pace,
-    visit: (record: KeyRecord) => boolean,
-  ): Steps<void> {
-    const { records } = this.#index;
-    return this.#visitIds(
-      range,
-      () => pace.take(),
-      (id) => visit(records.get(id)),
-    );
-  }
-
-  /** Like {@linkcode visitInSteps}, but much faster, because it doesn't decode the keys. */
-  visitUnnamed(
-    range: KeyRange,
-    pace: Pace,
-    visit: (record: Omit<KeyRecord, "key">) => boolean,
-  ): Steps<void> {
-    const { records } = this.#index;
-    return this.#visitIds(
-      range,
-      () => pace.take(WORK.visit),
-      (id) => visit(records.get(id, "")),
-    );
-  }
-
-  *#visitIds(
-    range: KeyRange,
-    mayGoOn: () => boolean,
-    visit: (id: number) => boolean,
-  ): Steps<void> {
-    const { order, records } = this.#index;
-    const end = endOf(range);
-    for (let rest = range;;) {
-      let next: Key | undefined;
-      let isWanted = true;
-      order.visit(rest, (id) => {
-        if (mayGoOn()) return isWanted = visit(id);
-        next = records.keys.key(id);
-        return false;
-      }, { liveAt: Infinity });
-      if (next !== undefined) yield;
-      else if (!isWanted || endOf(rest) === end) return;
-      // Continues at the key before which the step ended. Without such a key, `endOf` has cut
-      // `rest` short at the end of one kind of reserved keys, and the visit continues with the next
-      // kind.
-      rest = { start: next ?? endOf(rest)!, end };
-    }
+  existing(range: KeyRange): Iterable<KeyRecord> {
+    return this.#index.existing(range);
   }
 
   /**
@@ -359,7 +291,7 @@ export class Mvcc {
         `Change at revision ${revision}, but the store is at revision ${this.#state.revision}`,
     );
     const { record } = change;
-    const old = record?.version === 0 ? undefined : record;
+    const old = ifPut(record);
     const put = type === "put";
     assert(put || old !== undefined, `Delete of a key that does not exist`);
     const createRevision = put ? old?.createRevision ?? revision : 0;
@@ -379,7 +311,7 @@ export class Mvcc {
     };
     if (old !== undefined) this.replacedTtls.add(old);
     this.#rows.appendVersion(row);
-    this.#index.append(row, record);
+    this.#index.append(recordOf(row, value.length), record);
     this.#state.position = position;
     this.#state.revision = revision;
     const event = {
@@ -407,10 +339,10 @@ export class Mvcc {
 
   /**
    * Adds a version of a backup to the index; the caller appends its row. No row may have a later
-   * position or revision. See {@linkcode KeyIndex.load}.
+   * position or revision. `old` is the result of {@linkcode record} for its key.
    */
-  load(row: VersionView, beforeReplace: (record: KeyRecord) => void): void {
-    this.#index.load(row, beforeReplace);
+  load(row: VersionView, old: KeyRecord | undefined): void {
+    this.#index.append(recordOf(row, row.valueBytes), old);
     this.#state.position = row.position;
   }
 
@@ -441,14 +373,9 @@ export class Mvcc {
 
   /** Reads one key at a revision, 0 for the current one. */
   get(key: Key, revision: number): StoredEntry | null {
-    const at = this.#readable(revision);
-    const record = this.#index.get(key);
+    const record = this.findAt(key, this.#readable(revision));
     if (record === undefined) return null;
-    const position = this.#index.positionAt(record.id, at);
-    if (position === 0) return null;
-    if (position !== record.position) return this.read(position);
-    // For the newest version, the index has everything but the value, so only the value is read.
-    return entryWith(record, this.#rows.readValues([position])[0]!);
+    return entryWith(record, this.#rows.readValues([record.position])[0]!);
   }
 
   /** Counts the keys in a range at a revision, 0 for the current one. */
@@ -459,15 +386,9 @@ export class Mvcc {
   /** Like {@linkcode count}. As `scan` does, it may read a compacted revision. */
   countAt(range: KeyRange, point: Pick<ReadPoint, "revision">): number {
     this.#checkKept(point);
-    const at = point.revision;
-    let count = this.#index.order.count(range);
-    if (at === this.#state.revision) return count;
-    this.#index.order.visit(range, (id) => {
-      const existed = this.#index.positionAt(id, at) !== 0;
-      count += Number(existed) - Number(this.#index.isLive(id));
-      return true;
-    }, { changedFrom: at + 1 });
-    return count;
+    return point.revision === this.#state.revision
+      ? this.#index.count(range)
+      : this.#index.countAt(range, point.revision);
   }
 
   /** Reads one page of a range. */
@@ -477,44 +398,30 @@ export class Mvcc {
       ? options.revision
       : this.#readable(options.revision);
     if (options.isPinned) this.#checkKept({ revision });
-    const entries: StoredEntry[] = [];
-    /**
-     * The entries that still lack their values. One call reads all these values at the end, which
-     * is faster than reading each row.
-     */
-    const unread: { at: number; position: number }[] = [];
+    const at = { revision };
+    const records: KeyRecord[] = [];
     let bytes = 0;
     let more = false;
     let skipped = 0;
     const skippedMax = options.isPinned || filter ? SKIPPED_KEYS_MAX : Infinity;
-    const visit = (id: number): boolean => {
-      const position = this.#index.positionAt(id, revision);
-      if (
-        position === 0 || filter && !filter(this.#index.records.keys.key(id))
-      ) {
+    this.#index.visit(range, this.#candidatesAt(at, reverse), (newest) => {
+      const record = this.#recordAt(newest, at);
+      if (record === undefined || filter && !filter(record.key)) {
         more = ++skipped > skippedMax;
         return !more;
       }
-      more = limit > 0 && entries.length >= limit || bytes >= bytesMax;
+      more = limit > 0 && records.length >= limit || bytes >= bytesMax;
       if (more) return false;
-      // The size of the page must be known now, but the index has no sizes for older versions. So
-      // their rows are read at once, one by one.
-      const isOlder = position !== this.#index.positionAt(id, Infinity);
-      const meta = isOlder && !keysOnly ? null : this.#metaOf(id, position);
-      const entry = meta === null ? this.read(position) : entryWith(meta);
-      const isUnread = meta !== null && !keysOnly;
-      bytes += entryBytes(entry) + (isUnread ? meta.valueBytes : 0);
-      more = bytes > bytesMax && entries.length > 0;
-      if (more) return false;
-      if (isUnread) unread.push({ at: entries.length, position });
-      entries.push(entry);
-      return true;
-    };
-    this.#index.order.visit(range, visit, { liveAt: revision, reverse });
-    const values = this.#rows.readValues(unread.map((entry) => entry.position));
-    unread.forEach(({ at }, i) =>
-      entries[at] = entryWith(entries[at]!, values[i]!)
-    );
+      bytes += ENTRY_OVERHEAD_BYTES + record.key.length +
+        (keysOnly ? 0 : record.valueBytes);
+      more = bytes > bytesMax && records.length > 0;
+      if (!more) records.push(record);
+      return !more;
+    });
+    const values = keysOnly
+      ? []
+      : this.#rows.readValues(records.map(({ position }) => position));
+    const entries = records.map((record, at) => entryWith(record, values[at]));
     return skipped > skippedMax
       ? { entries, more, revision, isCutShort: true }
       : { entries, more, revision };
@@ -528,7 +435,7 @@ export class Mvcc {
     if (!this.#isCurrent(at)) return null;
     return isOneKey(range)
       ? this.find(range.start) === undefined ? 0 : 1
-      : this.#index.order.count(range);
+      : this.#index.count(range);
   }
 
   /**
@@ -543,40 +450,41 @@ export class Mvcc {
     let count = 0;
     let visited = 0;
     let rest: KeyRange | null = null;
-    const visit = (id: number): boolean => {
+    const visit = (newest: KeyRecord): boolean => {
+      const { key } = newest;
       if (visited === keysMax) {
-        const key = this.#index.records.keys.key(id);
         rest = reverse
           ? { start: range.start, end: keyAfter(key) }
           : { start: key, end: range.end };
         return false;
       }
       visited++;
-      const position = this.#index.positionIn(id, at);
-      if (position === 0) return true;
-      if (filter && !filter(this.#index.records.keys.key(id))) return true;
+      const record = this.#recordAt(newest, at);
+      if (record === undefined || filter && !filter(key)) return true;
       count++;
-      if (!countOnly) metas.push(this.#metaOf(id, position));
+      if (!countOnly) metas.push(record);
       return true;
     };
-    const liveAt = this.#isCurrent(at) ? Infinity : at.revision;
     if (isOneKey(range)) {
-      const record = this.#index.get(range.start);
-      if (record !== undefined) visit(record.id);
-    } else this.#index.order.visit(range, visit, { liveAt, reverse });
+      const newest = this.#index.get(range.start);
+      if (newest !== undefined) visit(newest);
+    } else this.#index.visit(range, this.#candidatesAt(at, reverse), visit);
     return { metas, count, visited, rest };
   }
 
   /** Visits all keys that are attached to a lease, in steps and in no particular order. */
-  visitLeased(visit: (key: Key, lease: bigint) => void): Generator<void> {
-    return this.#index.records.visitLeased(visit);
+  *visitLeased(visit: (key: Key, lease: bigint) => void): Generator<void> {
+    const isStepOver = stepsOf(LEASED_KEYS_PER_STEP);
+    for (const { key, lease } of this.#index.leased.all()) {
+      visit(key, lease);
+      if (isStepOver(1)) yield;
+    }
   }
 
   /** Returns everything but the value of a key, which must exist at `at`. */
   metaAt(key: Key, at: ReadPoint): EntryMeta {
     this.#checkKept(at);
-    const { id } = this.#index.get(key)!;
-    return this.#metaOf(id, this.#index.positionIn(id, at));
+    return this.#recordAt(this.#index.get(key)!, at)!;
   }
 
   /** Reads the values of entries that a scan at `at` has found. */
@@ -605,16 +513,32 @@ export class Mvcc {
     );
   }
 
-  #metaOf(id: number, position: number): KeyRecord {
-    const newest = this.#index.records.get(id);
-    if (newest.position === position) return newest;
-    const [row] = this.#rows.scanVersions(position, 1);
-    assert(row?.position === position, () => `Row ${position} is missing`);
-    const { createRevision, revision: modRevision, version, valueBytes } = row;
-    const lease = this.#renewedLease(position, row.lease);
-    const older = { createRevision, modRevision, version, valueBytes };
-    return { ...newest, ...older, lease, position };
+  /** Selects the keys that a read may find: they exist now, or have changed since. */
+  #candidatesAt(at: ReadPoint, reverse = false): Selection {
+    const changedFrom = this.#isCurrent(at) ? Infinity : at.revision + 1;
+    return { reverse, changedFrom, withPresent: true };
   }
+}
+
+function ifPut(record: KeyRecord | undefined): KeyRecord | undefined {
+  return record?.version === 0 ? undefined : record;
+}
+
+function recordOf(
+  row: Omit<VersionMeta, "type">,
+  valueBytes: number,
+): KeyRecord {
+  const { key, revision: modRevision, position, version, lease } = row;
+  const createRevision = version === 0 ? 0 : row.createRevision;
+  return {
+    key,
+    modRevision,
+    position,
+    version,
+    createRevision,
+    valueBytes,
+    lease,
+  };
 }
 
 /** The error for a read at a revision below the compact revision. */

@@ -18,15 +18,13 @@
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
-import { isLease } from "../proto/formats/deadline.ts";
+import { hasCode } from "../base/errors.ts";
 import { type Catalogue, DEFAULT } from "./catalogue.ts";
-import type { KeyRecord } from "./key_index/key_index.ts";
 import type { StateKind } from "./state_kind.ts";
 import { malformedRestore, placeBlocks } from "./restore_block.ts";
 import { restoreMessage } from "./restore_messages.ts";
 import type { MessageIndex } from "./queues/message_index.ts";
-import type { RestoreStep } from "../proto/generated/entry.ts";
+import type { RestoredLease, RestoreStep } from "../proto/generated/entry.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
 import {
   EMPTY_STATE,
@@ -53,7 +51,7 @@ export interface RestoreNeeds {
     & Pick<StoreState, "appliedIndex">;
   readonly mvcc: Pick<
     Mvcc,
-    "revision" | "compactRevision" | "nextPosition" | "size" | "load"
+    "revision" | "compactRevision" | "nextPosition" | "size" | "record" | "load"
   >;
   readonly messageIndex: Pick<
     MessageIndex,
@@ -62,7 +60,7 @@ export interface RestoreNeeds {
   readonly compactor: Pick<Compactor, "compact">;
   readonly leases: Pick<
     Leases,
-    "next" | "missing" | "moveOrphan" | "restore"
+    "next" | "countKeys" | "restore"
   >;
   readonly kinds: readonly StateKind[];
   readonly users: Pick<Users, "apply" | "restore" | "databaseDeleted">;
@@ -249,6 +247,7 @@ export class Restore {
       lastRevision: 1,
       lastPosition: mvcc.nextPosition - 1,
       obsoleteRows: 0,
+      leasedKeys: 0,
     };
   }
 
@@ -271,10 +270,20 @@ export class Restore {
     digest.bytes(step.value);
     let error = this.#install(step.value, state);
     for (const row of step.messages) error ??= restoreMessage(row, this.#store);
-    for (const lease of step.leases) error ??= leases.restore(lease, timeMs);
+    for (const lease of step.leases) error ??= this.#loadLease(lease, timeMs);
     if (error !== null) return error;
     this.#store.state.restore = { ...this.state!, blocks: state.blocks + 1 };
     return DONE;
+  }
+
+  #loadLease(restored: RestoredLease, timeMs: number): ErrorResult | null {
+    const { leases, state } = this.#store;
+    const error = leases.restore(restored, timeMs);
+    if (error !== null) return error;
+    const leasedKeys = this.state!.leasedKeys +
+      leases.countKeys(restored.lease);
+    state.restore = { ...this.state!, leasedKeys };
+    return null;
   }
 
   /**
@@ -283,32 +292,27 @@ export class Restore {
    * returns the error.
    */
   #install(data: Uint8Array, state: RestoreState): ErrorResult | null {
-    const { rows, mvcc, compactor, leases } = this.#store;
+    const { rows, mvcc, compactor } = this.#store;
     let { lastRevision, obsoleteRows } = state;
     const outOfOrder = (revision: number) =>
       malformedRestore(`a version of revision ${revision} is out of order`);
-    const beforeReplace = ({ key, modRevision, version, lease }: KeyRecord) => {
-      if (modRevision === lastRevision) throw outOfOrder(modRevision);
-      leases.moveOrphan(key, { from: lease, to: 0n });
-      if (version > 0) obsoleteRows++;
-    };
     const visit = (row: VersionView) => {
-      const { revision, lease } = row;
+      const { revision } = row;
       if (revision < lastRevision || revision >= state.revision) {
         throw outOfOrder(revision);
       }
       lastRevision = revision;
-      mvcc.load(row, beforeReplace);
-      if (isLease(lease)) {
-        leases.moveOrphan(row.key.toString(), { from: 0n, to: lease });
-      }
+      const old = mvcc.record(row.key);
+      if (old?.modRevision === revision) throw outOfOrder(revision);
+      mvcc.load(row, old);
+      if (old !== undefined && old.version > 0) obsoleteRows++;
       if (row.version === 0) obsoleteRows++;
     };
     let blocks;
     try {
       blocks = placeBlocks(data, { position: mvcc.nextPosition, visit });
     } catch (error) {
-      if (!(error instanceof DkvError)) throw error;
+      if (!hasCode(error, "MALFORMED")) throw error;
       // The index already has the versions before the invalid version, but the disk doesn't. Single
       // versions can't be taken out of the index, so the group discards all loaded keys.
       this.#clear("", 0);
@@ -316,7 +320,7 @@ export class Restore {
     }
     rows.appendBlocks(blocks);
     // Compacts once replaced versions outnumber the existing keys. Otherwise a backup with a long
-    // history of few keys could fill the memory and the disk.
+    // history of few keys could fill the disk.
     if (obsoleteRows > mvcc.size && lastRevision > mvcc.compactRevision) {
       compactor.compact(lastRevision);
       obsoleteRows = 0;
@@ -343,8 +347,9 @@ export class Restore {
     if (state !== null && state.blocks !== blocks) {
       return malformed(`${state.blocks} of ${blocks} blocks were loaded`);
     }
-    if (state !== null && leases.missing > 0) {
-      return malformed(`${leases.missing} leases of its keys are missing`);
+    const orphans = state === null ? 0 : leases.countKeys() - state.leasedKeys;
+    if (orphans > 0) {
+      return malformed(`the leases of ${orphans} keys are missing`);
     }
     const error = users.restore(step.users);
     if (error !== null) return error;

@@ -89,8 +89,8 @@ function verifyBlock(
 }
 
 function isValid(row: VersionView): boolean {
-  const { key, revision, createRevision, version, valueBytes } = row;
-  if (key.length === 0 || valueBytes < 0 || version < 0) return false;
+  const { keyBytes, revision, createRevision, version, valueBytes } = row;
+  if (keyBytes === 0 || valueBytes < 0 || version < 0) return false;
   if (version === 0) {
     return valueBytes === 0 && row.lease === 0n &&
       (createRevision === 0 || createRevision === EXPIRED);

@@ -12,7 +12,7 @@ import type {
 } from "../proto/generated/entry.ts";
 import type { ShardRange } from "../proto/formats/shard_layout.ts";
 import type { Key } from "./range.ts";
-import type { KeyView } from "./key_index/key_arena.ts";
+import type { PageRows } from "./lsm/page_file.ts";
 import type { TimeOfDay } from "./eras.ts";
 import type { DeletedSpan } from "./removed_deletes.ts";
 
@@ -48,11 +48,11 @@ export interface ScannedVersion extends VersionMeta {
 }
 
 /**
- * A version that is only valid during one call of a scan's callback. The scan reuses the object and
- * its key for the next version, so that it allocates nothing.
+ * A version that is only valid during one call of a scan's callback. The scan reuses the object for
+ * the next version, and decodes the key only on demand.
  */
-export interface VersionView extends Omit<ScannedVersion, "key" | "type"> {
-  readonly key: KeyView;
+export interface VersionView extends Omit<ScannedVersion, "type"> {
+  readonly keyBytes: number;
 }
 
 /** Several versions, in the form in which the disk keeps them. */
@@ -171,6 +171,8 @@ export interface MessageRows {
  */
 export interface Rows {
   readonly messages: MessageRows;
+  /** The pages of the key index. */
+  readonly pages: PageRows;
 
   appendVersion(row: VersionRow): void;
   /** Appends valid blocks without decoding them. */
@@ -181,18 +183,16 @@ export interface Rows {
   readValues(positions: readonly number[]): Uint8Array[];
   /**
    * Removes the rows at these ascending positions, and returns how many it removed. If the rows are
-   * large, it stops early so that the call stays short, but it removes at least one.
+   * large, it stops early so that the call stays short, but it removes at least one. `onRemoved`
+   * gets each removed row.
    */
-  removeVersions(positions: readonly number[]): number;
+  removeVersions(
+    positions: readonly number[],
+    onRemoved: (row: VersionView) => void,
+  ): number;
   /** Reads up to `limit` rows from position `from` on, in ascending order, without values. */
   scanVersions(from: number, limit: number): ScannedVersion[];
-  /** Like `scanVersions`, without a new object for each row, until `visit` returns false. */
-  visitVersions(
-    from: number,
-    limit: number,
-    visit: (row: VersionView) => boolean,
-  ): void;
-  /** Removes all versions and leases. */
+  /** Removes all versions, pages and leases. */
   clearKeys(): void;
 
   /**
@@ -201,6 +201,8 @@ export interface Rows {
    */
   putLease(row: LeaseRow): void;
   removeLease(lease: bigint): void;
+  /** Tells the backups of a renewal (`renewals.ts`), which the key index stores. */
+  logRenewal(row: LeaseRow): void;
   /**
    * Reads a page of up to `limit` leases. `after` is the last lease of the previous page, or null
    * for the first page. The implementation chooses the order.
@@ -385,6 +387,8 @@ export interface RestoreState {
    * they outnumber the existing keys, the restore compacts.
    */
   readonly obsoleteRows: number;
+  /** The number of keys whose leases have been loaded. Leases come after all keys. */
+  readonly leasedKeys: number;
 }
 
 export const EMPTY_STATE: StoreState = {

@@ -12,15 +12,10 @@ import type { KeyIndex } from "./key_index/key_index.ts";
 import type { Ownership } from "./ownership.ts";
 import type { MessageIndex } from "./queues/message_index.ts";
 import type { Key } from "./range.ts";
-import { isIndexKey } from "./indexes/layout.ts";
 
 /** An estimate looks at this many keys and this many queues at most, so that it stays short. */
 const SAMPLES_MAX = 1000;
-/**
- * Modulo 1, the multiples of the golden ratio spread evenly and never repeat. With a fixed stride
- * instead, the sample could hit only one of several shard keys that a program writes in turn.
- */
-const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
+const ALL_DATA = { start: "", end: null };
 
 /** The shard key with the most data, and its share of the shard's current keys and messages. */
 export interface LargestShardKey {
@@ -30,7 +25,7 @@ export interface LargestShardKey {
 
 /** What {@linkcode findLargestShardKey} needs from the store. */
 export interface ShardKeySizesNeeds {
-  readonly index: Pick<KeyIndex, "records" | "isLive">;
+  readonly index: Pick<KeyIndex, "totals" | "existing" | "keyAt" | "get">;
   readonly messageIndex: Pick<MessageIndex, "heads">;
   readonly ownership: Pick<Ownership, "shard">;
 }
@@ -72,19 +67,17 @@ export function findLargestShardKey(
 
 /** A sample of the existing keys, or all if there are few. The bytes add up to the total size. */
 function sampleKeys(index: ShardKeySizesNeeds["index"]): Sample[] {
-  const { lastId } = index.records;
-  const count = Math.min(lastId, SAMPLES_MAX);
-  const isComplete = count === lastId;
-  const samples: Sample[] = [];
-  for (let at = 0; at < count; at++) {
-    const id = 1 +
-      (isComplete ? at : Math.floor(at * GOLDEN_RATIO % 1 * lastId));
-    if (!index.isLive(id)) continue;
-    const { key, valueBytes } = index.records.get(id);
-    if (isIndexKey(key)) continue; // The keys of secondary indexes contain no shard key.
+  const { dataKeys } = index.totals;
+  const isComplete = dataKeys <= SAMPLES_MAX;
+  const recordAt = (_: unknown, at: number) =>
+    index.get(index.keyAt(ALL_DATA, Math.floor(at * dataKeys / SAMPLES_MAX)))!;
+  const records = isComplete
+    ? index.existing(ALL_DATA).toArray()
+    : Array.from({ length: SAMPLES_MAX }, recordAt);
+  const samples = records.map(({ key, valueBytes }) => {
     const bytes = key.length + valueBytes + VERSION_OVERHEAD_BYTES;
-    samples.push({ key, bytes: bytes * lastId / count });
-  }
+    return { key, bytes: bytes * dataKeys / records.length };
+  });
   if (isComplete) return samples;
   // The largest sample is left out, because a single large value could outweigh all other samples.
   return samples.sort((a, b) => b.bytes - a.bytes).slice(1);

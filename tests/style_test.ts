@@ -104,7 +104,7 @@ const AREAS: Readonly<Record<string, readonly string[]>> = {
 
 /** Subfolders, lowest first. Each may import only the subfolders before it. */
 const LAYERS: Readonly<Record<string, readonly string[]>> = {
-  store: ["key_index", "indexes", "queues", "reads", "operations"],
+  store: ["lsm", "key_index", "indexes", "queues", "reads", "operations"],
   client: [
     "transport",
     "recipes",

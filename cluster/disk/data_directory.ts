@@ -30,6 +30,7 @@ import type { Steps } from "../../base/scheduler.ts";
 import type { MemberId } from "../../replicate/message.ts";
 import { DEFAULT, type GroupId } from "../../store/catalogue.ts";
 import { KeyLoader } from "../../store/key_loader.ts";
+import type { IndexMemory } from "../../store/lsm/memory.ts";
 import { CheckpointThread } from "./checkpointer.ts";
 import {
   corruptError,
@@ -130,6 +131,8 @@ export interface DiskTimes {
 export interface DataDirectoryOptions {
   readonly logger: Logger;
   readonly times: DiskTimes;
+  /** The budget of all key indexes in the directory. */
+  readonly indexMemory?: IndexMemory;
 }
 
 export class DataDirectory implements ReplicaFiles {
@@ -238,6 +241,7 @@ export class DataDirectory implements ReplicaFiles {
         journal: this.journal,
         reserve: this.reserve,
         valueCache: this.#valueCache,
+        indexMemory: this.#options.indexMemory,
         obsolete: this.obsolete,
         checkpointer: this.#checkpoints.forFile(),
         commitTimes: this.#options.times.commit,

@@ -15,9 +15,16 @@ import type { Statements } from "./schema.ts";
  * - `store`: the counters of the store, such as its revision and applied index
  * - `configuration`: the members of the group
  * - `start`: where the log begins, and which records of the journal are still needed
+ * - `index`: the manifest of the key index
  */
 export type SavedName = typeof SAVED_NAMES[number];
-export const SAVED_NAMES = ["hard", "store", "configuration", "start"] as const;
+export const SAVED_NAMES = [
+  "hard",
+  "store",
+  "configuration",
+  "start",
+  "index",
+] as const;
 
 /** Writes values in the open transaction. */
 export function writeSaved(

@@ -67,6 +67,7 @@ CREATE TABLE event (
   position INTEGER PRIMARY KEY, crc INTEGER NOT NULL, value_crc INTEGER NOT NULL,
   meta BLOB NOT NULL, value BLOB NOT NULL
 ) STRICT;
+CREATE TABLE page (id INTEGER PRIMARY KEY, data BLOB NOT NULL) STRICT;
 CREATE TABLE lease (
   id TEXT PRIMARY KEY, ttl_ms INTEGER NOT NULL, deadline_ms INTEGER NOT NULL,
   position INTEGER NOT NULL, crc INTEGER NOT NULL
@@ -270,6 +271,7 @@ export function prepareStatements(db: DatabaseSync, redo: RedoLog) {
     walFrames: rows<WalColumns>("PRAGMA wal_checkpoint(NOOP)"),
     ...rowStatements({ write, rows }),
     ...messageStatements({ write, rows }),
+    page: pageStatements({ write, rows }),
     session: sessionStatements({ write, rows }),
     stateAll: rows<[string, unknown, number]>(
       "SELECT name, data, crc FROM state",
@@ -362,6 +364,22 @@ function rowStatements({ write, rows }: Preparer) {
     timelineLast: rows<row.TimelineColumns>(
       "SELECT * FROM timeline ORDER BY last_index DESC LIMIT 1",
     ),
+  };
+}
+
+function pageStatements({ write, rows }: Preparer) {
+  // Takes the ids as a JSON array.
+  const listed = "FROM page WHERE id IN (SELECT atom FROM json_each(?))";
+  return {
+    insert: write("INSERT INTO page VALUES (?, ?)"),
+    remove: write(`DELETE ${listed}`),
+    clear: write("DELETE FROM page"),
+    get: rows<[unknown]>("SELECT data FROM page WHERE id = ?"),
+    after: rows<[number, unknown]>(
+      "SELECT id, data FROM page WHERE id > ? ORDER BY id LIMIT 1",
+    ),
+    idMax: rows<[number]>("SELECT ifnull(max(id), 0) FROM page"),
+    bytes: rows<[number]>(`SELECT total(length(data)) ${listed}`),
   };
 }
 

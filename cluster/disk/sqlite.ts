@@ -8,6 +8,8 @@
  */
 
 import type { DatabaseSync } from "node:sqlite";
+import type { IndexMemory } from "../../store/lsm/memory.ts";
+import { PageTable } from "./page_table.ts";
 import {
   leaseColumns,
   leaseOf,
@@ -26,7 +28,6 @@ import {
   type TimelineHorizon,
   TimelineTable,
 } from "./timeline_table.ts";
-import { isLease } from "../../proto/formats/deadline.ts";
 import type { Point, SettingRow } from "./timeline_block.ts";
 import { UndoLog } from "./undo_log.ts";
 import {
@@ -88,6 +89,8 @@ export interface SqliteRowsOptions extends SqliteFile {
   readonly cacheBytes?: number | undefined;
   /** The cache that the replicas of the node share. Default: none. */
   readonly valueCache?: ValueCache | undefined;
+  /** The budget that the key indexes of the node share. Default: a small budget for this file. */
+  readonly indexMemory?: IndexMemory | undefined;
   /**
    * Makes checkpoints in the background, and is closed together with the file. Default: none, so
    * commits make the checkpoints.
@@ -125,6 +128,7 @@ export const SHRINK_BYTES_MAX = 2 * 1024 * 1024;
 export class SqliteRows implements Rows {
   readonly messages: SqliteMessageRows;
   readonly sessions: SessionTable;
+  readonly pages: PageTable;
   /** The size of all values of keys that were read since the file was opened. */
   readBytes = 0;
   readonly #options: SqliteRowsOptions;
@@ -165,6 +169,7 @@ export class SqliteRows implements Rows {
     };
     this.messages = new SqliteMessageRows(file);
     this.sessions = new SessionTable(file);
+    this.pages = new PageTable(file, options.indexMemory);
     this.#open(options.image);
   }
 
@@ -203,12 +208,15 @@ export class SqliteRows implements Rows {
     return values;
   }
 
-  removeVersions(positions: readonly number[]): number {
+  removeVersions(
+    positions: readonly number[],
+    onRemoved?: (row: VersionView) => void,
+  ): number {
     if (positions.length === 0) return 0;
     this.#dirty = true;
     return this.#run(() => {
       const { freeBytes } = this;
-      const count = this.#versions.remove(positions);
+      const count = this.#versions.remove(positions, onRemoved);
       this.#removedBytes += this.freeBytes - freeBytes;
       return count;
     });
@@ -216,16 +224,9 @@ export class SqliteRows implements Rows {
 
   scanVersions(from: number, limit: number): ScannedVersion[] {
     const versions: ScannedVersion[] = [];
-    this.visitVersions(from, limit, (row) => versions.push(scannedOf(row)) > 0);
+    const add = (row: VersionView) => versions.push(scannedOf(row)) > 0;
+    this.#run(() => this.#versions.visit(from, limit, add));
     return versions;
-  }
-
-  visitVersions(
-    from: number,
-    limit: number,
-    visit: (row: VersionView) => boolean,
-  ): void {
-    this.#run(() => this.#versions.visit(from, limit, visit));
   }
 
   clearKeys(): void {
@@ -237,6 +238,7 @@ export class SqliteRows implements Rows {
       this.#hasCleared = true;
       this.#sql.eventClear.run();
       this.#sql.leaseClear.run();
+      this.pages.clear();
     });
   }
 
@@ -247,9 +249,11 @@ export class SqliteRows implements Rows {
 
   removeLease(lease: bigint): void {
     this.#write(() => this.#sql.leaseRemove.run(lease.toString()));
-    // This table also holds the renewals of TTLs. Compaction removes them in the background, not as
-    // an effect of a log entry, so their removal doesn't belong in the timeline.
-    if (isLease(lease)) this.#timeline.add({ type: "removeLease", lease });
+    this.#timeline.add({ type: "removeLease", lease });
+  }
+
+  logRenewal(row: LeaseRow): void {
+    this.#timeline.add({ type: "putLease", row });
   }
 
   leases(after: bigint | null, limit: number): LeaseRow[] {
@@ -493,6 +497,7 @@ export class SqliteRows implements Rows {
 
   /** Closes the file. Uncommitted changes are lost. */
   close(): void {
+    this.pages.share.release();
     this.#run(() => {
       this.#options.checkpointer?.close();
       this.#sql.rollback.run();
@@ -502,6 +507,7 @@ export class SqliteRows implements Rows {
 
   /** Closes the file after an error, ignoring further errors. */
   abandon(): void {
+    this.pages.share.release();
     try {
       this.#options.checkpointer?.close();
       this.#wal.close(this.#db);
@@ -515,10 +521,14 @@ export class SqliteRows implements Rows {
     return this.#sql.pageCount.get()![0] * PAGE_BYTES;
   }
 
-  /** Size of the data, including what waits in buffers, but not sessions and logs for backups. */
+  /**
+   * Size of the data, including what waits in buffers, but not the key index, sessions and logs for
+   * backups.
+   */
   get usedBytes(): number {
     return this.bytes - this.freeBytes + this.#versions.bufferBytes +
       this.messages.bufferBytes - this.messages.logBytes - this.sessions.bytes -
+      this.pages.bytes -
       this.#run(() => this.#timeline.bytes);
   }
 
@@ -658,6 +668,7 @@ export class SqliteRows implements Rows {
     this.#versions = new VersionTable(this.#sql, this.#options);
     this.messages.reset(this.#sql);
     this.sessions.reset(this.#sql);
+    this.pages.reset(this.#sql);
     this.#unsaved.clear();
     this.#clean();
   }
@@ -679,6 +690,7 @@ export class SqliteRows implements Rows {
     this.endBlocks();
     this.messages.flush();
     this.sessions.flush();
+    this.pages.flush();
     writeSaved(this.#sql, this.#unsaved);
     this.#unsaved.clear();
     if (!this.#commitUsingReserve(() => this.#undo.markComplete())) {

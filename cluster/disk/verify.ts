@@ -9,6 +9,7 @@ import type { Steps } from "../../base/scheduler.ts";
 import { corruptError } from "./errors.ts";
 import { MessageLog } from "./message_log.ts";
 import { MessageTable } from "./message_table.ts";
+import { verifyPages } from "./page_table.ts";
 import { RedoLog } from "./redo_log.ts";
 import { leaseOf, RECORD_TABLES, recordOf, sessionOf } from "./row_codec.ts";
 import { readSaved, SAVED_NAMES } from "./saved_values.ts";
@@ -58,6 +59,7 @@ export function* verifySteps(db: DatabaseSync, path: string): Steps<void> {
   const sql = prepareStatements(db, new RedoLog());
   for (const name of SAVED_NAMES) readSaved(sql, { name, path });
   yield* new VersionTable(sql, { path }).verify();
+  yield* verifyPages(sql, path);
   yield* new MessageTable(sql, path).verify();
   yield* new MessageLog(sql, path).verify();
   for (const table of RECORD_TABLES) {

@@ -142,7 +142,7 @@ export function isIntact(
 export function scannedOf(row: VersionView): ScannedVersion {
   const { position, revision, createRevision, version, lease, valueBytes } =
     row;
-  const key = row.key.toString();
+  const { key } = row;
   const type = version === 0 ? "delete" : "put";
   return {
     position,
@@ -253,7 +253,7 @@ export class Block extends BlockMeta {
 
   #withValue(row: VersionCursor): VersionRow {
     const { position, revision, createRevision, version, lease } = row;
-    const key = row.key.toString();
+    const { key } = row;
     const type = version === 0 ? "delete" : "put";
     const value = this.#valueOf(row);
     return {

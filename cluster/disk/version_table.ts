@@ -235,7 +235,10 @@ export class VersionTable {
    * Removes the versions at these ascending positions, and returns how many it has removed. If
    * their values are large, it stops early, but it removes at least one version.
    */
-  remove(positions: readonly number[]): number {
+  remove(
+    positions: readonly number[],
+    onRemoved?: (row: VersionView) => void,
+  ): number {
     this.flush();
     let at = 0;
     for (let bytes = 0; at < positions.length && bytes < REMOVAL_BYTES_MAX;) {
@@ -246,6 +249,9 @@ export class VersionTable {
       );
       const gone = new Set<number>();
       while (positions[at]! <= block.last) gone.add(positions[at++]!);
+      for (const row = block.cursor(); row.next();) {
+        if (gone.has(row.position)) onRemoved?.(row);
+      }
       const freedBytes = this.#shrink(block, gone);
       bytes += block.meta.length + block.values.length;
       this.#packer.noteRemoval(block, freedBytes);

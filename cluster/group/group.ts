@@ -194,7 +194,10 @@ export class Group {
    */
   get ticksUntilDue(): number {
     const { clock, proposals, reads } = this.#parts;
-    if (this.#core.leader === null || this.rowRemoval.isRunning) return 1;
+    if (
+      this.#core.leader === null || this.rowRemoval.isRunning ||
+      this.store.merges.isMerging
+    ) return 1;
     if (clock.givenTicks > clock.ticks) return Infinity;
     const dutyTicks = this.#leading?.duties.ticksUntilDue ?? Infinity;
     if (this.quiescence.isQuiescent) return dutyTicks;
@@ -291,7 +294,8 @@ export class Group {
     this.#workWhileQuiescent({ isHousekeepingDue: true });
     const { compactRevision, physicalRevision } = this.store.state;
     return this.quiescence.isQuiescent && this.#parts.lag.isCaughtUp &&
-      physicalRevision >= compactRevision && !this.watchers.isReporting;
+      physicalRevision >= compactRevision && !this.watchers.isReporting &&
+      !this.store.merges.isMerging;
   }
 
   /** Takes a message from another replica. */
@@ -615,6 +619,7 @@ export class Group {
       this.#leading.duties.compactHistory();
     }
     if (isDue || this.rowRemoval.isRunning) housekeeping.removeRows();
+    if (isDue || this.store.merges.isMerging) housekeeping.merge();
     if (isDue) this.#parts.lag.sample();
   }
 
@@ -634,6 +639,9 @@ export class Group {
     const duties = this.#leading?.duties;
     if (this.watchers.size > 0) this.watchers.tick(true);
     if (duties?.isEntryDue) quiescence.disturb();
+    if (isHousekeepingDue || this.store.merges.isMerging) {
+      this.#parts.housekeeping.merge();
+    }
     if (!isHousekeepingDue && !rowRemoval.isRunning) return;
     this.#parts.housekeeping.removeRows();
     this.#parts.lag.sample();

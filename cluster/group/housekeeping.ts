@@ -32,7 +32,7 @@ export interface HousekeepingOptions {
     | "stableIndex"
     | "progress"
   >;
-  readonly store: () => CompactableStore & Pick<Store, "ownership">;
+  readonly store: () => CompactableStore & Pick<Store, "ownership" | "merges">;
   readonly disk: ReplicaStorage;
   readonly clock: Pick<GroupClock, "ticks">;
   readonly logClock: Pick<LogClock, "timeMs">;
@@ -131,6 +131,17 @@ export class Housekeeping {
       disk.saveStoreState(store().state);
       return hasMore && (--stepsLeft > 0 || isDiskFull);
     });
+  }
+
+  /** Merges the key index in the background, unless the disk has too much to write already. */
+  merge(): void {
+    const { disk: { rows }, jobs, store } = this.#options;
+    jobs.run(
+      "merge",
+      () =>
+        !rows.isCommitOverdue && !rows.isCommitPostponed &&
+        store().merges.mergeAhead(),
+    );
   }
 
   /** Shortens the two logs from which incremental backups continue. */

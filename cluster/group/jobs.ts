@@ -17,7 +17,17 @@ export type Job =
   /** Sends earlier changes to the watchers that are behind. */
   | "deliverHistory"
   /** Deletes the rows of compacted versions. */
-  | "removeRows";
+  | "removeRows"
+  /** Merges the key index. */
+  | "merge";
+
+const PRIORITIES = {
+  apply: "apply",
+  resume: "bulk",
+  deliverHistory: "bulk",
+  removeRows: "bulk",
+  merge: "background",
+} as const;
 
 /** The jobs of one group. At most one job of each kind runs at a time. */
 export class Jobs {
@@ -43,8 +53,7 @@ export class Jobs {
       if (!hasMore) this.#scheduled.delete(job);
       return hasMore;
     };
-    const priority = job === "apply" ? "apply" : "bulk";
-    if (!this.#outputs.runJob(next, priority)) this.#scheduled.add(job);
+    if (!this.#outputs.runJob(next, PRIORITIES[job])) this.#scheduled.add(job);
   }
 
   /** Ends every job before its next step. */

@@ -38,6 +38,13 @@ export class IndexWriter {
     this.#change("put", { key, record, value: NO_BYTES, revision });
   }
 
+  /**
+   * Like {@linkcode add}, for a key that can't exist. That saves a search, which may read the disk.
+   */
+  addNew(key: Key, revision: number): void {
+    this.#change("put", { key, record: undefined, value: NO_BYTES, revision });
+  }
+
   put(key: Key, value: Uint8Array, revision: number): void {
     const record = this.#mvcc.record(key);
     this.#change("put", { key, record, value, revision });

@@ -30,7 +30,6 @@ import type {
   StoredIndex,
 } from "../../proto/generated/entry.ts";
 import type { Index, IndexCounts } from "../../proto/generated/kvstore.ts";
-import { OLDER_VERSION_BYTES } from "../key_index/older_versions.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Key } from "../range.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
@@ -104,16 +103,7 @@ export class IndexLifecycle implements IndexWork {
   }
 
   get dropBytes(): number {
-    let entries = 0;
-    for (
-      const id of [
-        ...this.#definitions.builds().map(({ id }) => id),
-        ...this.#discarded.keys(),
-      ]
-    ) {
-      entries += this.#store.mvcc.count(entriesRange(id), 0);
-    }
-    return entries * OLDER_VERSION_BYTES;
+    return 0;
   }
 
   get hasDiscarded(): boolean {

@@ -62,7 +62,7 @@ export interface IndexUpkeepNeeds {
     Definitions,
     "covering" | "hasActive" | "markMultikey" | "get" | "inherited"
   >;
-  readonly writer: Pick<IndexWriter, "add" | "delete">;
+  readonly writer: Pick<IndexWriter, "add" | "addNew" | "delete">;
   readonly pace: Pick<Pace, "meter">;
 }
 
@@ -171,7 +171,9 @@ export class IndexUpkeep {
         }
         if (tuples.length > 1) this.#definitions.markMultikey(index, revision);
         for (const tuple of tuples) {
-          this.#writer.add(entryKeyOf(index, tuple, key), revision);
+          const entry = entryKeyOf(index, tuple, key);
+          if (old === undefined) this.#writer.addNew(entry, revision);
+          else this.#writer.add(entry, revision);
         }
       }
     }

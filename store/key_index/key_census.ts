@@ -6,12 +6,12 @@
  * @module
  */
 
-import { BOOKKEEPING } from "../../proto/formats/bookkeeping.ts";
 import type { IndexCounts } from "../../proto/generated/kvstore.ts";
-import type { KeyView } from "./key_arena.ts";
+import { weightOf } from "../lsm/version.ts";
+import { type Key, type KeyRange, NO_END } from "../range.ts";
 
-/** One step of the search for foreign keys looks at this many records, in a few milliseconds. */
-const STEP_RECORDS = 8192;
+/** One step of the search for foreign keys looks at this weight of keys, in a few milliseconds. */
+const STEP_WEIGHT = 400_000;
 
 /** What a database or a shard holds. */
 export interface Contents {
@@ -44,11 +44,11 @@ export function addContents(a: Contents, b: Contents): Contents {
   };
 }
 
-/** The records of the index whose keys are counted. Their ids begin at 1. */
-export interface CountedRecords {
-  lastId(): number;
-  /** The key of a record; null if that key doesn't exist now. */
-  liveKey(id: number): KeyView | null;
+/** The index whose keys are counted. */
+export interface CountedKeys {
+  /** `dataKeys` counts the existing keys that aren't bookkeeping keys, including foreign keys. */
+  readonly totals: { readonly dataKeys: number };
+  existing(range: KeyRange): Iterable<{ readonly key: Key }>;
 }
 
 /** The keys that a shard owns while it still has foreign keys. */
@@ -60,66 +60,66 @@ export interface OwnedKeys {
 
 /** The state of a search for foreign keys. */
 interface Search extends OwnedKeys {
-  /** The records below this id have been searched; Infinity once all have. */
-  nextId: number;
-  /** The number of existing keys in the searched records, and of the owned keys among them. */
+  /** The keys before this key have been searched; `NO_END` once all have. */
+  next: Key;
+  /** The number of existing keys that were searched, and of the owned keys among them. */
   keys: number;
   owned: number;
 }
 
 export class KeyCensus {
-  readonly #records: CountedRecords;
-  /** The number of existing keys that aren't bookkeeping keys, including foreign keys. */
-  #keys = 0;
+  readonly #index: CountedKeys;
   /** Null if there are no foreign keys. */
   #search: Search | null = null;
 
-  constructor(records: CountedRecords) {
-    this.#records = records;
+  constructor(index: CountedKeys) {
+    this.#index = index;
   }
 
   /** The number of owned keys. Unless {@linkcode isExact}, an estimate from the search so far. */
   get keys(): number {
     const search = this.#search;
-    if (search === null || search.keys === 0) return this.#keys;
-    return Math.round(search.owned * (this.#keys / search.keys));
+    const { dataKeys } = this.#index.totals;
+    if (search === null || search.keys === 0) return dataKeys;
+    return Math.round(search.owned * (dataKeys / search.keys));
   }
 
   get isExact(): boolean {
-    return this.#search === null || this.#search.nextId === Infinity;
+    return this.#search === null || this.#search.next === NO_END;
   }
 
-  /** Call with 1 when the key of a record begins to exist, and with -1 when it is deleted. */
-  count(key: KeyView, id: number, change: number): void {
-    if (key.startsWith(BOOKKEEPING)) return;
-    this.#keys += change;
-    if (this.#search !== null && id < this.#search.nextId) {
+  /** Call with 1 when a key of a program begins to exist, and with -1 when it is deleted. */
+  count(key: Key, change: number): void {
+    if (this.#search !== null && key < this.#search.next) {
       this.#tally(key, change);
     }
   }
 
   /**
-   * Searches some more records for foreign keys. Hashing all keys at once would block the node for
+   * Searches some more keys for foreign keys. Hashing all keys at once would block the node for
    * seconds. `owned` is null if the shard has no foreign keys.
    */
   advance(owned: OwnedKeys | null): void {
     if (owned?.width !== this.#search?.width) {
-      this.#search = owned && { ...owned, nextId: 1, keys: 0, owned: 0 };
+      this.#search = owned && { ...owned, next: "", keys: 0, owned: 0 };
     }
     const search = this.#search;
-    if (search === null) return;
-    const lastId = this.#records.lastId();
-    const endId = Math.min(search.nextId + STEP_RECORDS, lastId + 1);
-    for (let id = search.nextId; id < endId; id++) {
-      const key = this.#records.liveKey(id);
-      if (key !== null && !key.startsWith(BOOKKEEPING)) this.#tally(key, 1);
+    if (search === null || this.isExact) return;
+    let weight = 0;
+    for (
+      const { key } of this.#index.existing({ start: search.next, end: null })
+    ) {
+      search.next = key;
+      if (weight >= STEP_WEIGHT) return;
+      weight += weightOf(key.length);
+      this.#tally(key, 1);
     }
-    search.nextId = endId > lastId ? Infinity : endId;
+    search.next = NO_END;
   }
 
-  #tally(key: KeyView, change: number): void {
+  #tally(key: Key, change: number): void {
     const search = this.#search!;
     search.keys += change;
-    if (search.isOwned(key.toString())) search.owned += change;
+    if (search.isOwned(key)) search.owned += change;
   }
 }

@@ -1,456 +1,128 @@
 /**
- * The index of all keys, in memory: for each key the revisions and row positions of its versions.
- * Values stay on disk. A key's record describes its newest version, and links to its older versions
- * (`older_versions.ts`).
+ * The index of all keys: for each key, everything about its versions but their values. It is a tree
+ * on disk (`../lsm/tree.ts`). With each version, this module also updates what follows from it: the
+ * order of expiry, the keys of each lease, the totals, and the rows that a compaction will remove.
  *
- * Each key has an id, a small integer, under which its record is stored. A hash index finds the id
- * of a single key, and a sorted list finds the ids of a range.
+ * Any method may read the disk, and then throws `DkvError` DATA_CORRUPT if a page is damaged. No
+ * result depends on what this replica has merged or cached.
  *
- * ```text
- *   get("b")     ──hash index──▶ 4 ┐   id   key   revision   position   …
- *                                  ├─▶ 4    "b"   11         10
- *   visit("a"…)  ──key order───▶ 7, 4  7    "a"   8          7
- * ```
- *
+ * @see docs/key-index.md
  * @module
  */
-import { DeadlineHeap } from "../../base/deadline_heap.ts";
+
 import { assert } from "../../base/errors.ts";
-import type { Steps } from "../../base/scheduler.ts";
+import type { Mutable } from "../../base/protobuf.ts";
+import { allSteps, type Steps } from "../../base/scheduler.ts";
 import {
   BOOKKEEPING,
   bookkeepingKey,
+  isBookkeeping,
 } from "../../proto/formats/bookkeeping.ts";
-import { deadlineOf, isLease } from "../../proto/formats/deadline.ts";
-import { inSteps, sortByKey } from "./key_sort.ts";
-import { HashIndex, hashOf } from "./hash_index.ts";
-import { KeyArena, KeyView } from "./key_arena.ts";
+import { isDeadline, isLease } from "../../proto/formats/deadline.ts";
+import type { Span } from "../lsm/layer.ts";
+import { PageFile, type PageRows } from "../lsm/page_file.ts";
+import { emptyLog } from "../lsm/page_log.ts";
+import { emptyTree, Tree, type TreeState } from "../lsm/tree.ts";
+import type { Selection, Visitor } from "../lsm/tree_reader.ts";
+import {
+  type Horizon,
+  isForgottenDelete,
+  isPut,
+  type Version,
+} from "../lsm/version.ts";
+import { endOf, type Key, type KeyRange, NO_END } from "../range.ts";
+import type { VersionView } from "../rows.ts";
+import { DeadlineOrder } from "./deadline_order.ts";
+import { DerivedKeys, KINDS } from "./derived_keys.ts";
 import { KeyCensus } from "./key_census.ts";
-import { KeyOrder } from "./key_order.ts";
-import { NumberTable } from "./number_table.ts";
-import { type Link, OlderVersions } from "./older_versions.ts";
-import type { EntryMeta, Key, KeyRange, ReadPoint } from "../range.ts";
-import type { VersionRow, VersionView } from "../rows.ts";
+import { LeasedKeys } from "./leased_keys.ts";
+import { ObsoleteRows, type ObsoleteRowsState } from "./obsolete_rows.ts";
+import { RenewedDeadlines } from "./renewed_deadlines.ts";
+
+/**
+ * What the index knows of one version of a key. For a delete, `createRevision`, `version` and
+ * `lease` are 0. For a key with a TTL, `lease` encodes its deadline after the last renewal.
+ */
+export type KeyRecord = Version;
+
+/** Sums over the keys that exist now. */
+export interface KeyTotals {
+  readonly keys: number;
+  /** The keys that aren't bookkeeping keys. */
+  readonly dataKeys: number;
+  readonly keyBytes: number;
+}
+
+/** Everything that a start needs to find the pages of the index. */
+interface Manifest {
+  readonly lastId: number;
+  readonly keys: TreeState;
+  readonly derived: TreeState;
+  readonly obsoleteRows: ObsoleteRowsState;
+  readonly horizon: Horizon;
+  readonly totals: KeyTotals;
+}
+
+const EMPTY_MANIFEST: Manifest = {
+  lastId: 0,
+  keys: emptyTree(1),
+  derived: emptyTree(2),
+  obsoleteRows: { ...emptyLog(3), removedRevision: 0 },
+  horizon: { revision: 0, deletePosition: 0 },
+  totals: { keys: 0, dataKeys: 0, keyBytes: 0 },
+};
 
 /** The only keys of queues that have deadlines are the timers of schedules. */
 const QUEUE_KEYS = bookkeepingKey("queue", "");
-
-/** What the index keeps of a version besides its key. */
-type Version = Omit<VersionView, "key">;
-
-/**
- * Selects the first `count` versions whose revision and row position are at least these numbers.
- */
-type FirstVersions = Record<"revision" | "position" | "count", number>;
-
-/**
- * What the index knows of one version of a key, usually the newest: everything but the value. It is
- * a copy, which later changes don't affect. For a delete, `createRevision`, `version` and `lease`
- * are 0. For a key with a TTL, `lease` encodes its deadline (`proto/formats/deadline.ts`).
- */
-export interface KeyRecord extends EntryMeta {
-  /** The id of the key in this index. It is reused after the key is removed. */
-  readonly id: number;
-}
-
-/**
- * The memory for lease ids is allocated for `CHUNK_RECORDS` records at a time, when the first of
- * these records gets a lease. So keys without leases and TTLs need no such memory.
- */
-const CHUNK_BITS = 10;
-const CHUNK_RECORDS = 1 << CHUNK_BITS;
-/** Ids are positive 32-bit integers. Memory runs out long before. */
-const RECORDS_MAX = 2 ** 31 - 1;
-
-/** The columns of the table of records. `OLDER` is the link to the key's previous version. */
-const REVISION = 0;
-const POSITION = 1;
-const CREATE_REVISION = 2;
-const VERSION = 3;
-const VALUE_BYTES = 4;
-const OLDER = 5;
-const RECORD_COLUMNS = 6;
-/** The columns of the table of tombstones. A tombstone is a version that deletes its key. */
-const TOMBSTONE = { revision: 0, position: 1, id: 2, columns: 3 } as const;
-
-/** About how much memory a key takes besides its characters, and how much a deadline adds. */
-const KEY_BYTES = 60;
-const DEADLINE_BYTES = 24;
-
-/** All searches reuse this view of their key, so that they allocate nothing. */
-const sought = new KeyView();
-/** The reused view of the key that the census counts. */
-const counted = new KeyView();
-
-/** The leases of `CHUNK_RECORDS` consecutive ids. */
-interface LeaseChunk {
-  /** For each record, the id of its lease, or its encoded deadline, or 0. */
-  readonly leases: BigInt64Array;
-  /** False if the chunk has only ever held deadlines, so that a search for leases can skip it. */
-  hasLeases: boolean;
-}
-
-/**
- * The versions of all keys, by their ids.
- *
- * Ids start at 1. The records of removed keys form a free list, in which the column `REVISION`
- * holds the next free id. New keys reuse these records; the table never shrinks.
- */
-class Records {
-  readonly keys = new KeyArena();
-  readonly #table = new NumberTable(RECORD_COLUMNS);
-  readonly #older = new OlderVersions();
-  /** All deletes, in the order of their revisions. */
-  readonly #tombstones = new NumberTable(TOMBSTONE.columns);
-  readonly #leases: (LeaseChunk | undefined)[] = [];
-  /** The head of the free list, or 0. */
-  #free = 0;
-  #size = 0;
-  /**
-   * The estimated memory of all keys, except for keys whose only remaining version is a delete. A
-   * compaction keeps the deletes of its own revision. If their keys counted, a node that has run
-   * out of memory couldn't recover by deleting and compacting, because it accepts no write that
-   * would give it a later revision to compact to.
-   */
-  #keyBytes = 0;
-
-  get size(): number {
-    return this.#size;
-  }
-
-  /** The highest id so far. The ids of removed keys leave gaps, whose versions are 0. */
-  get lastId(): number {
-    return this.#table.end - 1;
-  }
-
-  /** About how much memory the keys and their older versions take. */
-  get bytes(): number {
-    return this.#keyBytes + this.#older.bytes;
-  }
-
-  /** Adds a key with its first version and returns its id. */
-  add(key: KeyView, row: Version): number {
-    let id = this.#free;
-    if (id !== 0) this.#free = this.revision(id);
-    else {
-      id = this.#table.push();
-      assert(id <= RECORDS_MAX, `Too many keys: more than ${RECORDS_MAX}`);
-      if (id >>> CHUNK_BITS === this.#leases.length) {
-        this.#leases.push(undefined);
-      }
-    }
-    this.#size++;
-    this.keys.add(id, key);
-    this.#write(id, row);
-    if (!this.#isGone(id)) this.#keyBytes += this.#bytesOfKey(id);
-    return id;
-  }
-
-  /** Adds a newer version of a key. */
-  append(id: number, row: Version): void {
-    const revision = this.revision(id);
-    // `assert` with a condition would build the message for every version.
-    if (row.revision <= revision) {
-      assert(
-        false,
-        `Versions out of order: revision ${row.revision} after ${revision}`,
-      );
-    }
-    if (this.#isGone(id)) this.#keyBytes += this.#bytesOfKey(id);
-    const link = this.#older.push(this.#link(id), {
-      revision,
-      signedPosition: this.#signedPosition(id),
-      replacedAt: row.revision,
-      deletedId: row.version === 0 ? id : 0,
-    });
-    this.#table.set(id, OLDER, link);
-    this.#write(id, row);
-  }
-
-  /**
-   * Forgets the version that was replaced first, if it was replaced at `revision` or earlier.
-   * Returns its row position, negated for a delete, or 0 if there is no such version.
-   */
-  dropReplaced(revision: number): number {
-    const dropped = this.#older.shift(revision);
-    if (dropped === null) return 0;
-    const { link, signedPosition, deletedId: id } = dropped;
-    if (id !== 0 && this.#link(id) === link) {
-      this.#keyBytes -= this.#bytesOfKey(id);
-    }
-    return signedPosition;
-  }
-
-  /**
-   * Forgets the oldest delete and returns it, if its revision is below `before`. Otherwise returns
-   * null.
-   */
-  dropTombstone(
-    before: number,
-  ): Record<"position" | "id" | "revision", number> | null {
-    const tombstones = this.#tombstones;
-    const { first } = tombstones;
-    if (first === tombstones.end) return null;
-    const revision = tombstones.get(first, TOMBSTONE.revision);
-    if (revision >= before) return null;
-    const position = tombstones.get(first, TOMBSTONE.position);
-    const id = tombstones.get(first, TOMBSTONE.id);
-    tombstones.shift();
-    return { position, id, revision };
-  }
-
-  /** Removes a key whose only version is a delete. */
-  remove(id: number): void {
-    assert(this.#isGone(id), "A key is removed before its older versions");
-    this.keys.delete(id);
-    this.#table.set(id, REVISION, this.#free);
-    this.#free = id;
-    this.#size--;
-  }
-
-  get(id: number, key = this.keys.key(id)): KeyRecord {
-    const table = this.#table;
-    return {
-      id,
-      key,
-      modRevision: table.get(id, REVISION),
-      position: table.get(id, POSITION),
-      valueBytes: table.get(id, VALUE_BYTES),
-      createRevision: table.get(id, CREATE_REVISION),
-      version: table.get(id, VERSION),
-      lease: this.#lease(id),
-    };
-  }
-
-  revision(id: number): number {
-    return this.#table.get(id, REVISION);
-  }
-
-  version(id: number): number {
-    return this.#table.get(id, VERSION);
-  }
-
-  position(id: number): number {
-    return this.#table.get(id, POSITION);
-  }
-
-  setLease(id: number, lease: bigint): void {
-    if (lease === 0n && this.#leases[id >>> CHUNK_BITS] === undefined) return;
-    const chunk = this.#leases[id >>> CHUNK_BITS] ??= {
-      leases: new BigInt64Array(CHUNK_RECORDS),
-      hasLeases: false,
-    };
-    chunk.leases[id % CHUNK_RECORDS] = lease;
-    chunk.hasLeases ||= isLease(lease);
-  }
-
-  /**
-   * The row position of the version that was current at `revision`, negated if that version is a
-   * delete; 0 if the key had no version yet.
-   */
-  signedPositionAt(id: number, revision: number): number {
-    if (this.revision(id) <= revision) return this.#signedPosition(id);
-    return this.#older.signedPosition(this.#older.at(this.#link(id), revision));
-  }
-
-  /** The revision of the version, put or delete, that was current at `revision`; 0 if none was. */
-  revisionAt(id: number, revision: number): number {
-    const newest = this.revision(id);
-    if (newest <= revision) return newest;
-    return this.#older.revision(this.#older.at(this.#link(id), revision));
-  }
-
-  /**
-   * Passes the row positions of a key's versions to `lowest`, except for positions that it can't
-   * want.
-   */
-  offerPositions(id: number, lowest: LowestPositions): void {
-    if (this.revision(id) < lowest.revision) return;
-    this.#older.visitPositions(this.#link(id), lowest, lowest.offer);
-    lowest.offer(this.position(id));
-  }
-
-  /** Visits the keys that are attached to a lease, in steps and in no particular order. */
-  *visitLeased(visit: (key: Key, lease: bigint) => void): Generator<void> {
-    for (const [index, chunk] of this.#leases.entries()) {
-      if (!chunk?.hasLeases) continue;
-      for (const [at, lease] of chunk.leases.entries()) {
-        if (!isLease(lease)) continue;
-        visit(this.keys.key(index * CHUNK_RECORDS + at), lease);
-      }
-      yield;
-    }
-  }
-
-  /** Throws if an invariant is violated. For tests. `ids` must be the ids of all keys. */
-  assertInvariants(ids: readonly number[]): void {
-    let keyBytes = 0;
-    for (const id of ids) {
-      this.#older.assertInvariants(this.#link(id), this.revision(id));
-      if (!this.#isGone(id)) keyBytes += this.#bytesOfKey(id);
-    }
-    assert(
-      keyBytes === this.#keyBytes,
-      `${this.#keyBytes} bytes counted, ${keyBytes} found`,
-    );
-    let found = this.#size;
-    for (let id = this.#free; id !== 0; id = this.revision(id)) found++;
-    const made = this.lastId;
-    assert(found === made, `${found} ids found, ${made} in use or free`);
-  }
-
-  #link(id: number): Link {
-    return this.#table.get(id, OLDER);
-  }
-
-  #lease(id: number): bigint {
-    return this.#leases[id >>> CHUNK_BITS]?.leases[id % CHUNK_RECORDS] ?? 0n;
-  }
-
-  /** True if a key's only remaining version is a delete. */
-  #isGone(id: number): boolean {
-    return this.version(id) === 0 && !this.#older.has(this.#link(id));
-  }
-
-  #bytesOfKey(id: number): number {
-    return KEY_BYTES + this.keys.bytesOf(id);
-  }
-
-  /** The row position of the key's newest version, negated for a delete. */
-  #signedPosition(id: number): number {
-    return this.version(id) === 0 ? -this.position(id) : this.position(id);
-  }
-
-  #write(id: number, row: Version): void {
-    const table = this.#table;
-    table.set(id, REVISION, row.revision);
-    table.set(id, POSITION, row.position);
-    table.set(id, CREATE_REVISION, row.createRevision);
-    table.set(id, VERSION, row.version);
-    table.set(id, VALUE_BYTES, row.valueBytes);
-    this.setLease(id, row.lease);
-    if (row.version > 0) return;
-    const tombstones = this.#tombstones;
-    const last = tombstones.push();
-    tombstones.set(last, TOMBSTONE.revision, row.revision);
-    tombstones.set(last, TOMBSTONE.position, row.position);
-    tombstones.set(last, TOMBSTONE.id, id);
-  }
-}
-
-/**
- * Collects the `count` lowest row positions among all positions that it is offered, ignoring
- * positions below `from`. It cuts its list back whenever that reaches twice `count`, so it needs
- * little memory even if it is offered millions of positions.
- */
-class LowestPositions {
-  readonly revision: number;
-  readonly from: number;
-  readonly count: number;
-  /**
-   * Higher positions are ignored, because `count` positions up to this position have been found.
-   */
-  through = Infinity;
-  #found: number[] = [];
-
-  constructor({ revision, position, count }: FirstVersions) {
-    this.revision = revision;
-    this.from = position;
-    this.count = count;
-  }
-
-  readonly offer = (position: number): void => {
-    if (position < this.from || position > this.through) return;
-    if (this.#found.push(position) < 2 * this.count) return;
-    this.#found = Array.from(this.sorted());
-    this.through = this.#found.at(-1)!;
-  };
-
-  sorted(): Float64Array {
-    return new Float64Array(this.#found).sort().subarray(0, this.count);
-  }
-}
+/** The length of an index entry's key before its values: its kind, and the id of its index. */
+const ENTRY_HEAD_BYTES = bookkeepingKey("indexEntry", "").length + 2;
 
 export class KeyIndex {
-  #records = new Records();
-  #hashIndex = new HashIndex(this.#records.keys);
-  /**
-   * The ids, sorted by their keys. Reads of single keys use the hash index instead, because a
-   * binary search among 100,000 keys takes seventeen comparisons, each with a cache miss.
-   */
-  #order = this.#newOrder();
-  #deadlines = this.#newDeadlines();
-  #timers = this.#newDeadlines();
-  /** The number of keys whose newest version is a put. */
-  #live = 0;
-  /** The sum of the lengths of these keys. */
-  #liveKeyBytes = 0;
-  #census = this.#newCensus();
-  /**
-   * False while keys are being loaded and {@linkcode sort} hasn't run. `#order` is empty until
-   * then.
-   */
-  #isSorted: boolean;
+  #file!: PageFile;
+  #keys!: Tree;
+  #derived!: Tree;
+  #obsoleteRows!: ObsoleteRows;
+  #horizon!: Mutable<Horizon>;
+  #totals!: Mutable<KeyTotals>;
+  #deadlines!: DeadlineOrder;
+  #timers!: DeadlineOrder;
+  #leased!: LeasedKeys;
+  #renewed!: RenewedDeadlines;
+  #census!: KeyCensus;
 
-  /**
-   * With `isLoading`, the index doesn't keep its keys in order, which makes loading faster. Only
-   * `load` may then add versions until {@linkcode sort} has run.
-   */
-  constructor({ isLoading = false } = {}) {
-    this.#isSorted = !isLoading;
+  private constructor() {}
+
+  /** Opens the index of a file. The steps replay its memtables, whatever the number of keys. */
+  static *open(rows: PageRows): Steps<KeyIndex> {
+    const index = new KeyIndex();
+    yield* index.#open(rows, rows.manifest() as Manifest ?? EMPTY_MANIFEST);
+    return index;
   }
 
-  #newOrder(): KeyOrder {
-    return new KeyOrder({
-      keys: this.#records.keys,
-      isLive: (id) => this.isLive(id),
-    });
+  /** Continues on another connection to the same file, which must have all changes so far. */
+  attach(rows: PageRows): void {
+    this.#file.rows = rows;
+    this.#reportMemory();
   }
 
-  #newCensus(): KeyCensus {
-    return new KeyCensus({
-      lastId: () => this.#records.lastId,
-      liveKey: (id) =>
-        this.isLive(id) ? this.#records.keys.view(id, counted) : null,
-    });
-  }
-
-  #newDeadlines(): DeadlineHeap {
-    return new DeadlineHeap((id) => this.#records.position(id));
-  }
-
-  /** Forgets all keys. */
+  /** Forgets all keys, whose pages must have been removed. */
   clear(): void {
-    this.#records = new Records();
-    this.#hashIndex = new HashIndex(this.#records.keys);
-    this.#order = this.#newOrder();
-    this.#deadlines = this.#newDeadlines();
-    this.#timers = this.#newDeadlines();
-    this.#live = this.#liveKeyBytes = 0;
-    this.#census = this.#newCensus();
+    allSteps(this.#open(this.#file.rows, EMPTY_MANIFEST));
   }
 
-  /** Reads the records of keys by their ids. */
-  get records(): Pick<
-    Records,
-    "get" | "keys" | "lastId" | "revisionAt" | "visitLeased"
-  > {
-    return this.#records;
+  // ---------------------------------------------------------------- reads
+
+  get totals(): KeyTotals {
+    return this.#totals;
   }
 
-  /**
-   * Visits and counts the keys of ranges. A visit includes deleted keys that still have versions;
-   * the option `liveAt` skips them.
-   */
-  get order(): Pick<KeyOrder, "visit" | "count" | "countChanged"> {
-    return this.#order;
+  /** Counts the keys of programs that this shard owns. */
+  get census(): Omit<KeyCensus, "count"> {
+    return this.#census;
   }
 
   /** The keys with a TTL, by their deadlines. */
-  get deadlines(): Pick<
-    DeadlineHeap,
-    "size" | "firstId" | "firstDeadlineMs" | "due"
-  > {
+  get deadlines(): Omit<DeadlineOrder, "add" | "delete"> {
     return this.#deadlines;
   }
 
@@ -458,255 +130,293 @@ export class KeyIndex {
    * The timers of schedules, by their deadlines. They aren't among the `deadlines`, because all
    * expired keys must be gone before the next command, while a due timer can wait for its turn.
    */
-  get timers(): Pick<DeadlineHeap, "firstId" | "firstDeadlineMs"> {
+  get timers(): Omit<DeadlineOrder, "add" | "delete"> {
     return this.#timers;
   }
 
-  /** The heap that has the deadline of a key, if the key has a deadline. */
-  #heapOf(id: number): DeadlineHeap {
-    const isTimer = this.#records.keys.view(id, counted).startsWith(QUEUE_KEYS);
-    return isTimer ? this.#timers : this.#deadlines;
+  get leased(): Omit<LeasedKeys, "add" | "delete"> {
+    return this.#leased;
   }
 
-  get #deadlineCount(): number {
-    return this.#deadlines.size + this.#timers.size;
-  }
-
-  /**
-   * True if {@linkcode sort} must run before the next `load`. The hash index has had no room for a
-   * key, so only a search in the sorted keys can find that key again.
-   */
-  get mustSort(): boolean {
-    return !this.#isSorted && this.#hashIndex.overflow > 0;
-  }
-
-  /** Sorts all keys that were loaded so far. That is faster than inserting each key in order. */
-  *sort(): Steps<void> {
-    if (this.#isSorted) return;
-    const records = this.#records;
-    // No record has been removed yet, so the ids have no gaps.
-    const ids = new Int32Array(records.size);
-    yield* inSteps(0, ids.length, (start, end) => {
-      for (let at = start; at < end; at++) ids[at] = at + 1;
-    });
-    yield* sortByKey(ids, records.keys);
-    yield* inSteps(0, ids.length, (start, end) => {
-      for (let at = start; at < end; at++) this.#order.push(ids[at]!);
-    });
-    // This pass goes by id and not by key, because it then reads the records without cache misses.
-    yield* inSteps(1, ids.length + 1, (start, end) => {
-      for (let id = start; id < end; id++) {
-        this.#order.markChanged(id, records.revision(id));
-        if (!this.isLive(id)) this.#order.addLive(id, -1);
-      }
-    });
-    this.#isSorted = true;
-  }
-
-  /** Counts the keys of programs that exist now. */
-  get census(): Omit<KeyCensus, "count"> {
-    return this.#census;
-  }
-
-  /** The number of keys that exist now. */
-  get live(): number {
-    return this.#live;
-  }
-
-  /** The sum of the lengths of the keys that exist now. */
-  get liveKeyBytes(): number {
-    return this.#liveKeyBytes;
+  get renewed(): Omit<RenewedDeadlines, "set" | "delete"> {
+    return this.#renewed;
   }
 
   /**
-   * About how much memory the keys and their versions take. The memory of removed keys is reused.
+   * The last put or delete of a key up to a revision; by default, the newest. Undefined if there is
+   * none, or if a compaction removes it.
    */
-  get bytes(): number {
-    return this.#records.bytes + DEADLINE_BYTES * this.#deadlineCount;
+  get(key: Key, revision = Infinity): KeyRecord | undefined {
+    const version = this.#keys.reader.at(
+      key,
+      Math.max(revision, this.#horizon.revision),
+    );
+    if (version === null || version.modRevision > revision) return undefined;
+    return isForgottenDelete(version, this.#horizon)
+      ? undefined
+      : this.#recordOf(version);
   }
 
-  get(key: Key): KeyRecord | undefined {
-    const id = this.#find(sought.ofString(key));
-    return id === 0 ? undefined : this.#records.get(id, key);
+  /** Like {@linkcode get}, but needs no search if a key's newest version is old enough. */
+  asOf(newest: KeyRecord, revision: number): KeyRecord | undefined {
+    if (newest.modRevision > revision) return this.get(newest.key, revision);
+    return isForgottenDelete(newest, this.#horizon) ? undefined : newest;
   }
 
-  /** True if the newest version of the key is a put. */
-  isLive(id: number): boolean {
-    return this.#records.version(id) > 0;
-  }
-
-  /**
-   * Adds the next version of a key. `found` must be the result of `get` for the key; passing it
-   * saves a second search.
-   */
-  append(row: VersionRow, found: KeyRecord | undefined): void {
-    const { position, revision, createRevision, version, lease } = row;
-    const valueBytes = row.value.length;
-    const next = {
-      position,
-      revision,
-      createRevision,
-      version,
-      lease,
-      valueBytes,
-    };
-    if (found === undefined) this.#add(sought.ofString(row.key), next);
-    else this.#append(found.id, next);
-  }
-
-  /**
-   * Like {@linkcode append}, for a version that is read from the disk or from a backup. Returns the
-   * id of its key. Check {@linkcode mustSort} first. If the key has a version already,
-   * `beforeReplace` is called with the record of that version.
-   */
-  load(row: VersionView, beforeReplace?: (record: KeyRecord) => void): number {
-    const hash = hashOf(row.key);
-    const id = this.#find(row.key, hash);
-    if (id === 0) return this.#add(row.key, row, hash);
-    beforeReplace?.(this.#records.get(id));
-    this.#append(id, row);
-    return id;
-  }
-
-  #add(key: KeyView, row: Version, hash = hashOf(key)): number {
-    const id = this.#records.add(key, row);
-    this.#hashIndex.add(key, id, hash);
-    if (row.lease !== 0n) this.#heapOf(id).set(id, deadlineOf(row.lease));
-    if (row.version > 0) this.#countLive(id, 1);
-    if (!this.#isSorted) return id;
-    this.#order.add(id);
-    this.#order.markChanged(id, row.revision);
-    return id;
-  }
-
-  #append(id: number, row: Version): void {
-    const change = Number(row.version > 0) - Number(this.isLive(id));
-    this.#records.append(id, row);
-    if (change !== 0) this.#countLive(id, change);
-    if (row.lease !== 0n || this.#deadlineCount > 0) {
-      this.#heapOf(id).set(id, deadlineOf(row.lease));
+  /** The row positions of a key's versions from a revision on, in ascending order. */
+  *positionsSince(key: Key, revision: number): Generator<number> {
+    const { revision: horizon } = this.#horizon;
+    const oldest = revision <= horizon ? this.get(key, horizon) : undefined;
+    if (oldest !== undefined && oldest.modRevision >= revision) {
+      yield oldest.position;
     }
-    if (!this.#isSorted) return;
-    this.#order.markChanged(id, row.revision);
-    if (change !== 0) this.#order.addLive(id, change as 1 | -1);
+    for (
+      const { position } of this.#keys.reader.since(
+        key,
+        Math.max(revision, horizon + 1),
+      )
+    ) {
+      yield position;
+    }
+  }
+
+  /**
+   * Visits the newest version of each selected key of a range, in order. Among the changes of
+   * compacted revisions, it may meet deletes that {@linkcode asOf} no longer shows.
+   */
+  visit(range: KeyRange, selection: Selection, visit: Visitor): void {
+    this.#keys.reader.visit(
+      spanOf(range),
+      selection,
+      (newest) => visit(this.#recordOf(newest)),
+    );
+  }
+
+  /** The keys of a range that exist. The caller may change the keys that it has received. */
+  existing(range: KeyRange): IteratorObject<KeyRecord, undefined> {
+    return this.#keys.reader.existing(spanOf(range)).map((newest) =>
+      this.#recordOf(newest)
+    );
+  }
+
+  /** Counts the keys of a range that exist now. Its work doesn't depend on their number. */
+  count(range: KeyRange): number {
+    return this.#keys.reader.count(spanOf(range));
+  }
+
+  /** Counts the keys at a revision whose rows are kept. It visits the keys that changed since. */
+  countAt(range: KeyRange, revision: number): number {
+    return this.#keys.reader.countAt(spanOf(range), revision);
+  }
+
+  /** The existing key with `rank` keys of a range before it. It costs some dozen counts. */
+  keyAt(range: KeyRange, rank: number): Key {
+    return this.#keys.reader.keyAt(spanOf(range), rank);
+  }
+
+  // ---------------------------------------------------------------- writes
+
+  /** Adds the next version of a key. `old` must be its current record; undefined if it has none. */
+  append(record: KeyRecord, old: KeyRecord | undefined): void {
+    const existed = old !== undefined && isPut(old);
+    // `assert` with a condition would build the message for every version.
+    if (old !== undefined && record.modRevision <= old.modRevision) {
+      assert(
+        false,
+        `Versions out of order: revision ${record.modRevision} after ${old.modRevision}`,
+      );
+    }
+    this.#keys.add(record, existed);
+    if (existed) this.#addObsolete(old.position, record.modRevision);
+    // A compaction keeps the deletes of its own revision, because a watch may start there.
+    if (!isPut(record)) {
+      this.#addObsolete(record.position, record.modRevision + 1);
+    }
+    if (existed !== isPut(record)) this.#count(record.key, existed ? -1 : 1);
+    if (existed && old.lease === record.lease && !isDeadline(old.lease)) return;
+    if (existed) this.#listOf(old)?.delete(old);
+    this.#listOf(record)?.add(record);
+  }
+
+  /** Gives the current record of a key with a TTL another deadline. */
+  renew(record: KeyRecord, lease: bigint): void {
+    const renewed = { ...record, lease };
+    this.#listOf(record)!.delete(record);
+    this.#listOf(renewed)!.add(renewed);
+    this.#renewed.set(renewed);
+  }
+
+  // ---------------------------------------------------------------- compaction
+
+  get obsoleteRows(): Pick<ObsoleteRows, "positions" | "dropRemoved"> {
+    return this.#obsoleteRows;
+  }
+
+  /** Forgets the versions that were replaced up to a revision. Call it before their removal. */
+  forgetReplaced(revision: number): void {
+    this.#horizon.revision = revision;
+    this.#file.changed();
+  }
+
+  /** Call for each removed row, in ascending order. A delete is forgotten only with its row. */
+  rowRemoved({ position, version, lease, keyBytes }: VersionView): void {
+    if (version === 0) this.#horizon.deletePosition = position;
+    if (isDeadline(lease)) this.#renewed.delete(position);
+    this.#keys.release(keyBytes);
+  }
+
+  // ---------------------------------------------------------------- merges
+
+  /** True if {@linkcode mergeAhead} has work left from its last call. */
+  get isMerging(): boolean {
+    return this.#keys.isMerging || this.#derived.isMerging;
+  }
+
+  /**
+   * Makes a step of a merge that has fallen behind the writes. Returns false if there is none. A
+   * writer must call it until then after every few thousand versions, or its memory has no bound.
+   */
+  mergeIfBehind(): boolean {
+    return this.#mergeIf((tree) => tree.isBehind);
+  }
+
+  /** Makes a step of any merge, so that writes needn't. Returns false if there is no merge. */
+  mergeAhead(): boolean {
+    return this.#mergeIf((tree) => tree.isMerging);
+  }
+
+  /** Throws if the parts of the index disagree. For tests: it reads every key. */
+  assertInvariants(): void {
+    const ranges = ["", BOOKKEEPING].map((start) => ({ start, end: null }));
+    const records = ranges.flatMap((range) => this.existing(range).toArray());
+    const assertSame = (what: string, kept: unknown, found: unknown) =>
+      assert(
+        String(kept) === String(found),
+        () => `${what}: ${kept} kept, ${found} found`,
+      );
+    const keysWith = (test: (lease: bigint) => boolean) =>
+      records.filter(({ lease }) => test(lease)).map(({ key }) => key);
+    const { keys, dataKeys, keyBytes } = this.#totals;
+    assertSame("keys", keys, records.length);
+    assertSame(
+      "counts",
+      [dataKeys, keys - dataKeys],
+      ranges.map((range) => this.count(range)),
+    );
+    assertSame(
+      "bytes",
+      keyBytes,
+      records.reduce((sum, { key }) => sum + key.length, 0),
+    );
+    const expiring = [this.#deadlines, this.#timers].flatMap((order) =>
+      order.due(Infinity, Infinity)
+    );
+    assertSame("deadlines", expiring.sort(), keysWith(isDeadline));
+    const leased = this.#leased.all().map(({ key }) => key).toArray();
+    assertSame("leased keys", leased.sort(), keysWith(isLease));
+  }
+
+  // ---------------------------------------------------------------- private
+
+  *#open(rows: PageRows, manifest: Manifest): Steps<void> {
+    const { lastId } = manifest;
+    const file = this.#file = new PageFile(rows, {
+      lastId,
+      save: () => this.#save(),
+    });
+    const horizon = this.#horizon = { ...manifest.horizon };
+    this.#totals = { ...manifest.totals };
+    this.#obsoleteRows = new ObsoleteRows(file, manifest.obsoleteRows);
+    this.#keys = new Tree(
+      { file, horizon, stemRule: firstValueEnd },
+      manifest.keys,
+    );
+    this.#derived = new Tree(
+      { file, horizon, stemRule: () => 0 },
+      manifest.derived,
+    );
+    yield* this.#keys.replay();
+    yield* this.#derived.replay();
+    const derived = new DerivedKeys(this.#derived);
+    this.#deadlines = new DeadlineOrder(derived, KINDS.deadline);
+    this.#timers = new DeadlineOrder(derived, KINDS.timer);
+    this.#leased = new LeasedKeys(derived);
+    this.#renewed = new RenewedDeadlines(derived);
+    this.#census = new KeyCensus(this);
+  }
+
+  #save(): Manifest {
+    return {
+      lastId: this.#file.lastId,
+      keys: this.#keys.save(),
+      derived: this.#derived.save(),
+      obsoleteRows: this.#obsoleteRows.save(),
+      horizon: this.#horizon,
+      totals: this.#totals,
+    };
+  }
+
+  #recordOf(version: Version): KeyRecord {
+    const lease = this.#renewed.leaseOf(version);
+    return lease === version.lease ? version : { ...version, lease };
+  }
+
+  /** Where a record is listed because of its deadline or its lease; null if it has neither. */
+  #listOf({ key, lease }: KeyRecord): DeadlineOrder | LeasedKeys | null {
+    if (lease === 0n) return null;
+    if (isDeadline(lease)) {
+      return key.startsWith(QUEUE_KEYS) ? this.#timers : this.#deadlines;
+    }
+    return isLease(lease) ? this.#leased : null;
+  }
+
+  #addObsolete(position: number, revision: number): void {
+    // A restore may load more versions of a revision whose removal has begun.
+    this.#obsoleteRows.add(
+      position,
+      Math.max(revision, this.#horizon.revision + 1),
+    );
   }
 
   /** Counts a key that has come to exist (`change` is 1), or that was deleted (-1). */
-  #countLive(id: number, change: number): void {
-    const key = this.#records.keys.view(id, counted);
-    this.#live += change;
-    this.#liveKeyBytes += change * key.length;
-    this.#census.count(key, id, change);
+  #count(key: Key, change: number): void {
+    this.#totals.keys += change;
+    this.#totals.keyBytes += change * key.length;
+    if (isBookkeeping(key)) return;
+    this.#totals.dataKeys += change;
+    this.#census.count(key, change);
   }
 
-  /** Gives the newest version of a key another deadline. */
-  renew(id: number, lease: bigint): void {
-    this.#records.setLease(id, lease);
-    this.#heapOf(id).set(id, deadlineOf(lease));
+  #reportMemory(): void {
+    const { share } = this.#file.rows;
+    share.memory.report(
+      share,
+      this.#keys.memtableBytes + this.#derived.memtableBytes,
+    );
   }
 
-  /** The row position of the version that was current at `revision`; 0 if the key didn't exist. */
-  positionAt(id: number, revision: number): number {
-    return Math.max(0, this.#records.signedPositionAt(id, revision));
+  #mergeIf(isDue: (tree: Tree) => boolean): boolean {
+    this.#reportMemory();
+    const { memtableBytesMax } = this.#file.rows.share.memory;
+    const trees = [this.#derived, this.#keys];
+    for (const tree of trees) tree.plan(memtableBytesMax);
+    const tree = trees.find(isDue);
+    tree?.mergeStep();
+    return tree !== undefined;
   }
+}
 
-  /**
-   * Like {@linkcode KeyIndex.positionAt}, but also for a read in the middle of a transaction. Such
-   * a read has a `position`, and also sees the changes of the next revision up to that row.
-   */
-  positionIn(id: number, { revision, position }: ReadPoint): number {
-    if (position !== undefined) {
-      const next = this.#records.signedPositionAt(id, revision + 1);
-      if (Math.abs(next) <= position) return Math.max(0, next);
-    }
-    return this.positionAt(id, revision);
-  }
+function spanOf(range: KeyRange): Span {
+  return { start: range.start, end: endOf(range) ?? NO_END };
+}
 
-  /** The row positions of the earliest versions of the keys in a range, in ascending order. */
-  positionsFrom(range: KeyRange, first: FirstVersions): Float64Array {
-    const lowest = new LowestPositions(first);
-    this.#order.visit(range, (id) => {
-      this.#records.offerPositions(id, lowest);
-      return true;
-    }, { changedFrom: first.revision });
-    return lowest.sorted();
-  }
-
-  /**
-   * Forgets up to `countMax` versions that no read or watch from `revision` on needs. `onDropped`
-   * gets the row position of each version, and for a delete also the id of the key and the
-   * revision. Returns false if no such version is left.
-   */
-  dropCompacted(
-    revision: number,
-    countMax: number,
-    onDropped: (
-      position: number,
-      deleted?: { id: number; revision: number },
-    ) => void,
-  ): boolean {
-    const records = this.#records;
-    for (let count = 0; count < countMax; count++) {
-      const signedPosition = records.dropReplaced(revision);
-      // Reports only replaced puts. Every delete is also in the list of tombstones, and is reported
-      // below, so it would otherwise be reported twice.
-      if (signedPosition > 0) onDropped(signedPosition);
-      if (signedPosition !== 0) continue;
-      const tombstone = records.dropTombstone(revision);
-      if (tombstone === null) return false;
-      const { position, id } = tombstone;
-      onDropped(position, tombstone);
-      if (records.position(id) !== position) continue; // The key has a later version.
-      this.#order.delete(id);
-      this.#hashIndex.delete(records.keys.view(id, sought));
-      records.remove(id);
-    }
-    return true;
-  }
-
-  /** Returns the id of a key, or 0. */
-  #find(key: KeyView, hash = hashOf(key)): number {
-    const id = this.#hashIndex.find(key, hash);
-    if (id !== 0 || this.#hashIndex.overflow === 0) return id;
-    const next = this.#order.firstFrom(key);
-    return next !== 0 && this.#records.keys.compare(next, key) === 0 ? next : 0;
-  }
-
-  /** Throws if the parts of the index disagree. For tests: it checks every version. */
-  assertInvariants(): void {
-    this.#order.assertInvariants();
-    this.#hashIndex.assertInvariants();
-    this.#deadlines.assertInvariants();
-    this.#timers.assertInvariants();
-    const ids: number[] = [];
-    for (const start of ["", BOOKKEEPING]) {
-      this.#order.visit({ start, end: null }, (id) => ids.push(id) > 0);
-    }
-    this.#records.assertInvariants(ids);
-    let live = 0;
-    let liveKeyBytes = 0;
-    let withDeadline = 0;
-    for (const id of ids) {
-      const { key, version, lease } = this.#records.get(id);
-      assert(
-        this.#find(sought.ofString(key)) === id,
-        `Cannot be found: ${key}`,
-      );
-      assert(
-        this.#heapOf(id).deadlineMsOf(id) === deadlineOf(lease),
-        `The heap has another deadline for ${key}`,
-      );
-      if (version > 0) live++;
-      if (version > 0) liveKeyBytes += key.length;
-      if (deadlineOf(lease) < Infinity) withDeadline++;
-    }
-    const assertCount = (what: string, counted: number, found: number) =>
-      assert(counted === found, `${counted} ${what} counted, ${found} found`);
-    assertCount("existing keys", this.#live, live);
-    assertCount("bytes of existing keys", this.#liveKeyBytes, liveKeyBytes);
-    assertCount("deadlines", this.#deadlineCount, withDeadline);
-    assertCount("keys in order", this.#order.size, ids.length);
-    assertCount("keys in the hash index", this.#hashIndex.size, ids.length);
-    assertCount("records", this.#records.size, ids.length);
-  }
+/**
+ * The stem (`../lsm/bloom_filter.ts`) of an index entry ends with the first zero among its values.
+ * Texts, ids and positive numbers end like that (`proto/formats/index_value.ts`), so the search for
+ * such a value skips the runs that lack it.
+ */
+function firstValueEnd(key: Key): number {
+  return key.charCodeAt(0) === 0xff
+    ? key.indexOf("\0", ENTRY_HEAD_BYTES) + 1
+    : 0;
 }

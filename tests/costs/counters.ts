@@ -12,8 +12,7 @@ import { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import { countParts } from "../../proto/formats/json_text.ts";
 import { RecordFields } from "../../proto/formats/record_fields.ts";
 import { QuotaCheck } from "../../service/quota.ts";
-import { KeyIndex } from "../../store/key_index/key_index.ts";
-import { KeyOrder } from "../../store/key_index/key_order.ts";
+import { TreeReader } from "../../store/lsm/tree_reader.ts";
 
 const NO_WORK = {
   /** The versions and messages that were read, written or removed, and their size. */
@@ -139,11 +138,15 @@ function rowSpies(counts: Counts): Disposable[] {
 
 function searchSpies(counts: Counts): Disposable[] {
   return [
-    observe(KeyIndex.prototype, "get", () => counts.add("lookups", 1)),
-    observe(KeyOrder.prototype, "count", () => counts.add("lookups", 1)),
-    wrap(KeyOrder.prototype, "visit", (visit, [range, visitor, options]) => {
+    observe(TreeReader.prototype, "at", () => counts.add("lookups", 1)),
+    observe(TreeReader.prototype, "count", () => counts.add("lookups", 1)),
+    wrap(TreeReader.prototype, "visit", (visit, [span, selection, visitor]) => {
       counts.add("lookups", 1);
-      visit(range, (id) => (counts.add("visits", 1), visitor(id)), options);
+      visit(
+        span,
+        selection,
+        (newest) => (counts.add("visits", 1), visitor(newest)),
+      );
     }),
     observe(
       JSON,

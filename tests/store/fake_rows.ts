@@ -5,6 +5,7 @@
  * @module
  */
 import { Digest } from "../../store/digest.ts";
+import type { IndexMemory } from "../../store/lsm/memory.ts";
 import type { StoreBase } from "../../store/parts.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { Block, columnsOf } from "../../cluster/disk/version_block.ts";
@@ -16,7 +17,6 @@ import {
   type StoreLimits,
 } from "../../store.ts";
 import type { UserRow } from "../../proto/generated/entry.ts";
-import { KeyView } from "../../store/key_index/key_arena.ts";
 import type {
   CatalogueRow,
   LeaseRow,
@@ -27,6 +27,7 @@ import type {
   VersionView,
 } from "../../store/rows.ts";
 import { FakeMessageRows } from "./fake_message_rows.ts";
+import { FakePageRows } from "./fake_page_rows.ts";
 import { FakeSessionRows } from "./fake_session_rows.ts";
 
 /** The defaults for tests. */
@@ -50,11 +51,8 @@ export const TEST_LIMITS: StoreLimits = {
   drainingNodesMax: 2,
 };
 
-export function viewOf(row: ScannedVersion): VersionView {
-  return { ...row, key: new KeyView().ofString(row.key) };
-}
-
 export class FakeRows implements Rows {
+  readonly pages: FakePageRows;
   readonly messages: FakeMessageRows = new FakeMessageRows();
   readonly sessions: FakeSessionRows = new FakeSessionRows();
   /** The index is the position - 1. Removed rows are undefined. */
@@ -67,6 +65,11 @@ export class FakeRows implements Rows {
   rowsRead = 0;
   /** Thrown by `appendVersion` unless null. */
   failure: Error | null = null;
+
+  /** By default, the key index has a tiny budget. */
+  constructor(memory?: IndexMemory) {
+    this.pages = new FakePageRows(memory);
+  }
 
   /** The number of key versions. */
   get size(): number {
@@ -106,11 +109,20 @@ export class FakeRows implements Rows {
     return positions.map((position) => this.readVersion(position).value);
   }
 
-  removeVersions(positions: readonly number[]): number {
+  removeVersions(
+    positions: readonly number[],
+    onRemoved?: (row: VersionView) => void,
+  ): number {
     // As a disk with large values does.
     const some = positions.slice(0, Math.ceil(positions.length * 3 / 4));
     for (const position of some) {
-      assert(this.#versions[position - 1] !== undefined, `No row ${position}`);
+      const row = this.#versions[position - 1];
+      assert(row !== undefined, `No row ${position}`);
+      onRemoved?.({
+        ...row,
+        keyBytes: row.key.length,
+        valueBytes: row.value.length,
+      });
       this.#versions[position - 1] = undefined;
     }
     return some.length;
@@ -132,15 +144,8 @@ export class FakeRows implements Rows {
     return page;
   }
 
-  visitVersions(
-    from: number,
-    limit: number,
-    visit: (row: VersionView) => boolean,
-  ): void {
-    this.scanVersions(from, limit).every((row) => visit(viewOf(row)));
-  }
-
   clearKeys(): void {
+    this.pages.clear();
     this.#versions.fill(undefined);
     this.#leases.clear();
   }
@@ -148,6 +153,8 @@ export class FakeRows implements Rows {
   putLease(row: LeaseRow): void {
     this.#leases.set(row.lease, { ...row });
   }
+
+  logRenewal(): void {}
 
   removeLease(lease: bigint): void {
     assert(this.#leases.delete(lease), `No lease ${lease}`);

@@ -1,0 +1,129 @@
+/**
+ * Finds the rows with the changes of a range, for a watcher that is behind. There are two ways:
+ * scan all rows, or ask the key index for the positions of each changed key. A scan is faster if
+ * most changes are in the range, which isn't known in advance. So the search scans until the rows
+ * of other keys have cost as much as the index would, and then uses the index. If very many keys
+ * have changed, it only scans, because it couldn't ask for all of them in one step.
+ *
+ * @module
+ */
+
+import type { KeyIndex } from "./key_index/key_index.ts";
+import { weightOf } from "./lsm/version.ts";
+import { isWithin, type Key, type KeyRange } from "./range.ts";
+import type { Rows, VersionMeta } from "./rows.ts";
+
+/** The most rows that a scan reads at a time. Most pages are short, so more would be wasted. */
+const SCAN_ROWS = 256;
+/** The search uses the index only for changed keys of this weight: about 2,000 short keys. */
+const KEYS_WEIGHT_MAX = 100_000;
+
+/** What {@linkcode changedRows} needs from the store. */
+export interface ChangedRowsNeeds {
+  readonly index: Pick<KeyIndex, "visit" | "positionsSince">;
+  readonly rows: Pick<Rows, "readVersion" | "scanVersions">;
+  readonly mvcc: { readonly nextPosition: number };
+}
+
+export interface RowSearch {
+  readonly range: KeyRange;
+  /** The first revision, and the first position; 0 if that position is unknown. */
+  readonly revision: number;
+  readonly position: number;
+  /** How many rows the caller will probably take. */
+  readonly count: number;
+  /** True if the caller will read the values, too. Each row is then fetched only once. */
+  readonly withValues: boolean;
+}
+
+/** Yields the rows in order. It may also yield rows of other keys, which the caller must skip. */
+export function* changedRows(
+  search: RowSearch,
+  store: ChangedRowsNeeds,
+): Generator<VersionMeta> {
+  const { range, count, withValues } = search;
+  const { rows } = store;
+  const keys = changedKeys(search, store);
+  let { position, revision } = search;
+  if (keys === null) position ||= firstPositionOf(revision, store);
+  let spareRows = position && (keys?.length ?? Infinity);
+  for (let limit = spareRows; spareRows > 0; limit *= 2) {
+    const scanned = rows.scanVersions(position, Math.min(limit, SCAN_ROWS));
+    if (scanned.length === 0) return;
+    for (const row of scanned) {
+      if (!isWithin(range, row.key)) spareRows--;
+      yield row;
+      [position, revision] = [row.position + 1, row.revision];
+    }
+  }
+  while (true) {
+    const positions = firstPositions(
+      keys!,
+      { ...search, position, revision },
+      store,
+    );
+    for (const found of positions) {
+      const row = withValues
+        ? rows.readVersion(found)
+        : rows.scanVersions(found, 1)[0]!;
+      yield row;
+      [position, revision] = [row.position + 1, row.revision];
+    }
+    if (positions.length < count) return;
+  }
+}
+
+/** Null if there are too many. */
+function changedKeys(
+  { range, revision }: RowSearch,
+  { index }: ChangedRowsNeeds,
+): Key[] | null {
+  const keys: Key[] = [];
+  let weight = 0;
+  index.visit(range, {
+    reverse: false,
+    changedFrom: revision,
+    withPresent: false,
+  }, ({ key }) => {
+    keys.push(key);
+    weight += weightOf(key.length);
+    return weight <= KEYS_WEIGHT_MAX;
+  });
+  return weight <= KEYS_WEIGHT_MAX ? keys : null;
+}
+
+/** The position at which the rows of a revision and of all later revisions begin. */
+function firstPositionOf(
+  revision: number,
+  { rows, mvcc }: ChangedRowsNeeds,
+): number {
+  let low = 1;
+  for (let high = mvcc.nextPosition; low < high;) {
+    const middle = Math.floor((low + high) / 2);
+    const [row] = rows.scanVersions(middle, 1);
+    if (row !== undefined && row.revision < revision) low = row.position + 1;
+    else high = middle;
+  }
+  return low;
+}
+
+/** The `count` lowest positions of the keys' versions. It never holds more than twice as many. */
+function firstPositions(
+  keys: readonly Key[],
+  { revision, position: from, count }: RowSearch,
+  { index }: ChangedRowsNeeds,
+): number[] {
+  const lowest = (positions: number[]) =>
+    positions.sort((a, b) => a - b).slice(0, count);
+  let found: number[] = [];
+  let last = Infinity;
+  for (const key of keys) {
+    for (const position of index.positionsSince(key, revision)) {
+      if (position > last) break;
+      if (position < from || found.push(position) < 2 * count) continue;
+      found = lowest(found);
+      last = found.at(-1)!;
+    }
+  }
+  return lowest(found);
+}

@@ -1,0 +1,85 @@
+/**
+ * Keys in the order of their deadlines, among the derived keys (`derived_keys.ts`). Keys with the
+ * same deadline are in the order of their rows, which is the same on all replicas.
+ *
+ * @module
+ */
+
+import { deadlineOf } from "../../proto/formats/deadline.ts";
+import type { Span } from "../lsm/layer.ts";
+import type { Version } from "../lsm/version.ts";
+import type { Key } from "../range.ts";
+import {
+  type DerivedKeys,
+  encodeNumber,
+  firstNumberOf,
+  NUMBER_BYTES,
+  spanBelow,
+} from "./derived_keys.ts";
+
+/** The bytes before the key itself: the kind, the deadline and the position. */
+const HEAD_BYTES = 1 + 2 * NUMBER_BYTES;
+
+export class DeadlineOrder {
+  /** The Unix time of the first deadline; Infinity if there is none. It needs no read. */
+  firstDeadlineMs = Infinity;
+  readonly #derived: DerivedKeys;
+  readonly #span: Span;
+  /**
+   * The derived key of the first deadline; the end of the span if there is none. Searches begin
+   * here, and so pass none of the many deleted keys before it.
+   */
+  #first!: Key;
+
+  constructor(derived: DerivedKeys, kind: string) {
+    this.#derived = derived;
+    this.#span = spanBelow(kind);
+    this.#findFirst(this.#span.start);
+  }
+
+  /** The key with the first deadline. There must be one. */
+  get firstKey(): Key {
+    return this.#first.slice(HEAD_BYTES);
+  }
+
+  /** At most `countMax` of the keys whose deadline is the Unix time `wallMs` or earlier. */
+  due(wallMs: number, countMax: number): Key[] {
+    const keys: Key[] = [];
+    if (this.firstDeadlineMs > wallMs) return keys;
+    for (const { key } of this.#from(this.#first)) {
+      if (keys.length >= countMax || firstNumberOf(key) > wallMs) break;
+      keys.push(key.slice(HEAD_BYTES));
+    }
+    return keys;
+  }
+
+  add(version: Version): void {
+    const key = this.#derivedKeyOf(version);
+    this.#derived.add(key);
+    if (key < this.#first) this.#setFirst(key);
+  }
+
+  delete(version: Version): void {
+    const key = this.#derivedKeyOf(version);
+    this.#derived.delete(key);
+    if (key === this.#first) this.#findFirst(key);
+  }
+
+  #derivedKeyOf({ lease, position, key }: Version): Key {
+    return this.#span.start + encodeNumber(deadlineOf(lease)) +
+      encodeNumber(position) + key;
+  }
+
+  #from(start: Key): Generator<Version, undefined> {
+    return this.#derived.reader.existing({ start, end: this.#span.end });
+  }
+
+  #findFirst(start: Key): void {
+    this.#setFirst(this.#from(start).next().value?.key);
+  }
+
+  #setFirst(key: Key | undefined): void {
+    this.#first = key ?? this.#span.end;
+    this.firstDeadlineMs = key === undefined ? Infinity : firstNumberOf(key);
+  }
+}

@@ -1,0 +1,97 @@
+/**
+ * The second tree of the key index, with what follows from the newest versions of the keys:
+ *
+ * ```text
+ *   kind       rest of the key             `lease`
+ *   deadline   Unix time, position, key                      the order in which keys expire
+ *   timer      Unix time, position, key                      the same for the timers of schedules
+ *   leased     lease, key                  the lease         the keys of each lease
+ *   renewal    position                    the new deadline  see `../renewals.ts`
+ * ```
+ *
+ * All its versions have the revision and the position 0, so merges keep no history of them.
+ *
+ * @module
+ */
+
+import { prefixEnd } from "../../base/latin1.ts";
+import type { Span } from "../lsm/layer.ts";
+import type { Tree } from "../lsm/tree.ts";
+import type { TreeReader } from "../lsm/tree_reader.ts";
+import type { Version } from "../lsm/version.ts";
+import type { Key } from "../range.ts";
+
+/** The first byte of each derived key. */
+export const KINDS = {
+  deadline: "d",
+  leased: "l",
+  renewal: "r",
+  timer: "t",
+} as const;
+
+/** The size of a time or a position, which have at most 44 bits (`proto/formats/deadline.ts`). */
+export const NUMBER_BYTES = 6;
+const HALF = 2 ** 24;
+
+export class DerivedKeys {
+  readonly reader: TreeReader;
+  readonly #tree: Tree;
+
+  constructor(tree: Tree) {
+    this.#tree = tree;
+    this.reader = tree.reader;
+  }
+
+  /** Adds a key that doesn't exist. */
+  add(key: Key, lease = 0n): void {
+    this.#tree.add(versionOf(key, 1, lease), false);
+  }
+
+  /** Deletes a key that exists. */
+  delete(key: Key): void {
+    this.#tree.add(versionOf(key, 0, 0n), true);
+    // Nobody needs the put any more, nor the delete itself.
+    this.#tree.release(key.length);
+    this.#tree.release(key.length);
+  }
+}
+
+/** The derived keys that begin with a prefix. */
+export function spanBelow(prefix: Key): Span {
+  return { start: prefix, end: prefixEnd(prefix) };
+}
+
+/** Encodes a number as bytes that sort like the number. */
+export function encodeNumber(value: number): string {
+  const high = Math.floor(value / HALF);
+  const low = value % HALF;
+  return String.fromCharCode(
+    high >> 16,
+    high >> 8 & 0xff,
+    high & 0xff,
+    low >> 16,
+    low >> 8 & 0xff,
+    low & 0xff,
+  );
+}
+
+/** The number that follows the kind of a derived key. */
+export function firstNumberOf(key: Key): number {
+  let value = 0;
+  for (let at = 1; at <= NUMBER_BYTES; at++) {
+    value = value * 256 + key.charCodeAt(at);
+  }
+  return value;
+}
+
+function versionOf(key: Key, version: number, lease: bigint): Version {
+  return {
+    key,
+    modRevision: 0,
+    position: 0,
+    version,
+    createRevision: 0,
+    valueBytes: 0,
+    lease,
+  };
+}

@@ -1,0 +1,53 @@
+/**
+ * The keys that are attached to each lease, among the derived keys (`derived_keys.ts`).
+ *
+ * @module
+ */
+
+import type { Version } from "../lsm/version.ts";
+import type { Key } from "../range.ts";
+import { type DerivedKeys, KINDS, spanBelow } from "./derived_keys.ts";
+
+const LEASE_DIGITS = 16;
+/** The bytes before the key itself: the kind, and the lease in hexadecimal digits. */
+const HEAD_BYTES = 1 + LEASE_DIGITS;
+
+/** Its iterators may pause while keys change, and may then miss a change of the next few keys. */
+export class LeasedKeys {
+  readonly #derived: DerivedKeys;
+
+  constructor(derived: DerivedKeys) {
+    this.#derived = derived;
+  }
+
+  /** The number of keys of a lease. Default: of all leases. */
+  count(lease?: bigint): number {
+    const prefix = lease === undefined ? KINDS.leased : headOf(lease);
+    return this.#derived.reader.count(spanBelow(prefix));
+  }
+
+  /** The keys of a lease in ascending order, from the key `from` on. */
+  of(lease: bigint, from: Key = ""): IteratorObject<Key, undefined> {
+    const { start, end } = spanBelow(headOf(lease));
+    return this.#derived.reader.existing({ start: start + from, end })
+      .map(({ key }) => key.slice(HEAD_BYTES));
+  }
+
+  all(): IteratorObject<Pick<Version, "key" | "lease">, undefined> {
+    return this.#derived.reader.existing(spanBelow(KINDS.leased))
+      .map(({ key, lease }) => ({ key: key.slice(HEAD_BYTES), lease }));
+  }
+
+  add({ key, lease }: Version): void {
+    this.#derived.add(headOf(lease) + key, lease);
+  }
+
+  delete({ key, lease }: Version): void {
+    this.#derived.delete(headOf(lease) + key);
+  }
+}
+
+function headOf(lease: bigint): Key {
+  return KINDS.leased +
+    BigInt.asUintN(64, lease).toString(16).padStart(LEASE_DIGITS, "0");
+}

@@ -1,0 +1,123 @@
+/**
+ * The rows that a compaction will remove: replaced puts, and deletes. Each write appends to this
+ * queue on disk, so that a compaction needn't search the keys.
+ *
+ * A record has the position of a row, and the lowest compact revision that removes it. That
+ * revision is never more than one below the revision of an earlier record.
+ *
+ * @module
+ */
+
+import { type Meter, stepsOf } from "../../base/work.ts";
+import type { PageFile } from "../lsm/page_file.ts";
+import { type LogState, PageLog } from "../lsm/page_log.ts";
+import { BLOCK_MEMORY_BYTES, PositionWindow } from "./position_window.ts";
+
+/** A removal sorts positions in this share of the node's budget for key indexes, at most. */
+const WINDOW_PART = 1 / 16;
+/** A step reads pages of the size of this many leaves. */
+const STEP_LEAVES = 16;
+
+/** The queue as the manifest describes it. */
+export interface ObsoleteRowsState extends LogState {
+  /** The revision of the last removal that has ended. The first pages may still have its rows. */
+  readonly removedRevision: number;
+}
+
+/** The rows that a compaction to `revision` removes, from the position `from` on. */
+export interface Removal {
+  readonly revision: number;
+  readonly from: number;
+}
+
+export class ObsoleteRows {
+  readonly #file: PageFile;
+  readonly #log: PageLog;
+  #removedRevision: number;
+
+  constructor(file: PageFile, state: ObsoleteRowsState) {
+    this.#file = file;
+    this.#log = new PageLog(file, state);
+    this.#removedRevision = state.removedRevision;
+  }
+
+  save(): ObsoleteRowsState {
+    return { ...this.#log.flush(), removedRevision: this.#removedRevision };
+  }
+
+  /** `revision` must be above the revision of every removal that has begun. */
+  add(position: number, revision: number): void {
+    this.#log.writer.varint(revision);
+    this.#log.writer.varint(position);
+    this.#log.endRecord();
+  }
+
+  /**
+   * Yields the positions of a removal in ascending order, and null where the caller should pause.
+   */
+  *positions({ revision, from }: Removal): Generator<number | null, undefined> {
+    const { end } = this.#log.flush();
+    const windowBytes = WINDOW_PART * this.#file.rows.share.memory.bytesMax;
+    while (from < Infinity) {
+      const window = new PositionWindow(
+        Math.ceil(windowBytes / BLOCK_MEMORY_BYTES),
+      );
+      const offer = (position: number, dueRevision: number) => {
+        const isDue = dueRevision > this.#removedRevision &&
+          dueRevision <= revision;
+        if (isDue && position >= from) window.offer(position);
+      };
+      const isStepOver = this.#stepMeter();
+      for (let page = this.#log.first; page < end; page++) {
+        const { lastRevision, bytes } = this.#readPage(page, offer);
+        if (lastRevision > revision + 1) break;
+        if (isStepOver(bytes)) yield null;
+      }
+      yield* window.ascending();
+      from = window.end;
+    }
+  }
+
+  /**
+   * Call after all rows of a removal are gone. Drops some of the pages that have only such rows,
+   * and returns true if there may be more.
+   */
+  dropRemoved(revision: number): boolean {
+    const log = this.#log;
+    const isStepOver = this.#stepMeter();
+    this.#removedRevision = revision;
+    this.#file.changed();
+    while (log.first < log.end) {
+      const { lastRevision, bytes } = this.#readPage(log.first);
+      if (lastRevision > revision) break;
+      log.dropBefore(log.first + 1);
+      if (isStepOver(bytes)) return true;
+    }
+    return false;
+  }
+
+  /**
+   * Counts the pages that a step reads, by their size. Even a tiny page takes a read of the disk.
+   */
+  #stepMeter(): Meter {
+    const { leafBytes } = this.#file.sizes;
+    const meter = stepsOf(STEP_LEAVES * leafBytes);
+    return (bytes) => meter(Math.max(bytes, leafBytes));
+  }
+
+  /** Visits the records of a page. Returns their highest revision, and the size of the page. */
+  #readPage(
+    page: number,
+    visit?: (position: number, revision: number) => void,
+  ): { lastRevision: number; bytes: number } {
+    const reader = this.#log.read(page);
+    let lastRevision = 0;
+    while (reader.hasMore) {
+      const revision = reader.varint();
+      const position = reader.varint();
+      visit?.(position, revision);
+      lastRevision = Math.max(lastRevision, revision);
+    }
+    return { lastRevision, bytes: reader.at };
+  }
+}

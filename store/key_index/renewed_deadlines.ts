@@ -1,0 +1,65 @@
+/**
+ * The deadlines that renewals (`../renewals.ts`) have given to versions, by the positions of these
+ * versions, among the derived keys (`derived_keys.ts`). Deadlines are encoded as leases.
+ *
+ * @module
+ */
+
+import { isDeadline } from "../../proto/formats/deadline.ts";
+import type { Version } from "../lsm/version.ts";
+import type { Key } from "../range.ts";
+import {
+  type DerivedKeys,
+  encodeNumber,
+  firstNumberOf,
+  KINDS,
+  spanBelow,
+} from "./derived_keys.ts";
+
+/** A version, as far as its deadline goes. */
+type Expiring = Pick<Version, "position" | "lease">;
+
+export class RenewedDeadlines {
+  readonly #derived: DerivedKeys;
+  /** Most stores have no renewals, and then need no lookup for each key with a TTL. */
+  #count: number;
+
+  constructor(derived: DerivedKeys) {
+    this.#derived = derived;
+    this.#count = derived.reader.count(spanBelow(KINDS.renewal));
+  }
+
+  /** The deadline after a version's last renewal; otherwise its own lease or deadline. */
+  leaseOf({ position, lease }: Expiring): bigint {
+    if (this.#count === 0 || !isDeadline(lease)) return lease;
+    return this.#find(position) || lease;
+  }
+
+  /** The renewals in the order of their positions. They may change while the iterator pauses. */
+  all(): IteratorObject<Expiring, undefined> {
+    return this.#derived.reader.existing(spanBelow(KINDS.renewal))
+      .map(({ key, lease }) => ({ position: firstNumberOf(key), lease }));
+  }
+
+  set({ position, lease }: Expiring): void {
+    this.delete(position);
+    this.#derived.add(derivedKeyOf(position), lease);
+    this.#count++;
+  }
+
+  /** Forgets the renewal of a version, if there is one. */
+  delete(position: number): void {
+    if (this.#count === 0 || this.#find(position) === 0n) return;
+    this.#derived.delete(derivedKeyOf(position));
+    this.#count--;
+  }
+
+  /** 0n if the version wasn't renewed. */
+  #find(position: number): bigint {
+    return this.#derived.reader.at(derivedKeyOf(position))?.lease ?? 0n;
+  }
+}
+
+function derivedKeyOf(position: number): Key {
+  return KINDS.renewal + encodeNumber(position);
+}
