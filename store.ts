@@ -165,7 +165,7 @@ export class Store {
   readonly schedules: Pick<Queues["schedules"], "overdueRevision">;
   readonly compactor: Pick<Compactor, "removeCompacted">;
   /** Merges the key index in spare time. Without that, the writes do all merges themselves. */
-  readonly merges: Pick<KeyIndex, "isMerging" | "mergeAhead">;
+  readonly merges: Pick<KeyIndex, "isMerging" | "mergeAhead" | "reclaim">;
   /** The {@linkcode StoreState.hash} after each of the latest log entries, to compare replicas. */
   readonly recentHashes: Pick<RecentHashes, "after">;
   /**

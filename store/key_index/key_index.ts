@@ -285,6 +285,12 @@ export class KeyIndex {
     return this.#mergeIf((tree) => tree.isMerging);
   }
 
+  /** Makes the next merges free the space of removed versions, even if they are few. */
+  reclaim(): void {
+    this.#keys.reclaim();
+    this.#derived.reclaim();
+  }
+
   /** Throws if the parts of the index disagree. For tests: it reads every key. */
   assertInvariants(): void {
     const ranges = ["", BOOKKEEPING].map((start) => ({ start, end: null }));

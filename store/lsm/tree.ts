@@ -49,6 +49,8 @@ export interface TreeState {
  * about the same weight are merged. A higher ratio writes less, and leaves more runs to search.
  */
 const TIER_RATIO = 2.5;
+/** All layers are merged at this much obsolete weight for each unit of needed weight. */
+const OBSOLETE_RATIO = { usual: 1, reclaiming: 1 / 16 } as const;
 /** The weight that each running merge must consume for each unit of weight that is written. */
 const MERGE_SPEED = 3;
 /**
@@ -85,6 +87,7 @@ export class Tree {
   #segment: Steps<void> | null = null;
   #storedWeight: number;
   #neededWeight: number;
+  #obsoleteRatio: number = OBSOLETE_RATIO.usual;
 
   /** Unless the tree is empty, complete {@linkcode replay} before any other call. */
   constructor(context: MergeContext, state: TreeState) {
@@ -153,14 +156,19 @@ export class Tree {
     this.#context.file.changed();
   }
 
-  /** Begins a merge if the memtable has reached this size, or if half of the tree is obsolete. */
+  /** Begins a merge if the memtable has reached this size, or if too much is obsolete. */
   plan(memtableBytesMax: number): void {
     if (this.#frozen !== null) return;
     const logBytes = (this.#log.end - this.#activePage) * LOG_PAGE_LEAVES *
       this.#context.file.sizes.leafBytes;
     const isFull = this.#active.weight > 0 &&
       this.#active.bytes + logBytes >= memtableBytesMax;
-    if (isFull || this.#isMostlyObsolete) this.#freeze();
+    if (isFull || this.#isTooObsolete) this.#freeze();
+  }
+
+  /** Lets the next merge of all layers begin even if it frees only a small part of the tree. */
+  reclaim(): void {
+    this.#obsoleteRatio = OBSOLETE_RATIO.reclaiming;
   }
 
   get isMerging(): boolean {
@@ -184,8 +192,10 @@ export class Tree {
   }
 
   /** Only when no merge runs, because a merge may be dropping the obsolete versions already. */
-  get #isMostlyObsolete(): boolean {
-    return this.#storedWeight > 2 * this.#neededWeight + this.#segmentBytes &&
+  get #isTooObsolete(): boolean {
+    const obsoleteWeight = this.#storedWeight - this.#neededWeight;
+    return obsoleteWeight >
+        this.#obsoleteRatio * this.#neededWeight + this.#segmentBytes &&
       this.#parts.every((part) => part instanceof Run);
   }
 
@@ -230,20 +240,22 @@ export class Tree {
       this.#parts = this.#parts.flatMap((part) =>
         part === merge ? merge.output ?? [] : part
       );
-      if (merge.inputs[0] === this.#frozen) {
+      const wasMemtable = merge.inputs[0] === this.#frozen;
+      if (wasMemtable) {
         this.#frozen = null;
         this.#log.dropBefore(this.#activePage);
       }
-      this.#mergeRuns();
+      // The put of an obsolete delete may be in any older run, so only a merge of all drops both.
+      // That merge follows a memtable. Otherwise, it could lack the deletes, and repeat forever.
+      this.#mergeRuns({ mergesAll: wasMemtable && this.#isTooObsolete });
     }
     this.#partsChanged();
   }
 
   /** Begins the merges of runs that are due. */
-  #mergeRuns(): void {
+  #mergeRuns({ mergesAll }: { mergesAll: boolean }): void {
     const parts = this.#parts;
-    // The put of an obsolete delete may be in any older run, so only a merge of all drops both.
-    const mergesAll = this.#isMostlyObsolete;
+    if (mergesAll) this.#obsoleteRatio = OBSOLETE_RATIO.usual;
     for (let at = 0; at < parts.length; at++) {
       const runs = leadingRuns(parts.slice(at));
       const inputs = mergesAll ? runs : fullTier(runs);

@@ -271,3 +271,22 @@ Deno.test("tree: costs hardly grow with the keys, even if only the writes merge"
     assertLess(pair.coldReads(first), 2 * fewPages);
   });
 });
+
+Deno.test("tree: merges end even if the obsolete versions are in the memtable", () => {
+  const pair = new Pair();
+  const { tree } = pair;
+  const isMergingRuns = () =>
+    tree.save().parts.some((part) => "runs" in part && part.runs.length > 0);
+  while (!isMergingRuns()) {
+    pair.write("put", `k${pair.revision}`);
+    pair.keepUp();
+  }
+  for (const key of pair.model.keys()) pair.write("delete", key);
+  pair.compact(pair.revision);
+  for (let steps = 0; tree.isMerging; steps++) {
+    assertLess(steps, 1000);
+    tree.mergeStep();
+    tree.plan(Infinity);
+  }
+  assertEquals(pair.rows.pages.size, 0);
+});
