@@ -86,7 +86,7 @@ export { nodeOf, parseConfig, readConfig } from "./base/config.ts";
 
 const UNPROTECTED =
   "With httpHosts, other machines can reach this node, so its HTTP APIs need a login. Run: dkv auth enable";
-const LOADING = "loading the keys of the database default";
+const LOADING = "loading the database default";
 const LIST_DATABASES = "/kvstore.v1.Databases/ListDatabases";
 /** How long a stopping node waits for open requests. */
 const STOP_GRACE_MS = 5000;
@@ -96,8 +96,8 @@ const FROZEN =
   "this process was frozen: it was stopped, its machine was paused, or it got no CPU time";
 const LISTEN_RETRY_MS = 500;
 /**
- * A node opens its ports when it has loaded the keys of `default`, or after this time. Without open
- * ports, a node with many keys would fail its liveness probe, and be restarted again and again.
+ * A node opens its ports when it has loaded `default`, or after this time. Without open
+ * ports, a node with many messages would fail its liveness probe, and be restarted again and again.
  */
 const BRIEF_LOAD_MS = 1000;
 /** How often the node looks for a new certificate, and for new rules of time zones. */
@@ -169,7 +169,7 @@ export class Node {
   #clusterId = "";
   /** Settles when the data directory that the node has started with is open, or is given up. */
   readonly #opened: Promise<void>;
-  /** Null while the data directory is empty, and while the keys of `default` are being loaded. */
+  /** Null while the data directory is empty, and while `default` is being loaded. */
   #host: NodeHost<Peers> | null = null;
   /** Null until the node takes part in the cluster. */
   #services: Services | null = null;
@@ -587,7 +587,7 @@ export class Node {
   }
 
   /**
-   * Reads the journal and the keys of `default` in steps, and creates the host, unless the node is
+   * Loads the journal and the store of `default` in steps, and creates the host, unless the node is
    * stopped meanwhile. The replicas don't run until the host is started.
    */
   *#open(identity: MemberIdentity): Steps<void> {
@@ -600,13 +600,13 @@ export class Node {
       timeZones: () => this.#timeZones.current,
     });
     const isWanted = () => this.#state === "starting";
-    const defaultKeys = yield* environment.files.load(isWanted);
-    if (defaultKeys === null) return;
+    const defaultLoader = yield* environment.files.load(isWanted);
+    if (defaultLoader === null) return;
     this.#host = new NodeHost({
       config,
       directory,
       identity,
-      defaultKeys,
+      defaultLoader,
       saveIdentity: (next) => saveIdentity(directory, next),
       known: this.#known,
       ask: askWith(this.#credentials),

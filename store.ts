@@ -23,7 +23,7 @@ import type { Footprint } from "./store/footprint.ts";
 import type { Contents } from "./store/key_index/key_census.ts";
 import { VERSION_OVERHEAD_BYTES } from "./store/block_meta.ts";
 import type { KeyIndex } from "./store/key_index/key_index.ts";
-import { KeyLoader } from "./store/key_loader.ts";
+import { StoreLoader } from "./store/store_loader.ts";
 import { KeyHistory } from "./store/key_history.ts";
 import { Keys } from "./store/keys.ts";
 import { kindsOf } from "./store/kinds.ts";
@@ -136,7 +136,7 @@ export interface StoreOptions {
   /** The state that was committed with the rows. */
   readonly state: StoreState;
   readonly limits: StoreLimits;
-  readonly loader?: KeyLoader | undefined;
+  readonly loader?: StoreLoader | undefined;
   /** Absent in a database without shards. Ignored once the state has a `shard`. */
   readonly initialShard?: InitialShard | undefined;
   readonly messageObserver?: MessageObserver;
@@ -190,7 +190,7 @@ export class Store {
 
   /** Like {@linkcode Store.load}, with a `loader` that may have read some of the rows already. */
   constructor(rows: Rows, options: StoreOptions) {
-    const { limits, initialShard, loader = new KeyLoader() } = options;
+    const { limits, initialShard, loader = new StoreLoader() } = options;
     const state = this.#state = { ...options.state };
     const pace = this.pace = new Pace();
     const base = { rows, limits, state, pace, digest: new Digest(state.hash) };

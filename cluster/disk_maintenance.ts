@@ -97,7 +97,7 @@ export interface DiskMaintenanceOptions {
   readonly dormant?: () => { readonly totals: ReplicaSizes; rouseAll(): void };
   /** True while an existing replica can't be opened for lack of space. */
   readonly isReplicaWaiting: () => boolean;
-  /** True while a replica hasn't loaded all its keys. */
+  /** True while a replica is being opened. */
   readonly isReplicaOpening: () => boolean;
   /** Asks these groups to give up their old records, so that the journal can shrink. */
   readonly releaseJournal: (holders: Iterable<GroupId>) => void;

@@ -15,7 +15,7 @@ import type { Hello, Messages } from "../proto/generated/peer.ts";
 import { membersOf } from "../replicate/members.ts";
 import type { MemberId } from "../replicate/message.ts";
 import { ALARM_TEXT, DEFAULT } from "../store/catalogue.ts";
-import type { KeyLoader } from "../store/key_loader.ts";
+import type { StoreLoader } from "../store/store_loader.ts";
 import { Balancing } from "./balancing.ts";
 import type { MemberData } from "./bootstrap.ts";
 import { ClockWarning } from "./clock_warning.ts";
@@ -73,8 +73,8 @@ export interface NodeHostOptions {
   /** The path of the data directory. */
   readonly directory: string;
   readonly identity: MemberIdentity;
-  /** The loaded keys of `default`. Without them, the constructor loads the keys at once. */
-  readonly defaultKeys?: KeyLoader;
+  /** Has loaded the store of `default`. Without it, the constructor loads that store at once. */
+  readonly defaultLoader?: StoreLoader;
   /** Replaces the identity in the data directory, durably. */
   readonly saveIdentity: (identity: MemberIdentity) => void;
   /** What this node remembers about the data directories of the other members. */
@@ -112,7 +112,7 @@ export class NodeHost<N extends Network = Network> {
   readonly memory: NodeMemory;
   readonly health: NodeHealth;
   readonly verification: Verification;
-  readonly #options: Omit<NodeHostOptions, "defaultKeys">;
+  readonly #options: Omit<NodeHostOptions, "defaultLoader">;
   readonly #environment: Environment<N>;
   readonly #ticker: Ticker;
   readonly #clocks: PeerClocks;
@@ -132,8 +132,8 @@ export class NodeHost<N extends Network = Network> {
 
   /** @throws {DkvError} DATA_CORRUPT, IDENTITY_MISMATCH */
   constructor(
-    // The keys aren't kept with the options, or they would stay after a snapshot has replaced them.
-    { defaultKeys, ...options }: NodeHostOptions,
+    // The loader isn't kept with the options, or its data would stay in memory after a snapshot.
+    { defaultLoader, ...options }: NodeHostOptions,
     environment: Environment<N>,
   ) {
     const { config: { settings }, identity, logger } = options;
@@ -168,7 +168,7 @@ export class NodeHost<N extends Network = Network> {
     });
     // The replicas need the parts above, and the parts below need the replica of `default`. A part
     // reaches a later part only through a callback, and must not call it from its constructor.
-    this.replicas = this.#makeReplicas(defaultKeys);
+    this.replicas = this.#makeReplicas(defaultLoader);
     const main = this.replicas.defaultGroup;
     this.addresses = this.#makeAddresses();
     this.users = new KnownUsers(main, () => clock.nowMs());
@@ -503,7 +503,7 @@ export class NodeHost<N extends Network = Network> {
     });
   }
 
-  #makeReplicas(defaultKeys: KeyLoader | undefined): Replicas {
+  #makeReplicas(defaultLoader: StoreLoader | undefined): Replicas {
     const { identity, directory, credentials, logger } = this.#options;
     const environment = this.#environment;
     const links = this.#makeLinks();
@@ -534,7 +534,7 @@ export class NodeHost<N extends Network = Network> {
       mayLeave: (group) => this.redundancy.mayLeave(group),
       onFailure: (error) => this.#fail(error),
       logger,
-    }, defaultKeys);
+    }, defaultLoader);
   }
 
   #makeLinks(): ReplicaLinks {

@@ -16,7 +16,7 @@ import type {
   SnapshotMeta,
 } from "../replicate/message.ts";
 import type { ReplicaStatus } from "../replicate/status.ts";
-import type { KeyLoader } from "../store/key_loader.ts";
+import type { StoreLoader } from "../store/store_loader.ts";
 import type { Group } from "./group/group.ts";
 import {
   ABANDON_TICKS,
@@ -130,7 +130,7 @@ export class IncomingSnapshots {
   }
 
   /** Replaces the state on disk with the snapshot that was received for `meta`. */
-  install({ index }: SnapshotMeta): KeyLoader {
+  install({ index }: SnapshotMeta): StoreLoader {
     const transfer = this.#transfer;
     assert(
       transfer?.state === "delivered" && transfer.index === index,

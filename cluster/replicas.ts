@@ -3,7 +3,7 @@
  * first, because its catalogue says which other replicas belong here.
  *
  * ```text
- *   opening ── keys loaded in steps ──▶ running ── left its group ──▶ deleted
+ *   opening ── store loaded in steps ─▶ running ── left its group ──▶ deleted
  *      └────────────▶ damaged ◀────────────┘
  *                        └── left its group ──▶ file set aside; the balancer places a new replica
  * ```
@@ -46,7 +46,7 @@ import {
   type GroupPlacement,
   type PlacedReplica,
 } from "../store/catalogue.ts";
-import { KeyLoader } from "../store/key_loader.ts";
+import { StoreLoader } from "../store/store_loader.ts";
 import {
   isRejoined,
   type MemberIdentity,
@@ -85,14 +85,14 @@ export interface ReplicasOptions {
   readonly scheduler: Scheduler;
   /** What this node writes into the log of `default` if it is the first leader of a new cluster. */
   readonly founding: Pick<HostedReplicaOptions, "clusterId" | "tokenSecret">;
-  /** Starts a replica whose file is open and whose keys are loaded. */
+  /** Starts a replica whose file is open and whose store is loaded. */
   readonly start: (options: HostedReplicaOptions) => HostedReplica;
   /** Supplies the files of the shards that splits create; see `split/child_files.ts`. */
   readonly children: {
     /** True if the node must wait for the file of a new replica, and not create an empty file. */
     isAwaited(placement: GroupPlacement): boolean;
-    /** The keys of a file that a split has just made, verified and loaded; else undefined. */
-    takeLoader(id: GroupId): KeyLoader | undefined;
+    /** The loader of a file that a split has just made, verified and loaded; else undefined. */
+    takeLoader(id: GroupId): StoreLoader | undefined;
     /** Called when any replica but `default` has started. */
     onOpened(): void;
   };
@@ -114,7 +114,7 @@ interface Slot {
   readonly spec: ReplicaSpec;
   /** Null until the file is open, and after damage. */
   disk: ReplicaStorage | null;
-  /** Null until the keys are loaded, and after damage. */
+  /** Null until the store is loaded, and after damage. */
   replica: HostedReplica | null;
   /** True once the whole file has been read, and no damage was found. */
   isVerified: boolean;
@@ -155,12 +155,12 @@ export class Replicas {
   #state: "starting" | "running" | "halted" = "starting";
 
   /**
-   * Opens `default`, whose keys the caller has loaded in steps, or which has few keys. The other
+   * Opens `default`, whose store the caller has loaded in steps, or which is small. The other
    * replicas follow after the first tick.
    *
    * @throws {DkvError} DATA_CORRUPT, DISK_FULL, DISK_FAILED
    */
-  constructor(options: ReplicasOptions, defaultKeys = new KeyLoader()) {
+  constructor(options: ReplicasOptions, defaultLoader = new StoreLoader()) {
     const { identity, founding, logger } = options;
     this.#options = options;
     this.#hostId = identity.memberId;
@@ -183,7 +183,7 @@ export class Replicas {
     try {
       this.#openFile(slot);
       this.#verify(slot);
-      this.#run(slot, defaultKeys);
+      this.#run(slot, defaultLoader);
       this.main = slot.replica!;
       this.defaultGroup = new DefaultGroup(this.main.group);
       this.list = new ReplicaList({
@@ -523,14 +523,14 @@ export class Replicas {
     });
   }
 
-  /** Loads the keys of a replica in steps, and then starts it. */
+  /** Loads the store of a replica in steps, and then starts it. */
   *#start(slot: Slot): Generator<void> {
     const { children } = this.#options;
     const { rows } = slot.disk!;
     const loaded = children.takeLoader(slot.spec.id);
     if (loaded === undefined) this.#verify(slot);
     else slot.isVerified = true;
-    const loader = loaded ?? new KeyLoader();
+    const loader = loaded ?? new StoreLoader();
     do yield; while (loader.step(rows));
     this.#run(slot, loader);
     children.onOpened();
@@ -548,7 +548,7 @@ export class Replicas {
   }
 
   /** Starts a replica whose file is open. */
-  #run(slot: Slot, loader: KeyLoader): void {
+  #run(slot: Slot, loader: StoreLoader): void {
     const { database } = slot.spec;
     const isMain = database === DEFAULT;
     // `default` has its own limits, apart from the limits that the other databases share. So

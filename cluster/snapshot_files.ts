@@ -9,7 +9,7 @@
 import type { Cancel } from "../base/clock.ts";
 import type { DkvError } from "../base/errors.ts";
 import type { SnapshotMeta } from "../replicate/message.ts";
-import type { KeyLoader } from "../store/key_loader.ts";
+import type { StoreLoader } from "../store/store_loader.ts";
 import type { SnapshotDescription } from "./peer/frame.ts";
 
 /** Gets the error of an operation, or null after a success. */
@@ -37,11 +37,11 @@ export interface OutgoingFile {
 export interface IncomingFile {
   append(bytes: Uint8Array, done: Done): void;
   /**
-   * Makes the complete file durable, verifies it, and loads its keys. The error is MALFORMED if the
-   * file is unusable.
+   * Makes the complete file durable, verifies it, and loads its store. The error is MALFORMED if
+   * the file is unusable.
    */
   load(done: Done): void;
-  /** Replaces the replica's state on disk with the loaded file, and returns its keys. */
-  install(): KeyLoader;
+  /** Replaces the replica's state on disk with the loaded file, and returns its loader. */
+  install(): StoreLoader;
   remove(): void;
 }

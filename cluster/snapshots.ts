@@ -11,7 +11,7 @@ import { LIMITS } from "../base/limits.ts";
 import { randomHex } from "../base/random.ts";
 import type { Scheduler } from "../base/scheduler.ts";
 import type { Configuration, SnapshotMeta } from "../replicate/message.ts";
-import { KeyLoader } from "../store/key_loader.ts";
+import { StoreLoader } from "../store/store_loader.ts";
 import { translateError, translateErrors } from "./disk/errors.ts";
 import type { ObsoleteFiles } from "./disk/obsolete_files.ts";
 import type { ReplicaStorage } from "./disk/replica_storage.ts";
@@ -75,8 +75,8 @@ class ReceivedFile implements IncomingFile {
   readonly #options: SnapshotsOptions;
   readonly #path: string;
   readonly #file: Deno.FsFile;
-  /** All keys of the file, so that the installation needn't load any. */
-  readonly #loader = new KeyLoader();
+  /** Loads the store beforehand, so that the installation is short. */
+  readonly #loader = new StoreLoader();
   /** Settles when all operations so far have ended. After a failure, no further operation runs. */
   #work: Promise<void> = Promise.resolve();
   #unsyncedBytes = 0;
@@ -119,7 +119,7 @@ class ReceivedFile implements IncomingFile {
     }, done);
   }
 
-  install(): KeyLoader {
+  install(): StoreLoader {
     this.#options.disk.installSnapshot({ path: this.#path }, this.#meta);
     return this.#loader;
   }
@@ -140,7 +140,7 @@ class ReceivedFile implements IncomingFile {
   }
 
   /**
-   * Checks the file, and loads its keys. A bad file must be refused now: during its installation,
+   * Checks the file, and loads its store. A bad file must be refused now: during its installation,
    * an error would stop this replica, or the whole node.
    */
   async #verifyAndLoad(): Promise<void> {
@@ -152,7 +152,7 @@ class ReceivedFile implements IncomingFile {
       if (found !== nameOf(this.#meta)) {
         throw new Error(`it contains ${found}, not ${nameOf(this.#meta)}`);
       }
-      const loading = scheduler.complete(this.#loadKeys(rows), {
+      const loading = scheduler.complete(this.#loadStore(rows), {
         priority: "bulk",
       });
       const verifying = workers.verify(this.#path);
@@ -164,7 +164,7 @@ class ReceivedFile implements IncomingFile {
     }
   }
 
-  *#loadKeys(rows: SqliteRows): Generator<void, void> {
+  *#loadStore(rows: SqliteRows): Generator<void, void> {
     while (!this.#isRemoved && this.#loader.step(rows)) yield;
   }
 }

@@ -29,7 +29,7 @@ import type { Histogram } from "../../base/metrics.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import type { MemberId } from "../../replicate/message.ts";
 import { DEFAULT, type GroupId } from "../../store/catalogue.ts";
-import { KeyLoader } from "../../store/key_loader.ts";
+import { StoreLoader } from "../../store/store_loader.ts";
 import type { IndexMemory } from "../../store/lsm/memory.ts";
 import { CheckpointThread } from "./checkpointer.ts";
 import {
@@ -181,14 +181,14 @@ export class DataDirectory implements ReplicaFiles {
   }
 
   /**
-   * Reads the journal and the keys of `default` in steps, before any replica is opened. If that
+   * Loads the journal and the store of `default` in steps, before any replica is opened. If that
    * fails, or if `isWanted` turns false, the method closes the directory. In the second case, it
    * returns null.
    *
    * @throws {DkvError} as the constructor
    */
-  *load(isWanted: () => boolean): Steps<KeyLoader | null> {
-    const loader = new KeyLoader();
+  *load(isWanted: () => boolean): Steps<StoreLoader | null> {
+    const loader = new StoreLoader();
     let isComplete = false;
     try {
       for (const _step of this.#loadLocked(loader)) {
@@ -343,7 +343,7 @@ export class DataDirectory implements ReplicaFiles {
    * fails if another process runs a node in this directory. Without the lock, this process would
    * read a journal that is being written, take it for damaged, and might write to it.
    */
-  *#loadLocked(loader: KeyLoader): Steps<void> {
+  *#loadLocked(loader: StoreLoader): Steps<void> {
     const rows = this.#lockDefault();
     try {
       this.#journal = yield* this.#loadJournal();

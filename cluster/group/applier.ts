@@ -18,7 +18,7 @@ import type { Steps } from "../../base/scheduler.ts";
 import type { Input } from "../../replicate/effect.ts";
 import type { Entry, SnapshotMeta, Term } from "../../replicate/message.ts";
 import { type AppliedResult, Store } from "../../store.ts";
-import type { KeyLoader } from "../../store/key_loader.ts";
+import type { StoreLoader } from "../../store/store_loader.ts";
 import type { InitialShard } from "../../store/ownership.ts";
 import { STEP_LIMITS, type StepLimits } from "../../store/pace.ts";
 import { Watchers } from "../../store/watch.ts";
@@ -92,10 +92,10 @@ export class Applier {
   #commandsApplied = 0;
 
   /**
-   * `loader` has the keys on the disk if they were read already. It is not among the options, which
-   * would keep those keys in memory after a snapshot has replaced them.
+   * `loader` may have read the store already. It is not among the options, which
+   * would keep its data in memory after a snapshot has replaced the store.
    */
-  constructor(options: ApplierOptions, loader: KeyLoader | undefined) {
+  constructor(options: ApplierOptions, loader: StoreLoader | undefined) {
     const { disk, settings, budgets } = options;
     this.#options = options;
     this.#stepLimits = options.stepLimits ?? STEP_LIMITS;
@@ -202,7 +202,7 @@ export class Applier {
     proposals.settleSubmittedUnknown();
   }
 
-  #loadStore(loader: KeyLoader | undefined): Store {
+  #loadStore(loader: StoreLoader | undefined): Store {
     const { disk: { rows, storeState: state }, initialShard } = this.#options;
     return new Store(rows, {
       state,

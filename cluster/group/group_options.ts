@@ -23,7 +23,7 @@ import type {
   Message,
   SnapshotMeta,
 } from "../../replicate/message.ts";
-import type { KeyLoader } from "../../store/key_loader.ts";
+import type { StoreLoader } from "../../store/store_loader.ts";
 import type { InitialShard } from "../../store/ownership.ts";
 import type { StepLimits } from "../../store/pace.ts";
 import type { Handover } from "../../store/rows.ts";
@@ -62,7 +62,7 @@ export interface GroupOutputs {
    * Replaces the state on disk with the snapshot that was received for `meta`, and returns its
    * keys.
    */
-  installSnapshot(meta: SnapshotMeta): KeyLoader;
+  installSnapshot(meta: SnapshotMeta): StoreLoader;
   /**
    * True if this node is connected to the node of a member. If absent, the group never quiesces.
    */
@@ -137,7 +137,7 @@ export interface GroupOptions {
   tokenSecret: string;
   outputs: GroupOutputs;
   /** The keys on the disk, if the node has read them already. Otherwise, the store reads them. */
-  loader?: KeyLoader | undefined;
+  loader?: StoreLoader | undefined;
   /** What the group owned when it was created. Absent in a database without shards. */
   initialShard?: InitialShard | undefined;
   /** How much one step of applying an entry may do. Default: `STEP_LIMITS`. */

@@ -23,7 +23,7 @@ import {
   type GroupPlacement,
   type PlacedReplica,
 } from "../../store/catalogue.ts";
-import type { KeyLoader } from "../../store/key_loader.ts";
+import type { StoreLoader } from "../../store/store_loader.ts";
 import type { StepLimits } from "../../store/pace.ts";
 import type { Handover } from "../../store/rows.ts";
 import type { ReplicaFiles } from "../disk/data_directory.ts";
@@ -75,8 +75,8 @@ export class ChildFiles {
   readonly #attempts = new Map<GroupId, Attempt>();
   /** The parents that have stopped at a split entry. */
   readonly #stopped = new Map<HostedReplica, Handover>();
-  /** The loaded keys of the files that were made, until their replicas are opened. */
-  readonly #loaders = new Map<GroupId, KeyLoader>();
+  /** The loaders of the files that were made, until their replicas are opened. */
+  readonly #loaders = new Map<GroupId, StoreLoader>();
   /** The children whose files this node has given up making, so that their parents can go on. */
   readonly #forgone = new Set<GroupId>();
 
@@ -139,8 +139,8 @@ export class ChildFiles {
     return (replicas.get(parent)?.group.store.appliedIndex ?? 0) <= splitIndex;
   }
 
-  /** Returns the keys of a child's file, if they are in memory already, and forgets them. */
-  takeLoader(child: GroupId): KeyLoader | undefined {
+  /** Returns the loader of a child's file, if a standby has made that file, and forgets it. */
+  takeLoader(child: GroupId): StoreLoader | undefined {
     const loader = this.#loaders.get(child);
     this.#loaders.delete(child);
     return loader;

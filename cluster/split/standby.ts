@@ -2,12 +2,12 @@
  * Makes the file of a new shard, the _child_, from this node's replica of the shard that splits,
  * the _parent_. The child must begin with the parent's state at one log entry, the _split entry_.
  *
- * A large file takes long to copy and to load, and the parent can't go past the split entry until
+ * A large file takes long to copy and to verify, and the parent can't go past the split entry until
  * that is done. So the node makes the copy beforehand. This _standby_ then applies the same entries
  * as the parent, and has only a few entries left when the parent reaches the split entry.
  *
  * ```text
- *   a worker copies the file ─▶ its keys are loaded ─▶ it follows the log ─▶ it becomes the child
+ *   a worker copies the file ─▶ its store is loaded ─▶ it follows the log ─▶ it becomes the child
  * ```
  *
  * @see docs/decisions.md#a-shard-splits-by-copying-itself
@@ -23,7 +23,7 @@ import { simpleConfiguration } from "../../replicate/members.ts";
 import type { Entry, Index } from "../../replicate/message.ts";
 import { Store } from "../../store.ts";
 import type { GroupId } from "../../store/catalogue.ts";
-import { KeyLoader } from "../../store/key_loader.ts";
+import { StoreLoader } from "../../store/store_loader.ts";
 import { childState } from "../../store/ownership.ts";
 import { STEP_LIMITS, type StepLimits } from "../../store/pace.ts";
 import type { StoreState } from "../../store/rows.ts";
@@ -56,10 +56,10 @@ export class Standby {
   readonly #options: StandbyOptions;
   /** The parent's store when the copy began. A snapshot replaces that object. */
   readonly #source: Store;
-  readonly #loader = new KeyLoader();
+  readonly #loader = new StoreLoader();
   /** Null until the worker has made the copy, and after the standby has ended. */
   #copy: ReplicaCopy | null = null;
-  /** The store of the copy; null until its keys are loaded. */
+  /** The store of the copy; null until it is loaded. */
   #store: Store | null = null;
   #index: Index;
   #uncommittedBytes = 0;
@@ -126,10 +126,10 @@ export class Standby {
   }
 
   /**
-   * Makes the copy the child's file, and ends the standby. Returns the loaded keys of that file, or
+   * Makes the copy the child's file, and ends the standby. Returns the loader of that file, or
    * null after a {@linkcode failure}. The standby must be at the split entry.
    */
-  adopt(): KeyLoader | null {
+  adopt(): StoreLoader | null {
     const { parent, child, files: { journal }, logger } = this.#options;
     assert(this.isAtSplit, `The copy for ${child} is not at its split`);
     const { state, ownership } = this.#store!;
@@ -177,7 +177,7 @@ export class Standby {
     this.#schedule(() => this.#load(copy), "bulk");
   }
 
-  /** Loads some keys of the copy. Returns true if there are more. */
+  /** Loads a part of the copy's store. Returns true if there is more. */
   #load({ rows }: ReplicaCopy): boolean {
     const loader = this.#loader;
     if (loader.step(rows)) return true;

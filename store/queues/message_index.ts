@@ -83,7 +83,7 @@ export class MessageIndex {
   readonly #state: MessageIndexParts["state"];
   readonly #heads: MessageHeads;
 
-  /** `heads` is what a `KeyLoader` has loaded from the same rows. */
+  /** `heads` is what a `StoreLoader` has loaded from the same rows. */
   constructor(
     { rows, digest, state, pace }: MessageIndexParts,
     heads: MessageHeads,

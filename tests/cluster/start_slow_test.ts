@@ -4,16 +4,16 @@ import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";
 import { parseConfig } from "../../base/config.ts";
 import { Logger } from "../../base/log.ts";
 import { connect } from "../../client/client.ts";
-import { KeyLoader } from "../../store/key_loader.ts";
+import { StoreLoader } from "../../store/store_loader.ts";
 import { eventually } from "../harness/cluster.ts";
 import { needs, NODE_NEEDS, tempDir } from "../harness/needs.ts";
 import { freeAddresses } from "../harness/ports.ts";
 
 /** Until the result is disposed, every replica seems to have more keys to load. */
 function endlessKeys(): Disposable {
-  const { step } = KeyLoader.prototype;
-  KeyLoader.prototype.step = () => true;
-  return { [Symbol.dispose]: () => KeyLoader.prototype.step = step };
+  const { step } = StoreLoader.prototype;
+  StoreLoader.prototype.step = () => true;
+  return { [Symbol.dispose]: () => StoreLoader.prototype.step = step };
 }
 
 needs(
@@ -61,7 +61,7 @@ needs(
         assertEquals(status, 200);
         const readiness = await probe("/readyz");
         assertEquals(readiness.status, 503);
-        assertStringIncludes(readiness.text, "loading the keys");
+        assertStringIncludes(readiness.text, "loading the database");
       } finally {
         stop.abort();
       }

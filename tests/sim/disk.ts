@@ -307,7 +307,7 @@ function edited(
 
 /** Changes some bytes in a copy of a SQLite file, if it has the chosen kind of rows. */
 export function damageRows(rows: Uint8Array, random: Random): Uint8Array {
-  // The first kind is the hardest to find, because loading the keys reads no values.
+  // The first kind is the hardest to find, because a start reads no values.
   const kind = DAMAGES[random.below(2 * DAMAGES.length)] ?? DAMAGES[0];
   const offset = `${random.below(8)} % (SELECT max(1, count(*)) FROM event)`;
   const sql = kind.replace("?", offset);

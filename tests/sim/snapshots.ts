@@ -20,7 +20,7 @@ import type {
   SnapshotFiles,
 } from "../../cluster/snapshot_files.ts";
 import type { SnapshotMeta } from "../../replicate/message.ts";
-import { KeyLoader } from "../../store/key_loader.ts";
+import { StoreLoader } from "../../store/store_loader.ts";
 import { damageIn, type SimDisk } from "./disk.ts";
 import type { Process } from "./machine.ts";
 
@@ -87,7 +87,7 @@ export class SimSnapshots implements SnapshotFiles {
         const image = Buffer.concat(pieces);
         this.#owner.disk.installSnapshot({ path: ":memory:", image }, meta);
         machine.cluster.count("snapshots");
-        return new KeyLoader();
+        return new StoreLoader();
       },
       remove() {},
     };

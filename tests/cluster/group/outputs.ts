@@ -8,7 +8,7 @@ import { BUILT_IN_ZONES } from "../../../base/built_in_zones.ts";
 import { CLUSTER_VERSION_MAX } from "../../../base/version.ts";
 import type { GroupOutputs } from "../../../cluster/group/group_options.ts";
 import type { Configuration } from "../../../replicate/message.ts";
-import { KeyLoader } from "../../../store/key_loader.ts";
+import { StoreLoader } from "../../../store/store_loader.ts";
 
 /** The Unix time at which a {@linkcode TestClock} begins. */
 const START_WALL_MS = Date.UTC(2026, 0, 1);
@@ -49,7 +49,7 @@ export function testOutputs(
     clusterVersion: () => CLUSTER_VERSION_MAX,
     timeZones: () => BUILT_IN_ZONES,
     sendSnapshot: () => {},
-    installSnapshot: () => new KeyLoader(),
+    installSnapshot: () => new StoreLoader(),
     timed: () => {},
     usersChanged: () => {},
     catalogueChanged: () => {},

@@ -7,7 +7,7 @@
 
 import { NO_BYTES } from "../../../base/protobuf.ts";
 import { Digest } from "../../../store/digest.ts";
-import { KeyLoader } from "../../../store/key_loader.ts";
+import { StoreLoader } from "../../../store/store_loader.ts";
 import { Pace } from "../../../store/pace.ts";
 import { EMPTY_HEAD, type Head } from "../../../store/queues/head.ts";
 import { MessageIndex } from "../../../store/queues/message_index.ts";
@@ -27,7 +27,7 @@ export class IndexedQueues {
 
   #load(): MessageIndex {
     const { rows, digest } = this;
-    const loader = new KeyLoader();
+    const loader = new StoreLoader();
     while (loader.step(rows));
     return new MessageIndex(
       { rows, digest, state: this.#state, pace: new Pace() },

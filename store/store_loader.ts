@@ -1,6 +1,7 @@
 /**
- * Opens the key index, and reads the leases and the heads of messages, when a replica starts. A
- * node does this in steps, and serves its other databases in between.
+ * Reads the parts of a store that stay in memory: the leases, the heads of messages, and the
+ * memtables of the key index. With a million leases or messages, that takes seconds. So a node does
+ * it in steps before it creates the store, and serves its other databases in between.
  *
  * @module
  */
@@ -14,12 +15,12 @@ import type { MessageRows, Rows } from "./rows.ts";
 const STEP_LEASES = 512;
 const STEP_MESSAGES = 1024;
 
-/** The rows that a {@linkcode KeyLoader} reads. */
+/** The rows that a {@linkcode StoreLoader} reads. */
 interface LoadedRows extends Pick<Rows, "pages" | "leases"> {
   readonly messages: Pick<MessageRows, "heads" | "queues">;
 }
 
-export class KeyLoader {
+export class StoreLoader {
   readonly leases = new LeaseIndex();
   readonly messages = new MessageHeads();
   readonly #steps = this.#load();
@@ -32,7 +33,7 @@ export class KeyLoader {
   }
 
   /**
-   * Does the next step of the work, and returns false when the indexes are complete. The rows must
+   * Does the next step of the work, and returns false when everything is loaded. The rows must
    * not change between two steps.
    */
   step(rows: LoadedRows): boolean {
