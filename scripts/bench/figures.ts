@@ -16,13 +16,15 @@ export class Figures {
     (stores[store] ??= []).push(value);
   }
 
-  /** A row for each figure: the medians of two stores, and their ratios within the rounds. */
-  compare(store: string, other: string): Cells[] {
+  /** A row for each figure: the medians of the stores, and their ratios within the rounds. */
+  compare(store: string, ...others: string[]): Cells[] {
     return Array.from(this.#values, ([figure, stores]) => ({
       "Less is better": figure,
       [store]: median(stores[store] ?? []),
-      [other]: median(stores[other] ?? []),
-      [`÷ ${other}`]: spreadText(pairRatios(stores[store], stores[other])),
+      ...Object.fromEntries(others.flatMap((other) => [
+        [other, median(stores[other] ?? [])],
+        [`÷ ${other}`, spreadText(pairRatios(stores[store], stores[other]))],
+      ])),
     }));
   }
 }

@@ -21,6 +21,7 @@ import { growth } from "./growth.ts";
 import { BadOption, Options } from "./options.ts";
 import { queue } from "./queue.ts";
 import { replica } from "./replica.ts";
+import { scale } from "./scale.ts";
 import { schedules } from "./schedules.ts";
 import { shards } from "./shards.ts";
 import { size } from "./size.ts";
@@ -37,6 +38,7 @@ const BENCHMARKS = new Map(
     age,
     api,
     growth,
+    scale,
     replica,
     copy,
     verify,

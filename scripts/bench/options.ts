@@ -29,6 +29,7 @@ const RANGES = {
   // Up to 1,024 puts are in flight, and the keys in one transaction must differ.
   keys: [1024, 20_000_000],
   sizes: [1024, 10_000_000],
+  records: [1000, 100_000_000],
   megabytes: [1, 1000],
   ballast: [0, 100_000],
   puts: [1, 2048],

@@ -22,8 +22,12 @@ const DEBIAN_DIR = "/usr/lib/postgresql";
 /** The user and the group `nobody`. PostgreSQL refuses to run as root. */
 const NOBODY = 65534;
 const USER = "bench";
+const REPLICATED_SETTINGS = [
+  "--synchronous_standby_names=*",
+  "--shared_buffers=512MB",
+];
 
-/** A running primary with its standby. */
+/** A running primary, usually with its standby. */
 export interface Postgres extends AsyncDisposable {
   /** Such as `PostgreSQL 15.8`. */
   readonly version: string;
@@ -31,6 +35,8 @@ export interface Postgres extends AsyncDisposable {
   readonly pool: unknown;
   /** The primary, as `host:port`. */
   readonly address: string;
+  /** The parent of all processes of the primary. */
+  readonly pid: number;
   /** Opens another pool, to a proxy of the primary. */
   poolAt(address: string): unknown;
   /** Runs a statement on the primary and returns its rows. A statement with a name is prepared. */
@@ -45,10 +51,11 @@ interface Statement {
 
 /**
  * Starts both servers, and a pool with up to `connections` connections to the primary. Returns null
- * if PostgreSQL isn't installed.
+ * if PostgreSQL isn't installed. With `isAlone`, only the primary runs, with default settings.
  */
 export async function deployPostgres(
   connections: number,
+  { isAlone = false } = {},
 ): Promise<Postgres | null> {
   const found = await outcomeOf(commandOf("postgres", "--version"), {
     command: "env",
@@ -63,12 +70,31 @@ export async function deployPostgres(
       Number(address.split(":")[1])
     );
     await run("initdb", `${path}/primary`, "-U", USER, "--no-locale", "-N");
-    await serve(stack, { dir: `${path}/primary`, port: port! });
-    await run(
-      ...["pg_basebackup", "-D", `${path}/standby`, "--write-recovery-conf"],
-      ...["-h", "127.0.0.1", "-p", `${port}`, "-U", USER, "--checkpoint=fast"],
-    );
-    await serve(stack, { dir: `${path}/standby`, port: standbyPort! });
+    const settings = isAlone ? [] : REPLICATED_SETTINGS;
+    const pid = await serve(stack, {
+      dir: `${path}/primary`,
+      port: port!,
+      settings,
+    });
+    if (!isAlone) {
+      await run(
+        ...["pg_basebackup", "-D", `${path}/standby`, "--write-recovery-conf"],
+        ...[
+          "-h",
+          "127.0.0.1",
+          "-p",
+          `${port}`,
+          "-U",
+          USER,
+          "--checkpoint=fast",
+        ],
+      );
+      await serve(stack, {
+        dir: `${path}/standby`,
+        port: standbyPort!,
+        settings,
+      });
+    }
     const pools = stack.use(new AsyncDisposableStack());
     const poolAt = (address: string) => {
       const pool = new Pool({
@@ -90,22 +116,26 @@ export async function deployPostgres(
       (await pool.query(statement)).rows;
     await eventually("the standby is synchronous", async () => {
       const text = "SELECT FROM pg_stat_replication WHERE sync_state = 'sync'";
-      return (await query({ text })).length === 1;
+      return isAlone || (await query({ text })).length === 1;
     });
-    return { version, pool, address, poolAt, query };
+    return { version, pool, address, pid, poolAt, query };
   });
 }
 
+/** Returns the process id of the server. */
 async function serve(
   stack: AsyncDisposableStack,
-  { dir, port }: { dir: string; port: number },
-): Promise<void> {
+  { dir, port, settings }: {
+    dir: string;
+    port: number;
+    settings: readonly string[];
+  },
+): Promise<number> {
   const args = commandOf(
     ...["postgres", "-D", dir, "-p", `${port}`],
     "--listen_addresses=127.0.0.1",
     "--unix_socket_directories=",
-    "--synchronous_standby_names=*",
-    "--shared_buffers=512MB",
+    ...settings,
   );
   const server = stack.use(new Subprocess("env", { args }));
   stack.defer(async () => {
@@ -114,6 +144,7 @@ async function serve(
     await server.exited;
   });
   await server.waitForLine("database system is ready to accept");
+  return server.pid;
 }
 
 async function run(...words: string[]): Promise<void> {

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { outcomeOf } from "./outcome.ts";
+import { outcomeOf, outputOf } from "./outcome.ts";
 
 /** Prints `ticks KiB` for each process that exists. */
 const SAMPLER = `
@@ -74,6 +74,49 @@ export async function peakGrowthOf<T>(pid: number, run: () => Promise<T>) {
   const before = await peakBytesOf(pid, "reset");
   const result = await run();
   return { result, addedBytes: await peakBytesOf(pid) - before };
+}
+
+/**
+ * Prints `ticks bytes` for a process and its children. The kernel adds the figures of an ended
+ * child to its parent, so the sampler begins again if the children change meanwhile.
+ */
+const WORK_SAMPLER = `
+const [root] = Deno.args;
+const read = (pid, file) => Deno.readTextFileSync("/proc/" + pid + "/" + file);
+const statOf = (pid) => read(pid, "stat").split(") ").at(-1).split(" ");
+const isChild = (pid) => {
+  try { return statOf(pid)[1] === root; } catch { return false; }
+};
+const children = () => Array.from(Deno.readDirSync("/proc"), ({ name }) => name).filter(isChild);
+for (let attempt = 1;; attempt++) {
+  try {
+    const before = children();
+    let ticks = 0, bytes = 0;
+    for (const pid of [root, ...before]) {
+      for (const field of statOf(pid).slice(11, 15)) ticks += Number(field);
+      bytes += Number(/wchar: (\\d+)/.exec(read(pid, "io"))[1]);
+    }
+    if (children().join() !== before.join()) throw new Error("The children keep changing");
+    console.log(ticks + " " + bytes);
+    break;
+  } catch (error) {
+    if (attempt === 10) throw error;
+  }
+}
+`;
+
+/** The work of a process and its children since their start. */
+export interface Work {
+  readonly cpuMs: number;
+  /** The bytes passed to `write` and similar calls, whether or not they have reached a disk. */
+  readonly writtenBytes: number;
+}
+
+/** Throws without `/proc`, or if the process has exited. */
+export async function workOf(pid: number): Promise<Work> {
+  const args = ["eval", "--quiet", "--no-config", WORK_SAMPLER, String(pid)];
+  const [ticks, bytes] = (await outputOf(args)).split(" ");
+  return { cpuMs: Number(ticks) * TICK_MS, writtenBytes: Number(bytes) };
 }
 
 /** Prints `id nanoseconds` for each thread of the processes. Fails if a process doesn't exist. */

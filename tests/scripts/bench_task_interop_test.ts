@@ -78,6 +78,8 @@ for (
       /job, both( +[\d.,]+){3}[^]*elapsed( +[\d.,]+){3}/,
     "auth --seconds=0.1 --keys=1024 --rounds=1 --out=.tmp/bench":
       /default( +[\d.,]+){3}[^]*sign out( +[\d.,]+){3}|PostgreSQL isn't installed/,
+    "scale --only=postgres --records=1000":
+      /insert, bytes written +[1-9]|PostgreSQL isn't installed/,
     "stall --parts=reads --megabytes=1 --rounds=1":
       /(once +dkv( +[\d.,]+){6}[^]*){3}/,
     "shards --parts=rate --seconds=0.2 --rounds=1":
@@ -91,6 +93,26 @@ for (
     );
   });
 }
+
+needs(CLUSTER_NEEDS, "bench: scale continues in a kept directory", async () => {
+  await using dir = await tempDir();
+  const short = [
+    "--only=dkv",
+    "--records=1000",
+    "--rounds=1",
+    `--keep=${dir.path}/kept`,
+  ];
+  assertMatch(
+    await succeeds("scale", ...short),
+    /has 0 records, and gets 1000 more/,
+  );
+  const output = await succeeds("scale", ...short);
+  assertMatch(output, /has 1\d{3} records, and gets 100 more/);
+  assertMatch(
+    output,
+    /median CPU s +\d.*range of an index, CPU µs +\d.*peak memory, MiB +[1-9]/s,
+  );
+});
 
 programTest(["etcd", "h2load"], "bench: api prints its table", async () => {
   const short = ["--seconds=0.1", "--rounds=1", "--workloads=put 1,get 64"];
