@@ -67,6 +67,10 @@ const TASKS: Record<string, Record<string, readonly string[]>> = {
       "runs Kubernetes' control plane on dkv and on etcd, and compares its logs: --megabytes 500",
       "run tests/torture/kubernetes.ts",
     ],
+    large: [
+      "takes nodes of 512 MiB with more data than memory through faults: --records 2000000 --only kill,disk,delete,split,backup --minutes 60 --seed N",
+      "run tests/torture/large.ts",
+    ],
     scale: [
       "watches while leaders die, imports and lists: --changes 100000 --keys 1000000",
       "run tests/torture/scale.ts",
