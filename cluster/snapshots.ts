@@ -11,12 +11,13 @@ import { LIMITS } from "../base/limits.ts";
 import { randomHex } from "../base/random.ts";
 import type { Scheduler } from "../base/scheduler.ts";
 import type { Configuration, SnapshotMeta } from "../replicate/message.ts";
+import type { IndexMemory } from "../store/lsm/memory.ts";
 import { StoreLoader } from "../store/store_loader.ts";
 import { translateError, translateErrors } from "./disk/errors.ts";
 import type { ObsoleteFiles } from "./disk/obsolete_files.ts";
 import type { ReplicaStorage } from "./disk/replica_storage.ts";
 import type { SnapshotWorkers } from "./disk/snapshots.ts";
-import { metaOf, SqliteRows } from "./disk/sqlite.ts";
+import { metaOf, openBriefly, type SqliteRows } from "./disk/sqlite.ts";
 import { nodeOfMember } from "./peer/identity.ts";
 import type { Peers } from "./peer/peers.ts";
 import { toDkvError } from "./peer/rpc.ts";
@@ -34,6 +35,7 @@ export interface SnapshotsOptions {
   /** The path of the data directory, and the objects that copy, verify and delete its files. */
   readonly files: {
     readonly path: string;
+    readonly indexMemory: IndexMemory;
     readonly workers: SnapshotWorkers;
     readonly obsolete: Pick<ObsoleteFiles, "removeDatabase" | "readersEnded">;
   };
@@ -145,8 +147,9 @@ class ReceivedFile implements IncomingFile {
    */
   async #verifyAndLoad(): Promise<void> {
     if (this.#isRemoved) return;
-    const { bootstrap, files: { workers }, scheduler } = this.#options;
-    const rows = new SqliteRows({ path: this.#path });
+    const { bootstrap, files: { workers, indexMemory }, scheduler } =
+      this.#options;
+    const rows = openBriefly({ path: this.#path }, indexMemory);
     try {
       const found = nameOf(metaOf(rows, bootstrap));
       if (found !== nameOf(this.#meta)) {

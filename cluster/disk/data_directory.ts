@@ -30,7 +30,7 @@ import type { Steps } from "../../base/scheduler.ts";
 import type { MemberId } from "../../replicate/message.ts";
 import { DEFAULT, type GroupId } from "../../store/catalogue.ts";
 import { StoreLoader } from "../../store/store_loader.ts";
-import type { IndexMemory } from "../../store/lsm/memory.ts";
+import { IndexMemory } from "../../store/lsm/memory.ts";
 import { CheckpointThread } from "./checkpointer.ts";
 import {
   corruptError,
@@ -50,7 +50,7 @@ import {
 import { DiskReserve, usingReserve } from "./reserve.ts";
 import { checkFileFormat } from "./schema.ts";
 import { removeOldSnapshots, SnapshotWorkers } from "./snapshots.ts";
-import { SqliteRows } from "./sqlite.ts";
+import { openBriefly, type SqliteRows } from "./sqlite.ts";
 import { ValueCache } from "./value_cache.ts";
 import { cancelWork, newCancelFlag } from "./worker_pace.ts";
 
@@ -70,6 +70,8 @@ export type OpenOptions = Omit<ReplicaStorageOptions, "path" | "journal"> & {
 /** A data directory, real or simulated. */
 export interface ReplicaFiles {
   readonly journal: Journal;
+  /** The one budget of the key indexes of all files, also of copies and incoming snapshots. */
+  readonly indexMemory: IndexMemory;
   /**
    * The free space on the disk, in bytes, after subtracting what the reserve for commits
    * (`reserve.ts`) still lacks. Negative if the disk is too full to complete the reserve.
@@ -138,6 +140,7 @@ export interface DataDirectoryOptions {
 export class DataDirectory implements ReplicaFiles {
   readonly path: string;
   readonly reserve: DiskReserve;
+  readonly indexMemory: IndexMemory;
   readonly obsolete = new ObsoleteFiles();
   readonly workers = new SnapshotWorkers(this.obsolete);
   readonly #options: DataDirectoryOptions;
@@ -161,6 +164,7 @@ export class DataDirectory implements ReplicaFiles {
    */
   constructor(path: string, options: DataDirectoryOptions) {
     this.path = path;
+    this.indexMemory = options.indexMemory ?? new IndexMemory();
     this.#options = options;
     for (const { name } of Deno.readDirSync(path)) {
       if (!REPLICA_REGEXP.test(name)) continue;
@@ -241,7 +245,7 @@ export class DataDirectory implements ReplicaFiles {
         journal: this.journal,
         reserve: this.reserve,
         valueCache: this.#valueCache,
-        indexMemory: this.#options.indexMemory,
+        indexMemory: this.indexMemory,
         obsolete: this.obsolete,
         checkpointer: this.#checkpoints.forFile(),
         commitTimes: this.#options.times.commit,
@@ -308,9 +312,9 @@ export class DataDirectory implements ReplicaFiles {
     { path, configuration }: ReplicaStorage,
     done: (copy: ReplicaCopy | DkvError) => void,
   ): void {
-    const { workers, obsolete } = this;
+    const { workers, obsolete, indexMemory } = this;
     const pathOf = (id: GroupId) => this.#pathOf(id);
-    const directory = { workers, obsolete, pathOf };
+    const directory = { workers, obsolete, indexMemory, pathOf };
     workers.copy(path, configuration.configuration)
       .then((copied) => CopiedFile.open(copied.path, directory))
       .then(done, (error) => done(translateError(path, error) as DkvError));
@@ -382,7 +386,7 @@ export class DataDirectory implements ReplicaFiles {
   #lockDefault(): SqliteRows {
     const path = this.#pathOf(DEFAULT);
     try {
-      return this.#usingReserve(() => new SqliteRows({ path }));
+      return this.#usingReserve(() => openBriefly({ path }, this.indexMemory));
     } catch (error) {
       throw NodeDamageError.from(error);
     }

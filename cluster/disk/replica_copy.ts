@@ -9,11 +9,12 @@ import { dirname } from "node:path";
 import { DkvError } from "../../base/errors.ts";
 import { syncDirectory, syncFile } from "../../base/files.ts";
 import type { GroupId } from "../../store/catalogue.ts";
+import type { IndexMemory } from "../../store/lsm/memory.ts";
 import { translateErrors } from "./errors.ts";
 import { fileBytes } from "./free_space.ts";
 import type { ObsoleteFiles } from "./obsolete_files.ts";
 import type { SnapshotWorkers } from "./snapshots.ts";
-import { SqliteRows } from "./sqlite.ts";
+import { openBriefly, type SqliteRows } from "./sqlite.ts";
 
 /** A copy in a real or simulated data directory. It is deleted when the node restarts. */
 export interface ReplicaCopy {
@@ -31,6 +32,7 @@ export interface ReplicaCopy {
 
 /** What a {@linkcode CopiedFile} needs from its data directory. */
 interface CopyDirectory {
+  readonly indexMemory: IndexMemory;
   readonly workers: Pick<SnapshotWorkers, "verify">;
   readonly obsolete: Pick<ObsoleteFiles, "removeDatabase">;
   /** Returns the path of a replica's file. */
@@ -59,7 +61,7 @@ export class CopiedFile implements ReplicaCopy {
 
   private constructor(path: string, directory: CopyDirectory) {
     // Each commit makes a checkpoint, so that little is left for `adopt`, for which clients wait.
-    this.rows = new SqliteRows({ path, walBytes: 0 });
+    this.rows = openBriefly({ path, walBytes: 0 }, directory.indexMemory);
     this.#path = path;
     this.#directory = directory;
   }

@@ -35,6 +35,7 @@ import type {
 } from "../../replicate/message.ts";
 import {
   metaOf,
+  openBriefly,
   type SqliteFile,
   SqliteRows,
   type SqliteRowsOptions,
@@ -468,7 +469,7 @@ export class ReplicaStorage implements LogStorage {
    * log. The file must have passed `verify.ts` and `metaOf` of `sqlite.ts`.
    */
   installSnapshot(file: SqliteFile, { index, term }: SnapshotMeta): void {
-    const incoming = new SqliteRows(file);
+    const incoming = openBriefly(file, this.rows.pages.share.memory);
     try {
       const found = metaOf(incoming, this.#options.bootstrap);
       if (found.index !== index || found.term !== term) {

@@ -804,6 +804,15 @@ export class SqliteRows implements Rows {
   }
 }
 
+/** Opens a file that no running replica uses yet, such as a copy, within the node's memory. */
+export function openBriefly(
+  file: SqliteFile & Pick<SqliteRowsOptions, "walBytes">,
+  indexMemory: IndexMemory,
+): SqliteRows {
+  const cacheBytes = LIMITS.groupCacheBytes;
+  return new SqliteRows({ ...file, indexMemory, cacheBytes });
+}
+
 /**
  * Returns the last applied entry and the members that a copy of a replica's file has saved. It also
  * verifies the checksums of all saved values.

@@ -16,6 +16,7 @@ import { Journal } from "../../cluster/disk/journal.ts";
 import type { Segment } from "../../cluster/disk/journal_segments.ts";
 import type { ReplicaCopy } from "../../cluster/disk/replica_copy.ts";
 import { SqliteRows } from "../../cluster/disk/sqlite.ts";
+import { IndexMemory } from "../../store/lsm/memory.ts";
 import { SegmentsInMemory } from "../cluster/disk/segments_in_memory.ts";
 import type { Identity } from "../../cluster/peer/identity.ts";
 import type { MemberId } from "../../replicate/message.ts";
@@ -62,6 +63,7 @@ export function pieceOfJournal(
 export class SimFiles implements ReplicaFiles {
   readonly journal: Journal;
   readonly reserve = { provideFor() {} };
+  readonly indexMemory = new IndexMemory();
   readonly process: Process;
   readonly directory: Directory;
   /** The open files. */
