@@ -809,7 +809,7 @@ function adminOf(
     // A voting replica on this node is more up to date than the last report of its leader.
     contentsOf: (id) =>
       host.replicas.votesIn(id)
-        ? host.replicas.get(id)!.group.store.contents
+        ? host.replicas.get(id)!.counts.contents
         : host.balancing.contentsOf(id),
     quotaKeysOf: (id) =>
       host.replicas.votesIn(id)
@@ -864,7 +864,8 @@ function backupsOf(
 /** Connects etcd's alarms and its `Maintenance` service to the parts of a node. */
 function spaceOf(host: NodeHost): Space {
   return {
-    refusal: () => host.maintenance.writeRefusal ?? host.memory.refusal,
+    refusal: () =>
+      host.maintenance.writeRefusal ?? host.memory.refusal?.text ?? null,
     nodesWithFullDisk: () => host.balancing.nodesWithFullDisk,
     raisedAlarms: () => host.replicas.defaultGroup.catalogue.alarms(),
     sizeOf: (group) => {

@@ -165,7 +165,10 @@ export class Store {
   readonly schedules: Pick<Queues["schedules"], "overdueRevision">;
   readonly compactor: Pick<Compactor, "removeCompacted">;
   /** Merges the key index in spare time. Without that, the writes do all merges themselves. */
-  readonly merges: Pick<KeyIndex, "isMerging" | "mergeAhead" | "reclaim">;
+  readonly merges: Pick<
+    KeyIndex,
+    "isMerging" | "mergeAhead" | "flushMemtables" | "reclaim"
+  >;
   /** The {@linkcode StoreState.hash} after each of the latest log entries, to compare replicas. */
   readonly recentHashes: Pick<RecentHashes, "after">;
   /**
@@ -373,8 +376,8 @@ export class Store {
     return this.#parts.messageIndex.heads.exemptResults.bytes;
   }
 
-  /** About how much memory the messages take. */
-  get indexBytes(): number {
+  /** About how much memory the heads of messages take. */
+  get headBytes(): number {
     return this.#parts.messageIndex.heads.totals.bytes;
   }
 

@@ -69,17 +69,12 @@ export interface Settings {
   /** Applied entries kept in the log, so that followers that were down need no snapshot. */
   readonly catchUpEntries: number;
   /**
-   * The memory for the keys and their history on a node. Above it, the node refuses writes that add
-   * to them.
-   */
-  readonly indexBytesMax: number;
-  /**
    * The memory that a node may use, unless its container has a lower limit. The node sizes its
-   * budgets and its heap by this amount.
+   * caches, its budgets and its heap by this amount.
    */
   readonly memoryBytesMax: number;
   /**
-   * A larger shard should be split: it takes long to move, to copy to a new replica and to load.
+   * A larger shard should be split: it takes long to move, and to copy to a new replica.
    */
   readonly largeShardBytes: number;
   /** A shard is busy if its leader needs more than this share of a CPU core. */
@@ -119,7 +114,6 @@ export const SETTINGS: {
   watchProgressMs: { default: 10 * MINUTE_MS, min: 100, max: DAY_MS },
   clockHoldMs: { default: 15 * MINUTE_MS, min: 0, max: 365 * DAY_MS },
   catchUpEntries: { default: 5000, min: 10, max: 1_000_000 },
-  indexBytesMax: { default: 2048 * MIB, min: MIB, max: TIB },
   memoryBytesMax: { default: TIB, min: 256 * MIB, max: TIB },
   largeShardBytes: { default: 1024 * MIB, min: MIB, max: TIB },
   busyShardPercent: { default: 60, min: 1, max: 100 },

@@ -1,5 +1,5 @@
 /**
- * Sorts the keys that have a TTL by their deadlines, so that the store or a mirror finds the next
+ * Sorts the keys that have a TTL by their deadlines, so that a mirror finds the next
  * key to expire without a search. It is a binary heap of ids: small integers that the owner gives
  * its keys. It takes 16 bytes per key, in typed arrays, which the garbage collector doesn't visit.
  *
@@ -10,7 +10,7 @@ import { assert } from "./errors.ts";
 
 /**
  * The arrays of the heap consist of chunks of at most this many numbers, and each chunk grows by
- * itself. A copy of a whole array with millions of keys would stall the node for a tenth of a
+ * itself. A copy of a whole array with millions of keys would stall the program for a tenth of a
  * second or more. Smaller chunks would slow the heap down: their headers wouldn't fit into the
  * cache of the CPU.
  */

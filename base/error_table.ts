@@ -527,15 +527,15 @@ export const ERROR_TABLE = {
     advice: "restore into a new cluster, or with `--as`",
   },
   /**
-   * The database has reached its quota of bytes, keys or requests per second, or the node its
-   * memory for keys.
+   * The database has reached its quota of bytes, keys or requests per second, or the node a
+   * limit of its memory.
    */
   QUOTA_EXCEEDED: {
     class: "full",
     grpc: 8,
     http: 429,
     advice:
-      "delete keys, send fewer requests, or raise the limit that the message names; for a quota: dkv database quota",
+      "delete keys or messages, send fewer requests, or raise the limit that the message names; for a quota: dkv database quota",
   },
   /** The configuration is invalid, or an address or a file in it can't be used. */
   CONFIG_INVALID: {

@@ -186,7 +186,7 @@ export const LIMITS = {
    * parses the record, and megabytes of empty objects would exhaust a small node.
    */
   indexedJsonPartsMax: CLIENT_LIMITS.indexedJsonPartsMax,
-  /** The values in one entry of an index. The entries of all indexes are kept in memory. */
+  /** The values in one entry of an index. */
   indexTupleBytesMax: CLIENT_LIMITS.indexTupleBytesMax,
   /** The entries of one record in one index: the different elements of an array. */
   indexEntriesPerRecordMax: CLIENT_LIMITS.indexEntriesPerRecordMax,

@@ -36,7 +36,7 @@ const RESTS_PER_CHECK_MAX = 200;
 
 /** What the regular checks of a node add up over its replicas; see `hosted_replica.ts`. */
 export interface ReplicaSizes {
-  readonly indexBytes: number;
+  readonly headBytes: number;
   readonly deletionBytes: number;
   readonly pendingBytes: number;
 }
@@ -89,7 +89,7 @@ export class Dormancy<Replica extends IdleReplica> {
   >();
   readonly #totals = {
     count: 0,
-    indexBytes: 0,
+    headBytes: 0,
     deletionBytes: 0,
     pendingBytes: 0,
   };
@@ -246,7 +246,7 @@ export class Dormancy<Replica extends IdleReplica> {
 
   #count(state: DormantState, sign: 1 | -1): void {
     this.#totals.count += sign;
-    this.#totals.indexBytes += sign * state.indexBytes;
+    this.#totals.headBytes += sign * state.headBytes;
     this.#totals.deletionBytes += sign * state.deletionBytes;
     this.#totals.pendingBytes += sign * state.pendingBytes;
     const led = this.#leaderNodes.get(state.leaderNode) ?? 0;

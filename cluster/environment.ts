@@ -33,7 +33,7 @@ export type Network = Omit<Peers, "addTo" | "outbound" | "sendSnapshot">;
 export interface Environment<N extends Network = Network>
   extends ReplicaEnvironment {
   readonly files: ReplicaFiles;
-  /** The memory of the process. Without it, only the setting `indexBytesMax` limits memory. */
+  /** The memory of the process. Without it, the node refuses nothing for lack of memory. */
   readonly memory?: ProcessMemory;
   /** Whether the process is permitted to connect to an address. */
   readonly mayReach: (address: string) => boolean;

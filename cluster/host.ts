@@ -184,13 +184,7 @@ export class NodeHost<N extends Network = Network> {
     this.#removal = this.#makeRemovalCheck();
     this.#reports = this.#makeReports();
     this.peers = this.#makePeers();
-    const process = environment.memory;
-    this.memory = new NodeMemory({
-      settings,
-      process,
-      dormant: this.replicas.dormancy.totals,
-      logger,
-    });
+    this.memory = this.#makeMemory();
     this.#splits = this.#makeSplits();
     this.health = this.#makeHealth();
     this.verification = this.#makeVerification();
@@ -237,7 +231,8 @@ export class NodeHost<N extends Network = Network> {
         (sum, { disk }) => sum + disk.rows.bytes,
         0,
       ),
-      writeRefusal: this.maintenance.writeRefusal ?? this.memory.refusal ??
+      writeRefusal: this.maintenance.writeRefusal ??
+        this.memory.refusal?.text ??
         (hasAlarm ? ALARM_TEXT : null),
       clockWarning: this.#clockWarning.text,
       diskWarning: this.#slowDisk.warning,
@@ -402,7 +397,7 @@ export class NodeHost<N extends Network = Network> {
     this.verification.tick();
     if (main.ticks % CHECK_TICKS === 0) {
       this.addresses.joinConnected();
-      this.memory.measure(this.replicas.dormancy.awake);
+      this.memory.measure();
       this.health.obstacle = this.#options.problem();
     }
     if (
@@ -592,9 +587,7 @@ export class NodeHost<N extends Network = Network> {
       isReserveLow: () => this.maintenance.isReserveLow,
       headroomRefusal: () => {
         if (!this.maintenance.hasHeadroom()) return "noDiskHeadroom";
-        return this.memory.hasHeadroom(this.replicas.dormancy.awake)
-          ? null
-          : "noMemoryHeadroom";
+        return this.memory.hasHeadroom ? null : "noMemoryHeadroom";
       },
       refusalToRemove: (hosts) => this.redundancy.refusalToRemove(hosts),
       usersChanged: () => this.replicas.checkPermissions(this.users),
@@ -602,6 +595,21 @@ export class NodeHost<N extends Network = Network> {
       roleChanged: () => this.#splits.notice(),
       isSplitFinished: (child) => this.#splits.isFinished(child),
     };
+  }
+
+  #makeMemory(): NodeMemory {
+    const { dormancy } = this.replicas;
+    return new NodeMemory({
+      headBytes: () =>
+        dormancy.awake.reduce(
+          (sum, { headBytes }) => sum + headBytes,
+          dormancy.totals.headBytes + this.#splits.children.headBytes,
+        ),
+      replicaCount: () => dormancy.awake.length + dormancy.totals.count,
+      keyIndexes: this.#environment.files.indexMemory,
+      process: this.#environment.memory,
+      logger: this.#options.logger,
+    });
   }
 
   #makeSplits(): Splits {

@@ -12,7 +12,6 @@ import { LIMITS, MIB } from "../base/limits.ts";
 import type { Logger } from "../base/log.ts";
 import type { Scheduler } from "../base/scheduler.ts";
 import type { TokenBucket } from "../base/token_bucket.ts";
-import type { IndexWork } from "../store/indexes/lifecycle.ts";
 import type { ReplicaFigures } from "./database_metrics.ts";
 import type {
   ReplicaStorage,
@@ -26,6 +25,7 @@ import { IncomingSnapshots } from "./incoming_snapshots.ts";
 import { type CopyProgress, OutgoingSnapshot } from "./outgoing_snapshot.ts";
 import type { SnapshotFiles } from "./snapshot_files.ts";
 import type { LedKeys } from "./queue_metrics.ts";
+import { ReplicaCounts } from "./replica_counts.ts";
 import { type ReplicaSummary, summaryOf } from "./replica_summary.ts";
 import { nodeOfMember } from "./peer/identity.ts";
 import { membersOf } from "../replicate/members.ts";
@@ -174,6 +174,7 @@ export class HostedReplica {
   /** What the shard owned when its group was created; undefined in a database without shards. */
   readonly initialShard: InitialShard | undefined;
   readonly incoming: IncomingSnapshots;
+  readonly counts: ReplicaCounts;
   /** Schedules a Ready cycle. */
   readonly wake: () => void;
   /** Call with any error of the group or its disk. */
@@ -208,6 +209,12 @@ export class HostedReplica {
       member,
       disk,
       bootstrap,
+    });
+    this.counts = new ReplicaCounts({
+      store: () => this.group.store,
+      rows: disk.rows,
+      isHalted: () => this.isHalted,
+      rouse: options.rouse,
     });
     this.incoming = new IncomingSnapshots({
       group: this.group,
@@ -245,7 +252,7 @@ export class HostedReplica {
       disk.isCommitDue || disk.full || rows.unusedBytes >= RETURNED_BYTES_MIN
     ) return null;
     return {
-      indexBytes: this.indexBytes,
+      headBytes: this.headBytes,
       deletionBytes: this.deletionBytes,
       pendingBytes: rows.pendingBytes,
       dueWallMs: group.store.dueWallMs,
@@ -295,7 +302,7 @@ export class HostedReplica {
   }
 
   get summary(): ReplicaSummary {
-    return summaryOf(this.group);
+    return summaryOf(this.group, this.counts.contents);
   }
 
   get figures(): ReplicaFigures {
@@ -312,28 +319,19 @@ export class HostedReplica {
       database: this.database,
       group: this.group.id,
       queues: store.queues,
-      contents: store.contents,
+      contents: this.counts.contents,
       wallMs: this.group.clock.wallMs,
     };
   }
 
-  /** About how much memory the keys and their history take. */
-  get indexBytes(): number {
-    return this.group.store.indexBytes;
-  }
-
-  get indexWork(): IndexWork {
-    return this.group.store.indexWork;
+  /** About how much memory the heads of messages take. */
+  get headBytes(): number {
+    return this.group.store.headBytes;
   }
 
   /** About how many bytes a delete of all keys would write. */
   get deletionBytes(): number {
     return this.group.store.deletionBytes;
-  }
-
-  /** Removes compacted versions as soon as there are this many of them for each key. */
-  removeRowsFrom(rowsPerKey: number): void {
-    this.group.rowRemoval.rowsPerKeyMin = rowsPerKey;
   }
 
   /**

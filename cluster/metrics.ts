@@ -24,6 +24,7 @@ import type { DiskTimes } from "./disk/data_directory.ts";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
 import { DEFAULT, type GroupId } from "../store/catalogue.ts";
 import { addContents } from "../store/key_index/key_census.ts";
+import type { NodeMemory } from "./node_memory.ts";
 import { type LedKeys, writeQueueMetrics } from "./queue_metrics.ts";
 import type { VerificationState } from "./verification.ts";
 
@@ -52,13 +53,10 @@ export interface NodeFigures extends DatabaseFigures {
   readonly lagsMs: readonly Readonly<Record<string, number>>[];
   readonly disk: DiskFigures;
   readonly verification: VerificationState;
-  /** The memory of all key indexes, and its limit. */
-  readonly memory: {
-    readonly indexBytes: number;
-    readonly indexBytesMax: number;
-    /** Why the node refuses to add keys; null if it has memory for them. */
-    readonly refusal: string | null;
-  };
+  readonly memory: Pick<
+    NodeMemory,
+    "keyIndexes" | "headBytes" | "headBytesMax" | "refusal" | "messageRefusal"
+  >;
   /** How many nodes may fail before any group loses its majority. */
   readonly failuresTolerated: number;
   /** How far this node's clock is ahead of the clocks of a majority; 0 if the clock is right. */
@@ -421,17 +419,25 @@ function writeStore(
   const watchers = [main, ...others]
     .reduce((sum, { counts }) => sum + counts.watchers, 0);
   text.add({
-    dkv_index_bytes: [
-      "Memory for the keys of all databases and their history.",
-      memory.indexBytes,
+    dkv_key_cache_bytes: [
+      "Memory for the recent changes and cached pages of all key indexes.",
+      memory.keyIndexes.bytes,
     ],
-    dkv_index_limit_bytes: [
-      "At this size, the node refuses writes.",
-      memory.indexBytesMax,
+    dkv_key_cache_limit_bytes: [
+      "The budget for that memory. A full cache refuses nothing.",
+      memory.keyIndexes.bytesMax,
+    ],
+    dkv_message_memory_bytes: [
+      "Memory for the messages of all queues.",
+      memory.headBytes,
+    ],
+    dkv_message_memory_limit_bytes: [
+      "At this size, the node refuses new messages.",
+      memory.headBytesMax,
     ],
     dkv_memory_full: [
-      "Whether the node refuses writes for lack of memory.",
-      Number(memory.refusal !== null),
+      "Whether the node refuses writes or messages for lack of memory.",
+      Number((memory.refusal ?? memory.messageRefusal) !== null),
     ],
     dkv_alarm_raised: [
       "Whether an administrator has raised the alarm NOSPACE.",

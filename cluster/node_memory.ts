@@ -1,7 +1,12 @@
 /**
- * Keeps a node within its memory: the key indexes of all its replicas, and the whole process.
- * Beyond either limit, the node refuses the writes of its clients that would add keys or versions.
- * It still applies the log, so it never falls behind.
+ * Keeps a node within its memory. Keys are on disk, and their caches have a budget
+ * (`store/lsm/memory.ts`). Two limits cover the rest:
+ *
+ * - If the heads of messages have taken their share, the node refuses new messages.
+ * - If the whole process is nearly too large, the node first shrinks the cache of the key indexes.
+ *   If that isn't enough, it refuses all writes that add data.
+ *
+ * It refuses only its own clients, and still applies the log, so it never falls behind.
  *
  * The kernel would kill the node without warning, and the other replicas with it, because they have
  * the same data.
@@ -9,40 +14,22 @@
  * @module
  */
 
-import type { Settings } from "../base/config.ts";
 import { LIMITS, MIB } from "../base/limits.ts";
 import type { Logger } from "../base/log.ts";
-import type { IndexWork } from "../store/indexes/lifecycle.ts";
-import type { DormantTotals } from "./dormancy.ts";
+import type { IndexMemory } from "../store/lsm/memory.ts";
 
-/**
- * The key indexes may take this share of V8's heap limit. An index keeps long keys on the heap, so
- * with such keys, nearly all of its memory counts toward that limit.
- */
-const HEAP_PART = 3 / 4;
-/**
- * Once the indexes take this share of their limit, replicas remove compacted versions sooner: as
- * soon as they have `TIGHT_ROWS_PER_KEY` of them for each key. Otherwise, versions that nobody can
- * read any more could make the node refuse writes.
- */
-const TIGHT_PART = 3 / 4;
-const TIGHT_ROWS_PER_KEY = 1 / 8;
-/**
- * The headroom: the memory for keys that bulk work, such as a restore or the build of a secondary
- * index, leaves to programs. It is `part` of the limit. All replicas may take a step at the same
- * time, so it is at least `stepBytes` for each replica that takes steps, up to `partMax` of the
- * limit.
- */
-const HEADROOM = { part: 1 / 10, stepBytes: 1 * MIB, partMax: 1 / 2 } as const;
+/** The heads of messages may take this share of V8's heap limit. */
+const HEADS_HEAP_PART = 1 / 2;
+/** The headroom: the share of the memory for heads that a restore leaves to programs. */
+const HEADROOM_PART = 1 / 10;
 /** About how much memory a busy node takes without any keys. */
 const RUNTIME_BYTES = 192 * MIB;
 /** Shares of the memory of the process. */
 const PROCESS_PARTS = {
-  /**
-   * The share for the key indexes, after `RUNTIME_BYTES` is subtracted. The rest is for buffers,
-   * garbage, and the copies that hash tables need while they grow.
-   */
+  /** The share for the key indexes, after `RUNTIME_BYTES` is subtracted. */
   index: 1 / 4,
+  /** Likewise for the heads of messages. The rest is for buffers, garbage and all other state. */
+  heads: 1 / 4,
   /**
    * Above this share, the node starts garbage collections itself. V8 would start them too late,
    * because it sizes its heap by the memory of the machine, not by the limit of the container.
@@ -55,7 +42,7 @@ const PROCESS_PARTS = {
    */
   refuse: 7 / 8,
   /**
-   * If the heap and the caches take less than this share, the process only looks large: the C
+   * If the heap and SQLite's caches take less than this share, the process only looks large: the C
    * library is keeping memory that was freed. New writes reuse that memory, so they are accepted.
    */
   used: 1 / 3,
@@ -88,39 +75,34 @@ export function keyIndexBytesMax(
   );
 }
 
-/** A replica, as far as the memory of its key index goes. */
-export interface IndexedReplica {
-  /** About how much memory the keys and their history take. */
-  readonly indexBytes: number;
-  /** The builds and drops of secondary indexes. */
-  readonly indexWork: Pick<IndexWork, "isUnfinished" | "dropBytes">;
-  /** Makes the replica remove compacted versions as soon as it has this many for each key. */
-  removeRowsFrom(rowsPerKey: number): void;
-}
-
 interface NodeMemoryOptions {
-  readonly settings: Pick<Settings, "indexBytesMax">;
-  /**
-   * The current sums over the dormant replicas, which no method gets as an argument. Default: none.
-   */
-  readonly dormant?: DormantTotals;
+  /** The memory that the heads of messages take now, in all replicas and standbys. */
+  readonly headBytes: () => number;
+  readonly replicaCount: () => number;
+  readonly keyIndexes: IndexMemory;
   /** Default: no limits. */
   readonly process?: ProcessMemory | undefined;
   readonly logger: Logger;
 }
 
+/** Why a node refuses some writes. */
+export interface MemoryRefusal {
+  readonly text: string;
+  /** True if even the margin for listeners and their commits is used up. */
+  readonly isMarginUsedUp: boolean;
+}
+
 export class NodeMemory {
-  readonly indexBytesMax: number;
-  /** The memory of all key indexes at the last measurement. */
-  indexBytes = 0;
-  /** Why the node refuses to add keys or versions; null if it has memory for them. */
-  refusal: string | null = null;
+  readonly keyIndexes: Pick<IndexMemory, "bytes" | "bytesMax">;
+  readonly headBytesMax: number;
+  /** Why the node refuses all writes that add data; null if it has memory for them. */
+  refusal: MemoryRefusal | null = null;
+  /** Why the node refuses new messages; null if their heads have room. */
+  messageRefusal: MemoryRefusal | null = null;
   /** The process has at most this size, judging from its last measurement. */
   #rssBytesMax = Infinity;
-  /** True if even the margin for listeners and their commits is used up. */
-  isMarginUsedUp = false;
   readonly #options: NodeMemoryOptions;
-  /** Tells an operator how to raise `indexBytesMax`. That depends on which limit is the lowest. */
+  /** Tells an operator how to raise `headBytesMax`. That depends on which limit is the lower. */
   readonly #remedy: string;
   /**
    * The smallest size of the heap and its buffers since this node last started a collection, which
@@ -131,18 +113,25 @@ export class NodeMemory {
   constructor(options: NodeMemoryOptions) {
     const { heapBytesMax = Infinity, bytesMax = Infinity } = options.process ??
       {};
-    const limits = [
-      [options.settings.indexBytesMax, "raise the setting indexBytesMax"],
-      [HEAP_PART * heapBytesMax, "raise the heap limit of V8"],
-      [
-        PROCESS_PARTS.index * (bytesMax - RUNTIME_BYTES),
-        "give the node more memory",
-      ],
-    ] as const;
-    const [bytes, remedy] = limits.reduce((a, b) => b[0] < a[0] ? b : a);
-    this.indexBytesMax = Math.floor(bytes);
-    this.#remedy = remedy;
+    const byHeap = HEADS_HEAP_PART * heapBytesMax;
+    const byProcess = PROCESS_PARTS.heads * (bytesMax - RUNTIME_BYTES);
+    this.headBytesMax = Math.floor(Math.min(byHeap, byProcess));
+    this.#remedy = byHeap < byProcess
+      ? "raise the heap limit of V8"
+      : "give the node more memory";
+    this.keyIndexes = options.keyIndexes;
     this.#options = options;
+  }
+
+  /** The memory that the heads of messages take now. */
+  get headBytes(): number {
+    return this.#options.headBytes();
+  }
+
+  /** True if the node is still some way from refusing messages. */
+  get hasHeadroom(): boolean {
+    return this.refusal === null &&
+      this.headBytes < (1 - HEADROOM_PART) * this.headBytesMax;
   }
 
   /** In how many ticks the process may be so large that it must collect garbage. */
@@ -160,103 +149,88 @@ export class NodeMemory {
     const collectBytes = PROCESS_PARTS.collect * process.bytesMax;
     this.#rssBytesMax += GROWTH_BYTES_MAX;
     if (this.#rssBytesMax < collectBytes) return;
-    const { rss, heapUsed, external } = process.usage();
+    const { rss, heapBytes } = this.#usageOf(process);
     this.#rssBytesMax = rss;
     const collected = this.#collected;
-    collected.bytes = Math.min(collected.bytes, heapUsed + external);
+    collected.bytes = Math.min(collected.bytes, heapBytes);
     if (rss < collectBytes) return;
-    const grownBytes = heapUsed + external - collected.bytes;
+    const grownBytes = heapBytes - collected.bytes;
     const isDue = grownBytes >= PROCESS_PARTS.garbage * process.bytesMax ||
       ++collected.ticks >= RECOVERY_TICKS && this.refusal !== null;
-    if (!isDue) return;
+    if (isDue) this.#collectGarbage(process);
+  }
+
+  /** Decides which writes the node refuses. Call it about twice a second. */
+  measure(): void {
+    const { process } = this.#options;
+    const { refusal, messageRefusal } = this;
+    this.refusal = process === undefined ? null : this.#measureProcess(process);
+    this.messageRefusal = this.#measureHeads();
+    this.#logChange("writes", { before: refusal, now: this.refusal });
+    this.#logChange("messages", {
+      before: messageRefusal,
+      now: this.messageRefusal,
+    });
+  }
+
+  #measureHeads(): MemoryRefusal | null {
+    const { headBytes, headBytesMax } = this;
+    if (headBytes < headBytesMax) return null;
+    return {
+      text:
+        `The messages of queues take ${headBytes} bytes of memory on this node, at most ` +
+        `${headBytesMax}. Run or delete some messages, or ${this.#remedy}`,
+      isMarginUsedUp: headBytes >= headBytesMax + LIMITS.listenerMarginBytes,
+    };
+  }
+
+  /** Leases, sessions and watches have limits for each database. Only this limits their sum. */
+  #measureProcess(process: ProcessMemory): MemoryRefusal | null {
+    const { keyIndexes, replicaCount } = this.#options;
+    const { bytesMax } = process;
+    const refusedBytes = Math.floor(PROCESS_PARTS.refuse * bytesMax);
+    const { rss, heapBytes } = this.#usageOf(process);
+    const usedBytes = Math.min(this.#collected.bytes, heapBytes) +
+      replicaCount() * LIMITS.groupCacheBytes;
+    const onlyLooksLarge = usedBytes < PROCESS_PARTS.used * bytesMax;
+    const roomBytes = onlyLooksLarge ? Infinity : refusedBytes - rss;
+    if (roomBytes > keyIndexes.bytesMax) keyIndexes.isTight = false;
+    if (roomBytes > 0) return null;
+    if (!keyIndexes.isTight) {
+      keyIndexes.isTight = true;
+      keyIndexes.shrinkCache();
+      this.#collectGarbage(process);
+      return null; // The next measurement shows whether that was enough.
+    }
+    return {
+      text:
+        `The process takes ${rss} bytes of memory on this node, at most ${refusedBytes} of its ` +
+        `${bytesMax}. Delete messages, leases or databases, or give the node more memory`,
+      isMarginUsedUp: rss >= refusedBytes + LIMITS.listenerMarginBytes,
+    };
+  }
+
+  /** The size of the process, and of its heap with all buffers but the cached pages. */
+  #usageOf(process: ProcessMemory): { rss: number; heapBytes: number } {
+    const { rss, heapUsed, external } = process.usage();
+    const { cache } = this.#options.keyIndexes;
+    return { rss, heapBytes: heapUsed + external - cache.bytes };
+  }
+
+  #collectGarbage(process: ProcessMemory): void {
     process.collectGarbage();
     this.#collected = { bytes: Infinity, ticks: 0 };
   }
 
-  /**
-   * Measures the indexes, decides whether the node refuses writes, and tells the replicas how soon
-   * to remove compacted versions. Call it about twice a second.
-   */
-  measure(replicas: readonly IndexedReplica[]): void {
-    const wasFull = this.refusal !== null;
-    this.indexBytes = this.#indexBytesWith(replicas);
-    const refusalWith = (marginBytes: number) =>
-      this.#indexRefusal(marginBytes) ??
-        this.#processRefusal(
-          replicas.length + (this.#options.dormant?.count ?? 0),
-          marginBytes,
-        );
-    const refusal = refusalWith(0);
-    this.refusal = refusal;
-    this.isMarginUsedUp = refusal !== null &&
-      refusalWith(LIMITS.listenerMarginBytes) !== null;
+  #logChange(
+    what: string,
+    { before, now }: Record<"before" | "now", MemoryRefusal | null>,
+  ): void {
     const { logger } = this.#options;
-    if (refusal !== null && !wasFull) {
-      logger.warn("refusing writes", { reason: refusal });
-    } else if (refusal === null && wasFull) {
-      logger.info("the keys fit in memory again: accepting writes");
+    if (now !== null && before === null) {
+      logger.warn(`refusing ${what}`, { reason: now.text });
+    } else if (now === null && before !== null) {
+      logger.info(`the memory has room again: accepting ${what}`);
     }
-    const isTight = this.indexBytes >= TIGHT_PART * this.indexBytesMax;
-    const rowsPerKey = refusal !== null ? 0 : isTight ? TIGHT_ROWS_PER_KEY : 1;
-    for (const replica of replicas) replica.removeRowsFrom(rowsPerKey);
-  }
-
-  /**
-   * True if the node is still some way from refusing writes. It measures anew, because bulk work
-   * can fill the memory between two regular measurements.
-   */
-  hasHeadroom(replicas: readonly IndexedReplica[]): boolean {
-    const { part, stepBytes, partMax } = HEADROOM;
-    const bytesMax = this.indexBytesMax;
-    const unfinished = replicas.map(({ indexWork }) => indexWork).filter((
-      { isUnfinished },
-    ) => isUnfinished);
-    // An index that doesn't fit will be dropped, and a deleted entry first takes more memory.
-    const dropBytes = unfinished.reduce(
-      (sum, { dropBytes }) => sum + dropBytes,
-      0,
-    );
-    const stepsBytes = Math.min(
-      unfinished.length * stepBytes,
-      partMax * bytesMax,
-    );
-    const headroomBytes = Math.max(part * bytesMax, stepsBytes);
-    return this.refusal === null &&
-      this.#indexBytesWith(replicas) + dropBytes + headroomBytes < bytesMax;
-  }
-
-  #indexBytesWith(awake: readonly IndexedReplica[]): number {
-    return awake.reduce(
-      (sum, { indexBytes }) => sum + indexBytes,
-      this.#options.dormant?.indexBytes ?? 0,
-    );
-  }
-
-  #indexRefusal(marginBytes: number): string | null {
-    if (this.indexBytes < this.indexBytesMax + marginBytes) return null;
-    return `The keys and their history take ${this.indexBytes} bytes of memory on this node, at most ` +
-      `${this.indexBytesMax}. Delete keys and compact the history, or ${this.#remedy}`;
-  }
-
-  /**
-   * Why the process as a whole has no memory for writes; null if it has. The limit of the indexes
-   * isn't enough, because leases, sessions, watches and the caches of replicas take memory, too.
-   */
-  #processRefusal(replicas: number, marginBytes: number): string | null {
-    const { process } = this.#options;
-    if (process === undefined) return null;
-    const { bytesMax } = process;
-    const refusedBytes = Math.floor(PROCESS_PARTS.refuse * bytesMax);
-    const { rss, heapUsed, external } = process.usage();
-    const usedBytes = Math.min(this.#collected.bytes, heapUsed + external) +
-      replicas * LIMITS.groupCacheBytes;
-    if (
-      rss < refusedBytes + marginBytes ||
-      usedBytes < PROCESS_PARTS.used * bytesMax
-    ) {
-      return null;
-    }
-    return `The process takes ${rss} bytes of memory on this node, at most ${refusedBytes} of its ` +
-      `${bytesMax}. Delete keys, leases or databases, or give the node more memory`;
   }
 }

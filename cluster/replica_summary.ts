@@ -69,11 +69,13 @@ export interface ReplicaSummary {
   readonly limits: LimitUsages;
 }
 
-export function summaryOf(group: Group): ReplicaSummary {
+export function summaryOf(
+  group: Group,
+  { indexes, ...contents }: Contents,
+): ReplicaSummary {
   const { core, store } = group;
   const { appliedIndex, clusterId, compactRevision, hash, restore } =
     store.state;
-  const { indexes, ...contents } = store.contents;
   return {
     group: group.id,
     member: group.member,

@@ -379,8 +379,8 @@ export class Replicas {
         readBytes: disk.rows.readBytes,
         bytes: () => replica.quotaBytes,
         hotShardKey: () => this.#observer?.hotShardKeyOf?.(replica),
-        largestShardKey: () => group.store.largestShardKey(),
-        contents: group.store.contents,
+        largestShardKey: () => replica.counts.largestShardKey(),
+        contents: replica.counts.contents,
         quotaKeys: group.store.quotaKeys,
         configuration: group.configuration,
       }];

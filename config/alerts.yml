@@ -280,19 +280,19 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full in less than 4 hours"
 
-      - alert: DkvKeysFillMemory
-        expr: dkv_index_bytes > 0.8 * dkv_index_limit_bytes
+      - alert: DkvMessagesFillMemory
+        expr: dkv_message_memory_bytes > 0.8 * dkv_message_memory_limit_bytes
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "The keys on {{ $labels.instance }} take over 80% of their memory: at 100%, it refuses puts"
+          summary: "The messages of queues on {{ $labels.instance }} take over 80% of their memory: at 100%, it refuses new messages"
 
       - alert: DkvMemoryFull
         expr: dkv_memory_full == 1
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} refuses puts for lack of memory. dkv status names the limit"
+          summary: "{{ $labels.instance }} refuses puts or messages for lack of memory. Its log names the limit"
 
       - alert: DkvClockWrong
         expr: abs(dkv_clock_offset_seconds) > 0

@@ -2,7 +2,7 @@
  * Keeps a database within its quota. Each node checks what its own clients send, with the data that
  * it has applied and their writes in flight. So writes through several nodes at once can exceed the
  * quota. The limits of keys and bytes apply to each shard, and count all that the shard stores. The
- * shards on one node share the rate of requests. The memory for the keys of all databases is a
+ * shards on one node share the rate of requests. The node's memory is a
  * quota, too. The entries of secondary indexes count as keys.
  *
  * @module
@@ -10,7 +10,7 @@
 
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
-import type { NodeMemory } from "../cluster/node_memory.ts";
+import type { MemoryRefusal, NodeMemory } from "../cluster/node_memory.ts";
 import { counted } from "../base/text.ts";
 import { ALARM_TEXT, type CatalogueReader } from "../store/catalogue.ts";
 import type { Quota } from "../proto/generated/kvstore.ts";
@@ -52,8 +52,8 @@ export interface QuotaCheckOptions {
     & { readonly queues: Pick<Store["queues"], "settingsBytes"> };
   /** The size of the data on disk. */
   readonly bytes: () => number;
-  /** Whether the node has memory for more keys and versions. Default: it always has. */
-  readonly memory?: Pick<NodeMemory, "refusal" | "isMarginUsedUp">;
+  /** Whether the node has memory for more data. Default: it always has. */
+  readonly memory?: Pick<NodeMemory, "refusal" | "messageRefusal">;
   /** Shared by all groups of the node. Default: buckets that only this check uses. */
   readonly requestBuckets?: RequestBuckets | undefined;
   /** Default: the real time. */
@@ -122,7 +122,10 @@ export class QuotaCheck {
    */
   get isUsedUp(): boolean {
     this.#update();
-    if (this.#hasAlarm || this.#options.memory?.refusal) return true;
+    const { memory } = this.#options;
+    if (this.#hasAlarm || memory?.refusal || memory?.messageRefusal) {
+      return true;
+    }
     const { bytes, keys } = this.#limits;
     return bytes > 0 && this.#measuredBytes() >= bytes ||
       keys > 0 && this.#options.store().quotaKeys + KEYS_PER_MESSAGE > keys;
@@ -201,9 +204,12 @@ export class QuotaCheck {
   /** Throws if a write would add to the data of a node that has no memory left. */
   #checkMemory(footprint: Footprint): void {
     const { memory } = this.#options;
-    if (!memory?.refusal || !someOf(footprint, needsRoom)) return;
-    if (hasMargin(footprint) && !memory.isMarginUsedUp) return;
-    throw new DkvError("QUOTA_EXCEEDED", memory.refusal);
+    if (memory?.refusal && someOf(footprint, needsRoom)) {
+      refuseBeyondMargin(footprint, memory.refusal);
+    }
+    if (memory?.messageRefusal && someOf(footprint, addsMessage)) {
+      refuseBeyondMargin(footprint, memory.messageRefusal);
+    }
   }
 
   #takeToken(): void {
@@ -350,4 +356,17 @@ function withOptionalParts(footprint: Footprint): Footprint {
  */
 function isExempt({ type }: Access): boolean {
   return type === "administer" || type === "renewLease";
+}
+
+function addsMessage(access: Access): boolean {
+  return access.type === "useQueue" && access.addsMessage === true;
+}
+
+/** Throws, unless the write comes from a listener whose margin has room left. */
+function refuseBeyondMargin(
+  footprint: Footprint,
+  { text, isMarginUsedUp }: MemoryRefusal,
+): void {
+  if (hasMargin(footprint) && !isMarginUsedUp) return;
+  throw new DkvError("QUOTA_EXCEEDED", text);
 }

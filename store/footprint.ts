@@ -101,6 +101,8 @@ export type Access =
     readonly grows?: boolean;
     /** True if the action must stop before it fills a disk or the memory of any node. */
     readonly needsHeadroom?: boolean;
+    /** True if such a step also takes memory, for the heads of messages. */
+    readonly loadsMessages?: boolean;
   };
 
 /** A write that gives a key a new version, such as a put. */

@@ -185,9 +185,13 @@ export class Batcher {
 
   readonly #spaceRefusalOf = (footprint: Footprint): RefusalCode | null => {
     if (this.#lacksSpaceFor(footprint)) return "diskFull";
-    const needsHeadroom = footprint.type === "administer" &&
-      footprint.needsHeadroom;
-    return needsHeadroom ? this.#restoreRefusal : null;
+    if (footprint.type !== "administer" || !footprint.needsHeadroom) {
+      return null;
+    }
+    const refusal = this.#restoreRefusal;
+    return refusal === "noMemoryHeadroom" && !footprint.loadsMessages
+      ? null
+      : refusal;
   };
 
   /** Why the steps of a restore that need headroom are refused; null if they aren't. */

@@ -184,11 +184,6 @@ export const ALL_ROWS = -1;
  */
 export class RowRemoval {
   /**
-   * A removal begins when there are at least this many compacted rows per key. A node that is short
-   * of memory sets it below 1: removals then begin sooner, and run at full speed.
-   */
-  rowsPerKeyMin = 1;
-  /**
    * The current log time, which the group sets. The time in the store wouldn't do, because it
    * stands still while no entry is applied.
    */
@@ -254,7 +249,6 @@ export class RowRemoval {
   /** The number of compacted rows at which a removal is worth its cost. */
   #rowsMin(state: StoreState, metrics: StoreMetrics): number {
     const keys = Math.max(metrics.keys, 1);
-    if (this.rowsPerKeyMin < 1) return this.rowsPerKeyMin * keys;
     const { historyPart, perKeyMax } = WAITING_ROWS;
     const history = historyPart * (state.revision - state.compactRevision);
     return Math.max(keys, Math.min(history, perKeyMax * keys));
@@ -262,7 +256,7 @@ export class RowRemoval {
 
   /**
    * How many steps a removal should take in this tick to outpace the writes. Infinity if a client
-   * waits, if memory is short, or if enough rows for the next removal have piled up already.
+   * waits, or if enough rows for the next removal have piled up already.
    */
   stepsInTick({ state, metrics }: CompactableStore): number {
     const hasBegun = state.physicalPosition > 0;
@@ -270,7 +264,7 @@ export class RowRemoval {
     this.#position = state.position;
     const isBehind = hasBegun &&
       compactedRows(state) > this.#rowsMin(state, metrics);
-    if (isBehind || this.#isForced || this.rowsPerKeyMin < 1) return Infinity;
+    if (isBehind || this.#isForced) return Infinity;
     return Math.max(TICK_STEPS_MIN, REMOVED_PER_NEW_ROW * newRows / STEP_ROWS);
   }
 

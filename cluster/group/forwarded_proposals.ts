@@ -157,7 +157,7 @@ export function refusalError(code: RefusalCode): DkvError {
     case "noMemoryHeadroom":
       return new DkvError(
         "QUOTA_EXCEEDED",
-        "The restore would fill a node's memory for keys (indexBytesMax), and stop the writes of " +
+        "The restore would fill a node's memory for messages, and stop the queues of " +
           "the databases in use. Give the nodes more memory, or restore into another cluster",
       );
     case "overloaded":

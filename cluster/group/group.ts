@@ -291,6 +291,7 @@ export class Group {
    */
   settle(): boolean {
     if (!this.quiescence.isQuiescent) return false;
+    this.store.merges.flushMemtables();
     this.#workWhileQuiescent({ isHousekeepingDue: true });
     const { compactRevision, physicalRevision } = this.store.state;
     return this.quiescence.isQuiescent && this.#parts.lag.isCaughtUp &&

@@ -60,7 +60,7 @@ export interface GroupOutputs {
   sendSnapshot(to: MemberId): void;
   /**
    * Replaces the state on disk with the snapshot that was received for `meta`, and returns its
-   * keys.
+   * loader.
    */
   installSnapshot(meta: SnapshotMeta): StoreLoader;
   /**
@@ -136,7 +136,7 @@ export interface GroupOptions {
    */
   tokenSecret: string;
   outputs: GroupOutputs;
-  /** The keys on the disk, if the node has read them already. Otherwise, the store reads them. */
+  /** Set if the node has loaded the store in steps. Otherwise, the group loads it at once. */
   loader?: StoreLoader | undefined;
   /** What the group owned when it was created. Absent in a database without shards. */
   initialShard?: InitialShard | undefined;

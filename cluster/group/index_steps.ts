@@ -2,9 +2,8 @@
  * The leader's work for secondary indexes: it proposes the steps that build an index, and that
  * delete the entries of a dropped index (`store/indexes/lifecycle.ts`).
  *
- * A build must leave each node its headroom, or the node would refuse the writes of all its
- * databases. Without headroom, it pauses. A drop always goes on: its build has left the room that
- * the deletes take until the history is compacted.
+ * A build must leave each disk its headroom, or the node would refuse the writes of all its
+ * databases. Without headroom, it pauses. A drop always goes on, like any delete.
  *
  * @see docs/decisions.md#bulk-work-stops-at-the-headroom
  * @module
@@ -16,7 +15,6 @@ import type { Leadership } from "./leadership.ts";
 import { StepSeries, type StepSeriesOptions } from "./step_series.ts";
 
 const NO_DISK = "it would fill the disk of a node";
-const NO_MEMORY = "it would fill a node's memory for keys (indexBytesMax)";
 /** A build's own commit takes disk space for a moment. Users only learn of a longer pause. */
 const BRIEF_PAUSE_TICKS = 100;
 
@@ -56,20 +54,12 @@ export class IndexSteps {
     const { store, leadership, isFull } = this.#options;
     const { indexWork } = store();
     if (!indexWork.isUnfinished) return null;
-    const refusal = leadership.headroomRefusal;
-    this.#tightTicks = refusal === "noDiskHeadroom" ? this.#tightTicks + 1 : 0;
-    const isBrief = this.#tightTicks > 0 &&
-      this.#tightTicks < BRIEF_PAUSE_TICKS;
-    const hasEffect = refusal === null
-      ? !isFull()
-      : indexWork.hasRunningBuilds && !isBrief;
-    return hasEffect || indexWork.hasDiscarded ? advance(refusal) : null;
+    const isTight = leadership.headroomRefusal === "noDiskHeadroom";
+    this.#tightTicks = isTight ? this.#tightTicks + 1 : 0;
+    const hasEffect = isTight
+      ? indexWork.hasRunningBuilds && this.#tightTicks >= BRIEF_PAUSE_TICKS
+      : !isFull();
+    if (!hasEffect && !indexWork.hasDiscarded) return null;
+    return { type: "advanceIndexes", ...isTight && { pauseReason: NO_DISK } };
   }
-}
-
-/** The next step of the store, which pauses the builds if a node has no headroom. */
-function advance(refusal: Leadership["headroomRefusal"]): Request {
-  if (refusal === null) return { type: "advanceIndexes" };
-  const pauseReason = refusal === "noDiskHeadroom" ? NO_DISK : NO_MEMORY;
-  return { type: "advanceIndexes", pauseReason };
 }

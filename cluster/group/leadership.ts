@@ -163,10 +163,13 @@ export class Leadership {
   get headroomRefusal(): RefusalCode | null {
     const { core, outputs } = this.#options;
     if (!this.#hasBulkWork) return null;
+    let worst = outputs.headroomRefusal();
     for (const [id, refusal] of this.#withoutHeadroom) {
-      if (core.progress().get(id)?.isActive) return refusal;
+      // A lack of disk space stops all steps, and a lack of memory only the steps with messages.
+      if (worst === "noDiskHeadroom") break;
+      if (core.progress().get(id)?.isActive) worst = refusal;
     }
-    return outputs.headroomRefusal();
+    return worst;
   }
 
   /**

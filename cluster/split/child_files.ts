@@ -110,11 +110,11 @@ export class ChildFiles {
     return index;
   }
 
-  /** About how much memory the keys of all standbys take once they are loaded. */
-  get indexBytes(): number {
+  /** About how much memory the heads of messages take in all standbys, once they are loaded. */
+  get headBytes(): number {
     return this.#attempts.values()
       .filter(({ standby }) => standby.failure === null)
-      .reduce((sum, { parent }) => sum + parent.indexBytes, 0);
+      .reduce((sum, { parent }) => sum + parent.headBytes, 0);
   }
 
   /** True if a parent has stopped at a split entry, and the last copy of its file has failed. */

@@ -32,6 +32,7 @@ import type {
   GroupId,
   HostId,
 } from "../../store/catalogue.ts";
+import type { NodeMemory } from "../node_memory.ts";
 import { ChildFiles, type ChildFilesOptions } from "./child_files.ts";
 import type { HostedReplica } from "../hosted_replica.ts";
 import { nodeOfMember } from "../peer/identity.ts";
@@ -50,13 +51,9 @@ export interface SplitsOptions extends Omit<ChildFilesOptions, "onProgress"> {
     followCatalogue(): void;
     /** Gives a replica a message from another node, if that node may send the message. */
     receive(id: GroupId, host: HostId, message: Message): void;
-    readonly all: readonly Pick<HostedReplica, "indexBytes">[];
   };
   readonly files: ChildFilesOptions["files"] & { readonly spareBytes: number };
-  readonly memory: {
-    readonly indexBytesMax: number;
-    readonly refusal: string | null;
-  };
+  readonly memory: Pick<NodeMemory, "headBytes" | "headBytesMax" | "refusal">;
   readonly scheduler: Pick<Scheduler, "schedule">;
   readonly tickMs: number;
   /** Called with an error that isn't limited to one replica. It must stop the node. */
@@ -206,8 +203,8 @@ export class Splits {
   }
 
   /** Why this node can't make a copy of a replica; null if it can. */
-  #refusal({ group, disk, indexBytes }: HostedReplica): DkvError | null {
-    const { files: { spareBytes }, memory, replicas } = this.#options;
+  #refusal({ group, disk, headBytes }: HostedReplica): DkvError | null {
+    const { files: { spareBytes }, memory } = this.#options;
     if (group.stateCheck.isDiverged) {
       const text = "Its replica has other data than the others";
       return new DkvError("DATA_CORRUPT", text);
@@ -221,15 +218,10 @@ export class Splits {
         `It needs ${neededBytes} free bytes on its disk, and has ${freeBytes}`,
       );
     }
-    // The node's last measurement won't do: it may lack the child of the previous split.
-    const usedBytes = replicas.all.reduce(
-      (sum, replica) => sum + replica.indexBytes,
-      this.children.indexBytes,
-    );
-    const roomBytes = Math.max(0, memory.indexBytesMax - usedBytes);
-    const text = roomBytes < indexBytes
-      ? `It needs ${indexBytes} bytes of memory for a copy of the keys, and has ${roomBytes}`
-      : memory.refusal;
+    const roomBytes = Math.max(0, memory.headBytesMax - memory.headBytes);
+    const text = roomBytes < headBytes
+      ? `It needs ${headBytes} bytes of memory for a copy of the messages, and has ${roomBytes}`
+      : memory.refusal?.text ?? null;
     return text === null ? null : new DkvError("OVERLOADED", text);
   }
 

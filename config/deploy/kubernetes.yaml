@@ -90,7 +90,7 @@ spec:
           ports:
             - { name: grpc, containerPort: 50051 }
             - { name: deno-kv, containerPort: 8051 }
-          # A starting node verifies its files and loads its keys.
+          # A starting node verifies its files and loads its queues.
           startupProbe:
             httpGet: { scheme: HTTPS, port: 50051, path: /livez }
             periodSeconds: 2

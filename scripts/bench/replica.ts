@@ -30,15 +30,7 @@ const BALLAST_VALUE_BYTES = MIB / 4;
 const BALLAST_IN_FLIGHT = 16;
 /** The filling prints a line after each this many keys. */
 const PROGRESS_KEYS = 1_000_000;
-/**
- * A split holds the keys twice. The default limits of the keys and of V8's heap are too low for
- * that with 20 million keys and their history.
- */
-const NODES = {
-  nodes: 4,
-  settings: { indexBytesMax: 6144 * MIB },
-  wrapper: ["env", "DENO_V8_FLAGS=--max-old-space-size=8192"],
-};
+const NODES = { nodes: 4 };
 
 interface Scene {
   readonly cluster: TestCluster;

@@ -75,8 +75,6 @@ export interface IndexWork {
   readonly hasDiscarded: boolean;
   /** True if there are builds or discarded entries. */
   readonly isUnfinished: boolean;
-  /** The memory that the history would gain from deleting the entries of these indexes. */
-  readonly dropBytes: number;
 }
 
 export class IndexLifecycle implements IndexWork {
@@ -100,10 +98,6 @@ export class IndexLifecycle implements IndexWork {
 
   get isUnfinished(): boolean {
     return this.hasBuilds || this.hasDiscarded;
-  }
-
-  get dropBytes(): number {
-    return 0;
   }
 
   get hasDiscarded(): boolean {

@@ -291,6 +291,14 @@ export class KeyIndex {
     this.#derived.reclaim();
   }
 
+  /**
+   * Begins to merge all but tiny memtables, so that an idle replica leaves the budget to others.
+   */
+  flushMemtables(): void {
+    this.#keys.plan(this.#file.sizes.leafBytes);
+    this.#derived.plan(this.#file.sizes.leafBytes);
+  }
+
   /** Throws if the parts of the index disagree. For tests: it reads every key. */
   assertInvariants(): void {
     const ranges = ["", BOOKKEEPING].map((start) => ({ start, end: null }));

@@ -35,11 +35,15 @@ const MEMTABLES_PART = 1 / 5;
 /** No memtable grows beyond this size, which a start replays in a few tenths of a second. */
 const MEMTABLE_BYTES_MAX = 48 * MIB;
 const TREES_PER_REPLICA = 2;
+/** The share of its room that the cache keeps while the process is short of memory. */
+const TIGHT_CACHE_PART = 1 / 8;
 
 export class IndexMemory {
   readonly bytesMax: number;
   readonly sizes: TreeSizes;
   readonly cache: PageCache = new PageCache();
+  /** The node sets this flag while its process is short of memory. */
+  isTight = false;
   /** The size of the memtables of each share that has reported one. */
   readonly #memtables = new Map<MemoryShare, number>();
   #memtableBytes = 0;
@@ -74,7 +78,10 @@ export class IndexMemory {
   }
 
   shrinkCache(): void {
-    this.cache.shrinkTo(Math.max(0, this.bytesMax - this.#memtableBytes));
+    const roomBytes = Math.max(0, this.bytesMax - this.#memtableBytes);
+    this.cache.shrinkTo(
+      this.isTight ? TIGHT_CACHE_PART * roomBytes : roomBytes,
+    );
   }
 }
 

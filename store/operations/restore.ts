@@ -16,6 +16,7 @@ export const RESTORE: CommandDefinition<Restore, "done"> = {
     action: "restore a backup",
     grows: step.type !== "cancel",
     needsHeadroom: "needsHeadroom" in step && step.needsHeadroom === true,
+    loadsMessages: step.type === "load" && step.messages.length > 0,
   }),
 
   *apply({ step }, { store, at }) {

@@ -1,7 +1,7 @@
 /**
  * Reads ranges of a secondary index (`store/indexes/`) in steps. The entries of an index are
- * keys without values, so a query searches only the key index in memory, and reads nothing from the
- * disk but the records that it returns. Only an index of arrays can need more: see `#hasSeenAll`.
+ * keys without values, so a query searches only the key index, and reads no rows
+ * but the records that it returns. Only an index of arrays can need more: see `#hasSeenAll`.
  *
  * ```text
  *   values of the query ─▶ ranges of entries ─▶ keys of their records ─▶ values of the records

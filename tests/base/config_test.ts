@@ -157,6 +157,10 @@ Deno.test("config: missing, unknown and mistyped fields are refused", () => {
     [{ settings: null }, "settings: expected an object, found null"],
   ]);
   assertMatch(
+    lineOf(file({ settings: { indexBytesMax: 2 ** 30 } })),
+    /: settings\.indexBytesMax: unknown field, known: .*memoryBytesMax/,
+  );
+  assertMatch(
     lineOf(file({ settings: { tickMillis: 50 } })),
     /: settings\.tickMillis: unknown field, known: tickMs, /,
   );

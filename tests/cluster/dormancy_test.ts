@@ -149,8 +149,8 @@ Deno.test("dormancy: no node looks at an idle database, but all still count it",
   assertEquals(visits, 0);
   for (const { memory, replicas, redundancy } of hosts) {
     assertEquals(
-      memory.indexBytes,
-      replicas.all.reduce((sum, one) => sum + one.indexBytes, 0),
+      memory.headBytes,
+      replicas.all.reduce((sum, one) => sum + one.headBytes, 0),
     );
     assertEquals(redundancy.failuresTolerated, 1);
   }

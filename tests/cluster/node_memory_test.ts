@@ -1,14 +1,16 @@
 import { assertEquals, assertLess, assertMatch } from "@std/assert";
-import { defaultSettings } from "../harness/settings.ts";
 import { LIMITS, MIB } from "../../base/limits.ts";
 import { Logger } from "../../base/log.ts";
 import { NodeResources } from "../../base/resources.ts";
-import { NodeMemory } from "../../cluster/node_memory.ts";
+import { keyIndexBytesMax, NodeMemory } from "../../cluster/node_memory.ts";
+import { IndexMemory, MemoryShare } from "../../store/lsm/memory.ts";
 
 /** A process in a container of 512 MiB. */
 class FakeProcess {
   readonly bytesMax = 512 * MIB;
   readonly heapBytesMax = 4096 * MIB;
+  readonly keyIndexes: IndexMemory = new IndexMemory(keyIndexBytesMax(this));
+  headBytes = 0;
   liveMib = 100;
   garbageMib = 0;
   /** Freed, but not returned to the kernel. */
@@ -17,11 +19,18 @@ class FakeProcess {
 
   usage() {
     const heapUsed = (this.liveMib + this.garbageMib) * MIB;
+    const external = this.keyIndexes.bytes;
     return {
-      rss: (100 + this.keptMib) * MIB + heapUsed,
+      rss: (100 + this.keptMib) * MIB + heapUsed + external,
       heapUsed,
-      external: 0,
+      external,
     };
+  }
+
+  fillCache(): void {
+    const share = new MemoryShare(this.keyIndexes);
+    const page = new Uint8Array(MIB);
+    for (let id = 0; id < 200; id++) share.cache(id, page, { isUsed: true });
   }
 
   collectGarbage(): void {
@@ -32,13 +41,19 @@ class FakeProcess {
 
 function memoryOf(process: FakeProcess): NodeMemory {
   const logger = new Logger({ node: "n", level: "error", format: "text" });
-  return new NodeMemory({ settings: defaultSettings(), process, logger });
+  return new NodeMemory({
+    headBytes: () => process.headBytes,
+    replicaCount: () => 0,
+    keyIndexes: process.keyIndexes,
+    process,
+    logger,
+  });
 }
 
 /** Half a second of a node. */
 function run(memory: NodeMemory): void {
   for (let count = 0; count < 10; count++) memory.tick();
-  memory.measure([]);
+  memory.measure();
 }
 
 Deno.test("node memory: the index and the budgets leave room in a small container", () => {
@@ -48,7 +63,7 @@ Deno.test("node memory: the index and the budgets leave room in a small containe
     process.bytesMax,
   );
   assertLess(
-    memoryOf(process).indexBytesMax + requestBytes.limit + unsentBytes.limit +
+    process.keyIndexes.bytesMax + requestBytes.limit + unsentBytes.limit +
       sortedKeyBytes.limit,
     process.bytesMax / 2,
   );
@@ -81,50 +96,57 @@ Deno.test("node memory: a node refuses writes before it is killed, until memory 
   const process = new FakeProcess();
   const memory = memoryOf(process);
   while (memory.refusal === null) {
-    process.liveMib += 10;
+    process.liveMib += 5;
     assertLess(process.usage().rss, process.bytesMax);
     run(memory);
   }
-  assertMatch(memory.refusal, new RegExp(`${process.bytesMax}`));
-  assertEquals(memory.isMarginUsedUp, false);
+  assertMatch(memory.refusal.text, new RegExp(`${process.bytesMax}`));
+  assertEquals(memory.refusal.isMarginUsedUp, false);
   process.liveMib += LIMITS.listenerMarginBytes / MIB;
   run(memory);
-  assertEquals(memory.isMarginUsedUp, true);
+  assertEquals(memory.refusal.isMarginUsedUp, true);
   process.liveMib -= 100;
   process.garbageMib += 100;
   for (let count = 0; count < 40; count++) run(memory);
   assertEquals(memory.refusal, null);
 });
 
-Deno.test("node memory: listeners have a margin beyond the limit of the indexes", () => {
-  const memory = memoryOf(new FakeProcess());
-  const isUsedUpBy = (excessBytes: number) => {
-    const indexBytes = memory.indexBytesMax + excessBytes;
-    memory.measure([{
-      indexBytes,
-      indexWork: { isUnfinished: false, dropBytes: 0 },
-      removeRowsFrom() {},
-    }]);
-    return memory.isMarginUsedUp;
+Deno.test("node memory: a full cache causes no refusals, and gives way to other data", () => {
+  const process = new FakeProcess();
+  const memory = memoryOf(process);
+  const cacheWith = (use: { liveMib: number; keptMib: number }) => {
+    Object.assign(process, use);
+    for (let count = 0; count < 3; count++) {
+      process.fillCache();
+      run(memory);
+      assertEquals(memory.refusal, null);
+    }
+    const { bytes, bytesMax } = memory.keyIndexes;
+    return bytes > bytesMax / 2 ? "full" : "small";
   };
-  const margin = LIMITS.listenerMarginBytes;
-  assertEquals([margin - 1, margin, -1].map(isUsedUpBy), [false, true, false]);
+  assertEquals(cacheWith({ liveMib: 150, keptMib: 150 }), "full");
+  assertEquals(cacheWith({ liveMib: 320, keptMib: 0 }), "small");
+  assertEquals(cacheWith({ liveMib: 200, keptMib: 0 }), "full");
 });
 
-Deno.test("node memory: the headroom has room for a step of each replica that builds an index, and for its drop", () => {
-  const memory = memoryOf(new FakeProcess());
-  assertEquals(memory.indexBytesMax, 80 * MIB);
-  const hasHeadroom = (builds: number, mib: number) =>
-    memory.hasHeadroom(
-      Array(builds).fill({
-        indexBytes: 0.75 * mib * MIB / builds,
-        indexWork: { isUnfinished: true, dropBytes: 0.25 * mib * MIB / builds },
-      }),
-    );
-  for (const [builds, mib] of [[1, 72], [16, 64], [256, 40]] as const) {
-    assertEquals([hasHeadroom(builds, mib - 1), hasHeadroom(builds, mib)], [
-      true,
-      false,
-    ]);
-  }
+Deno.test("node memory: messages have a limit, with a headroom below it and a margin above it", () => {
+  const process = new FakeProcess();
+  const memory = memoryOf(process);
+  const stateAt = (mib: number) => {
+    process.headBytes = mib * MIB;
+    run(memory);
+    const { refusal, messageRefusal, hasHeadroom } = memory;
+    assertEquals(refusal, null);
+    if (messageRefusal === null) return hasHeadroom ? "free" : "headroom";
+    return messageRefusal.isMarginUsedUp ? "full" : "margin";
+  };
+  assertEquals([71, 72, 79, 80, 91, 92, 0].map(stateAt), [
+    "free",
+    "headroom",
+    "headroom",
+    "margin",
+    "margin",
+    "full",
+    "free",
+  ]);
 });

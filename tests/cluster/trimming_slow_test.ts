@@ -1,8 +1,6 @@
 /** What a real split does to the writes that span it, to quotas, and to the data of both shards. */
 
-import { assertEquals, assertMatch, assertRejects } from "@std/assert";
-import { DkvError } from "../../base/errors.ts";
-import { MIB } from "../../base/limits.ts";
+import { assertEquals, assertMatch } from "@std/assert";
 import { connect } from "../../client/client.ts";
 import { layoutOf, ownerOf } from "../../proto/formats/shard_layout.ts";
 import { rejectsWith } from "../client/helpers.ts";
@@ -70,41 +68,5 @@ clusterTest(
       await eventually("the other shard's keys are gone", () => fill.commit());
       await rejectsWith("QUOTA_EXCEEDED", kv.put(`${own[0]}new`, ""));
     }
-  },
-);
-
-clusterTest(
-  "trimming: a split without memory is refused, leaves no file, and works after a compaction",
-  { ...ONE_NODE, settings: { ...QUICK, indexBytesMax: 4 * MIB } },
-  async (cluster) => {
-    await using admin = await connect(cluster.addresses, PATIENT);
-    const database = "events";
-    await admin.databases.create(database, { shards: 1 });
-    await using kv = await connect(cluster.addresses, { database, ...PATIENT });
-    // The keys fit into the memory twice, but not three times.
-    const keys = Array.from(
-      { length: 400 },
-      (_, at) => `${at}/`.padEnd(4000, "x"),
-    );
-    await Promise.all(keys.map((key) => kv.put(key, "")));
-    const split = () => admin.databases.split(database, { shards: 3 });
-    const { noEffect, cause, message } = await assertRejects(split, DkvError);
-    // The first of the two splits has happened.
-    assertEquals([noEffect, (cause as DkvError).code], [false, "OVERLOADED"]);
-    assertMatch(
-      message,
-      /stays at 2 shards. Node node1 .* needs \d+ bytes of memory/,
-    );
-    const files = [...Deno.readDirSync(cluster.dataDir("node1"))]
-      .map(({ name }) => name).filter((name) => name.endsWith(".db"));
-    assertEquals(files.sort(), ["default.db", "g1.db", "g2.db"]);
-
-    // A compaction frees only the keys that the shards have trimmed by then.
-    await eventually("the split", async () => {
-      await runOn(cluster, "compact", "--database", database);
-      await split();
-      return true;
-    });
-    assertEquals(await kv.count(), keys.length);
   },
 );

@@ -21,6 +21,7 @@ import { diverge } from "../harness/diverge.ts";
 import { endpoints, OutputReader, runOn, start } from "../harness/dkv.ts";
 import { createDatabase } from "../harness/kinds.ts";
 import { bytes } from "../harness/load.ts";
+import { addMessages, SMALL_NODE } from "../harness/many_messages.ts";
 import { needs, ROOT, tempDir } from "../harness/needs.ts";
 import { missingProgram, programTest } from "../harness/programs.ts";
 import {
@@ -68,7 +69,7 @@ const EXPECTED = {
   "a slow disk": ["DkvDiskSlow", "DkvRequestsSlow"],
   "too little CPU time": ["DkvOverloaded"],
   "a disk that fills up": ["DkvDiskFillsUp"],
-  "many keys": ["DkvKeysFillMemory", "DkvMemoryFull"],
+  "many messages": ["DkvMessagesFillMemory", "DkvMemoryFull"],
   "a full disk": ["DkvDiskFull"],
   "dead letters": ["DkvQueueDeadLetters"],
   "an old backlog": ["DkvQueueBacklogOld"],
@@ -352,17 +353,16 @@ programTest(
 
 programTest(
   ["promtool"],
-  "alerts: fire if the keys fill their memory",
+  "alerts: fire if the messages fill their memory",
   async () => {
-    const settings = { indexBytesMax: MIB };
-    await using cluster = await TestCluster.start({ ...ONE_NODE, settings });
-    const key = new Uint8Array(MIB - 10);
-    await cluster.call("node1", "KeyValue.Put", { key }, { timeoutMs: 30_000 });
+    await using cluster = await TestCluster.start(SMALL_NODE);
+    await using kv = await connect(cluster.addresses, { timeoutMs: 60_000 });
+    await addMessages(kv, 17);
     const fired = await alertsWhen(
       cluster,
-      (values) => values("dkv_index_bytes")[0]! > key.length,
+      (values) => values("dkv_memory_full")[0] === 1,
     );
-    assertFired(fired, "many keys");
+    assertFired(fired, "many messages");
   },
 );
 

@@ -1,8 +1,7 @@
 /** Databases on real nodes: their data is separate, on disk, and reachable through every node. */
 
-import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
+import { assert, assertEquals, assertRejects } from "@std/assert";
 import { existsSync } from "node:fs";
-import { Admin } from "../../client/admin.ts";
 import { shardOf } from "../../proto/formats/shard_key.ts";
 import { connect } from "../../client/client.ts";
 import {
@@ -12,7 +11,6 @@ import {
   PATIENT,
   type TestCluster,
 } from "../harness/cluster.ts";
-import { runOn } from "../harness/dkv.ts";
 import { createDatabase } from "../harness/kinds.ts";
 import { bytes } from "../harness/load.ts";
 
@@ -210,37 +208,5 @@ clusterTest(
     await Deno.writeTextFile(`${cluster.dataDir("node1")}/groups.json`, "{}");
     await cluster.restart("node1");
     assertEquals(await valueAt(cluster, "node1", database), "1");
-  },
-);
-
-clusterTest(
-  "databases: their keys share the memory of a node, and deleting some makes room",
-  { ...ONE_NODE, settings: { indexBytesMax: 2 ** 20 } },
-  async (cluster) => {
-    await using kv = await connect(cluster.addresses, { timeoutMs });
-    await kv.databases.create("other");
-    const options = { timeoutMs, database: "other" };
-    await using other = await connect(cluster.addresses, options);
-    const putOf = (client: typeof kv, key: string) =>
-      client.put(key.padEnd(60_000, "."), "");
-    // Together, and only with the last key, they exceed the limit.
-    for (let at = 0; at < 17; at++) await putOf(kv, `${at}/`);
-    await putOf(other, "last");
-    const refusal = await eventually(
-      "puts are refused",
-      () => kv.put("small", "").then(() => false, (error) => error),
-    );
-    assertEquals(refusal.code, "QUOTA_EXCEEDED");
-    await assertRejects(() => other.put("a", ""), Error, "at most 1048576");
-    assertEquals(await other.count(), 1);
-    assertMatch(
-      (await runOn(cluster, "status")).out,
-      /^cannot .*indexBytesMax/,
-    );
-    assertMatch((await cluster.page("node1", "/health")).text, /NOSPACE/);
-
-    // Too few for the node to remove their rows without need.
-    await new Admin(kv).compact((await kv.delete({ prefix: "2/" })).revision);
-    await eventually("puts succeed", () => other.put("a", ""));
   },
 );

@@ -35,7 +35,7 @@ class Fixture {
   keys = 0;
   bytes = 0;
   measured = 0;
-  readonly memory = { refusal: null as string | null, isMarginUsedUp: false };
+  readonly memory = { refusal: null, messageRefusal: null };
   /** If set, the quota looks at this store instead of `keys`. */
   store: Store | null = null;
   readonly check: QuotaCheck;
@@ -194,15 +194,22 @@ Deno.test("quota: only listeners and their commits may use the margin of each li
   };
   const keys = 10 + LIMITS.listenerMarginKeys;
   const bytes = 5000 + LIMITS.listenerMarginBytes;
-  const memory = { refusal: "No memory", isMarginUsedUp: false };
+  const memory = { refusal: { text: "No memory", isMarginUsedUp: false } };
   const always = ["finish", "delete"];
   for (const use of [{ keys: keys - 1 }, { bytes: bytes - 1000 }, { memory }]) {
     assertEquals(accepted(use), ["listen", "step", "result", ...always]);
   }
-  memory.isMarginUsedUp = true;
+  memory.refusal.isMarginUsedUp = true;
   for (const use of [{ keys }, { bytes }, { memory }]) {
     assertEquals(accepted(use), always);
   }
+});
+
+Deno.test("quota: without memory for messages, schedules and builds pause, and puts go on", () => {
+  const fixture = new Fixture();
+  const messageRefusal = { text: "No memory", isMarginUsedUp: true };
+  Object.assign(fixture.memory, { messageRefusal });
+  assertEquals([fixture.check.isUsedUp, fixture.write(PUT)], [true, "ok"]);
 });
 
 Deno.test("quota: a full Deno KV database can delete entries, and let them expire", () => {

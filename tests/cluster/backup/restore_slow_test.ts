@@ -322,25 +322,3 @@ clusterTest(
     assertEquals((await asRoot(cluster, "get", "a")).out, "1");
   },
 );
-
-clusterTest(
-  "restore: a copy that would fill the memory for keys is undone, and the live database takes writes",
-  { nodes: 1, inProcess: true, settings: { indexBytesMax: 16 * 1024 * 1024 } },
-  async (cluster) => {
-    await using kv = await open(cluster);
-    const keys = Array.from({ length: 10_000 }, (_, n) => `${n}`.padEnd(900));
-    await Promise.all(keys.map((key) => kv.put(key, "")));
-    const path = cluster.path("one.backup");
-    await runOn(cluster, "backup", path);
-    const { err } = await runOn(
-      cluster,
-      "restore",
-      path,
-      "--database=default",
-      "--as=copy",
-    );
-    assertMatch(err, /QUOTA_EXCEEDED/);
-    assertEquals((await kv.databases.list()).restoring, undefined);
-    await kv.put("live", "1");
-  },
-);

@@ -83,9 +83,9 @@ class FakeStore {
 }
 
 Deno.test("row removal: waits for a row per key, and for up to three if the history is long anyway", () => {
-  const beginsAt = (history: number, rowsPerKeyMin = 1) => {
+  const beginsAt = (history: number) => {
     const store = new FakeStore();
-    const removal = Object.assign(new RowRemoval(), { rowsPerKeyMin });
+    const removal = new RowRemoval();
     for (let compactRevision = 0;; compactRevision++) {
       const revision = compactRevision + history;
       store.state = {
@@ -104,7 +104,6 @@ Deno.test("row removal: waits for a row per key, and for up to three if the hist
     300,
     300,
   ]);
-  assertEquals([beginsAt(1e6, 1 / 4), beginsAt(1e6, 0)], [25, 1]);
 });
 
 Deno.test("row removal: doesn't wait for more rows for long, since a few can have any size", () => {

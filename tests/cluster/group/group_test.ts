@@ -61,8 +61,7 @@ class World {
   readonly full = new Set<MemberId>();
   readonly lowOnReserve = new Set<MemberId>();
   readonly withoutHeadroom = new Set<MemberId>();
-  /** The memory for keys from which a member has no headroom. */
-  readonly headroomEndBytes = new Map<MemberId, number>();
+  readonly withoutMemory = new Set<MemberId>();
   /** Members that do not run. */
   readonly dead = new Set<MemberId>();
   /** Every message that was sent. */
@@ -132,11 +131,7 @@ class World {
           isReserveLow: () => this.lowOnReserve.has(member),
           headroomRefusal: () => {
             if (this.withoutHeadroom.has(member)) return "noDiskHeadroom";
-            const endBytes = this.headroomEndBytes.get(member) ?? Infinity;
-            const { indexBytes, indexWork } = this.group(member).store;
-            return indexBytes + indexWork.dropBytes < endBytes
-              ? null
-              : "noMemoryHeadroom";
+            return this.withoutMemory.has(member) ? "noMemoryHeadroom" : null;
           },
         },
       }),
@@ -612,6 +607,8 @@ Deno.test("group: one running follower without headroom stops a restore that nee
     world.tick(10);
     return calls.map(({ outcome }) => outcome);
   };
+  // Steps without messages need no memory.
+  world.withoutMemory.add(leader.member).add(follower.member);
   world.withoutHeadroom.add(other.member);
   world.tick(20);
   assertEquals(outcomes(true), ["DISK_FULL", "DISK_FULL"]);
@@ -669,22 +666,20 @@ Deno.test("group: a build waits while any replica lacks headroom, and says why",
   );
 });
 
-Deno.test("group: a build stops at the headroom of memory, with room for a drop that keeps the history", () => {
-  const { world, leader, index, create, drop } = withTaggedRecords(20_000);
-  const beforeBytes = leader.store.indexBytes;
-  const addedBytes = () => leader.store.indexBytes - beforeBytes;
+Deno.test("group: a build needs no headroom of memory", () => {
+  const { world, leader, index, create } = withTaggedRecords(7500);
+  world.withoutMemory.add(leader.member);
   create();
-  const stepBytes = addedBytes();
-  world.headroomEndBytes.set(leader.member, beforeBytes + 5.5 * stepBytes);
-  world.tick(20);
-  assertMatch(index().error!.message, /indexBytesMax/);
-  drop();
-  for (let tick = 0; tick < 100; tick++) {
-    assertLess(addedBytes(), 7 * stepBytes);
-    world.tick();
-  }
-  assert(!leader.store.indexWork.isUnfinished);
-  assertEquals(leader.store.compactRevision, 0);
+  world.tickUntil(() => index().state === "ready");
+});
+
+Deno.test("group: a replica empties its memtables before it lies dormant", () => {
+  const { world, leader } = withTaggedRecords(5000);
+  const { memory } = world.disks.get(leader.member)!.rows.pages.share;
+  const memtableBytes = () => memory.bytes - memory.cache.bytes;
+  assertGreater(memtableBytes(), 50_000);
+  world.tickUntil(() => leader.settle());
+  assertEquals(memtableBytes(), 0);
 });
 
 Deno.test("group: the lag shows leases, keys and schedules that wait for their turn", () => {
@@ -1438,9 +1433,8 @@ Deno.test("group: a follower that returns gets all entries that it lacks", () =>
 Deno.test("group: the status names a member that no longer responds, although its connection is open", () => {
   const { world, leader, follower } = elected();
   const silent = () =>
-    memberStatus(summaryOf(leader), [], () => true).filter(({ connected }) =>
-      !connected
-    )
+    memberStatus(summaryOf(leader, leader.store.contents), [], () => true)
+      .filter(({ connected }) => !connected)
       .map(({ memberId }) => memberId);
   assertEquals(silent(), []);
   world.dead.add(follower.member);

@@ -9,6 +9,7 @@ import { type GroupId, UNLIMITED } from "../../../store/catalogue.ts";
 import { Cluster } from "../../sim/cluster.ts";
 import type { Machine } from "../../sim/machine.ts";
 import { planOf, SPLIT_DATABASE as NAME } from "../../sim/plan.ts";
+import { enqueue, transact } from "../../store/requests.ts";
 
 const NEVER_MS = 1e9;
 const WAIT_MS_MAX = 30_000;
@@ -284,7 +285,13 @@ Deno.test("splits: a node without disk space or memory refuses a split, which ch
     const { third, database, machines } = world;
     const { memory } = third.host!;
     if (lack === "space") third.space = "full";
-    else Object.assign(memory, { indexBytesMax: memory.indexBytes + 1 });
+    else {
+      Object.assign(memory, { headBytesMax: memory.headBytes + 1 });
+      third.host!.replicas.get("g1")!.group.requests.proposeOwn(
+        transact(enqueue("queue:a/")),
+      );
+      world.run(1000);
+    }
     const child = world.begin();
     world.awaitEnd();
     const { code, message } = database().splitError!;

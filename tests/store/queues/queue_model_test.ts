@@ -117,13 +117,13 @@ Deno.test("queues: only a failure reads the value, and no step writes it again",
 Deno.test("queues: a job takes no revision, and leaves no memory", () => {
   const { store } = emptyStore();
   applyOne(store, listen(1n));
-  const before = [store.revision, store.indexBytes, store.quotaKeys] as const;
+  const before = [store.revision, store.headBytes, store.quotaKeys] as const;
   applyOne(store, transact(enqueue(QUEUE)));
-  assertLess(before[1], store.indexBytes);
+  assertLess(before[1], store.headBytes);
   const [held] = messagesIn(store, "running");
   const finish = { ...held!, queue: QUEUE, lease: 1n, errors: [] };
   applyOne(store, transact({ type: "finish", ...finish }));
-  assertEquals([store.revision, store.indexBytes, store.quotaKeys], before);
+  assertEquals([store.revision, store.headBytes, store.quotaKeys], before);
 });
 
 Deno.test("queues: Deno KV's undelivered message goes to its keys, in one revision", () => {

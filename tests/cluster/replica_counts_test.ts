@@ -1,0 +1,54 @@
+import { assertEquals, assertThrows } from "@std/assert";
+import { DkvError } from "../../base/errors.ts";
+import { ReplicaCounts } from "../../cluster/replica_counts.ts";
+
+/** A store that has one more key whenever it is counted. */
+class FakeReplica {
+  appliedIndex = 1;
+  isPaused = false;
+  isHalted = false;
+  isRoused = false;
+  error: Error | null = null;
+  readonly rows = {
+    damage: new DkvError("DATA_CORRUPT", "A page"),
+    failure: null,
+  };
+  readonly counts: ReplicaCounts = new ReplicaCounts({
+    store: () => this,
+    rows: this.rows,
+    isHalted: () => this.isHalted,
+    rouse: () => this.isRoused = true,
+  });
+  #keys = 0;
+
+  get contents() {
+    if (this.error !== null) throw this.error;
+    return { keys: ++this.#keys, messages: 0 };
+  }
+
+  largestShardKey(): never {
+    throw this.error;
+  }
+
+  keysAt(appliedIndex: number): number {
+    this.appliedIndex = appliedIndex;
+    return this.counts.contents.keys;
+  }
+}
+
+Deno.test("replica counts: read neither an unchanged nor a closed file", () => {
+  const replica = new FakeReplica();
+  assertEquals([1, 1, 2].map((index) => replica.keysAt(index)), [1, 1, 2]);
+  replica.isHalted = true;
+  assertEquals(replica.keysAt(3), 2);
+});
+
+Deno.test("replica counts: leave damage to the replica's tick, and hide no other error", () => {
+  const replica = new FakeReplica();
+  replica.keysAt(1);
+  replica.error = replica.rows.damage;
+  assertEquals([replica.keysAt(2), replica.isRoused], [1, true]);
+  assertEquals(replica.counts.largestShardKey(), undefined);
+  replica.error = new TypeError();
+  assertThrows(() => replica.keysAt(3), TypeError);
+});
