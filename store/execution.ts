@@ -17,7 +17,6 @@
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
 import type { Steps } from "../base/scheduler.ts";
 import { WORK, workToCount, workToRead } from "../base/work.ts";
 import type { Index } from "../proto/generated/kvstore.ts";
@@ -63,6 +62,7 @@ import {
 import type { IndexReader } from "./indexes/index_reader.ts";
 import type { IndexUpkeep } from "./indexes/upkeep.ts";
 import { WriteCheck } from "./indexes/write_check.ts";
+import { isRefusal } from "./rows.ts";
 
 /** The entries that were read for a {@linkcode Selection}. */
 export interface Selected {
@@ -423,9 +423,7 @@ export class Execution {
       this.mvcc.pointOf(revision);
       return null;
     } catch (error) {
-      if (!(error instanceof DkvError) || error.code === "DATA_CORRUPT") {
-        throw error;
-      }
+      if (!isRefusal(error)) throw error;
       return errorResult(error.code, error.message);
     }
   }

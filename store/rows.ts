@@ -4,6 +4,7 @@
  *
  * @module
  */
+import { DkvError, hasCode } from "../base/errors.ts";
 import type {
   MessageChange,
   MessageHead,
@@ -425,3 +426,21 @@ export const EMPTY_STATE: StoreState = {
   stampCount: 0,
   work: 0,
 };
+
+/**
+ * True if every replica gets this error for the same command, so that it may become the command's
+ * result. False for all errors that {@linkcode Rows} can throw, and for rows that this replica has
+ * removed: a replica that went on after such an error would differ from the other replicas.
+ */
+export function isRefusal(error: unknown): error is DkvError {
+  return error instanceof DkvError &&
+    !hasCode(
+      error,
+      "DATA_CORRUPT",
+      "DISK_FAILED",
+      "DISK_FULL",
+      "CONFIG_INVALID",
+      "INTERNAL",
+      "UNREACHABLE",
+    );
+}

@@ -4,10 +4,10 @@
  * @module
  */
 
-import { DkvError } from "../../base/errors.ts";
 import type { QueryRequest } from "../../proto/generated/kvstore.ts";
 import { queryIndex, recordsAccess } from "../reads/index_query.ts";
 import { type ErrorResult, errorResult, resultBytes } from "../result.ts";
+import { isRefusal } from "../rows.ts";
 import type { OperationDefinition } from "./definition.ts";
 import { checkCount, checkRevision, refuseReadOptions } from "../validate.ts";
 
@@ -22,9 +22,7 @@ export function checkQuery(
 
 /** The result of a command whose query has thrown. Throws a fault of this replica again. */
 export function refusalOfQuery(error: unknown): ErrorResult {
-  if (!(error instanceof DkvError) || error.code === "DATA_CORRUPT") {
-    throw error;
-  }
+  if (!isRefusal(error)) throw error;
   const { code, message, violation } = error;
   return { ...errorResult(code, message), violation };
 }

@@ -12,7 +12,7 @@
  * @module
  */
 
-import { assert, DkvError } from "../../base/errors.ts";
+import { assert } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { type Meter, WORK, workToCount, workToRead } from "../../base/work.ts";
@@ -46,6 +46,7 @@ import {
   prefixRange,
   recordKeyOfEntry,
 } from "../indexes/layout.ts";
+import { isRefusal } from "../rows.ts";
 import { KEYS_PER_STEP, type RangeSource } from "./range_read.ts";
 
 /** The state that a query reads. */
@@ -184,9 +185,7 @@ function walkAgain(
     const isNewer = stored.builtRevision > queried.revision;
     return isNewer ? null : new EntryWalk(source, stored, queried);
   } catch (error) {
-    const isAboutIndex = error instanceof DkvError &&
-      error.code !== "DATA_CORRUPT" && error.code !== "UNREACHABLE";
-    if (isAboutIndex) return null;
+    if (isRefusal(error)) return null;
     throw error;
   }
 }
