@@ -54,7 +54,7 @@ import { RecentHashes } from "./store/recent_hashes.ts";
 import { Renewals } from "./store/renewals.ts";
 import { replacedError, Restore, restoringError } from "./store/restore.ts";
 import { type ErrorResult, type Result, resultBytes } from "./store/result.ts";
-import type { LeaseRow, Rows, StoreState } from "./store/rows.ts";
+import type { Rows, StoreState } from "./store/rows.ts";
 import { predictGrowth, type Prediction } from "./store/indexes/growth.ts";
 import { IndexReader } from "./store/indexes/index_reader.ts";
 import { loadIndexes } from "./store/indexes/indexes.ts";
@@ -162,6 +162,7 @@ export class Store {
   /** Tells the leader whether indexes need more steps. */
   readonly indexWork: IndexWork;
   readonly leases: Pick<Leases, "rows">;
+  readonly renewals: Pick<Renewals, "rowsAfter">;
   readonly schedules: Pick<Queues["schedules"], "overdueRevision">;
   readonly compactor: Pick<Compactor, "removeCompacted">;
   /** Merges the key index in spare time. Without that, the writes do all merges themselves. */
@@ -181,7 +182,6 @@ export class Store {
   readonly #mvcc: Mvcc;
   readonly #visible: VisibleKeys;
   readonly #leases: Leases;
-  readonly #renewals: Renewals;
   readonly #state: StoreParts["state"];
   readonly #recentHashes: RecentHashes;
   #isCounted = true;
@@ -204,7 +204,7 @@ export class Store {
     index.attach(rows.pages);
     const leases = new Leases({ ...base, index, shardBase }, loader.leases);
     this.leases = this.#leases = leases;
-    const renewals = this.#renewals = new Renewals({ ...base, index });
+    const renewals = this.renewals = new Renewals({ ...base, index });
     const versions = { rows, state, index };
     const mvcc = this.#mvcc = new Mvcc(versions);
     const visible = this.#visible = new VisibleKeys(mvcc);
@@ -662,12 +662,6 @@ export class Store {
   /** The lease or the deadline of a key, 0n for none; null if the key doesn't exist. */
   leaseOfKey(key: Key): bigint | null {
     return this.#visible.find(key)?.lease ?? null;
-  }
-
-  /** The current rows of leases and renewals. Later changes don't affect the result. */
-  leaseRows(): Iterable<LeaseRow> {
-    return [this.#leases.rows(), this.#renewals.rows()].values()
-      .flatMap((rows) => rows);
   }
 
   /** The cron schedules whose next occurrence the leader must compute, the oldest first. */

@@ -41,9 +41,10 @@ export class Renewals {
     digest.number(deadlineOf(lease));
   }
 
-  /** All renewals, as rows of leases. */
-  rows(): IteratorObject<LeaseRow> {
-    return this.#store.index.renewed.all().map(rowOf);
+  /** The first `countMax` renewals of the versions after a position, as rows of leases. */
+  rowsAfter(position: number, countMax: number): LeaseRow[] {
+    return this.#store.index.renewed.after(position).take(countMax).map(rowOf)
+      .toArray();
   }
 }
 

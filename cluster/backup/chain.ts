@@ -248,16 +248,16 @@ export class Chain {
   }
 
   /**
-   * Yields the leases and the renewals of TTLs that exist at `stop`, in pages. If `stop` is the
-   * start of the chain, they are streamed from the file. Otherwise, all of them are held in memory
-   * while their changes are replayed.
+   * Yields the leases that exist at `stop`, and the renewals that replace or follow the {@linkcode
+   * scannedRenewals}, in pages. If `stop` is the start of the chain, they are streamed from the
+   * file. Otherwise, all of them are held in memory while their changes are replayed.
    */
   async *leases(stop: Stop): AsyncGenerator<LeaseRow[]> {
     if (stop.appliedIndex === this.start.appliedIndex) {
-      return yield* this.#firstLeases();
+      return yield* this.#leaseRows("leases");
     }
     const leases = new Map<bigint, LeaseRow>();
-    for await (const page of this.#firstLeases()) {
+    for await (const page of this.#leaseRows("leases")) {
       for (const row of page) leases.set(row.lease, row);
     }
     // The replay may stop inside an entry that grants or ends leases, and the timeline doesn't say
@@ -285,8 +285,13 @@ export class Chain {
     while (rows.length > 0) yield rows.splice(-PAGE_LEASES);
   }
 
-  async *#firstLeases(): AsyncGenerator<LeaseRow[]> {
-    for await (const body of bodies(this.#sections, "leases")) {
+  /** Yields the renewals of TTLs that the full section has scanned, by position and in pages. */
+  scannedRenewals(): AsyncGenerator<LeaseRow[]> {
+    return this.#leaseRows("renewals");
+  }
+
+  async *#leaseRows(type: "leases" | "renewals"): AsyncGenerator<LeaseRow[]> {
+    for await (const body of bodies(this.#sections, type)) {
       yield eventsOf(body).filter((event) => event.type === "putLease")
         .map(({ row }) => row).toArray();
     }

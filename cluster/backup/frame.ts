@@ -3,7 +3,7 @@
  *
  * ```text
  *   backup    "dkv backup\n" │ header │ (full │ changes │ missing │ warning)… │ trailer │ digest
- *   full      messagesBegin │ messages… │
+ *   full      messagesBegin │ messages… │ renewals… │
  *             section │ messageLog… │ settings… │ versions… │ leases… │ sectionEnd
  *   changes   section │ timeline… │ messageLog… │ versions… │ sectionEnd
  *   frame     prefix │ body
@@ -23,6 +23,10 @@
  * blocks of `MessageChanges`. A block can be larger than any frame, so it is cut into pieces, and
  * an empty frame ends it. The bodies of all other frames are JSON. Integers in the prefix are
  * big-endian.
+ *
+ * The frames `renewals` are encoded like `leases`, and have the renewals of TTLs in the order of
+ * their positions. A renewal in `leases` or `timeline` replaces an earlier one with the same
+ * position.
  *
  * @module
  */
@@ -161,6 +165,7 @@ const TYPES = [
   "messageLog",
   // Only between the backups in a file of changes (`changes_file.ts`).
   "mark",
+  "renewals",
 ] as const;
 
 export type FrameType = typeof TYPES[number];

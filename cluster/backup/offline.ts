@@ -342,15 +342,9 @@ function framesOf(
 
 /** The data of a store for the section of another shard, which hasn't made that store's splits. */
 function withoutSplits(store: Store): SectionSource["store"] {
-  const { metrics, contents, isPaused } = store;
+  const { metrics, contents, isPaused, leases, renewals } = store;
   const { shard: _, ...state } = store.state;
-  return {
-    state,
-    metrics,
-    contents,
-    isPaused,
-    leaseRows: () => store.leaseRows(),
-  };
+  return { state, metrics, contents, isPaused, leases, renewals };
 }
 
 /** The catalogue's row for a database with one group. */

@@ -5,15 +5,10 @@
  * @module
  */
 
-import {
-  isLease,
-  leaseOfDeadline,
-  renewedPosition,
-} from "../../proto/formats/deadline.ts";
+import { isLease } from "../../proto/formats/deadline.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { formatTime } from "../../base/text.ts";
 import type { SettingRow } from "../disk/timeline_block.ts";
-import type { Block } from "../disk/version_block.ts";
 import { type Database, DEFAULT, type GroupId } from "../../store/catalogue.ts";
 import {
   type GroupPlacement,
@@ -22,7 +17,6 @@ import {
   type UserRow,
 } from "../../proto/generated/entry.ts";
 import { decodeRow } from "../../store/decode_row.ts";
-import type { VersionRow } from "../../store/rows.ts";
 import { Archive } from "./archive.ts";
 import {
   type Backup,
@@ -32,14 +26,9 @@ import {
 } from "./backup.ts";
 import { isBolt } from "./bbolt.ts";
 import { openEtcdSnapshot } from "./etcd_snapshot.ts";
-import {
-  type Chain,
-  chainsOf,
-  type Stop,
-  stopAtTime,
-  versionsIn,
-} from "./chain.ts";
+import { chainsOf, stopAtTime, versionsIn } from "./chain.ts";
 import { type GroupName, invalidBackup } from "./frame.ts";
+import { renewedBlocks } from "./renewed_blocks.ts";
 import {
   type ShardSearch,
   type ShardTarget,
@@ -348,38 +337,4 @@ function groupOf(
       }
     },
   };
-}
-
-/**
- * Yields the blocks of a replay, with each renewed TTL written into its version. A renewal is
- * stored separately and refers to its version by position. A restore gives the versions new
- * positions, so the renewals would be lost otherwise.
- */
-async function* renewedBlocks(
-  chain: Chain,
-  stop: Stop,
-): AsyncGenerator<Block[]> {
-  const renewals = new Map<number, number>();
-  for await (const page of chain.leases(stop)) {
-    for (const { lease, deadlineMs } of page) {
-      const position = renewedPosition(lease);
-      if (position !== null) renewals.set(position, deadlineMs);
-    }
-  }
-  if (renewals.size === 0) return yield* chain.blocks(stop);
-  const renewed = (row: VersionRow) => {
-    const deadlineMs = renewals.get(row.position);
-    return deadlineMs === undefined
-      ? row
-      : { ...row, lease: leaseOfDeadline(deadlineMs) };
-  };
-  for await (const page of chain.blocks(stop)) {
-    yield page.map((block) => {
-      for (const row = block.cursor(); row.next();) {
-        if (!renewals.has(row.position)) continue;
-        return block.with(block.versions().map(renewed));
-      }
-      return block;
-    });
-  }
 }

@@ -98,7 +98,7 @@ export async function scanNext(
     else if (type === "messagesBegin") {
       preamble = { messageScan: parse(body, reader), extents: {} };
       open = null;
-    } else if (type === "messages" && preamble !== null) {
+    } else if (isScanned(type) && preamble !== null) {
       extend(preamble, { type, start: offset, end: reader.offset });
     } else if (type === "section") {
       const section = parse<Section>(body, reader);
@@ -107,7 +107,7 @@ export async function scanNext(
       if (section.sinceIndex === null) Object.assign(open, preamble);
       preamble = null;
     } else if (
-      open === null || type === "header" || type === "messages" ||
+      open === null || type === "header" || isScanned(type) ||
       type === "mark"
     ) {
       throw reader.damaged(`the frame at byte ${offset} is out of order`);
@@ -126,6 +126,11 @@ export async function scanNext(
   }
   if (digest !== null) await checkDigest(reader, digest);
   return found;
+}
+
+/** True for the data that a full section has before its frame `section`. */
+function isScanned(type: FrameType): type is "messages" | "renewals" {
+  return type === "messages" || type === "renewals";
 }
 
 /** Extends the range of the file that has a section's frames of one type by another frame. */

@@ -3,10 +3,11 @@
  *
  * A section is a generator, and the replica applies entries between its steps. Versions and the
  * timeline are only appended to, so their ends at one moment define a consistent state. Leases are
- * a copy-on-write view. The messages of queues change in place, so a full section scans them before
- * that moment, and adds the message log, which has their changes during the scan. So the section
- * needs no copy of the file and no open transaction. Its caller only has to keep compacted rows and
- * the message log from being removed until it is done (`RowRemoval.pin`).
+ * a copy-on-write view. The messages of queues and the renewals of TTLs change in place. So a full
+ * section scans them before that moment, and adds their changes during the scan, from the message
+ * log and the timeline. The section needs no copy of the file and no open transaction. Its caller
+ * only has to keep compacted rows and these two logs from being removed until it is done
+ * (`RowRemoval.pin`).
  *
  * Blocks of versions are sent as they are stored, which takes no work per key. In return, a backup
  * includes old versions, and its format includes the format of the blocks.
@@ -15,9 +16,13 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import { NO_BYTES } from "../../base/protobuf.ts";
+import { NO_BYTES, Reader } from "../../base/protobuf.ts";
+import { renewedPosition } from "../../proto/formats/deadline.ts";
+import type { Leases } from "../../store/leases.ts";
+import type { Renewals } from "../../store/renewals.ts";
 import type { SqliteRows } from "../disk/sqlite.ts";
 import {
+  decodeEvents,
   encodeEvents,
   type Point,
   type SettingRow,
@@ -42,8 +47,8 @@ export interface SectionSource extends SavedGroup {
     readonly contents: Contents;
     /** True between two steps of a long log entry. */
     readonly isPaused: boolean;
-    /** Returns the current leases. Later changes of leases don't affect the result. */
-    leaseRows(): Iterable<LeaseRow>;
+    readonly leases: Pick<Leases, "rows">;
+    readonly renewals: Pick<Renewals, "rowsAfter">;
   };
   readonly rows: SectionRows;
   /** Called at the moment at which the store has the state that the section copies. */
@@ -69,12 +74,13 @@ export type Cursor = Pick<Point, "appliedIndex" | "position" | "revision">;
  * 256 KiB, so that the frame with its prefixes fits into a receiver's buffer of that size.
  */
 const PAGE_BYTES = 240 * 1024;
+const PAGE_RENEWALS = 1000;
 
 /**
- * Yields the frames of a full section: the state that the replica has once its messages are
- * scanned. That state must lie between two log entries, so the generator yields null while an entry
- * is paused; the caller then waits, and continues. Returns false if the replica removes rows that
- * the section needs. The section then has no end frame, so readers ignore it.
+ * Yields the frames of a full section: the state that the replica has once its messages and
+ * renewals are scanned. That state must lie between two log entries, so the generator yields null
+ * while an entry is paused; the caller then waits, and continues. Returns false if the replica
+ * removes rows that the section needs. The section then has no end frame, so readers ignore it.
  *
  * @param otherSettings Rows to save instead of the replica's own users and catalogue.
  * @throws {DkvError} DATA_CORRUPT
@@ -86,12 +92,14 @@ export function* fullSection(
   const { store, rows } = source;
   const before = store.state;
   yield* messageFrames(rows, before);
+  const renewalsIndex = store.state.appliedIndex;
+  yield* renewalFrames(store);
   while (store.isPaused) yield null;
   const { state } = store;
   if (state.restore !== before.restore) return false;
   source.onBegin?.();
   const settings = otherSettings ?? [...rows.users(), ...rows.catalogueRows()];
-  const leases = store.leaseRows();
+  const leases = store.leases.rows();
   yield begin(source, null);
   const duringScan = { after: before.appliedIndex, last: state.appliedIndex };
   if (!(yield* messageLogFrames(rows, duringScan))) return false;
@@ -103,9 +111,10 @@ export function* fullSection(
   const range = { after: 0, last: state.position, isIntact: isUnchanged };
   if (!(yield* versionFrames(rows, range))) return false;
   for (const page of divide(leases, PAGE_BYTES)) {
-    const events = page.map((row) => ({ type: "putLease", row } as const));
-    yield frameOf("leases", encodeEvents(events));
+    yield frameOf("leases", encodeLeases(page));
   }
+  const renewing = { after: renewalsIndex, last: state.appliedIndex };
+  if (!(yield* timelineFrames(rows, renewing, renewalsIn))) return false;
   yield describe("sectionEnd", null);
   return true;
 }
@@ -132,13 +141,9 @@ export function* incrementalSection(
     );
   }
   yield begin(source, since.appliedIndex);
-  for (let index = since.appliedIndex; index < state.appliedIndex;) {
-    const block = rows.timelineAfter(index);
-    if (block === null || block.afterIndex > index) return false;
-    index = block.lastIndex;
-    yield frameOf("timeline", block.data);
-  }
   const entries = { after: since.appliedIndex, last: state.appliedIndex };
+  const whole = (block: Uint8Array) => frameOf("timeline", block);
+  if (!(yield* timelineFrames(rows, entries, whole))) return false;
   if (!(yield* messageLogFrames(rows, entries))) return false;
   const isComplete = yield* versionFrames(rows, {
     after: since.position,
@@ -219,6 +224,51 @@ function* messageFrames(
     after = page.last;
     if (page.packed.length > 0) yield frameOf("messages", page.packed);
   }
+}
+
+/**
+ * Yields the renewals of the versions that exist at its start, as they are when the scan reaches
+ * them.
+ */
+function* renewalFrames(store: SectionSource["store"]): Generator<Frame> {
+  const last = store.state.position;
+  for (let after = 0; after < last;) {
+    const page = store.renewals.rowsAfter(after, PAGE_RENEWALS);
+    if (page.length === 0) return;
+    after = renewedPosition(page.at(-1)!.lease)!;
+    yield frameOf("renewals", encodeLeases(page));
+  }
+}
+
+/** A frame with only the renewals of a block of the timeline. */
+function renewalsIn(block: Uint8Array): Frame {
+  const events = decodeEvents(new Reader(block, "The timeline", "DATA_CORRUPT"))
+    .filter((event) =>
+      event.type === "putLease" && renewedPosition(event.row.lease) !== null
+    );
+  return frameOf("leases", encodeEvents(events.toArray()));
+}
+
+function encodeLeases(rows: readonly LeaseRow[]): Uint8Array {
+  return encodeEvents(rows.map((row) => ({ type: "putLease", row })));
+}
+
+/**
+ * Yields a frame for each block of the timeline with log entries above `after`, up to `last`.
+ * Returns false if the replica no longer has all these entries.
+ */
+function* timelineFrames(
+  rows: SectionRows,
+  { after, last }: { after: number; last: number },
+  convert: (block: Uint8Array) => Frame,
+): Generator<Frame, boolean> {
+  while (after < last) {
+    const block = rows.timelineAfter(after);
+    if (block === null || block.afterIndex > after) return false;
+    after = block.lastIndex;
+    yield convert(block.data);
+  }
+  return true;
 }
 
 /**

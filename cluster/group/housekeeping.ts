@@ -149,10 +149,10 @@ export class Housekeeping {
     const { disk, logClock, outputs, settings, store } = this.#options;
     const timeMs = logClock.timeMs - settings.historyMs;
     const isDiskFull = outputs.writeRefusal() !== null;
+    // A full backup needs all changes of messages and TTLs since it began, however many they are.
+    if (this.rowRemoval.areAllRowsPinned && !isDiskFull) return;
     const revision = store().state.physicalRevision;
     disk.rows.pruneTimeline({ revision, timeMs }, { isDiskFull });
-    // A full backup needs all changes of messages since it began, however many they are.
-    if (this.rowRemoval.areAllRowsPinned && !isDiskFull) return;
     disk.rows.messages.pruneLog({
       timeMs,
       isDiskTight: isDiskFull || outputs.isDiskTight(),

@@ -35,9 +35,13 @@ export class RenewedDeadlines {
     return this.#find(position) || lease;
   }
 
-  /** The renewals in the order of their positions. They may change while the iterator pauses. */
-  all(): IteratorObject<Expiring, undefined> {
-    return this.#derived.reader.existing(spanBelow(KINDS.renewal))
+  /** The renewals of the versions after a position, in the order of their positions. */
+  after(position: number): IteratorObject<Expiring, undefined> {
+    const { end } = spanBelow(KINDS.renewal);
+    return this.#derived.reader.existing({
+      start: derivedKeyOf(position + 1),
+      end,
+    })
       .map(({ key, lease }) => ({ position: firstNumberOf(key), lease }));
   }
 

@@ -41,9 +41,17 @@ import { TRUSTED } from "../../../store/caller.ts";
 import type { Request } from "../../../store/command.ts";
 import type { UserChange } from "../../../proto/generated/entry.ts";
 import { directoryTest, needs, tempDir } from "../../harness/needs.ts";
-import { atomic, del, delRange, put, transact } from "../../store/requests.ts";
+import {
+  ALL,
+  atomic,
+  del,
+  delRange,
+  LIST,
+  put,
+  transact,
+} from "../../store/requests.ts";
 import { filesIn } from "../../versions/frozen.ts";
-import { keysOf, savedKeys } from "./contents.ts";
+import { keysIn, keysOf, savedKeys } from "./contents.ts";
 import { append, encoded, ENTRY_MS, KEYS, Replica } from "./replica.ts";
 
 const expiring = (key: string, ttlMs: number) => ({ ...put(key), ttlMs });
@@ -262,6 +270,31 @@ directoryTest(
     const onBegin = () => keys = replica.keysAt(0);
     const frames = fullSection({ ...replica, onBegin }).map((frame) => {
       replica.apply([expiring("e", 1000)]);
+      return frame;
+    });
+    Deno.writeFileSync(`${directory}/file`, joinBytes(await encoded(frames)));
+    assertEquals(await savedKeys(`${directory}/file`), { default: keys });
+  },
+);
+
+directoryTest(
+  "backup/section: has the deadlines of its moment, although TTLs are renewed before and after it",
+  async (directory) => {
+    using replica = new Replica();
+    const touch = (key: string) =>
+      transact(atomic(key, "", { function: "touch", lease: 0n, ttlMs: 5000 }));
+    // Both the versions and the renewals take several frames.
+    const names = Array.from({ length: 2500 }, (_, at) => `k${at}`);
+    replica.apply(
+      names.map((key) => ({ ...put(key, "x".repeat(300)), ttlMs: 1000 })),
+    );
+    replica.apply(names.slice(100).map(touch));
+    let keys = {};
+    const all = { ...LIST, bytesMax: Infinity };
+    const onBegin = () =>
+      keys = keysIn(replica.store.ranges.list(ALL, all).entries);
+    const frames = fullSection({ ...replica, onBegin }).map((frame, at) => {
+      replica.apply([`k${at}`, "k100", "k2499"].map(touch));
       return frame;
     });
     Deno.writeFileSync(`${directory}/file`, joinBytes(await encoded(frames)));
