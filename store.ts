@@ -161,7 +161,7 @@ export class Store {
   >;
   /** Tells the leader whether indexes need more steps. */
   readonly indexWork: IndexWork;
-  readonly leases: Pick<Leases, "rows">;
+  readonly leases: Pick<Leases, "rows" | "keys">;
   readonly renewals: Pick<Renewals, "rowsAfter">;
   readonly schedules: Pick<Queues["schedules"], "overdueRevision">;
   readonly compactor: Pick<Compactor, "removeCompacted">;
@@ -710,14 +710,6 @@ export class Store {
       return due.length === EXPIRED_KEYS_SEARCHED_MAX ||
         due.some((key) => isWithin(target, key));
     });
-  }
-
-  /**
-   * The keys attached to a lease, sorted. Unlike other reads, this method also sees the changes of
-   * an unfinished command.
-   */
-  leaseKeys(lease: bigint): Key[] {
-    return this.#leases.keys(lease).toArray();
   }
 
   /** The log time at which the next lease expires; null if there are no leases. */

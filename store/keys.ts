@@ -11,7 +11,7 @@ import { LIMITS } from "../base/limits.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import type { Steps } from "../base/scheduler.ts";
 import { WORK } from "../base/work.ts";
-import { isBookkeeping } from "../proto/formats/bookkeeping.ts";
+import { QUEUE_KEYS } from "../proto/formats/bookkeeping.ts";
 import {
   isDeadline,
   isLease,
@@ -23,7 +23,7 @@ import type { Leases } from "./leases.ts";
 import type { Mvcc, WatchEvent } from "./mvcc.ts";
 import type { Ownership } from "./ownership.ts";
 import type { Pace } from "./pace.ts";
-import { type Key, type KeyRange } from "./range.ts";
+import type { Key, KeyRange } from "./range.ts";
 import type { Renewals } from "./renewals.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
 import type { Digest } from "./digest.ts";
@@ -119,7 +119,7 @@ export class Keys {
   }
 
   /**
-   * Returns the bookkeeping keys (`proto/formats/bookkeeping.ts`) that have expired or lost their
+   * Returns the bookkeeping keys of queues (`queues/keys.ts`) that have expired or lost their
    * lease since the last call. Queues use such keys as timers, and must react when they end.
    */
   takeEndedBookkeeping(): KeyRecord[] {
@@ -231,7 +231,7 @@ export class Keys {
       );
       this.#delete(record, { revision, isExpired });
       if (this.hasUpkeep) yield* this.finishUpkeep();
-      if (isBookkeeping(key)) this.#endedBookkeeping.push(record);
+      if (key.startsWith(QUEUE_KEYS)) this.#endedBookkeeping.push(record);
       if (isOwned === null || isOwned(key)) deleted++;
     }
     this.#leases.end(lease);
@@ -250,7 +250,9 @@ export class Keys {
       const record = this.#mvcc.nextToExpire;
       this.#delete(record, { revision, isExpired: true });
       if (this.hasUpkeep) yield* this.finishUpkeep();
-      if (isBookkeeping(record.key)) this.#endedBookkeeping.push(record);
+      if (record.key.startsWith(QUEUE_KEYS)) {
+        this.#endedBookkeeping.push(record);
+      }
     }
   }
 

@@ -10,8 +10,12 @@
  */
 import { assert, DkvError } from "../base/errors.ts";
 import type { Mutable } from "../base/protobuf.ts";
-import { stepsOf } from "../base/work.ts";
 import type { KeyIndex, KeyRecord } from "./key_index/key_index.ts";
+import type {
+  LeasedKey,
+  LeasedPage,
+  LeasedQuery,
+} from "./key_index/leased_keys.ts";
 import { PRESENT, type Selection } from "./lsm/tree_reader.ts";
 import type { KeyFilter } from "./ownership.ts";
 import {
@@ -52,7 +56,6 @@ export interface WatchEvent extends StoredEntry {
 
 /** A pinned page ends after it has left out this many keys, so that reading it stays short. */
 const SKIPPED_KEYS_MAX = 4000;
-const LEASED_KEYS_PER_STEP = 1000;
 
 export interface ListOptions {
   /** The revision at which to read; 0 for the current revision. */
@@ -472,13 +475,15 @@ export class Mvcc {
     return { metas, count, visited, rest };
   }
 
-  /** Visits all keys that are attached to a lease, in steps and in no particular order. */
-  *visitLeased(visit: (key: Key, lease: bigint) => void): Generator<void> {
-    const isStepOver = stepsOf(LEASED_KEYS_PER_STEP);
-    for (const { key, lease } of this.#index.leased.all()) {
-      visit(key, lease);
-      if (isStepOver(1)) yield;
-    }
+  /** The next `countMax` of the keys that are attached to any lease, by lease and then by key. */
+  leasedAfter(last: LeasedKey | undefined, countMax: number): LeasedKey[] {
+    return this.#index.leased.all(last).take(countMax).toArray();
+  }
+
+  /** Some keys of a lease. As `scan` does, it may read a compacted revision. */
+  leasedAt(lease: bigint, query: LeasedQuery): LeasedPage {
+    this.#checkKept(query);
+    return this.#index.leasedAt(lease, query);
   }
 
   /** Returns everything but the value of a key, which must exist at `at`. */

@@ -42,6 +42,8 @@ export function bookkeepingKey(kind: keyof typeof KINDS, path: Key): Key {
   return BOOKKEEPING + KINDS[kind] + path;
 }
 
+/** The prefix of the keys of all queues (`store/queues/keys.ts`). */
+export const QUEUE_KEYS: Key = /* @__PURE__ */ bookkeepingKey("queue", "");
 /** The key prefix of all checkpoints (`client/collections/migration_checkpoint.ts`). */
 export const MIGRATIONS: Key = bookkeepingKey("migration", "");
 /** The key prefix for migrations of all tenants, which have a checkpoint in each shard. */

@@ -17,6 +17,7 @@ import {
   BOOKKEEPING,
   bookkeepingKey,
   isBookkeeping,
+  QUEUE_KEYS,
 } from "../../proto/formats/bookkeeping.ts";
 import { isDeadline, isLease } from "../../proto/formats/deadline.ts";
 import type { Span } from "../lsm/layer.ts";
@@ -35,7 +36,11 @@ import type { VersionView } from "../rows.ts";
 import { DeadlineOrder } from "./deadline_order.ts";
 import { DerivedKeys, KINDS } from "./derived_keys.ts";
 import { KeyCensus } from "./key_census.ts";
-import { LeasedKeys } from "./leased_keys.ts";
+import {
+  LeasedKeys,
+  type LeasedPage,
+  type LeasedQuery,
+} from "./leased_keys.ts";
 import { ObsoleteRows, type ObsoleteRowsState } from "./obsolete_rows.ts";
 import { RenewedDeadlines } from "./renewed_deadlines.ts";
 
@@ -72,8 +77,6 @@ const EMPTY_MANIFEST: Manifest = {
   totals: { keys: 0, dataKeys: 0, keyBytes: 0 },
 };
 
-/** The only keys of queues that have deadlines are the timers of schedules. */
-const QUEUE_KEYS = bookkeepingKey("queue", "");
 /** The length of an index entry's key before its values: its kind, and the id of its index. */
 const ENTRY_HEAD_BYTES = bookkeepingKey("indexEntry", "").length + 2;
 
@@ -197,6 +200,35 @@ export class KeyIndex {
     return this.#keys.reader.existing(spanOf(range)).map((newest) =>
       this.#recordOf(newest)
     );
+  }
+
+  /**
+   * Some keys that a lease had at a revision. Only the newest versions are listed by lease, so the
+   * method corrects that list by the keys that have changed since.
+   */
+  leasedAt(
+    lease: bigint,
+    { from, revision, keysMax }: LeasedQuery,
+  ): LeasedPage {
+    const attached = this.#leased.of(lease, from).take(keysMax + 1).toArray();
+    let next = attached[keysMax] ?? NO_END;
+    const keys = new Set(attached);
+    const changed = {
+      reverse: false,
+      changedFrom: revision + 1,
+      withPresent: false,
+    };
+    let visited = 0;
+    const correct = ({ key }: Version) => {
+      if (++visited > keysMax) next = key;
+      else if (this.get(key, revision)?.lease === lease) keys.add(key);
+      else keys.delete(key);
+      return visited <= keysMax;
+    };
+    if (revision < Infinity) {
+      this.#keys.reader.visit({ start: from, end: next }, changed, correct);
+    }
+    return { keys: [...keys].filter((key) => key < next).sort(), next };
   }
 
   /** Counts the keys of a range that exist now. Its work doesn't depend on their number. */
@@ -379,6 +411,7 @@ export class KeyIndex {
   #listOf({ key, lease }: KeyRecord): DeadlineOrder | LeasedKeys | null {
     if (lease === 0n) return null;
     if (isDeadline(lease)) {
+      // The only keys of queues that have deadlines are the timers of schedules.
       return key.startsWith(QUEUE_KEYS) ? this.#timers : this.#deadlines;
     }
     return isLease(lease) ? this.#leased : null;

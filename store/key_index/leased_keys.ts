@@ -5,12 +5,30 @@
  */
 
 import type { Version } from "../lsm/version.ts";
-import type { Key } from "../range.ts";
+import { type Key, keyAfter } from "../range.ts";
 import { type DerivedKeys, KINDS, spanBelow } from "./derived_keys.ts";
 
 const LEASE_DIGITS = 16;
 /** The bytes before the key itself: the kind, and the lease in hexadecimal digits. */
 const HEAD_BYTES = 1 + LEASE_DIGITS;
+
+export type LeasedKey = Pick<Version, "key" | "lease">;
+
+/** Selects a part of a lease's keys. */
+export interface LeasedQuery {
+  readonly from: Key;
+  /** Infinity for the newest state, which includes the changes of a paused command. */
+  readonly revision: number;
+  /** How many attached keys, and how many changed keys, the read may visit. */
+  readonly keysMax: number;
+}
+
+export interface LeasedPage {
+  /** Sorted. They may be none, although more keys follow. */
+  readonly keys: Key[];
+  /** Where the next page begins; `NO_END` after the last page. */
+  readonly next: Key;
+}
 
 /** Its iterators may pause while keys change, and may then miss a change of the next few keys. */
 export class LeasedKeys {
@@ -33,8 +51,11 @@ export class LeasedKeys {
       .map(({ key }) => key.slice(HEAD_BYTES));
   }
 
-  all(): IteratorObject<Pick<Version, "key" | "lease">, undefined> {
-    return this.#derived.reader.existing(spanBelow(KINDS.leased))
+  /** The keys of all leases, by lease and then by key. With `after`, only the later ones. */
+  all(after?: LeasedKey): IteratorObject<LeasedKey, undefined> {
+    const { start, end } = spanBelow(KINDS.leased);
+    const next = after && keyAfter(headOf(after.lease) + after.key);
+    return this.#derived.reader.existing({ start: next ?? start, end })
       .map(({ key, lease }) => ({ key: key.slice(HEAD_BYTES), lease }));
   }
 

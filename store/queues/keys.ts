@@ -21,7 +21,11 @@
 import { type Key, prefixEnd } from "../../base/latin1.ts";
 import { NO_BYTES } from "../../base/protobuf.ts";
 import { WORK } from "../../base/work.ts";
-import { bookkeepingKey, pathOf } from "../../proto/formats/bookkeeping.ts";
+import {
+  bookkeepingKey,
+  pathOf,
+  QUEUE_KEYS,
+} from "../../proto/formats/bookkeeping.ts";
 import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Keys } from "../keys.ts";
 import type { Mvcc } from "../mvcc.ts";
@@ -38,7 +42,6 @@ export const KIND = {
   declared: "d",
 } as const;
 
-const QUEUE_KEYS = bookkeepingKey("queue", "");
 /** About how many bytes the rows of a message take, besides the name of its queue and its value. */
 export const MESSAGE_OVERHEAD_BYTES = 200;
 /** In a quota of keys, an unfinished message counts as this many keys, and a completed one as 1. */

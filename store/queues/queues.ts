@@ -36,7 +36,6 @@ import {
   baseOfKey,
   basesIn,
   firstKeys,
-  isQueueKey,
   KIND,
   queueOf,
   QueueWriter,
@@ -225,7 +224,6 @@ export class Queues {
     if (!this.#keys.hasEndedBookkeeping) return;
     this.writer.begin();
     for (const { key } of this.#keys.takeEndedBookkeeping()) {
-      if (!isQueueKey(key)) continue;
       while (!this.#keys.pace.take()) yield;
       const base = baseOfKey(key);
       const kind = key[base.length];

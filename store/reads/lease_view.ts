@@ -6,15 +6,17 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { stepsOf } from "../../base/work.ts";
+import { QUEUE_KEYS } from "../../proto/formats/bookkeeping.ts";
 import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import type { LeaseInfo, Store } from "../../store.ts";
 import type { Access } from "../footprint.ts";
 import { isQueueKey } from "../queues/keys.ts";
 import { printable } from "../validate.ts";
-import type { Key } from "../range.ts";
-import { KEYS_PER_STEP } from "./range_read.ts";
+import { type Key, NO_END } from "../range.ts";
+import { KEYS_PER_STEP, STRING_BYTES } from "./range_read.ts";
 
 export type LeaseSource = Pick<
   Store,
@@ -22,7 +24,8 @@ export type LeaseSource = Pick<
   | "leaseInfo"
   | "leaseOfKey"
   | "leases"
-  | "leaseKeys"
+  | "ranges"
+  | "revision"
   | "ownership"
 >;
 
@@ -88,15 +91,25 @@ export class LeaseView {
   /**
    * The keys of a lease, sorted.
    *
-   * @throws {DkvError} LEASE_NOT_FOUND; PERMISSION_DENIED unless the caller may read all the keys
+   * @throws {DkvError} LEASE_NOT_FOUND; PERMISSION_DENIED unless the caller may read all the keys;
+   *   REQUEST_TOO_LARGE
    */
   *keysOf(lease: bigint): Steps<Key[]> {
-    // A paused command may have deleted a part of the keys, and the set of keys has no older
-    // version to show instead. So wait for the end of the command.
+    // A paused command may be ending the lease.
     while (this.#source().isPaused) yield;
     this.get(lease);
-    const keys = this.#ownedKeys(lease);
-    yield* this.#checkReadable(keys);
+    const keys: Key[] = [];
+    let bytes = 0;
+    const bytesMax = LIMITS.listedLeaseKeyBytesMax;
+    yield* this.#visitKeys(lease, this.#source().revision, (key) => {
+      keys.push(key);
+      bytes += STRING_BYTES + key.length;
+      if (bytes <= bytesMax) return;
+      throw new DkvError(
+        "REQUEST_TOO_LARGE",
+        `Lease ${lease} has too many keys to list: more than ${bytesMax} bytes (listedLeaseKeyBytesMax)`,
+      );
+    });
     return keys;
   }
 
@@ -109,10 +122,12 @@ export class LeaseView {
     const ids: bigint[] = [];
     const isStepOver = stepsOf(KEYS_PER_STEP);
     for (const lease of this.#ownedIds()) {
-      const keys = this.#ownedKeys(lease);
-      yield* this.#checkReadable(keys);
+      let keys = 0;
+      if (!this.#mayReadAll) {
+        yield* this.#visitKeys(lease, Infinity, () => keys++);
+      }
       ids.push(lease);
-      if (isStepOver(1 + keys.length)) yield;
+      if (isStepOver(1 + keys)) yield;
     }
     return ids;
   }
@@ -125,9 +140,9 @@ export class LeaseView {
     const ids: bigint[] = [];
     const isStepOver = stepsOf(KEYS_PER_STEP);
     for (const lease of this.#ownedIds()) {
-      const keys = this.#source().leaseKeys(lease);
-      if (!keys.some(isQueueKey)) ids.push(lease);
-      if (isStepOver(1 + keys.length)) yield;
+      const [first = ""] = this.#source().leases.keys(lease, QUEUE_KEYS);
+      if (!isQueueKey(first)) ids.push(lease);
+      if (isStepOver(1)) yield;
     }
     return ids;
   }
@@ -140,23 +155,31 @@ export class LeaseView {
     }
   }
 
-  /** A lease from an old backup may have keys of several shard keys, and so of another shard. */
-  #ownedKeys(lease: bigint): Key[] {
-    const store = this.#source();
-    const isOwned = store.ownership.currentFilter;
-    const keys = store.leaseKeys(lease);
-    return isOwned === null ? keys : keys.filter(isOwned);
+  get #mayReadAll(): boolean {
+    return this.#options.permissions.isAllowed({
+      type: "read",
+      range: ALL_KEYS,
+    });
   }
 
-  *#checkReadable(leased: Iterable<Key>): Steps<void> {
-    const { permissions } = this.#options;
-    if (permissions.isAllowed({ type: "read", range: ALL_KEYS })) return;
-    const keys: Key[] = [];
-    for (const key of leased) {
-      if (keys.push(key) < KEYS_PER_STEP) continue;
-      permissions.check({ type: "readLeased", keys: keys.splice(0) });
-      yield;
+  /** Visits the keys of a lease in order, and throws if the caller may not read one of them. */
+  *#visitKeys(
+    lease: bigint,
+    revision: number,
+    visit: (key: Key) => void,
+  ): Steps<void> {
+    // A lease from an old backup may have keys of several shard keys, and so of another shard.
+    const isOwned = this.#source().ownership.currentFilter;
+    for (let from = "";; yield) {
+      const query = { from, revision, keysMax: KEYS_PER_STEP };
+      const page = this.#source().ranges.leasedAt(lease, query);
+      const keys = isOwned === null ? page.keys : page.keys.filter(isOwned);
+      if (!this.#mayReadAll) {
+        this.#options.permissions.check({ type: "readLeased", keys });
+      }
+      for (const key of keys) visit(key);
+      if (page.next === NO_END) return;
+      from = page.next;
     }
-    permissions.check({ type: "readLeased", keys });
   }
 }

@@ -11,6 +11,7 @@
 
 import type { Steps } from "../../base/scheduler.ts";
 import type { KeyHistory } from "../key_history.ts";
+import type { LeasedKey } from "../key_index/leased_keys.ts";
 import {
   futureError,
   type ListOptions,
@@ -47,7 +48,7 @@ export interface ViewSource {
     & RangeSource
     & Pick<
       VisibleKeys,
-      "list" | "countAt" | "visitLeased"
+      "list" | "countAt" | "leasedAfter"
     >;
   readonly keyHistory: Pick<KeyHistory, "visitChanged">;
   readonly indexes: Pick<IndexReader, "findReady" | "infoOf">;
@@ -234,14 +235,21 @@ export class View implements RangeSource, IndexSource {
    * Visits the keys that are attached to leases, in no order. Only the newest versions are indexed
    * by lease, so it misses a key that has lost its lease since the revision of the view.
    */
-  visitLeased(
+  *visitLeased(
     isWanted: (key: Key) => boolean,
     visit: (meta: EntryMeta) => void,
   ): Steps<void> {
-    return this.#source().ranges.visitLeased((key, lease) => {
-      const meta = isWanted(key) ? this.find(key) : null;
-      if (meta?.lease === lease) visit(meta);
-    });
+    let last: LeasedKey | undefined;
+    while (true) {
+      const page = this.#source().ranges.leasedAfter(last, KEYS_PER_STEP);
+      for (const { key, lease } of page) {
+        const meta = isWanted(key) ? this.find(key) : null;
+        if (meta?.lease === lease) visit(meta);
+      }
+      if (page.length < KEYS_PER_STEP) return;
+      last = page.at(-1);
+      yield;
+    }
   }
 
   /** The definition of an index that can be queried: see `IndexReader.findReady`. */

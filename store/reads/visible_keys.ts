@@ -9,6 +9,11 @@
  */
 
 import type { KeyRecord } from "../key_index/key_index.ts";
+import type {
+  LeasedKey,
+  LeasedPage,
+  LeasedQuery,
+} from "../key_index/leased_keys.ts";
 import {
   futureError,
   type ListOptions,
@@ -145,8 +150,12 @@ export class VisibleKeys {
   }
 
   /** Only the newest versions are indexed by lease, so it includes the paused command's changes. */
-  visitLeased(visit: (key: Key, lease: bigint) => void): Generator<void> {
-    return this.#mvcc.visitLeased(visit);
+  leasedAfter(last: LeasedKey | undefined, countMax: number): LeasedKey[] {
+    return this.#mvcc.leasedAfter(last, countMax);
+  }
+
+  leasedAt(lease: bigint, query: LeasedQuery): LeasedPage {
+    return this.#mvcc.leasedAt(lease, query);
   }
 
   /** The revision to ask `Mvcc` for, to which 0 and the next revision would show too much. */

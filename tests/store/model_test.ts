@@ -410,7 +410,7 @@ class Pair {
         entry.lease === lease
       );
       assertEquals(
-        [...store.leaseKeys(lease)].sort(),
+        [...store.leases.keys(lease)].sort(),
         keys.map((entry) => entry.key).sort(),
       );
     }
@@ -606,7 +606,9 @@ Deno.test("store: a restore yields the model, despite an interrupted one, retrie
     }
     for (const lease of leases.keys()) {
       assertEquals(store.leaseInfo(lease), pair.store.leaseInfo(lease));
-      assertEquals(store.leaseKeys(lease), pair.store.leaseKeys(lease));
+      assertEquals([...store.leases.keys(lease)], [
+        ...pair.store.leases.keys(lease),
+      ]);
     }
     assertThrows(() => store.get("a", 2e14 - 1), DkvError, "compacted");
   });

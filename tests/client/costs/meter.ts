@@ -143,15 +143,7 @@ export class Meter implements Disposable {
       observe(sets, "nextLowerKey", count),
       observe(sets, "getPairOrNextHigher", count),
       observe(sets, "entries", (_, entries) => observe(entries, "next", count)),
-      wrap(
-        Mvcc.prototype,
-        "visitLeased",
-        (visitLeased, [visit]) =>
-          visitLeased((key, lease) => {
-            count();
-            visit(key, lease);
-          }),
-      ),
+      observe(Mvcc.prototype, "leasedAfter", (_, page) => page.forEach(count)),
     ];
     for (const spy of spies) this.#spies.use(spy);
   }
