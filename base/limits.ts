@@ -376,6 +376,11 @@ export const LIMITS = {
    * of this limit, and large responses earlier still.
    */
   unsentBytesMax: 64 * MIB,
+  /**
+   * The memory for sorting a range of etcd's API by something else than the key. A larger result is
+   * sorted in parts, and the node reads the range once for each part.
+   */
+  sortBytesMax: 48 * MIB,
   /** A connection may leave this much unread before its next reads wait. */
   connectionUnsentBytesMax: 8 * MIB,
   /** Large responses that a node sends at a time. One connection may have a quarter of them. */

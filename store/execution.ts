@@ -513,8 +513,11 @@ export class Execution {
     const entries: StoredEntry[] = [];
     for (const page of pages()) {
       entries.push(...page);
-      // A page at a past revision may have passed a whole step's keys, and found few.
-      const keys = operation.revision === 0 ? page.length : KEYS_PER_STEP;
+      // A page at a past revision may have passed a whole step's keys, and found few. An empty
+      // page may stand for a step of a sort.
+      const keys = operation.revision === 0 && page.length > 0
+        ? page.length
+        : KEYS_PER_STEP;
       if (this.keys.pace.meter(keys + workToRead(sumBytes(page)))) yield;
     }
     return { entries, count, more, revision: this.mvcc.revision };

@@ -8,10 +8,12 @@
  * ```
  *
  * Both passes see the same state. A read that waits between them keeps nothing, or its keys if it
- * is sorted. One that fits a single step doesn't search the index twice.
+ * is sorted. If these are too many, it sorts them again, part by part. A read that fits a single
+ * step doesn't search the index twice.
  *
  * @module
  */
+import { LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { workToCount } from "../../base/work.ts";
 import type { Mvcc } from "../mvcc.ts";
@@ -26,7 +28,7 @@ import {
   type StoredEntry,
 } from "../range.ts";
 import { ENTRY_OVERHEAD_BYTES } from "../result.ts";
-import { sortInSteps } from "./sort.ts";
+import { type SortedPart, SortingPass } from "./sort.ts";
 
 /** A step of a read visits this many keys, which takes some milliseconds at worst. */
 export const KEYS_PER_STEP = 1000;
@@ -93,14 +95,19 @@ export class RangeReader {
       return { count, more: false, bytes: 0, pages: () => [].values() };
     }
     const wanted = Math.min(limit || count, count);
-    const keys = sortTarget === "key" ? null : yield* this.#sort(query, count);
-    const metas = (max: number) =>
-      keys === null ? this.#scan(query, max) : this.#look(query, { keys, max });
+    const byKey = (max: number) => this.#scan(query, max);
+    const metas = sortTarget === "key"
+      ? byKey
+      : yield* this.#sort(query, count);
+    // The size of all entries doesn't depend on their order.
+    const measured = this.#selected === null && wanted === count
+      ? byKey
+      : metas;
     let found = 0;
     let bytes = 0;
     this.#selected?.set(query, []);
     // Look for one entry more than the limit: if it exists, entries were left out.
-    for (const some of metas(wanted + 1)) {
+    for (const some of measured(wanted + 1)) {
       const selected = this.#selected?.get(query);
       for (const meta of some) {
         if (++found > wanted) break;
@@ -191,36 +198,84 @@ export class RangeReader {
     }
   }
 
-  /** The sorted keys, up to one more than the limit. Equal entries stay in key order. */
-  *#sort(query: RangeQuery, count: number): Steps<Key[]> {
-    const { operation, operation: { sortTarget, sortOrder, limit } } = query;
-    const max = limit === 0 ? Infinity : limit + 1;
+  /**
+   * Sorts up to one entry more than the limit. Equal entries stay in key order. Returns a function
+   * like `#scan` for the sorted entries.
+   */
+  *#sort(
+    query: RangeQuery,
+    count: number,
+  ): Steps<(max: number) => Generator<EntryMeta[]>> {
     if (this.#sortedKeys + count > this.#keysPerStep) {
       this.isSortingMany = true;
       yield;
     }
-    const all: EntryMeta[] = [];
-    for (const some of this.#scan(query, needsAll(operation) ? count : max)) {
-      all.push(...some);
-      if (this.#isStepOver()) yield;
+    // All ranges of a transaction share the memory.
+    if (this.sortedKeyBytes < LIMITS.sortBytesMax) {
+      const max = (query.operation.limit || Infinity) + 1;
+      const { items, isCut } = yield* this.#sortPart(query, { max });
+      if (!isCut) {
+        const keys = items.map(({ key }) => key);
+        this.#sortedKeys += keys.length;
+        for (const key of keys) {
+          this.sortedKeyBytes += STRING_BYTES + key.length;
+        }
+        return (max) => this.#look(query, { keys, max });
+      }
+      this.sortedKeyBytes += LIMITS.sortBytesMax;
     }
+    return (max) => this.#sortInParts(query, max);
+  }
+
+  /** The first `max` sorted entries. It yields no entries for the steps in which it sorts. */
+  *#sortInParts(query: RangeQuery, max: number): Generator<EntryMeta[]> {
     const keysPerStep = this.#keysPerStep;
-    const sorted = yield* sortInSteps(all, {
+    let after: EntryMeta | undefined;
+    while (true) {
+      const steps = this.#sortPart(query, { max, after });
+      let step = steps.next();
+      for (; !step.done; step = steps.next()) {
+        this.#visited += keysPerStep;
+        yield [];
+      }
+      const { items, isCut } = step.value;
+      after = items.at(-1);
+      max -= items.length;
+      while (items.length > 0) {
+        this.#visited += keysPerStep;
+        yield items.splice(0, keysPerStep);
+      }
+      if (!isCut) return;
+    }
+  }
+
+  /** Reads the range once, and finds as many of the next `max` entries as fit into the memory. */
+  *#sortPart(
+    query: RangeQuery,
+    { max, after }: { max: number; after?: EntryMeta | undefined },
+  ): Steps<SortedPart<EntryMeta>> {
+    const { operation, operation: { sortTarget, sortOrder, limit } } = query;
+    const pass = new SortingPass<EntryMeta>({
       max,
+      after,
+      bytesMax: LIMITS.sortBytesMax,
       isDescending: sortOrder === "descend",
       costOf: ({ valueBytes }) =>
-        1 / keysPerStep +
+        1 / this.#keysPerStep +
         (sortTarget === "value" ? valueBytes / PAGE_BYTES : 0),
       ranksOf: (metas) =>
         sortTarget === "value" || sortTarget === "key"
           ? this.#source().values(metas, query.at)
           : metas.map((meta) => meta[sortTarget]),
     });
-    this.#sortedKeys += sorted.length;
-    for (const { key } of sorted) {
-      this.sortedKeyBytes += STRING_BYTES + key.length;
+    const scannedMax = limit === 0 || needsAll(operation)
+      ? Infinity
+      : limit + 1;
+    for (const some of this.#scan(query, scannedMax)) {
+      yield* pass.add(some);
+      if (this.#isStepOver()) yield;
     }
-    return sorted.map(({ key }) => key);
+    return yield* pass.finish();
   }
 
   /**

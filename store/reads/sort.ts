@@ -3,6 +3,9 @@
  * memory, so it can sort by values that are on disk. It leaves the items beyond a limit unsorted,
  * which makes the search for the first few linear on average.
  *
+ * Of more items than fit into the memory, it keeps only the first ones. The caller gets the next
+ * ones with another pass over all items.
+ *
  * @module
  */
 import { compareBytes } from "../../base/byte_order.ts";
@@ -11,7 +14,7 @@ import type { Steps } from "../../base/scheduler.ts";
 /** Items are sorted by numbers, by keys, or by bytes. */
 type Rank = number | string | Uint8Array;
 
-export interface SortOptions<Item> {
+interface SortOptions<Item> {
   /** How many items to return at most. */
   readonly max: number;
   readonly isDescending: boolean;
@@ -21,32 +24,112 @@ export interface SortOptions<Item> {
   readonly ranksOf: (items: readonly Item[]) => readonly Rank[];
 }
 
+export interface PassOptions<Item> extends SortOptions<Item> {
+  /** The last result of the previous pass, if any. */
+  readonly after: Item | undefined;
+  readonly bytesMax: number;
+}
+
+/** An item with a unique key, which orders the items of equal rank. */
+interface Keyed {
+  readonly key: string;
+}
+
+/** The first items in the order of their ranks. */
+export interface SortedPart<Item> {
+  readonly items: Item[];
+  /** True if wanted items may be missing for lack of memory. `items` is then not empty. */
+  readonly isCut: boolean;
+}
+
+/** About how much memory an item takes during a sort, besides its key. */
+const ITEM_BYTES = 128;
+/** A pass whose memory is full keeps this part of it. */
+const KEPT_PART = 2 / 3;
+
 /**
  * Chooses the pivots. The store must not use random numbers, and the fractional parts of the
  * multiples of this ratio are spread evenly between 0 and 1.
  */
 const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
 
-/** Returns the first items in the order of their ranks. Equal ones keep their order. */
-export function* sortInSteps<Item>(
-  all: readonly Item[],
-  { max, isDescending, costOf, ranksOf }: SortOptions<Item>,
-): Steps<Item[]> {
-  const sign = isDescending ? -1 : 1;
-  const compare = (a: Rank, b: Rank) =>
-    sign *
-    (typeof a === "object"
-      ? compareBytes(a, b as Uint8Array)
-      : a < b
-      ? -1
-      : Number(a > b));
-  const stepFrom = (items: readonly Item[], start: number) => {
-    let end = start;
-    for (let cost = 0; cost < 1 && end < items.length;) {
-      cost += costOf(items[end++]!);
+/** One pass over all items, which keeps the first ones. */
+export class SortingPass<Item extends Keyed> {
+  readonly #options: PassOptions<Item>;
+  #items: Item[] = [];
+  #bytes = 0;
+  /** Set once the pass has dropped items: they all sort after this item. */
+  #last: Item | undefined;
+
+  constructor(options: PassOptions<Item>) {
+    this.#options = options;
+  }
+
+  /** Takes the next items, in the order of their keys. */
+  *add(items: readonly Item[]): Steps<void> {
+    const { bytesMax } = this.#options;
+    for (const item of yield* this.#withinBounds(items)) this.#keep(item);
+    if (this.#bytes <= bytesMax) return;
+    const sorted = yield* sortInSteps(this.#items, this.#options);
+    this.#items = [];
+    this.#bytes = 0;
+    for (const item of sorted) {
+      this.#keep(item);
+      if (this.#bytes >= KEPT_PART * bytesMax) break;
     }
-    return items.slice(start, end);
-  };
+    this.#last = this.#items.at(-1);
+  }
+
+  *finish(): Steps<SortedPart<Item>> {
+    const items = yield* sortInSteps(this.#items, this.#options);
+    const isCut = this.#last !== undefined && items.length < this.#options.max;
+    return { items, isCut };
+  }
+
+  #keep(item: Item): void {
+    this.#items.push(item);
+    this.#bytes += ITEM_BYTES + item.key.length;
+  }
+
+  /** Leaves out the items of earlier passes, and the items that a later pass must find. */
+  *#withinBounds(items: readonly Item[]): Steps<readonly Item[]> {
+    const { after, ranksOf } = this.#options;
+    if (after === undefined && this.#last === undefined) return items;
+    const isLater = after && this.#follows(after);
+    const isTooLate = this.#last && this.#follows(this.#last);
+    const stepFrom = stepping(this.#options);
+    const within: Item[] = [];
+    for (let at = 0; at < items.length; yield) {
+      for (const rank of ranksOf(stepFrom(items, at))) {
+        const item = items[at++]!;
+        if (isLater?.(item, rank) === false || isTooLate?.(item, rank)) {
+          continue;
+        }
+        within.push(item);
+      }
+    }
+    return within;
+  }
+
+  /** Returns a test of whether an item sorts after `bound`. */
+  #follows(bound: Item): (item: Item, rank: Rank) => boolean {
+    const compare = comparison(this.#options);
+    const boundRank = this.#options.ranksOf([bound])[0]!;
+    return ({ key }, rank) => {
+      const order = compare(rank, boundRank);
+      return order === 0 ? key > bound.key : order > 0;
+    };
+  }
+}
+
+/** Returns the first items in the order of their ranks. Equal ones keep their order. */
+function* sortInSteps<Item>(
+  all: readonly Item[],
+  options: SortOptions<Item>,
+): Steps<Item[]> {
+  const { max, ranksOf } = options;
+  const compare = comparison(options);
+  const stepFrom = stepping(options);
   const sorted: Item[] = [];
   /** A stack of the parts that are left. The part on top has the next items of the result. */
   const parts = [{ items: all, isSorted: false }];
@@ -75,4 +158,23 @@ export function* sortInSteps<Item>(
   }
   sorted.length = Math.min(sorted.length, max);
   return sorted;
+}
+
+function comparison({ isDescending }: { isDescending: boolean }) {
+  const sign = isDescending ? -1 : 1;
+  return (a: Rank, b: Rank): number => {
+    if (typeof a === "object") return sign * compareBytes(a, b as Uint8Array);
+    return sign * (a < b ? -1 : Number(a > b));
+  };
+}
+
+/** Returns a function that takes the items for one step, from the index `start` on. */
+function stepping<Item>({ costOf }: SortOptions<Item>) {
+  return (items: readonly Item[], start: number): Item[] => {
+    let end = start;
+    for (let cost = 0; cost < 1 && end < items.length;) {
+      cost += costOf(items[end++]!);
+    }
+    return items.slice(start, end);
+  };
 }

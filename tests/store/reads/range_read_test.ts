@@ -14,6 +14,7 @@ import {
 } from "../../../store/range.ts";
 import { RangeReader } from "../../../store/reads/range_read.ts";
 import { type OperationResult, Store } from "../../../store.ts";
+import { smallerLimits } from "../../harness/limits.ts";
 import { READ_ALL, runs, SORTING } from "../arbitrary.ts";
 import { emptyStore, TEST_LIMITS } from "../fake_rows.ts";
 import { applyEntry, transact } from "../requests.ts";
@@ -119,17 +120,44 @@ const OPTIONS = fc.record({
   createRevisionMax: fc.constantFrom(0, 30),
 });
 
-Deno.test("store/range_read: the number of steps does not change the result", () => {
+Deno.test("store/range_read: neither the number of steps nor the memory for a sort changes the result", () => {
   const { store } = emptyStore();
   for (let at = 0; at < 200; at++) {
     apply(store, put(`k${at * 37 % 60}`, at * 11 % 7));
   }
   const steps = fc.integer({ min: 1, max: 20 });
-  const property = fc.property(OPTIONS, steps, (options, keysPerStep) => {
-    const query = queryOf(store, options);
-    assertEquals(read(store, query, keysPerStep), read(store, query, 1000));
-  });
+  const memory = fc.integer({ min: 300, max: 12_000 });
+  const property = fc.property(
+    OPTIONS,
+    steps,
+    memory,
+    (options, keysPerStep, sortBytesMax) => {
+      const query = queryOf(store, options);
+      const expected = read(store, query, 1000);
+      using _limits = smallerLimits({ sortBytesMax });
+      assertEquals(read(store, query, keysPerStep), expected);
+    },
+  );
   fc.assert(property, runs(200));
+});
+
+Deno.test("store/range_read: the sorted ranges of a request keep a bounded number of keys", () => {
+  using _limits = smallerLimits({ sortBytesMax: 2000 });
+  const { store } = filled();
+  const reader = new RangeReader(() => store.ranges, 10);
+  for (const limit of [5, 100, 5, 100, 60]) {
+    const query = queryOf(store, {
+      sortTarget: "modRevision",
+      sortOrder: "descend",
+      limit,
+    });
+    const entries = [...allSteps(reader.select(query)).pages()].flat();
+    assertEquals(
+      entries.map(({ key }) => key),
+      KEYS.toReversed().slice(0, limit),
+    );
+    assert(reader.sortedKeyBytes <= 2 * LIMITS.sortBytesMax);
+  }
 });
 
 Deno.test("store/range_read: deferred reads see the state in the middle of their transaction", () => {
