@@ -61,8 +61,8 @@ import { loadIndexes } from "./store/indexes/indexes.ts";
 import type { IndexWork } from "./store/indexes/lifecycle.ts";
 import { Sessions } from "./store/sessions.ts";
 import {
-  findLargestShardKey,
   type LargestShardKey,
+  ShardKeySizes,
 } from "./store/shard_key_sizes.ts";
 import { Splitting } from "./store/splitting.ts";
 import { Trimming } from "./store/trimming.ts";
@@ -184,6 +184,7 @@ export class Store {
   readonly #leases: Leases;
   readonly #state: StoreParts["state"];
   readonly #recentHashes: RecentHashes;
+  readonly #shardKeySizes: ShardKeySizes;
   #isCounted = true;
 
   /** Loads the store from its rows and the state that was committed with them. */
@@ -252,6 +253,7 @@ export class Store {
     this.schedules = queues.schedules;
     this.compactor = parts.compactor;
     this.indexWork = parts.indexLifecycle;
+    this.#shardKeySizes = new ShardKeySizes({ ...parts, index });
     const last = { index: state.appliedIndex, hash: state.hash };
     this.recentHashes = this.#recentHashes = new RecentHashes(last);
   }
@@ -363,7 +365,7 @@ export class Store {
 
   /** Estimates from a sample which shard key has the most data; undefined if it can't tell. */
   largestShardKey(): LargestShardKey | undefined {
-    return findLargestShardKey({ ...this.#parts, index: this.#index });
+    return this.#shardKeySizes.largest();
   }
 
   /** What a quota of keys counts: all keys, and the messages of queues as the keys they equal. */

@@ -22,18 +22,24 @@ export interface ContentsNeeds {
 
 /** Makes one step of the search for foreign keys, if a split has left such keys to be found. */
 export function advanceCensus(
+  store: Pick<ContentsNeeds, "index" | "ownership">,
+): void {
+  followSplits(store);
+  store.index.census.advance();
+}
+
+function followSplits(
   { index: { census }, ownership }: Pick<ContentsNeeds, "index" | "ownership">,
 ): void {
   const isOwned = ownership.currentFilter;
-  census.advance(
+  census.follow(
     isOwned && { isOwned, width: widthOf(ownership.shard!.range) },
   );
 }
 
 /** The counts without foreign state. They include the finished steps of a paused command. */
 export function contentsOf(store: ContentsNeeds): Contents {
-  // A small shard needs only this one step, so its count is exact at once.
-  advanceCensus(store);
+  followSplits(store);
   const { census } = store.index;
   const { shard, currentFilter: isOwned } = store.ownership;
   const indexes = store.indexLifecycle.countsOf(isOwned);

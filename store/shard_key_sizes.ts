@@ -8,13 +8,16 @@
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
 import { shardKeyOf } from "../proto/formats/shard_key.ts";
 import { VERSION_OVERHEAD_BYTES } from "./block_meta.ts";
-import type { KeyIndex } from "./key_index/key_index.ts";
+import type { KeyIndex, KeyRecord } from "./key_index/key_index.ts";
+import { KeySampler } from "./key_index/key_sampler.ts";
 import type { Ownership } from "./ownership.ts";
 import type { MessageIndex } from "./queues/message_index.ts";
 import type { Key } from "./range.ts";
 
 /** An estimate looks at this many keys and this many queues at most, so that it stays short. */
 const SAMPLES_MAX = 1000;
+/** Each estimate replaces only this many of the samples: some neighbouring keys at a few places. */
+const NEW_SAMPLES = { places: 4, keysPerPlace: 8 } as const;
 const ALL_DATA = { start: "", end: null };
 
 /** The shard key with the most data, and its share of the shard's current keys and messages. */
@@ -23,9 +26,9 @@ export interface LargestShardKey {
   readonly largestPercent: number;
 }
 
-/** What {@linkcode findLargestShardKey} needs from the store. */
+/** What {@linkcode ShardKeySizes} needs from the store. */
 export interface ShardKeySizesNeeds {
-  readonly index: Pick<KeyIndex, "totals" | "existing" | "keyAt" | "get">;
+  readonly index: Pick<KeyIndex, "totals" | "existing" | "keyAt">;
   readonly messageIndex: Pick<MessageIndex, "heads">;
   readonly ownership: Pick<Ownership, "shard">;
 }
@@ -36,24 +39,69 @@ interface Sample {
   readonly bytes: number;
 }
 
-/**
- * Undefined if the database has no shards, or if the shard is empty, has too many queues to look
- * at, or is still deleting the data that a split has given to another shard.
- */
-export function findLargestShardKey(
-  { index, messageIndex, ownership: { shard } }: ShardKeySizesNeeds,
-): LargestShardKey | undefined {
-  if (shard === null || shard.trimCursor !== null) return undefined;
-  const names = Iterator.from(messageIndex.heads.names(""));
-  const queues = names.take(SAMPLES_MAX + 1).toArray()
-    .map((key) => ({
-      key,
-      bytes: messageIndex.heads.queue(key)!.messageBytes,
-    }));
-  if (queues.length > SAMPLES_MAX) return undefined;
+export class ShardKeySizes {
+  readonly #store: ShardKeySizesNeeds;
+  readonly #sampler: KeySampler;
+  /** The sampled keys, the oldest first. */
+  #sampled: KeyRecord[] = [];
+  /** Changes with each split, after which the sampled keys may belong to another shard. */
+  #trimmedRevision = 0;
+
+  constructor(store: ShardKeySizesNeeds) {
+    this.#store = store;
+    this.#sampler = new KeySampler(store.index);
+  }
+
+  /**
+   * The estimate is rough at first, and follows a change within about 30 calls. Undefined if the
+   * database has no shards, or if the shard is empty, has too many queues to look at, or is still
+   * deleting the data that a split has given to another shard.
+   */
+  largest(): LargestShardKey | undefined {
+    const { messageIndex: { heads }, ownership: { shard } } = this.#store;
+    if (shard === null || shard.trimCursor !== null) return undefined;
+    const queues = Iterator.from(heads.names("")).take(SAMPLES_MAX + 1)
+      .toArray()
+      .map((key) => ({ key, bytes: heads.queue(key)!.messageBytes }));
+    if (queues.length > SAMPLES_MAX) return undefined;
+    if (shard.trimmedRevision !== this.#trimmedRevision) this.#sampled = [];
+    this.#trimmedRevision = shard.trimmedRevision;
+    return largestOf([...this.#sampleKeys(), ...queues]);
+  }
+
+  /** A sample of the existing keys, or all if there are few. The bytes add up to the total size. */
+  #sampleKeys(): Sample[] {
+    const { index, index: { totals: { dataKeys } } } = this.#store;
+    if (dataKeys <= SAMPLES_MAX) {
+      this.#sampled = [];
+      return samplesOf(index.existing(ALL_DATA).toArray(), dataKeys);
+    }
+    for (let count = 0; count < NEW_SAMPLES.places; count++) {
+      const start = this.#sampler.next(ALL_DATA, dataKeys);
+      this.#sampled.push(
+        ...index.existing({ start, end: null }).take(NEW_SAMPLES.keysPerPlace),
+      );
+    }
+    this.#sampled = this.#sampled.slice(-SAMPLES_MAX);
+    // The largest sample is left out, because a single large value could outweigh all other
+    // samples.
+    return samplesOf(this.#sampled, dataKeys).sort((a, b) => b.bytes - a.bytes)
+      .slice(1);
+  }
+}
+
+/** Lets some records stand for `keys` keys. */
+function samplesOf(records: readonly KeyRecord[], keys: number): Sample[] {
+  return records.map(({ key, valueBytes }) => {
+    const bytes = key.length + valueBytes + VERSION_OVERHEAD_BYTES;
+    return { key, bytes: bytes * keys / records.length };
+  });
+}
+
+function largestOf(samples: readonly Sample[]): LargestShardKey | undefined {
   const bytesByShardKey = new Map<Key, number>();
   let allBytes = 0;
-  for (const { key, bytes } of [...sampleKeys(index), ...queues]) {
+  for (const { key, bytes } of samples) {
     const shardKey = toLatin1(shardKeyOf(fromLatin1(key)));
     bytesByShardKey.set(shardKey, (bytesByShardKey.get(shardKey) ?? 0) + bytes);
     allBytes += bytes;
@@ -63,22 +111,4 @@ export function findLargestShardKey(
     .reduce((most, entry) => entry[1] > most[1] ? entry : most);
   const largestPercent = Math.floor(100 * bytes / allBytes);
   return { largestShardKey, largestPercent };
-}
-
-/** A sample of the existing keys, or all if there are few. The bytes add up to the total size. */
-function sampleKeys(index: ShardKeySizesNeeds["index"]): Sample[] {
-  const { dataKeys } = index.totals;
-  const isComplete = dataKeys <= SAMPLES_MAX;
-  const recordAt = (_: unknown, at: number) =>
-    index.get(index.keyAt(ALL_DATA, Math.floor(at * dataKeys / SAMPLES_MAX)))!;
-  const records = isComplete
-    ? index.existing(ALL_DATA).toArray()
-    : Array.from({ length: SAMPLES_MAX }, recordAt);
-  const samples = records.map(({ key, valueBytes }) => {
-    const bytes = key.length + valueBytes + VERSION_OVERHEAD_BYTES;
-    return { key, bytes: bytes * dataKeys / records.length };
-  });
-  if (isComplete) return samples;
-  // The largest sample is left out, because a single large value could outweigh all other samples.
-  return samples.sort((a, b) => b.bytes - a.bytes).slice(1);
 }

@@ -9,9 +9,12 @@
 import type { IndexCounts } from "../../proto/generated/kvstore.ts";
 import { weightOf } from "../lsm/version.ts";
 import { type Key, type KeyRange, NO_END } from "../range.ts";
+import { KeySampler, type RankedKeys } from "./key_sampler.ts";
 
 /** One step of the search for foreign keys looks at this weight of keys, in a few milliseconds. */
 const STEP_WEIGHT = 400_000;
+/** How many of the keys that are still to be searched are sampled for the estimate. */
+const SAMPLES = { perStep: 2, max: 256 } as const;
 
 /** What a database or a shard holds. */
 export interface Contents {
@@ -45,7 +48,7 @@ export function addContents(a: Contents, b: Contents): Contents {
 }
 
 /** The index whose keys are counted. */
-export interface CountedKeys {
+export interface CountedKeys extends RankedKeys {
   /** `dataKeys` counts the existing keys that aren't bookkeeping keys, including foreign keys. */
   readonly totals: { readonly dataKeys: number };
   existing(range: KeyRange): Iterable<{ readonly key: Key }>;
@@ -65,6 +68,9 @@ interface Search extends OwnedKeys {
   /** The number of existing keys that were searched, and of the owned keys among them. */
   keys: number;
   owned: number;
+  readonly sampler: KeySampler;
+  /** Each sample estimates the owned keys, as if all keys after the search were like the sample. */
+  sumOfEstimates: number;
 }
 
 export class KeyCensus {
@@ -76,12 +82,14 @@ export class KeyCensus {
     this.#index = index;
   }
 
-  /** The number of owned keys. Unless {@linkcode isExact}, an estimate from the search so far. */
+  /** The number of owned keys. Unless {@linkcode isExact}, an estimate. */
   get keys(): number {
     const search = this.#search;
     const { dataKeys } = this.#index.totals;
-    if (search === null || search.keys === 0) return dataKeys;
-    return Math.round(search.owned * (dataKeys / search.keys));
+    if (search === null) return dataKeys;
+    const { keys, owned, sampler, sumOfEstimates } = search;
+    const estimate = Math.round(sumOfEstimates / Math.max(1, sampler.samples));
+    return Math.min(Math.max(estimate, owned), owned + dataKeys - keys);
   }
 
   get isExact(): boolean {
@@ -96,13 +104,19 @@ export class KeyCensus {
   }
 
   /**
-   * Searches some more keys for foreign keys. Hashing all keys at once would block the node for
-   * seconds. `owned` is null if the shard has no foreign keys.
+   * Begins a search if the shard's range has changed, and makes its first step, so that the count
+   * of a small shard is exact at once. `owned` is null if the shard has no foreign keys.
    */
-  advance(owned: OwnedKeys | null): void {
-    if (owned?.width !== this.#search?.width) {
-      this.#search = owned && { ...owned, next: "", keys: 0, owned: 0 };
-    }
+  follow(owned: OwnedKeys | null): void {
+    if (owned?.width === this.#search?.width) return;
+    const sampler = new KeySampler(this.#index);
+    this.#search = owned &&
+      { ...owned, next: "", keys: 0, owned: 0, sampler, sumOfEstimates: 0 };
+    this.advance();
+  }
+
+  /** Searches some more keys. Hashing all keys at once would block the node for seconds. */
+  advance(): void {
     const search = this.#search;
     if (search === null || this.isExact) return;
     let weight = 0;
@@ -110,11 +124,21 @@ export class KeyCensus {
       const { key } of this.#index.existing({ start: search.next, end: null })
     ) {
       search.next = key;
-      if (weight >= STEP_WEIGHT) return;
+      if (weight >= STEP_WEIGHT) return this.#sampleRest(search);
       weight += weightOf(key.length);
       this.#tally(key, 1);
     }
     search.next = NO_END;
+  }
+
+  #sampleRest(search: Search): void {
+    const { sampler, next, isOwned, owned } = search;
+    if (sampler.samples >= SAMPLES.max) return;
+    const rest = this.#index.totals.dataKeys - search.keys;
+    for (let count = 0; count < SAMPLES.perStep; count++) {
+      const key = sampler.next({ start: next, end: null }, rest);
+      search.sumOfEstimates += isOwned(key) ? owned + rest : owned;
+    }
   }
 
   #tally(key: Key, change: number): void {

@@ -234,7 +234,9 @@ Deno.test("shard: a lease is bound to the shard key of its grant, its queue or i
 
 Deno.test("shard: a sample finds the shard key with the most data, in keys or in a queue", () => {
   const shard = new Shard();
-  const largest = () => shard.store.largestShardKey();
+  // Each call replaces a part of the sample.
+  const largest = () =>
+    Array.from({ length: 32 }, () => shard.store.largestShardKey()).at(-1);
   assertEquals(largest(), undefined);
   // The first key is always in the sample. Its single large value must not decide.
   const large = put("bob/large", "v".repeat(60_000));
@@ -242,6 +244,7 @@ Deno.test("shard: a sample finds the shard key with the most data, in keys or in
   for (let at = 0; at < 1000; at++) {
     shard.apply(STALE, put(`{ann}${at}`, "v".repeat(300)), put(`user${at}`));
   }
+  assertEquals(shard.store.largestShardKey()?.largestShardKey, "ann");
   assertEquals(largest()?.largestShardKey, "ann");
   assert(largest()!.largestPercent > 85);
 
@@ -567,7 +570,11 @@ Deno.test("split: a large shard counts its own keys in steps, while the keys cha
     );
   }
   shard.apply(TRUSTED, SPLIT);
-  assertEquals(shard.store.contents.countedWidth, 0);
+  // The first step sees only one user. Further calls don't continue the search.
+  const { contents } = shard.store;
+  assertEquals(contents.countedWidth, 0);
+  assert(Math.abs(contents.keys - count) < count / 2, `${contents.keys} keys`);
+  assertEquals(shard.store.contents, contents);
   shard.store.advanceCensus();
   shard.apply(
     CURRENT,
@@ -575,6 +582,7 @@ Deno.test("split: a large shard counts its own keys in steps, while the keys cha
     del(`${KEPT}${count - 1}`),
     put(`${KEPT}new`),
   );
+  shard.store.advanceCensus();
   do {
     assertEquals(shard.store.contents, {
       keys: count - 1,
