@@ -12,23 +12,27 @@ import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Pace } from "../pace.ts";
 import type { Key } from "../range.ts";
+import type { StoreState } from "../rows.ts";
 
 /** What {@linkcode IndexWriter} needs from the store. */
 export interface IndexWriterNeeds {
   readonly mvcc: Pick<Mvcc, "record" | "find" | "change">;
   readonly digest: Digest;
   readonly pace: Pick<Pace, "spend">;
+  readonly state: Pick<StoreState, "restore">;
 }
 
 export class IndexWriter {
   readonly #mvcc: IndexWriterNeeds["mvcc"];
   readonly #digest: Digest;
   readonly #pace: IndexWriterNeeds["pace"];
+  readonly #state: IndexWriterNeeds["state"];
 
-  constructor({ mvcc, digest, pace }: IndexWriterNeeds) {
+  constructor({ mvcc, digest, pace, state }: IndexWriterNeeds) {
     this.#mvcc = mvcc;
     this.#digest = digest;
     this.#pace = pace;
+    this.#state = state;
   }
 
   /** Creates a key without a value, unless it exists. */
@@ -39,9 +43,12 @@ export class IndexWriter {
   }
 
   /**
-   * Like {@linkcode add}, for a key that can't exist. That saves a search, which may read the disk.
+   * Like {@linkcode add}, for the entry of a new record. No entry outlives its record, so that
+   * needs no search, which may read the disk. But a restore doesn't check the entries of its
+   * backup, and if a key were created twice, the counts of the replicas would differ.
    */
   addNew(key: Key, revision: number): void {
+    if (this.#state.restore !== undefined) return this.add(key, revision);
     this.#change("put", { key, record: undefined, value: NO_BYTES, revision });
   }
 

@@ -40,7 +40,7 @@ export function loadIndexes(
   indexUpkeep: IndexUpkeep;
   indexLifecycle: IndexLifecycle;
 } {
-  const writer = new IndexWriter({ mvcc, digest, pace });
+  const writer = new IndexWriter({ mvcc, digest, pace, state });
   const definitions = new Definitions({ mvcc, writer });
   const parts = { mvcc, pace, budget, writer, definitions };
   const indexLifecycle = new IndexLifecycle(parts);

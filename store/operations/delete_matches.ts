@@ -6,7 +6,7 @@
  * @module
  */
 
-import { assert, DkvError } from "../../base/errors.ts";
+import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { rangesOf } from "../../proto/formats/index_selection.ts";
 import type { DeleteMatchesRequest } from "../../proto/generated/kvstore.ts";
@@ -93,8 +93,8 @@ function* recordsIn(
     let entry = firstKeyIn(range, mvcc);
     while (entry !== null) {
       const record = mvcc.find(recordKeyOfEntry(entry, place));
-      assert(record !== undefined, "An entry of an index has no record");
-      yield record;
+      // A faulty backup may have had an entry without its record.
+      if (record !== undefined) yield record;
       entry = firstKeyIn({ start: keyAfter(entry), end: range.end }, mvcc);
     }
   }

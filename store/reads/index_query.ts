@@ -12,7 +12,6 @@
  * @module
  */
 
-import { assert } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { type Meter, WORK, workToCount, workToRead } from "../../base/work.ts";
@@ -331,16 +330,12 @@ class EntryWalk {
     }, meter);
   }
 
-  /** Undefined if the record has expired and is hidden. */
+  /** Undefined if the record has expired and is hidden, or if a faulty backup lacked it. */
   #recordOf(entry: string): EntryMeta | undefined {
     const source = this.#source;
     const key = recordKeyOfEntry(entry, this.#place);
     const options = { at: source.point, keysMax: 1 };
     const [record] = source.scan(rangeOf(key), options).metas;
-    assert(
-      record !== undefined || source.hiddenUntilMs !== undefined,
-      "An entry of an index has no record",
-    );
     return record;
   }
 }

@@ -9,6 +9,7 @@ import {
 } from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
+import { translateError } from "../../../cluster/disk/errors.ts";
 import { BOOKKEEPING } from "../../../proto/formats/bookkeeping.ts";
 import type { Index, WriteId } from "../../../proto/generated/kvstore.ts";
 import { type Result, Store } from "../../../store.ts";
@@ -33,10 +34,12 @@ import {
   delRange,
   encodeVersions,
   grant,
+  indexQuery,
   LIST,
   outcome,
   predicted,
   put,
+  restoreSteps,
   transact,
 } from "../requests.ts";
 
@@ -393,4 +396,60 @@ Deno.test("indexes: the entries that were dropped first are deleted first, also 
   applyOne(loaded, ADVANCE);
   const left = ranges.map((range) => loaded.ranges.count(range, 0));
   assertEquals(left, [MANY - LIMITS.indexDeleteStepEntries, 0]);
+});
+
+Deno.test("indexes: a store survives a backup with entries that lack their records", () => {
+  const source = emptyStore();
+  const records = Array.from({ length: 50 }, (_, at) => record(at, at));
+  applyEntry(source.store, [create(PLAIN), ...records]);
+  const lost = source.rows.scanVersions(1, Infinity).filter(({ key }) =>
+    key.startsWith("u/")
+  );
+  for (const { position } of lost) source.rows.removeVersions([position]);
+  const { store } = emptyStore();
+  for (const step of restoreSteps(source, { id: "r", revision: 100 })) {
+    applyOne(store, { type: "restore", step });
+  }
+  applyEntry(store, records.slice(0, 40));
+  store.assertInvariants();
+  const query = indexQuery(PLAIN);
+  assertEquals(outcomes(store, transact(query)), ["ok"]);
+  const result = applyOne(store, {
+    type: "deleteMatches",
+    range: query.range,
+    all: true,
+  });
+  assertEquals(result.type === "deleteMatches" && result.deleted, 40);
+});
+
+Deno.test("indexes: an error of the disk during a query stops the replica, and is never a result", () => {
+  const query = indexQuery(PLAIN);
+  const requests: Request[] = [transact(query), {
+    type: "deleteMatches",
+    range: query.range,
+    all: true,
+  }];
+  for (
+    const fault of [
+      "malformed",
+      "is full",
+      "disk I/O",
+      "is locked",
+      "out of memory",
+    ]
+  ) {
+    // SQLITE_IOERR_READ is the only code that the message doesn't tell.
+    const cause = Object.assign(
+      new Error(fault),
+      fault === "disk I/O" && { errcode: 266 },
+    );
+    for (const request of requests) {
+      const { store } = emptyStore();
+      applyEntry(store, [create(PLAIN), record("a", 1)]);
+      store.indexes.findReady = () => {
+        throw translateError("file", cause);
+      };
+      assertThrows(() => applyOne(store, request), DkvError, "file");
+    }
+  }
 });
