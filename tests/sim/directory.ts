@@ -16,16 +16,20 @@ import { Journal } from "../../cluster/disk/journal.ts";
 import type { Segment } from "../../cluster/disk/journal_segments.ts";
 import type { ReplicaCopy } from "../../cluster/disk/replica_copy.ts";
 import { SqliteRows } from "../../cluster/disk/sqlite.ts";
-import { IndexMemory } from "../../store/lsm/memory.ts";
+import type { IndexMemory } from "../../store/lsm/memory.ts";
 import { SegmentsInMemory } from "../cluster/disk/segments_in_memory.ts";
 import type { Identity } from "../../cluster/peer/identity.ts";
 import type { MemberId } from "../../replicate/message.ts";
 import type { GroupId } from "../../store/catalogue.ts";
 import type { StoreState } from "../../store/rows.ts";
+import { tinyMemory } from "../store/fake_page_rows.ts";
 import { Crashed, damageIn, type ReplicaFile, SimDisk } from "./disk.ts";
 import type { Process } from "./machine.ts";
 import type { Random } from "./random.ts";
 import { FIRST_FRAME_AT, SALT_BYTES } from "../../cluster/disk/journal_salt.ts";
+
+/** The budgets for key indexes. Neighbouring machines differ, so they merge at different times. */
+const INDEX_BYTES = [2000, 4000, 8000];
 
 /** Everything that survives a crash. */
 export interface Directory {
@@ -63,9 +67,9 @@ export function pieceOfJournal(
 export class SimFiles implements ReplicaFiles {
   readonly journal: Journal;
   readonly reserve = { provideFor() {} };
-  readonly indexMemory = new IndexMemory();
   readonly process: Process;
   readonly directory: Directory;
+  readonly indexMemory: IndexMemory;
   /** The open files. */
   readonly disks = new Map<GroupId, SimDisk>();
   /** Tell the disks that the last frame of the journal is durable. */
@@ -78,6 +82,9 @@ export class SimFiles implements ReplicaFiles {
       process.machine;
     this.process = process;
     this.directory = directory;
+    const { machines, plan } = process.machine.cluster;
+    const turn = plan.seed + machines.indexOf(process.machine);
+    this.indexMemory = tinyMemory(INDEX_BYTES[turn % INDEX_BYTES.length]);
     const { segments } = directory;
     this.journal = allSteps(Journal.load({
       path,
@@ -189,7 +196,8 @@ export class SimFiles implements ReplicaFiles {
       if (disk.full) return done(new DkvError("DISK_FULL", "No space left"));
       const damage = damageIn(image);
       if (damage !== null) return done(damage as DkvError);
-      const rows = new SqliteRows({ path: ":memory:", image });
+      const { indexMemory } = this;
+      const rows = new SqliteRows({ path: ":memory:", image, indexMemory });
       const adopt = (id: GroupId) => this.#adopt(id, rows);
       done({ rows, adopt, discard: () => rows.abandon() });
     });

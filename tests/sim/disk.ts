@@ -8,6 +8,7 @@
 
 import { DatabaseSync } from "node:sqlite";
 import { crc32 } from "node:zlib";
+import { countIndexPages } from "./checks/key_index.ts";
 import type { OpenOptions } from "../../cluster/disk/data_directory.ts";
 import { type SqliteFile, SqliteRows } from "../../cluster/disk/sqlite.ts";
 import { assert } from "../../base/errors.ts";
@@ -83,7 +84,9 @@ export class SimDisk extends ReplicaStorage {
       group: id,
       journal: files.journal,
       commitBytes: COMMIT_BYTES,
+      indexMemory: files.indexMemory,
     });
+    countIndexPages(this.rows.pages, files.process.machine.cluster);
     this.file = file;
     this.verifyMs = files.process.machine.random.pick([0, 0, 100, 3000]);
     this.#files = files;
@@ -273,6 +276,7 @@ const DAMAGES = [
   "UPDATE event SET value = CAST(x'7f' || value AS BLOB) WHERE position = (SELECT position FROM event ORDER BY position DESC LIMIT 1 OFFSET ?)",
   "UPDATE event SET value_crc = 4294967295 - value_crc WHERE position = (SELECT position FROM event ORDER BY position DESC LIMIT 1 OFFSET ?)",
   "UPDATE event SET meta = CAST(meta || x'31' AS BLOB) WHERE position = (SELECT position FROM event ORDER BY position DESC LIMIT 1 OFFSET ?)",
+  "UPDATE page SET data = CAST(data || x'00' AS BLOB) WHERE id % 3 = 0",
   "UPDATE lease SET deadline_ms = deadline_ms + 4096",
   "UPDATE session SET data = CAST(data || x'00' AS BLOB)",
   "UPDATE state SET data = replace(data, '1', '3')",

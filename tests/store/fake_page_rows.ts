@@ -10,8 +10,8 @@ import { IndexMemory, MemoryShare } from "../../store/lsm/memory.ts";
 import type { PageRows } from "../../store/lsm/page_file.ts";
 
 /** A budget with which a few dozen writes cause merges, chunks, high trees and cache misses. */
-export function tinyMemory(): IndexMemory {
-  return new IndexMemory(6000, {
+export function tinyMemory(bytesMax = 6000): IndexMemory {
+  return new IndexMemory(bytesMax, {
     leafBytes: 64,
     fanout: 3,
     inlineVersionsMax: 2,

@@ -8,6 +8,7 @@ import type {
   Operation,
   WriteId,
 } from "../../proto/generated/kvstore.ts";
+import { IndexMemory } from "../../store/lsm/memory.ts";
 import type { KeyRange, StoredEntry } from "../../store/range.ts";
 import { DkvError } from "../../base/errors.ts";
 import { EMPTY_STATE, Store } from "../../store.ts";
@@ -313,14 +314,18 @@ function withStamps(
 }
 
 /**
- * A store with its model, and a twin that applies the same log but is never reloaded and never
- * removes rows.
+ * A store with its model, and a twin that applies the same log but is never reloaded, never
+ * removes rows, and has so much memory that it never merges its key index.
  */
 class Pair {
   readonly model = new Model(LIMITS);
   readonly rows = new FakeRows();
   store = Store.load(this.rows, EMPTY_STATE, LIMITS);
-  readonly twin = Store.load(new FakeRows(), EMPTY_STATE, LIMITS);
+  readonly twin = Store.load(
+    new FakeRows(new IndexMemory()),
+    EMPTY_STATE,
+    LIMITS,
+  );
   #timeMs = 0;
 
   perform(action: Action): void {

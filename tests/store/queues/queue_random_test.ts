@@ -4,6 +4,7 @@ import { assertEquals } from "@std/assert";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
 import type { Rows } from "../../../store/rows.ts";
 import { SEED } from "../../harness/seed.ts";
+import { tinyMemory } from "../fake_page_rows.ts";
 import { FakeRows } from "../fake_rows.ts";
 import { QueueRun } from "./queue_run.ts";
 
@@ -39,7 +40,9 @@ Deno.test("queues: all controls follow the model, with quotas, full disks, resta
   // Fixed seeds, so that every run of this test finds the same faults. The next test varies them.
   const missing = new Set(COVERED);
   for (let seed = 1; seed <= 10 || missing.size > 0 && seed <= 50; seed++) {
-    for (const what of run(seed, () => new FakeRows())) missing.delete(what);
+    for (const what of run(seed, () => new FakeRows(tinyMemory(20_000)))) {
+      missing.delete(what);
+    }
   }
   assertEquals([...missing], []);
 });

@@ -1,0 +1,43 @@
+/**
+ * Checks that a run has tested the key index on disk. With too large a budget, all keys would stay
+ * in the memtables, and the run would pass whatever the merges do.
+ *
+ * @module
+ */
+
+import type { PageRows } from "../../../store/lsm/page_file.ts";
+import type { Cluster } from "../cluster.ts";
+import { must } from "../violation.ts";
+
+const WRITTEN = "key index: pages merged";
+const READ = "key index: pages read";
+/** This many revisions overflow the largest simulated memtable, even if they change one key. */
+const REVISIONS_MIN = 100;
+
+/**
+ * Counts the pages of runs that a replica writes and reads. The pages of logs have negative ids.
+ */
+export function countIndexPages(pages: PageRows, cluster: Cluster): void {
+  const { read, write } = pages;
+  pages.read = (id) => {
+    if (id > 0) cluster.count(READ);
+    return read.call(pages, id);
+  };
+  pages.write = (id, data) => {
+    if (id > 0) cluster.count(WRITTEN);
+    write.call(pages, id, data);
+  };
+}
+
+/** Call at the end of a run. */
+export function checkIndexUse(cluster: Cluster): void {
+  if (cluster.counts.has(WRITTEN) && cluster.counts.has(READ)) return;
+  cluster.count("key index: runs with too few writes");
+  for (const { oracle } of cluster.groups.values()) {
+    must(
+      oracle.revision < REVISIONS_MIN,
+      "the key index merges and reads from disk",
+      () => `not within ${oracle.revision} revisions`,
+    );
+  }
+}
