@@ -201,7 +201,7 @@ async function start(options: RoundOptions, record: RoundOptions["onRecord"]) {
     proxied: true,
     program: options.shortSessions
       ? `${CHECKOUT}tests/torture/short_sessions_node.ts`
-      : `${CHECKOUT}tests/events/jumping_clock_node.ts`,
+      : `${CHECKOUT}tests/torture/node.ts`,
     spares: NEW_NODES_MAX,
     settings,
     ...mounted && { dataDir: (id) => mounted.dataDir(id) },

@@ -1,6 +1,5 @@
 /**
- * Runs `dkv` like `tests/events/jumping_clock_node.ts`, with sessions that last seconds instead of
- * an hour.
+ * Runs `dkv` like `node.ts`, with sessions that last seconds instead of an hour.
  *
  * @module
  */
@@ -9,4 +8,4 @@ import { LIMITS } from "../../base/limits.ts";
 import { SHORT_SESSIONS } from "./short_sessions.ts";
 
 Object.assign(LIMITS, SHORT_SESSIONS);
-await import("../events/jumping_clock_node.ts");
+await import("./node.ts");
