@@ -1,6 +1,8 @@
+import { allSteps } from "../../base/scheduler.ts";
 import { bookkeepingKey } from "../../proto/formats/bookkeeping.ts";
 import { BACKUP_ROLE } from "../../proto/formats/roles.ts";
 import type { Footprint } from "../../store/footprint.ts";
+import { KeyIndex } from "../../store/key_index/key_index.ts";
 import { LeaseIndex, Leases } from "../../store/leases.ts";
 import { assert, assertEquals } from "@std/assert";
 import fc from "fast-check";
@@ -378,11 +380,24 @@ Deno.test("authorization: the user of a Deno KV database can only use that datab
 });
 
 Deno.test("authorization: the check of a lease looks at one key per permitted range", () => {
-  const leases = new Leases(emptyBase(TEST_LIMITS), new LeaseIndex());
+  const base = emptyBase(TEST_LIMITS);
+  const index = allSteps(KeyIndex.open(base.rows.pages));
+  const leases = new Leases({ ...base, index }, new LeaseIndex());
+  let position = 0;
+  const putWith = (key: string, lease: bigint) => {
+    const numbers = { version: 1, createRevision: 1, valueBytes: 0 };
+    index.append({
+      ...numbers,
+      key,
+      lease,
+      position: ++position,
+      modRevision: position,
+    }, index.get(key));
+  };
   leases.grant({ lease: 1n, ttlMs: 1000 }, { index: 1, offset: 0, timeMs: 0 });
   for (let at = 0; at < 1000; at++) {
     for (const key of [`a${at}`, `c${at}`, bookkeepingKey("lock", `a${at}`)]) {
-      leases.attach(key, 1n);
+      putWith(key, 1n);
     }
   }
   let looks = 0;
@@ -402,8 +417,8 @@ Deno.test("authorization: the check of a lease looks at one key per permitted ra
       bookkeepingKey("queue", "0"),
     ]
   ) {
-    leases.attach(key, 1n);
+    putWith(key, 1n);
     assertEquals(leases.isWithin(1n, ranges), false, key);
-    leases.detach(key, 1n);
+    putWith(key, 0n);
   }
 });

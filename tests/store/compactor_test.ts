@@ -1,0 +1,40 @@
+import { assertEquals, assertGreater } from "@std/assert";
+import { EMPTY_STATE, Store } from "../../store.ts";
+import { IndexMemory } from "../../store/lsm/memory.ts";
+import { Random } from "../sim/random.ts";
+import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
+import { applyEntry, applyOne, compact, del, put } from "./requests.ts";
+
+Deno.test("compactor: removes exactly the obsolete rows, in several windows, between restarts and writes", () => {
+  const random = new Random(1);
+  // With this budget, a window has 4096 positions.
+  const rows = new FakeRows(new IndexMemory(12_000));
+  let store = Store.load(rows, EMPTY_STATE, TEST_LIMITS);
+  const change = () => random.pick([put, put, del])(`k${random.below(500)}`);
+  const write = (length: number) =>
+    applyEntry(store, Array.from({ length }, change));
+  const rowsUpTo = (last: number) =>
+    rows.scanVersions(1, Infinity).filter(({ revision }) => revision <= last);
+  while (store.revision < 14_000) write(1000);
+  let restarts = 0;
+  for (const revision of [9000, 9001, 14_000]) {
+    const newest = new Map(rowsUpTo(revision).map((row) => [row.key, row]));
+    const kept = [...newest.values()].filter((row) =>
+      row.type === "put" || row.revision === revision
+    );
+    applyOne(store, compact(revision));
+    for (let step = 1; store.compactor.removeCompacted(400); step++) {
+      write(3);
+      if (step % 7 > 0) continue;
+      store = Store.load(rows, store.state, TEST_LIMITS);
+      restarts++;
+    }
+    assertEquals(
+      rowsUpTo(revision),
+      kept.sort((a, b) => a.position - b.position),
+    );
+    assertEquals(rows.size, kept.length + store.revision - revision);
+    store.assertInvariants();
+  }
+  assertGreater(restarts, 3);
+});
