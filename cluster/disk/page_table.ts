@@ -11,20 +11,23 @@ import { stepsOf } from "../../base/work.ts";
 import { type IndexMemory, MemoryShare } from "../../store/lsm/memory.ts";
 import type { PageRows } from "../../store/lsm/page_file.ts";
 import { corruptError } from "./errors.ts";
+import { rowSpaceOf } from "./row_space.ts";
 import { readSaved, writeSaved } from "./saved_values.ts";
 import type { Statements } from "./schema.ts";
 import type { SessionTableOptions } from "./session_table.ts";
 
-interface SavedIndex {
-  readonly manifest?: unknown;
+interface PageTotals {
+  count: number;
   /** See {@linkcode PageTable.bytes}. */
-  readonly bytes: number;
+  bytes: number;
+}
+
+interface SavedIndex extends PageTotals {
+  readonly manifest?: unknown;
 }
 
 /** A stored page begins with its checksum. A second column would make each read slower. */
 const CRC_BYTES = 4;
-/** About how many bytes SQLite needs for a row besides its data. */
-const ROW_BYTES = 16;
 /** A step of a verification reads this many bytes. */
 const STEP_BYTES = 1024 * 1024;
 
@@ -37,7 +40,7 @@ export class PageTable implements PageRows {
   #sql!: Statements;
   #deferred: (() => unknown) | null = null;
   /** Null until it is read from the saved value. */
-  #bytes: number | null = null;
+  #knownTotals: PageTotals | null = null;
 
   constructor(options: SessionTableOptions, memory: IndexMemory | undefined) {
     this.#options = options;
@@ -47,13 +50,13 @@ export class PageTable implements PageRows {
   /** Call after the file was opened or rolled back. */
   reset(sql: Statements): void {
     this.#sql = sql;
-    this.#deferred = this.#bytes = null;
+    this.#deferred = this.#knownTotals = null;
     this.share.release();
   }
 
   /** About how much of the file the table takes. */
   get bytes(): number {
-    return this.#bytes ??= this.#saved().bytes;
+    return this.#totals.bytes;
   }
 
   read(id: number): Uint8Array {
@@ -68,15 +71,16 @@ export class PageTable implements PageRows {
       : new Uint8Array(length);
     new DataView(stored.buffer).setUint32(0, checksumOf(id, data));
     stored.set(data, CRC_BYTES);
-    this.#bytes = this.bytes + length + ROW_BYTES;
+    this.#tally(length, 1);
     this.#options.run(() => this.#sql.page.insert.run(id, stored));
   }
 
   remove(ids: readonly number[]): void {
     const list = JSON.stringify(ids);
     this.#options.run(() => {
-      const [bytes] = this.#sql.page.bytes.get(list)!;
-      this.#bytes = this.bytes - bytes - ids.length * ROW_BYTES;
+      for (const [length] of this.#sql.page.lengths.all(list)) {
+        this.#tally(length, -1);
+      }
       this.#sql.page.remove.run(list);
     });
   }
@@ -85,7 +89,7 @@ export class PageTable implements PageRows {
   clear(): void {
     this.#options.run(() => this.#sql.page.clear.run());
     this.share.release();
-    this.#bytes = 0;
+    this.#knownTotals = { count: 0, bytes: 0 };
     this.defer(() => undefined);
   }
 
@@ -102,16 +106,43 @@ export class PageTable implements PageRows {
   /** Saves the manifest, if the index has changed. Call it before each commit. */
   flush(): void {
     if (this.#deferred === null) return;
-    const saved: SavedIndex = { manifest: this.#deferred(), bytes: this.bytes };
+    const manifest = this.#deferred();
+    const saved: SavedIndex = { ...this.#totals, manifest };
     this.#options.run(() => writeSaved(this.#sql, new Map([["index", saved]])));
     this.#deferred = null;
+  }
+
+  get #totals(): PageTotals {
+    return this.#knownTotals ??= this.#saved();
+  }
+
+  /** Adds a page to the totals, or with `sign` -1 takes it out. */
+  #tally(length: number, sign: 1 | -1): void {
+    this.#totals.count += sign;
+    this.#totals.bytes += sign * rowSpaceOf(length);
   }
 
   #saved(): SavedIndex {
     const { run, path } = this.#options;
     return run(() =>
       readSaved<SavedIndex>(this.#sql, { name: "index", path })
-    ) ?? { bytes: 0 };
+    ) ?? { count: 0, bytes: 0 };
+  }
+}
+
+/**
+ * Verifies that no page is missing. The last commit must be complete (`undo_log.ts`).
+ *
+ * @throws {DkvError} DATA_CORRUPT
+ */
+export function verifyPageCount(sql: Statements, path: string): void {
+  const saved = readSaved<SavedIndex>(sql, { name: "index", path });
+  const [count] = sql.page.count.get()!;
+  if (saved !== undefined && count < saved.count) {
+    throw corruptError(
+      path,
+      `the key index has only ${count} of its ${saved.count} pages`,
+    );
   }
 }
 

@@ -27,9 +27,10 @@ const ZEROS = new Uint8Array(1024 * 1024);
 const RELEASE_BYTES = 4 * 1024 * 1024;
 /**
  * The disk space that each byte of a delete may take. SQLite's pages can be half empty, and each
- * page is in the write-ahead log and in the file at the same time.
+ * page is in the write-ahead log and in the file at the same time. A delete that is too large for
+ * one commit keeps its write-ahead log short, but needs the space for its undo log.
  */
-const DELETION_FACTOR = 4;
+export const DELETION_FACTOR = 4;
 /**
  * While the disk has this much more free space than the deletes need, the file holds no space for
  * them. Otherwise, every node would write zeros for each new key, however empty its disk is.

@@ -379,7 +379,8 @@ function pageStatements({ write, rows }: Preparer) {
       "SELECT id, data FROM page WHERE id > ? ORDER BY id LIMIT 1",
     ),
     idMax: rows<[number]>("SELECT ifnull(max(id), 0) FROM page"),
-    bytes: rows<[number]>(`SELECT total(length(data)) ${listed}`),
+    lengths: rows<[number]>(`SELECT length(data) ${listed}`),
+    count: rows<[number]>("SELECT count(*) FROM page"),
   };
 }
 

@@ -22,6 +22,7 @@ import {
 import { assert, DkvError, hasCode } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { CLUSTER_VERSION_MIN } from "../../base/version.ts";
+import { rowSpaceOf } from "./row_space.ts";
 import {
   type Boundary,
   type TimelineBlock,
@@ -29,7 +30,7 @@ import {
   TimelineTable,
 } from "./timeline_table.ts";
 import type { Point, SettingRow } from "./timeline_block.ts";
-import { UndoLog } from "./undo_log.ts";
+import { hasPartialCommits, UndoLog } from "./undo_log.ts";
 import {
   type BlockPage,
   type BlockRange,
@@ -522,13 +523,13 @@ export class SqliteRows implements Rows {
   }
 
   /**
-   * Size of the data, including what waits in buffers, but not the key index, sessions and logs for
-   * backups.
+   * Size of the data, including what waits in buffers, but not the key index, sessions, the undo
+   * log and logs for backups.
    */
   get usedBytes(): number {
     return this.bytes - this.freeBytes + this.#versions.bufferBytes +
       this.messages.bufferBytes - this.messages.logBytes - this.sessions.bytes -
-      this.pages.bytes -
+      this.pages.bytes - this.#undo.bytes -
       this.#run(() => this.#timeline.bytes);
   }
 
@@ -560,6 +561,7 @@ export class SqliteRows implements Rows {
 
   /** Reads the whole file and verifies its checksums: see {@linkcode verifySteps}. */
   verify(): void {
+    this.pages.flush();
     this.#run(() => allSteps(verifySteps(this.#db, this.#path)));
   }
 
@@ -630,7 +632,7 @@ export class SqliteRows implements Rows {
     this.#run(() => {
       this.#db = openDatabase(this.#path, { ...this.#options, image });
       this.#sql = prepareStatements(this.#db, this.#redo);
-      this.#undo = new UndoLog(this.#db);
+      this.#undo = new UndoLog(this.#db, rowSpaceOf);
       this.#wal = new WriteAheadLog(this.#sql, this.#options);
       // A killed process may have left its last commit in the cache of the operating system.
       this.#wal.sync();
@@ -647,7 +649,7 @@ export class SqliteRows implements Rows {
   #recover(): void {
     this.#forget();
     const undo = this.#undo;
-    while (undo.isUnfinished) {
+    while (hasPartialCommits(this.#db)) {
       this.#commitAndContinue(() =>
         this.#commitUsingReserve(() => undo.undoBatch())
       );

@@ -41,6 +41,9 @@ CREATE TABLE undo_series (series INTEGER PRIMARY KEY) STRICT;`;
 /** An SQL expression for the size of a saved row. */
 const ROW_BYTES = CELLS.map((cell) => `ifnull(length(${cell}), 0)`).join(" + ");
 
+/** About the size of the other columns of a saved row. */
+const HEAD_BYTES = 16;
+
 /** The most saved rows that one commit puts back or deletes, unless a single row is larger. */
 const BATCH_MAX = { rows: 512, bytes: 2 * MIB } as const;
 
@@ -49,6 +52,11 @@ interface Table {
   readonly columns: readonly string[];
   /** The columns of the primary key. */
   readonly keys: readonly string[];
+}
+
+/** True if a file has partial commits that no complete commit has followed. */
+export function hasPartialCommits(db: DatabaseSync): boolean {
+  return db.prepare("SELECT 1 FROM undo_series").get() !== undefined;
 }
 
 /** The undo log of one open file. The caller begins and ends the transactions. */
@@ -61,8 +69,14 @@ export class UndoLog {
   #hasRows = true;
   /** The last row that {@linkcode takeSavedBytes} has counted. */
   #countedId = 0;
+  #bytes = 0;
+  /** The part of `#bytes` that the last {@linkcode markComplete} has deleted. */
+  #deletedBytes = 0;
+  readonly #spaceOf: (valueBytes: number) => number;
 
-  constructor(db: DatabaseSync) {
+  /** `spaceOf` tells how much of the file a row takes. */
+  constructor(db: DatabaseSync, spaceOf: (valueBytes: number) => number) {
+    this.#spaceOf = spaceOf;
     this.#db = db;
   }
 
@@ -71,9 +85,9 @@ export class UndoLog {
     return this.#series !== null;
   }
 
-  /** True if the file has partial commits that no complete commit has followed. */
-  get isUnfinished(): boolean {
-    return this.#number("SELECT count(*) FROM undo_series") > 0;
+  /** About how much of the file the saved rows take, as far as this connection has saved them. */
+  get bytes(): number {
+    return this.#bytes;
   }
 
   /** True while rows of a finished series wait for the commits that delete them. */
@@ -111,10 +125,8 @@ export class UndoLog {
   /** Returns the size of the rows that were saved since the last call. */
   takeSavedBytes(): number {
     if (!this.hasBegun) return 0;
-    const bytes = this.#number(
-      `SELECT total(${ROW_BYTES}) FROM undo WHERE id > ?`,
-      this.#countedId,
-    );
+    const bytes = this.#spaceFrom(this.#countedId + 1);
+    this.#bytes += bytes;
     this.#countedId = this.#lastId;
     return bytes;
   }
@@ -128,7 +140,10 @@ export class UndoLog {
   markComplete(): void {
     if (!this.#hasRows) return;
     this.#db.exec("DELETE FROM undo_series");
-    this.#db.exec(`DELETE FROM undo WHERE id >= ${this.#batchStart()}`);
+    this.takeSavedBytes();
+    const start = this.#batchStart();
+    this.#deletedBytes = this.#spaceFrom(start);
+    this.#db.exec(`DELETE FROM undo WHERE id >= ${start}`);
   }
 
   /**
@@ -140,6 +155,10 @@ export class UndoLog {
     if (this.hasBegun) this.#db.exec("PRAGMA recursive_triggers=OFF");
     this.#series = null;
     this.#hasRows &&= this.#lastId > 0;
+    this.#bytes = this.#hasRows
+      ? Math.max(0, this.#bytes - this.#deletedBytes)
+      : 0;
+    this.#deletedBytes = 0;
   }
 
   /** Puts some rows of the unfinished series back. With the last row, the series is finished. */
@@ -157,6 +176,16 @@ export class UndoLog {
 
   get #lastId(): number {
     return this.#number("SELECT max(id) FROM undo");
+  }
+
+  /** The space of the saved rows from an id on. */
+  #spaceFrom(id: number): number {
+    const query = `SELECT ${ROW_BYTES} AS bytes FROM undo WHERE id >= ?`;
+    return this.#prepared(query).all(id)
+      .reduce(
+        (sum, { bytes }) => sum + this.#spaceOf(HEAD_BYTES + Number(bytes)),
+        0,
+      );
   }
 
   /** The lowest id in the next batch. A batch has the newest rows. */

@@ -9,12 +9,13 @@ import type { Steps } from "../../base/scheduler.ts";
 import { corruptError } from "./errors.ts";
 import { MessageLog } from "./message_log.ts";
 import { MessageTable } from "./message_table.ts";
-import { verifyPages } from "./page_table.ts";
+import { verifyPageCount, verifyPages } from "./page_table.ts";
 import { RedoLog } from "./redo_log.ts";
 import { leaseOf, RECORD_TABLES, recordOf, sessionOf } from "./row_codec.ts";
 import { readSaved, SAVED_NAMES } from "./saved_values.ts";
 import { integrityProblem, prepareStatements } from "./schema.ts";
 import { TimelineTable } from "./timeline_table.ts";
+import { hasPartialCommits } from "./undo_log.ts";
 import { VersionTable } from "./version_table.ts";
 
 /** How many leases or sessions one step reads. */
@@ -59,6 +60,7 @@ export function* verifySteps(db: DatabaseSync, path: string): Steps<void> {
   const sql = prepareStatements(db, new RedoLog());
   for (const name of SAVED_NAMES) readSaved(sql, { name, path });
   yield* new VersionTable(sql, { path }).verify();
+  if (!hasPartialCommits(db)) verifyPageCount(sql, path);
   yield* verifyPages(sql, path);
   yield* new MessageTable(sql, path).verify();
   yield* new MessageLog(sql, path).verify();

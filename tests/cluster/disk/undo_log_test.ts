@@ -3,8 +3,13 @@ import fc from "fast-check";
 import { DatabaseSync } from "node:sqlite";
 import { MIB } from "../../../base/limits.ts";
 import { fileBytes } from "../../../cluster/disk/free_space.ts";
+import { rowSpaceOf } from "../../../cluster/disk/row_space.ts";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
-import { UNDO_SCHEMA, UndoLog } from "../../../cluster/disk/undo_log.ts";
+import {
+  hasPartialCommits,
+  UNDO_SCHEMA,
+  UndoLog,
+} from "../../../cluster/disk/undo_log.ts";
 import { simpleConfiguration } from "../../../replicate/members.ts";
 import { directoryTest } from "../../harness/needs.ts";
 import {
@@ -45,7 +50,7 @@ Deno.test("undo log: takes back any changes of an unfinished series, and none of
       ["one", "two"].map((table) =>
         JSON.stringify(db.prepare(`SELECT * FROM ${table} ORDER BY a, b`).all())
       );
-    const undo = new UndoLog(db);
+    const undo = new UndoLog(db, rowSpaceOf);
     for (const { changes, crashes } of all) {
       const before = contents();
       undo.begin();
@@ -54,7 +59,7 @@ Deno.test("undo log: takes back any changes of an unfinished series, and none of
       const after = contents();
       if (!crashes) undo.markComplete();
       undo.end();
-      while (undo.isUnfinished) undo.undoBatch();
+      while (hasPartialCommits(db)) undo.undoBatch();
       assertEquals(contents(), crashes ? before : after);
     }
   });
@@ -113,9 +118,17 @@ Deno.test("undo log: commits are due until the saved rows are gone", () => {
   assert(rows.isCommitOverdue, "large removals don't pile up");
   rows.commitPart();
   disk.commit();
-  assert(rows.usedBytes > 30 * MIB, "one commit deletes only a batch");
+  assert(
+    rows.bytes - rows.freeBytes > 30 * MIB,
+    "one commit deletes only a batch",
+  );
+  assertLess(
+    Math.abs(rows.usedBytes),
+    MIB,
+    "a quota doesn't count the saved rows",
+  );
   while (disk.isCommitDue) disk.commit();
-  assertLess(rows.usedBytes, MIB);
+  assertLess(rows.bytes - rows.freeBytes, MIB);
   disk.close();
 });
 
@@ -127,7 +140,7 @@ Deno.test("undo log: clearing all keys saves no rows, and a crash still takes it
   rows.commitPart();
   rows.clearKeys();
   rows.commitPart();
-  assertLess(rows.usedBytes, MIB);
+  assertLess(rows.bytes - rows.freeBytes, MIB);
   rows.rollback();
   assertEquals(rows.scanVersions(1, 99), versions);
   rows.close();

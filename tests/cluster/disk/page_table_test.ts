@@ -1,0 +1,114 @@
+import { assertEquals, assertLess, assertThrows } from "@std/assert";
+import { DatabaseSync } from "node:sqlite";
+import { DkvError } from "../../../base/errors.ts";
+import { MIB } from "../../../base/limits.ts";
+import { DELETION_FACTOR } from "../../../cluster/disk/reserve.ts";
+import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
+import { verifyLiveFile } from "../../../cluster/disk/verify.ts";
+import { Store } from "../../../store.ts";
+import { ANONYMOUS } from "../../../store/caller.ts";
+import { IndexMemory } from "../../../store/lsm/memory.ts";
+import { directoryTest } from "../../harness/needs.ts";
+import { TEST_LIMITS } from "../../store/fake_rows.ts";
+import { ALL, delRange, LIST } from "../../store/requests.ts";
+import { StoredKeys } from "./stored_keys.ts";
+
+const DAMAGES = [
+  "UPDATE page SET data = CAST(data || x'00' AS BLOB)",
+  "UPDATE page SET data = x''",
+  "UPDATE page SET data = (SELECT data FROM page ORDER BY id DESC LIMIT 1)",
+  "DELETE FROM page",
+];
+/** The first leaf of a run, and the first page of the memtable's log. */
+const PAGES = ["id = 1", "id = (SELECT min(id) FROM page)"];
+
+directoryTest(
+  "page table: reads and verifications report damaged and missing pages",
+  (directory) => {
+    using keys = new StoredKeys();
+    keys.add(300);
+    const uses = [
+      (rows: SqliteRows) => rows.verify(),
+      (rows: SqliteRows) =>
+        Store.load(rows, keys.store.state, TEST_LIMITS).ranges.list(ALL, LIST),
+    ];
+    const path = `${directory}/file.db`;
+    for (
+      const sql of DAMAGES.flatMap((damage) =>
+        PAGES.map((page) => `${damage} WHERE ${page}`)
+      )
+    ) {
+      Deno.writeFileSync(path, keys.disk.rows.image());
+      using db = new DatabaseSync(path);
+      db.exec(sql);
+      for (const use of uses) {
+        const rows = new SqliteRows({ path });
+        assertThrows(() => use(rows), DkvError, "key index", sql);
+        assertEquals(rows.damage?.code, "DATA_CORRUPT");
+        rows.abandon();
+      }
+    }
+  },
+);
+
+directoryTest(
+  "page table: a verification accepts the pages that a partial commit has freed",
+  (directory) => {
+    const path = `${directory}/file.db`;
+    using keys = new StoredKeys({ path });
+    keys.add(300);
+    keys.disk.rows.pages.remove([1]);
+    keys.disk.rows.pages.defer(() => undefined);
+    keys.disk.rows.commitPart();
+    using db = new DatabaseSync(path, { readOnly: true });
+    verifyLiveFile(db, path);
+  },
+);
+
+/** Deletes all keys in one entry, with a partial commit after each step. */
+function deleteAll({ store, disk }: StoredKeys): void {
+  const command = {
+    origin: 1,
+    id: 0,
+    caller: ANONYMOUS,
+    writeId: null,
+    request: delRange(ALL),
+  };
+  const batch = { timeMs: 1, wallTimeMs: 1, commands: [command] };
+  store.pace.beginStep(200);
+  for (
+    const _ of store.applyInSteps({
+      index: store.appliedIndex + 1,
+      term: 1,
+      batch,
+    })
+  ) {
+    store.pace.beginStep(200);
+    disk.rows.commitPart();
+  }
+  disk.commit();
+}
+
+// The longer keys leave a quarter, and half, of SQLite's pages unused.
+for (const keyBytes of [300, 2100, 4090]) {
+  Deno.test(`page table: quotas ignore merges, and the reserve covers them: keys of ${keyBytes} bytes`, () => {
+    using merged = new StoredKeys();
+    using unmerged = new StoredKeys({
+      indexMemory: new IndexMemory(1024 * MIB),
+    });
+    const { rows } = merged.disk;
+    const assertSameUse = () =>
+      assertLess(
+        Math.abs(rows.usedBytes / unmerged.disk.rows.usedBytes - 1),
+        0.15,
+      );
+    for (const keys of [merged, unmerged]) {
+      keys.add(MIB / keyBytes, { keyBytes, ttlMs: 1000 });
+    }
+    assertSameUse();
+    const bytesMax = rows.bytes + DELETION_FACTOR * merged.store.deletionBytes;
+    for (const keys of [merged, unmerged]) deleteAll(keys);
+    assertSameUse();
+    assertLess(rows.bytes, bytesMax);
+  });
+}
