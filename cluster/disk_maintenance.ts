@@ -19,12 +19,14 @@
 import { LIMITS, MIB } from "../base/limits.ts";
 import type { Logger } from "../base/log.ts";
 import type { Scheduler, Steps } from "../base/scheduler.ts";
+import type { Store } from "../store.ts";
 import type { GroupId } from "../store/catalogue.ts";
 import type { ReplicaFiles } from "./disk/data_directory.ts";
 import { translateErrors } from "./disk/errors.ts";
 import type { ReplicaStorage } from "./disk/replica_storage.ts";
 import type { ReplicaSizes } from "./dormancy.ts";
 import { FileShrinker, type ShrinkableReplica } from "./file_shrinker.ts";
+import { mergeInBackground } from "./group/background_merge.ts";
 import { journalBytesMax } from "./group/log_retention.ts";
 
 /**
@@ -80,6 +82,8 @@ const SETTLE_TICKS = 60;
 export interface MaintainedReplica extends ShrinkableReplica {
   /** About how many bytes a delete of all keys of the replica would write. */
   readonly deletionBytes: number;
+  /** The merges of the replica's key index. */
+  readonly merges: Store["merges"];
   /** True once nothing more may be written. */
   readonly isHalted: boolean;
   /** Deletes some rows of compacted versions. Returns true if more such rows are left. */
@@ -221,7 +225,8 @@ export class DiskMaintenance {
   }
 
   /**
-   * Deletes the compacted rows of all replicas, and returns their free pages to the file system.
+   * Deletes the compacted versions from the rows and key indexes of all replicas, and returns their
+   * free pages to the file system.
    */
   async defragment(): Promise<void> {
     const { scheduler, dormant } = this.#options;
@@ -307,6 +312,11 @@ function* defragment(replica: MaintainedReplica): Steps<void> {
     // transaction, which SQLite can't write.
     if (disk.rows.isCommitOverdue) return false;
     return replica.removeCompactedRows();
+  });
+  replica.merges.reclaim();
+  yield* repeat(replica, () => {
+    if (disk.rows.isCommitOverdue || disk.rows.hasWalBacklog) disk.makeSpace();
+    return mergeInBackground(replica.merges, disk);
   });
   // The first checkpoint after a reader has left only empties the write-ahead log.
   replica.guard(() => disk.makeSpace());

@@ -12,6 +12,7 @@ import { LIMITS, MIB } from "../base/limits.ts";
 import type { Logger } from "../base/log.ts";
 import type { Scheduler } from "../base/scheduler.ts";
 import type { TokenBucket } from "../base/token_bucket.ts";
+import type { Store } from "../store.ts";
 import type { ReplicaFigures } from "./database_metrics.ts";
 import type {
   ReplicaStorage,
@@ -327,6 +328,10 @@ export class HostedReplica {
   /** About how much memory the heads of messages take. */
   get headBytes(): number {
     return this.group.store.headBytes;
+  }
+
+  get merges(): Store["merges"] {
+    return this.group.store.merges;
   }
 
   /** About how many bytes a delete of all keys would write. */

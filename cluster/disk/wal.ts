@@ -151,9 +151,9 @@ export class WriteAheadLog {
     return this.#restBytes;
   }
 
-  /** True if so much of the log awaits a checkpoint that work which can wait should add nothing. */
+  /** True if the checkpoints are behind or held up, so work that can wait should add nothing. */
   get hasBacklog(): boolean {
-    return this.#restBytes >= this.#limitBytes / 2;
+    return this.#restBytes >= this.#limitBytes / 2 || this.#isPinned;
   }
 
   /** By how much the log's file is larger than ordinary commits make it. */

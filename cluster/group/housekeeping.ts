@@ -13,6 +13,7 @@ import type { Index, MemberId } from "../../replicate/message.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { Store } from "../../store.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
+import { mergeInBackground } from "./background_merge.ts";
 import { type CompactableStore, RowRemoval } from "./compaction.ts";
 import type { GroupClock } from "./group_clock.ts";
 import type { GroupOutputs } from "./group_options.ts";
@@ -133,15 +134,15 @@ export class Housekeeping {
     });
   }
 
-  /** Merges the key index in the background, unless the disk has too much to write already. */
+  /** Begins the merges of the key index that are due, and continues them in the background. */
   merge(): void {
-    const { disk: { rows }, jobs, store } = this.#options;
-    jobs.run(
-      "merge",
-      () =>
-        !rows.isCommitOverdue && !rows.isCommitPostponed &&
-        store().merges.mergeAhead(),
-    );
+    const { disk, jobs, outputs, store } = this.#options;
+    const { merges } = store();
+    // A full disk gets no writes, whose merges would drop the removed versions in passing.
+    if (outputs.writeRefusal() !== null) merges.reclaim();
+    if (merges.isMerging || merges.mergeAhead()) {
+      jobs.run("merge", () => mergeInBackground(store().merges, disk));
+    }
   }
 
   /** Shortens the two logs from which incremental backups continue. */

@@ -32,6 +32,7 @@ function halfEmpty(directory: string, count: number) {
   const replica = {
     disk,
     deletionBytes: 0,
+    merges: { isMerging: false, mergeAhead: () => false, reclaim() {} },
     isHalted: false,
     guard: (run: () => void) => run(),
     removeCompactedRows: () => false,

@@ -3,6 +3,8 @@
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { allSteps } from "../../../base/scheduler.ts";
 import { Journal } from "../../../cluster/disk/journal.ts";
+import { mergeInBackground } from "../../../cluster/group/background_merge.ts";
+import { applyOne, compact, delRange } from "../../store/requests.ts";
 import { journalInMemory, SegmentsInMemory } from "./segments_in_memory.ts";
 import { MIB } from "../../../base/limits.ts";
 import { ReplicaStorage } from "../../../cluster/disk/replica_storage.ts";
@@ -21,6 +23,7 @@ import {
   countOf,
   versionAt,
 } from "./sqlite_rows.ts";
+import { StoredKeys } from "./stored_keys.ts";
 
 const ROW_BYTES = 60_000;
 const RESERVE_BYTES = 6 * MIB;
@@ -228,6 +231,37 @@ smallDiskTest(
     for (let steps = 0; steps < 10; steps++) rows.checkpoint();
     assertEquals(rows.full, false);
     rows.close();
+  },
+);
+
+smallDiskTest(
+  "reserve: deletes in the middle of a merge free an index that is larger than the reserve",
+  ({ path, reserve, disks }) => {
+    using keys = new StoredKeys({ path, reserve });
+    const { disk, store } = keys;
+    while (disk.rows.pages.bytes < 1.5 * RESERVE_BYTES) keys.add(500);
+    while (!store.merges.isMerging) keys.add(1);
+    disk.makeSpace();
+    const { bytes } = disk.rows;
+    disks.addBallast("a", 0);
+    // This reserve has no room for a delete of all keys, so each commit has only a few deletes.
+    for (let byte = 1; byte <= 32; byte++) {
+      applyOne(
+        store,
+        delRange({ start: "", end: Uint8Array.of(byte).toHex() }),
+      );
+      disk.makeSpace();
+    }
+    applyOne(store, compact(store.revision));
+    do disk.makeSpace(); while (store.compactor.removeCompacted(100));
+    store.merges.reclaim();
+    do disk.makeSpace(); while (mergeInBackground(store.merges, disk));
+    assertEquals([store.merges.isMerging, disk.full], [false, false]);
+    assert(
+      fileBytes(path) < bytes - MIB,
+      `${fileBytes(path)} of ${bytes} bytes`,
+    );
+    store.assertInvariants();
   },
 );
 

@@ -30,6 +30,7 @@ import { summaryOf } from "../../../cluster/replica_summary.ts";
 import { memberStatus } from "../../../cluster/status.ts";
 import { messagesIn } from "../../store/queues/queue_model.ts";
 import {
+  compact,
   del,
   delRange,
   enqueue,
@@ -1744,6 +1745,23 @@ Deno.test("group: a long entry waits for disk space without a busy loop, while R
   assertEquals([steps, call.outcome, world.leader.core.term], [1, null, term]);
   isFull = false;
   assertEquals(world.finish(call), "done");
+});
+
+Deno.test("group: only a replica with a full disk merges its key index for a few deleted keys", () => {
+  const world = new World();
+  const leader = world.elect();
+  for (let at = 0; at < 300; at++) {
+    world.write(leader, `${at % 4}/${at}`.padEnd(4000));
+  }
+  world.finish(world.propose(leader, delRange({ start: "0", end: "1" })));
+  world.write(leader, "last");
+  world.finish(world.propose(leader, compact(leader.store.revision)));
+  const [full, other] = world.followers.map(({ member }) =>
+    world.disks.get(member)!.rows.pages
+  );
+  world.full.add(world.followers[0]!.member);
+  for (const group of world.followers) group.rowRemoval.force();
+  world.tickUntil(() => full!.bytes < 0.7 * other!.bytes);
 });
 
 Deno.test("group: a quiescent leader that is cut off steps down", () => {

@@ -1,0 +1,25 @@
+/**
+ * Merges a replica's key index while its disk can take that. A merge frees about as many pages as
+ * it writes, but the written pages take memory until their commit, and space in the write-ahead log
+ * until their checkpoint. Writes don't depend on this module: they make the merges that they need.
+ *
+ * @module
+ */
+
+import type { Store } from "../../store.ts";
+import type { ReplicaStorage } from "../disk/replica_storage.ts";
+
+/** Makes a step of a merge. Returns false if there is no merge, or if it must wait for the disk. */
+export function mergeInBackground(
+  merges: Store["merges"],
+  disk: ReplicaStorage,
+): boolean {
+  const { rows } = disk;
+  // During a long entry, the undo log would keep a copy of each page that the merge frees.
+  if (disk.isInEntry || rows.isCommitOverdue || rows.isCommitPostponed) {
+    return false;
+  }
+  // An idle replica makes no commit that would continue the checkpoints after a reader has left.
+  if (rows.hasWalBacklog) rows.shrinkWal();
+  return !rows.hasWalBacklog && merges.mergeAhead();
+}

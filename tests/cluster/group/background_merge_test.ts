@@ -1,0 +1,79 @@
+/** The space that merges take and free in a real file. */
+
+import { assert, assertEquals, assertLess } from "@std/assert";
+import { DatabaseSync } from "node:sqlite";
+import { MIB } from "../../../base/limits.ts";
+import { Scheduler } from "../../../base/scheduler.ts";
+import { fileBytes } from "../../../cluster/disk/free_space.ts";
+import { DiskMaintenance } from "../../../cluster/disk_maintenance.ts";
+import { mergeInBackground } from "../../../cluster/group/background_merge.ts";
+import { ManualClock } from "../../harness/manual_clock.ts";
+import { directoryTest } from "../../harness/needs.ts";
+import { applyOne, compact, delRange, put } from "../../store/requests.ts";
+import { StoredKeys } from "../disk/stored_keys.ts";
+
+/** Deletes and compacts a quarter of the keys: too few for a merge of all layers to be due. */
+function deleteQuarter({ store }: StoredKeys): void {
+  applyOne(store, delRange({ start: "0", end: "4" }));
+  applyOne(store, put("last"));
+  while (store.merges.mergeAhead());
+  applyOne(store, compact(store.revision));
+}
+
+directoryTest(
+  "background merge: waits for a reader of the write-ahead log, and for a long entry",
+  (directory) => {
+    const path = `${directory}/file.db`;
+    using keys = new StoredKeys({ path, walBytes: MIB });
+    const { disk, store: { merges, compactor } } = keys;
+    keys.add(4000);
+    deleteQuarter(keys);
+    while (compactor.removeCompacted(1000));
+    disk.makeSpace();
+    merges.reclaim();
+    const merge = () => {
+      while (mergeInBackground(merges, disk)) disk.commit();
+    };
+    using reader = new DatabaseSync(path, { readOnly: true });
+    reader.exec("BEGIN; SELECT count(*) FROM event");
+    for (let tick = 0; tick < 100; tick++) merge();
+    assertLess(fileBytes(`${path}-wal`), 1.5 * MIB);
+    reader.exec("COMMIT");
+    disk.isInEntry = true;
+    merge();
+    assert(merges.isMerging);
+    disk.isInEntry = false;
+    merge();
+    assert(!merges.isMerging);
+  },
+);
+
+Deno.test("background merge: a defragmentation frees the index's space of deleted keys", async () => {
+  using keys = new StoredKeys();
+  const { disk, store, journal } = keys;
+  keys.add(2000);
+  const { bytes } = disk.rows.pages;
+  deleteQuarter(keys);
+  const clock = new ManualClock();
+  const done = new DiskMaintenance({
+    directory: "",
+    files: { journal, spareBytes: Infinity, reserve: { provideFor() {} } },
+    scheduler: new Scheduler(clock),
+    replicas: () => [{
+      disk,
+      merges: store.merges,
+      deletionBytes: 0,
+      isHalted: false,
+      guard: (run) => run(),
+      removeCompactedRows: () => store.compactor.removeCompacted(1000),
+    }],
+    isReplicaWaiting: () => false,
+    isReplicaOpening: () => false,
+    releaseJournal() {},
+    logger: { info() {}, warn() {} },
+  }).defragment();
+  await clock.finish();
+  await done;
+  assertLess(disk.rows.pages.bytes, 0.9 * bytes);
+  assertEquals(disk.rows.freeBytes, 0);
+});
