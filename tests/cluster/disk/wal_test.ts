@@ -257,8 +257,14 @@ directoryTest(
   "SqliteRows: after an I/O error in a read, no later change reaches the file",
   (directory) => {
     const path = `${directory}/file.db`;
-    const rows = new SqliteRows({ path, cacheBytes: 16 * 1024 });
-    for (let count = 0; count < 10; count++) commitRow(rows, 50_000);
+    const writer = new SqliteRows({ path: `${path}.first` });
+    for (let count = 0; count < 10; count++) commitRow(writer, 50_000);
+    // A connection that has written the first row might still have that row in its cache.
+    for (const end of ["", "-wal"]) {
+      Deno.copyFileSync(`${path}.first${end}`, path + end);
+    }
+    writer.close();
+    const rows = new SqliteRows({ path });
     appendRows(rows, 1000);
     // A short read of the log is an I/O error, after which SQLite rolls back the open transaction.
     const log = Deno.readFileSync(`${path}-wal`);
