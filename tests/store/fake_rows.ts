@@ -5,9 +5,9 @@
  * @module
  */
 import { Digest } from "../../store/digest.ts";
-import type { IndexMemory } from "../../store/lsm/memory.ts";
+import { IndexMemory } from "../../store/lsm/memory.ts";
 import type { StoreBase } from "../../store/parts.ts";
-import { LIMITS } from "../../base/limits.ts";
+import { LIMITS, MIB } from "../../base/limits.ts";
 import { Block, columnsOf } from "../../cluster/disk/version_block.ts";
 import { assert } from "../../base/errors.ts";
 import {
@@ -51,6 +51,9 @@ export const TEST_LIMITS: StoreLimits = {
   drainingNodesMax: 2,
 };
 
+/** From this many rows on, a tiny key index would make a test several times slower. */
+const BULK_ROWS = 1000;
+
 export class FakeRows implements Rows {
   readonly pages: FakePageRows;
   readonly messages: FakeMessageRows = new FakeMessageRows();
@@ -65,10 +68,12 @@ export class FakeRows implements Rows {
   rowsRead = 0;
   /** Thrown by `appendVersion` unless null. */
   failure: Error | null = null;
+  readonly #hasDefaultMemory: boolean;
 
-  /** By default, the key index has a tiny budget. */
+  /** By default, the key index has a tiny budget, and a normal one from `BULK_ROWS` on. */
   constructor(memory?: IndexMemory) {
     this.pages = new FakePageRows(memory);
+    this.#hasDefaultMemory = memory === undefined;
   }
 
   /** The number of key versions. */
@@ -83,6 +88,10 @@ export class FakeRows implements Rows {
       `Row ${row.position} after row ${this.#versions.length}`,
     );
     this.#versions.push({ ...row, value: row.value.slice() });
+    if (row.position === BULK_ROWS && this.#hasDefaultMemory) {
+      const { bytesMax, sizes } = new IndexMemory(16 * MIB);
+      Object.assign(this.pages.share.memory, { bytesMax, sizes });
+    }
   }
 
   appendBlocks(blocks: readonly PlacedBlock[]): void {
