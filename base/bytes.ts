@@ -89,6 +89,6 @@ export function joinBytes(parts: Pieces): Uint8Array {
 }
 
 /** The same bytes as a `Buffer`, which the types of grpc-js require, without a copy. */
-export function toBuffer(bytes: Uint8Array): Buffer {
+export function toBuffer(bytes: ArrayBufferView): Buffer {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }

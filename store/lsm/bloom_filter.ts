@@ -1,10 +1,10 @@
 /**
  * Bloom filters, which tell that a segment of a run lacks a key without reading a leaf. All bits of
  * a key are in one cache line (Putze, Sanders and Singler, "Cache-, Hash- and Space-Efficient Bloom
- * Filters", 2007). About one absent key in a hundred passes.
+ * Filters", 2007). About one absent key in 300 passes.
  *
  * A second filter has the _stems_ of the keys: prefixes by which the owner of a tree often reads
- * ranges. The hash and the bits are part of the file format.
+ * ranges. The bits are part of the file format.
  *
  * @module
  */
@@ -17,30 +17,19 @@ import type { Key } from "../range.ts";
  */
 export type StemRule = (key: Key) => number;
 
-const BITS_PER_KEY = 10;
-const PROBES = 6;
+const BITS_PER_KEY = 13;
+const PROBES = 7;
 const LINE_BYTES = 64;
 /** The highest nine bits of a number select one of the 512 bits of a line. */
 const BIT_SHIFT = 32 - 9;
 /** 2^32 divided by the golden ratio. Each multiplication by it gives the next probe. */
 const MULTIPLIER = 0x9e3779b9;
 
-/** Hashes the first `length` bytes of a key: FNV-1a, with the final mix of MurmurHash3. */
-export function hashOf(key: Key, length = key.length): number {
-  let hash = 0x811c9dc5 | 0;
-  for (let at = 0; at < length; at++) {
-    hash = Math.imul(hash ^ key.charCodeAt(at), 0x01000193);
-  }
-  hash = Math.imul(hash ^ hash >>> 16, 0x85ebca6b);
-  hash = Math.imul(hash ^ hash >>> 13, 0xc2b2ae35);
-  return hash ^ hash >>> 16;
-}
-
 export function filterOf(hashes: readonly number[]): Uint8Array {
   const lines = Math.ceil(hashes.length * BITS_PER_KEY / 8 / LINE_BYTES);
   const filter = new Uint8Array(Math.max(1, lines) * LINE_BYTES);
   for (let hash of hashes) {
-    const line = lineOf(filter, hash);
+    const line = lineOf(filter.length, hash);
     for (let probe = 0; probe < PROBES; probe++) {
       hash = Math.imul(hash, MULTIPLIER);
       const bit = hash >>> BIT_SHIFT;
@@ -51,17 +40,19 @@ export function filterOf(hashes: readonly number[]): Uint8Array {
 }
 
 /** False if the filter was made without this hash. */
-export function mayContain(filter: Uint8Array, hash: number): boolean {
-  const line = lineOf(filter, hash);
+export function mayContain(filter: DataView, hash: number): boolean {
+  const line = lineOf(filter.byteLength, hash);
   for (let probe = 0; probe < PROBES; probe++) {
     hash = Math.imul(hash, MULTIPLIER);
     const bit = hash >>> BIT_SHIFT;
-    if ((filter[line + (bit >> 3)]! >> (bit & 7) & 1) === 0) return false;
+    if ((filter.getInt8(line + (bit >> 3)) >> (bit & 7) & 1) === 0) {
+      return false;
+    }
   }
   return true;
 }
 
 /** The offset of the line that has the bits of a hash. */
-function lineOf(filter: Uint8Array, hash: number): number {
-  return (hash >>> 1) % (filter.length / LINE_BYTES) * LINE_BYTES;
+function lineOf(filterBytes: number, hash: number): number {
+  return (hash >>> 1) % (filterBytes / LINE_BYTES) * LINE_BYTES;
 }

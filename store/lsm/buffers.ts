@@ -7,60 +7,76 @@
  */
 
 import { toBuffer } from "../../base/bytes.ts";
-import { NO_BYTES } from "../../base/protobuf.ts";
 import type { Key } from "../range.ts";
 
 const VARINT_BYTES_MAX = 8;
+const CAPACITY_MIN = 256;
+
+const EMPTY = new DataView(new ArrayBuffer(0));
 
 export class ByteWriter {
-  /** The first {@linkcode length} bytes are written. A later write may replace the array. */
-  buffer: Uint8Array = NO_BYTES;
+  /** The first {@linkcode length} bytes are written. A later write may replace the view. */
+  view: DataView = EMPTY;
   length = 0;
+  #capacity = 0;
 
   /** Writes a safe integer from 0, seven bits at a time. */
   varint(value: number): void {
-    const buffer = this.#withRoom(VARINT_BYTES_MAX);
-    let at = this.length;
+    let at = this.skip(VARINT_BYTES_MAX);
+    const { view } = this;
     for (; value > 0x7fffffff; value = Math.floor(value / 128)) {
-      buffer[at++] = value % 128 | 128;
+      view.setInt8(at++, value % 128 | 128);
     }
-    for (; value > 127; value >>= 7) buffer[at++] = value & 127 | 128;
-    buffer[at++] = value;
+    for (; value > 127; value >>= 7) view.setInt8(at++, value | 128);
+    view.setInt8(at++, value);
     this.length = at;
   }
 
-  /** Writes the bytes of a key from the offset `from` on, without a length. */
-  key(key: Key, from = 0): void {
-    const buffer = this.#withRoom(key.length - from);
-    let at = this.length;
-    while (from < key.length) buffer[at++] = key.charCodeAt(from++);
-    this.length = at;
+  /** Writes the bytes from `start` to `end`. For short keys, a loop is faster than `set`. */
+  copy(from: DataView, start: number, end: number): void {
+    let at = this.skip(end - start);
+    const { view } = this;
+    for (; start + 4 <= end; start += 4, at += 4) {
+      view.setInt32(at, from.getInt32(start, true), true);
+    }
+    while (start < end) view.setInt8(at++, from.getInt8(start++));
   }
 
-  /** The written bytes, which are valid until the next write. */
-  view(): Uint8Array {
-    return this.buffer.subarray(0, this.length);
+  /** Leaves room for some bytes, and returns their offset. */
+  skip(bytes: number): number {
+    const start = this.length;
+    if (start + bytes > this.#capacity) {
+      this.reserve(Math.max(2 * start + bytes, CAPACITY_MIN));
+    }
+    this.length += bytes;
+    return start;
   }
 
-  #withRoom(bytes: number): Uint8Array {
-    if (this.length + bytes <= this.buffer.length) return this.buffer;
-    const larger = new Uint8Array(2 * this.length + bytes + 32);
-    larger.set(this.view());
-    return this.buffer = larger;
+  /** Moves to a buffer of this size. */
+  reserve(capacity: number): void {
+    const buffer = new ArrayBuffer(capacity);
+    new Uint8Array(buffer).set(this.written());
+    this.view = new DataView(buffer);
+    this.#capacity = capacity;
+  }
+
+  /** The written bytes, without a copy. */
+  written(): Uint8Array {
+    return new Uint8Array(this.view.buffer, 0, this.length);
   }
 }
 
 export class ByteReader {
-  readonly data: Uint8Array;
+  readonly data: DataView;
   at: number;
 
-  constructor(data: Uint8Array, at = 0) {
+  constructor(data: DataView, at = 0) {
     this.data = data;
     this.at = at;
   }
 
   get hasMore(): boolean {
-    return this.at < this.data.length;
+    return this.at < this.data.byteLength;
   }
 
   varint(): number {
@@ -68,9 +84,9 @@ export class ByteReader {
     let value = 0;
     // Shifts keep the result a small integer, which V8 stores without allocating.
     for (let shift = 0; shift < 28; shift += 7) {
-      const byte = data[this.at++]!;
+      const byte = data.getInt8(this.at++);
       value |= (byte & 127) << shift;
-      if (byte < 128) return value;
+      if (byte >= 0) return value;
     }
     return value + this.varint() * (1 << 28);
   }

@@ -62,8 +62,6 @@ export interface Walk extends Span {
   readonly changedFrom: number;
   /** Also selects all effective items: see {@linkcode Summary.effectiveItems}. */
   readonly withPresent: boolean;
-  /** The hash of the stem (`bloom_filter.ts`) of all keys of the span; null if they share none. */
-  readonly stemHash: number | null;
   /** False for a walk that reads each page once, and would push useful pages out of the cache. */
   readonly fillsCache: boolean;
 }
@@ -72,8 +70,9 @@ export interface Walk extends Span {
 export type KeyTest = (key: Key) => boolean;
 
 export interface Layer {
-  /** `hash` is the key's hash for Bloom filters. */
-  find(key: Key, hash: number): Item | null;
+  find(key: Key): Item | null;
+  /** False if the layer has no key in a span whose keys share a stem (`bloom_filter.ts`). */
+  mayHaveStem(span: Span, stemHash: number): boolean;
   /** The {@linkcode Summary.addedKeys} of the items in a span, which must not be empty. */
   count(span: Span): number;
   /** The layer must not change during the walk. */
@@ -82,12 +81,16 @@ export interface Layer {
   bisect(test: KeyTest): void;
 }
 
-export function addedKeysOf(item: Pick<Item, "exists" | "existed">): number {
-  return Number(item.exists) - Number(item.existed);
+/** The flags in which a layer stores {@linkcode Item.exists} and {@linkcode Item.existed}. */
+export const EXISTS = 1;
+export const EXISTED = 2;
+
+export function addedKeysOf(flags: number): number {
+  return (flags & EXISTS ? 1 : 0) - (flags & EXISTED ? 1 : 0);
 }
 
-export function isEffective(item: Pick<Item, "exists" | "existed">): boolean {
-  return item.exists || item.existed;
+export function isEffective(flags: number): boolean {
+  return (flags & (EXISTS | EXISTED)) !== 0;
 }
 
 /** True if a walk selects at least one of the items of a summary. */

@@ -33,7 +33,7 @@ const DEFAULT_BYTES = 32 * MIB;
 /** The share of the budget at which the larger memtables are written to the disk. */
 const MEMTABLES_PART = 1 / 5;
 /** No memtable grows beyond this size, which a start replays in a few tenths of a second. */
-const MEMTABLE_BYTES_MAX = 48 * MIB;
+const MEMTABLE_BYTES_MAX = 32 * MIB;
 const TREES_PER_REPLICA = 2;
 /** The share of its room that the cache keeps while the process is short of memory. */
 const TIGHT_CACHE_PART = 1 / 8;
@@ -94,14 +94,14 @@ export class MemoryShare {
     this.memory = memory;
   }
 
-  cached(id: number): Uint8Array | undefined {
+  cached(id: number): DataView | undefined {
     const page = this.#pages.get(id);
     if (page !== undefined) page.isUsed = true;
     return page?.data;
   }
 
   /** Caches a page. With `isUsed`, the page needs no second read to stay. */
-  cache(id: number, data: Uint8Array, { isUsed }: { isUsed: boolean }): void {
+  cache(id: number, data: DataView, { isUsed }: { isUsed: boolean }): void {
     this.memory.cache.add({ id, file: this.#pages, data, isUsed });
     this.memory.shrinkCache();
   }

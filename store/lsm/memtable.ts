@@ -1,15 +1,15 @@
 /**
- * A memtable: the layer (`layer.ts`) with the recent changes, in memory. A map finds the item of a
- * key. For ranges, the items are also in short sorted lists, the _buckets_, each with a summary.
- *
- * The versions are encoded in one buffer. With an object for each, the garbage collector would have
- * to copy every version twice.
+ * A memtable: the layer (`layer.ts`) with the recent changes, in memory. A hash table finds the
+ * item of a key. For ranges, the items are also in short sorted lists, the _buckets_, each with a
+ * summary.
  *
  * @module
  */
 
-import type { Key } from "../range.ts";
-import { ByteReader, ByteWriter } from "./buffers.ts";
+import { type Key, NO_END } from "../range.ts";
+import { encoded, type EncodedKey } from "./encoded_key.ts";
+import { ArenaItem, ItemArena } from "./item_arena.ts";
+import { ItemHashes } from "./item_hashes.ts";
 import {
   addedKeysOf,
   firstFailing,
@@ -20,188 +20,89 @@ import {
   selectsAny,
   type Span,
   type Summary,
-  type VersionList,
   type Walk,
 } from "./layer.ts";
-import {
-  isPut,
-  readVersion,
-  type Version,
-  weightOf,
-  writeVersion,
-} from "./version.ts";
+import { type Version, weightOf } from "./version.ts";
 
 /** A full bucket is divided into two halves. */
-const BUCKET_ITEMS_MAX = 128;
+const BUCKET_ITEMS_MAX = 256;
 /** About how much memory an item takes besides the weight of its versions. */
-const ITEM_BYTES = 160;
+const ITEM_BYTES = 40;
 
 class Bucket implements Summary {
-  readonly items: MemoryItem[] = [];
-  /** The keys of the items. A search among them has half the cache misses. */
-  readonly keys: Key[] = [];
-  /** The buffer with the versions of the whole memtable. */
-  readonly versions: ByteWriter;
+  /** Unlike the bucket's index in the order of the keys, its number never changes. */
+  readonly number: number;
+  readonly items = new Int32Array(BUCKET_ITEMS_MAX);
+  size = 0;
   addedKeys = 0;
   effectiveItems = 0;
   revision = 0;
 
-  constructor(versions: ByteWriter) {
-    this.versions = versions;
+  constructor(number: number) {
+    this.number = number;
   }
 
-  /** Adds an item to the counts of the summary, or with `sign` -1 takes it out. */
-  tally(item: MemoryItem, sign: 1 | -1): void {
-    if (item.exists) this.addedKeys += sign;
-    if (item.existed) this.addedKeys -= sign;
-    if (isEffective(item)) this.effectiveItems += sign;
-  }
-
-  /** Moves the second half of the items to a new bucket. */
-  divide(): Bucket {
-    const next = new Bucket(this.versions);
-    next.revision = this.revision;
-    next.keys.push(...this.keys.splice(BUCKET_ITEMS_MAX / 2));
-    for (const item of this.items.splice(BUCKET_ITEMS_MAX / 2)) {
-      this.tally(item, -1);
-      next.tally(item, 1);
-      next.items.push(item);
-      item.bucket = next;
-    }
-    return next;
+  /** Adds an item with these flags to the counts of the summary, or with `sign` -1 takes it out. */
+  tally(flags: number, sign: 1 | -1): void {
+    this.addedKeys += Math.imul(sign, addedKeysOf(flags));
+    if (isEffective(flags)) this.effectiveItems += sign;
   }
 }
 
-class MemoryItem implements Item {
-  readonly key: Key;
-  readonly existed: boolean;
-  exists = false;
-  bucket: Bucket;
-  /** Where the newest version is in the buffer; -1 before the first version. */
-  #newestOffset = -1;
-  /** The same for the other versions, the oldest first. */
-  #olderOffsets: number[] | null = null;
-
-  constructor(key: Key, existed: boolean, bucket: Bucket) {
-    this.key = key;
-    this.existed = existed;
-    this.bucket = bucket;
-  }
-
-  get newest(): Version {
-    return this.#read(this.#newestOffset);
-  }
-
-  add(version: Version): void {
-    const { versions } = this.bucket;
-    if (this.#olderOffsets !== null) {
-      this.#olderOffsets.push(this.#newestOffset);
-    } else if (this.#newestOffset >= 0) {
-      this.#olderOffsets = [this.#newestOffset];
-    }
-    this.#newestOffset = versions.length;
-    this.exists = isPut(version);
-    writeVersion(versions, version);
-  }
-
-  isSelectedBy({ withPresent, changedFrom }: Walk): boolean {
-    return withPresent && isEffective(this) ||
-      this.bucket.revision >= changedFrom &&
-        this.#revisionAt(this.#newestOffset) >= changedFrom;
-  }
-
-  at(revision: number): Version | null {
-    const { newest } = this;
-    if (newest.modRevision <= revision) return newest;
-    const count = this.#countOlderUpTo(revision);
-    return count === 0 ? null : this.#read(this.#olderOffsets![count - 1]!);
-  }
-
-  *since(revision: number): Iterable<Version> {
-    const offsets = this.#olderOffsets ?? [];
-    for (
-      let at = this.#countOlderUpTo(revision - 1);
-      at < offsets.length;
-      at++
-    ) {
-      yield this.#read(offsets[at]!);
-    }
-    if (this.#revisionAt(this.#newestOffset) >= revision) yield this.newest;
-  }
-
-  list(): VersionList {
-    const offsets = this.#olderOffsets ?? [];
-    const versions = [this.newest];
-    for (let at = offsets.length - 1; at >= 0; at--) {
-      versions.push(this.#read(offsets[at]!));
-    }
-    return { versions, chunks: [] };
-  }
-
-  #countOlderUpTo(revision: number): number {
-    const offsets = this.#olderOffsets ?? [];
-    return firstFailing(
-      offsets.length,
-      (at) => this.#revisionAt(offsets[at]!) <= revision,
-    );
-  }
-
-  #revisionAt(offset: number): number {
-    return new ByteReader(this.bucket.versions.buffer, offset).varint();
-  }
-
-  #read(offset: number): Version {
-    return readVersion(
-      new ByteReader(this.bucket.versions.buffer, offset),
-      this.key,
-    );
-  }
-}
-
-/** The place before the item `at` of a bucket. */
+/** The place before the item `at` of the bucket with an index. */
 interface Place {
   readonly bucket: number;
   readonly at: number;
 }
 
 export class Memtable implements Layer {
-  /** The weight of all versions (`version.ts`). */
-  weight = 0;
-  readonly #items = new Map<Key, MemoryItem>();
-  readonly #buckets = [new Bucket(new ByteWriter())];
-  /** The first key of each bucket but the first. */
-  readonly #fences: Key[] = [];
-
   /** About how much memory the memtable takes. Its log is smaller. */
-  get bytes(): number {
-    return this.weight + ITEM_BYTES * this.#items.size;
-  }
+  bytes = 0;
+  /** The number of versions of the key that has the most. */
+  longestHistory = 0;
+  readonly #arena = new ItemArena();
+  readonly #hashes = new ItemHashes(this.#arena);
+  /** In the order of their keys. */
+  readonly #buckets = [new Bucket(0)];
+  readonly #bucketsByNumber = [...this.#buckets];
+  /** The first item of each bucket but the first. */
+  #fences = new Int32Array(0);
 
   /** Adds the next version of a key. `existed` says whether the key existed before that version. */
   add(version: Version, existed: boolean): void {
     const { key } = version;
-    let item = this.#items.get(key);
-    if (item === undefined) item = this.#insert(key, existed);
-    else item.bucket.tally(item, -1);
-    item.add(version);
-    item.bucket.tally(item, 1);
-    item.bucket.revision = version.modRevision;
-    this.weight += weightOf(key.length);
-    if (item.bucket.items.length === BUCKET_ITEMS_MAX) {
-      this.#divide(item.bucket);
-    }
+    const arena = this.#arena;
+    const item = this.#itemOf(key) || this.#insert(key, existed);
+    const bucket = this.#bucketsByNumber[arena.bucketOf(item)]!;
+    bucket.tally(arena.flagsOf(item), -1);
+    this.longestHistory = Math.max(
+      this.longestHistory,
+      arena.addVersion(item, version),
+    );
+    bucket.tally(arena.flagsOf(item), 1);
+    bucket.revision = version.modRevision;
+    this.bytes += weightOf(key.length);
   }
 
   find(key: Key): Item | null {
-    return this.#items.get(key) ?? null;
+    const item = this.#itemOf(key);
+    return item === 0 ? null : new ArenaItem(this.#arena, item, key);
+  }
+
+  mayHaveStem(): boolean {
+    return true;
   }
 
   count(span: Span): number {
     const start = this.#placeOf(span.start);
     const end = this.#placeOfEnd(span.end, start);
-    let count = this.#addedKeysBefore(end) - this.#addedKeysBefore(start);
-    for (let at = start.bucket; at < end.bucket; at++) {
-      count += this.#buckets[at]!.addedKeys;
+    let count = 0;
+    for (let index = start.bucket; index <= end.bucket; index++) {
+      const { items, size, addedKeys } = this.#buckets[index]!;
+      const from = index === start.bucket ? start.at : 0;
+      const to = index === end.bucket ? end.at : size;
+      if (to - from === size) count += addedKeys;
+      else count += this.#addedKeysOf(items.subarray(from, to));
     }
     return count;
   }
@@ -214,60 +115,118 @@ export class Memtable implements Layer {
       const bucket = this.#buckets[index]!;
       if (!selectsAny(walk, bucket)) continue;
       const first = index === start.bucket ? start.at : 0;
-      const last = (index === end.bucket ? end.at : bucket.items.length) - 1;
+      const last = (index === end.bucket ? end.at : bucket.size) - 1;
       for (let done = 0; done <= last - first; done++) {
         const item = bucket.items[walk.reverse ? last - done : first + done]!;
-        if (item.isSelectedBy(walk)) yield item;
+        if (this.#isSelected(item, walk)) {
+          yield new ArenaItem(this.#arena, item);
+        }
       }
     }
   }
 
   bisect(test: KeyTest): void {
-    const fences = this.#fences;
-    const { keys } = this
-      .#buckets[firstFailing(fences.length, (at) => test(fences[at]!))]!;
-    firstFailing(keys.length, (at) => test(keys[at]!));
+    const countPassing = (items: Int32Array, size: number) =>
+      firstFailing(size, (at) => test(this.#arena.keyOf(items[at]!)));
+    const { items, size } = this
+      .#buckets[countPassing(this.#fences, this.#fences.length)]!;
+    countPassing(items, size);
   }
 
-  #insert(key: Key, existed: boolean): MemoryItem {
+  #isSelected(item: number, { withPresent, changedFrom }: Walk): boolean {
+    const arena = this.#arena;
+    if (withPresent && isEffective(arena.flagsOf(item))) return true;
+    return changedFrom < Infinity &&
+      arena.isAfter(arena.newestOf(item), changedFrom - 1);
+  }
+
+  #addedKeysOf(items: Int32Array): number {
+    let count = 0;
+    for (const item of items) count += addedKeysOf(this.#arena.flagsOf(item));
+    return count;
+  }
+
+  /** 0 if the key has no item. */
+  #itemOf(key: Key): number {
+    const found = this.#hashes.find(encoded(key));
+    if (found !== null) return found;
+    const next = this.#itemAt(this.#placeOf(key));
+    return next !== 0 && this.#arena.compare(encoded(key), next) === 0
+      ? next
+      : 0;
+  }
+
+  /** The first item after a place; 0 if there is none. */
+  #itemAt({ bucket, at }: Place): number {
+    const { items, size } = this.#buckets[bucket]!;
+    return at < size ? items[at]! : this.#fences[bucket] ?? 0;
+  }
+
+  #insert(key: Key, existed: boolean): number {
     const { bucket: index, at } = this.#placeOf(key);
     const bucket = this.#buckets[index]!;
-    const item = new MemoryItem(key, existed, bucket);
-    bucket.items.splice(at, 0, item);
-    bucket.keys.splice(at, 0, key);
-    this.#items.set(key, item);
+    const item = this.#arena.addItem(encoded(key), existed);
+    this.#hashes.add(encoded(key).hash, item);
+    bucket.items.copyWithin(at + 1, at, bucket.size);
+    this.#put(item, bucket, at);
+    if (bucket.size === BUCKET_ITEMS_MAX) this.#divide(index);
+    this.bytes += ITEM_BYTES;
     return item;
   }
 
-  #divide(bucket: Bucket): void {
-    const next = bucket.divide();
-    const index = countBefore(this.#fences, next.keys[0]!);
-    this.#fences.splice(index, 0, next.keys[0]!);
+  /** Puts an item into a free place of a bucket. */
+  #put(item: number, bucket: Bucket, at: number): void {
+    bucket.items[at] = item;
+    bucket.size++;
+    bucket.tally(this.#arena.flagsOf(item), 1);
+    this.#arena.setBucket(item, bucket.number);
+  }
+
+  /** Moves the second half of a full bucket to a new bucket. */
+  #divide(index: number): void {
+    const bucket = this.#buckets[index]!;
+    const next = new Bucket(this.#buckets.length);
+    next.revision = bucket.revision;
+    bucket.size = BUCKET_ITEMS_MAX / 2;
+    for (const item of bucket.items.subarray(bucket.size)) {
+      bucket.tally(this.#arena.flagsOf(item), -1);
+      this.#put(item, next, next.size);
+    }
+    this.#bucketsByNumber.push(next);
     this.#buckets.splice(index + 1, 0, next);
+    const fences = new Int32Array(this.#fences.length + 1);
+    fences.set(this.#fences);
+    fences.copyWithin(index + 1, index);
+    fences[index] = next.items[0]!;
+    this.#fences = fences;
   }
 
   /** The place after all keys that sort before `key`. */
   #placeOf(key: Key): Place {
-    const bucket = countBefore(this.#fences, key);
-    return { bucket, at: countBefore(this.#buckets[bucket]!.keys, key) };
+    const sought = encoded(key);
+    const bucket = this.#countBefore(sought, this.#fences, this.#fences.length);
+    const { items, size } = this.#buckets[bucket]!;
+    return { bucket, at: this.#countBefore(sought, items, size) };
   }
 
   /** Needs no search for an empty span, as in most checks of a unique index. */
   #placeOfEnd(end: Key, start: Place): Place {
-    const { keys } = this.#buckets[start.bucket]!;
-    const isEmpty = start.at < keys.length && keys[start.at]! >= end;
+    if (end === NO_END) {
+      return { bucket: this.#fences.length, at: this.#buckets.at(-1)!.size };
+    }
+    const first = this.#itemAt(start);
+    const isEmpty = first === 0 ||
+      this.#arena.compare(encoded(end), first) <= 0;
     return isEmpty ? start : this.#placeOf(end);
   }
 
-  /** Counts only within the bucket of the place. */
-  #addedKeysBefore(place: Place): number {
-    const { items } = this.#buckets[place.bucket]!;
-    let count = 0;
-    for (let at = 0; at < place.at; at++) count += addedKeysOf(items[at]!);
-    return count;
+  #countBefore(key: EncodedKey, items: Int32Array, size: number): number {
+    let low = 0;
+    for (let high = size; low < high;) {
+      const middle = low + high >>> 1;
+      if (this.#arena.compare(key, items[middle]!) > 0) low = middle + 1;
+      else high = middle;
+    }
+    return low;
   }
-}
-
-function countBefore(keys: readonly Key[], key: Key): number {
-  return firstFailing(keys.length, (at) => keys[at]! < key);
 }

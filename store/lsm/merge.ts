@@ -100,7 +100,6 @@ export class Merge {
       reverse: false,
       changedFrom: 0,
       withPresent: true,
-      stemHash: null,
       fillsCache: false,
     };
     return new MergedWalk(this.inputs.map((input) => input.walk(walk)), walk);

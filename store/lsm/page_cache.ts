@@ -25,7 +25,7 @@ export interface CachedPage {
   readonly id: number;
   /** The cached pages of the same file, by their ids. */
   readonly file: Map<number, CachedPage>;
-  readonly data: Uint8Array;
+  readonly data: DataView;
   /** Readers set this flag, and the cache clears it when it keeps the page. */
   isUsed: boolean;
 }
@@ -39,7 +39,7 @@ class PageQueue {
 
   push(page: CachedPage): void {
     this.#pages.add(page);
-    this.bytes += page.data.length + PAGE_OVERHEAD_BYTES;
+    this.bytes += page.data.byteLength + PAGE_OVERHEAD_BYTES;
   }
 
   /** Takes the oldest page. The queue must not be empty. */
@@ -53,7 +53,7 @@ class PageQueue {
 
   delete(page: CachedPage): void {
     if (!this.#pages.delete(page)) return;
-    this.bytes -= page.data.length + PAGE_OVERHEAD_BYTES;
+    this.bytes -= page.data.byteLength + PAGE_OVERHEAD_BYTES;
     // An iterator that stands still keeps all earlier hash tables of its set in memory.
     this.#oldest = null;
   }

@@ -50,11 +50,12 @@ export class PageFile {
     return this.rows.share.memory.sizes;
   }
 
-  read(id: number, use: PageUse): Uint8Array {
+  read(id: number, use: PageUse): DataView {
     const { share } = this.rows;
     const cached = share.cached(id);
     if (cached !== undefined) return cached;
-    const data = this.rows.read(id);
+    const { buffer, byteOffset, length } = this.rows.read(id);
+    const data = new DataView(buffer, byteOffset, length);
     if (use !== "once") share.cache(id, data, { isUsed: use === "inner" });
     return data;
   }

@@ -63,7 +63,7 @@ export class PageLog implements LogState {
   }
 
   #writePage(): void {
-    this.#file.rows.write(this.end++, this.writer.view());
+    this.#file.rows.write(this.end++, this.writer.written());
     this.writer.length = 0;
   }
 }

@@ -21,6 +21,7 @@ import {
   SEGMENT_HEIGHT,
   writeBranch,
 } from "./branch.ts";
+import { encoded } from "./encoded_key.ts";
 import {
   firstFailing,
   type Item,
@@ -57,7 +58,8 @@ export class Run implements Layer, RunState {
     this.weight = weight;
   }
 
-  find(key: Key, hash: number): Item | null {
+  find(key: Key): Item | null {
+    const { hash } = encoded(key);
     let node = this.root;
     while (node.height > 0) {
       if (this.#lacks(node, FILTER_OFFSETS.keys, hash)) return null;
@@ -69,12 +71,23 @@ export class Run implements Layer, RunState {
     return at < 0 ? null : new StoredItem(this.#file, key, leaf.valueAt(at));
   }
 
+  mayHaveStem({ start, end }: Span, stemHash: number): boolean {
+    let node = this.root;
+    while (node.height > SEGMENT_HEIGHT) {
+      const branch = this.#open(node);
+      const at = branch.lastUpTo(start);
+      if (branch.hasKeyBefore(end, at + 1)) return true; // The span has several segments.
+      node = readChild(branch.valueAt(at));
+    }
+    return !this.#lacks(node, FILTER_OFFSETS.stems, stemHash);
+  }
+
   count(span: Span): number {
     return this.#count(this.root, span);
   }
 
   *walk(walk: Walk): Generator<Item, undefined> {
-    if (!this.#maySelect(this.root, walk)) return;
+    if (!selectsAny(walk, this.root)) return;
     for (const { page } of this.#leaves(this.root, walk)) {
       const leaf = new SortedPage(
         this.#file.read(page, walk.fillsCache ? "leaf" : "once"),
@@ -137,12 +150,6 @@ export class Run implements Layer, RunState {
       !mayContain(this.#file.read(page + filterOffset, "inner"), hash);
   }
 
-  #maySelect(node: Child, walk: Walk): boolean {
-    if (!selectsAny(walk, node)) return false;
-    return walk.stemHash === null ||
-      !this.#lacks(node, FILTER_OFFSETS.stems, walk.stemHash);
-  }
-
   *#leaves(node: Child, walk: Walk): Generator<Child> {
     const branch = this.#open(node);
     const first = branch.lastUpTo(walk.start);
@@ -151,7 +158,7 @@ export class Run implements Layer, RunState {
       const child = readChild(
         branch.valueAt(walk.reverse ? last - done : first + done),
       );
-      if (!this.#maySelect(child, walk)) continue;
+      if (!selectsAny(walk, child)) continue;
       if (child.height === 0) yield child;
       else yield* this.#leaves(child, walk);
     }

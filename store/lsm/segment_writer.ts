@@ -5,8 +5,9 @@
  */
 
 import type { Key } from "../range.ts";
-import { filterOf, hashOf, type StemRule } from "./bloom_filter.ts";
+import { filterOf, type StemRule } from "./bloom_filter.ts";
 import { type FencedChild, writeBranch } from "./branch.ts";
+import { encoded } from "./encoded_key.ts";
 import type { PageBatch } from "./page_file.ts";
 import { PageBuilder, separator } from "./sorted_page.ts";
 import { type NewItem, writeItem } from "./stored_item.ts";
@@ -63,10 +64,10 @@ export class SegmentWriter {
   }
 
   #addToFilters(key: Key): void {
-    this.#keyHashes.push(hashOf(key));
+    this.#keyHashes.push(encoded(key).hash);
     const stemBytes = this.#stemRule(key);
     if (stemBytes === 0) return;
-    const hash = hashOf(key, stemBytes);
+    const hash = encoded(key).hashOfFirst(stemBytes);
     if (hash !== this.#stemHashes.at(-1)) this.#stemHashes.push(hash);
   }
 

@@ -13,19 +13,20 @@
  * @module
  */
 
-import type { Key } from "../range.ts";
+import { type Key, NO_END } from "../range.ts";
 import { ByteReader, ByteWriter } from "./buffers.ts";
+import { encoded, type EncodedKey } from "./encoded_key.ts";
 
-const NARROW_BYTES_MAX = 0xffff;
+const NARROW_BYTES_MAX = 0x7fff;
 
 export class SortedPage {
-  readonly data: Uint8Array;
+  readonly data: DataView;
   readonly count: number;
   /** The page as a string, from which keys are cut. Empty until a key is needed. */
   #text = "";
   #prefix = "";
 
-  constructor(data: Uint8Array) {
+  constructor(data: DataView) {
     this.data = data;
     this.count = numberAt(data, 0);
   }
@@ -35,7 +36,7 @@ export class SortedPage {
     if (this.#text === "") {
       this.#text = new ByteReader(data).key(numberAt(data, 1 + count));
       this.#prefix = this.#text.slice(
-        tableBytes(count, data[0]!),
+        tableBytes(count, data.getInt8(0)),
         numberAt(data, 1),
       );
     }
@@ -49,20 +50,18 @@ export class SortedPage {
 
   /** The index of a key. If the page lacks the key, `~index` of the first key after it. */
   search(key: Key): number {
-    const { data, count } = this;
-    const prefixStart = tableBytes(count, data[0]!);
-    const prefixBytes = numberAt(data, 1) - prefixStart;
-    for (let at = 0; at < prefixBytes; at++) {
-      if (at === key.length) return ~0;
-      const order = data[prefixStart + at]! - key.charCodeAt(at);
-      if (order !== 0) return order > 0 ? ~0 : ~count;
-    }
+    const { count } = this;
+    if (key === NO_END) return ~count;
+    const sought = encoded(key);
+    const prefixBytes = this.#prefixBytes;
+    const prefixOrder = this.#comparePrefix(sought, prefixBytes);
+    if (prefixOrder !== 0) return prefixOrder < 0 ? ~0 : ~count;
     let low = 0;
     for (let high = count; low < high;) {
       const middle = low + high >>> 1;
-      const order = this.#compareRest(middle, key, prefixBytes);
+      const order = this.#compareRest(sought, middle, prefixBytes);
       if (order === 0) return middle;
-      if (order < 0) low = middle + 1;
+      if (order > 0) low = middle + 1;
       else high = middle;
     }
     return ~low;
@@ -80,17 +79,38 @@ export class SortedPage {
     return at < 0 ? Math.max(0, ~at - 1) : at;
   }
 
-  /** Negative if the key at an index sorts before `key`, which begins with the page's prefix. */
-  #compareRest(index: number, key: Key, prefixBytes: number): number {
-    const { data } = this;
-    const start = numberAt(data, 1 + index) - prefixBytes;
-    const length = numberAt(data, 2 + index) - start;
-    const shared = Math.min(length, key.length);
-    for (let at = prefixBytes; at < shared; at++) {
-      const order = data[start + at]! - key.charCodeAt(at);
-      if (order !== 0) return order;
-    }
-    return length - key.length;
+  /** True if there is a key at an index, and `key` sorts after it. */
+  hasKeyBefore(key: Key, index: number): boolean {
+    if (index >= this.count) return false;
+    const sought = encoded(key);
+    const prefixBytes = this.#prefixBytes;
+    return (this.#comparePrefix(sought, prefixBytes) ||
+      this.#compareRest(sought, index, prefixBytes)) > 0;
+  }
+
+  get #prefixBytes(): number {
+    return numberAt(this.data, 1) -
+      tableBytes(this.count, this.data.getInt8(0));
+  }
+
+  /** 0 if a key begins with the page's prefix; otherwise positive if it sorts after all keys. */
+  #comparePrefix(key: EncodedKey, prefixBytes: number): number {
+    const start = numberAt(this.data, 1) - prefixBytes;
+    const shared = key.sharedBytes(this.data, start, prefixBytes);
+    return shared === prefixBytes
+      ? 0
+      : key.compare(this.data, start, prefixBytes, shared);
+  }
+
+  /** Positive if a key, which begins with the page's prefix, sorts after the key at an index. */
+  #compareRest(key: EncodedKey, index: number, prefixBytes: number): number {
+    const start = numberAt(this.data, 1 + index) - prefixBytes;
+    return key.compare(
+      this.data,
+      start,
+      numberAt(this.data, 2 + index) - start,
+      prefixBytes,
+    );
   }
 }
 
@@ -98,13 +118,15 @@ export class SortedPage {
 export class PageBuilder {
   /** Takes the value of a key, before {@linkcode add} gets the key. */
   readonly values: ByteWriter = new ByteWriter();
-  #keys: Key[] = [];
-  #valueEnds: number[] = [];
-  #keyBytes = 0;
+  /** The whole keys, one after the other. */
+  readonly #keys = new ByteWriter();
+  /** Where each key and each value begins, and where the last ones end. */
+  #keyOffsets = [0];
+  #valueOffsets = [0];
   #prefixBytes = 0;
 
   get count(): number {
-    return this.#keys.length;
+    return this.#keyOffsets.length - 1;
   }
 
   /**
@@ -115,14 +137,14 @@ export class PageBuilder {
     const { count } = this;
     const prefixBytes = count === 0
       ? key.length
-      : sharedBytes(this.#keys[0]!, key, this.#prefixBytes);
-    const keyBytes = this.#keyBytes + key.length;
+      : encoded(key).sharedBytes(this.#keys.view, 0, this.#prefixBytes);
+    const keyBytes = this.#keys.length + key.length;
     const bytes = tableBytes(count + 1, 2) + keyBytes - count * prefixBytes +
       this.values.length;
     if (count > 0 && bytes > bytesMax) return false;
-    this.#keys.push(key);
-    this.#valueEnds.push(this.values.length);
-    this.#keyBytes = keyBytes;
+    this.#keys.copy(encoded(key).view, 0, key.length);
+    this.#keyOffsets.push(keyBytes);
+    this.#valueOffsets.push(this.values.length);
     this.#prefixBytes = prefixBytes;
     return true;
   }
@@ -130,49 +152,51 @@ export class PageBuilder {
   /** Returns the page, which must have a key, and begins the next page. */
   finish(): Uint8Array {
     const { count, values } = this;
-    const valueBytes = this.#valueEnds.at(-1)!;
-    const bodyBytes = this.#keyBytes - (count - 1) * this.#prefixBytes +
+    const keys = this.#keys;
+    const valueBytes = this.#valueOffsets[count]!;
+    const bodyBytes = keys.length - (count - 1) * this.#prefixBytes +
       valueBytes;
     const width = tableBytes(count, 2) + bodyBytes <= NARROW_BYTES_MAX ? 2 : 4;
+    const valuesStart = tableBytes(count, width) + bodyBytes - valueBytes;
     const page = new ByteWriter();
-    page.length = tableBytes(count, width);
-    const data = page.buffer = new Uint8Array(page.length + bodyBytes);
-    const valuesStart = data.length - valueBytes;
-    data[0] = width;
-    setNumber(data, 0, count);
-    page.key(this.#keys[0]!.slice(0, this.#prefixBytes));
+    page.reserve(valuesStart + valueBytes);
+    page.skip(tableBytes(count, width));
+    page.view.setInt8(0, width);
+    setNumber(page.view, 0, count);
+    page.copy(keys.view, 0, this.#prefixBytes);
     for (let at = 0; at < count; at++) {
-      setNumber(data, 1 + at, page.length);
+      setNumber(page.view, 1 + at, page.length);
       setNumber(
-        data,
+        page.view,
         2 + count + at,
-        valuesStart + (at && this.#valueEnds[at - 1]!),
+        valuesStart + this.#valueOffsets[at]!,
       );
-      page.key(this.#keys[at]!, this.#prefixBytes);
+      page.copy(
+        keys.view,
+        this.#keyOffsets[at]! + this.#prefixBytes,
+        this.#keyOffsets[at + 1]!,
+      );
     }
-    setNumber(data, 1 + count, valuesStart);
-    data.set(values.buffer.subarray(0, valueBytes), valuesStart);
+    setNumber(page.view, 1 + count, valuesStart);
+    page.copy(values.view, 0, valueBytes);
 
-    values.buffer.copyWithin(0, valueBytes, values.length);
+    values.written().copyWithin(0, valueBytes);
     values.length -= valueBytes;
-    this.#keys = [];
-    this.#valueEnds = [];
-    this.#keyBytes = 0;
-    return data;
+    keys.length = 0;
+    this.#keyOffsets = [0];
+    this.#valueOffsets = [0];
+    return page.written();
   }
 }
 
 /** The shortest key that sorts after `before`, but not after `key`. */
 export function separator(before: Key, key: Key): Key {
-  return key.slice(0, sharedBytes(before, key, before.length) + 1);
-}
-
-/** The length of the common prefix of two keys, up to `bytesMax`. */
-function sharedBytes(a: Key, b: Key, bytesMax: number): number {
-  const end = Math.min(bytesMax, b.length);
-  let at = 0;
-  while (at < end && a.charCodeAt(at) === b.charCodeAt(at)) at++;
-  return at;
+  let shared = 0;
+  while (
+    shared < before.length &&
+    before.charCodeAt(shared) === key.charCodeAt(shared)
+  ) shared++;
+  return key.slice(0, shared + 1);
 }
 
 /** The size of everything before the prefix. */
@@ -181,16 +205,13 @@ function tableBytes(count: number, width: number): number {
 }
 
 /** Reads the count (index 0) or an offset. */
-function numberAt(data: Uint8Array, index: number): number {
-  const width = data[0]!;
-  const at = 1 + index * width;
-  const low = data[at]! | data[at + 1]! << 8;
-  return width === 2 ? low : low | data[at + 2]! << 16 | data[at + 3]! << 24;
+function numberAt(data: DataView, index: number): number {
+  return data.getInt8(0) === 2
+    ? data.getInt16(1 + 2 * index, true)
+    : data.getInt32(1 + 4 * index, true);
 }
 
-function setNumber(data: Uint8Array, index: number, value: number): void {
-  const width = data[0]!;
-  for (let byte = 0; byte < width; byte++) {
-    data[1 + index * width + byte] = value >> 8 * byte;
-  }
+function setNumber(data: DataView, index: number, value: number): void {
+  if (data.getInt8(0) === 2) data.setInt16(1 + 2 * index, value, true);
+  else data.setInt32(1 + 4 * index, value, true);
 }

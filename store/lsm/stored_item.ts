@@ -7,12 +7,20 @@
 
 import type { Key } from "../range.ts";
 import { ByteReader, ByteWriter } from "./buffers.ts";
-import type { Chunk, Item, VersionList, Walk } from "./layer.ts";
+import {
+  addedKeysOf,
+  type Chunk,
+  EXISTED,
+  EXISTS,
+  isEffective,
+  type Item,
+  type VersionList,
+  type Walk,
+} from "./layer.ts";
 import type { PageBatch, PageFile } from "./page_file.ts";
 import { isPut, readVersion, type Version, writeVersion } from "./version.ts";
 
-const EXISTS = 1;
-const EXISTED = 2;
+/** A flag next to `EXISTS` and `EXISTED`. */
 const HAS_HISTORY = 4;
 
 /** The contents of an item that a merge writes. `versions` isn't empty. */
@@ -46,14 +54,14 @@ export function writeItem(
 
 /** Like `addedKeysOf`, without decoding the item. */
 export function readAddedKeys(item: ByteReader): number {
-  const flags = item.varint();
-  return (flags & EXISTS ? 1 : 0) - (flags & EXISTED ? 1 : 0);
+  return addedKeysOf(item.varint());
 }
 
 /** True if a walk selects an item, without decoding the item. */
 export function isSelected(item: ByteReader, walk: Walk): boolean {
-  const isEffective = (item.varint() & (EXISTS | EXISTED)) !== 0;
-  return walk.withPresent && isEffective || item.varint() >= walk.changedFrom;
+  const flags = item.varint();
+  return walk.withPresent && isEffective(flags) ||
+    item.varint() >= walk.changedFrom;
 }
 
 export function writeChunk(
@@ -63,7 +71,7 @@ export function writeChunk(
   const writer = new ByteWriter();
   for (const version of versions) writeVersion(writer, version);
   return {
-    page: batch.add(writer.view()),
+    page: batch.add(writer.written()),
     count: versions.length,
     oldestRevision: versions.at(-1)!.modRevision,
   };

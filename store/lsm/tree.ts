@@ -13,6 +13,7 @@
 
 import type { Steps } from "../../base/scheduler.ts";
 import { type Key, NO_END } from "../range.ts";
+import { encoded } from "./encoded_key.ts";
 import { Memtable } from "./memtable.ts";
 import { Merge, type MergeContext } from "./merge.ts";
 import { emptyLog, type LogState, PageLog } from "./page_log.ts";
@@ -58,6 +59,8 @@ const MERGE_SPEED = 3;
  * leaf towards the size of its memtable.
  */
 const LOG_PAGE_LEAVES = 1 / 2;
+/** A memtable is also full at this many versions of one key, which a merge takes in one step. */
+const KEY_VERSIONS_MAX = 32_768;
 
 /** The state of a new tree, whose log has this number (`page_log.ts`). */
 export function emptyTree(logNumber: number): TreeState {
@@ -141,7 +144,7 @@ export class Tree {
     this.#active.add(version, existed);
     const { writer } = this.#log;
     writer.varint(2 * key.length + Number(existed));
-    writer.key(key);
+    writer.copy(encoded(key).view, 0, key.length);
     writeVersion(writer, version);
     this.#log.endRecord();
     const weight = weightOf(key.length);
@@ -161,9 +164,10 @@ export class Tree {
     if (this.#frozen !== null) return;
     const logBytes = (this.#log.end - this.#activePage) * LOG_PAGE_LEAVES *
       this.#context.file.sizes.leafBytes;
-    const isFull = this.#active.weight > 0 &&
+    const isFull = this.#active.bytes > 0 &&
       this.#active.bytes + logBytes >= memtableBytesMax;
-    if (isFull || this.#isTooObsolete) this.#freeze();
+    const hasLongHistory = this.#active.longestHistory >= KEY_VERSIONS_MAX;
+    if (isFull || hasLongHistory || this.#isTooObsolete) this.#freeze();
   }
 
   /** Lets the next merge of all layers begin even if it frees only a small part of the tree. */

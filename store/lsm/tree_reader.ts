@@ -8,7 +8,7 @@
 import { prefixEnd } from "../../base/latin1.ts";
 import { KIB } from "../../base/limits.ts";
 import { type Key, keyAfter } from "../range.ts";
-import { hashOf } from "./bloom_filter.ts";
+import { encoded } from "./encoded_key.ts";
 import type { Layer, Span, Walk } from "./layer.ts";
 import type { MergeContext } from "./merge.ts";
 import { MergedWalk } from "./merged_walk.ts";
@@ -49,11 +49,9 @@ export class TreeReader {
 
   /** The last put or delete of a key up to a revision; null if there is none. */
   at(key: Key, revision = Infinity): Version | null {
-    let hash = 0;
     for (const { layer, start } of this.layers) {
       if (start !== "" && key < start) continue;
-      if (layer instanceof Run) hash ||= hashOf(key);
-      const version = layer.find(key, hash)?.at(revision);
+      const version = layer.find(key)?.at(revision);
       if (version) return version;
     }
     return null;
@@ -61,11 +59,10 @@ export class TreeReader {
 
   /** The versions of a key from a revision on, the oldest first. */
   *since(key: Key, revision: number): Generator<Version> {
-    const hash = hashOf(key);
     for (const { layer, start } of this.layers.toReversed()) {
       const isOlder = layer instanceof Run && layer.root.revision < revision;
       if (key < start || isOlder) continue;
-      yield* layer.find(key, hash)?.since(revision) ?? [];
+      yield* layer.find(key)?.since(revision) ?? [];
     }
   }
 
@@ -170,14 +167,18 @@ export class TreeReader {
       reverse,
       changedFrom,
       withPresent,
-      stemHash,
       fillsCache: true,
     };
     const walks: ReturnType<Layer["walk"]>[] = [];
     if (start >= end) return walks;
     for (const { layer, start: first } of this.layers) {
-      if (first === "" || first <= start) walks.push(layer.walk(whole));
-      else if (first < end) walks.push(layer.walk({ ...whole, start: first }));
+      const walk = first === "" || first <= start
+        ? whole
+        : { ...whole, start: first };
+      if (walk !== whole && first >= end) continue;
+      if (stemHash === null || layer.mayHaveStem(walk, stemHash)) {
+        walks.push(layer.walk(walk));
+      }
     }
     return walks;
   }
@@ -186,7 +187,7 @@ export class TreeReader {
     const stemBytes = this.#context.stemRule(start);
     const hasOneStem = stemBytes > 0 &&
       end <= prefixEnd(start.slice(0, stemBytes));
-    return hasOneStem ? hashOf(start, stemBytes) : null;
+    return hasOneStem ? encoded(start).hashOfFirst(stemBytes) : null;
   }
 
   /**

@@ -29,7 +29,7 @@ class FakeProcess {
 
   fillCache(): void {
     const share = new MemoryShare(this.keyIndexes);
-    const page = new Uint8Array(MIB);
+    const page = new DataView(new ArrayBuffer(MIB));
     for (let id = 0; id < 200; id++) share.cache(id, page, { isUsed: true });
   }
 

@@ -12,7 +12,7 @@ const BYTES_MAX = 100_000;
 /** Reads a page through the cache. Returns true if it was cached. */
 function read(share: MemoryShare, id: number): boolean {
   if (share.cached(id) !== undefined) return true;
-  share.cache(id, new Uint8Array(600), { isUsed: false });
+  share.cache(id, new DataView(new ArrayBuffer(600)), { isUsed: false });
   return false;
 }
 
@@ -28,10 +28,10 @@ Deno.test("index memory: replicas share the budget, but not their pages, and giv
       const length = random.chance(10)
         ? 2 * BYTES_MAX
         : random.between(1, 2000);
-      share.cache(id, new Uint8Array(length).fill(at), {
+      share.cache(id, new DataView(new Uint8Array(length).fill(at).buffer), {
         isUsed: random.chance(200),
       });
-    } else assertEquals(cached[0], at);
+    } else assertEquals(cached.getUint8(0), at);
     if (random.chance(100)) {
       share.evict(id);
       assertEquals(share.cached(id), undefined);

@@ -1,0 +1,107 @@
+/**
+ * The bytes of a key that is being searched or written. A search compares its key dozens of times,
+ * and bytes can be compared and hashed four at a time, which the characters of a string can't.
+ *
+ * @module
+ */
+
+import type { Key } from "../range.ts";
+
+const WORD_BYTES = 4;
+
+export class EncodedKey {
+  key: Key = "";
+  length = 0;
+  /** Has the key in its first {@linkcode length} bytes. */
+  view: DataView;
+  #bytes = new Uint8Array(256);
+  /** 0 until it is computed. */
+  #hash = 0;
+
+  constructor() {
+    this.view = new DataView(this.#bytes.buffer);
+  }
+
+  get hash(): number {
+    return this.#hash ||= this.hashOfFirst(this.length);
+  }
+
+  set(key: Key): void {
+    const { length } = key;
+    if (length > this.#bytes.length) {
+      this.#bytes = new Uint8Array(2 * length);
+      this.view = new DataView(this.#bytes.buffer);
+    }
+    const bytes = this.#bytes;
+    for (let at = 0; at < length; at++) bytes[at] = key.charCodeAt(at);
+    this.key = key;
+    this.length = length;
+    this.#hash = 0;
+  }
+
+  /** Hashes a prefix like the 32-bit MurmurHash3. The hash is part of the file format. */
+  hashOfFirst(length: number): number {
+    const { view } = this;
+    let hash = length;
+    let at = 0;
+    for (; at + WORD_BYTES <= length; at += WORD_BYTES) {
+      hash = mix(hash, view.getInt32(at, true));
+    }
+    let rest = 0;
+    for (; at < length; at++) rest = rest << 8 | view.getUint8(at);
+    hash = mix(hash, rest);
+    hash = Math.imul(hash ^ hash >>> 16, 0x85ebca6b);
+    hash = Math.imul(hash ^ hash >>> 13, 0xc2b2ae35);
+    return hash ^ hash >>> 16;
+  }
+
+  /**
+   * The length of the prefix that this key shares with the stored key of `length` bytes at `start`.
+   * The first `known` bytes count as equal, and aren't read.
+   */
+  sharedBytes(
+    stored: DataView,
+    start: number,
+    length: number,
+    known = 0,
+  ): number {
+    const { view } = this;
+    const end = Math.min(length, this.length);
+    let at = known;
+    while (
+      at + WORD_BYTES <= end &&
+      stored.getInt32(start + at, true) === view.getInt32(at, true)
+    ) {
+      at += WORD_BYTES;
+    }
+    while (at < end && stored.getInt8(start + at) === view.getInt8(at)) at++;
+    return at;
+  }
+
+  /** Positive if this key sorts after a stored key, 0 if they are equal: see `sharedBytes`. */
+  compare(stored: DataView, start: number, length: number, known = 0): number {
+    const at = this.sharedBytes(stored, start, length, known);
+    if (at === length || at === this.length) return this.length - length;
+    return this.#bytes[at]! - (stored.getInt8(start + at) & 0xff);
+  }
+}
+
+/** The last two keys. A write meets one key in several layers, and a range has two ends. */
+let latest = new EncodedKey();
+let previous = new EncodedKey();
+
+/** The bytes of a key, which must not be `NO_END`. They are valid until the next call. */
+export function encoded(key: Key): EncodedKey {
+  if (key === latest.key) return latest;
+  const other = previous;
+  if (key !== other.key) other.set(key);
+  previous = latest;
+  return latest = other;
+}
+
+function mix(hash: number, word: number): number {
+  let mixed = Math.imul(word, 0xcc9e2d51);
+  mixed = Math.imul(mixed << 15 | mixed >>> 17, 0x1b873593);
+  const low = hash ^ mixed;
+  return Math.imul(low << 13 | low >>> 19, 5) + 0xe6546b64 | 0;
+}

@@ -1,0 +1,184 @@
+/**
+ * The items of a memtable, packed into one buffer. With objects and strings instead, the garbage
+ * collector took a tenth of the time of an insert. Items and versions are named by their offsets.
+ *
+ * ```text
+ *   item      newest version, number of versions, bucket, flags, length of the key, key
+ *   version   previous version, jump, the version itself (`version.ts`)
+ * ```
+ *
+ * The versions of a key form a chain from the newest to the oldest. The jump of the n-th version
+ * skips as many versions as the lowest set bit of n says (Fenwick, "A New Data Structure for
+ * Cumulative Frequency Tables", 1994), so a search among n versions takes O(log² n) steps.
+ *
+ * @module
+ */
+
+import type { Key } from "../range.ts";
+import { ByteReader, ByteWriter } from "./buffers.ts";
+import type { EncodedKey } from "./encoded_key.ts";
+import { EXISTED, EXISTS, type Item, type VersionList } from "./layer.ts";
+import { isPut, readVersion, type Version, writeVersion } from "./version.ts";
+
+/** The offsets of the fields, each of 32 bits, and of what follows them. */
+const ITEM = {
+  newest: 0,
+  count: 4,
+  bucket: 8,
+  flags: 12,
+  keyBytes: 16,
+  key: 20,
+} as const;
+const VERSION = { previous: 0, jump: 4, body: 8 } as const;
+
+/** No item and no version has the offset 0, which stands for none. */
+export class ItemArena {
+  readonly #data = new ByteWriter();
+
+  /** Adds an item, which needs a version and a bucket next. */
+  addItem(key: EncodedKey, existed: boolean): number {
+    if (this.#data.length === 0) this.#data.skip(1);
+    const item = this.#data.skip(ITEM.key);
+    this.#set(item + ITEM.flags, existed ? EXISTED : 0);
+    this.#set(item + ITEM.keyBytes, key.length);
+    this.#data.copy(key.view, 0, key.length);
+    return item;
+  }
+
+  /** Returns the number of versions that the item now has. */
+  addVersion(item: number, version: Version): number {
+    const count = this.#get(item + ITEM.count) + 1;
+    const previous = this.newestOf(item);
+    let jump = previous;
+    for (let rest = count; rest % 2 === 0; rest >>= 1) {
+      jump = this.#get(jump + VERSION.jump);
+    }
+    const added = this.#data.skip(VERSION.body);
+    writeVersion(this.#data, version);
+    this.#set(added + VERSION.previous, previous);
+    this.#set(added + VERSION.jump, jump);
+    this.#set(item + ITEM.newest, added);
+    this.#set(item + ITEM.count, count);
+    this.#set(
+      item + ITEM.flags,
+      this.flagsOf(item) & EXISTED | (isPut(version) ? EXISTS : 0),
+    );
+    return count;
+  }
+
+  flagsOf(item: number): number {
+    return this.#get(item + ITEM.flags);
+  }
+
+  bucketOf(item: number): number {
+    return this.#get(item + ITEM.bucket);
+  }
+
+  setBucket(item: number, bucket: number): void {
+    this.#set(item + ITEM.bucket, bucket);
+  }
+
+  keyOf(item: number): Key {
+    return new ByteReader(this.#data.view, item + ITEM.key).key(
+      this.#get(item + ITEM.keyBytes),
+    );
+  }
+
+  /** Positive if a key sorts after the key of an item, and 0 if they are equal. */
+  compare(key: EncodedKey, item: number): number {
+    return key.compare(
+      this.#data.view,
+      item + ITEM.key,
+      this.#get(item + ITEM.keyBytes),
+    );
+  }
+
+  newestOf(item: number): number {
+    return this.#get(item + ITEM.newest);
+  }
+
+  previousOf(version: number): number {
+    return this.#get(version + VERSION.previous);
+  }
+
+  read(version: number, key: Key): Version {
+    return readVersion(
+      new ByteReader(this.#data.view, version + VERSION.body),
+      key,
+    );
+  }
+
+  /** True if there is such a version, and it is later than a revision. */
+  isAfter(version: number, revision: number): boolean {
+    return version !== 0 &&
+      new ByteReader(this.#data.view, version + VERSION.body).varint() >
+        revision;
+  }
+
+  /** The oldest version of an item that is later than a revision; 0 if there is none. */
+  oldestAfter(item: number, revision: number): number {
+    let found = 0;
+    for (let next = this.newestOf(item); this.isAfter(next, revision);) {
+      found = next;
+      const jump = this.#get(found + VERSION.jump);
+      next = this.isAfter(jump, revision) ? jump : this.previousOf(found);
+    }
+    return found;
+  }
+
+  #get(offset: number): number {
+    return this.#data.view.getInt32(offset, true);
+  }
+
+  #set(offset: number, value: number): void {
+    this.#data.view.setInt32(offset, value, true);
+  }
+}
+
+/** An item of an arena for its readers. It is valid until the key changes. */
+export class ArenaItem implements Item {
+  readonly key: Key;
+  readonly existed: boolean;
+  readonly exists: boolean;
+  readonly newest: Version;
+  readonly #arena: ItemArena;
+  readonly #item: number;
+
+  constructor(arena: ItemArena, item: number, key: Key = arena.keyOf(item)) {
+    this.key = key;
+    this.existed = (arena.flagsOf(item) & EXISTED) !== 0;
+    this.exists = (arena.flagsOf(item) & EXISTS) !== 0;
+    this.newest = arena.read(arena.newestOf(item), key);
+    this.#arena = arena;
+    this.#item = item;
+  }
+
+  at(revision: number): Version | null {
+    if (this.newest.modRevision <= revision) return this.newest;
+    const found = this.#arena.previousOf(
+      this.#arena.oldestAfter(this.#item, revision),
+    );
+    return found === 0 ? null : this.#arena.read(found, this.key);
+  }
+
+  *since(revision: number): Iterable<Version> {
+    for (let last = revision - 1; last < this.newest.modRevision;) {
+      const version = this.#arena.read(
+        this.#arena.oldestAfter(this.#item, last),
+        this.key,
+      );
+      last = version.modRevision;
+      yield version;
+    }
+  }
+
+  list(): VersionList {
+    const arena = this.#arena;
+    const versions = [this.newest];
+    let older = arena.previousOf(arena.newestOf(this.#item));
+    for (; older !== 0; older = arena.previousOf(older)) {
+      versions.push(arena.read(older, this.key));
+    }
+    return { versions, chunks: [] };
+  }
+}
