@@ -13,7 +13,6 @@ import { encode, Reader } from "../../../base/protobuf.ts";
 import type { ClientCall } from "../../../client/transport/channel.ts";
 import { SocketChannel } from "../../../client/transport/socket_channel.ts";
 import { readPipelineRequest } from "../../../proto/generated/kvstore.ts";
-import { LEAF_IDS_MAX } from "../../../store/key_index/leaf.ts";
 import { Mvcc } from "../../../store/mvcc.ts";
 import { newSortedSet, type SortedSet } from "../../../store/queues/head.ts";
 import { countDuring, observe, wrap } from "../../costs/counters.ts";
@@ -33,11 +32,6 @@ export interface Comparison {
   large(): Promise<unknown>;
   /** The counts that must grow. All others must not. Default: none. */
   readonly grows?: readonly (keyof Cost)[] | undefined;
-  /**
-   * How often the call searches a leaf of the key index for changes. The node visits the whole
-   * leaf, whose size is limited, but which the small database doesn't fill. Default: 0.
-   */
-  readonly leaves?: number | undefined;
 }
 
 const KINDS = ["requests", "bytes", "visits"] as const;
@@ -72,7 +66,7 @@ export class Meter implements Disposable {
 
   /** Throws unless the answers are equal, and exactly the expected counts grow. */
   async compare(comparison: Comparison): Promise<void> {
-    const { grows = [], leaves = 0 } = comparison;
+    const { grows = [] } = comparison;
     // A first call may also open a connection, or check the indexes of its collection.
     assertEquals(
       await comparison.large(),
@@ -84,7 +78,7 @@ export class Meter implements Disposable {
       const inLarge = await this.measure(comparison.large);
       assertEquals(inLarge.answer, inSmall.answer, "The answers differ");
       const small = inSmall.cost, large = inLarge.cost;
-      const allowed = allowedAfter(small, leaves);
+      const allowed = allowedAfter(small);
       const grown = KINDS.filter((kind) => large[kind] > allowed[kind]);
       if (
         KINDS.every((kind) => grown.includes(kind) === grows.includes(kind))
@@ -150,10 +144,10 @@ export class Meter implements Disposable {
 }
 
 /** Higher revisions take more bytes, and a search may look at a few more neighbours. */
-function allowedAfter(small: Cost, leaves: number): Cost {
+function allowedAfter(small: Cost): Cost {
   return {
     requests: small.requests,
     bytes: 1.25 * small.bytes + 16,
-    visits: 1.25 * small.visits + 16 + leaves * LEAF_IDS_MAX,
+    visits: 1.25 * small.visits + 16,
   };
 }

@@ -20,7 +20,7 @@ import type { Comparison } from "./meter.ts";
 import { FEW, type Stage, ttlMs, userNamed } from "./stage.ts";
 
 /** One call. It must be repeatable, and have the same answer at every size. */
-export interface Read extends Pick<Comparison, "grows" | "leaves"> {
+export interface Read extends Pick<Comparison, "grows"> {
   /** Begins with the class and the method. If the cost `grows`, their docstring must say so. */
   readonly name: string;
   call(stage: Stage): Promise<unknown>;
@@ -30,7 +30,7 @@ type Call<Subject> = (subject: Subject, stage: Stage) => unknown;
 /** By name: a call, alone or with the growth that it is allowed. */
 type Calls<Subject> = Record<
   string,
-  Call<Subject> | Pick<Read, "grows" | "leaves"> & { run: Call<Subject> }
+  Call<Subject> | Pick<Read, "grows"> & { run: Call<Subject> }
 >;
 
 /** Calls of the same object. `provide` passes that object to `use`, and returns the result. */
@@ -91,8 +91,6 @@ async function first<Item>(items: AsyncIterable<Item>) {
 }
 
 const USERS = { prefix: "user/" };
-/** The leaf with the edited users, and the two leaves that `USERS` shares with other keys. */
-const CHANGED_LEAVES = 3;
 const MIDDLE = { range: { start: "user/m", end: "user0" }, limit: 3 };
 const BY_CITY = { ...USERS, name: "city" };
 
@@ -111,10 +109,8 @@ function keyCalls(owner: string): Calls<Keyspace | Tx> {
           reverse: true,
         }),
       ),
-    [`${owner}.list among deleted keys`]: {
-      run: (kv) => all(kv.list({ prefix: "gone/" })),
-      leaves: 1,
-    },
+    [`${owner}.list among deleted keys`]: (kv) =>
+      all(kv.list({ prefix: "gone/" })),
     [`${owner}.count`]: async (kv, { userCount }) =>
       await kv.count(USERS) === userCount,
   };
@@ -137,12 +133,8 @@ const KEYS = [
       kv.get("user/m1", { revision: revision - 1 }),
     "KeyReader.list of the past": (kv, { revision }) =>
       all(kv.list({ ...MIDDLE, revision: revision - 1 })),
-    "KeyReader.count of the past": {
-      run: async (kv, { revision, userCount }) =>
-        await kv.count({ ...USERS, revision: revision - 1 }) === userCount,
-      // The node visits each leaf once to plan its steps, and once to count.
-      leaves: 2 * CHANGED_LEAVES,
-    },
+    "KeyReader.count of the past": async (kv, { revision, userCount }) =>
+      await kv.count({ ...USERS, revision: revision - 1 }) === userCount,
     "KeyReader.watch with the current entries": (kv) =>
       first(kv.watch({ prefix: "user/m", withCurrent: true })),
     "KeyReader.watch from long ago": (kv, { firstRevision }) =>
@@ -380,38 +372,23 @@ const HISTORY = reads(({ kv }) => new History(kv), {
     history.diff({ ...USERS, since: time }),
   "History.lastChange of a key": (history) =>
     history.lastChange({ key: "old" }),
-  "History.lastChange": {
-    // Each step of its binary search would visit the leaves at the ends of `USERS` again.
-    run: (history) =>
-      history.lastChange({ range: { start: "user/a01", end: "user/z03" } }),
-    leaves: CHANGED_LEAVES,
-  },
-  "History.undo": {
-    run: (history, { revision }) =>
-      history.undo({ ...USERS, revision: revision - 1 }),
-    leaves: CHANGED_LEAVES,
-  },
+  "History.lastChange": (history) =>
+    history.lastChange({ range: { start: "user/a01", end: "user/z03" } }),
+  "History.undo": (history, { revision }) =>
+    history.undo({ ...USERS, revision: revision - 1 }),
   "History.revert": {
     run: (history, stage) =>
       history.revert({ ...lastEdit(stage), dryRun: true }),
     grows: ["bytes"],
-    leaves: CHANGED_LEAVES,
   },
-  "Diff.list": {
-    run: async (history, stage) =>
-      all((await history.diff(lastEdit(stage))).list()),
-    leaves: CHANGED_LEAVES,
-  },
-  "Diff.count": {
-    run: async (history, stage) =>
-      (await history.diff(lastEdit(stage))).count(),
-    leaves: CHANGED_LEAVES,
-  },
+  "Diff.list": async (history, stage) =>
+    all((await history.diff(lastEdit(stage))).list()),
+  "Diff.count": async (history, stage) =>
+    (await history.diff(lastEdit(stage))).count(),
   "Diff.revert": {
     run: async (history, stage) =>
       (await history.diff(lastEdit(stage))).revert({ dryRun: true }),
     grows: ["bytes"],
-    leaves: CHANGED_LEAVES,
   },
 });
 
