@@ -7,6 +7,7 @@
  */
 import { assert } from "./base/errors.ts";
 import { allSteps, type Steps } from "./base/scheduler.ts";
+import type { StepTimer } from "./base/step_timer.ts";
 import { WORK } from "./base/work.ts";
 import { deadlineOf } from "./proto/formats/deadline.ts";
 import type { WriteId } from "./proto/generated/kvstore.ts";
@@ -177,6 +178,8 @@ export class Store {
    * entries share that allowance until the next step begins.
    */
   readonly pace: Pick<Pace, "beginStep">;
+  /** Tells whether the reads of the current step have taken too long. */
+  readonly timer: StepTimer;
   readonly #parts: StoreParts;
   readonly #index: KeyIndex;
   readonly #mvcc: Mvcc;
@@ -196,7 +199,8 @@ export class Store {
   constructor(rows: Rows, options: StoreOptions) {
     const { limits, initialShard, loader = new StoreLoader() } = options;
     const state = this.#state = { ...options.state };
-    const pace = this.pace = new Pace();
+    const timer = this.timer = rows.pages.timer;
+    const pace = this.pace = new Pace(timer);
     const base = { rows, limits, state, pace, digest: new Digest(state.hash) };
     const budget = new CommandBudget(base);
     while (loader.step(rows));
@@ -206,7 +210,7 @@ export class Store {
     const leases = new Leases({ ...base, index, shardBase }, loader.leases);
     this.leases = this.#leases = leases;
     const renewals = this.renewals = new Renewals({ ...base, index });
-    const versions = { rows, state, index };
+    const versions = { rows, state, index, timer };
     const mvcc = this.#mvcc = new Mvcc(versions);
     const visible = this.#visible = new VisibleKeys(mvcc);
     const forReaders = { ...versions, mvcc: visible };
@@ -431,6 +435,7 @@ export class Store {
   *#pause(): Steps<void> {
     this.#visible.pause();
     yield;
+    this.timer.restart();
     this.#visible.resume();
   }
 

@@ -17,6 +17,7 @@
  */
 
 import type { Cancel, Clock } from "./clock.ts";
+import { STEP_READ_MS, StepTimer } from "./step_timer.ts";
 
 /** Does a part of a job, ideally in a millisecond or less. Returns true if there is more to do. */
 export type Step = () => boolean;
@@ -116,12 +117,21 @@ export interface JobOptions {
 
 export class Scheduler {
   readonly clock: Clock;
+  /**
+   * Each step has its own time for reads. All work outside of steps shares one such allowance,
+   * which is only renewed in a later iteration of the event loop.
+   */
+  readonly timer: StepTimer = new StepTimer(
+    STEP_READ_MS,
+    () => this.#renewSoon(),
+  );
   readonly #queues: Record<Priority, RunQueue>;
+  #cancelRenewal: Cancel | null = null;
 
   constructor(clock: Clock) {
     this.clock = clock;
     const queues = Object.entries(POLICIES)
-      .map(([priority, policy]) => [priority, new RunQueue(clock, policy)]);
+      .map(([priority, policy]) => [priority, new RunQueue(this, policy)]);
     this.#queues = Object.fromEntries(queues);
   }
 
@@ -167,6 +177,15 @@ export class Scheduler {
   /** Drops all jobs and cancels all timers. No step runs afterwards. */
   stop(): void {
     for (const queue of Object.values(this.#queues)) queue.stop();
+    this.#cancelRenewal?.();
+    this.#cancelRenewal = () => {}; // Later reads start no timer.
+  }
+
+  #renewSoon(): void {
+    this.#cancelRenewal ??= this.clock.after(0, () => {
+      this.#cancelRenewal = null;
+      this.timer.restart();
+    });
   }
 }
 
@@ -184,6 +203,7 @@ class RunQueue {
   /** This much of the next slices causes no pause. */
   refundedMs = 0;
   readonly #clock: Clock;
+  readonly #timer: StepTimer;
   readonly #policy: Policy;
   /** The waiting jobs, by owner. The first owner of the map has the next turn. No set is empty. */
   readonly #jobs = new Map<object, Set<Job>>();
@@ -197,7 +217,8 @@ class RunQueue {
   #cancelSlice: Cancel | null = null;
   #isStopped = false;
 
-  constructor(clock: Clock, policy: Policy) {
+  constructor({ clock, timer }: Scheduler, policy: Policy) {
+    this.#timer = timer;
     this.#clock = clock;
     this.#policy = policy;
     this.#sliceMs = policy.sliceMs;
@@ -246,7 +267,7 @@ class RunQueue {
     const spentMs = this.#spentMs;
     const startMs = this.#clock.nowMs();
     this.#idleSinceMs = Infinity;
-    const hasMore = step();
+    const hasMore = this.#timer.step(step);
     this.#idleSinceMs = this.#clock.nowMs();
     this.#spentMs = spentMs + (this.#idleSinceMs - startMs || UNTIMED_STEP_MS);
     return hasMore;

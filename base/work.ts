@@ -3,6 +3,7 @@
  * short key: a few microseconds. The counts decide when a long task pauses, and whether a
  * transaction is refused (`store/command_budget.ts`). All replicas must decide alike, so they count
  * keys and bytes, never pages or time, and a change of these prices needs a new cluster version.
+ * Reads that take longer than their price only end a step sooner (`step_timer.ts`).
  *
  * @see docs/decisions.md#each-command-has-a-budget
  * @module
@@ -38,12 +39,15 @@ export type Meter = (work: number) => boolean;
 /** For work that needn't pause, as in a client. */
 export const UNMETERED: Meter = () => false;
 
-/** Ends each step before it would do more than `workMax`. */
-export function stepsOf(workMax: number): Meter {
+/** Ends each step before it would do more than `workMax`, or when the `timer` is up. */
+export function stepsOf(
+  workMax: number,
+  timer?: { readonly isUp: boolean },
+): Meter {
   let spent = 0;
   return (work) => {
     spent += work;
-    if (spent <= workMax) return false;
+    if (spent <= workMax && !timer?.isUp) return false;
     spent = work;
     return true;
   };

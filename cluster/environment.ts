@@ -60,7 +60,11 @@ export function processEnvironment(
   const { scheduler } = options;
   const memory = processMemory(options.memoryBytesMax);
   const indexMemory = new IndexMemory(keyIndexBytesMax(memory));
-  const files = new DataDirectory(directory, { ...options, indexMemory });
+  const files = new DataDirectory(directory, {
+    ...options,
+    indexMemory,
+    timer: scheduler.timer,
+  });
   let peers: Peers;
   return {
     clock: scheduler.clock,

@@ -7,26 +7,25 @@
  */
 
 import type { Key } from "../store/range.ts";
+import type { StoredKeys } from "./key_lookups.ts";
 
 export class PendingValues {
   /** For each key, by how much the writes in flight together may enlarge its value. */
   readonly #growthBytes = new Map<Key, number>();
-  readonly #storedBytesOf: (key: Key) => number;
-
-  constructor(storedBytesOf: (key: Key) => number) {
-    this.#storedBytesOf = storedBytesOf;
-  }
 
   /** The largest size that the value of a key may have when the next write is applied. */
-  bytesOf(key: Key): number {
-    return this.#storedBytesOf(key) + (this.#growthBytes.get(key) ?? 0);
+  bytesOf(key: Key, stored: StoredKeys): number {
+    return stored.valueBytesOf(key) + (this.#growthBytes.get(key) ?? 0);
   }
 
   /** Notes the sizes of the values of a write. Returns a function to call when it has ended. */
-  add(sizes: Iterable<readonly [key: Key, bytes: number]>): () => void {
+  add(
+    sizes: Iterable<readonly [key: Key, bytes: number]>,
+    stored: StoredKeys,
+  ): () => void {
     const growths: [Key, number][] = [];
     for (const [key, bytes] of sizes) {
-      const growth = bytes - this.bytesOf(key);
+      const growth = bytes - this.bytesOf(key, stored);
       if (growth <= 0) continue;
       this.#change(key, growth);
       growths.push([key, growth]);

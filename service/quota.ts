@@ -32,6 +32,7 @@ import {
   type Prediction,
 } from "../store/indexes/growth.ts";
 import type { Store } from "../store.ts";
+import type { StoredKeys } from "./key_lookups.ts";
 import { PendingValues } from "./pending_values.ts";
 import { type RequestBucket, RequestBuckets } from "./request_buckets.ts";
 
@@ -64,8 +65,16 @@ export interface QuotaCheckOptions {
 export interface WriteFacts {
   /** The result of {@linkcode QuotaCheck.predictionOf}, unless that is null. */
   readonly growthOf?: GrowthOf | undefined;
+  /** Knows the keys of {@linkcode QuotaCheck.keysToLookUp}. Default: the store. */
+  readonly stored?: StoredKeys;
   /** True if the write has been counted as a request before. */
   readonly isRepeated?: boolean;
+}
+
+/** The facts with their defaults. */
+interface Facts {
+  readonly growthOf: GrowthOf;
+  readonly stored: StoredKeys;
 }
 
 const NO_FACTS: WriteFacts = {};
@@ -85,9 +94,7 @@ export class QuotaCheck {
   /** The keys and the bytes that the writes in flight may add, which the store doesn't have yet. */
   #pendingKeys = 0;
   #pendingBytes = 0;
-  readonly #values = new PendingValues((key) =>
-    this.#options.store().valueBytesOf(key)
-  );
+  readonly #values = new PendingValues();
   #measuredMs = -Infinity;
   /** Has a token for each request that may run now. Null if the rate of requests is not limited. */
   #requests: RequestBucket | null = null;
@@ -144,10 +151,15 @@ export class QuotaCheck {
 
   /** The prediction whose result {@linkcode checkWrite} needs; null if it needs none. */
   predictionOf(footprint: Footprint): Prediction | null {
-    this.#update();
-    const { bytes, keys } = this.#limits;
-    if (bytes + keys === 0 || !someOf(footprint, needsRoom)) return null;
+    if (!this.#limitsRoomFor(footprint)) return null;
     return this.#options.store().indexGrowth(footprint);
+  }
+
+  /** The keys that {@linkcode checkWrite} may ask about. */
+  keysToLookUp(footprint: Footprint): Key[] {
+    return this.#limitsRoomFor(footprint)
+      ? accessesOf(footprint).flatMap(keysOf)
+      : [];
   }
 
   /**
@@ -159,7 +171,8 @@ export class QuotaCheck {
    */
   checkWrite(
     footprint: Footprint,
-    { growthOf = noGrowth, isRepeated = false }: WriteFacts = NO_FACTS,
+    { growthOf = noGrowth, stored = this.#options.store(), isRepeated = false }:
+      WriteFacts = NO_FACTS,
   ): (() => void) | null {
     this.#update();
     if (this.#hasAlarm && someOf(footprint, needsRoom)) {
@@ -172,12 +185,12 @@ export class QuotaCheck {
     if (bytes + keys === 0) return null;
     const needed = withOptionalParts(footprint);
     if (!someOf(needed, needsRoom)) return null;
-    const newKeys = keys && this.#checkKeys(needed, growthOf);
-    const newBytes = bytes && this.#checkBytes(needed, growthOf);
+    const newKeys = keys && this.#checkKeys(needed, { growthOf, stored });
+    const newBytes = bytes && this.#checkBytes(needed, { growthOf, stored });
     this.#pendingKeys += newKeys;
     this.#pendingBytes += newBytes;
     const forgetValues = bytes > 0
-      ? this.#values.add(this.#newValuesOf(footprint))
+      ? this.#values.add(this.#newValuesOf(footprint, stored), stored)
       : null;
     return () => {
       forgetValues?.();
@@ -185,6 +198,12 @@ export class QuotaCheck {
       this.#pendingBytes -= newBytes;
       this.#bytes += newBytes; // Until the next measurement.
     };
+  }
+
+  #limitsRoomFor(footprint: Footprint): boolean {
+    this.#update();
+    const { bytes, keys } = this.#limits;
+    return bytes + keys > 0 && someOf(footprint, needsRoom);
   }
 
   #update(): void {
@@ -222,13 +241,13 @@ export class QuotaCheck {
    * Throws if a write could exceed the limit of keys. Returns the number of keys that it may add. A
    * rename adds none, and nor does an update that replaces one entry of an index by another.
    */
-  #checkKeys(footprint: Footprint, growthOf: GrowthOf): number {
+  #checkKeys(footprint: Footprint, { growthOf, stored }: Facts): number {
     const limit = this.#limits.keys;
     const store = this.#options.store();
     const accesses = accessesOf(footprint);
     const entries = accesses.filter((access) => access.type === "store");
     const isNew = ({ key, from }: StoreAccess) =>
-      (from ?? key) === key && !store.has(key);
+      (from ?? key) === key && !stored.has(key);
     const messageKeys = accesses.reduce(
       (sum, access) =>
         sum + (access.type === "useQueue" ? access.addedKeys ?? 0 : 0),
@@ -250,7 +269,7 @@ export class QuotaCheck {
       if (access.type !== "delete") return indexKeysOf(access);
       if (!isOneKey(access.range)) return 0;
       const { start } = access.range;
-      if (seen.has(start) || !store.has(start)) return 0;
+      if (seen.has(start) || !stored.has(start)) return 0;
       seen.add(start);
       return growthOf(access).net - 1;
     });
@@ -270,7 +289,7 @@ export class QuotaCheck {
   }
 
   /** Throws if a write could exceed the limit of bytes. Returns the bytes that it may add. */
-  #checkBytes(footprint: Footprint, growthOf: GrowthOf): number {
+  #checkBytes(footprint: Footprint, { growthOf, stored }: Facts): number {
     const limit = this.#limits.bytes;
     const store = this.#options.store();
     let added = largestSum(footprint, (access) => growthOf(access).addedBytes);
@@ -280,13 +299,13 @@ export class QuotaCheck {
         added += addedBytes;
         if (addsMessage) added += store.queues.settingsBytes(queue);
         if (runsSchedule !== undefined) {
-          added += this.#values.bytesOf(runsSchedule);
+          added += this.#values.bytesOf(runsSchedule, stored);
         }
       }
       if (access.type !== "store") continue;
       const { key, valueBytes, rewritesValue } = access;
       const from = rewritesValue ? key : access.from;
-      const kept = from === undefined ? 0 : this.#values.bytesOf(from);
+      const kept = from === undefined ? 0 : this.#values.bytesOf(from, stored);
       added += key.length + valueBytes + kept;
     }
     const bytes = this.#measuredBytes() + this.#pendingBytes;
@@ -298,13 +317,17 @@ export class QuotaCheck {
   }
 
   /** The keys that a write may give a value, each with the size of that value. */
-  *#newValuesOf(footprint: Footprint): Generator<[Key, number]> {
+  *#newValuesOf(
+    footprint: Footprint,
+    stored: StoredKeys,
+  ): Generator<[Key, number]> {
     for (const access of accessesOf(footprint)) {
       if (access.type === "store") {
         const { key, valueBytes, from } = access;
         yield [
           key,
-          valueBytes + (from === undefined ? 0 : this.#values.bytesOf(from)),
+          valueBytes +
+          (from === undefined ? 0 : this.#values.bytesOf(from, stored)),
         ];
       } else if (
         access.type === "useQueue" && access.setsSchedule !== undefined
@@ -328,6 +351,22 @@ export class QuotaCheck {
     const { database } = this.#options;
     const text = `Database ${database} has reached its quota: ${what}`;
     return new DkvError("QUOTA_EXCEEDED", text);
+  }
+}
+
+/** The single keys that an access writes, copies or deletes. */
+function keysOf(access: Access): Key[] {
+  switch (access.type) {
+    case "store":
+      return [access.key, access.from].filter((key) => key !== undefined);
+    case "useQueue":
+      return [access.setsSchedule, access.runsSchedule].filter((key) =>
+        key !== undefined
+      );
+    case "delete":
+      return isOneKey(access.range) ? [access.range.start] : [];
+    default:
+      return [];
   }
 }
 

@@ -17,11 +17,11 @@
 
 import type { Budget } from "../base/budget.ts";
 import {
-  allPieces,
   type ByteStream,
   type Encoded,
   lengthOf,
   type Parts,
+  type Pieces,
   piecesOf,
 } from "../base/bytes.ts";
 import type { RangeReader } from "../store/reads/range_read.ts";
@@ -231,7 +231,7 @@ export class ReadQueue {
       const whole = await this.run(() => {
         parts = steps.next().value ?? undefined;
         return parts && lengthOf(parts) <= WHOLE_RESPONSE_BYTES_MAX
-          ? allPieces(parts)
+          ? this.#encodeAtOnce(parts)
           : null;
       }, { kind, reader, timeoutMs, bytesOf: (all) => lengthOf(all ?? []) });
       if (whole !== null) return whole;
@@ -248,6 +248,18 @@ export class ReadQueue {
     } finally {
       if (stream === undefined) onEnd();
     }
+  }
+
+  /** Encodes a whole response. Returns null if the disk is too slow to do that in one step. */
+  #encodeAtOnce(parts: Parts): Pieces | null {
+    const pieces: Uint8Array[] = [];
+    for (const part of parts) {
+      for (const piece of part instanceof Uint8Array ? [part] : part.pieces()) {
+        if (this.resources.scheduler.timer.isUp) return null;
+        pieces.push(piece);
+      }
+    }
+    return pieces;
   }
 
   /**

@@ -192,7 +192,11 @@ export class ReadService {
     const views = this.#openForQuery(request, options.caller);
     let first;
     try {
-      first = queryIndex(request, views.keys, stepsOf(ENTRIES_AT_ONCE)).next();
+      first = queryIndex(
+        request,
+        views.keys,
+        stepsOf(ENTRIES_AT_ONCE, views.keys.timer),
+      ).next();
     } catch (error) {
       views.close();
       throw error;
@@ -219,7 +223,11 @@ export class ReadService {
     const access = recordsAccess(request.range.index);
     const end = this.#sample("query", access, options);
     const begin = () =>
-      queryIndex(request, views.keys, stepsOf(ENTRIES_PER_STEP));
+      queryIndex(
+        request,
+        views.keys,
+        stepsOf(ENTRIES_PER_STEP, views.keys.timer),
+      );
     const call = { ...options, check: () => views.check(access) };
     return this.#queue.runSteps(begin, call, resultBytes).finally(() => {
       views.close();

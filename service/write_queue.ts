@@ -9,7 +9,8 @@
  * ```
  *
  * The store sends a large write back if its check is outdated (`store/command_budget.ts`). The
- * client only notices that the write takes longer.
+ * client only notices that the write takes longer. A write also waits if the disk is too slow to
+ * look up its keys at once (`key_lookups.ts`).
  *
  * @module
  */
@@ -22,21 +23,27 @@ import {
   NOTHING_CHANGED,
 } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
+import type { Steps } from "../base/scheduler.ts";
 import type { Recheck, WriteWaiter } from "../cluster/group/proposals.ts";
 import type { Result, Store } from "../store.ts";
 import type { Request } from "../store/command.ts";
-import { type Access, type Footprint, largestSum } from "../store/footprint.ts";
-import type { GrowthOf } from "../store/indexes/growth.ts";
+import {
+  type Access,
+  accessesOf,
+  type Footprint,
+  largestSum,
+} from "../store/footprint.ts";
 import { commandOf } from "../store/operations/table.ts";
-import { isOneKey } from "../store/range.ts";
+import { isOneKey, type Key } from "../store/range.ts";
 import type { Admission } from "./admission.ts";
+import { KeyLookups, type StoredKeys } from "./key_lookups.ts";
 import type { QuotaCheck } from "./quota.ts";
 import type { ReadQueue } from "./read_queue.ts";
 import { ENTRY_BYTES, returnedBytes } from "./read_service.ts";
 
 /** What the queue needs from its replica. `Group` explains each member. */
 export interface WrittenReplica {
-  readonly store: Pick<Store, "sessions" | "valueBytesOf" | "ownership">;
+  readonly store: Pick<Store, "sessions" | "ranges" | "timer" | "ownership">;
   readonly divergence: DkvError | null;
   readonly requests: {
     /** Copies the values of the request before it returns. */
@@ -46,7 +53,10 @@ export interface WrittenReplica {
 
 export interface WriteQueueOptions {
   readonly admission: Pick<Admission, "check" | "timeoutOf">;
-  readonly quota: Pick<QuotaCheck, "predictionOf" | "checkWrite">;
+  readonly quota: Pick<
+    QuotaCheck,
+    "predictionOf" | "keysToLookUp" | "checkWrite"
+  >;
   readonly readQueue: Pick<ReadQueue, "reserve" | "resources" | "runSteps">;
 }
 
@@ -77,7 +87,9 @@ export class WriteQueue {
    * write at a time, the writes of a node that is closer to the leader could always get ahead.
    */
   #hasFinalAttempt = false;
-  /** Long predictions take turns, but wait neither for reads nor for other databases. */
+  /**
+   * Long predictions and lookups take turns, but wait neither for reads nor for other databases.
+   */
   readonly #predictions = new Budget(1);
 
   constructor(group: WrittenReplica, options: WriteQueueOptions) {
@@ -93,13 +105,12 @@ export class WriteQueue {
   add(request: Request, footprint: Footprint, waiter: WriteWaiter): boolean {
     const { admission, quota } = this.#options;
     const counted = this.#countedPart(footprint, waiter);
+    const stored = this.#lookupsFor(footprint, waiter);
     const waits = this.#aheadOf(waiter) !== undefined ||
-      quota.predictionOf(counted) !== null;
-    const releaseQuota = waits ? null : quota.checkWrite(counted);
-    if (
-      !waits && releaseQuota === null &&
-      this.#resultBytes(footprint, waiter) === 0
-    ) {
+      quota.predictionOf(counted) !== null || !stored.advance();
+    const releaseQuota = waits ? null : quota.checkWrite(counted, { stored });
+    const bytes = waits ? 0 : resultBytesOf({ footprint, waiter }, stored);
+    if (!waits && releaseQuota === null && bytes === 0) {
       this.#group.requests.propose(request, waiter, this.#recheck);
       return true;
     }
@@ -107,7 +118,7 @@ export class WriteQueue {
     const write = { request, footprint, waiter, endMs, isRepeated: false };
     const proposed = waits
       ? this.#checkInTurn(write)
-      : this.#reserve(write, releaseQuota);
+      : this.#reserve(write, { bytes, releaseQuota });
     if (proposed !== null) this.#track(proposed, waiter);
     return proposed === null;
   }
@@ -178,19 +189,36 @@ export class WriteQueue {
     await this.#aheadOf(waiter);
     admission.check(write.footprint, waiter.caller);
     const footprint = this.#countedPart(write.footprint, waiter);
-    const growthOf = await this.#predict({ ...write, footprint });
-    await this.#reserve(
-      write,
-      quota.checkWrite(footprint, { growthOf, isRepeated }),
-    );
+    const prediction = quota.predictionOf(footprint);
+    const growthOf = prediction
+      ? await this.#read(prediction, write)
+      : undefined;
+    const stored = this.#lookupsFor(write.footprint, waiter);
+    if (!stored.advance()) await this.#read(() => stored.finish(), write);
+    await this.#reserve(write, {
+      bytes: resultBytesOf(write, stored),
+      releaseQuota: quota.checkWrite(footprint, {
+        growthOf,
+        stored,
+        isRepeated,
+      }),
+    });
   }
 
-  /** A prediction parses records, so it takes its time and memory like a read. */
-  #predict(write: Write): Promise<GrowthOf> | undefined {
-    const { admission, quota, readQueue } = this.#options;
+  /** The lookups for the quota, and for the memory of the result. */
+  #lookupsFor(footprint: Footprint, { deferReads }: WriteWaiter): KeyLookups {
+    const keys = this.#options.quota.keysToLookUp(footprint);
+    for (const access of deferReads ? [] : accessesOf(footprint)) {
+      const key = keyReadBy(access);
+      if (key !== undefined) keys.push(key);
+    }
+    return new KeyLookups(this.#group.store, keys);
+  }
+
+  /** Reads the store for a check, which takes its time and memory like any read. */
+  #read<T>(begin: () => Steps<T>, write: Write): Promise<T> {
+    const { admission, readQueue } = this.#options;
     const { caller, reader } = write.waiter;
-    const prediction = quota.predictionOf(write.footprint);
-    if (prediction === null) return undefined;
     const { store } = this.#group;
     const check = () => {
       admission.check(NO_CHANGE, caller);
@@ -200,7 +228,7 @@ export class WriteQueue {
         "The node has fallen behind, and has received a snapshot",
       );
     };
-    return readQueue.runSteps(prediction, {
+    return readQueue.runSteps(begin, {
       reader,
       timeoutMs: leftMsOf(write),
       check,
@@ -211,10 +239,12 @@ export class WriteQueue {
   /** Proposes a write as soon as its result has memory. Returns null if that was at once. */
   #reserve(
     write: Write,
-    releaseQuota: (() => void) | null,
+    { bytes, releaseQuota }: {
+      bytes: number;
+      releaseQuota: (() => void) | null;
+    },
   ): Promise<void> | null {
     const { readQueue } = this.#options;
-    const bytes = this.#resultBytes(write.footprint, write.waiter);
     const propose = () =>
       this.#propose(write, () => {
         releaseQuota?.();
@@ -262,29 +292,31 @@ export class WriteQueue {
       settle(error as Error);
     }
   }
+}
 
-  #resultBytes(footprint: Footprint, { deferReads }: WriteWaiter): number {
-    if (deferReads) return 0;
-    return Math.min(
-      largestSum(footprint, this.#reservedBytes),
-      LIMITS.responseBytesMax,
-    );
-  }
+/** The memory for the entries that a write returns, and for the values that it copies. */
+function resultBytesOf(
+  { footprint, waiter }: Pick<Write, "footprint" | "waiter">,
+  stored: StoredKeys,
+): number {
+  if (waiter.deferReads) return 0;
+  const bytes = largestSum(footprint, (access) => {
+    const key = keyReadBy(access);
+    const knownBytes = key === undefined ? 0 : stored.valueBytesOf(key);
+    const isAppend = access.type === "store" && key === access.key;
+    return isAppend
+      ? knownBytes + ENTRY_BYTES
+      : Math.max(knownBytes, returnedBytes(access));
+  });
+  return Math.min(bytes, LIMITS.responseBytesMax);
+}
 
-  /** The memory for the entries that a write returns, and for the values that it copies. */
-  readonly #reservedBytes = (access: Access): number => {
-    const { store } = this.#group;
-    if (access.type === "store" && access.from !== undefined) {
-      const isAppend = access.from === access.key;
-      return store.valueBytesOf(access.from) + (isAppend ? ENTRY_BYTES : 0);
-    }
-    if (access.type !== "return") return 0;
-    const { range, keysOnly } = access.selection;
-    const knownBytes = !keysOnly && isOneKey(range)
-      ? store.valueBytesOf(range.start)
-      : 0;
-    return Math.max(knownBytes, returnedBytes(access));
-  };
+/** The single key whose value an access copies or returns, if there is one. */
+function keyReadBy(access: Access): Key | undefined {
+  if (access.type === "store") return access.from;
+  if (access.type !== "return") return undefined;
+  const { range, keysOnly } = access.selection;
+  return !keysOnly && isOneKey(range) ? range.start : undefined;
 }
 
 /** @throws {DkvError} OVERLOADED or CANCELLED if nobody waits for the write any more */

@@ -48,7 +48,7 @@ export function usesData(footprint: Footprint): boolean {
  */
 export interface Rules {
   readonly privileges: Privileges;
-  readonly leases: Pick<Leases, "isWithin">;
+  readonly leases: Pick<Leases, "isWithin" | "size">;
   readonly keys: { find(key: Key): { readonly lease: bigint } | undefined };
   /**
    * True if a replica is applying the request from the log, and false before the request is
@@ -65,7 +65,17 @@ export function refusalOf(
 ): ErrorResult | null {
   const refusal = findIn(footprint, refusalOfIndexKeys);
   if (refusal !== null || rules.privileges.isRoot) return refusal;
-  return findIn(footprint, (access) => refusalOfAccess(access, rules));
+  const own = footprint.type === "all" ? withEachLeaseOnce(rules) : rules;
+  return findIn(footprint, (access) => refusalOfAccess(access, own));
+}
+
+/** Thousands of puts may have the same lease, and each search of its keys may read the disk. */
+function withEachLeaseOnce(rules: Rules): Rules {
+  const { leases } = rules;
+  const known = new Map<bigint, boolean>();
+  const isWithin: Leases["isWithin"] = (lease, writable) =>
+    known.getOrInsertComputed(lease, () => leases.isWithin(lease, writable));
+  return { ...rules, leases: { size: leases.size, isWithin } };
 }
 
 /**
@@ -132,10 +142,11 @@ function refusalOfStore(
   { key, lease, from }: StoreAccess,
   rules: Rules,
 ): ErrorResult | null {
-  const { privileges, keys } = rules;
+  const { privileges, keys, leases } = rules;
   // A rename gives the new key the lease of the old key. So the user needs the same permission as
   // for attaching a key to that lease.
-  const moved = from === undefined || from === key
+  const mayRefuseLease = privileges.writable !== null && leases.size > 0;
+  const moved = from === undefined || from === key || !mayRefuseLease
     ? undefined
     : keys.find(from);
   const attached = moved?.lease ?? lease;

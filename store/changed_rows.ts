@@ -8,6 +8,7 @@
  * @module
  */
 
+import type { StepTimer } from "../base/step_timer.ts";
 import type { KeyIndex } from "./key_index/key_index.ts";
 import { weightOf } from "./lsm/version.ts";
 import { isWithin, type Key, type KeyRange } from "./range.ts";
@@ -17,12 +18,15 @@ import type { Rows, VersionMeta } from "./rows.ts";
 const SCAN_ROWS = 256;
 /** The search uses the index only for changed keys of this weight: about 2,000 short keys. */
 const KEYS_WEIGHT_MAX = 100_000;
+/** The search asks the index for this many changed keys even if the step's time is up. */
+const KEYS_MIN = 8;
 
 /** What {@linkcode changedRows} needs from the store. */
 export interface ChangedRowsNeeds {
   readonly index: Pick<KeyIndex, "visit" | "positionsSince">;
   readonly rows: Pick<Rows, "readVersion" | "scanVersions">;
   readonly mvcc: { readonly nextPosition: number };
+  readonly timer: StepTimer;
 }
 
 export interface RowSearch {
@@ -42,10 +46,11 @@ export function* changedRows(
   store: ChangedRowsNeeds,
 ): Generator<VersionMeta> {
   const { range, count, withValues } = search;
-  const { rows } = store;
+  const { rows, timer } = store;
   const keys = changedKeys(search, store);
   let { position, revision } = search;
   if (keys === null) position ||= firstPositionOf(revision, store);
+  timer.extend();
   let spareRows = position && (keys?.length ?? Infinity);
   for (let limit = spareRows; spareRows > 0; limit *= 2) {
     const scanned = rows.scanVersions(position, Math.min(limit, SCAN_ROWS));
@@ -62,6 +67,7 @@ export function* changedRows(
       { ...search, position, revision },
       store,
     );
+    timer.extend();
     for (const found of positions) {
       const row = withValues
         ? rows.readVersion(found)
@@ -73,13 +79,14 @@ export function* changedRows(
   }
 }
 
-/** Null if there are too many. */
+/** Null if there are too many, or if the disk is too slow to find them all in one step. */
 function changedKeys(
   { range, revision }: RowSearch,
-  { index }: ChangedRowsNeeds,
+  { index, timer }: ChangedRowsNeeds,
 ): Key[] | null {
   const keys: Key[] = [];
   let weight = 0;
+  let areFew = true;
   index.visit(range, {
     reverse: false,
     changedFrom: revision,
@@ -87,9 +94,11 @@ function changedKeys(
   }, ({ key }) => {
     keys.push(key);
     weight += weightOf(key.length);
-    return weight <= KEYS_WEIGHT_MAX;
+    areFew = weight <= KEYS_WEIGHT_MAX &&
+      (keys.length <= KEYS_MIN || !timer.isUp);
+    return areFew;
   });
-  return weight <= KEYS_WEIGHT_MAX ? keys : null;
+  return areFew ? keys : null;
 }
 
 /** The position at which the rows of a revision and of all later revisions begin. */

@@ -24,8 +24,9 @@ export function* deleteBatch(
       mvcc.nextPosition >= endPosition || bytes >= LIMITS.queryDeleteBatchBytes
     ) return deleted;
     while (!keys.pace.take()) yield;
-    bytes += mvcc.find(key)!.valueBytes;
-    keys.delete(key, revision);
+    const record = mvcc.find(key)!;
+    bytes += record.valueBytes;
+    keys.deleteRecord(record, revision);
     if (keys.hasUpkeep) yield* keys.finishUpkeep();
   }
   return found.length;

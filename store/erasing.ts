@@ -54,13 +54,14 @@ export function* eraseKeys(
   // One visit finds all keys of the step. A search for each key would pass the keys that earlier
   // steps have deleted again and again.
   for (const start of [prefix, MIGRATIONS + prefix]) {
-    mvcc.visit(prefixRange(start), ({ key, valueBytes }) => {
+    for (const { key, valueBytes } of mvcc.existing(prefixRange(start))) {
+      if (keys.pace.isOverdrawn) yield;
       more = found.length >= LIMITS.queryDeleteBatchKeys ||
         bytes >= LIMITS.queryDeleteBatchBytes;
-      if (!more) found.push(key);
+      if (more) break;
+      found.push(key);
       bytes += key.length + valueBytes;
-      return !more;
-    });
+    }
   }
   const deleted = yield* deleteBatch(found, { mvcc, keys });
   return { deleted, more: more || deleted < found.length };

@@ -6,6 +6,7 @@
  */
 
 import { NO_BYTES } from "../base/protobuf.ts";
+import type { StepTimer } from "../base/step_timer.ts";
 import { changedRows } from "./changed_rows.ts";
 import type { KeyIndex } from "./key_index/key_index.ts";
 import type { KeyHistory } from "./key_history.ts";
@@ -23,6 +24,8 @@ import {
 
 /** A page ends after it has passed this many rows of other keys. */
 const OTHER_ROWS_MAX = 10_000;
+/** A page reads this many rows however slow the disk is, so that small revisions stay whole. */
+const ROWS_MIN = 16;
 /**
  * How many keys one search for compacted changes examines at most, so that the search can't stall
  * the node.
@@ -94,6 +97,7 @@ export interface EventHistoryNeeds {
   >;
   readonly mvcc: Pick<Mvcc, "revision" | "nextPosition" | "read" | "metaAt">;
   readonly keyHistory: Pick<KeyHistory, "lastChange">;
+  readonly timer: StepTimer;
 }
 
 export class EventHistory {
@@ -102,6 +106,7 @@ export class EventHistory {
   readonly #state: EventHistoryNeeds["state"];
   readonly #mvcc: EventHistoryNeeds["mvcc"];
   readonly #keyHistory: EventHistoryNeeds["keyHistory"];
+  readonly #timer: StepTimer;
 
   constructor(store: EventHistoryNeeds) {
     this.#index = store.index;
@@ -109,6 +114,7 @@ export class EventHistory {
     this.#state = store.state;
     this.#mvcc = store.mvcc;
     this.#keyHistory = store.keyHistory;
+    this.#timer = store.timer;
   }
 
   /**
@@ -120,13 +126,15 @@ export class EventHistory {
    * start at an older revision if the range didn't change between that revision and the compact
    * revision. A put at `fromRevision` itself is allowed, because the compaction has then kept it.
    * That matters because etcd's client for Go resumes a watch that has had no events from there.
-   * Only the changes of keys that pass `filter` count.
+   * Only the changes of keys that pass `filter` count. With a `timer`, a call also ends when its
+   * time is up.
    */
   searchCompacted(
     { range, fromRevision, filter = null, unsearched = range }: Pick<
       HistoryOptions,
       "range" | "fromRevision" | "filter" | "unsearched"
     >,
+    timer?: StepTimer,
   ): boolean | KeyRange {
     if (fromRevision >= this.#state.compactRevision) return true;
     if (fromRevision < this.#state.watchableRevision) return false;
@@ -134,6 +142,7 @@ export class EventHistory {
       after: fromRevision,
       through: this.#state.compactRevision,
       keysMax: QUIET_KEYS_SEARCHED_MAX,
+      timer,
       filter,
     });
     if (revision > fromRevision) return false;
@@ -189,6 +198,7 @@ export class EventHistory {
       if (
         events.length >= eventsMax || bytes >= bytesMax ||
         rowsInRange >= rowsMax || rows - rowsInRange >= OTHER_ROWS_MAX ||
+        rows >= ROWS_MIN && this.#timer.isUp ||
         options.isOneRevision && revision > fromRevision
       ) {
         if (!isNext && revision === fromRevision) {
@@ -227,7 +237,12 @@ export class EventHistory {
       !(options.keysOnly || options.noPuts || options.skip || options.filter);
     // `page` must see one more row to know whether the last revision is complete.
     const count = options.eventsMax + 1;
-    const store = { index: this.#index, rows: this.#rows, mvcc: this.#mvcc };
+    const store = {
+      index: this.#index,
+      rows: this.#rows,
+      mvcc: this.#mvcc,
+      timer: this.#timer,
+    };
     return changedRows({ range, revision, position, count, withValues }, store);
   }
 
@@ -242,12 +257,12 @@ export class EventHistory {
       : NO_BYTES;
     // The previous entry counts as gone if its revision is compacted, even if its row is still
     // there. Otherwise the event would depend on how far this replica has got with removing rows.
-    const hasPrevious = version !== 1 &&
+    const hasPrevious = withPrevious && version !== 1 &&
       modRevision > this.#state.compactRevision;
     const previousPosition = hasPrevious
       ? this.#index.get(key, modRevision - 1)?.position ?? 0
       : 0;
-    const previous = !withPrevious || previousPosition === 0
+    const previous = previousPosition === 0
       ? null
       : keysOnly
       ? entryWith(this.#mvcc.metaAt(key, { revision: modRevision - 1 }))

@@ -30,7 +30,7 @@ import {
 } from "./footprint.ts";
 import type { KeyRecord } from "./key_index/key_index.ts";
 import type { Keys, KeyWrite } from "./keys.ts";
-import type { ListPage, Mvcc, ScanPart } from "./mvcc.ts";
+import type { Mvcc, ScanPart } from "./mvcc.ts";
 import type { StoreLimits } from "./limits.ts";
 import { hasOneShardKey, type Ownership } from "./ownership.ts";
 import type { Work } from "./pace.ts";
@@ -63,6 +63,7 @@ import type { IndexReader } from "./indexes/index_reader.ts";
 import type { IndexUpkeep } from "./indexes/upkeep.ts";
 import { WriteCheck } from "./indexes/write_check.ts";
 import { isRefusal } from "./rows.ts";
+import { readEntries } from "./values.ts";
 
 /** The entries that were read for a {@linkcode Selection}. */
 export interface Selected {
@@ -186,6 +187,7 @@ export class Execution {
     return {
       point,
       hiddenUntilMs: undefined,
+      timer: mvcc.timer,
       readyIndex: (index) => indexReader.findReady(index, point.revision),
       scan: (range, options) => mvcc.scan(range, options),
       countIfCurrent: (range, at) => mvcc.countIfCurrent(range, at),
@@ -497,12 +499,14 @@ export class Execution {
       return { ...NOTHING, revision, deferred: this.#queryOf(selection) };
     }
     const { range, keysOnly } = selection;
-    const { entries } = this.#page({
-      range,
+    const { entries } = this.mvcc.list(range, {
+      revision: 0,
       keysOnly,
       limit: 1,
       reverse: false,
+      bytesMax: PAGE_BYTES,
     });
+    this.#spendOn(entries);
     return { entries, count: 0, more: false, revision };
   }
 
@@ -527,34 +531,27 @@ export class Execution {
     const entries: StoredEntry[] = [];
     while (true) {
       const left = (limit || Infinity) - entries.length;
-      const page = this.#page({
-        range,
+      const { metas, more, revision } = this.mvcc.findPage(range, {
+        revision: 0,
         limit: Math.min(left, KEYS_PER_STEP),
         keysOnly,
         reverse,
+        bytesMax: PAGE_BYTES,
       });
-      entries.push(...page.entries);
-      const { more, revision } = page;
+      const read = { source: this.mvcc, at: { revision }, keysOnly };
+      const page = yield* readEntries(metas, read);
+      this.#spendOn(page);
+      entries.push(...page);
       if (!more || entries.length === limit) {
         return { entries, count: 0, more, revision };
       }
-      range = rangeAfter(range, { entries: page.entries, reverse });
+      range = rangeAfter(range, { entries: page, reverse });
       if (this.keys.pace.isOverdrawn) yield;
     }
   }
 
-  #page({ range, limit, keysOnly, reverse }: Scan): ListPage {
-    const page = this.mvcc.list(range, {
-      revision: 0,
-      limit,
-      keysOnly,
-      reverse,
-      bytesMax: PAGE_BYTES,
-    });
-    this.keys.pace.spend(
-      page.entries.length + sumBytes(page.entries) * WORK.readByte,
-    );
-    return page;
+  #spendOn(entries: readonly StoredEntry[]): void {
+    this.keys.pace.spend(entries.length + sumBytes(entries) * WORK.readByte);
   }
 
   #newReader(): RangeReader {

@@ -5,11 +5,12 @@
  * @module
  */
 
+import type { StepTimer } from "../base/step_timer.ts";
 import { deadlineOf } from "../proto/formats/deadline.ts";
 import type { KeyIndex, KeyRecord } from "./key_index/key_index.ts";
 import type { Mvcc } from "./mvcc.ts";
 import type { KeyFilter } from "./ownership.ts";
-import { type Key, type KeyRange, type StoredEntry } from "./range.ts";
+import type { Key, KeyRange, StoredEntry } from "./range.ts";
 import type { Rows } from "./rows.ts";
 
 /**
@@ -32,6 +33,8 @@ export interface KeyHistoryNeeds {
 interface Search {
   /** How many keys the search examines at most. */
   readonly keysMax: number;
+  /** Ends the search sooner when its time is up, but not before the first key. */
+  readonly timer?: StepTimer | undefined;
   /** A key that doesn't pass is examined, but counts as unchanged. */
   readonly filter?: KeyFilter | null;
 }
@@ -62,7 +65,7 @@ export class KeyHistory {
    */
   visitChanged(
     range: KeyRange,
-    { after, keysMax, filter }: Search & { after: number },
+    { after, keysMax, filter, timer }: Search & { after: number },
     visit: (
       revisionAt: (revision: number) => number,
       newest: KeyRecord,
@@ -77,7 +80,9 @@ export class KeyHistory {
       withPresent: false,
     };
     index.visit(range, changed, (newest) => {
-      if (visited++ === keysMax) rest = { ...range, start: newest.key };
+      const isOver = visited === keysMax || visited > 0 && timer?.isUp;
+      visited++;
+      if (isOver) rest = { ...range, start: newest.key };
       else if (!filter || filter(newest.key)) {
         visit(
           (revision) => index.asOf(newest, revision)?.modRevision ?? 0,

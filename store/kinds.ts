@@ -111,17 +111,19 @@ function keyKind(
       let bytes = 0;
       // A range without an end stops at the end of the data, or of its kind of bookkeeping.
       let next = PLAIN_BOOKKEEPING.find((first) => first > start) ?? null;
-      mvcc.visit({ start, end: null }, ({ key }) => {
+      for (const { key } of mvcc.existing({ start, end: null })) {
+        if (keys.pace.isOverdrawn) yield;
         const isOver = ++visited > VISITS_MAX ||
           foreign.length === DELETES_MAX ||
           bytes >= DELETED_BYTES_MAX;
-        if (isOver) next = key;
-        else if (!isOwned(key)) {
-          foreign.push(key);
-          bytes += key.length;
+        if (isOver) {
+          next = key;
+          break;
         }
-        return !isOver;
-      });
+        if (isOwned(key)) continue;
+        foreign.push(key);
+        bytes += key.length;
+      }
       const deleted = yield* deleteBatch(foreign, { mvcc, keys });
       return foreign[deleted] ?? next;
     },

@@ -10,6 +10,8 @@
  */
 import { assert, DkvError } from "../base/errors.ts";
 import type { Mutable } from "../base/protobuf.ts";
+import { allSteps } from "../base/scheduler.ts";
+import type { StepTimer } from "../base/step_timer.ts";
 import type { KeyIndex, KeyRecord } from "./key_index/key_index.ts";
 import type {
   LeasedKey,
@@ -33,11 +35,12 @@ import { ENTRY_OVERHEAD_BYTES } from "./result.ts";
 import {
   EXPIRED,
   type Rows,
+  type SomeValues,
   type StoreState,
   type VersionMeta,
   type VersionRow,
-  type VersionView,
 } from "./rows.ts";
+import { readEntries } from "./values.ts";
 
 /**
  * A change of a key, with the entry after it. For a delete only `key` and `modRevision` are set.
@@ -48,6 +51,7 @@ export interface WatchEvent extends StoredEntry {
   readonly isExpired?: true;
   /**
    * The row position of the entry before the change; 0 if there was none or it has been compacted.
+   * Events from the history have it only together with `previous`.
    */
   readonly previousPosition: number;
   /** The entry before the change, if requested. Null in the events that `Store.apply` returns. */
@@ -82,19 +86,24 @@ export interface ListOptions {
 /** One page of a range. The next page begins after its last key and must use its revision. */
 export interface ListPage {
   readonly entries: readonly StoredEntry[];
-  /** True if keys were left out because of `limit` or `bytesMax`. */
+  /** True if keys were left out because of `limit` or `bytesMax`, or for lack of time. */
   readonly more: boolean;
   /** The revision at which the page was read. */
   readonly revision: number;
-  /** Set if the page has skipped too many keys. It may then be empty, and `more` is a guess. */
-  readonly isCutShort?: true;
+}
+
+/** A page whose values haven't been read. */
+export interface FoundPage extends Omit<ListPage, "entries"> {
+  readonly metas: readonly EntryMeta[];
+  /** True if the page has skipped too many keys. It may then be empty, and `more` is a guess. */
+  readonly isCutShort: boolean;
 }
 
 export interface ScanOptions {
   readonly at: ReadPoint;
   /**
    * The scan ends after it has visited this many keys of the index, which may include keys that
-   * don't exist at `at`.
+   * don't exist at `at`. It ends sooner if the step's time is up, but visits at least one key.
    */
   readonly keysMax: number;
   readonly reverse?: boolean;
@@ -150,16 +159,19 @@ export interface MvccNeeds {
     & Pick<StoreState, "compactRevision" | "physicalRevision" | "restore">;
   /** Must contain every version that `rows` has. */
   readonly index: KeyIndex;
+  readonly timer: StepTimer;
 }
 
 export class Mvcc {
   /** `VisibleKeys` reads this list, and clears it before each command. */
   readonly replacedTtls: ReplacedTtls = new ReplacedTtls();
+  readonly timer: StepTimer;
   readonly #rows: MvccNeeds["rows"];
   readonly #state: MvccNeeds["state"];
   readonly #index: KeyIndex;
 
-  constructor({ rows, state, index }: MvccNeeds) {
+  constructor({ rows, state, index, timer }: MvccNeeds) {
+    this.timer = timer;
     this.#rows = rows;
     this.#state = state;
     this.#index = index;
@@ -344,9 +356,9 @@ export class Mvcc {
    * Adds a version of a backup to the index; the caller appends its row. No row may have a later
    * position or revision. `old` is the result of {@linkcode record} for its key.
    */
-  load(row: VersionView, old: KeyRecord | undefined): void {
-    this.#index.append(recordOf(row, row.valueBytes), old);
-    this.#state.position = row.position;
+  load(record: KeyRecord, old: KeyRecord | undefined): void {
+    this.#index.append(record, old);
+    this.#state.position = record.position;
   }
 
   /** Resolves 0 to the current revision. Throws if the revision can't be read. */
@@ -394,8 +406,15 @@ export class Mvcc {
       : this.#index.countAt(range, point.revision);
   }
 
-  /** Reads one page of a range. */
+  /** Reads one page of a range without a pause, so the page should have few entries. */
   list(range: KeyRange, options: ListOptions): ListPage {
+    const { metas, more, revision } = this.findPage(range, options);
+    const read = { source: this, at: { revision }, keysOnly: options.keysOnly };
+    return { entries: allSteps(readEntries(metas, read)), more, revision };
+  }
+
+  /** Finds the keys for one page of a range. */
+  findPage(range: KeyRange, options: ListOptions): FoundPage {
     const { limit, keysOnly, reverse, bytesMax, filter } = options;
     const revision = options.isPinned
       ? options.revision
@@ -406,28 +425,24 @@ export class Mvcc {
     let bytes = 0;
     let more = false;
     let skipped = 0;
-    const skippedMax = options.isPinned || filter ? SKIPPED_KEYS_MAX : Infinity;
+    let isCutShort = false;
+    const mayCutShort = Boolean(options.isPinned || filter);
     this.#index.visit(range, this.#candidatesAt(at, reverse), (newest) => {
       const record = this.#recordAt(newest, at);
       if (record === undefined || filter && !filter(record.key)) {
-        more = ++skipped > skippedMax;
+        more = isCutShort = mayCutShort &&
+          (++skipped > SKIPPED_KEYS_MAX || this.timer.isUp);
         return !more;
       }
       more = limit > 0 && records.length >= limit || bytes >= bytesMax;
       if (more) return false;
       bytes += ENTRY_OVERHEAD_BYTES + record.key.length +
         (keysOnly ? 0 : record.valueBytes);
-      more = bytes > bytesMax && records.length > 0;
+      more = (bytes > bytesMax || this.timer.isUp) && records.length > 0;
       if (!more) records.push(record);
       return !more;
     });
-    const values = keysOnly
-      ? []
-      : this.#rows.readValues(records.map(({ position }) => position));
-    const entries = records.map((record, at) => entryWith(record, values[at]));
-    return skipped > skippedMax
-      ? { entries, more, revision, isCutShort: true }
-      : { entries, more, revision };
+    return { metas: records, more, revision, isCutShort };
   }
 
   /**
@@ -455,7 +470,7 @@ export class Mvcc {
     let rest: KeyRange | null = null;
     const visit = (newest: KeyRecord): boolean => {
       const { key } = newest;
-      if (visited === keysMax) {
+      if (visited === keysMax || visited > 0 && this.timer.isUp) {
         rest = reverse
           ? { start: range.start, end: keyAfter(key) }
           : { start: key, end: range.end };
@@ -493,7 +508,7 @@ export class Mvcc {
   }
 
   /** Reads the values of entries that a scan at `at` has found. */
-  values(metas: readonly EntryMeta[], at: ReadPoint): Uint8Array[] {
+  values(metas: readonly EntryMeta[], at: ReadPoint): SomeValues {
     this.#checkKept(at);
     return this.#rows.readValues(metas.map(({ position }) => position));
   }
@@ -529,7 +544,7 @@ function ifPut(record: KeyRecord | undefined): KeyRecord | undefined {
   return record?.version === 0 ? undefined : record;
 }
 
-function recordOf(
+export function recordOf(
   row: Omit<VersionMeta, "type">,
   valueBytes: number,
 ): KeyRecord {

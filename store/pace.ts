@@ -8,6 +8,7 @@
  */
 
 import type { Steps } from "../base/scheduler.ts";
+import { StepTimer } from "../base/step_timer.ts";
 import type { Meter } from "../base/work.ts";
 
 export interface StepLimits {
@@ -29,9 +30,17 @@ export const STEP_LIMITS: StepLimits = {
 /** See {@linkcode Pace.isOverdrawn}. */
 const OVERDRAFT_KEYS = 5000;
 
-/** Counts how many more keys the current step may delete or compare before it must pause. */
+/**
+ * Counts how many more keys the current step may delete or compare before it must pause. A step
+ * also ends when its reads have taken too long.
+ */
 export class Pace {
+  readonly #timer: StepTimer;
   #keysLeft = Infinity;
+
+  constructor(timer: StepTimer = new StepTimer()) {
+    this.#timer = timer;
+  }
 
   /** Begins a step that may work on this many keys. */
   beginStep(keys: number): void {
@@ -49,7 +58,7 @@ export class Pace {
    * so whoever makes a series of puts must yield while this is true.
    */
   get isOverdrawn(): boolean {
-    return this.#keysLeft < -OVERDRAFT_KEYS;
+    return this.#keysLeft < -OVERDRAFT_KEYS || this.#timer.isUp;
   }
 
   /** Like {@linkcode spend}, and returns {@linkcode isOverdrawn}. */
@@ -63,7 +72,7 @@ export class Pace {
    * the caller must yield, and then call it again.
    */
   take(work = 1): boolean {
-    const hasRoom = this.#keysLeft > 0;
+    const hasRoom = this.#keysLeft > 0 && !this.#timer.isUp;
     this.#keysLeft -= work;
     return hasRoom;
   }

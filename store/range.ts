@@ -93,7 +93,7 @@ export function targetOf({ key = "", range }: Target): KeyRange {
  */
 export function rangeAfter(
   range: KeyRange,
-  { entries, reverse }: { entries: readonly StoredEntry[]; reverse: boolean },
+  { entries, reverse }: { entries: readonly { key: Key }[]; reverse: boolean },
 ): KeyRange {
   const { key } = entries.at(-1)!;
   return reverse ? { ...range, end: key } : { ...range, start: keyAfter(key) };

@@ -19,7 +19,12 @@
  */
 
 import { hasCode } from "../base/errors.ts";
+import type { Steps } from "../base/scheduler.ts";
+import { WORK } from "../base/work.ts";
 import { type Catalogue, DEFAULT } from "./catalogue.ts";
+import type { KeyRecord } from "./key_index/key_index.ts";
+import type { Pace } from "./pace.ts";
+import type { Key } from "./range.ts";
 import type { StateKind } from "./state_kind.ts";
 import { malformedRestore, placeBlocks } from "./restore_block.ts";
 import { restoreMessage } from "./restore_messages.ts";
@@ -35,7 +40,7 @@ import {
 } from "./rows.ts";
 import type { Digest } from "./digest.ts";
 import type { Mutable } from "../base/protobuf.ts";
-import type { Mvcc } from "./mvcc.ts";
+import { type Mvcc, recordOf } from "./mvcc.ts";
 import type { Compactor } from "./compactor.ts";
 import type { Leases } from "./leases.ts";
 import type { Users } from "./users.ts";
@@ -46,6 +51,7 @@ export type StepOf<Type> = Extract<RestoreStep, { type: Type }>;
 export interface RestoreNeeds {
   readonly rows: Pick<Rows, "clearKeys" | "appendBlocks">;
   readonly digest: Digest;
+  readonly pace: Pick<Pace, "meter">;
   readonly state:
     & Mutable<Pick<StoreState, "restore" | "sequence">>
     & Pick<StoreState, "appliedIndex">;
@@ -127,7 +133,7 @@ export class Restore {
    * Applies one step of a restore; `timeMs` is the log time. A step that fails changes no data that
    * clients can see.
    */
-  apply(step: RestoreStep, timeMs: number): Result {
+  *apply(step: RestoreStep, timeMs: number): Steps<Result> {
     if ("id" in step && (step.id === "" || step.id.length > ID_BYTES_MAX)) {
       return malformed(
         `its id has ${step.id.length} bytes, not 1 to ${ID_BYTES_MAX}`,
@@ -137,7 +143,7 @@ export class Restore {
       case "begin":
         return this.#begin(step);
       case "load":
-        return this.#load(step, timeMs);
+        return yield* this.#load(step, timeMs);
       case "addUsers":
         return this.#store.users.restore(step.users) ?? DONE;
       case "commit":
@@ -251,8 +257,8 @@ export class Restore {
     };
   }
 
-  #load(step: StepOf<"load">, timeMs: number): Result {
-    const { leases, digest } = this.#store;
+  *#load(step: StepOf<"load">, timeMs: number): Steps<Result> {
+    const { leases, digest, pace } = this.#store;
     const state = this.state;
     if (state?.id !== step.id) return SUPERSEDED;
     if (step.block < state.blocks) return DONE;
@@ -268,9 +274,12 @@ export class Restore {
     }
     digest.tag("restoreLoad");
     digest.bytes(step.value);
-    let error = this.#install(step.value, state);
+    let error = yield* this.#install(step.value, state);
     for (const row of step.messages) error ??= restoreMessage(row, this.#store);
-    for (const lease of step.leases) error ??= this.#loadLease(lease, timeMs);
+    for (const lease of step.leases) {
+      if (error === null && pace.meter(WORK.row)) yield;
+      error ??= this.#loadLease(lease, timeMs);
+    }
     if (error !== null) return error;
     this.#store.state.restore = { ...this.state!, blocks: state.blocks + 1 };
     return DONE;
@@ -291,34 +300,31 @@ export class Restore {
    * to the disk. If a version is invalid, it discards everything that the group has loaded, and
    * returns the error.
    */
-  #install(data: Uint8Array, state: RestoreState): ErrorResult | null {
+  *#install(data: Uint8Array, state: RestoreState): Steps<ErrorResult | null> {
     const { rows, mvcc, compactor } = this.#store;
     let { lastRevision, obsoleteRows } = state;
-    const outOfOrder = (revision: number) =>
-      malformedRestore(`a version of revision ${revision} is out of order`);
+    const records: KeyRecord[] = [];
     const visit = (row: VersionView) => {
       const { revision } = row;
       if (revision < lastRevision || revision >= state.revision) {
         throw outOfOrder(revision);
       }
       lastRevision = revision;
-      const old = mvcc.record(row.key);
-      if (old?.modRevision === revision) throw outOfOrder(revision);
-      mvcc.load(row, old);
-      if (old !== undefined && old.version > 0) obsoleteRows++;
-      if (row.version === 0) obsoleteRows++;
+      records.push(recordOf(row, row.valueBytes));
     };
-    let blocks;
+    const position = mvcc.nextPosition;
     try {
-      blocks = placeBlocks(data, { position: mvcc.nextPosition, visit });
+      for (const block of placeBlocks(data, { position, visit })) {
+        obsoleteRows += yield* this.#index(records.splice(0));
+        rows.appendBlocks([block]);
+      }
     } catch (error) {
       if (!hasCode(error, "MALFORMED")) throw error;
-      // The index already has the versions before the invalid version, but the disk doesn't. Single
+      // The index already has the versions before the invalid version. Single
       // versions can't be taken out of the index, so the group discards all loaded keys.
       this.#clear("", 0);
       return errorResult(error.code, error.message);
     }
-    rows.appendBlocks(blocks);
     // Compacts once replaced versions outnumber the existing keys. Otherwise a backup with a long
     // history of few keys could fill the disk.
     if (obsoleteRows > mvcc.size && lastRevision > mvcc.compactRevision) {
@@ -332,6 +338,32 @@ export class Restore {
       obsoleteRows,
     };
     return null;
+  }
+
+  /**
+   * Adds the versions of one block to the index, and returns how many rows they make obsolete. It
+   * pauses only before the first change, because the disk doesn't have these versions yet.
+   *
+   * @throws {DkvError} MALFORMED
+   */
+  *#index(records: readonly KeyRecord[]): Steps<number> {
+    const { mvcc, pace } = this.#store;
+    const newest = new Map<Key, KeyRecord | undefined>();
+    for (const { key } of records) {
+      if (pace.meter(WORK.row)) yield;
+      newest.set(key, mvcc.record(key));
+    }
+    let obsoleteRows = 0;
+    for (const record of records) {
+      const { key, modRevision, version } = record;
+      const old = newest.get(key);
+      if (old?.modRevision === modRevision) throw outOfOrder(modRevision);
+      mvcc.load(record, old);
+      newest.set(key, record);
+      if (old !== undefined && old.version > 0) obsoleteRows++;
+      if (version === 0) obsoleteRows++;
+    }
+    return obsoleteRows;
   }
 
   #commit(step: StepOf<"commit">): Result {
@@ -374,6 +406,10 @@ export class Restore {
     this.#store.digest.tag("restoreEnd");
     this.#store.state.restore = { ...state, isLoading: false };
   }
+}
+
+function outOfOrder(revision: number): Error {
+  return malformedRestore(`a version of revision ${revision} is out of order`);
 }
 
 function wouldOverwrite(reasons: readonly string[]): ErrorResult {

@@ -42,23 +42,21 @@ export function encodeBlocks(blocks: readonly VersionBlock[]): Uint8Array {
  *
  * @throws {DkvError} MALFORMED
  */
-export function placeBlocks(
+export function* placeBlocks(
   data: Uint8Array,
   { position, visit }: { position: number; visit(row: VersionView): void },
-): PlacedBlock[] {
+): Generator<PlacedBlock> {
   const reader = new Reader(data, "A block of the backup");
   const field = (number: number) => {
     const tag = reader.tag();
     if (tag !== (number << 3 | 2)) throw reader.unexpected(tag);
     return reader.bytes();
   };
-  const blocks: PlacedBlock[] = [];
   while (reader.more) {
     const block = { position, meta: field(META), values: field(VALUES) };
     position = verifyBlock(block, visit) + 1;
-    blocks.push(block);
+    yield block;
   }
-  return blocks;
 }
 
 /**

@@ -181,11 +181,11 @@ export interface Rows {
   /** Reads the row at a position. Throws `DkvError` DATA_CORRUPT if its checksum is wrong. */
   readVersion(position: number): VersionRow;
   /** The values of several rows, in the same order. Throws like `readVersion`. */
-  readValues(positions: readonly number[]): Uint8Array[];
+  readValues(positions: readonly number[]): SomeValues;
   /**
    * Removes the rows at these ascending positions, and returns how many it removed. If the rows are
-   * large, it stops early so that the call stays short, but it removes at least one. `onRemoved`
-   * gets each removed row.
+   * large or the disk is slow, it stops early so that the call stays short, but it removes at least
+   * one. `onRemoved` gets each removed row.
    */
   removeVersions(
     positions: readonly number[],
@@ -217,6 +217,12 @@ export interface Rows {
   users(): UserRow[];
   catalogueRows(): CatalogueRow[];
 }
+
+/**
+ * The values of some rows. If the step's time was up, values are missing, but at least one is
+ * there. `values.ts` reads the others in further steps.
+ */
+export type SomeValues = (Uint8Array | undefined)[];
 
 /** What the store knows about all sessions (`sessions.ts`) without reading their rows. */
 export interface SessionsState {

@@ -28,7 +28,7 @@ export interface LargestShardKey {
 
 /** What {@linkcode ShardKeySizes} needs from the store. */
 export interface ShardKeySizesNeeds {
-  readonly index: Pick<KeyIndex, "totals" | "existing" | "keyAt">;
+  readonly index: Pick<KeyIndex, "totals" | "existing" | "keyAt" | "timer">;
   readonly messageIndex: Pick<MessageIndex, "heads">;
   readonly ownership: Pick<Ownership, "shard">;
 }
@@ -81,6 +81,7 @@ export class ShardKeySizes {
       this.#sampled.push(
         ...index.existing({ start, end: null }).take(NEW_SAMPLES.keysPerPlace),
       );
+      if (index.timer.isUp) break;
     }
     this.#sampled = this.#sampled.slice(-SAMPLES_MAX);
     // The largest sample is left out, because a single large value could outweigh all other

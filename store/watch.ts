@@ -34,6 +34,7 @@
  */
 import type { Budget } from "../base/budget.ts";
 import type { Settings } from "../base/config.ts";
+import type { StepTimer } from "../base/step_timer.ts";
 import { type Caller, knownShardsOf } from "./caller.ts";
 import {
   eventBytes,
@@ -125,6 +126,7 @@ export interface WatchedStore {
   readonly revision: number;
   readonly compactRevision: number;
   readonly isRestoring: boolean;
+  readonly timer: StepTimer;
   readonly state: Pick<StoreState, "removedDeletes" | "position">;
   readonly eventHistory: Pick<EventHistory, "searchCompacted" | "page">;
   readonly ownership: Pick<Ownership, "shard" | "filterFor" | "watchScope">;
@@ -434,12 +436,14 @@ export class Watchers {
     /**
      * Returns the events with their previous entries, reading each entry only once for all
      * watchers. Returns null once too many bytes have been read, because a small log entry can
-     * delete any amount of data. The watcher then reads from the history.
+     * delete any amount of data, or once the step's time is up. The watcher then reads from the
+     * history.
      */
     const withPrevious = (some: readonly WatchEvent[]) => {
       for (const event of some) {
         if (completed.has(event)) continue;
         if (completedBytes > DELIVERY_BYTES_MAX) return null;
+        if (event.previousPosition !== 0 && this.#store.timer.isUp) return null;
         const whole = { ...event, previous: this.#store.previousOf(event) };
         completedBytes += eventBytes(whole);
         completed.set(event, whole);
@@ -513,6 +517,7 @@ export class Watchers {
     let moved = false;
     for (const watcher of this.#late) {
       if (turns-- === 0) break;
+      if (pages > 0 && this.#store.timer.hasRunOut) return true;
       if (this.#endAtSplit(watcher) || this.#endIfCompacted(watcher)) continue;
       if (watcher.search?.isComplete === false) {
         // A step of the search has used up the time of this call. The other watchers come next.
@@ -588,7 +593,7 @@ export class Watchers {
       unsearched,
       fromRevision: watcher.nextRevision,
       filter: watcher.scope.filter,
-    });
+    }, this.#store.timer);
     if (outcome === false) return false;
     watcher.search = outcome === true
       ? { compactRevision, unsearched, isComplete: true }

@@ -27,6 +27,7 @@ import { LIMITS } from "../../base/limits.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Histogram } from "../../base/metrics.ts";
 import type { Steps } from "../../base/scheduler.ts";
+import type { StepTimer } from "../../base/step_timer.ts";
 import type { MemberId } from "../../replicate/message.ts";
 import { DEFAULT, type GroupId } from "../../store/catalogue.ts";
 import { StoreLoader } from "../../store/store_loader.ts";
@@ -135,6 +136,8 @@ export interface DataDirectoryOptions {
   readonly times: DiskTimes;
   /** The budget of all key indexes in the directory. */
   readonly indexMemory?: IndexMemory;
+  /** Gets the time of the replicas' reads. */
+  readonly timer?: StepTimer;
 }
 
 export class DataDirectory implements ReplicaFiles {
@@ -245,6 +248,7 @@ export class DataDirectory implements ReplicaFiles {
         journal: this.journal,
         reserve: this.reserve,
         valueCache: this.#valueCache,
+        timer: this.#options.timer,
         indexMemory: this.indexMemory,
         obsolete: this.obsolete,
         checkpointer: this.#checkpoints.forFile(),
@@ -314,7 +318,8 @@ export class DataDirectory implements ReplicaFiles {
   ): void {
     const { workers, obsolete, indexMemory } = this;
     const pathOf = (id: GroupId) => this.#pathOf(id);
-    const directory = { workers, obsolete, indexMemory, pathOf };
+    const { timer } = this.#options;
+    const directory = { workers, obsolete, indexMemory, timer, pathOf };
     workers.copy(path, configuration.configuration)
       .then((copied) => CopiedFile.open(copied.path, directory))
       .then(done, (error) => done(translateError(path, error) as DkvError));

@@ -7,6 +7,7 @@
 
 import { crc32 } from "node:zlib";
 import type { Steps } from "../../base/scheduler.ts";
+import { StepTimer } from "../../base/step_timer.ts";
 import { stepsOf } from "../../base/work.ts";
 import { type IndexMemory, MemoryShare } from "../../store/lsm/memory.ts";
 import type { PageRows } from "../../store/lsm/page_file.ts";
@@ -36,15 +37,23 @@ const scratch = new Uint8Array(64 * 1024);
 
 export class PageTable implements PageRows {
   readonly share: MemoryShare;
+  readonly timer: StepTimer;
   readonly #options: SessionTableOptions;
   #sql!: Statements;
   #deferred: (() => unknown) | null = null;
   /** Null until it is read from the saved value. */
   #knownTotals: PageTotals | null = null;
 
-  constructor(options: SessionTableOptions, memory: IndexMemory | undefined) {
+  constructor(
+    options: SessionTableOptions,
+    { indexMemory, timer = new StepTimer() }: {
+      readonly indexMemory?: IndexMemory | undefined;
+      readonly timer?: StepTimer | undefined;
+    },
+  ) {
     this.#options = options;
-    this.share = new MemoryShare(memory);
+    this.share = new MemoryShare(indexMemory);
+    this.timer = timer;
   }
 
   /** Call after the file was opened or rolled back. */

@@ -8,6 +8,7 @@
 import { dirname } from "node:path";
 import { DkvError } from "../../base/errors.ts";
 import { syncDirectory, syncFile } from "../../base/files.ts";
+import type { StepTimer } from "../../base/step_timer.ts";
 import type { GroupId } from "../../store/catalogue.ts";
 import type { IndexMemory } from "../../store/lsm/memory.ts";
 import { translateErrors } from "./errors.ts";
@@ -37,6 +38,7 @@ interface CopyDirectory {
   readonly obsolete: Pick<ObsoleteFiles, "removeDatabase">;
   /** Returns the path of a replica's file. */
   readonly pathOf: (id: GroupId) => string;
+  readonly timer: StepTimer | undefined;
 }
 
 /** A copy in a real data directory. */
@@ -61,7 +63,10 @@ export class CopiedFile implements ReplicaCopy {
 
   private constructor(path: string, directory: CopyDirectory) {
     // Each commit makes a checkpoint, so that little is left for `adopt`, for which clients wait.
-    this.rows = openBriefly({ path, walBytes: 0 }, directory.indexMemory);
+    this.rows = openBriefly(
+      { path, walBytes: 0, timer: directory.timer },
+      directory.indexMemory,
+    );
     this.#path = path;
     this.#directory = directory;
   }

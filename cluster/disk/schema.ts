@@ -5,6 +5,7 @@
  * @module
  */
 
+import type { StepTimer } from "../../base/step_timer.ts";
 import { RECORD_TABLES } from "./row_codec.ts";
 import { DatabaseSync } from "node:sqlite";
 import { DkvError } from "../../base/errors.ts";
@@ -227,7 +228,6 @@ export function integrityProblem(db: DatabaseSync): string | null {
  * has no `iterate`: in Deno 2.9.3 to 2.9.6, that method ends silently at an error of SQLite.
  */
 export interface Query<Columns> {
-  setReturnArrays(on: boolean): void;
   get(...values: (number | string | Uint8Array)[]): Columns | undefined;
   all(...values: (number | string)[]): Columns[];
 }
@@ -242,13 +242,33 @@ type WalColumns = [busy: number, frames: number, copied: number];
 /** The prepared statements of one open SQLite file. */
 export type Statements = ReturnType<typeof prepareStatements>;
 
-/** Prepares every statement that runs more than once. */
-export function prepareStatements(db: DatabaseSync, redo: RedoLog) {
+/** The same query, which adds the time of each call to a timer. */
+function timed<Columns>(
+  query: Query<Columns>,
+  timer: StepTimer,
+): Query<Columns> {
+  const since = <T>(startMs: number, result: T): T => {
+    timer.add(performance.now() - startMs);
+    return result;
+  };
+  return {
+    get: (...values) => since(performance.now(), query.get(...values)),
+    all: (...values) => since(performance.now(), query.all(...values)),
+  };
+}
+
+/** Prepares every statement that runs more than once. `timer` gets the time of all queries. */
+export function prepareStatements(
+  db: DatabaseSync,
+  redo: RedoLog,
+  { timer }: { readonly timer?: StepTimer | undefined } = {},
+) {
   const write = (text: string) => redo.recording(db.prepare(text));
   const rows = <Columns>(text: string) => {
-    const query = db.prepare(text) as unknown as Query<Columns>;
-    query.setReturnArrays(true);
-    return query;
+    const statement = db.prepare(text);
+    statement.setReturnArrays(true);
+    const query = statement as unknown as Query<Columns>;
+    return timer ? timed(query, timer) : query;
   };
   return {
     begin: db.prepare("BEGIN IMMEDIATE"),

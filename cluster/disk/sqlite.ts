@@ -8,6 +8,7 @@
  */
 
 import type { DatabaseSync } from "node:sqlite";
+import type { StepTimer } from "../../base/step_timer.ts";
 import type { IndexMemory } from "../../store/lsm/memory.ts";
 import { PageTable } from "./page_table.ts";
 import {
@@ -45,6 +46,7 @@ import type {
   PlacedBlock,
   Rows,
   ScannedVersion,
+  SomeValues,
   StoreState,
   VersionRow,
   VersionView,
@@ -92,6 +94,8 @@ export interface SqliteRowsOptions extends SqliteFile {
   readonly valueCache?: ValueCache | undefined;
   /** The budget that the key indexes of the node share. Default: a small budget for this file. */
   readonly indexMemory?: IndexMemory | undefined;
+  /** Gets the time of all reads. Default: none, so no step ends by time, as in the simulator. */
+  readonly timer?: StepTimer | undefined;
   /**
    * Makes checkpoints in the background, and is closed together with the file. Default: none, so
    * commits make the checkpoints.
@@ -170,7 +174,7 @@ export class SqliteRows implements Rows {
     };
     this.messages = new SqliteMessageRows(file);
     this.sessions = new SessionTable(file);
-    this.pages = new PageTable(file, options.indexMemory);
+    this.pages = new PageTable(file, options);
     this.#open(options.image);
   }
 
@@ -203,9 +207,9 @@ export class SqliteRows implements Rows {
     return row;
   }
 
-  readValues(positions: readonly number[]): Uint8Array[] {
+  readValues(positions: readonly number[]): SomeValues {
     const values = this.#run(() => this.#versions.values(positions));
-    for (const value of values) this.readBytes += value.length;
+    for (const value of values) this.readBytes += value?.length ?? 0;
     return values;
   }
 
@@ -631,7 +635,7 @@ export class SqliteRows implements Rows {
   #open(image: Uint8Array | undefined): void {
     this.#run(() => {
       this.#db = openDatabase(this.#path, { ...this.#options, image });
-      this.#sql = prepareStatements(this.#db, this.#redo);
+      this.#sql = prepareStatements(this.#db, this.#redo, this.#options);
       this.#undo = new UndoLog(this.#db, rowSpaceOf);
       this.#wal = new WriteAheadLog(this.#sql, this.#options);
       // A killed process may have left its last commit in the cache of the operating system.
@@ -808,7 +812,7 @@ export class SqliteRows implements Rows {
 
 /** Opens a file that no running replica uses yet, such as a copy, within the node's memory. */
 export function openBriefly(
-  file: SqliteFile & Pick<SqliteRowsOptions, "walBytes">,
+  file: SqliteFile & Pick<SqliteRowsOptions, "walBytes" | "timer">,
   indexMemory: IndexMemory,
 ): SqliteRows {
   const cacheBytes = LIMITS.groupCacheBytes;

@@ -11,6 +11,7 @@
  * @module
  */
 
+import type { StepTimer } from "../../base/step_timer.ts";
 import {
   Block,
   BlockMeta,
@@ -22,7 +23,12 @@ import {
 } from "./version_block.ts";
 import { assert } from "../../base/errors.ts";
 import { BLOCK_VERSIONS_MAX } from "../../store/block_meta.ts";
-import type { PlacedBlock, VersionRow, VersionView } from "../../store/rows.ts";
+import type {
+  PlacedBlock,
+  SomeValues,
+  VersionRow,
+  VersionView,
+} from "../../store/rows.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { corruptError } from "./errors.ts";
 import { PagePacker } from "./page_packer.ts";
@@ -43,9 +49,10 @@ const PAGE_BLOCKS_MAX = 128;
 const PREVIOUS_BYTES_MAX = 16 * 1024;
 /**
  * The least and the most blocks that one statement fetches for positions that are far apart. Below
- * `min`, a separate statement for each block is just as fast.
+ * `min`, a separate statement for each block is just as fast. A step can't end within a statement,
+ * so `max` blocks must not take long on a slow disk.
  */
-const SCATTERED_BLOCKS = { min: 4, max: 50 } as const;
+const SCATTERED_BLOCKS = { min: 4, max: 20 } as const;
 /**
  * One call of `remove` ends after it has read this many bytes. Removing a version reads its whole
  * block, so large keys or values would otherwise block the node.
@@ -92,14 +99,20 @@ export class VersionTable {
   readonly #cache: ValueCache | undefined;
   readonly #cached: CachedValues = new Map();
   readonly #packer: PagePacker;
+  readonly #timer: StepTimer | undefined;
 
   constructor(
     sql: Statements,
-    { path, valueCache }: { path: string; valueCache?: ValueCache | undefined },
+    { path, valueCache, timer }: {
+      path: string;
+      timer?: StepTimer | undefined;
+      valueCache?: ValueCache | undefined;
+    },
   ) {
     this.#sql = sql;
     this.#path = path;
     this.#cache = valueCache;
+    this.#timer = timer;
     this.#packer = new PagePacker(sql);
   }
 
@@ -162,11 +175,11 @@ export class VersionTable {
     );
   }
 
-  /** The values at these positions. Throws like {@linkcode VersionTable.read}. */
-  values(positions: readonly number[]): Uint8Array[] {
+  /** See `Rows.readValues`. Throws like {@linkcode VersionTable.read}. */
+  values(positions: readonly number[]): SomeValues {
     if (positions.length === 1) return [this.#value(positions[0]!)];
     const buffered = this.#buffer[0]?.position ?? Infinity;
-    const values = new Array<Uint8Array>(positions.length);
+    const values: SomeValues = new Array(positions.length);
     const missing: number[] = [];
     positions.forEach((position, at) => {
       const value = this.#cache?.get(this.#cached, position);
@@ -183,6 +196,8 @@ export class VersionTable {
       for (; next && next.position <= position; next = ahead.next().value) {
         this.#block = next;
       }
+      const needsRead = !covers(this.#block, position);
+      if (needsRead && at !== missing[0] && this.#timer?.isUp) break;
       const block = position < buffered ? this.#blockOf(position) : null;
       const value = block?.value(position) ?? this.read(position).value;
       this.#cache?.offer(this.#cached, position, value);
@@ -228,12 +243,14 @@ export class VersionTable {
       for (const columns of packed === null ? [] : packedBlocks(packed)) {
         yield new Block(columns, this.#path);
       }
+      if (this.#timer?.isUp) return;
     }
   }
 
   /**
    * Removes the versions at these ascending positions, and returns how many it has removed. If
-   * their values are large, it stops early, but it removes at least one version.
+   * their values are large or the disk is slow, it stops early, but it removes at least one
+   * version.
    */
   remove(
     positions: readonly number[],
@@ -255,6 +272,7 @@ export class VersionTable {
       const freedBytes = this.#shrink(block, gone);
       bytes += block.meta.length + block.values.length;
       this.#packer.noteRemoval(block, freedBytes);
+      if (this.#timer?.isUp) break;
     }
     return at;
   }

@@ -297,10 +297,16 @@ export class ReadGate {
     }
   }
 
+  /** Each key takes a lookup. Once the time for that is up, the other keys count as expired. */
   #hasExpired(targets: Targets): boolean {
-    const replica = this.#replica;
-    return replica.clock.hasExpired(targets) ||
-      replica.clock.hasExpiredLease(targets);
+    const { clock, store: { timer } } = this.#replica;
+    const isAmong = (some: Targets) =>
+      clock.hasExpired(some) || clock.hasExpiredLease(some);
+    if (!isAmong(undefined)) return false;
+    if (targets === undefined) return true;
+    const keys = targets.filter((target) => typeof target === "string");
+    const ranges = targets.filter((target) => typeof target !== "string");
+    return isAmong(ranges) || keys.some((key) => timer.isUp || isAmong([key]));
   }
 
   // ---------------------------------------------------------------- reading

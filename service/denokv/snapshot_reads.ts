@@ -13,6 +13,7 @@ import { encode } from "../../base/protobuf.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import * as kv from "../../proto/generated/kvconnect.ts";
 import type { RangeOperation, StoredEntry } from "../../store/range.ts";
+import type { RangeReader } from "../../store/reads/range_read.ts";
 import { sumBytes } from "../../store/result.ts";
 import { type DataCall, fromEntry } from "./convert.ts";
 
@@ -63,14 +64,15 @@ export function snapshotRead(
         operations.map((operation) => () =>
           ranges.pages({ operation, at }).map((rows) => pageOf(rows, database))
         ),
+        ranges,
       ),
   });
 }
 
 type Reads = readonly (() => IteratorObject<Page>)[];
 
-function* layoutOf(reads: Reads): Steps<Parts> {
-  const small = readIfSmall(reads);
+function* layoutOf(reads: Reads, ranges: RangeReader): Steps<Parts> {
+  const small = readIfSmall(reads, ranges);
   if (small !== null) return outputOf(small);
   yield;
   const lazy: Parts[] = [];
@@ -85,14 +87,18 @@ function* layoutOf(reads: Reads): Steps<Parts> {
   return outputOf(lazy);
 }
 
-/** Reads and encodes all ranges at once. Null if that costs more than `FIRST_STEP_BYTES`. */
-function readIfSmall(reads: Reads): Uint8Array[][] | null {
+/**
+ * Reads and encodes all ranges at once. Null if that costs more than `FIRST_STEP_BYTES`, or takes
+ * too long.
+ */
+function readIfSmall(reads: Reads, ranges: RangeReader): Uint8Array[][] | null {
   const all: Uint8Array[][] = [];
   let bytes = 0;
   for (const pages of reads) {
     const pieces: Uint8Array[] = [];
     for (const { piece, costBytes } of pages()) {
-      if ((bytes += costBytes) > FIRST_STEP_BYTES) return null;
+      bytes += costBytes;
+      if (bytes > FIRST_STEP_BYTES || ranges.isTimeUp) return null;
       pieces.push(piece);
     }
     all.push(pieces);

@@ -236,7 +236,7 @@ function* densitySteps(
 
 /** A page of the versions of a key, the newest first. */
 function* versionSteps(
-  { history, timeline }: Views,
+  { history, timeline, keys: { timer } }: Views,
   query: api.VersionsRequest,
 ): Steps<api.VersionsResponse> {
   const versions: api.KeyVersion[] = [];
@@ -245,7 +245,7 @@ function* versionSteps(
       versionBytes({ versions }) >= PAGE_BYTES;
     if (isFull) return { versions, more: true };
     versions.push({ ...version, timeMs: timeOf(timeline, version.revision) });
-    if (versions.length % VERSIONS_PER_STEP === 0) yield;
+    if (versions.length % VERSIONS_PER_STEP === 0 || timer.isUp) yield;
   }
   return { versions, more: false };
 }
@@ -352,9 +352,12 @@ async function previewUndo(
     { type: "read", range },
     options,
     function* ({ history, keys }) {
-      const changed = wanted.filter(({ key }) =>
-        history.hasChanged({ key, revision })
-      );
+      const changed: Difference[] = [];
+      for (const difference of wanted) {
+        if (keys.timer.isUp) yield;
+        const { key } = difference;
+        if (history.hasChanged({ key, revision })) changed.push(difference);
+      }
       const conflicts = yield* countConflicts(keys, changed);
       return { reverted: wanted.length - changed.length, conflicts };
     },
@@ -395,6 +398,7 @@ function* countConflicts(
 ): Steps<number> {
   let conflicts = 0;
   for (const difference of changed) {
+    if (keys.timer.isUp) yield;
     const now = keys.get(difference.key);
     if (!isSame(now, difference.from)) conflicts++;
     if (now !== null && entryBytes(now) > PAGE_BYTES / PAGE_KEYS) yield;

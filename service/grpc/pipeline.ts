@@ -233,6 +233,8 @@ class PipelineStream {
   #reads: PendingRead[] = [];
   #isFlushScheduled = false;
   #isEnding = false;
+  /** True while the scheduler runs the reads, because the disk is slow. */
+  #hasReadJob = false;
   #hasFailed = false;
   #isClosed = false;
 
@@ -493,9 +495,22 @@ class PipelineStream {
 
   /** Runs waiting reads until their results fill a message. The others run once it is sent. */
   #runReads(): void {
-    if (this.#reads.length === 0 || !this.#writer.hasRoom) return;
+    if (this.#hasReadJob || !this.#runSomeReads()) return;
+    this.#hasReadJob = true;
+    this.#resources.scheduler.run(
+      () => this.#hasReadJob = this.#runSomeReads(),
+      { priority: "request" },
+    );
+  }
+
+  /** Returns true if it has stopped only because the reads have taken too long. */
+  #runSomeReads(): boolean {
+    if (this.#reads.length === 0 || !this.#writer.hasRoom) return false;
+    const { timer } = this.#resources.scheduler;
     let next = 0;
-    while (next < this.#reads.length && this.#resultBytes < MESSAGE_BYTES_MAX) {
+    const hasMore = () =>
+      next < this.#reads.length && this.#resultBytes < MESSAGE_BYTES_MAX;
+    while (hasMore() && !timer.isUp) {
       const read = this.#reads[next++]!;
       try {
         this.#runRead(read);
@@ -503,7 +518,9 @@ class PipelineStream {
         this.#fail(read, error);
       }
     }
+    const isInterrupted = hasMore();
     this.#reads.splice(0, next);
+    return isInterrupted;
   }
 
   /**

@@ -20,9 +20,10 @@ import type { CommandBudget } from "../command_budget.ts";
 import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Pace } from "../pace.ts";
-import type { Key } from "../range.ts";
+import type { Key, KeyRange } from "../range.ts";
 import type { ErrorResult } from "../result.ts";
 import { endOfGap } from "../tenant_gap.ts";
+import { readValues } from "../values.ts";
 import {
   type ActiveIndex,
   activeIndexOf,
@@ -56,7 +57,7 @@ const REFUSALS_MAX = 10;
 
 /** What a step of a build needs from the store. */
 export interface BuildNeeds {
-  readonly mvcc: Pick<Mvcc, "visit" | "values">;
+  readonly mvcc: Pick<Mvcc, "visit" | "existing" | "values" | "timer">;
   readonly writer: Pick<IndexWriter, "add" | "put">;
   readonly pace: Pick<Pace, "take" | "spend">;
   readonly budget: Pick<
@@ -76,8 +77,8 @@ export function* buildStep(
   const { mvcc, pace, budget } = store;
   if (budget.work >= STEP.work) return stored;
   const index = activeIndexOf(stored);
-  const { records, next } = nextRecords(stored, mvcc);
-  const values = mvcc.values(records, { revision });
+  const { records, next } = yield* nextRecords(stored, mvcc);
+  const values = yield* readValues(records, { source: mvcc, at: { revision } });
   const refusals: ErrorResult[] = [];
   let cursor = next;
   let entryBytes = 0;
@@ -91,7 +92,7 @@ export function* buildStep(
     const value = values[at]!;
     if (budget.meter(workToRead(value.length))) yield;
     const [tuples = []] = yield* tuplesIn([own], { key, value }, budget.meter);
-    const added = addEntries(own, { key, tuples, revision }, store);
+    const added = yield* addEntries(own, { key, tuples, revision }, store);
     if ("code" in added) refusals.push(added);
     else {
       entryBytes += entriesBytes(key, added);
@@ -109,45 +110,39 @@ export function* buildStep(
 }
 
 /** The records for a step, and the key at which the next step begins; null if no key is left. */
-export function nextRecords(
+export function* nextRecords(
   { index, cursor }: Pick<StoredIndex, "index" | "cursor">,
-  mvcc: Pick<Mvcc, "visit">,
-): { records: KeyRecord[]; next: Key | null } {
+  mvcc: Pick<Mvcc, "existing" | "timer">,
+): Steps<{ records: KeyRecord[]; next: Key | null }> {
   const records: KeyRecord[] = [];
-  let next: Key | null = null;
   let bytes = 0;
   let visited = 0;
-  let start: Key | null = cursor;
-  const visit = (record: KeyRecord) => {
-    if (
-      visited++ === LIMITS.indexBuildStepRecords || bytes >= STEP.valueBytes
-    ) {
-      next = record.key;
-      return false;
-    }
-    start = endOfGap(index.prefix, record.key);
-    if (start !== null) return false;
-    records.push(record);
-    bytes += record.key.length + record.valueBytes;
-    return true;
-  };
-  while (start !== null) {
-    const range = { ...buildRange(index), start };
+  for (let start: Key | null = cursor; start !== null;) {
+    const range: KeyRange = { ...buildRange(index), start };
     start = null;
-    mvcc.visit(range, visit);
+    for (const record of mvcc.existing(range)) {
+      if (mvcc.timer.isUp) yield;
+      const isFull = visited++ === LIMITS.indexBuildStepRecords ||
+        bytes >= STEP.valueBytes;
+      if (isFull) return { records, next: record.key };
+      start = endOfGap(index.prefix, record.key);
+      if (start !== null) break;
+      records.push(record);
+      bytes += record.key.length + record.valueBytes;
+    }
   }
-  return { records, next };
+  return { records, next: null };
 }
 
 /**
  * Adds the entries of a record. Returns their tuples, or the error with which the index refuses it.
  * An inherited index notes a flaw instead of an error.
  */
-function addEntries(
+function* addEntries(
   index: ActiveIndex,
   { key, tuples, revision }: { key: Key; tuples: Tuples; revision: number },
   { mvcc, writer }: BuildNeeds,
-): readonly Tuple[] | ErrorResult {
+): Steps<readonly Tuple[] | ErrorResult> {
   if (isUnindexable(tuples)) {
     if (!index.tenantPrefix) return unindexableError(index, key, tuples);
     const reason = new TextEncoder().encode(tuples.reason);
@@ -155,6 +150,7 @@ function addEntries(
     return [];
   }
   for (const tuple of tuples) {
+    if (mvcc.timer.isUp) yield;
     const otherKey = mustBeUnique(index, tuple)
       ? ownerOf(mvcc, index, { tuple, isIgnored: (owner) => owner === key })
       : null;

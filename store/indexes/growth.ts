@@ -65,7 +65,7 @@ const LARGEST = {
 
 /** What a prediction needs from the store. */
 export interface GrowthNeeds {
-  readonly keys: Pick<Mvcc, "find" | "visit" | "read">;
+  readonly keys: Pick<Mvcc, "find" | "existing" | "read" | "timer">;
   readonly definitions: Pick<
     Definitions,
     "covering" | "get" | "inherited" | "storedOf"
@@ -102,7 +102,7 @@ function changesIndexes(
 class Predictor {
   readonly #keys: GrowthNeeds["keys"];
   readonly #definitions: GrowthNeeds["definitions"];
-  readonly #isStepOver = stepsOf(WORK_PER_STEP);
+  readonly #isStepOver: Meter;
   #work = 0;
   /** The definitions that an earlier record of the request marks as having arrays. */
   readonly #marked = new Set<StoredIndex>();
@@ -113,6 +113,7 @@ class Predictor {
 
   constructor({ keys, definitions }: GrowthNeeds) {
     this.#keys = keys;
+    this.#isStepOver = stepsOf(WORK_PER_STEP, keys.timer);
     this.#definitions = definitions;
   }
 
@@ -172,7 +173,8 @@ class Predictor {
     const active = activeIndexOf(stored);
     let added = 1;
     let bytes = 0;
-    for (const { key } of nextRecords(stored, this.#keys).records) {
+    const { records } = yield* nextRecords(stored, this.#keys);
+    for (const { key } of records) {
       if (bytes >= STEP.entryBytes) break;
       const record = { key, value: yield* this.#valueOf(key) };
       const own = indexForKey(active, key);
@@ -232,6 +234,7 @@ class Predictor {
 
   /** Empty if the key doesn't exist. */
   *#valueOf(key: Key): Steps<Uint8Array> {
+    if (this.#keys.timer.isUp) yield;
     const record = this.#keys.find(key);
     if (record === undefined) return NO_BYTES;
     const { value } = this.#keys.read(record.position);

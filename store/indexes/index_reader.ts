@@ -7,6 +7,7 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
+import type { Steps } from "../../base/scheduler.ts";
 import { isSameIndex } from "../../proto/formats/index_definition.ts";
 import { INDEX_FORMAT } from "../../proto/formats/index_entry.ts";
 import { isDeclaration } from "../../proto/formats/tenant.ts";
@@ -38,7 +39,7 @@ const NAMESAKES_SHOWN_MAX = 4;
 
 /** Each `revision` must be one whose rows the store still has, and must not be 0. */
 export class IndexReader {
-  readonly #mvcc: Pick<Mvcc, "findAt" | "visitAt" | "read" | "countAt">;
+  readonly #mvcc: Pick<Mvcc, "findAt" | "visitAt" | "read">;
   /** The definition that was last read under each key, so that a query needn't decode it. */
   readonly #cached = new Map<Key, { position: number; stored: StoredIndex }>();
   /**
@@ -47,7 +48,7 @@ export class IndexReader {
    */
   #lastReady: { stored: FoundIndex; revision: number } | null = null;
 
-  constructor(mvcc: Pick<Mvcc, "findAt" | "visitAt" | "read" | "countAt">) {
+  constructor(mvcc: Pick<Mvcc, "findAt" | "visitAt" | "read">) {
     this.#mvcc = mvcc;
   }
 
@@ -108,15 +109,17 @@ export class IndexReader {
     );
   }
 
-  /** What users see of an index. */
-  infoOf(found: FoundIndex, revision: number): IndexInfo {
+  /** Describes an index for users. `count` counts the keys of a range at the revision. */
+  *infoOf(found: FoundIndex, { revision, count }: {
+    revision: number;
+    count: (range: KeyRange) => Steps<number>;
+  }): Steps<IndexInfo> {
     const { index, state, cursor, error } = this.#withFlaws(found, revision);
-    const count = (range: KeyRange) => this.#mvcc.countAt(range, { revision });
     let entries = found.state === "failed"
       ? 0
-      : count(prefixRange(entryPrefixOf(found)));
+      : yield* count(prefixRange(entryPrefixOf(found)));
     if (isDeclaration(index.prefix)) {
-      entries -= count(prefixRange(flawPrefixOf(found)));
+      entries -= yield* count(prefixRange(flawPrefixOf(found)));
     }
     const progress = state === "ready" ? 100 : 0;
     const info = { index, state, entries, progress, error };
@@ -124,8 +127,9 @@ export class IndexReader {
     if (found.tenantPrefix) return { ...info, isInherited: true };
     if (state !== "building") return info;
     const keys = buildRange(index);
-    const done = count({ start: keys.start, end: cursor });
-    return { ...info, progress: Math.floor(100 * done / (count(keys) + 1)) };
+    const done = yield* count({ start: keys.start, end: cursor });
+    const all = yield* count(keys);
+    return { ...info, progress: Math.floor(100 * done / (all + 1)) };
   }
 
   /** After its build, an index with a flaw counts as failed. */

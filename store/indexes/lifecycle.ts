@@ -345,13 +345,14 @@ export class IndexLifecycle implements IndexWork {
     const keys: Key[] = [];
     let bytes = 0;
     let isDone = true;
-    mvcc.visit(entriesRange(id), ({ key }) => {
+    for (const { key } of mvcc.existing(entriesRange(id))) {
+      if (mvcc.timer.isUp) yield;
       isDone = keys.length < LIMITS.indexDeleteStepEntries &&
         bytes < DELETE_STEP_BYTES;
-      if (isDone) keys.push(key);
+      if (!isDone) break;
+      keys.push(key);
       bytes += key.length;
-      return isDone;
-    });
+    }
     for (const key of keys) {
       while (!pace.take()) yield;
       writer.delete(key, revision);

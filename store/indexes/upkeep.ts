@@ -57,7 +57,10 @@ interface RecordChange {
 
 /** What {@linkcode IndexUpkeep} needs from the store. */
 export interface IndexUpkeepNeeds {
-  readonly mvcc: Pick<Mvcc, "read" | "find" | "count" | "visitAt" | "revision">;
+  readonly mvcc: Pick<
+    Mvcc,
+    "read" | "find" | "count" | "visitAt" | "revision" | "timer"
+  >;
   readonly definitions: Pick<
     Definitions,
     "covering" | "hasActive" | "markMultikey" | "get" | "inherited"
@@ -162,7 +165,7 @@ export class IndexUpkeep {
         const tuples = entries.tuples[at] ?? [];
         if (meter(tuples.length * WORK.lookup)) yield;
         if (oldTuples) {
-          this.#deleteStale(index, {
+          yield* this.#deleteStale(index, {
             key,
             old: oldTuples[at]!,
             kept: tuples,
@@ -171,6 +174,7 @@ export class IndexUpkeep {
         }
         if (tuples.length > 1) this.#definitions.markMultikey(index, revision);
         for (const tuple of tuples) {
+          if (this.#mvcc.timer.isUp) yield;
           const entry = entryKeyOf(index, tuple, key);
           if (old === undefined) this.#writer.addNew(entry, revision);
           else this.#writer.add(entry, revision);
@@ -180,7 +184,7 @@ export class IndexUpkeep {
   }
 
   /** Deletes the entries of a record's old version, except for the tuples that are `kept`. */
-  #deleteStale(
+  *#deleteStale(
     index: ActiveIndex,
     { key, old, kept, revision }: {
       key: Key;
@@ -188,7 +192,7 @@ export class IndexUpkeep {
       kept: readonly Tuple[];
       revision: number;
     },
-  ): void {
+  ): Steps<void> {
     // Such a record is older than the index, and has no entries. A build may have noted a flaw.
     if (isUnindexable(old)) {
       if (index.tenantPrefix) {
@@ -197,6 +201,7 @@ export class IndexUpkeep {
       return;
     }
     for (const tuple of tuplesWithout(old, kept)) {
+      if (this.#mvcc.timer.isUp) yield;
       this.#writer.delete(entryKeyOf(index, tuple, key), revision);
       if (index.tenantPrefix && index.unique) {
         this.#deleteRepairedFlaw(index, { tuple, revision });

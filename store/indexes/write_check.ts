@@ -31,7 +31,7 @@ import type { IndexUpkeep, RecordEntries } from "./upkeep.ts";
 
 /** What {@linkcode WriteCheck} needs from the store. */
 export interface WriteCheckNeeds {
-  readonly mvcc: Pick<Mvcc, "find" | "visit">;
+  readonly mvcc: Pick<Mvcc, "find" | "visit" | "timer">;
   readonly indexUpkeep: Pick<IndexUpkeep, "storedTuples">;
   readonly budget: Pick<
     CommandBudget,
@@ -78,6 +78,7 @@ export class WriteCheck {
     const { mvcc, indexUpkeep, budget, limits } = this.#store;
     const { meter } = budget;
     for (const put of this.#announced) {
+      if (mvcc.timer.isUp) yield;
       const { key, indexes } = put;
       const tuples: (readonly Tuple[])[] = [];
       for (const found of yield* tuplesIn(indexes, put, meter)) {

@@ -6,6 +6,7 @@
  * @module
  */
 
+import type { StepTimer } from "../../base/step_timer.ts";
 import type { IndexCounts } from "../../proto/generated/kvstore.ts";
 import { weightOf } from "../lsm/version.ts";
 import { type Key, type KeyRange, NO_END } from "../range.ts";
@@ -13,6 +14,8 @@ import { KeySampler, type RankedKeys } from "./key_sampler.ts";
 
 /** One step of the search for foreign keys looks at this weight of keys, in a few milliseconds. */
 const STEP_WEIGHT = 400_000;
+/** On a slow disk, a step may end at this weight, and after one sample. */
+const STEP_WEIGHT_MIN = 40_000;
 /** How many of the keys that are still to be searched are sampled for the estimate. */
 const SAMPLES = { perStep: 2, max: 256 } as const;
 
@@ -51,6 +54,7 @@ export function addContents(a: Contents, b: Contents): Contents {
 export interface CountedKeys extends RankedKeys {
   /** `dataKeys` counts the existing keys that aren't bookkeeping keys, including foreign keys. */
   readonly totals: { readonly dataKeys: number };
+  readonly timer: StepTimer;
   existing(range: KeyRange): Iterable<{ readonly key: Key }>;
 }
 
@@ -124,7 +128,8 @@ export class KeyCensus {
       const { key } of this.#index.existing({ start: search.next, end: null })
     ) {
       search.next = key;
-      if (weight >= STEP_WEIGHT) return this.#sampleRest(search);
+      const weightMax = this.#index.timer.isUp ? STEP_WEIGHT_MIN : STEP_WEIGHT;
+      if (weight >= weightMax) return this.#sampleRest(search);
       weight += weightOf(key.length);
       this.#tally(key, 1);
     }
@@ -138,6 +143,7 @@ export class KeyCensus {
     for (let count = 0; count < SAMPLES.perStep; count++) {
       const key = sampler.next({ start: next, end: null }, rest);
       search.sumOfEstimates += isOwned(key) ? owned + rest : owned;
+      if (this.#index.timer.isUp) return;
     }
   }
 

@@ -13,6 +13,7 @@
 import { assert } from "../../base/errors.ts";
 import type { Mutable } from "../../base/protobuf.ts";
 import { allSteps, type Steps } from "../../base/scheduler.ts";
+import type { StepTimer } from "../../base/step_timer.ts";
 import {
   BOOKKEEPING,
   bookkeepingKey,
@@ -114,6 +115,10 @@ export class KeyIndex {
   }
 
   // ---------------------------------------------------------------- reads
+
+  get timer(): StepTimer {
+    return this.#file.rows.timer;
+  }
 
   get totals(): KeyTotals {
     return this.#totals;
@@ -220,10 +225,11 @@ export class KeyIndex {
     };
     let visited = 0;
     const correct = ({ key }: Version) => {
-      if (++visited > keysMax) next = key;
+      const isOver = ++visited > keysMax || visited > 1 && this.timer.isUp;
+      if (isOver) next = key;
       else if (this.get(key, revision)?.lease === lease) keys.add(key);
       else keys.delete(key);
-      return visited <= keysMax;
+      return !isOver;
     };
     if (revision < Infinity) {
       this.#keys.reader.visit({ start: from, end: next }, changed, correct);

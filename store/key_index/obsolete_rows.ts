@@ -101,7 +101,7 @@ export class ObsoleteRows {
    */
   #stepMeter(): Meter {
     const { leafBytes } = this.#file.sizes;
-    const meter = stepsOf(STEP_LEAVES * leafBytes);
+    const meter = stepsOf(STEP_LEAVES * leafBytes, this.#file.rows.timer);
     return (bytes) => meter(Math.max(bytes, leafBytes));
   }
 

@@ -124,6 +124,7 @@ export class Merge {
       progress.consumed += merged.inputCount * weight;
       progress.kept += merged.keptCount * weight;
       this.debt -= merged.inputCount * weight;
+      if (batch.file.rows.timer.isUp) break;
     }
     return true;
   }

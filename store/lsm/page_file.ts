@@ -5,11 +5,14 @@
  * @module
  */
 
+import type { StepTimer } from "../../base/step_timer.ts";
 import type { MemoryShare, TreeSizes } from "./memory.ts";
 
 /** The pages on disk. Writes belong to the open transaction, like all rows (`../rows.ts`). */
 export interface PageRows {
   readonly share: MemoryShare;
+  /** Gets the time of all reads of the file, also of its other rows. */
+  readonly timer: StepTimer;
   /** @throws {DkvError} DATA_CORRUPT if the page is damaged or missing */
   read(id: number): Uint8Array;
   /** Adds a copy of a page. */

@@ -7,6 +7,7 @@
 
 import { prefixEnd } from "../../base/latin1.ts";
 import { KIB } from "../../base/limits.ts";
+import type { StepTimer } from "../../base/step_timer.ts";
 import { type Key, keyAfter } from "../range.ts";
 import { encoded } from "./encoded_key.ts";
 import type { Layer, Span, Walk } from "./layer.ts";
@@ -36,6 +37,12 @@ export type Visitor = (newest: Version) => boolean;
 
 /** How far {@linkcode TreeReader.existing} reads ahead: little at first, and then ever more. */
 const READ_AHEAD_WEIGHT = { first: 1, max: 16 * KIB, factor: 16 } as const;
+
+/**
+ * About how long it takes to find a span in one cached layer, and to skip a deleted key. The prices
+ * of `base/work.ts` can't depend on the layers, so this work counts as time of the step instead.
+ */
+const ESTIMATED_MS = { search: 0.005, skip: 0.0005 } as const;
 
 /** All methods throw `DkvError` DATA_CORRUPT if a page is damaged. */
 export class TreeReader {
@@ -68,6 +75,7 @@ export class TreeReader {
 
   /** Counts the keys that exist now. It reads two paths of each run, whatever the count is. */
   count({ start, end }: Span): number {
+    this.#timer.add(this.layers.length * ESTIMATED_MS.search);
     let count = 0;
     for (const open of this.layers) {
       const first = start > open.start ? start : open.start;
@@ -118,13 +126,15 @@ export class TreeReader {
     ) {
       const found: Version[] = [];
       let weight = 0;
+      let hasRoom = true;
       this.visit({ start, end }, PRESENT, (version) => {
         found.push(version);
         weight += weightOf(version.key.length);
-        return weight < weightMax;
+        hasRoom = weight < weightMax && !this.#timer.isUp;
+        return hasRoom;
       });
       yield* found;
-      if (weight < weightMax) return;
+      if (hasRoom) return;
       start = keyAfter(found.at(-1)!.key);
       weightMax = weight;
     }
@@ -153,6 +163,10 @@ export class TreeReader {
     return low;
   }
 
+  get #timer(): StepTimer {
+    return this.#context.file.rows.timer;
+  }
+
   #walks(
     { start, end }: Span,
     selection: Selection,
@@ -171,6 +185,7 @@ export class TreeReader {
     };
     const walks: ReturnType<Layer["walk"]>[] = [];
     if (start >= end) return walks;
+    this.#timer.add(this.layers.length * ESTIMATED_MS.search);
     for (const { layer, start: first } of this.layers) {
       const walk = first === "" || first <= start
         ? whole
@@ -209,7 +224,7 @@ export class TreeReader {
         skipped = 0;
       } else if (++skipped > this.#context.file.sizes.skippedKeysMax) {
         return restFrom(span, item.key, selection);
-      }
+      } else this.#timer.add(ESTIMATED_MS.skip);
       while (walk.advance());
     }
     return null;

@@ -124,13 +124,15 @@ export const ATOMIC_WRITE: CommandDefinition<AtomicWrite, "atomicWrite"> = {
     }
     if (budget.refusal !== null) return budget.refusal;
     const overlay: Overlay = new Map();
-    const failedChecks = checks.flatMap((check, at) => {
+    const failedChecks: number[] = [];
+    for (const [at, check] of checks.entries()) {
+      if (store.keys.pace.isOverdrawn) yield;
       const key = entryKey(database, check.key);
       overlay.set(key, null);
       const record = store.mvcc.find(key);
       const current = record ? toVersionstamp(record.modRevision) : "";
-      return current === check.versionstamp ? [] : [at];
-    });
+      if (current !== check.versionstamp) failedChecks.push(at);
+    }
     const type = "atomicWrite";
     const { mvcc } = store;
     if (failedChecks.length > 0) {

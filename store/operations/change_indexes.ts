@@ -13,10 +13,12 @@ import type {
   CreateIndexesRequest,
   DropIndexRequest,
   Index,
+  IndexInfo,
   PutRequest,
 } from "../../proto/generated/kvstore.ts";
 import type { Access } from "../footprint.ts";
 import { describeIndex } from "../indexes/entries.ts";
+import type { KeyRange } from "../range.ts";
 import { errorResult } from "../result.ts";
 import { IndexReader } from "../indexes/index_reader.ts";
 import { prefixRange } from "../indexes/layout.ts";
@@ -53,7 +55,17 @@ export const CREATE_INDEXES: CommandDefinition<
     const created = yield* indexLifecycle.create(indexes);
     if ("code" in created) return created;
     const reader = new IndexReader(mvcc);
-    const infos = created.map((stored) => reader.infoOf(stored, mvcc.revision));
+    const present = {
+      revision: mvcc.revision,
+      *count(range: KeyRange) {
+        if (mvcc.timer.isUp) yield;
+        return mvcc.count(range, 0);
+      },
+    };
+    const infos: IndexInfo[] = [];
+    for (const stored of created) {
+      infos.push(yield* reader.infoOf(stored, present));
+    }
     return { type: "createIndexes", indexes: infos };
   },
 };

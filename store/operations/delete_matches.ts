@@ -70,6 +70,8 @@ export const DELETE_MATCHES: CommandDefinition<
     let bytes = 0;
     let more = false;
     for (const record of matches) {
+      if (keys.pace.isOverdrawn) yield;
+      if (record === null) continue;
       more = mvcc.nextPosition >= endPosition ||
         bytes >= LIMITS.queryDeleteBatchBytes;
       if (more) break;
@@ -83,12 +85,15 @@ export const DELETE_MATCHES: CommandDefinition<
   },
 };
 
-/** The record of each entry in the ranges. The caller may delete keys between two records. */
+/**
+ * The record of each entry in the ranges, with null after each range. The caller may delete keys
+ * between two records.
+ */
 function* recordsIn(
   ranges: readonly KeyRange[],
   place: IndexPlace,
   mvcc: Mvcc,
-): Generator<KeyRecord> {
+): Generator<KeyRecord | null> {
   for (const range of ranges) {
     let entry = firstKeyIn(range, mvcc);
     while (entry !== null) {
@@ -97,6 +102,7 @@ function* recordsIn(
       if (record !== undefined) yield record;
       entry = firstKeyIn({ start: keyAfter(entry), end: range.end }, mvcc);
     }
+    yield null;
   }
 }
 

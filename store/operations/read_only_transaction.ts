@@ -111,6 +111,8 @@ class SnapshotQuery implements Query {
     visit: (page: readonly StoredEntry[]) => boolean,
   ): Steps<boolean> {
     let left = limit || Infinity;
+    // The search for a missing key takes time, too.
+    let workMin = isOneKey(range) ? 1 : RANGE_WORK;
     while (true) {
       yield* this.#pace();
       const { entries, more } = yield* this.#counted(
@@ -121,11 +123,8 @@ class SnapshotQuery implements Query {
           reverse,
         }),
       );
-      // The search for a missing key takes time, too.
-      this.#count(
-        Math.max(isOneKey(range) ? 1 : RANGE_WORK, entries.length),
-        sumBytes(entries),
-      );
+      this.#count(Math.max(workMin, entries.length), sumBytes(entries));
+      workMin = 0;
       left -= entries.length;
       if (!visit(entries) || !more || left === 0) return more;
       range = rangeAfter(range, { entries, reverse });
@@ -161,12 +160,16 @@ class SnapshotQuery implements Query {
     throw new DkvError(code, message);
   }
 
-  /** Runs the steps of another reader, and counts each of them as a full step. */
+  /**
+   * Runs the steps of another reader, and counts each of them as a full step. A step whose time was
+   * up doesn't count, or a slow disk would get the transaction refused.
+   */
   *#counted<T>(steps: Steps<T>): Steps<T> {
     while (true) {
       const step = steps.next();
       if (step.done) return step.value;
-      if (this.#isStepOver(KEYS_PER_STEP)) yield;
+      const { isUp } = this.#options.view.timer;
+      if (this.#isStepOver(isUp ? 0 : KEYS_PER_STEP)) yield;
     }
   }
 
@@ -187,7 +190,7 @@ class SnapshotQuery implements Query {
   /** Counts the work on some keys. If it returns true, the caller must yield. */
   readonly #isStepOver = (keys: number): boolean => {
     this.#count(keys, 0);
-    if (this.#used < 1) return false;
+    if (this.#used < 1 && !this.#options.view.timer.isUp) return false;
     this.#used = 0;
     return true;
   };

@@ -22,7 +22,7 @@ export const RESTORE: CommandDefinition<Restore, "done"> = {
   *apply({ step }, { store, at }) {
     const { restore, kinds, trimming } = store;
     const wasLoading = restore.isLoading;
-    const result = restore.apply(step, at.timeMs);
+    const result = yield* restore.apply(step, at.timeMs);
     if (wasLoading && !restore.isLoading) {
       trimming.restored();
       for (const kind of kinds) yield* kind.restored() ?? [];

@@ -5,8 +5,11 @@
  * @module
  */
 
+import type { Steps } from "../../base/scheduler.ts";
+import { WORK } from "../../base/work.ts";
 import type { Revert } from "../../proto/generated/entry.ts";
 import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
+import { isSteps, type Pace } from "../pace.ts";
 import type { Key } from "../range.ts";
 import { errorResult } from "../result.ts";
 import type { CommandDefinition } from "./definition.ts";
@@ -19,8 +22,8 @@ export function defineRevert(
     result: "transact",
     check: (revert, limits) => transact.check(transactionOf(revert), limits),
     footprint: (revert) => transact.footprint(transactionOf(revert)),
-    apply(revert, context) {
-      const { mvcc, keyHistory } = context.store;
+    *apply(revert, context) {
+      const { mvcc, keyHistory, keys: { pace } } = context.store;
       const { toRevision = mvcc.revision } = revert;
       // Replicas forget compacted deletes at different times, and would disagree about the keys.
       if (toRevision < mvcc.compactRevision) {
@@ -31,10 +34,12 @@ export function defineRevert(
       }
       const hasChanged = (key: Key) =>
         keyHistory.revisionAt(key, mvcc.revision) > toRevision;
-      return transact.apply(
-        sparing(transactionOf(revert), hasChanged),
-        context,
-      );
+      const spared = yield* sparing(transactionOf(revert), {
+        hasChanged,
+        pace,
+      });
+      const work = transact.apply(spared, context);
+      return isSteps(work) ? yield* work : work;
     },
   };
 }
@@ -48,18 +53,20 @@ function transactionOf({ transaction }: Revert): Operation {
  * that is still missing from a key that a program has put and deleted again, so the revert would
  * undo that delete.
  */
-function sparing(
+function* sparing(
   operation: Operation,
-  hasChanged: (key: Key) => boolean,
-): Operation {
+  keys: { hasChanged: (key: Key) => boolean; pace: Pace },
+): Steps<Operation> {
   if (operation.type !== "transact") return operation;
-  return {
-    ...operation,
-    compares: operation.compares.map((compare) =>
-      hasChanged(compare.key) ? alwaysFalse(compare.key) : compare
-    ),
-    then: operation.then.map((inner) => sparing(inner, hasChanged)),
-  };
+  const compares: Compare[] = [];
+  for (const compare of operation.compares) {
+    if (keys.pace.meter(WORK.lookup)) yield;
+    const { key } = compare;
+    compares.push(keys.hasChanged(key) ? alwaysFalse(key) : compare);
+  }
+  const then: Operation[] = [];
+  for (const inner of operation.then) then.push(yield* sparing(inner, keys));
+  return { ...operation, compares, then };
 }
 
 function alwaysFalse(key: Key): Compare {

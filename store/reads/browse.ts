@@ -137,7 +137,7 @@ export function* browse(
       );
       break;
     }
-    if (work < stepEnd) continue;
+    if (work < stepEnd && !view.timer.isUp) continue;
     stepEnd = work + KEYS_PER_STEP;
     yield;
   }
@@ -166,7 +166,7 @@ function* measureFolder(
   let sum = 0;
   let skipped = 0;
   while (rest !== null && sampled < wanted && skipped < SKIPPED_KEYS_MAX) {
-    if (skipped >= KEYS_PER_STEP) yield;
+    if (skipped >= KEYS_PER_STEP || view.timer.isUp) yield;
     const keysMax = Math.min(SAMPLE_KEYS + skipped, KEYS_PER_STEP);
     const part: ScanPart = view.scan(rest, { at: view.point, keysMax });
     for (const { valueBytes } of part.metas) sum += valueBytes;

@@ -65,7 +65,7 @@ const READ_COST_BYTES = 512;
 /** What the history is read from. */
 export type HistorySource = Pick<
   Store,
-  "ranges" | "keyHistory" | "compactRevision" | "get"
+  "ranges" | "keyHistory" | "compactRevision" | "get" | "timer"
 >;
 
 /**
@@ -147,6 +147,7 @@ export class HistoryView {
           through,
           filter,
           keysMax: KEYS_PER_STEP,
+          timer: this.#store().timer,
         });
         yield;
       }
@@ -167,7 +168,12 @@ export class HistoryView {
     const counts = bounds.slice(1).fill(0);
     const filter = this.#filterSince(Math.max(1, bounds[0]!));
     // A step visits fewer keys than usual: a key that changes often takes one search per period.
-    const options = { after: bounds[0]!, keysMax: KEYS_PER_STEP / 4, filter };
+    const options = {
+      after: bounds[0]!,
+      keysMax: KEYS_PER_STEP / 4,
+      filter,
+      timer: this.#store().timer,
+    };
     for (let rest: KeyRange | null = range; rest; yield) {
       rest = this.#store().keyHistory.visitChanged(
         rest,
@@ -207,9 +213,11 @@ export class HistoryView {
         revisions: [from, toRevision],
         filter,
         keysMax: KEYS_PER_STEP,
+        timer: this.#store().timer,
       });
       for (const key of part.keys) {
         if (steps >= STEPS_MAX) return page(key);
+        if (this.#store().timer.isUp) yield;
         const difference = {
           key,
           from: this.#entryAt(key, from),
@@ -259,6 +267,7 @@ export class HistoryView {
     let stepBytes = 0;
     for (const key of new Set(query.keys)) {
       if (filter !== null && !filter(key)) continue;
+      if (this.#store().timer.isUp) yield;
       const difference = {
         key,
         from: this.#entryAt(key, from),

@@ -25,7 +25,7 @@ import type { View } from "./view.ts";
 const DEFINITIONS_PER_STEP = 100;
 
 export interface IndexListOptions {
-  readonly view: Pick<View, "page" | "owns" | "indexInfo">;
+  readonly view: Pick<View, "page" | "owns" | "indexInfo" | "timer">;
   readonly permissions: {
     isAllowed(access: Footprint): boolean;
     check(access: Footprint): void;
@@ -60,7 +60,8 @@ export function* listIndexes(
         if (!view.owns(found.index.prefix)) continue;
         if (!permissions.isAllowed(recordsAccess(found.index))) continue;
         if (bytes >= LIMITS.listPageBytes) return { indexes, cursor: key };
-        indexes.push(view.indexInfo(found));
+        if (view.timer.isUp) yield;
+        indexes.push(yield* view.indexInfo(found));
         bytes += value.length + (source === prefix ? 0 : prefix.length);
       }
       if (!more) break;

@@ -28,9 +28,9 @@ import type {
   QueriedRange,
   QueryRequest,
 } from "../../proto/generated/kvstore.ts";
+import type { ScanOptions, ScanPart } from "../mvcc.ts";
 import {
   type EntryMeta,
-  entryWith,
   keyAfter,
   type KeyRange,
   rangeOf,
@@ -46,11 +46,12 @@ import {
   recordKeyOfEntry,
 } from "../indexes/layout.ts";
 import { isRefusal } from "../rows.ts";
+import { readEntries } from "../values.ts";
 import { KEYS_PER_STEP, type RangeSource } from "./range_read.ts";
 
 /** The state that a query reads. */
 export interface IndexSource
-  extends Pick<RangeSource, "scan" | "countIfCurrent" | "values"> {
+  extends Pick<RangeSource, "scan" | "countIfCurrent" | "values" | "timer"> {
   readonly point: ReadPoint;
   /** Set if `scan` hides expired records. Their entries still exist, and must be skipped. */
   readonly hiddenUntilMs: number | undefined;
@@ -126,11 +127,10 @@ export function* queryIndex(
   };
   if (!request.countOnly) yield* walk.visit(add, meter);
   const count = request.countOnly ? yield* walk.count(meter) : skipped;
-  const values = source.values(records, point);
   return {
     type: "query",
     revision: point.revision,
-    entries: records.map((record, at) => entryWith(record, values[at])),
+    entries: yield* readEntries(records, { source, at: point }),
     positions,
     more,
     count,
@@ -159,7 +159,7 @@ export function* isUnchanged(
     (range.index.fields.length > 0 ? rangesOf(range, range.index) : []);
   if (meter(workToFind(ranges))) yield;
   if (walk === null) return false;
-  const { knownCount } = walk;
+  const knownCount = yield* walk.knownCount();
   if (meter(workToCount(knownCount ?? 0))) yield;
   if (knownCount !== null) {
     if (knownCount !== queried.count) return false;
@@ -196,6 +196,12 @@ function* metered(steps: Steps<number>, meter: Meter): Steps<number> {
     const step = steps.next();
     if (step.done) return step.value;
   }
+}
+
+type Part = Omit<ScanPart, "count">;
+
+function isCutShort({ visited, rest }: Part, keysMax: number): boolean {
+  return rest !== null && visited < keysMax;
 }
 
 /** Gets a record and the position of its entry, and returns false to end the walk. */
@@ -248,11 +254,12 @@ class EntryWalk {
   }
 
   /** The number of records, if the key index can tell it without visiting them; otherwise null. */
-  get knownCount(): number | null {
+  *knownCount(): Steps<number | null> {
     const source = this.#source;
     if (!this.#hasEntryPerRecord) return null;
     let sum = 0;
     for (const range of this.#ranges) {
+      if (source.timer.isUp) yield;
       const count = source.countIfCurrent(range, source.point);
       if (count === null) return null;
       sum += count;
@@ -261,7 +268,7 @@ class EntryWalk {
   }
 
   *count(meter: Meter): Steps<number> {
-    const known = this.knownCount;
+    const known = yield* this.knownCount();
     if (meter(workToCount(known ?? 0))) yield;
     if (known !== null) return known;
     let count = 0;
@@ -283,7 +290,11 @@ class EntryWalk {
       let keysMax = PART_ENTRIES.first;
       for (let rest: KeyRange | null = range; rest !== null;) {
         if (meter(keysMax * WORK.visit)) yield;
-        const part = this.#source.scan(rest, { at, keysMax, reverse });
+        const options = { at, keysMax, reverse };
+        let part: Part = this.#source.scan(rest, options);
+        if (isCutShort(part, keysMax)) {
+          part = yield* this.#complete(part, options);
+        }
         for (const { key } of part.metas) {
           if (meter(workToRead(key.length))) yield;
           const record = this.#recordOf(key);
@@ -299,6 +310,24 @@ class EntryWalk {
       }
     }
     return true;
+  }
+
+  /**
+   * Continues a scan whose time was up. A command's budget counts the parts, so they must have the
+   * same size on all replicas.
+   */
+  *#complete(part: Part, options: ScanOptions): Steps<Part> {
+    while (isCutShort(part, options.keysMax)) {
+      yield;
+      const keysMax = options.keysMax - part.visited;
+      const next = this.#source.scan(part.rest!, { ...options, keysMax });
+      part = {
+        metas: [...part.metas, ...next.metas],
+        visited: part.visited + next.visited,
+        rest: next.rest,
+      };
+    }
+    return part;
   }
 
   /** False if the walk remembers an earlier entry of the record. */

@@ -120,7 +120,7 @@ export class LeaseView {
    */
   *ids(): Steps<bigint[]> {
     const ids: bigint[] = [];
-    const isStepOver = stepsOf(KEYS_PER_STEP);
+    const isStepOver = stepsOf(KEYS_PER_STEP, this.#source().ranges.timer);
     for (const lease of this.#ownedIds()) {
       let keys = 0;
       if (!this.#mayReadAll) {
@@ -138,7 +138,7 @@ export class LeaseView {
    */
   *idsWithoutListeners(): Steps<bigint[]> {
     const ids: bigint[] = [];
-    const isStepOver = stepsOf(KEYS_PER_STEP);
+    const isStepOver = stepsOf(KEYS_PER_STEP, this.#source().ranges.timer);
     for (const lease of this.#ownedIds()) {
       const [first = ""] = this.#source().leases.keys(lease, QUEUE_KEYS);
       if (!isQueueKey(first)) ids.push(lease);

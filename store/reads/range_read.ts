@@ -19,7 +19,6 @@ import { workToCount } from "../../base/work.ts";
 import type { Mvcc } from "../mvcc.ts";
 import {
   type EntryMeta,
-  entryWith,
   type Key,
   type KeyRange,
   needsAll,
@@ -28,6 +27,7 @@ import {
   type StoredEntry,
 } from "../range.ts";
 import { ENTRY_OVERHEAD_BYTES } from "../result.ts";
+import { readEntries, readValues } from "../values.ts";
 import { type SortedPart, SortingPass } from "./sort.ts";
 
 /** A step of a read visits this many keys, which takes some milliseconds at worst. */
@@ -40,7 +40,7 @@ export const STRING_BYTES = 24;
 /** What ranges are read from: a view, or the store itself inside a command. */
 export type RangeSource = Pick<
   Mvcc,
-  "pointOf" | "scan" | "metaAt" | "countIfCurrent" | "values"
+  "pointOf" | "scan" | "metaAt" | "countIfCurrent" | "values" | "timer"
 >;
 
 /** The entries that a query has selected. */
@@ -138,8 +138,13 @@ export class RangeReader {
     this.#selected = null;
   }
 
+  /** True if the reads of the current step have taken too long. */
+  get isTimeUp(): boolean {
+    return this.#source().timer.isUp;
+  }
+
   #isStepOver(): boolean {
-    if (this.#visited < this.#keysPerStep) return false;
+    if (this.#visited < this.#keysPerStep && !this.isTimeUp) return false;
     this.forget();
     this.#visited = 0;
     return true;
@@ -189,12 +194,15 @@ export class RangeReader {
     { at }: RangeQuery,
     { keys, max }: { keys: readonly Key[]; max: number },
   ): Generator<EntryMeta[]> {
-    const step = this.#keysPerStep;
-    for (let from = 0; from < Math.min(max, keys.length); from += step) {
-      const source = this.#source();
-      const some = keys.slice(from, Math.min(from + step, max));
-      this.#visited += some.length;
-      yield some.map((key) => source.metaAt(key, at));
+    const end = Math.min(max, keys.length);
+    for (let next = 0; next < end;) {
+      const stepEnd = Math.min(next + this.#keysPerStep, end);
+      const metas: EntryMeta[] = [];
+      do metas.push(this.#source().metaAt(keys[next++]!, at)); while (
+        next < stepEnd && !this.isTimeUp
+      );
+      this.#visited += metas.length;
+      yield metas;
     }
   }
 
@@ -263,10 +271,7 @@ export class RangeReader {
       costOf: ({ valueBytes }) =>
         1 / this.#keysPerStep +
         (sortTarget === "value" ? valueBytes / PAGE_BYTES : 0),
-      ranksOf: (metas) =>
-        sortTarget === "value" || sortTarget === "key"
-          ? this.#source().values(metas, query.at)
-          : metas.map((meta) => meta[sortTarget]),
+      ranksOf: (metas) => this.#ranksOf(metas, query),
     });
     const scannedMax = limit === 0 || needsAll(operation)
       ? Infinity
@@ -278,6 +283,15 @@ export class RangeReader {
     return yield* pass.finish();
   }
 
+  *#ranksOf(
+    metas: readonly EntryMeta[],
+    { at, operation: { sortTarget } }: RangeQuery,
+  ): Steps<Uint8Array[] | number[]> {
+    return sortTarget === "value" || sortTarget === "key"
+      ? yield* readValues(metas, { source: this.#source(), at })
+      : metas.map((meta) => meta[sortTarget]);
+  }
+
   /**
    * Reads the values of entries, page by page. It is not a generator, because a suspended generator
    * would keep the values of its last page in memory while the response waits for the client.
@@ -286,11 +300,25 @@ export class RangeReader {
     parts: Iterable<EntryMeta[]>,
     { at, operation: { keysOnly } }: RangeQuery,
   ): IteratorObject<StoredEntry[]> {
-    return paginate(parts, keysOnly).map((page) => {
-      const values = keysOnly ? [] : this.#source().values(page, at);
-      return page.map((meta, i) => entryWith(meta, values[i]));
-    });
+    return paginate(parts, keysOnly).flatMap((page) =>
+      asPages(readEntries(page, { source: this.#source(), at, keysOnly }))
+    );
   }
+}
+
+/** An empty page for each pause of a read, and then its entries. It keeps no page in memory. */
+function asPages(
+  steps: Steps<StoredEntry[]>,
+): Iterator<StoredEntry[], undefined> {
+  let isDone = false;
+  return {
+    next() {
+      if (isDone) return { done: true, value: undefined };
+      const step = steps.next();
+      isDone = step.done === true;
+      return { value: step.value ?? [] };
+    },
+  };
 }
 
 /** Splits each part into one or more pages. */

@@ -21,7 +21,7 @@ interface SortOptions<Item> {
   /** The part of a step that an item takes; 1 is a whole step. */
   readonly costOf: (item: Item) => number;
   /** The ranks of the items of one step, in the same order. */
-  readonly ranksOf: (items: readonly Item[]) => readonly Rank[];
+  readonly ranksOf: (items: readonly Item[]) => Steps<readonly Rank[]>;
 }
 
 export interface PassOptions<Item> extends SortOptions<Item> {
@@ -95,12 +95,12 @@ export class SortingPass<Item extends Keyed> {
   *#withinBounds(items: readonly Item[]): Steps<readonly Item[]> {
     const { after, ranksOf } = this.#options;
     if (after === undefined && this.#last === undefined) return items;
-    const isLater = after && this.#follows(after);
-    const isTooLate = this.#last && this.#follows(this.#last);
+    const isLater = after && (yield* this.#follows(after));
+    const isTooLate = this.#last && (yield* this.#follows(this.#last));
     const stepFrom = stepping(this.#options);
     const within: Item[] = [];
     for (let at = 0; at < items.length; yield) {
-      for (const rank of ranksOf(stepFrom(items, at))) {
+      for (const rank of yield* ranksOf(stepFrom(items, at))) {
         const item = items[at++]!;
         if (isLater?.(item, rank) === false || isTooLate?.(item, rank)) {
           continue;
@@ -112,9 +112,9 @@ export class SortingPass<Item extends Keyed> {
   }
 
   /** Returns a test of whether an item sorts after `bound`. */
-  #follows(bound: Item): (item: Item, rank: Rank) => boolean {
+  *#follows(bound: Item): Steps<(item: Item, rank: Rank) => boolean> {
     const compare = comparison(this.#options);
-    const boundRank = this.#options.ranksOf([bound])[0]!;
+    const boundRank = (yield* this.#options.ranksOf([bound]))[0]!;
     return ({ key }, rank) => {
       const order = compare(rank, boundRank);
       return order === 0 ? key > bound.key : order > 0;
@@ -138,18 +138,18 @@ function* sortInSteps<Item>(
     if (isSorted || items.length < 2) {
       for (const item of items) sorted.push(item);
     } else if (stepFrom(items, 0).length === items.length) {
-      const ranks = ranksOf(items);
+      const ranks = yield* ranksOf(items);
       const order = [...items.keys()]
         .sort((a, b) => compare(ranks[a]!, ranks[b]!));
       for (const at of order) sorted.push(items[at]!);
       if (parts.length > 0) yield;
     } else {
       const chosen = Math.floor(round * GOLDEN_RATIO % 1 * items.length);
-      const pivot = ranksOf([items[chosen]!])[0]!;
+      const pivot = (yield* ranksOf([items[chosen]!]))[0]!;
       /** The items after the pivot, the items equal to it, and the items before it. */
       const thirds: Item[][] = [[], [], []];
       for (let at = 0; at < items.length; yield) {
-        for (const rank of ranksOf(stepFrom(items, at))) {
+        for (const rank of yield* ranksOf(stepFrom(items, at))) {
           thirds[1 - Math.sign(compare(rank, pivot))]!.push(items[at++]!);
         }
       }

@@ -16,12 +16,12 @@ import type { ScanTenantsRequest } from "../../proto/generated/kvstore.ts";
 import type { ScanPart } from "../mvcc.ts";
 import {
   type EntryMeta,
-  entryWith,
   type Key,
   keyAfter,
   type StoredEntry,
 } from "../range.ts";
 import { endOfGap } from "../tenant_gap.ts";
+import { readEntries } from "../values.ts";
 import { VISITED_KEYS_MAX } from "./browse.ts";
 import { KEYS_PER_STEP } from "./range_read.ts";
 import type { View } from "./view.ts";
@@ -56,15 +56,13 @@ export function* scanTenants(
       bytes += meta.key.length + (isNames ? 0 : meta.valueBytes);
       if (isNames) walk.skipTenant(meta.key);
     }
-    if (walk.visited < stepEnd) continue;
+    if (walk.visited < stepEnd && !view.timer.isUp) continue;
     stepEnd = walk.visited + KEYS_PER_STEP;
     yield;
   }
   const entries = isNames
     ? metas.map(nameEntry)
-    : view.values(metas, view.point).map((value, at) =>
-      entryWith(metas[at]!, value)
-    );
+    : yield* readEntries(metas, { source: view, at: view.point });
   return { entries, next: walk.next ?? "" };
 }
 

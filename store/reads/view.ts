@@ -10,6 +10,7 @@
  */
 
 import type { Steps } from "../../base/scheduler.ts";
+import type { StepTimer } from "../../base/step_timer.ts";
 import type { KeyHistory } from "../key_history.ts";
 import type { LeasedKey } from "../key_index/leased_keys.ts";
 import {
@@ -34,6 +35,8 @@ import {
 import type { IndexReader } from "../indexes/index_reader.ts";
 import type { FoundIndex } from "../indexes/inheritance.ts";
 import { isIndexKey } from "../indexes/layout.ts";
+import type { SomeValues } from "../rows.ts";
+import { readEntries } from "../values.ts";
 import type { IndexSource } from "./index_query.ts";
 import { KEYS_PER_STEP, RangeReader, type RangeSource } from "./range_read.ts";
 import type { VisibleKeys } from "./visible_keys.ts";
@@ -48,7 +51,7 @@ export interface ViewSource {
     & RangeSource
     & Pick<
       VisibleKeys,
-      "list" | "countAt" | "leasedAfter"
+      "findPage" | "countAt" | "leasedAfter"
     >;
   readonly keyHistory: Pick<KeyHistory, "visitChanged">;
   readonly indexes: Pick<IndexReader, "findReady" | "infoOf">;
@@ -87,6 +90,7 @@ export type PageOptions = Pick<
 export class View implements RangeSource, IndexSource {
   /** The state that the view shows. */
   readonly point: ReadPoint;
+  readonly timer: StepTimer;
   readonly #source: () => ViewSource;
   readonly #expired: Expired | null;
   readonly #filter: KeyFilter | null;
@@ -100,7 +104,9 @@ export class View implements RangeSource, IndexSource {
     source: () => ViewSource,
     { revision = 0, expired = null, filter = null }: ViewOptions = {},
   ) {
-    this.point = source().ranges.pointOf(revision);
+    const { ranges } = source();
+    this.point = ranges.pointOf(revision);
+    this.timer = ranges.timer;
     this.#source = source;
     this.#expired = expired;
     this.#filter = filter;
@@ -134,7 +140,8 @@ export class View implements RangeSource, IndexSource {
   /**
    * The first entries of a range. A page may be shorter than its limits allow, but it is empty only
    * if the range is. The next page begins after the last entry: see {@linkcode rangeAfter}. It
-   * takes more than one step only to skip a long run of keys that the view lacks.
+   * takes more than one step only on a slow disk, or to skip a long run of keys that the view
+   * lacks.
    */
   *page(range: KeyRange, options: PageOptions): Steps<ListPage> {
     const { limit, keysOnly, reverse, bytesMax } = options;
@@ -150,13 +157,20 @@ export class View implements RangeSource, IndexSource {
       isPinned: true,
       filter,
     };
-    const plain = hidesKeys ? null : this.#source().ranges.list(range, listing);
-    if (plain !== null && !plain.isCutShort) return plain;
+    const read = { source: this, at: this.point, keysOnly };
+    const plain = hidesKeys
+      ? null
+      : this.#source().ranges.findPage(range, listing);
+    if (plain !== null && !plain.isCutShort) {
+      const entries = yield* readEntries(plain.metas, read);
+      return { entries, more: plain.more, revision };
+    }
     const shown = yield* this.#fromFirstShown(range, reverse);
     if (shown === null) return { entries: [], more: false, revision };
-    const page = this.#source().ranges.list(shown, listing);
-    const entries = page.entries.filter((entry) => !this.#isHidden(entry));
-    const rest = rangeAfter(shown, { entries: page.entries, reverse });
+    const page = this.#source().ranges.findPage(shown, listing);
+    const metas = page.metas.filter((meta) => !this.#isHidden(meta));
+    const entries = yield* readEntries(metas, read);
+    const rest = rangeAfter(shown, { entries: page.metas, reverse });
     const more = page.more &&
       (yield* this.#fromFirstShown(rest, reverse)) !== null;
     return { entries, more, revision };
@@ -168,7 +182,7 @@ export class View implements RangeSource, IndexSource {
     let keysMax = 1;
     let skipped = 0;
     for (let rest: KeyRange | null = range; rest !== null;) {
-      if (keysMax === KEYS_PER_STEP) yield;
+      if (keysMax === KEYS_PER_STEP || this.timer.isUp) yield;
       const options = { at: this.point, keysMax, reverse, filter };
       const part: ScanPart = this.#source().ranges.scan(rest, options);
       const first = part.metas.find((meta) => !this.#isHidden(meta));
@@ -194,8 +208,20 @@ export class View implements RangeSource, IndexSource {
     if (this.#mayHaveForeignKeys(range)) return yield* this.#countByScan(range);
     const known = this.countIfCurrent(range, this.point);
     if (known !== null) return known;
-    const changed = { after: this.revision, keysMax: KEYS_PER_STEP };
-    let count = -this.#countListed(range);
+    let count = yield* this.#countStored(range);
+    // The list may have keys that a paused command has created after the view's revision.
+    for (const key of this.#listedIn(range)) {
+      if (this.timer.isUp) yield;
+      count -= this.#source().ranges.countAt(rangeOf(key), this.point);
+    }
+    return count;
+  }
+
+  /** Counts the keys of a range at the view's revision, including expired and foreign keys. */
+  *#countStored(range: KeyRange): Steps<number> {
+    const { revision: after, timer } = this;
+    const changed = { after, keysMax: KEYS_PER_STEP, timer };
+    let count = 0;
     for (let rest = range;; yield) {
       const { ranges, keyHistory } = this.#source();
       const next = keyHistory.visitChanged(rest, changed, () => {});
@@ -217,18 +243,12 @@ export class View implements RangeSource, IndexSource {
     }
   }
 
-  /** How many of the listed expired keys are in a range. */
-  #countListed(range: KeyRange): number {
-    if (this.#expired === null) return 0;
+  /** The listed expired keys of a range. */
+  #listedIn(range: KeyRange): Key[] {
+    if (this.#expired === null) return [];
     const { keys } = this.#expired;
     assert(keys !== null, "A view can't count without a list of expired keys");
-    const { ranges } = this.#source();
-    let count = 0;
-    for (const key of keys) {
-      if (!isWithin(range, key)) continue;
-      count += ranges.countAt(rangeOf(key), this.point);
-    }
-    return count;
+    return [...keys].filter((key) => isWithin(range, key));
   }
 
   /**
@@ -243,6 +263,7 @@ export class View implements RangeSource, IndexSource {
     while (true) {
       const page = this.#source().ranges.leasedAfter(last, KEYS_PER_STEP);
       for (const { key, lease } of page) {
+        if (this.timer.isUp) yield;
         const meta = isWanted(key) ? this.find(key) : null;
         if (meta?.lease === lease) visit(meta);
       }
@@ -257,8 +278,11 @@ export class View implements RangeSource, IndexSource {
     return this.#source().indexes.findReady(index, this.revision);
   }
 
-  indexInfo(stored: FoundIndex): IndexInfo {
-    return this.#source().indexes.infoOf(stored, this.revision);
+  indexInfo(stored: FoundIndex): Steps<IndexInfo> {
+    return this.#source().indexes.infoOf(stored, {
+      revision: this.revision,
+      count: (range) => this.#countStored(range),
+    });
   }
 
   /** A reader for ranges of any size, with etcd's filters and sort orders. */
@@ -297,14 +321,14 @@ export class View implements RangeSource, IndexSource {
     if (this.#mayHaveForeignKeys(range)) return null;
     const count = this.#source().ranges.countIfCurrent(range, at);
     if (count === null || !this.#hidesKeysAt(at)) return count;
-    return count - this.#countListed(range);
+    return count - this.#listedIn(range).length;
   }
 
   metaAt(key: Key, at: ReadPoint): EntryMeta {
     return this.#source().ranges.metaAt(key, at);
   }
 
-  values(metas: readonly EntryMeta[], at: ReadPoint): Uint8Array[] {
+  values(metas: readonly EntryMeta[], at: ReadPoint): SomeValues {
     return this.#source().ranges.values(metas, at);
   }
 

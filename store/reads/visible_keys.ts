@@ -8,6 +8,7 @@
  * @module
  */
 
+import type { StepTimer } from "../../base/step_timer.ts";
 import type { KeyRecord } from "../key_index/key_index.ts";
 import type {
   LeasedKey,
@@ -15,6 +16,7 @@ import type {
   LeasedQuery,
 } from "../key_index/leased_keys.ts";
 import {
+  type FoundPage,
   futureError,
   type ListOptions,
   type ListPage,
@@ -29,11 +31,13 @@ import type {
   ReadPoint,
   StoredEntry,
 } from "../range.ts";
+import type { SomeValues } from "../rows.ts";
 
 /** The methods for readers. A method without a comment does what its namesake in `Mvcc` does. */
 export type KeyReader = Omit<VisibleKeys, "markComplete" | "pause" | "resume">;
 
 export class VisibleKeys {
+  readonly timer: StepTimer;
   readonly #mvcc: Mvcc;
   /** The state at the last call of {@linkcode markComplete}. */
   readonly #complete = { revision: 0, nextPosition: 0, size: 0 };
@@ -41,6 +45,7 @@ export class VisibleKeys {
 
   constructor(mvcc: Mvcc) {
     this.#mvcc = mvcc;
+    this.timer = mvcc.timer;
   }
 
   // ---------------------------------------------------------------- for the store
@@ -124,9 +129,16 @@ export class VisibleKeys {
   }
 
   list(range: KeyRange, options: ListOptions): ListPage {
-    if (!this.#isPaused) return this.#mvcc.list(range, options);
-    const revision = this.#visible(options.revision);
-    return this.#mvcc.list(range, { ...options, revision });
+    return this.#mvcc.list(range, this.#visibleOptions(options));
+  }
+
+  findPage(range: KeyRange, options: ListOptions): FoundPage {
+    return this.#mvcc.findPage(range, this.#visibleOptions(options));
+  }
+
+  /** Only for estimates, because it includes the paused command's changes. */
+  existing(range: KeyRange): Iterable<KeyRecord> {
+    return this.#mvcc.existing(range);
   }
 
   scan(range: KeyRange, options: ScanOptions): ScanPart {
@@ -137,7 +149,7 @@ export class VisibleKeys {
     return this.#mvcc.metaAt(key, at);
   }
 
-  values(metas: readonly EntryMeta[], at: ReadPoint): Uint8Array[] {
+  values(metas: readonly EntryMeta[], at: ReadPoint): SomeValues {
     return this.#mvcc.values(metas, at);
   }
 
@@ -156,6 +168,11 @@ export class VisibleKeys {
 
   leasedAt(lease: bigint, query: LeasedQuery): LeasedPage {
     return this.#mvcc.leasedAt(lease, query);
+  }
+
+  #visibleOptions(options: ListOptions): ListOptions {
+    if (!this.#isPaused) return options;
+    return { ...options, revision: this.#visible(options.revision) };
   }
 
   /** The revision to ask `Mvcc` for, to which 0 and the next revision would show too much. */

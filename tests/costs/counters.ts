@@ -7,6 +7,7 @@
  */
 
 import { Scheduler, type Step } from "../../base/scheduler.ts";
+import { StepTimer } from "../../base/step_timer.ts";
 import { SqliteMessageRows } from "../../cluster/disk/message_rows.ts";
 import { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import { countParts } from "../../proto/formats/json_text.ts";
@@ -52,7 +53,9 @@ export class Counts {
 }
 
 /** Counts the work while `run` runs. */
-export async function countDuring(run: () => Promise<void>): Promise<Counts> {
+export async function countDuring(
+  run: (counts: Counts) => Promise<void>,
+): Promise<Counts> {
   const counts = new Counts();
   using spies = new DisposableStack();
   for (const spiesOf of [pauseSpies, rowSpies, searchSpies]) {
@@ -69,7 +72,7 @@ export async function countDuring(run: () => Promise<void>): Promise<Counts> {
       return release;
     },
   );
-  await run();
+  await run(counts);
   return counts;
 }
 
@@ -81,6 +84,8 @@ function pauseSpies(counts: Counts): Disposable[] {
     return hasMore;
   };
   return [
+    // No step ends by time, so that the counts don't depend on the speed of the machine.
+    wrap(StepTimer.prototype, "add", () => {}),
     wrap(
       Scheduler.prototype,
       "run",
@@ -113,7 +118,8 @@ function rowSpies(counts: Counts): Disposable[] {
     observe(
       versions,
       "readValues",
-      (_, values) => values.forEach(({ length }) => counts.addRow(length)),
+      (_, values) =>
+        values.forEach((value) => value && counts.addRow(value.length)),
     ),
     observe(
       versions,

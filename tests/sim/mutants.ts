@@ -177,8 +177,8 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/costs/costs_slow_test.ts",
     what: "a list of a past revision skips any number of keys in one step",
     file: "store/mvcc.ts",
-    find: "options.isPinned || filter ?",
-    replace: "filter ?",
+    find: "Boolean(options.isPinned || filter)",
+    replace: "Boolean(filter)",
   },
   {
     name: "lookahead-passes-users",
@@ -1506,8 +1506,8 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--splits --only crash --clients 3 --watches 2",
     what: "after a split, a shard deletes its own keys, too",
     file: "store/kinds.ts",
-    find: "else if (!isOwned(key)) {",
-    replace: "else {",
+    find: "if (isOwned(key)) continue;",
+    replace: "",
   },
   {
     name: "foreign-past-shown",
@@ -1560,8 +1560,8 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--splits --only transfer --clients 3 --watches 0",
     what: "after a split, a shard deletes the candidates for its own locks",
     file: "store/kinds.ts",
-    find: "else if (!isOwned(key)) {",
-    replace: "else if (!isOwned(key) || key >= PLAIN_BOOKKEEPING[0]) {",
+    find: "if (isOwned(key)) continue;",
+    replace: "if (isOwned(key) && key < PLAIN_BOOKKEEPING[0]) continue;",
   },
   {
     name: "trim-keeps-locks",
@@ -1827,8 +1827,8 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--groups 1 --indexes",
     what: "a step of a build skips the record at its cursor",
     file: "store/indexes/build.ts",
-    find: "next = record.key;",
-    replace: 'next = record.key + "\\0";',
+    find: "next: record.key }",
+    replace: 'next: record.key + "\\0" }',
   },
   {
     name: "build-accepts-duplicates",

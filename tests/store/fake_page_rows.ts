@@ -6,6 +6,7 @@
  */
 
 import { assert } from "../../base/errors.ts";
+import { StepTimer } from "../../base/step_timer.ts";
 import { IndexMemory, MemoryShare } from "../../store/lsm/memory.ts";
 import type { PageRows } from "../../store/lsm/page_file.ts";
 
@@ -21,6 +22,7 @@ export function tinyMemory(bytesMax = 6000): IndexMemory {
 
 export class FakePageRows implements PageRows {
   readonly share: MemoryShare;
+  timer: StepTimer = new StepTimer();
   readonly pages = new Map<number, Uint8Array>();
   pagesRead = 0;
   bytesWritten = 0;

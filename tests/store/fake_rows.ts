@@ -23,6 +23,7 @@ import type {
   PlacedBlock,
   ScannedVersion,
   SettingRow,
+  SomeValues,
   VersionRow,
   VersionView,
 } from "../../store/rows.ts";
@@ -114,7 +115,7 @@ export class FakeRows implements Rows {
     return row;
   }
 
-  readValues(positions: readonly number[]): Uint8Array[] {
+  readValues(positions: readonly number[]): SomeValues {
     return positions.map((position) => this.readVersion(position).value);
   }
 

@@ -89,7 +89,7 @@ Deno.test("backup/restore: blocks are full, and an overtaken one repeats only th
     placeBlocks(value, {
       position: 1,
       visit: ({ key }) => keys.push(`${key}`),
-    });
+    }).toArray();
   });
   assertEquals(loaded.flat(), keys);
   assertEquals(loaded.length, keys.length / 4);

@@ -6,6 +6,7 @@ import { Buffer } from "node:buffer";
 import { joinBytes, lengthOf, piecesOf } from "../../../base/bytes.ts";
 import { encode } from "../../../base/protobuf.ts";
 import { allSteps } from "../../../base/scheduler.ts";
+import { StepTimer } from "../../../base/step_timer.ts";
 import * as etcd from "../../../proto/generated/etcd.ts";
 import {
   EMPTY_WATCH_RESPONSE,
@@ -41,6 +42,7 @@ function sourceOf(entries: readonly StoredEntry[]): RangeSource {
   }));
   const count = metas.length;
   return {
+    timer: new StepTimer(),
     pointOf: (revision) => ({ revision }),
     countIfCurrent: () => count,
     scan: () => ({ metas, count, visited: count, rest: null }),

@@ -3,6 +3,7 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
+import { allSteps } from "../../../base/scheduler.ts";
 import { EVERY_TENANT } from "../../../proto/formats/tenant.ts";
 import type { Index } from "../../../proto/generated/kvstore.ts";
 import { EMPTY_STATE, Store } from "../../../store.ts";
@@ -75,7 +76,8 @@ class World {
 
   infoOf(index: Index, revision = this.store.revision) {
     const { indexes } = this.store;
-    return indexes.infoOf(indexes.find(index, revision), revision);
+    const view = new View(() => this.store, { revision });
+    return allSteps(view.indexInfo(indexes.find(index, revision)));
   }
 
   restore(): void {

@@ -1,0 +1,69 @@
+/**
+ * Tells long work when its step has spent too much time on reads. A step does a fixed amount of
+ * work (`work.ts`), but with a cold cache on a slow disk, each of its lookups takes milliseconds.
+ *
+ * A node has one timer. The disk adds the time of its reads, and the scheduler gives each step a
+ * new allowance. The timer has no clock, so the store stays pure. It differs between replicas: it
+ * may decide where work pauses, but never a replicated result.
+ *
+ * @see docs/key-index.md
+ * @module
+ */
+
+/** How long one step of a node may read. With a warm cache, few steps get near it. */
+export const STEP_READ_MS = 10;
+
+export class StepTimer {
+  readonly #allowanceMs: number;
+  readonly #onRunOut: (() => void) | undefined;
+  #spentMs = 0;
+  #endMs: number;
+
+  /** By default, the time is never up. `onRunOut` is called when an allowance is used up. */
+  constructor(allowanceMs = Infinity, onRunOut?: () => void) {
+    this.#allowanceMs = this.#endMs = allowanceMs;
+    this.#onRunOut = onRunOut;
+  }
+
+  /** True if the step must end. Work must still make some progress in each step. */
+  get isUp(): boolean {
+    return this.#spentMs >= this.#endMs;
+  }
+
+  /** Like {@linkcode isUp}, but also true after {@linkcode extend} has given the step more time. */
+  get hasRunOut(): boolean {
+    return this.#spentMs >= this.#allowanceMs;
+  }
+
+  add(ms: number): void {
+    const hadRunOut = this.hasRunOut;
+    this.#spentMs += ms;
+    if (!hadRunOut && this.hasRunOut) this.#onRunOut?.();
+  }
+
+  restart(): void {
+    this.#spentMs = 0;
+    this.#endMs = this.#allowanceMs;
+  }
+
+  /**
+   * Gives the step a whole allowance from now on. Call it after a search that the next step would
+   * have to repeat. Otherwise, each step could spend all its time on that search.
+   */
+  extend(): void {
+    this.#endMs = this.#spentMs + this.#allowanceMs;
+  }
+
+  /** Runs a step with an allowance of its own. The time of the caller stands still meanwhile. */
+  step<T>(run: () => T): T {
+    const spentMs = this.#spentMs;
+    const endMs = this.#endMs;
+    this.restart();
+    try {
+      return run();
+    } finally {
+      this.#spentMs = spentMs;
+      this.#endMs = endMs;
+    }
+  }
+}
