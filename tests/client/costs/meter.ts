@@ -1,6 +1,6 @@
 /**
  * Compares what a call of the client library costs in a small and in a large database. It counts,
- * and never measures time. The nodes must run in this process, or their visits aren't seen.
+ * and never compares times. The nodes must run in this process, or their visits aren't seen.
  *
  *     using meter = new Meter(); // Before the clients connect.
  *     await meter.compare({ small: () => countIn(small), large: () => countIn(large) });
@@ -9,13 +9,14 @@
  */
 
 import { assert, assertEquals } from "@std/assert";
+import { SYSTEM_CLOCK } from "../../../base/clock.ts";
 import { encode, Reader } from "../../../base/protobuf.ts";
 import type { ClientCall } from "../../../client/transport/channel.ts";
 import { SocketChannel } from "../../../client/transport/socket_channel.ts";
 import { readPipelineRequest } from "../../../proto/generated/kvstore.ts";
 import { Mvcc } from "../../../store/mvcc.ts";
 import { newSortedSet, type SortedSet } from "../../../store/queues/head.ts";
-import { countDuring, observe, wrap } from "../../costs/counters.ts";
+import { countDuring, Counts, observe, wrap } from "../../costs/counters.ts";
 
 export interface Cost {
   /** Each operation in a pipeline counts, because their batches depend on timing. */
@@ -32,36 +33,47 @@ export interface Comparison {
   large(): Promise<unknown>;
   /** The counts that must grow. All others must not. Default: none. */
   readonly grows?: readonly (keyof Cost)[] | undefined;
+  /** True if the call is one query of the status. Other such queries aren't counted. */
+  readonly isStatus?: boolean | undefined;
 }
 
 const KINDS = ["requests", "bytes", "visits"] as const;
-/**
- * Retries on a busy machine, races and work in the background change the counts of single rounds.
- * Real growth shows in every round, so one round with the expected counts is enough.
- */
-const ROUNDS_MAX = 12;
+/** A client may send a request again after this time, so a slower call is measured anew. */
+const RETRY_MS = 1000;
+const ATTEMPTS_MAX = 5;
 
 /** Sees the calls that begin while it exists, so create it before the clients connect. */
 export class Meter implements Disposable {
   readonly #spies = new DisposableStack();
   #cost: Cost = { requests: 0, bytes: 0, visits: 0 };
+  #counts = new Counts();
+  /** True from the start of a measured call that asks for the status, until it has asked. */
+  #expectsStatus = false;
 
   constructor() {
     this.#spyOnCalls();
     this.#spyOnVisits();
+    this.#ignoreTimers();
   }
 
-  /** Makes a call once. The cost includes all that this process does meanwhile. */
+  /** The cost includes all that this process does meanwhile, except on timers. */
   async measure(
     call: () => Promise<unknown>,
+    { isStatus = false }: Pick<Comparison, "isStatus"> = {},
   ): Promise<{ answer: unknown; cost: Cost }> {
-    const cost = this.#cost = { requests: 0, bytes: 0, visits: 0 };
-    let answer: unknown;
-    const { total } = await countDuring(async () => {
-      answer = await call();
-    });
-    const visits = cost.visits + total.rows + total.lookups + total.visits;
-    return { answer, cost: { ...cost, visits } };
+    for (let attempt = 1;; attempt++) {
+      const cost = this.#cost = { requests: 0, bytes: 0, visits: 0 };
+      this.#expectsStatus = isStatus;
+      const startMs = performance.now();
+      let answer: unknown;
+      await countDuring(async (counts) => {
+        this.#counts = counts;
+        answer = await call();
+      });
+      const mayHaveRetried = performance.now() - startMs >= RETRY_MS;
+      if (mayHaveRetried && attempt < ATTEMPTS_MAX) continue;
+      return { answer, cost: { ...cost, visits: this.#visits } };
+    }
   }
 
   /** Throws unless the answers are equal, and exactly the expected counts grow. */
@@ -73,26 +85,42 @@ export class Meter implements Disposable {
       await comparison.small(),
       "The answers differ",
     );
-    for (let round = 1;; round++) {
-      const inSmall = await this.measure(comparison.small);
-      const inLarge = await this.measure(comparison.large);
-      assertEquals(inLarge.answer, inSmall.answer, "The answers differ");
-      const small = inSmall.cost, large = inLarge.cost;
-      const allowed = allowedAfter(small);
-      const grown = KINDS.filter((kind) => large[kind] > allowed[kind]);
-      if (
-        KINDS.every((kind) => grown.includes(kind) === grows.includes(kind))
-      ) return;
-      const costs = JSON.stringify({ small, large });
-      assert(
-        round < ROUNDS_MAX,
-        `Grown: [${grown}], expected: [${grows}]. ${costs}`,
-      );
-    }
+    const inSmall = await this.measure(comparison.small, comparison);
+    const inLarge = await this.measure(comparison.large, comparison);
+    assertEquals(inLarge.answer, inSmall.answer, "The answers differ");
+    const small = inSmall.cost, large = inLarge.cost;
+    const allowed = allowedAfter(small);
+    const grown = KINDS.filter((kind) => large[kind] > allowed[kind]);
+    const costs = JSON.stringify({ small, large });
+    assert(
+      KINDS.every((kind) => grown.includes(kind) === grows.includes(kind)),
+      `Grown: [${grown}], expected: [${grows}]. ${costs}`,
+    );
   }
 
   [Symbol.dispose](): void {
     this.#spies.dispose();
+  }
+
+  get #visits(): number {
+    const { rows, lookups, visits } = this.#counts.total;
+    return this.#cost.visits + rows + lookups + visits;
+  }
+
+  /** Takes back the visits of the nodes' ticks. */
+  #ignoreTimers(): void {
+    const uncounted = (run: () => void) => () => {
+      const before = this.#visits;
+      run();
+      this.#cost.visits -= this.#visits - before;
+    };
+    this.#spies.use(
+      wrap(
+        SYSTEM_CLOCK,
+        "after",
+        (after, [delayMs, run]) => after(delayMs, uncounted(run)),
+      ),
+    );
   }
 
   #spyOnCalls(): void {
@@ -101,6 +129,11 @@ export class Meter implements Disposable {
         SocketChannel.prototype,
         "call",
         (open, [method, handlers, settings]) => {
+          // Clients ask for the status by their clocks, whatever calls they make.
+          if (method.path.endsWith("Cluster/Status") && !this.#expectsStatus) {
+            return open(method, handlers, settings);
+          }
+          this.#expectsStatus = false;
           const call: ClientCall = open(method, {
             onMessage: (message) => {
               this.#cost.bytes += message.length;

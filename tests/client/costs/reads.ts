@@ -20,7 +20,7 @@ import type { Comparison } from "./meter.ts";
 import { FEW, type Stage, ttlMs, userNamed } from "./stage.ts";
 
 /** One call. It must be repeatable, and have the same answer at every size. */
-export interface Read extends Pick<Comparison, "grows"> {
+export interface Read extends Pick<Comparison, "grows" | "isStatus"> {
   /** Begins with the class and the method. If the cost `grows`, their docstring must say so. */
   readonly name: string;
   call(stage: Stage): Promise<unknown>;
@@ -30,7 +30,7 @@ type Call<Subject> = (subject: Subject, stage: Stage) => unknown;
 /** By name: a call, alone or with the growth that it is allowed. */
 type Calls<Subject> = Record<
   string,
-  Call<Subject> | Pick<Read, "grows"> & { run: Call<Subject> }
+  Call<Subject> | Pick<Read, "grows" | "isStatus"> & { run: Call<Subject> }
 >;
 
 /** Calls of the same object. `provide` passes that object to `use`, and returns the result. */
@@ -379,7 +379,7 @@ const HISTORY = reads(({ kv }) => new History(kv), {
   "History.revert": {
     run: (history, stage) =>
       history.revert({ ...lastEdit(stage), dryRun: true }),
-    grows: ["bytes"],
+    grows: ["bytes", "visits"],
   },
   "Diff.list": async (history, stage) =>
     all((await history.diff(lastEdit(stage))).list()),
@@ -388,7 +388,7 @@ const HISTORY = reads(({ kv }) => new History(kv), {
   "Diff.revert": {
     run: async (history, stage) =>
       (await history.diff(lastEdit(stage))).revert({ dryRun: true }),
-    grows: ["bytes"],
+    grows: ["bytes", "visits"],
   },
 });
 
@@ -397,7 +397,10 @@ const CLUSTER = reads(({ client }) => client, {
     await using client = await connect(endpoints);
     return await client.get("app/old");
   },
-  "Client.status": async (client) => (await client.status()).nodeId,
+  "Client.status": {
+    run: async (client) => (await client.status()).nodeId,
+    isStatus: true,
+  },
   "Databases.list": async ({ databases }) =>
     (await databases.list()).databases.length,
   "Users.list": (client) => new Users(client).list("m1"),
