@@ -490,8 +490,8 @@ export const LIMITS = {
   /** The cache of recently read values, which all databases on a node share. */
   valueCacheBytes: 24 * MIB,
   /**
-   * SQLite's cache for each shard or database other than `default`. It is small because a node can
-   * have hundreds of them.
+   * SQLite's cache for each shard or database other than `default`. On a node with more than 16 of
+   * them, each gets less.
    */
   groupCacheBytes: 2 * MIB,
   /**

@@ -8,7 +8,7 @@
 import { Budget } from "../base/budget.ts";
 import type { Clock } from "../base/clock.ts";
 import type { Settings } from "../base/config.ts";
-import { LIMITS, MIB } from "../base/limits.ts";
+import { KIB, LIMITS, MIB } from "../base/limits.ts";
 import type { Logger } from "../base/log.ts";
 import type { Scheduler } from "../base/scheduler.ts";
 import type { TokenBucket } from "../base/token_bucket.ts";
@@ -63,14 +63,14 @@ export const FAST: Tuning = {
 
 /**
  * The tuning of all other groups, of which a node can have hundreds. `groups` is their number on
- * this node: the more there are, the smaller are the messages of each.
+ * this node: the more there are, the smaller are the messages and the cache of each.
  *
  * Each commit of a SQLite file costs its own syncs. So a group with few writes commits only every
  * half minute: it asks for a commit twice a second, and every 60th request counts.
  */
 export const frugal = (groups: number): Tuning => ({
   storage: {
-    cacheBytes: LIMITS.groupCacheBytes,
+    cacheBytes: cacheBytesAmong(groups),
     commitBytes: MIB,
     commitCalls: 60,
   },
@@ -84,6 +84,15 @@ export const frugal = (groups: number): Tuning => ({
   },
   quiesces: true,
 });
+
+/** The groups share `bytes` for SQLite's caches, but each keeps the upper pages of its tables. */
+const SQLITE_CACHES = { bytes: 32 * MIB, groupBytesMin: 128 * KIB } as const;
+
+function cacheBytesAmong(groups: number): number {
+  const { bytes, groupBytesMin } = SQLITE_CACHES;
+  const shareBytes = KIB * Math.floor(bytes / KIB / groups);
+  return Math.min(LIMITS.groupCacheBytes, Math.max(groupBytesMin, shareBytes));
+}
 
 export interface HostedReplicaOptions
   extends
