@@ -69,7 +69,7 @@ const EXPECTED = {
   "a slow disk": ["DkvDiskSlow", "DkvRequestsSlow"],
   "too little CPU time": ["DkvOverloaded"],
   "a disk that fills up": ["DkvDiskFillsUp"],
-  "many messages": ["DkvMessagesFillMemory", "DkvMemoryFull"],
+  "many messages": ["DkvMemoryFull", "DkvMessagesFillMemory"],
   "a full disk": ["DkvDiskFull"],
   "dead letters": ["DkvQueueDeadLetters"],
   "an old backlog": ["DkvQueueBacklogOld"],
