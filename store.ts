@@ -169,7 +169,7 @@ export class Store {
   /** Merges the key index in spare time. Without that, the writes do all merges themselves. */
   readonly merges: Pick<
     KeyIndex,
-    "isMerging" | "mergeAhead" | "flushMemtables" | "reclaim"
+    "isMerging" | "mergeAhead" | "flushMemtables" | "reclaim" | "consolidate"
   >;
   /** The {@linkcode StoreState.hash} after each of the latest log entries, to compare replicas. */
   readonly recentHashes: Pick<RecentHashes, "after">;

@@ -21,6 +21,9 @@ import type { Jobs } from "./jobs.ts";
 import type { LogClock } from "./log_clock.ts";
 import { LogRetention } from "./log_retention.ts";
 
+/** A replica has spare time after a period of this many ticks with fewer new rows. */
+const QUIET_PERIOD = { ticks: 20, rows: 1000 } as const;
+
 export interface HousekeepingOptions {
   readonly member: MemberId;
   readonly settings: Pick<Settings, "historyMs" | "catchUpEntries">;
@@ -51,6 +54,8 @@ export class Housekeeping {
   readonly rowRemoval: RowRemoval;
   readonly #options: HousekeepingOptions;
   readonly #logRetention = new LogRetention();
+  /** When the current {@linkcode QUIET_PERIOD} began, and the position of the last row then. */
+  #period = { tick: 0, position: 0 };
 
   constructor(options: HousekeepingOptions) {
     this.#options = options;
@@ -140,9 +145,19 @@ export class Housekeeping {
     const { merges } = store();
     // A full disk gets no writes, whose merges would drop the removed versions in passing.
     if (outputs.writeRefusal() !== null) merges.reclaim();
+    else if (this.#endsQuietPeriod()) merges.consolidate();
     if (merges.isMerging || merges.mergeAhead()) {
       jobs.run("merge", () => mergeInBackground(store().merges, disk));
     }
+  }
+
+  #endsQuietPeriod(): boolean {
+    const { clock: { ticks }, disk: { storeState: { position } } } =
+      this.#options;
+    const began = this.#period;
+    if (ticks - began.tick < QUIET_PERIOD.ticks) return false;
+    this.#period = { tick: ticks, position };
+    return position - began.position < QUIET_PERIOD.rows;
   }
 
   /** Shortens the two logs from which incremental backups continue. */

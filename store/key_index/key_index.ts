@@ -323,6 +323,11 @@ export class KeyIndex {
     return this.#mergeIf((tree) => tree.isMerging);
   }
 
+  /** Begins merges that leave fewer runs for reads to search. Call it while few keys change. */
+  consolidate(): void {
+    this.#keys.consolidate();
+  }
+
   /** Makes the next merges free the space of removed versions, even if they are few. */
   reclaim(): void {
     this.#keys.reclaim();

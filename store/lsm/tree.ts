@@ -46,10 +46,11 @@ export interface TreeState {
 }
 
 /**
- * A run is merged with the newer runs once these have this many times its weight. So four runs of
- * about the same weight are merged. A higher ratio writes less, and leaves more runs to search.
+ * A run is merged with the newer runs once these have this many times its weight. A higher ratio
+ * writes less, and leaves more runs to search. Under load, four runs of about the same weight are
+ * merged. In spare time, the runs are merged until each is four times as large as all newer runs.
  */
-const TIER_RATIO = 2.5;
+const TIER_RATIO = { busy: 2.5, spare: 1 / 4, all: 0 } as const;
 /** All layers are merged at this much obsolete weight for each unit of needed weight. */
 const OBSOLETE_RATIO = { usual: 1, reclaiming: 1 / 16 } as const;
 /** The weight that each running merge must consume for each unit of weight that is written. */
@@ -175,6 +176,13 @@ export class Tree {
     this.#obsoleteRatio = OBSOLETE_RATIO.reclaiming;
   }
 
+  /** Begins a merge that only makes reads faster, if there is one. Call it in spare time. */
+  consolidate(): void {
+    if (this.isMerging || this.#parts.length < 2) return;
+    this.#mergeRuns(TIER_RATIO.spare);
+    this.#partsChanged();
+  }
+
   get isMerging(): boolean {
     return this.#merges.length > 0;
   }
@@ -251,18 +259,19 @@ export class Tree {
       }
       // The put of an obsolete delete may be in any older run, so only a merge of all drops both.
       // That merge follows a memtable. Otherwise, it could lack the deletes, and repeat forever.
-      this.#mergeRuns({ mergesAll: wasMemtable && this.#isTooObsolete });
+      const mergesAll = wasMemtable && this.#isTooObsolete;
+      if (mergesAll) this.#obsoleteRatio = OBSOLETE_RATIO.usual;
+      this.#mergeRuns(mergesAll ? TIER_RATIO.all : TIER_RATIO.busy);
     }
     this.#partsChanged();
   }
 
   /** Begins the merges of runs that are due. */
-  #mergeRuns({ mergesAll }: { mergesAll: boolean }): void {
+  #mergeRuns(ratio: number): void {
     const parts = this.#parts;
-    if (mergesAll) this.#obsoleteRatio = OBSOLETE_RATIO.usual;
     for (let at = 0; at < parts.length; at++) {
       const runs = leadingRuns(parts.slice(at));
-      const inputs = mergesAll ? runs : fullTier(runs);
+      const inputs = fullTier(runs, ratio);
       if (inputs.length > 0) {
         parts.splice(at, inputs.length, new Merge(inputs, this.#context));
       }
@@ -294,12 +303,12 @@ function leadingRuns(parts: readonly (Run | Merge)[]): Run[] {
   return runs;
 }
 
-/** The runs up to the oldest run that the newer runs outweigh by `TIER_RATIO`; otherwise none. */
-function fullTier(runs: readonly Run[]): Run[] {
+/** The runs up to the oldest run that the newer runs outweigh by a ratio; otherwise none. */
+function fullTier(runs: readonly Run[], ratio: number): Run[] {
   let count = 0;
   let newerWeight = 0;
   for (const [at, { weight }] of runs.entries()) {
-    if (newerWeight >= TIER_RATIO * weight) count = at + 1;
+    if (newerWeight >= ratio * weight) count = at + 1;
     newerWeight += weight;
   }
   return runs.slice(0, count);

@@ -171,6 +171,7 @@ function change(pair: Pair, random: Random): void {
     pair.write("put", key, random.pick([0n, -(2n ** 63n), 2n ** 62n + 5n]));
   } else if (choice < 160) pair.write("delete", key);
   else if (choice < 190) pair.tree.isMerging && pair.tree.mergeStep();
+  else if (choice < 191) pair.tree.consolidate();
   else if (choice < 197) pair.reopen();
   else if (choice < 198) {
     pair.compact(random.between(pair.horizon.revision, pair.revision));
@@ -261,6 +262,12 @@ Deno.test("tree: costs hardly grow with the keys, even if only the writes merge"
       }
     };
     assertLess(pair.coldReads(search), fewPages);
+  });
+  await t.step("spare time leaves few layers", () => {
+    pair.settle();
+    pair.tree.consolidate();
+    pair.settle();
+    assertLess(pair.tree.reader.layers.length, 6);
   });
   await t.step("the first key after a long run of deleted keys", () => {
     for (let at = 0; at < count; at++) {
