@@ -11,12 +11,14 @@
  * @module
  */
 import sortedBtree from "sorted-btree";
+import type { Steps } from "../base/scheduler.ts";
 import { pathOf } from "../proto/formats/bookkeeping.ts";
 import { isLease } from "../proto/formats/deadline.ts";
 import { positionOfLatin1 } from "../proto/formats/shard_layout.ts";
 import { assert } from "../base/errors.ts";
 import { isDeclaration } from "../proto/formats/tenant.ts";
 import type { KeyIndex } from "./key_index/key_index.ts";
+import type { Pace } from "./pace.ts";
 import { endOf, type Key, type KeyRange, rangeOf } from "./range.ts";
 import { covering } from "./privileges.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
@@ -78,6 +80,7 @@ export interface LeasesNeeds {
   readonly rows: Pick<Rows, "putLease" | "removeLease">;
   readonly limits: Pick<StoreLimits, "leasesMax">;
   readonly digest: Digest;
+  readonly pace: Pick<Pace, "take">;
   /** The number of shards with which the database was created; undefined if it has none. */
   readonly shardBase?: number | undefined;
 }
@@ -169,7 +172,7 @@ export class Leases {
   }
 
   /** Adds a lease of a backup, after its keys. Returns an error if the lease is invalid. */
-  restore(restored: RestoredLease, timeMs: number): ErrorResult | null {
+  *restore(restored: RestoredLease, timeMs: number): Steps<ErrorResult | null> {
     const { lease, ttlMs, remainingMs } = restored;
     const error = checkTtl(ttlMs, timeMs);
     if (error !== null) return error;
@@ -178,7 +181,7 @@ export class Leases {
     }
     const deadlineMs = timeMs + Math.max(0, Math.min(remainingMs, ttlMs));
     // In a backup of an old release, a lease may have keys of several shard keys. It stays unbound.
-    const position = this.#commonPosition(lease);
+    const position = yield* this.#commonPosition(lease);
     this.#add({ lease, ttlMs, deadlineMs, position });
     return null;
   }
@@ -253,12 +256,13 @@ export class Leases {
   }
 
   /** The position of the shard key that all keys have; undefined if there is no such shard key. */
-  #commonPosition(lease: bigint): number | undefined {
+  *#commonPosition(lease: bigint): Steps<number | undefined> {
     const keys = this.keys(lease);
     const first = keys.next().value;
     const position = first === undefined ? undefined : this.#positionOf(first);
     if (position === undefined) return undefined;
     for (const key of keys) {
+      while (!this.#store.pace.take()) yield;
       if (this.#positionOf(key) !== position) return undefined;
     }
     return position;

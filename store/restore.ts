@@ -278,16 +278,19 @@ export class Restore {
     for (const row of step.messages) error ??= restoreMessage(row, this.#store);
     for (const lease of step.leases) {
       if (error === null && pace.meter(WORK.row)) yield;
-      error ??= this.#loadLease(lease, timeMs);
+      error ??= yield* this.#loadLease(lease, timeMs);
     }
     if (error !== null) return error;
     this.#store.state.restore = { ...this.state!, blocks: state.blocks + 1 };
     return DONE;
   }
 
-  #loadLease(restored: RestoredLease, timeMs: number): ErrorResult | null {
+  *#loadLease(
+    restored: RestoredLease,
+    timeMs: number,
+  ): Steps<ErrorResult | null> {
     const { leases, state } = this.#store;
-    const error = leases.restore(restored, timeMs);
+    const error = yield* leases.restore(restored, timeMs);
     if (error !== null) return error;
     const leasedKeys = this.state!.leasedKeys +
       leases.countKeys(restored.lease);

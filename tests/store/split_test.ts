@@ -605,6 +605,40 @@ Deno.test("trimming: follows the restore of a shard with foreign keys, whose lea
   assertEquals(restored.keys(), [MOVED]);
 });
 
+Deno.test("restore: a shard reads the keys of a lease in steps, to find its shard key", () => {
+  const source = new Shard();
+  const puts = Array.from(
+    { length: 100 },
+    (_, at) => put(`${KEPT}${at}`, "", 1n),
+  );
+  source.apply(STALE, grant(1n, 60_000), ...puts);
+  const requests = restoreSteps(source, { id: "r", revision: 1000 })
+    .map((step): Request => ({ type: "restore", step }));
+  const [loadLeases] = requests.splice(-2);
+  const { store } = new Shard();
+  applyEntry(store, requests);
+  const commands = [{
+    origin: 1,
+    id: 0,
+    writeId: null,
+    caller: TRUSTED,
+    request: loadLeases!,
+  }];
+  const steps = store.applyInSteps({
+    index: 2,
+    term: 1,
+    batch: { timeMs: 0, commands },
+  });
+  let count = 0;
+  do {
+    store.pace.beginStep(10);
+    count++;
+  } while (!steps.next().done);
+  assert(count >= 10, `${count} steps`);
+  const [lease] = store.leases.rows();
+  assertEquals(lease?.position, positionOfLatin1(KEPT, 1));
+});
+
 /** A random write of any kind of state for one user. `pick(n)` returns 0 to n - 1. */
 function randomWrite(user: string, pick: (count: number) => number): Request {
   const key = user + pick(6);
