@@ -265,9 +265,10 @@ export function prepareStatements(
 ) {
   const write = (text: string) => redo.recording(db.prepare(text));
   const rows = <Columns>(text: string) => {
-    const statement = db.prepare(text);
-    statement.setReturnArrays(true);
-    const query = statement as unknown as Query<Columns>;
+    const query = db.prepare(text) as unknown as Query<Columns> & {
+      setReturnArrays(on: boolean): void;
+    };
+    query.setReturnArrays(true);
     return timer ? timed(query, timer) : query;
   };
   return {
