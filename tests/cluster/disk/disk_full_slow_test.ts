@@ -317,7 +317,8 @@ smallDisksTest(
 
 smallDisksTest(
   "full disk: with TLS, users can log in and delete keys, roles can be revoked, and shards trim",
-  { nodes: 1, secure: true, diskBytes: DISK_BYTES },
+  // The long keys of the split also take space in the key index, and in the reserve for deletes.
+  { nodes: 1, secure: true, diskBytes: DISK_BYTES + 48 * MIB },
   async (cluster, disks) => {
     await fullWithUsers(cluster, disks);
     await trimsOnFullDisk(cluster, disks);
