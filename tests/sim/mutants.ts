@@ -408,7 +408,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "partial-commit-stays",
-    seed: 9,
+    options: "--groups 1 --only crash,crashAll --clients 6 --safety-ms 10000",
     what: "a crash doesn't undo the partial commits of an entry",
     file: "cluster/disk/sqlite.ts",
     find: "while (hasPartialCommits(this.#db)) {",
@@ -526,7 +526,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "tombstone-dropped",
-    seed: 25,
+    seed: 26,
     options: "--groups 1 --only partition --watches 16 --clients 6",
     what: "compaction drops a delete that a watch can start at",
     file: "store/key_index/key_index.ts",
@@ -595,7 +595,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "memtable-log-dropped-early",
-    options: "--groups 1 --only crash,crashAll",
+    test: "tests/store/lsm/tree_test.ts",
     what: "a memtable's log is dropped when its merge begins",
     file: "store/lsm/tree.ts",
     find: "this.#frozen = this.#active;",
@@ -627,6 +627,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "cached-pages-outlive-file",
+    test: "tests/cluster/disk/page_table_test.ts",
     what: "after a snapshot, the cache still has the pages of the old file",
     file: "cluster/disk/page_table.ts",
     find: "null;\n    this.share.release();",

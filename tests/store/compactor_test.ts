@@ -29,11 +29,11 @@ Deno.test("compactor: removes exactly the obsolete rows, in several windows, bet
       store = Store.load(rows, store.state, TEST_LIMITS);
       restarts++;
     }
+    assertEquals(rows.size, kept.length + store.revision - revision);
     assertEquals(
       rowsUpTo(revision),
       kept.sort((a, b) => a.position - b.position),
     );
-    assertEquals(rows.size, kept.length + store.revision - revision);
     store.assertInvariants();
   }
   assertGreater(restarts, 3);

@@ -65,6 +65,21 @@ directoryTest(
   },
 );
 
+Deno.test("page table: after a snapshot, no read gets a cached page of the old file", () => {
+  using old = new StoredKeys();
+  using leader = new StoredKeys();
+  old.add(300);
+  leader.add(300, { keyBytes: 900 });
+  const sizesIn = (store: Store) =>
+    store.ranges.list(ALL, LIST).entries.map(({ key }) => key.length);
+  sizesIn(old.store);
+  old.disk.rows.replaceWith(
+    new SqliteRows({ path: ":memory:", image: leader.disk.rows.image() }),
+  );
+  const store = Store.load(old.disk.rows, leader.store.state, TEST_LIMITS);
+  assertEquals(sizesIn(store), sizesIn(leader.store));
+});
+
 /** Deletes all keys in one entry, with a partial commit after each step. */
 function deleteAll({ store, disk }: StoredKeys): void {
   const command = {
