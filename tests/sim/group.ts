@@ -43,7 +43,7 @@ const BUILD_CRASHES_PER_MILLE = 30;
 /** The same between two steps of an entry, where a replica only stays if its time slice ends. */
 const ENTRY_CRASHES_PER_MILLE = 700;
 /** Of 1,000 parts of Ready cycles during a split or its deletes, how many a crash follows. */
-const SPLIT_CRASHES_PER_MILLE = 10;
+const SPLIT_CRASHES_PER_MILLE = 50;
 /** In a run with queues, the longest time between two changes of the quota. */
 const QUOTA_MS_MAX = 2000;
 
