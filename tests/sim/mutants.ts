@@ -408,6 +408,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "partial-commit-stays",
+    seed: 5,
     options: "--groups 1 --only crash,crashAll --clients 6 --safety-ms 10000",
     what: "a crash doesn't undo the partial commits of an entry",
     file: "cluster/disk/sqlite.ts",
