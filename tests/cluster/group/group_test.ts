@@ -675,7 +675,7 @@ Deno.test("group: a build needs no headroom of memory", () => {
 });
 
 Deno.test("group: a replica empties its memtables before it lies dormant", () => {
-  const { world, leader } = withTaggedRecords(5000);
+  const { world, leader } = withTaggedRecords(10_000);
   const { memory } = world.disks.get(leader.member)!.rows.pages.share;
   const memtableBytes = () => memory.bytes - memory.cache.bytes;
   assertGreater(memtableBytes(), 50_000);
