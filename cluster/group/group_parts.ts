@@ -162,7 +162,7 @@ export function createParts(
     snapshots: new SnapshotRequests({ ...shared, applier, housekeeping }),
     lag: new BackgroundLag({ ...shared, rowRemoval: housekeeping.rowRemoval }),
     lookahead: new Lookahead(shared),
-    quiescence: new Quiescence(shared),
+    quiescence: new Quiescence({ ...shared, leadership }),
     /** Call when the replica has become the leader. */
     createLeaderParts: () =>
       createLeaderParts({

@@ -61,6 +61,8 @@ export const ROUTINE_REASONS: readonly string[] = [
   PREFERRED,
 ];
 
+type Space = "enough" | "full" | "reserveLow";
+
 export interface LeadershipOptions {
   readonly core: Pick<
     ReplicaStatus,
@@ -111,6 +113,10 @@ export class Leadership {
   #last = { target: "", tick: -Infinity, pauseTicks: 0 };
   /** Why the newest transfer was started. */
   #reason = "";
+  /**
+   * This replica's last reply to a heartbeat, without its flags, and the space that it reported.
+   */
+  #reported: { readonly reply: Message; readonly space: Space } | null = null;
 
   constructor(options: LeadershipOptions) {
     this.#options = options;
@@ -187,9 +193,22 @@ export class Leadership {
    * that programs see a pause instead of DISK_FULL.
    */
   get isHandingOver(): boolean {
-    return this.#options.outputs.writeRefusal() !== null &&
-      this.#ticks - this.#spaceTick < HOLD_TICKS_MAX &&
+    return this.needsSuccessor &&
+      this.#ticks - this.#spaceTick < HOLD_TICKS_MAX;
+  }
+
+  /**
+   * True if this replica leads with a full disk, and the other voters may be a majority with room.
+   */
+  get needsSuccessor(): boolean {
+    return this.#options.core.role === "leader" && this.#space !== "enough" &&
       !this.#hasNoQuorumWithout(new Set(this.#full).add(this.#options.core.id));
+  }
+
+  get #space(): Space {
+    const { outputs } = this.#options;
+    if (outputs.writeRefusal() === null) return "enough";
+    return outputs.isReserveLow() ? "reserveLow" : "full";
   }
 
   #hasNoQuorumWithout(voters: ReadonlySet<MemberId>): boolean {
@@ -210,6 +229,7 @@ export class Leadership {
       return { ...message, reason: isRemoved ? REMOVED : this.#reason };
     }
     if (message.type !== "heartbeatReply") return message;
+    this.#reported = { reply: message, space: this.#space };
     const { core: { applied }, outputs, stateCheck } = this.#options;
     const headroomRefusal = this.#hasBulkWork && outputs.headroomRefusal();
     const reply = {
@@ -228,6 +248,16 @@ export class Leadership {
       ...outputs.isReserveLow() && { reserveLow: true },
       unfit: true,
     };
+  }
+
+  /**
+   * If this follower's space has changed since its last reply to a heartbeat, returns that reply
+   * with the current flags; otherwise null. Raft takes it as a duplicate.
+   */
+  correctReport(): Message | null {
+    const reported = this.#reported;
+    if (reported === null || reported.space === this.#space) return null;
+    return this.report(reported.reply);
   }
 
   /** Call for every message from another member. */
@@ -259,6 +289,7 @@ export class Leadership {
     this.#applyProgress = new ApplyProgress(this.#options);
     this.#forgetCandidates();
     this.#isStandIn = this.#unfitReason() !== null;
+    this.#reported = null;
     this.#full.clear();
     this.#lowOnReserve.clear();
     this.#withoutHeadroom.clear();

@@ -8,6 +8,8 @@
  *   anyone     gets a request or a message: wakes up, and its messages wake the others
  *   follower   no longer hears the leader's node (`../node_heartbeats.ts`): wakes up, and campaigns
  *   leader     loses the connections to a majority: wakes up, and soon steps down
+ *   leader     has a full disk, unlike a majority: wakes up, and hands over
+ *   follower   its disk becomes full, or has space again: wakes up, and tells the leader
  * ```
  *
  * @module
@@ -17,6 +19,7 @@ import { hasQuorum, isJoint, membersOf } from "../../replicate/members.ts";
 import type { MemberId, Message } from "../../replicate/message.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { GroupOutputs } from "./group_options.ts";
+import type { Leadership } from "./leadership.ts";
 import type { StateCheck } from "./state_check.ts";
 
 /** A leader quiesces after this many ticks without a request. */
@@ -55,6 +58,7 @@ export interface QuiescenceOptions {
   /** The reads of this node's clients that have no result yet. */
   readonly reads: { readonly size: number };
   readonly stateCheck: Pick<StateCheck, "hasCompared">;
+  readonly leadership: Pick<Leadership, "needsSuccessor" | "correctReport">;
   readonly outputs: Pick<GroupOutputs, "isReachable" | "rouse" | "send">;
 }
 
@@ -76,8 +80,17 @@ export class Quiescence {
     if (this.#isQuiescent) {
       const isDue = this.#idleTicks % LEADER_CHECK_TICKS === 0;
       if (isDue && !this.#isConnected()) this.disturb();
+      this.#checkSpace();
     } else if (role === "leader" && this.#mayBegin()) this.#begin();
     return this.#isQuiescent;
+  }
+
+  /** Without heartbeats, the leader would refuse the next write because of disks that were full. */
+  #checkSpace(): void {
+    const { leadership, outputs } = this.#options;
+    const report = leadership.correctReport();
+    if (report !== null || leadership.needsSuccessor) this.disturb();
+    if (report !== null) outputs.send(report);
   }
 
   /**
@@ -146,7 +159,7 @@ export class Quiescence {
     if (this.#idleTicks < IDLE_TICKS || !this.#options.outputs.isReachable) {
       return false;
     }
-    const { core, store, member, stateCheck } = this.#options;
+    const { core, store, member, stateCheck, leadership } = this.#options;
     const { configuration, lastIndex } = core;
     // A quiescent group exchanges no hashes of its state, so a replica with wrong data would go
     // unnoticed. Each running voter's hash must therefore have been compared at the last entry.
@@ -157,7 +170,7 @@ export class Quiescence {
     // would campaign, and without heartbeats, the other followers would soon vote for it.
     const isDown = (id: MemberId) => !this.#options.outputs.isReachable?.(id);
     return !isJoint(configuration) && this.#hasNothingPending &&
-      store().dueLogMs === Infinity &&
+      store().dueLogMs === Infinity && !leadership.needsSuccessor &&
       [...core.progress()].every(([id, { isActive, match }]) =>
         isActive ? match === lastIndex && isCompared(id) : isDown(id)
       );

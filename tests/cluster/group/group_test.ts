@@ -1764,6 +1764,40 @@ Deno.test("group: only a replica with a full disk merges its key index for a few
   world.tickUntil(() => full!.bytes < 0.7 * other!.bytes);
 });
 
+Deno.test("group: a quiescent leader whose disk becomes full hands over without a request", () => {
+  const { world, leader } = mayQuiesce();
+  world.tickUntil(() => leader.quiescence.isQuiescent);
+  world.full.add(leader.member);
+  world.tick(200);
+  assert(world.leader !== leader);
+  assertEquals(world.sentIn(100), []);
+});
+
+Deno.test("group: an idle group takes the first write after a majority has space again", () => {
+  for (const isLeaderFull of [false, true]) {
+    const { world, leader, follower, other } = mayQuiesce();
+    world.full.add(follower.member).add(other.member);
+    if (isLeaderFull) world.full.add(leader.member);
+    world.tick(200);
+    assertEquals(world.sentIn(100), [], "full disks don't keep it awake");
+    world.full.delete(follower.member);
+    world.full.delete(other.member);
+    world.tick(200);
+    assertEquals(world.sentIn(100), []);
+    assertEquals(world.write(follower, "a").outcome, "done");
+    assertEquals(world.leader !== leader, isLeaderFull);
+  }
+});
+
+Deno.test("group: a write that meets a quiescent leader with a full disk waits for the next leader", () => {
+  const { world, leader, follower } = mayQuiesce();
+  world.tickUntil(() => leader.quiescence.isQuiescent);
+  world.full.add(leader.member);
+  const call = world.write(follower, "a");
+  world.tickUntil(() => call.outcome !== null);
+  assertEquals(call.outcome, "done");
+});
+
 Deno.test("group: a quiescent leader that is cut off steps down", () => {
   const { world, leader } = mayQuiesce();
   world.tickUntil(() => leader.quiescence.isQuiescent);
