@@ -24,6 +24,7 @@ import type { Footprint } from "./store/footprint.ts";
 import type { Contents } from "./store/key_index/key_census.ts";
 import { VERSION_OVERHEAD_BYTES } from "./store/block_meta.ts";
 import type { KeyIndex } from "./store/key_index/key_index.ts";
+import { sumSlots } from "./store/key_slots.ts";
 import { StoreLoader } from "./store/store_loader.ts";
 import { KeyHistory } from "./store/key_history.ts";
 import { Keys } from "./store/keys.ts";
@@ -417,7 +418,7 @@ export class Store {
    * the timers of queues, then runs the commands in order, and returns one result for each. The
    * results must depend only on the state and the entry, or the replicas would diverge. An
    * exception is fatal to the node, because part of the entry may have been applied. For the same
-   * reason, the rows must not be committed between two steps.
+   * reason, only partial commits may be made between two steps.
    */
   *applyInSteps(entry: AppliedEntry): Steps<AppliedResult[]> {
     const steps = this.#entrySteps(entry);
@@ -714,7 +715,7 @@ export class Store {
         return deadlineOf(this.leaseOfKey(target) ?? 0n) <= wallMs;
       }
       due ??= this.#visible.keysDue(wallMs, EXPIRED_KEYS_SEARCHED_MAX);
-      return due.length === EXPIRED_KEYS_SEARCHED_MAX ||
+      return sumSlots(due) >= EXPIRED_KEYS_SEARCHED_MAX ||
         due.some((key) => isWithin(target, key));
     });
   }

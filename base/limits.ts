@@ -83,7 +83,8 @@ export const LIMITS = {
   responseBytesMax: COMMAND_BYTES,
   /**
    * How many expired keys a stale read of a range may skip before the read fails. Only a leader
-   * deletes expired keys, so they pile up during an outage.
+   * deletes expired keys, so they pile up during an outage. A key counts once more for each 512
+   * bytes.
    */
   expiredKeysSkippedMax: 20_000,
   /** The id that a client sends so that its retried writes are recognized. */

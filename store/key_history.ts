@@ -8,6 +8,7 @@
 import type { StepTimer } from "../base/step_timer.ts";
 import { deadlineOf } from "../proto/formats/deadline.ts";
 import type { KeyIndex, KeyRecord } from "./key_index/key_index.ts";
+import { changedAfter } from "./lsm/tree_reader.ts";
 import type { Mvcc } from "./mvcc.ts";
 import type { KeyFilter } from "./ownership.ts";
 import type { Key, KeyRange, StoredEntry } from "./range.ts";
@@ -74,12 +75,7 @@ export class KeyHistory {
     const index = this.#index;
     let rest: KeyRange | null = null;
     let visited = 0;
-    const changed = {
-      reverse: false,
-      changedFrom: after + 1,
-      withPresent: false,
-    };
-    index.visit(range, changed, (newest) => {
+    index.visit(range, changedAfter(after), (newest) => {
       const isOver = visited === keysMax || visited > 0 && timer?.isUp;
       visited++;
       if (isOver) rest = { ...range, start: newest.key };

@@ -18,6 +18,7 @@ import type {
   LeasedPage,
   LeasedQuery,
 } from "./key_index/leased_keys.ts";
+import { fillSlots } from "./key_slots.ts";
 import { PRESENT, type Selection } from "./lsm/tree_reader.ts";
 import type { KeyFilter } from "./ownership.ts";
 import {
@@ -245,9 +246,9 @@ export class Mvcc {
     return this.#index.deadlines;
   }
 
-  /** At most `countMax` of the keys whose deadline is the Unix time `wallMs` or earlier. */
-  keysDue(wallMs: number, countMax: number): Key[] {
-    return this.#index.deadlines.due(wallMs, countMax);
+  /** Fills `slots` (`key_slots.ts`) with keys that have expired at the Unix time `wallMs`. */
+  keysDue(wallMs: number, slots: number): Key[] {
+    return this.#index.deadlines.due(wallMs, slots);
   }
 
   /** The key that expires next. There must be one. */
@@ -490,9 +491,9 @@ export class Mvcc {
     return { metas, count, visited, rest };
   }
 
-  /** The next `countMax` of the keys that are attached to any lease, by lease and then by key. */
+  /** The next keys that are attached to any lease, by lease and then by key; none at the end. */
   leasedAfter(last: LeasedKey | undefined, countMax: number): LeasedKey[] {
-    return this.#index.leased.all(last).take(countMax).toArray();
+    return fillSlots(this.#index.leased.all(last), countMax, this);
   }
 
   /** Some keys of a lease. As `scan` does, it may read a compacted revision. */

@@ -10,12 +10,14 @@
 
 import { LIMITS } from "../base/limits.ts";
 import { deadlineOf, isDeadline } from "../proto/formats/deadline.ts";
+import { fillSlots, slotsOf, sumSlots } from "./key_slots.ts";
 import type { EntryMeta, Key } from "./range.ts";
 
 type Version = Pick<EntryMeta, "key" | "lease">;
 
 export class ReplacedTtls {
-  readonly #versions: Version[] = [];
+  #versions: Version[] = [];
+  #slots = 0;
   /** The `lease` of the version that expires first; 0n if there are no versions. */
   #firstLease = 0n;
 
@@ -34,21 +36,25 @@ export class ReplacedTtls {
     // A read hides at most `expiredKeysSkippedMax` keys, and needs one more key to learn that too
     // many have expired. So the versions with later deadlines can be dropped, to bound the memory.
     const keptMax = LIMITS.expiredKeysSkippedMax + 1;
-    if (this.#versions.push(version) < 2 * keptMax) return;
+    this.#versions.push(version);
+    this.#slots += slotsOf(version);
+    if (this.#slots < 2 * keptMax) return;
     this.#versions.sort((a, b) => Number(a.lease - b.lease));
-    this.#versions.length = keptMax;
+    this.#versions = fillSlots(this.#versions, keptMax);
+    this.#slots = sumSlots(this.#versions);
   }
 
-  /** The keys of at most `countMax` versions that have expired at the Unix time `wallMs`. */
-  keysDue(wallMs: number, countMax: number): Key[] {
-    return this.#versions.values()
-      .filter(({ lease }) => deadlineOf(lease) <= wallMs)
-      .take(countMax).map(({ key }) => key).toArray();
+  /** Fills `slots` (`key_slots.ts`) with keys that have expired at the Unix time `wallMs`. */
+  keysDue(wallMs: number, slots: number): Key[] {
+    const due = this.#versions.values().filter(({ lease }) =>
+      deadlineOf(lease) <= wallMs
+    );
+    return fillSlots(due.map(({ key }) => key), slots);
   }
 
   clear(): void {
     if (this.#versions.length === 0) return;
-    this.#versions.length = 0;
+    this.#versions.length = this.#slots = 0;
     this.#firstLease = 0n;
   }
 }

@@ -10,6 +10,7 @@ import { shardKeyOf } from "../proto/formats/shard_key.ts";
 import { VERSION_OVERHEAD_BYTES } from "./block_meta.ts";
 import type { KeyIndex, KeyRecord } from "./key_index/key_index.ts";
 import { KeySampler } from "./key_index/key_sampler.ts";
+import { fillSlots } from "./key_slots.ts";
 import type { Ownership } from "./ownership.ts";
 import type { MessageIndex } from "./queues/message_index.ts";
 import type { Key } from "./range.ts";
@@ -18,6 +19,8 @@ import type { Key } from "./range.ts";
 const SAMPLES_MAX = 1000;
 /** Each estimate replaces only this many of the samples: some neighbouring keys at a few places. */
 const NEW_SAMPLES = { places: 4, keysPerPlace: 8 } as const;
+/** Very long keys make the sample smaller (`key_slots.ts`). */
+const SAMPLE_SLOTS = 4 * SAMPLES_MAX;
 const ALL_DATA = { start: "", end: null };
 
 /** The shard key with the most data, and its share of the shard's current keys and messages. */
@@ -42,7 +45,7 @@ interface Sample {
 export class ShardKeySizes {
   readonly #store: ShardKeySizesNeeds;
   readonly #sampler: KeySampler;
-  /** The sampled keys, the oldest first. */
+  /** The sampled keys, the newest first. */
   #sampled: KeyRecord[] = [];
   /** Changes with each split, after which the sampled keys may belong to another shard. */
   #trimmedRevision = 0;
@@ -72,18 +75,25 @@ export class ShardKeySizes {
   /** A sample of the existing keys, or all if there are few. The bytes add up to the total size. */
   #sampleKeys(): Sample[] {
     const { index, index: { totals: { dataKeys } } } = this.#store;
-    if (dataKeys <= SAMPLES_MAX) {
+    const first = dataKeys <= SAMPLES_MAX
+      ? fillSlots(index.existing(ALL_DATA), SAMPLE_SLOTS)
+      : [];
+    if (first.length === dataKeys) {
       this.#sampled = [];
-      return samplesOf(index.existing(ALL_DATA).toArray(), dataKeys);
+      return samplesOf(first, dataKeys);
     }
     for (let count = 0; count < NEW_SAMPLES.places; count++) {
       const start = this.#sampler.next(ALL_DATA, dataKeys);
-      this.#sampled.push(
-        ...index.existing({ start, end: null }).take(NEW_SAMPLES.keysPerPlace),
+      const found = index.existing({ start, end: null }).take(
+        NEW_SAMPLES.keysPerPlace,
       );
+      this.#sampled.unshift(...fillSlots(found, SAMPLE_SLOTS));
       if (index.timer.isUp) break;
     }
-    this.#sampled = this.#sampled.slice(-SAMPLES_MAX);
+    this.#sampled = fillSlots(
+      this.#sampled.slice(0, SAMPLES_MAX),
+      SAMPLE_SLOTS,
+    );
     // The largest sample is left out, because a single large value could outweigh all other
     // samples.
     return samplesOf(this.#sampled, dataKeys).sort((a, b) => b.bytes - a.bytes)

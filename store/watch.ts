@@ -27,8 +27,7 @@
  * When its shard splits, a watcher becomes late for good. It gets the changes up to the split, and
  * is then canceled with WRONG_SHARD, so that its client continues in both new shards.
  *
- * Late watchers find their changes through the key index, however many keys they cover. A size at
- * which the algorithm changed would make a slightly larger watch many times slower.
+ * `changed_rows.ts` finds the changes for late watchers.
  *
  * @module
  */
@@ -41,6 +40,7 @@ import {
   type EventHistory,
   withoutValues,
 } from "./event_history.ts";
+import { sumSlots } from "./key_slots.ts";
 import { endOf, type Key, type KeyRange, type StoredEntry } from "./range.ts";
 import { RangeIndex } from "./range_index.ts";
 import type { DatabaseUsers } from "./users.ts";
@@ -345,8 +345,8 @@ export class Watchers {
   /**
    * Delivers the changes of an applied log entry, or of one of its steps, to the live watchers.
    * Call it after each entry and each step, before the store changes again. The changes of an
-   * unfinished command are held back until it is complete. If there are more than `heldMax`, they
-   * are discarded, and the watchers read them from the history later.
+   * unfinished command are held back until it is complete. If they take more than `heldMax` slots
+   * (`key_slots.ts`), they are discarded, and the watchers read them from the history later.
    */
   publish(changes: readonly WatchEvent[], heldMax = Infinity): void {
     this.#followSplits();
@@ -361,7 +361,7 @@ export class Watchers {
       const end = events.findIndex((event) => event.modRevision > revision);
       this.#held = events.slice(end);
       events = events.slice(0, end);
-      if (this.#unkept !== null || this.#held.length > heldMax) {
+      if (this.#unkept !== null || sumSlots(this.#held) > heldMax) {
         this.#discardHeld();
       }
     }

@@ -25,6 +25,7 @@ import {
   type Footprint,
   rangeOfAccess,
 } from "../../store/footprint.ts";
+import { sumSlots } from "../../store/key_slots.ts";
 import type { KeyFilter } from "../../store/ownership.ts";
 import {
   isOneKey,
@@ -405,7 +406,7 @@ export class ReadGate {
     }
     const max = LIMITS.expiredKeysSkippedMax;
     const keys = replica.store.ranges.keysDue(untilMs, max + 1);
-    return keys.length > max ? "tooMany" : { untilMs, keys: new Set(keys) };
+    return sumSlots(keys) > max ? "tooMany" : { untilMs, keys: new Set(keys) };
   }
 }
 

@@ -6,7 +6,9 @@
  */
 
 import { deadlineOf } from "../../proto/formats/deadline.ts";
+import { slotsOf } from "../key_slots.ts";
 import type { Span } from "../lsm/layer.ts";
+import { PRESENT, type Visitor } from "../lsm/tree_reader.ts";
 import type { Version } from "../lsm/version.ts";
 import type { Key } from "../range.ts";
 import {
@@ -42,14 +44,17 @@ export class DeadlineOrder {
     return this.#first.slice(HEAD_BYTES);
   }
 
-  /** At most `countMax` of the keys whose deadline is the Unix time `wallMs` or earlier. */
-  due(wallMs: number, countMax: number): Key[] {
+  /** Fills `slots` (`../key_slots.ts`) with keys that are due at the Unix time `wallMs`. */
+  due(wallMs: number, slots: number): Key[] {
     const keys: Key[] = [];
     if (this.firstDeadlineMs > wallMs) return keys;
-    for (const { key } of this.#from(this.#first)) {
-      if (keys.length >= countMax || firstNumberOf(key) > wallMs) break;
-      keys.push(key.slice(HEAD_BYTES));
-    }
+    this.#visitFrom(this.#first, (derived) => {
+      if (slots <= 0 || firstNumberOf(derived.key) > wallMs) return false;
+      const key = derived.key.slice(HEAD_BYTES);
+      keys.push(key);
+      slots -= slotsOf(key);
+      return true;
+    });
     return keys;
   }
 
@@ -70,12 +75,16 @@ export class DeadlineOrder {
       encodeNumber(position) + key;
   }
 
-  #from(start: Key): Generator<Version, undefined> {
-    return this.#derived.reader.existing({ start, end: this.#span.end });
+  #visitFrom(start: Key, visit: Visitor): void {
+    this.#derived.reader.visit({ start, end: this.#span.end }, PRESENT, visit);
   }
 
   #findFirst(start: Key): void {
-    this.#setFirst(this.#from(start).next().value?.key);
+    this.#setFirst(undefined);
+    this.#visitFrom(start, ({ key }) => {
+      this.#setFirst(key);
+      return false;
+    });
   }
 
   #setFirst(key: Key | undefined): void {

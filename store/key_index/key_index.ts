@@ -21,18 +21,23 @@ import {
   QUEUE_KEYS,
 } from "../../proto/formats/bookkeeping.ts";
 import { isDeadline, isLease } from "../../proto/formats/deadline.ts";
+import { fillSlots, slotsOf } from "../key_slots.ts";
 import type { Span } from "../lsm/layer.ts";
 import { PageFile, type PageRows } from "../lsm/page_file.ts";
 import { emptyLog } from "../lsm/page_log.ts";
 import { emptyTree, Tree, type TreeState } from "../lsm/tree.ts";
-import type { Selection, Visitor } from "../lsm/tree_reader.ts";
+import {
+  changedAfter,
+  type Selection,
+  type Visitor,
+} from "../lsm/tree_reader.ts";
 import {
   type Horizon,
   isForgottenDelete,
   isPut,
   type Version,
 } from "../lsm/version.ts";
-import { endOf, type Key, type KeyRange, NO_END } from "../range.ts";
+import { endOf, type Key, keyAfter, type KeyRange, NO_END } from "../range.ts";
 import type { VersionView } from "../rows.ts";
 import { DeadlineOrder } from "./deadline_order.ts";
 import { DerivedKeys, KINDS } from "./derived_keys.ts";
@@ -111,6 +116,8 @@ export class KeyIndex {
 
   /** Forgets all keys, whose pages must have been removed. */
   clear(): void {
+    // A paused iteration would otherwise miss its pages, and report the file as damaged.
+    this.#keys.reader.layers = this.#derived.reader.layers = [];
     allSteps(this.#open(this.#file.rows, EMPTY_MANIFEST));
   }
 
@@ -215,24 +222,27 @@ export class KeyIndex {
     lease: bigint,
     { from, revision, keysMax }: LeasedQuery,
   ): LeasedPage {
-    const attached = this.#leased.of(lease, from).take(keysMax + 1).toArray();
-    let next = attached[keysMax] ?? NO_END;
+    const attached = fillSlots(this.#leased.of(lease, from), keysMax, this);
+    const last = attached.at(-1);
+    let [next = NO_END] = last === undefined
+      ? []
+      : this.#leased.of(lease, keyAfter(last));
     const keys = new Set(attached);
-    const changed = {
-      reverse: false,
-      changedFrom: revision + 1,
-      withPresent: false,
-    };
-    let visited = 0;
+    let slots = 0;
     const correct = ({ key }: Version) => {
-      const isOver = ++visited > keysMax || visited > 1 && this.timer.isUp;
+      const isOver = slots >= keysMax || slots > 0 && this.timer.isUp;
+      slots += slotsOf(key);
       if (isOver) next = key;
       else if (this.get(key, revision)?.lease === lease) keys.add(key);
       else keys.delete(key);
       return !isOver;
     };
     if (revision < Infinity) {
-      this.#keys.reader.visit({ start: from, end: next }, changed, correct);
+      this.#keys.reader.visit(
+        { start: from, end: next },
+        changedAfter(revision),
+        correct,
+      );
     }
     return { keys: [...keys].filter((key) => key < next).sort(), next };
   }

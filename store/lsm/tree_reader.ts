@@ -8,6 +8,7 @@
 import { prefixEnd } from "../../base/latin1.ts";
 import { KIB } from "../../base/limits.ts";
 import type { StepTimer } from "../../base/step_timer.ts";
+import { slotsOf } from "../key_slots.ts";
 import { type Key, keyAfter } from "../range.ts";
 import { encoded } from "./encoded_key.ts";
 import type { Layer, Span, Walk } from "./layer.ts";
@@ -32,6 +33,11 @@ export const PRESENT: Selection = {
   withPresent: true,
 };
 
+/** Selects the keys that have changed after a revision, in ascending order. */
+export function changedAfter(revision: number): Selection {
+  return { reverse: false, changedFrom: revision + 1, withPresent: false };
+}
+
 /** Gets the newest version of a key, and returns false to end a visit. It must change no key. */
 export type Visitor = (newest: Version) => boolean;
 
@@ -43,6 +49,12 @@ const READ_AHEAD_WEIGHT = { first: 1, max: 16 * KIB, factor: 16 } as const;
  * of `base/work.ts` can't depend on the layers, so this work counts as time of the step instead.
  */
 const ESTIMATED_MS = { search: 0.005, skip: 0.0005 } as const;
+
+/**
+ * A long deleted key counts as several keys, but as no more than this: it then has a leaf of its
+ * own, and the search by counts reads dozens of such leaves, too.
+ */
+const SKIPPED_SLOTS_MAX = 8;
 
 /** All methods throw `DkvError` DATA_CORRUPT if a page is damaged. */
 export class TreeReader {
@@ -86,13 +98,8 @@ export class TreeReader {
 
   /** Counts the keys that existed at a revision. It visits each item that has changed since. */
   countAt(span: Span, revision: number): number {
-    const changed = {
-      reverse: false,
-      changedFrom: revision + 1,
-      withPresent: false,
-    };
     let count = this.count(span);
-    for (const walk of this.#walks(span, changed)) {
+    for (const walk of this.#walks(span, changedAfter(revision))) {
       for (const item of walk) {
         const version = item.at(revision);
         const existedThen = version === null ? item.existed : isPut(version);
@@ -116,7 +123,8 @@ export class TreeReader {
 
   /**
    * The keys that exist, in ascending order. Unlike during a visit, the tree may change meanwhile.
-   * The iterator reads ahead, so it may miss a change of the next few keys.
+   * The iterator reads ahead, so it may miss a change of the next few keys. Once the step's time is
+   * up, each key takes a search of its own, so the caller should pause.
    */
   *existing({ start, end }: Span): Generator<Version, undefined> {
     const { first, max, factor } = READ_AHEAD_WEIGHT;
@@ -222,9 +230,12 @@ export class TreeReader {
       if (item.exists || newest.modRevision >= selection.changedFrom) {
         if (!visit(newest)) return null;
         skipped = 0;
-      } else if (++skipped > this.#context.file.sizes.skippedKeysMax) {
+      } else if (skipped >= this.#context.file.sizes.skippedKeysMax) {
         return restFrom(span, item.key, selection);
-      } else this.#timer.add(ESTIMATED_MS.skip);
+      } else {
+        skipped += Math.min(slotsOf(item), SKIPPED_SLOTS_MAX);
+        this.#timer.add(ESTIMATED_MS.skip);
+      }
       while (walk.advance());
     }
     return null;

@@ -267,7 +267,7 @@ export class View implements RangeSource, IndexSource {
         const meta = isWanted(key) ? this.find(key) : null;
         if (meta?.lease === lease) visit(meta);
       }
-      if (page.length < KEYS_PER_STEP) return;
+      if (page.length === 0) return;
       last = page.at(-1);
       yield;
     }

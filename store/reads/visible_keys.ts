@@ -15,6 +15,7 @@ import type {
   LeasedPage,
   LeasedQuery,
 } from "../key_index/leased_keys.ts";
+import { sumSlots } from "../key_slots.ts";
 import {
   type FoundPage,
   futureError,
@@ -94,11 +95,10 @@ export class VisibleKeys {
     return Math.min(deadlines.firstDeadlineMs, replacedTtls.firstDeadlineMs);
   }
 
-  /** At most `countMax` of the keys that have expired at a Unix time and aren't deleted yet. */
-  keysDue(wallMs: number, countMax: number): Key[] {
-    if (!this.#isPaused) return this.#mvcc.keysDue(wallMs, countMax);
-    const replaced = this.#mvcc.replacedTtls.keysDue(wallMs, countMax);
-    const others = this.#mvcc.keysDue(wallMs, countMax - replaced.length);
+  keysDue(wallMs: number, slots: number): Key[] {
+    if (!this.#isPaused) return this.#mvcc.keysDue(wallMs, slots);
+    const replaced = this.#mvcc.replacedTtls.keysDue(wallMs, slots);
+    const others = this.#mvcc.keysDue(wallMs, slots - sumSlots(replaced));
     return replaced.concat(others);
   }
 

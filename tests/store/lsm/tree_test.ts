@@ -297,3 +297,17 @@ Deno.test("tree: merges end even if the obsolete versions are in the memtable", 
   }
   assertEquals(pair.rows.pages.size, 0);
 });
+
+Deno.test("tree: a visit passes only a few deleted keys that are larger than a page", () => {
+  const pair = new Pair(new IndexMemory());
+  const keys = Array.from(
+    { length: 400 },
+    (_, at) => `${100 + at}`.padEnd(5000),
+  );
+  for (const key of [...keys, "last"]) pair.write("put", key);
+  pair.tree.plan(1);
+  pair.settle();
+  for (const key of keys) pair.write("delete", key);
+  const visit = () => assertEquals(pair.visited(ALL, PRESENT)[0]!.key, "last");
+  assertLess(pair.coldReads(visit), keys.length / 3);
+});
