@@ -3,19 +3,22 @@
  * scan all rows, or ask the key index for the positions of each changed key. A scan is faster if
  * most changes are in the range, which isn't known in advance. So the search scans until the rows
  * of other keys have cost as much as the index would, and then uses the index. If very many keys
- * have changed, it only scans, because it couldn't ask for all of them in one step.
+ * have changed, or if the disk is slow, it only scans, because it couldn't ask for all keys in one
+ * step.
  *
  * @module
  */
 
+import type { Mutable } from "../base/protobuf.ts";
 import type { StepTimer } from "../base/step_timer.ts";
 import type { KeyIndex } from "./key_index/key_index.ts";
+import { changedAfter } from "./lsm/tree_reader.ts";
 import { weightOf } from "./lsm/version.ts";
 import { isWithin, type Key, type KeyRange } from "./range.ts";
 import type { Rows, VersionMeta } from "./rows.ts";
 
-/** The most rows that a scan reads at a time. Most pages are short, so more would be wasted. */
-const SCAN_ROWS = 256;
+/** How many rows a scan reads at a time. Most pages are short, so more would be wasted. */
+const SCAN_ROWS = { first: 16, max: 256 } as const;
 /** The search uses the index only for changed keys of this weight: about 2,000 short keys. */
 const KEYS_WEIGHT_MAX = 100_000;
 /** The search asks the index for this many changed keys even if the step's time is up. */
@@ -45,38 +48,68 @@ export function* changedRows(
   search: RowSearch,
   store: ChangedRowsNeeds,
 ): Generator<VersionMeta> {
-  const { range, count, withValues } = search;
-  const { rows, timer } = store;
+  const rest = { ...search };
   const keys = changedKeys(search, store);
-  let { position, revision } = search;
-  if (keys === null) position ||= firstPositionOf(revision, store);
+  if (keys !== null) {
+    const otherRowsMax = keys.length;
+    if (rest.position > 0 && (yield* scan(rest, store, { otherRowsMax }))) {
+      return;
+    }
+    if (yield* lookUp(keys, rest, store)) return;
+  }
+  rest.position ||= firstPositionOf(rest.revision, store);
+  yield* scan(rest, store, { otherRowsMax: Infinity });
+}
+
+/**
+ * Yields all rows, and advances `rest`. Returns false if it has met too many rows of other keys.
+ */
+function* scan(
+  rest: Mutable<RowSearch>,
+  { rows, timer }: ChangedRowsNeeds,
+  { otherRowsMax }: { otherRowsMax: number },
+): Generator<VersionMeta, boolean> {
   timer.extend();
-  let spareRows = position && (keys?.length ?? Infinity);
-  for (let limit = spareRows; spareRows > 0; limit *= 2) {
-    const scanned = rows.scanVersions(position, Math.min(limit, SCAN_ROWS));
-    if (scanned.length === 0) return;
+  let limit = Math.min(otherRowsMax, SCAN_ROWS.first);
+  for (let otherRows = 0; otherRows < otherRowsMax;) {
+    const scanned = rows.scanVersions(rest.position, limit);
+    if (scanned.length === 0) return true;
     for (const row of scanned) {
-      if (!isWithin(range, row.key)) spareRows--;
-      yield row;
-      [position, revision] = [row.position + 1, row.revision];
+      if (!isWithin(rest.range, row.key)) otherRows++;
+      yield pass(rest, row);
     }
+    limit = Math.min(2 * scanned.length, SCAN_ROWS.max);
   }
+  return false;
+}
+
+/** Yields the rows of some keys, and advances `rest`. Returns false if the disk is too slow. */
+function* lookUp(
+  keys: readonly Key[],
+  rest: Mutable<RowSearch>,
+  store: ChangedRowsNeeds,
+): Generator<VersionMeta, boolean> {
+  const { rows, timer } = store;
+  timer.extend();
   while (true) {
-    const positions = firstPositions(
-      keys!,
-      { ...search, position, revision },
-      store,
-    );
+    const positions = firstPositions(keys, rest, store);
+    if (positions === null) return false;
     timer.extend();
-    for (const found of positions) {
-      const row = withValues
-        ? rows.readVersion(found)
-        : rows.scanVersions(found, 1)[0]!;
-      yield row;
-      [position, revision] = [row.position + 1, row.revision];
+    for (const position of positions) {
+      const row = rest.withValues
+        ? rows.readVersion(position)
+        : rows.scanVersions(position, 1)[0]!;
+      yield pass(rest, row);
     }
-    if (positions.length < count) return;
+    if (positions.length < rest.count) return true;
   }
+}
+
+/** Makes a search continue after a row, and returns that row. */
+function pass(rest: Mutable<RowSearch>, row: VersionMeta): VersionMeta {
+  rest.position = row.position + 1;
+  rest.revision = row.revision;
+  return row;
 }
 
 /** Null if there are too many, or if the disk is too slow to find them all in one step. */
@@ -87,11 +120,7 @@ function changedKeys(
   const keys: Key[] = [];
   let weight = 0;
   let areFew = true;
-  index.visit(range, {
-    reverse: false,
-    changedFrom: revision,
-    withPresent: false,
-  }, ({ key }) => {
+  index.visit(range, changedAfter(revision - 1), ({ key }) => {
     keys.push(key);
     weight += weightOf(key.length);
     areFew = weight <= KEYS_WEIGHT_MAX &&
@@ -116,17 +145,21 @@ function firstPositionOf(
   return low;
 }
 
-/** The `count` lowest positions of the keys' versions. It never holds more than twice as many. */
+/**
+ * The `count` lowest positions of the keys' versions; null if the step's time is up. It never holds
+ * more than twice as many.
+ */
 function firstPositions(
   keys: readonly Key[],
   { revision, position: from, count }: RowSearch,
-  { index }: ChangedRowsNeeds,
-): number[] {
+  { index, timer }: ChangedRowsNeeds,
+): number[] | null {
   const lowest = (positions: number[]) =>
     positions.sort((a, b) => a - b).slice(0, count);
   let found: number[] = [];
   let last = Infinity;
-  for (const key of keys) {
+  for (const [at, key] of keys.entries()) {
+    if (at >= KEYS_MIN && timer.isUp) return null;
     for (const position of index.positionsSince(key, revision)) {
       if (position > last) break;
       if (position < from || found.push(position) < 2 * count) continue;

@@ -191,7 +191,10 @@ export interface Rows {
     positions: readonly number[],
     onRemoved: (row: VersionView) => void,
   ): number;
-  /** Reads up to `limit` rows from position `from` on, in ascending order, without values. */
+  /**
+   * Reads up to `limit` rows from position `from` on, in ascending order, without values. It stops
+   * early if the step's time is up, but not before the second row.
+   */
   scanVersions(from: number, limit: number): ScannedVersion[];
   /** Removes all versions, pages and leases. */
   clearKeys(): void;

@@ -229,7 +229,8 @@ export class SqliteRows implements Rows {
 
   scanVersions(from: number, limit: number): ScannedVersion[] {
     const versions: ScannedVersion[] = [];
-    const add = (row: VersionView) => versions.push(scannedOf(row)) > 0;
+    const add = (row: VersionView) =>
+      versions.push(scannedOf(row)) < 2 || !this.pages.timer.isUp;
     this.#run(() => this.#versions.visit(from, limit, add));
     return versions;
   }

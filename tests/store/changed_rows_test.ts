@@ -1,10 +1,22 @@
 import { assertEquals, assertLess } from "@std/assert";
 import { allSteps } from "../../base/scheduler.ts";
+import { StepTimer } from "../../base/step_timer.ts";
+import { SqliteRows } from "../../cluster/disk/sqlite.ts";
+import { EMPTY_STATE, Store } from "../../store.ts";
 import { changedRows } from "../../store/changed_rows.ts";
 import { KeyIndex } from "../../store/key_index/key_index.ts";
+import { IndexMemory } from "../../store/lsm/memory.ts";
 import { isWithin } from "../../store/range.ts";
-import { emptyStore } from "./fake_rows.ts";
-import { applyOne, compact, put, transact } from "./requests.ts";
+import { observe } from "../costs/counters.ts";
+import { emptyStore, FakeRows, TEST_LIMITS } from "./fake_rows.ts";
+import {
+  ALL,
+  applyEntry,
+  applyOne,
+  compact,
+  put,
+  transact,
+} from "./requests.ts";
 
 Deno.test("changed rows: the scan and the index find the same rows, from any revision or position", () => {
   const { store, rows } = emptyStore();
@@ -27,6 +39,7 @@ Deno.test("changed rows: the scan and the index find the same rows, from any rev
     index,
     rows,
     mvcc: { nextPosition: store.state.position + 1 },
+    timer: store.timer,
   };
   const all = rows.scanVersions(1, Infinity);
   for (
@@ -62,4 +75,51 @@ Deno.test("changed rows: the scan and the index find the same rows, from any rev
       }
     }
   }
+});
+
+Deno.test("changed rows: scans if the disk is too slow to read the histories of all keys", () => {
+  const sizes = { ...new IndexMemory().sizes, inlineVersionsMax: 1 };
+  const rows = new FakeRows(new IndexMemory(1_000_000, sizes));
+  const store = Store.load(rows, EMPTY_STATE, TEST_LIMITS);
+  // One leaf has all keys, and each key has a chunk.
+  applyEntry(
+    store,
+    Array.from({ length: 300 }, (_, at) => put(`k${at % 100}`)),
+  );
+  for (store.merges.flushMemtables(); store.merges.mergeAhead(););
+  const index = allSteps(KeyIndex.open(rows.pages));
+  const timer = new StepTimer(10);
+  observe(rows.pages, "read", () => timer.add(1));
+  rows.pages.pagesRead = 0;
+  const search = {
+    range: ALL,
+    revision: 1,
+    position: 0,
+    count: 16,
+    withValues: false,
+  };
+  assertEquals(
+    [...changedRows(search, { index, rows, timer, mvcc: store.ranges })],
+    rows.scanVersions(1, Infinity),
+  );
+  assertLess(rows.pages.pagesRead, 20);
+});
+
+Deno.test("changed rows: a scan of a slow disk reads few rows ahead", () => {
+  const rows = new SqliteRows({ path: ":memory:", timer: new StepTimer(0) });
+  const value = new Uint8Array(20_000);
+  for (let position = 1; position <= 20; position++) {
+    const meta = {
+      revision: position,
+      createRevision: 1,
+      version: position,
+      lease: 0n,
+    };
+    rows.appendVersion({ ...meta, type: "put", position, key: "k", value });
+  }
+  assertEquals(rows.scanVersions(3, 20).map(({ position }) => position), [
+    3,
+    4,
+  ]);
+  rows.close();
 });
