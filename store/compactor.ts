@@ -18,7 +18,7 @@ import type { Rows, StoreState } from "./rows.ts";
 export interface CompactorNeeds {
   readonly index: Pick<
     KeyIndex,
-    "obsoleteRows" | "forgetReplaced" | "rowRemoved"
+    "obsoleteRows" | "forgetReplaced" | "rowRemoved" | "mergeIfBehind"
   >;
   readonly rows: Pick<Rows, "removeVersions">;
   readonly state: Mutable<
@@ -108,6 +108,8 @@ export class Compactor {
       state.physicalRevision = wanted;
       this.#index.forgetReplaced(wanted);
     }
+    // A removal writes to the index, too: it deletes the renewals of the removed versions.
+    if (this.#index.mergeIfBehind()) return true;
     const hasMore = this.#takePositions(rowsMax);
     this.#removeTaken();
     if (hasMore || this.#taken.length > 0) return true;

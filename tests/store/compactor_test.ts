@@ -1,9 +1,14 @@
 import { assertEquals, assertGreater } from "@std/assert";
+import { allSteps } from "../../base/scheduler.ts";
+import { leaseOfDeadline } from "../../proto/formats/deadline.ts";
 import { EMPTY_STATE, Store } from "../../store.ts";
+import { Compactor } from "../../store/compactor.ts";
+import { KeyIndex } from "../../store/key_index/key_index.ts";
 import { IndexMemory } from "../../store/lsm/memory.ts";
+import { Mvcc } from "../../store/mvcc.ts";
 import { Random } from "../sim/random.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
-import { applyEntry, applyOne, compact, del, put } from "./requests.ts";
+import { applyEntry, applyOne, bytes, compact, del, put } from "./requests.ts";
 
 Deno.test("compactor: removes exactly the obsolete rows, in several windows, between restarts and writes", () => {
   const random = new Random(1);
@@ -37,4 +42,38 @@ Deno.test("compactor: removes exactly the obsolete rows, in several windows, bet
     store.assertInvariants();
   }
   assertGreater(restarts, 3);
+});
+
+Deno.test("compactor: a removal of renewed versions stays within the memory, without other merges", () => {
+  const memory = new IndexMemory(50_000);
+  const rows = new FakeRows(memory);
+  const index = allSteps(KeyIndex.open(rows.pages));
+  const state = { ...EMPTY_STATE };
+  const mvcc = new Mvcc({ rows, state, index, timer: index.timer });
+  const change = {
+    type: "put",
+    key: "k",
+    value: bytes(""),
+    lease: leaseOfDeadline(1000),
+  } as const;
+  while (state.revision < 2000) {
+    mvcc.change({
+      ...change,
+      record: mvcc.record("k"),
+      revision: state.revision + 1,
+    });
+    index.renew(mvcc.record("k")!, leaseOfDeadline(2000));
+    while (index.mergeIfBehind());
+  }
+  const compactor = new Compactor({
+    rows,
+    state,
+    index,
+    ownership: { historyFilter: null },
+  });
+  compactor.compact(state.revision);
+  while (compactor.removeCompacted(50));
+  index.mergeIfBehind(); // Reports the size of the memtables.
+  assertGreater(memory.bytesMax, memory.bytes - memory.cache.bytes);
+  assertEquals(rows.size, 1);
 });
