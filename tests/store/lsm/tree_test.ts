@@ -201,6 +201,18 @@ Deno.test("tree: reads equal a plain map's through merges, compactions and resta
   }
 });
 
+Deno.test("tree: reads equal a plain map's while a memtable has many buckets", () => {
+  const random = new Random(1);
+  const pair = new Pair(new IndexMemory(4_000_000));
+  for (let round = 0; round < 60; round++) {
+    for (let count = 0; count < 80; count++) {
+      pair.write("put", randomKey(random) + randomKey(random));
+    }
+    for (let count = 0; count < 20; count++) change(pair, random);
+    compareReads(pair, random);
+  }
+});
+
 Deno.test("tree: keys that are larger than a page, and differ only at their ends", () => {
   const pair = new Pair(new IndexMemory(1_000_000));
   const keys = Array.from(
