@@ -92,3 +92,8 @@ export function joinBytes(parts: Pieces): Uint8Array {
 export function toBuffer(bytes: ArrayBufferView): Buffer {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }
+
+/** The size of a text in UTF-8. `TextEncoder` would allocate a buffer outside of the heap. */
+export function utf8Bytes(text: string): number {
+  return Buffer.byteLength(text);
+}

@@ -4,6 +4,7 @@
  * @module
  */
 
+import { utf8Bytes } from "../../base/bytes.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { isBookkeeping } from "../../proto/formats/bookkeeping.ts";
@@ -24,8 +25,6 @@ import { IndexReader } from "../indexes/index_reader.ts";
 import { prefixRange } from "../indexes/layout.ts";
 import { printable } from "../validate.ts";
 import type { CommandDefinition } from "./definition.ts";
-
-const encoder = new TextEncoder();
 
 export const CREATE_INDEXES: CommandDefinition<
   CreateIndexesRequest,
@@ -145,7 +144,7 @@ function accessOf(
 export function checkNames({ prefix, name, fields, where = [] }: Index): void {
   const conditions = where.map(({ field, equals }) => field + equals);
   const bytes = prefix.length +
-    encoder.encode(name + fields.join() + conditions.join()).length;
+    utf8Bytes(name + fields.join() + conditions.join());
   const max = LIMITS.indexDefinitionBytesMax;
   if (bytes > max) {
     throw invalid(
