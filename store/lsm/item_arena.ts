@@ -93,17 +93,6 @@ export class ItemArena {
     );
   }
 
-  /** How many of the first `size` of some sorted items have a key before `key`. */
-  countBefore(key: EncodedKey, items: Int32Array, size: number): number {
-    let low = 0;
-    for (let high = size; low < high;) {
-      const middle = low + high >>> 1;
-      if (this.compare(key, items[middle]!) > 0) low = middle + 1;
-      else high = middle;
-    }
-    return low;
-  }
-
   newestOf(item: number): number {
     return this.#get(item + ITEM.newest);
   }

@@ -7,7 +7,7 @@
  */
 
 import { type Key, NO_END } from "../range.ts";
-import { encoded } from "./encoded_key.ts";
+import { encoded, type EncodedKey } from "./encoded_key.ts";
 import { ArenaItem, ItemArena } from "./item_arena.ts";
 import { ItemHashes } from "./item_hashes.ts";
 import {
@@ -25,7 +25,7 @@ import {
 import { type Version, weightOf } from "./version.ts";
 
 /** A full bucket is divided into two halves. */
-const BUCKET_ITEMS_MAX = 128;
+const BUCKET_ITEMS_MAX = 256;
 /** About how much memory an item takes besides the weight of its versions. */
 const ITEM_BYTES = 40;
 
@@ -65,9 +65,7 @@ export class Memtable implements Layer {
   /** In the order of their keys. */
   readonly #buckets = [new Bucket(0)];
   readonly #bucketsByNumber = [...this.#buckets];
-  /** Copies of the keys of the fences. Side by side, they stay in the processor's cache. */
-  readonly #fenceKeys = new ItemArena();
-  /** The first key of each bucket but the first, as an item of `#fenceKeys`. */
+  /** The first item of each bucket but the first. */
   #fences = new Int32Array(0);
 
   /** Adds the next version of a key. `existed` says whether the key existed before that version. */
@@ -128,13 +126,11 @@ export class Memtable implements Layer {
   }
 
   bisect(test: KeyTest): void {
-    const passes = (item: number) => test(this.#arena.keyOf(item));
-    const index = firstFailing(
-      this.#fences.length,
-      (at) => passes(this.#buckets[at + 1]!.items[0]!),
-    );
-    const { items, size } = this.#buckets[index]!;
-    firstFailing(size, (at) => passes(items[at]!));
+    const countPassing = (items: Int32Array, size: number) =>
+      firstFailing(size, (at) => test(this.#arena.keyOf(items[at]!)));
+    const { items, size } = this
+      .#buckets[countPassing(this.#fences, this.#fences.length)]!;
+    countPassing(items, size);
   }
 
   #isSelected(item: number, { withPresent, changedFrom }: Walk): boolean {
@@ -163,7 +159,7 @@ export class Memtable implements Layer {
   /** The first item after a place; 0 if there is none. */
   #itemAt({ bucket, at }: Place): number {
     const { items, size } = this.#buckets[bucket]!;
-    return at < size ? items[at]! : this.#buckets[bucket + 1]?.items[0] ?? 0;
+    return at < size ? items[at]! : this.#fences[bucket] ?? 0;
   }
 
   #insert(key: Key, existed: boolean): number {
@@ -201,21 +197,16 @@ export class Memtable implements Layer {
     const fences = new Int32Array(this.#fences.length + 1);
     fences.set(this.#fences);
     fences.copyWithin(index + 1, index);
-    const fence = encoded(this.#arena.keyOf(next.items[0]!));
-    fences[index] = this.#fenceKeys.addItem(fence, false);
+    fences[index] = next.items[0]!;
     this.#fences = fences;
   }
 
   /** The place after all keys that sort before `key`. */
   #placeOf(key: Key): Place {
     const sought = encoded(key);
-    const bucket = this.#fenceKeys.countBefore(
-      sought,
-      this.#fences,
-      this.#fences.length,
-    );
+    const bucket = this.#countBefore(sought, this.#fences, this.#fences.length);
     const { items, size } = this.#buckets[bucket]!;
-    return { bucket, at: this.#arena.countBefore(sought, items, size) };
+    return { bucket, at: this.#countBefore(sought, items, size) };
   }
 
   /** Needs no search for an empty span, as in most checks of a unique index. */
@@ -227,5 +218,15 @@ export class Memtable implements Layer {
     const isEmpty = first === 0 ||
       this.#arena.compare(encoded(end), first) <= 0;
     return isEmpty ? start : this.#placeOf(end);
+  }
+
+  #countBefore(key: EncodedKey, items: Int32Array, size: number): number {
+    let low = 0;
+    for (let high = size; low < high;) {
+      const middle = low + high >>> 1;
+      if (this.#arena.compare(key, items[middle]!) > 0) low = middle + 1;
+      else high = middle;
+    }
+    return low;
   }
 }
