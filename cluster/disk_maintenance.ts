@@ -77,6 +77,11 @@ const RECOVERY_TICKS = 20;
  * end, and the journal shrinks.
  */
 const SETTLE_TICKS = 60;
+/**
+ * The uncommitted changes of all replicas may have this share of the node's memory. They take about
+ * three times their size, in SQLite's pages and in the redo logs.
+ */
+const UNCOMMITTED_PART = 1 / 64;
 
 /** A running replica, as far as the upkeep of its file goes. */
 export interface MaintainedReplica extends ShrinkableReplica {
@@ -95,6 +100,8 @@ export interface DiskMaintenanceOptions {
   readonly directory: string;
   readonly files: Pick<ReplicaFiles, "journal" | "spareBytes" | "reserve">;
   readonly scheduler: Scheduler;
+  /** The memory of the process. Default: no limit. */
+  readonly memoryBytesMax?: number | undefined;
   /** Returns the running replicas that aren't dormant. */
   readonly replicas: () => readonly MaintainedReplica[];
   /** The other replicas. Default: none. */
@@ -194,6 +201,7 @@ export class DiskMaintenance {
         journal.holders(journalBytesMax(this.isTight)),
       );
     }
+    this.#limitUncommitted(all);
     const isRetryDue = this.#isFull && isCheckDue;
     for (const replica of all) {
       if (isRetryDue || replica.disk.isCommitDue) this.#schedule(replica);
@@ -233,6 +241,20 @@ export class DiskMaintenance {
     dormant?.().rouseAll();
     for (const replica of this.#options.replicas()) {
       await scheduler.complete(defragment(replica), { priority: "bulk" });
+    }
+  }
+
+  /** If all replicas together have too many changes, those above an equal share must commit. */
+  #limitUncommitted(all: readonly MaintainedReplica[]): void {
+    const bytesMax = UNCOMMITTED_PART *
+      (this.#options.memoryBytesMax ?? Infinity);
+    const bytes = all.reduce(
+      (sum, { disk }) => sum + disk.rows.changedBytes,
+      0,
+    );
+    if (bytes <= bytesMax) return;
+    for (const { disk } of all) {
+      if (disk.rows.changedBytes > bytesMax / all.length) disk.requestCommit();
     }
   }
 

@@ -489,6 +489,7 @@ export class NodeHost<N extends Network = Network> {
       directory,
       files,
       scheduler,
+      memoryBytesMax: this.#environment.memory?.bytesMax,
       replicas: () => this.replicas.dormancy.awake,
       dormant: () => this.replicas.dormancy,
       isReplicaWaiting: () => this.replicas.lacksSpace,

@@ -372,8 +372,13 @@ export class SqliteRows implements Rows {
    * because they are written to the write-ahead log first, and then to the file.
    */
   get pendingBytes(): number {
-    return 2 * (this.#changedBytes + this.#versions.bufferBytes) +
+    return 2 * (this.changedBytes + this.#versions.bufferBytes) +
       this.#wal.restBytes;
+  }
+
+  /** About how many bytes of pages the open transaction changes. */
+  get changedBytes(): number {
+    return this.#writtenBytes + this.messages.pendingBytes;
   }
 
   /** The first damage that any operation has found. Later damage gets the same error. */
@@ -394,7 +399,7 @@ export class SqliteRows implements Rows {
   get isCommitOverdue(): boolean {
     return this.#redo.isFull || this.#hasCleared ||
       this.#removedBytes + this.messages.removedBytes >= REMOVED_BYTES_MAX ||
-      this.#changedBytes >= FULL_COMMIT_BYTES && this.full;
+      this.changedBytes >= FULL_COMMIT_BYTES && this.full;
   }
 
   /**
@@ -610,11 +615,6 @@ export class SqliteRows implements Rows {
 
   // ---------------------------------------------------------------- private
 
-  /** About how many bytes of pages the open transaction changes. */
-  get #changedBytes(): number {
-    return this.#writtenBytes + this.messages.pendingBytes;
-  }
-
   /** The size of the rows that the open transaction has written. */
   get #writtenBytes(): number {
     return this.#redo.bytes + this.#savedBytes;
@@ -735,7 +735,7 @@ export class SqliteRows implements Rows {
       this.#sql.commit.run();
     };
     while (!this.#tryWriting(attempt)) {
-      if (this.#options.reserve?.release(this.#changedBytes)) continue;
+      if (this.#options.reserve?.release(this.changedBytes)) continue;
       this.#isCommitPostponed = true;
       return false;
     }

@@ -1,14 +1,20 @@
 /** When a node counts its disk as full, for scripted amounts of free space. */
 
 import { assertEquals } from "@std/assert";
-import { SYSTEM_CLOCK } from "../../base/clock.ts";
 import { MIB } from "../../base/limits.ts";
 import { Scheduler } from "../../base/scheduler.ts";
-import { DiskMaintenance } from "../../cluster/disk_maintenance.ts";
+import { ReplicaStorage } from "../../cluster/disk/replica_storage.ts";
+import {
+  DiskMaintenance,
+  type MaintainedReplica,
+} from "../../cluster/disk_maintenance.ts";
+import { simpleConfiguration } from "../../replicate/members.ts";
+import { ManualClock } from "../harness/manual_clock.ts";
 import { journalInMemory } from "./disk/segments_in_memory.ts";
+import { versionAt } from "./disk/sqlite_rows.ts";
 
-/** The maintenance of a node without replicas, and the lines that it logs. */
-function node() {
+/** The maintenance of a node with 512 MiB of memory, and the lines that it logs. */
+function node(replicas: MaintainedReplica[] = []) {
   const log: string[] = [];
   const files = {
     journal: journalInMemory(),
@@ -18,8 +24,9 @@ function node() {
   const maintenance = new DiskMaintenance({
     directory: "data",
     files,
-    scheduler: new Scheduler(SYSTEM_CLOCK),
-    replicas: () => [],
+    scheduler: new Scheduler(new ManualClock()),
+    memoryBytesMax: 512 * MIB,
+    replicas: () => replicas,
     isReplicaWaiting: () => false,
     isReplicaOpening: () => false,
     releaseJournal() {},
@@ -65,4 +72,35 @@ Deno.test("disk maintenance: a node saves space first, then refuses data, then p
       .length;
   });
   assertEquals(steps, [0, 1, 2, 3, 2]);
+});
+
+Deno.test("disk maintenance: many replicas together keep only a share of the memory uncommitted", () => {
+  const replicas: MaintainedReplica[] = [];
+  const { run } = node(replicas);
+  const dueAfterAdding = (mib: number) => {
+    const bootstrap = simpleConfiguration(["a"]);
+    const disk = new ReplicaStorage({
+      path: ":memory:",
+      journal: journalInMemory(),
+      bootstrap,
+    });
+    disk.rows.appendVersion(versionAt(1, new Uint8Array(mib * MIB)));
+    const merges = { isMerging: false, mergeAhead: () => false, reclaim() {} };
+    replicas.push({
+      disk,
+      merges,
+      deletionBytes: 0,
+      isHalted: false,
+      guard: (run) => run(),
+      removeCompactedRows: () => false,
+    });
+    run(5000, 1);
+    return replicas.map(({ disk }) => disk.isCommitDue);
+  };
+  assertEquals([1, 4, 4].map(dueAfterAdding), [[false], [false, false], [
+    false,
+    true,
+    true,
+  ]]);
+  for (const { disk } of replicas) disk.close();
 });
