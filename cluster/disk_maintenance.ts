@@ -85,7 +85,7 @@ const UNCOMMITTED_PART = 1 / 64;
 
 /** A running replica, as far as the upkeep of its file goes. */
 export interface MaintainedReplica extends ShrinkableReplica {
-  /** About how many bytes a delete of all keys of the replica would write. */
+  /** The disk space that a delete of all keys of the replica may take. */
   readonly deletionBytes: number;
   /** The merges of the replica's key index. */
   readonly merges: Store["merges"];

@@ -18,6 +18,7 @@ import type {
   ReplicaStorage,
   ReplicaStorageOptions,
 } from "./disk/replica_storage.ts";
+import { deletionSpaceOf } from "./disk/reserve.ts";
 import type { DormantState } from "./dormancy.ts";
 import { RETURNED_BYTES_MIN } from "./file_shrinker.ts";
 import { Group } from "./group/group.ts";
@@ -345,7 +346,12 @@ export class HostedReplica {
 
   /** About how many bytes a delete of all keys would write. */
   get deletionBytes(): number {
-    return this.group.store.deletionBytes;
+    let bytes = 0;
+    // The first use of the index's size reads the file, which may be damaged.
+    this.guard(() =>
+      bytes = deletionSpaceOf(this.group.store, this.disk.rows.pages)
+    );
+    return bytes;
   }
 
   /**

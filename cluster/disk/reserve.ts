@@ -26,11 +26,10 @@ const ZEROS = new Uint8Array(1024 * 1024);
  */
 const RELEASE_BYTES = 4 * 1024 * 1024;
 /**
- * The disk space that each byte of a delete may take. SQLite's pages can be half empty, and each
- * page is in the write-ahead log and in the file at the same time. A delete that is too large for
- * one commit keeps its write-ahead log short, but needs the space for its undo log.
+ * The most disk space that a byte of a delete takes. A delete drives merges only in proportion to
+ * its own size, so it copies just a part of an index that consists mostly of history.
  */
-export const DELETION_FACTOR = 4;
+const DELETION_FACTOR_MAX = 4;
 /**
  * While the disk has this much more free space than the deletes need, the file holds no space for
  * them. Otherwise, every node would write zeros for each new key, however empty its disk is.
@@ -45,6 +44,25 @@ const GROWTH_BYTES_MAX = 8 * 1024 * 1024;
  * blocked while the file system frees the space.
  */
 const SHRINK_BYTES_MAX = 32 * 1024 * 1024;
+
+/**
+ * How much a replica's file may grow while all its keys are deleted. The deletes count twice,
+ * because SQLite's pages can be half empty. The undo log keeps each old page of the key index that
+ * a merge frees meanwhile. Partial commits keep the write-ahead log within the fixed part of the
+ * reserve.
+ *
+ * A closer estimate would do harm: the delete of a few keys would take more space than the reserve
+ * gives up for them, and leave a full disk full.
+ */
+export function deletionSpaceOf(
+  { deletionBytes }: { readonly deletionBytes: number },
+  index: { readonly bytes: number },
+): number {
+  return Math.min(
+    2 * deletionBytes + index.bytes,
+    DELETION_FACTOR_MAX * deletionBytes,
+  );
+}
 
 /** Calls `write`, and tries again while the disk is full and `release` frees some space. */
 export function usingReserve<T>(write: () => T, release: () => boolean): T {
@@ -87,14 +105,14 @@ export class DiskReserve {
   }
 
   /**
-   * Moves the size of the reserve towards what deletes of `deletionBytes` need. Call it regularly,
+   * Moves the size of the reserve towards the `deletionBytes` that deletes need. Call it regularly,
    * because it changes in steps. With `mayShrink` false, the reserve keeps the space that it has.
    */
   provideFor(
     deletionBytes: number,
     { mayShrink }: { mayShrink: () => boolean },
   ): void {
-    const steps = Math.floor(DELETION_FACTOR * deletionBytes / ZEROS.length);
+    const steps = Math.floor(deletionBytes / ZEROS.length);
     const neededBytes = steps * ZEROS.length;
     const isAmple = neededBytes === 0 ||
       this.hasRoomFor(2 * neededBytes + AMPLE_BYTES);

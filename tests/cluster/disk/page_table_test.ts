@@ -2,15 +2,16 @@ import { assertEquals, assertLess, assertThrows } from "@std/assert";
 import { DatabaseSync } from "node:sqlite";
 import { DkvError } from "../../../base/errors.ts";
 import { MIB } from "../../../base/limits.ts";
-import { DELETION_FACTOR } from "../../../cluster/disk/reserve.ts";
+import { deletionSpaceOf } from "../../../cluster/disk/reserve.ts";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
 import { verifyLiveFile } from "../../../cluster/disk/verify.ts";
 import { Store } from "../../../store.ts";
 import { ANONYMOUS } from "../../../store/caller.ts";
 import { IndexMemory } from "../../../store/lsm/memory.ts";
 import { directoryTest } from "../../harness/needs.ts";
+import { Random } from "../../sim/random.ts";
 import { TEST_LIMITS } from "../../store/fake_rows.ts";
-import { ALL, delRange, LIST } from "../../store/requests.ts";
+import { ALL, applyEntry, delRange, LIST, put } from "../../store/requests.ts";
 import { StoredKeys } from "./stored_keys.ts";
 
 const DAMAGES = [
@@ -104,6 +105,40 @@ function deleteAll({ store, disk }: StoredKeys): void {
   disk.commit();
 }
 
+Deno.test("page table: records take the space that docs/limits.md states, and the reserve covers their delete", () => {
+  using keys = new StoredKeys();
+  const { store, disk: { rows } } = keys;
+  const indexes = ["email", "team", "at"].map((name) => ({
+    prefix: "user/",
+    name,
+    fields: [name],
+    unique: false,
+  }));
+  applyEntry(store, [{ type: "createIndexes", indexes }], 1);
+  const random = new Random(1);
+  const id = () => random.hex(8).repeat(5).slice(0, 36);
+  const count = 4000;
+  for (let at = 0; at < count; at++) {
+    const value = JSON.stringify({ email: id(), team: id(), at }).padEnd(400);
+    applyEntry(store, [put(`user/${id()}`, value)], 1);
+  }
+  keys.disk.commit();
+  const { bytes } = rows;
+  const reservedBytes = deletionSpaceOf(store, rows.pages);
+  assertLess(bytes / count, 1350);
+  assertLess(reservedBytes / count, 1900);
+  // A sixteenth of the records.
+  applyEntry(store, [delRange({ start: "user/0", end: "user/1" })], 1);
+  keys.disk.commit();
+  assertLess(
+    rows.bytes + deletionSpaceOf(store, rows.pages),
+    bytes + reservedBytes,
+  );
+  deleteAll(keys);
+  assertLess(rows.bytes, bytes + reservedBytes);
+  assertLess(deletionSpaceOf(store, rows.pages), reservedBytes / 100);
+});
+
 // The longer keys leave a quarter, and half, of SQLite's pages unused.
 for (const keyBytes of [300, 2100, 4090]) {
   Deno.test(`page table: quotas ignore merges, and the reserve covers them: keys of ${keyBytes} bytes`, () => {
@@ -121,7 +156,7 @@ for (const keyBytes of [300, 2100, 4090]) {
       keys.add(MIB / keyBytes, { keyBytes, ttlMs: 1000 });
     }
     assertSameUse();
-    const bytesMax = rows.bytes + DELETION_FACTOR * merged.store.deletionBytes;
+    const bytesMax = rows.bytes + deletionSpaceOf(merged.store, rows.pages);
     for (const keys of [merged, unmerged]) deleteAll(keys);
     assertSameUse();
     assertLess(rows.bytes, bytesMax);

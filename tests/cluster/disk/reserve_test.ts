@@ -292,7 +292,7 @@ smallDiskTest(
       return fileBytes(`${path}.reserve`) - RESERVE_BYTES;
     };
     assertEquals(
-      [sizeFor(5 * MIB, true), sizeFor(0, false), sizeFor(0, true)],
+      [sizeFor(20 * MIB, true), sizeFor(0, false), sizeFor(0, true)],
       [20 * MIB, 20 * MIB, 0],
     );
   },
