@@ -271,6 +271,7 @@ export class NodeHost<N extends Network = Network> {
       disk: {
         directory: this.#options.directory,
         isFull: this.maintenance.writeRefusal !== null,
+        unclaimedBytes: this.#environment.files.reserve.unclaimedBytes,
         isSlow: this.#slowDisk.isSlow,
         bytes: main.disk.rows.bytes,
         freeBytes: main.disk.rows.freeBytes,

@@ -37,6 +37,8 @@ export interface DiskFigures {
   readonly directory: string;
   /** True if the node refuses writes for lack of space. */
   readonly isFull: boolean;
+  /** The free space that the reserve will take before the disk is full. */
+  readonly unclaimedBytes: number;
   readonly isSlow: boolean;
   /** The size of the SQLite file, and of the free pages in it. */
   readonly bytes: number;
@@ -232,7 +234,9 @@ export class NodeMetrics {
     { main, disk }: NodeFigures,
   ): void {
     const { bytes, freeBytes } = disk;
-    const spaceBytes = disk.isFull ? 0 : availableBytes(disk.directory);
+    const spaceBytes = disk.isFull
+      ? 0
+      : Math.max(0, availableBytes(disk.directory) - disk.unclaimedBytes);
     text.add({
       etcd_disk_wal_fsync_duration_seconds: [
         "The time to write log entries and sync them.",
@@ -265,7 +269,7 @@ export class NodeMetrics {
         main.lastIndex - main.firstIndex + 1,
       ],
       dkv_disk_available_bytes: [
-        "Free space on the disk of the data directory.",
+        "Free space on the disk of the data directory, without the reserve for deletes.",
         spaceBytes === Infinity ? [] : spaceBytes,
       ],
     });

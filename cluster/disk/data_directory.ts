@@ -79,7 +79,7 @@ export interface ReplicaFiles {
    */
   readonly spareBytes: number;
   /** Sets aside the space for commits and deletes on a full disk. */
-  readonly reserve: Pick<DiskReserve, "provideFor">;
+  readonly reserve: Pick<DiskReserve, "provideFor" | "unclaimedBytes">;
   /**
    * Reads the list that {@linkcode saveList} has saved: the groups for which this node has created
    * a replica, each with the member id of that replica. Null if there is no list.

@@ -82,6 +82,8 @@ export class DiskReserve {
   /** The size that the file should have now. */
   #fullBytes: number;
   #bytes: number;
+  /** The space that deletes need. */
+  #neededBytes = 0;
 
   /** The first {@linkcode refill} creates the file. */
   constructor(path: string, bytes: number) {
@@ -99,6 +101,11 @@ export class DiskReserve {
     return Math.max(0, this.#fullBytes - this.#bytes);
   }
 
+  /** The free space that the reserve will take before the disk is full. */
+  get unclaimedBytes(): number {
+    return Math.max(0, this.#baseBytes + this.#neededBytes - this.#bytes);
+  }
+
   /** True if the reserve and the free space together have room for `bytes`. */
   hasRoomFor(bytes: number): boolean {
     return bytes <= this.#bytes + availableBytes(dirname(this.#path));
@@ -113,7 +120,7 @@ export class DiskReserve {
     { mayShrink }: { mayShrink: () => boolean },
   ): void {
     const steps = Math.floor(deletionBytes / ZEROS.length);
-    const neededBytes = steps * ZEROS.length;
+    const neededBytes = this.#neededBytes = steps * ZEROS.length;
     const isAmple = neededBytes === 0 ||
       this.hasRoomFor(2 * neededBytes + AMPLE_BYTES);
     const wantedBytes = this.#baseBytes + (isAmple ? 0 : neededBytes);

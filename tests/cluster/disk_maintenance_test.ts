@@ -19,7 +19,7 @@ function node(replicas: MaintainedReplica[] = []) {
   const files = {
     journal: journalInMemory(),
     spareBytes: Infinity,
-    reserve: { provideFor() {} },
+    reserve: { provideFor() {}, unclaimedBytes: 0 },
   };
   const maintenance = new DiskMaintenance({
     directory: "data",

@@ -38,7 +38,11 @@ function halfEmpty(directory: string, count: number) {
     removeCompactedRows: () => false,
   };
   const clock = new ManualClock();
-  const files = { journal, spareBytes: Infinity, reserve: { provideFor() {} } };
+  const files = {
+    journal,
+    spareBytes: Infinity,
+    reserve: { provideFor() {}, unclaimedBytes: 0 },
+  };
   const maintenance = new DiskMaintenance({
     directory,
     files,

@@ -66,7 +66,7 @@ export function pieceOfJournal(
 /** A directory while a process uses it. */
 export class SimFiles implements ReplicaFiles {
   readonly journal: Journal;
-  readonly reserve = { provideFor() {} };
+  readonly reserve = { provideFor() {}, unclaimedBytes: 0 };
   readonly process: Process;
   readonly directory: Directory;
   readonly indexMemory: IndexMemory;

@@ -298,6 +298,17 @@ smallDiskTest(
   },
 );
 
+directoryTest(
+  "reserve: tells how much free space it has yet to take",
+  (directory) => {
+    const path = `${directory}/groups.reserve`;
+    const reserve = new DiskReserve(path, MIB);
+    reserve.refill();
+    reserve.provideFor(20 * MIB, { mayShrink: () => true });
+    assertEquals(fileBytes(path) + reserve.unclaimedBytes, 21 * MIB);
+  },
+);
+
 directoryTest("reserve: a large reserve shrinks in steps", (directory) => {
   const path = `${directory}/groups.reserve`;
   Deno.writeTextFileSync(path, "");

@@ -57,7 +57,11 @@ Deno.test("background merge: a defragmentation frees the index's space of delete
   const clock = new ManualClock();
   const done = new DiskMaintenance({
     directory: "",
-    files: { journal, spareBytes: Infinity, reserve: { provideFor() {} } },
+    files: {
+      journal,
+      spareBytes: Infinity,
+      reserve: { provideFor() {}, unclaimedBytes: 0 },
+    },
     scheduler: new Scheduler(clock),
     replicas: () => [{
       disk,
