@@ -74,7 +74,7 @@ function unreadyReason(node: NodeCondition): string {
     return "writes are not committed: too few nodes acknowledge them";
   }
   if (node.awaited === null) return "";
-  return `the node is still opening or copying ${node.awaited}. Stop no other node yet`;
+  return `the node is still opening, verifying or copying ${node.awaited}. Stop no other node yet`;
 }
 
 /**

@@ -19,6 +19,7 @@ const READY = {
   hasRead: true,
   conflict: null as string | null,
   isStalled: false,
+  opening: [] as string[],
   stateVerdict: "same" as StateVerdict,
   appliedIndex: 100,
   commitIndex: 100,
@@ -54,7 +55,10 @@ function healthIn(condition: NodeCondition, stallMs = 0): NodeHealth {
   let nowMs = 0;
   const health = new NodeHealth({
     main: { ...groupIn(condition), probe: (done) => reads.push(done) },
-    replicas: { stateChecks: new Map(), unavailable: {} },
+    replicas: {
+      stateChecks: new Map(),
+      unavailable: { opening: condition.opening },
+    },
     redundancy: {
       withoutMajority: null,
       awaitedGroups: () => [],
@@ -94,6 +98,10 @@ const CASES: readonly [string, Partial<NodeCondition>][] = [
   ["", { hasLeader: false }],
   ["", { unreachableVoters: ["node2", "node3"] }],
   ["the node is stopping", { isStopping: true }],
+  [
+    "the node is still opening, verifying or copying default. Stop no other node yet",
+    { opening: ["default"] },
+  ],
   ["waiting for node2", { obstacle: "waiting for node2" }],
   [
     "writes are not committed: too few nodes acknowledge them",
