@@ -88,7 +88,7 @@ export interface MaintainedReplica extends ShrinkableReplica {
   /** The disk space that a delete of all keys of the replica may take. */
   readonly deletionBytes: number;
   /** The merges of the replica's key index. */
-  readonly merges: Store["merges"];
+  readonly merges: Pick<Store["merges"], "mergeAhead" | "reclaim">;
   /** True once nothing more may be written. */
   readonly isHalted: boolean;
   /** Deletes some rows of compacted versions. Returns true if more such rows are left. */

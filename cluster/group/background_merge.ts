@@ -11,7 +11,7 @@ import type { ReplicaStorage } from "../disk/replica_storage.ts";
 
 /** Makes a step of a merge. Returns false if there is no merge, or if it must wait for the disk. */
 export function mergeInBackground(
-  merges: Store["merges"],
+  merges: Pick<Store["merges"], "mergeAhead">,
   disk: ReplicaStorage,
 ): boolean {
   const { rows } = disk;
