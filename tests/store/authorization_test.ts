@@ -12,6 +12,7 @@ import type { Request } from "../../store/command.ts";
 import type { Permission } from "../../proto/generated/entry.ts";
 import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
 import { prefixRange } from "../../store/indexes/layout.ts";
+import { Pace } from "../../store/pace.ts";
 import type { KeyRange } from "../../store/range.ts";
 import { Privileges } from "../../store/privileges.ts";
 import {
@@ -382,7 +383,10 @@ Deno.test("authorization: the user of a Deno KV database can only use that datab
 Deno.test("authorization: the check of a lease looks at one key per permitted range", () => {
   const base = emptyBase(TEST_LIMITS);
   const index = allSteps(KeyIndex.open(base.rows.pages));
-  const leases = new Leases({ ...base, index }, new LeaseIndex());
+  const leases = new Leases(
+    { ...base, index, pace: new Pace() },
+    new LeaseIndex(),
+  );
   let position = 0;
   const putWith = (key: string, lease: bigint) => {
     const numbers = { version: 1, createRevision: 1, valueBytes: 0 };
