@@ -30,10 +30,12 @@ needs(
     using client = await EtcdClient.open(server.address);
     // The call itself takes iterations, too, so count only the iterations in which a page was read.
     const { ranges } = services.group.store;
-    const list = ranges.list.bind(ranges);
+    const findPage = ranges.findPage.bind(ranges);
     const withPages = new Set<number>();
     let iteration = 0;
-    ranges.list = (...args) => (withPages.add(iteration), list(...args));
+    ranges.findPage = (
+      ...args
+    ) => (withPages.add(iteration), findPage(...args));
     let next = setImmediate(function count() {
       iteration++;
       next = setImmediate(count);
