@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "47fb2679a49c4cc1d56a869f321eb9fd50318fa837e3bc31be6e94309d1a4894";
+export const SOURCES_HASH: string = "c212e1131bc2257305d5db3f892c27ab375d1c3ced9902c9c1d10e7d6e13ab1e";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

@@ -2159,8 +2159,9 @@ export interface WatchCreated {
 
 /**
  * Changes in order, each delivered once. All changes of a revision are in the same message, unless
- * they are too many. They then come in several messages, and `through_revision` stays below their
- * revision until the last of these messages, which may have no events.
+ * they are too many or take too long to read. They then come in several messages, and
+ * `through_revision` stays below their revision until the last of these messages, which may have no
+ * events.
  */
 export interface WatchEvents {
   readonly events: readonly (Event)[];
