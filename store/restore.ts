@@ -323,8 +323,8 @@ export class Restore {
       }
     } catch (error) {
       if (!hasCode(error, "MALFORMED")) throw error;
-      // The index already has the versions before the invalid version. Single
-      // versions can't be taken out of the index, so the group discards all loaded keys.
+      // The index already has the versions before the invalid version. Single versions can't be
+      // taken out of the index, so the group discards all loaded keys.
       this.#clear("", 0);
       return errorResult(error.code, error.message);
     }

@@ -198,7 +198,9 @@ export class RangeReader {
     for (let next = 0; next < end;) {
       const stepEnd = Math.min(next + this.#keysPerStep, end);
       const metas: EntryMeta[] = [];
-      do metas.push(this.#source().metaAt(keys[next++]!, at)); while (
+      do {
+        metas.push(this.#source().metaAt(keys[next++]!, at));
+      } while (
         next < stepEnd && !this.isTimeUp
       );
       this.#visited += metas.length;
