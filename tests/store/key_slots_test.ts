@@ -1,7 +1,6 @@
 /** Each list of keys that the store collects has fewer keys if the keys are long. */
 
 import { assert, assertEquals, assertLess } from "@std/assert";
-import { Budget } from "../../base/budget.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { leaseOfDeadline } from "../../proto/formats/deadline.ts";
 import { EMPTY_STATE, Store } from "../../store.ts";
@@ -9,10 +8,10 @@ import { TRUSTED } from "../../store/caller.ts";
 import { IndexMemory } from "../../store/lsm/memory.ts";
 import { NO_END } from "../../store/range.ts";
 import { ReplacedTtls } from "../../store/replaced_ttls.ts";
-import { Watchers } from "../../store/watch.ts";
 import { smallerLimits } from "../harness/limits.ts";
 import { FakeRows } from "./fake_rows.ts";
 import { ALL, applyEntry, applyOne, delRange, grant, put } from "./requests.ts";
+import { watchersOf } from "./watchers.ts";
 
 /** Each key takes ten slots. */
 const KEYS = Array.from({ length: 100 }, (_, at) => `${100 + at}`.padEnd(5000));
@@ -32,17 +31,7 @@ function storeWith(lease: bigint): Store {
 
 Deno.test("key slots: the changes of a paused command go to the history", () => {
   const store = storeWith(0n);
-  const settings = {
-    electionTicksMin: 1,
-    tickMs: 1,
-    historyMs: 1,
-    historyRevisionsMax: 1,
-  };
-  const watchers = new Watchers(
-    store,
-    { ...LIMITS, ...settings },
-    new Budget(10),
-  );
+  const watchers = watchersOf(store);
   let delivered = 0;
   watchers.add({
     caller: TRUSTED,

@@ -9,7 +9,6 @@ import {
   assertGreater,
   assertLessOrEqual,
 } from "@std/assert";
-import { Budget } from "../../base/budget.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { allSteps, type Steps } from "../../base/scheduler.ts";
 import { STEP_READ_MS, StepTimer } from "../../base/step_timer.ts";
@@ -28,7 +27,6 @@ import { browse } from "../../store/reads/browse.ts";
 import { HistoryView } from "../../store/reads/history.ts";
 import { scanTenants } from "../../store/reads/tenant_scan.ts";
 import { View } from "../../store/reads/view.ts";
-import { Watchers } from "../../store/watch.ts";
 import { observe, wrap } from "../costs/counters.ts";
 import { FakeRows } from "./fake_rows.ts";
 import {
@@ -42,6 +40,7 @@ import {
   put,
   transact,
 } from "./requests.ts";
+import { watchersOf } from "./watchers.ts";
 
 const READ_MS = 5;
 /** A step can't end within one search, which reads a few pages of each layer. */
@@ -205,17 +204,7 @@ Deno.test("slow disk: a restore pauses within one load", () => {
 });
 
 function* watching(store: Store): Steps<WatchEvent[]> {
-  const settings = {
-    electionTicksMin: 1,
-    tickMs: 1,
-    historyMs: 1,
-    historyRevisionsMax: 1,
-  };
-  const watchers = new Watchers(
-    store,
-    { ...LIMITS, ...settings },
-    new Budget(10),
-  );
+  const watchers = watchersOf(store);
   const seen: WatchEvent[] = [];
   watchers.add({
     caller: TRUSTED,
