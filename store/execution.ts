@@ -517,8 +517,8 @@ export class Execution {
     const entries: StoredEntry[] = [];
     for (const page of pages()) {
       entries.push(...page);
-      // A page at a past revision may have passed a whole step's keys, and found few. An empty
-      // page may stand for a step of a sort.
+      // A page at a past revision may have passed a whole step's keys, and found few. A sort
+      // yields an empty page after each step.
       const keys = operation.revision === 0 && page.length > 0
         ? page.length
         : KEYS_PER_STEP;

@@ -9,7 +9,7 @@
 import type { Store } from "../../store.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
 
-/** Makes a step of a merge. Returns false if there is no merge, or if it must wait for the disk. */
+/** Advances a merge by one step. Returns false if no merge is running, or if the disk is busy. */
 export function mergeInBackground(
   merges: Pick<Store["merges"], "mergeAhead">,
   disk: ReplicaStorage,

@@ -1,5 +1,5 @@
 /**
- * The second tree of the key index, with what follows from the newest versions of the keys:
+ * The second tree of the key index. It lists deadlines, the keys of leases, and renewals:
  *
  * ```text
  *   kind       rest of the key             `lease`

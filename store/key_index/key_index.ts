@@ -1,6 +1,6 @@
 /**
  * The index of all keys: for each key, everything about its versions but their values. It is a tree
- * on disk (`../lsm/tree.ts`). With each version, this module also updates what follows from it: the
+ * on disk (`../lsm/tree.ts`). With each version, this module also updates the
  * order of expiry, the keys of each lease, the totals, and the rows that a compaction will remove.
  *
  * Any method may read the disk, and then throws `DkvError` DATA_CORRUPT if a page is damaged. No
@@ -321,14 +321,14 @@ export class KeyIndex {
   }
 
   /**
-   * Makes a step of a merge that has fallen behind the writes. Returns false if there is none. A
-   * writer must call it until then after every few thousand versions, or its memory has no bound.
+   * Advances a merge that has fallen behind the writes. After every few thousand versions, a writer
+   * must call this method until it returns false. Otherwise, the memtable would grow without limit.
    */
   mergeIfBehind(): boolean {
     return this.#mergeIf((tree) => tree.isBehind);
   }
 
-  /** Makes a step of any merge, so that writes needn't. Returns false if there is no merge. */
+  /** Advances a merge before writes have to wait for it. Returns false if no merge is running. */
   mergeAhead(): boolean {
     return this.#mergeIf((tree) => tree.isMerging);
   }

@@ -20,7 +20,7 @@ import type { EncodedKey } from "./encoded_key.ts";
 import { EXISTED, EXISTS, type Item, type VersionList } from "./layer.ts";
 import { isPut, readVersion, type Version, writeVersion } from "./version.ts";
 
-/** The offsets of the fields, each of 32 bits, and of what follows them. */
+/** The offsets of the fields. All fields but `key` and `body` have 32 bits. */
 const ITEM = {
   newest: 0,
   count: 4,
@@ -31,7 +31,7 @@ const ITEM = {
 } as const;
 const VERSION = { previous: 0, jump: 4, body: 8 } as const;
 
-/** No item and no version has the offset 0, which stands for none. */
+/** Offsets begin at 1. The offset 0 means that an item or a version is absent. */
 export class ItemArena {
   readonly #data = new ByteWriter();
 

@@ -7,8 +7,8 @@
  *                        boundary
  * ```
  *
- * It collects one segment in memory, over several steps. It then writes that segment, frees what it
- * has consumed, and moves the boundary, all in one step. So the disk never holds much twice, and
+ * It collects one segment in memory, over several steps. It then writes that segment, frees the
+ * consumed pages, and moves the boundary, all in one step. So the disk never holds much twice, and
  * after a crash, the merge continues at its boundary.
  *
  * @module
@@ -26,7 +26,7 @@ import { SegmentWriter } from "./segment_writer.ts";
 import { separator } from "./sorted_page.ts";
 import { type Horizon, weightOf } from "./version.ts";
 
-/** What the merges of a tree need from its owner. */
+/** The file and the rules that all merges of a tree use. */
 export interface MergeContext {
   readonly file: PageFile;
   readonly stemRule: StemRule;

@@ -1,7 +1,7 @@
 /**
  * A sorted map of keys to their versions, on disk: a log-structured merge tree (O'Neil, Cheng,
  * Gawlick and O'Neil, "The Log-Structured Merge-Tree", 1996) with tiers of runs. This module takes
- * the writes, and decides what is merged when. `tree_reader.ts` does the reads.
+ * the writes, and schedules the merges. `tree_reader.ts` does the reads.
  *
  * Each write puts every running merge in debt, and the writer must pay that debt before it goes on
  * (after Sears and Ramakrishnan, "bLSM", 2012). So each merge ends before its tier is full again,
@@ -192,7 +192,7 @@ export class Tree {
     return this.#merges.some(({ debt }) => debt > 0);
   }
 
-  /** Makes a short step of a merge. There must be one. */
+  /** Advances a merge by one short step. A merge must be running. */
   mergeStep(): void {
     this.#segment ??= this.#writeSegment();
     if (this.#segment.next().done) this.#segment = null;

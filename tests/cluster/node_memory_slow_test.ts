@@ -1,4 +1,4 @@
-/** What the smallest real node takes, and what it refuses. */
+/** Tests which writes a real node accepts and refuses at the lowest limit of memory. */
 
 import {
   assertEquals,
