@@ -74,7 +74,7 @@ export interface ProbedGroup {
 
 /** The state of all replicas on this node. */
 export interface ReplicaStates {
-  /** The groups whose replica belongs on this node, but can't be counted on. */
+  /** The groups whose replica belongs on this node, but doesn't run. */
   readonly unavailable: { opening?: GroupId[]; damaged?: GroupId[] };
   /**
    * For each replica that isn't dormant: whether it has the same data as the others of its group.

@@ -651,6 +651,7 @@ export class NodeHost<N extends Network = Network> {
       catalogue: () => this.replicas.defaultGroup.catalogue,
       isUp: (host) => this.addresses.isUp(host),
       votesIn: (id) => this.replicas.votesIn(id),
+      isVerifying: (id) => this.replicas.isVerifying(id),
       coreOf: (id) => this.replicas.get(id)?.group.core,
       isFull: () =>
         (this.maintenance.writeRefusal ?? this.memory.refusal) !== null,
@@ -667,7 +668,9 @@ export class NodeHost<N extends Network = Network> {
       files: () => verifiedFilesOf({ replicas, files, redundancy, scheduler }),
       hasRepairTurn: () =>
         hasRepairTurn(replicas.defaultGroup, settings.tickMs),
-      isOpening: () => replicas.unavailable.opening !== undefined,
+      isOpening: () =>
+        replicas.unavailable.opening !== undefined ||
+        replicas.watchedIds.some((id) => replicas.isVerifying(id)),
       logger: this.#options.logger,
     });
   }

@@ -156,10 +156,11 @@ export class LoadReports {
   /** Takes the report of a node. */
   receive(report: LoadReport): void {
     const { redundancy, onReport } = this.#options;
-    const { from, epoch, notVoting, isFull, followers } = report;
+    const { from, epoch, notVoting, verifying, isFull, followers } = report;
     const isNews = redundancy.receive(from, {
       epoch,
       notVoting: new Set(notVoting),
+      verifying: new Set(verifying),
       isFull,
       followers,
     });
@@ -188,6 +189,7 @@ export class LoadReports {
         isComplete,
         ...own,
         notVoting: [...own.notVoting],
+        verifying: [...own.verifying],
         groups: to === main.leader ? groups : [],
       };
       if (to === main.member) this.receive(report);

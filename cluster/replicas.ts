@@ -237,14 +237,11 @@ export class Replicas {
     return this.#watched.ids;
   }
 
-  /**
-   * The groups whose replica belongs on this node, but can't be counted on. A replica counts as
-   * opening until its file has been verified, even if it is already running.
-   */
+  /** The groups whose replica belongs on this node, but doesn't run. */
   get unavailable(): { opening?: GroupId[]; damaged?: GroupId[] } {
     return Object.groupBy(this.watchedIds, (id) => {
-      const { damage, replica, isVerified } = this.#slots.get(id) ?? {};
-      return damage ? "damaged" : replica && isVerified ? "running" : "opening";
+      const { damage, replica } = this.#slots.get(id) ?? {};
+      return damage ? "damaged" : replica ? "running" : "opening";
     });
   }
 
@@ -279,10 +276,15 @@ export class Replicas {
     }
   }
 
-  /** True if the cluster can count on this node's replica of a group. */
+  /** True if this node's replica of a group runs and votes. */
   votesIn(id: GroupId): boolean {
+    return this.get(id)?.group.isVoting === true;
+  }
+
+  /** True while a replica runs, and the first verification of its file hasn't ended. */
+  isVerifying(id: GroupId): boolean {
     const slot = this.#slots.get(id);
-    return slot?.isVerified === true && slot.replica?.group.isVoting === true;
+    return slot !== undefined && slot.replica !== null && !slot.isVerified;
   }
 
   isDamaged(id: GroupId): boolean {
@@ -356,7 +358,8 @@ export class Replicas {
 
   #review(replica: HostedReplica): DormantState | null {
     let state: DormantState | null = null;
-    if (this.votesIn(replica.group.id)) {
+    const { id } = replica.group;
+    if (this.votesIn(id) && !this.isVerifying(id)) {
       replica.guard(() => state = replica.settle());
     }
     return state;

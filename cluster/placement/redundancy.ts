@@ -5,12 +5,12 @@
  * - May a member of `default` be removed or replaced? Its data directory is never accepted again.
  * - Does a node that has just started still wait for replicas?
  *
- * A replica counts if it votes and needs no copy, and if its node has room and has answered within
- * an election timeout. Each node reports its own votes and its room, and the leaders report the
- * rest (`follower_reports.ts`). Every node reports to every other node, so all nodes can answer,
- * even right after an election. A node's report names the epoch (the version) of the catalogue that
- * it is based on, so it says nothing about replicas that were placed later. It is discarded when
- * the connection ends, because the node may have restarted.
+ * A replica counts if it votes, is verified and needs no copy, and if its node has room and has
+ * answered within an election timeout. Each node reports its own votes and its room, and the
+ * leaders report the rest (`follower_reports.ts`). Every node reports to every other node, so all
+ * nodes can answer, even right after an election. A node's report names the epoch (the version) of
+ * the catalogue that it is based on, so it says nothing about replicas that were placed later. It
+ * is discarded when the connection ends, because the node may have restarted.
  *
  * No flag forces the removal of a member that a group needs, because an empty directory may only be
  * a wrong `--data`. An operator deletes the lost database instead.
@@ -50,10 +50,14 @@ export type Shortfall =
   | "catching up"
   | "silent"
   | "full"
+  | "verifying its files"
   | "not confirmed yet";
 
-/** No report covers the replica yet. That is no reason for an alarm. */
-const UNKNOWN: readonly Shortfall[] = ["not confirmed yet"];
+/** Nobody knows yet whether the replica counts. That is no reason for an alarm. */
+const UNKNOWN: readonly Shortfall[] = [
+  "verifying its files",
+  "not confirmed yet",
+];
 /** With these shortfalls, a replica is still connected and has the data, so it needs no repair. */
 const INTACT: readonly Shortfall[] = [...UNKNOWN, "silent", "full"];
 
@@ -70,6 +74,8 @@ export interface ReplicaReport {
   readonly epoch: number;
   /** Groups whose replica is opening, damaged, still copying the data, or has wrong data. */
   readonly notVoting: ReadonlySet<GroupId>;
+  /** Groups whose replica runs, but may still turn out to be damaged. */
+  readonly verifying: ReadonlySet<GroupId>;
   /** True if the node refuses writes for lack of disk space or memory. */
   readonly isFull: boolean;
   /** One report for each group that the node leads. */
@@ -102,6 +108,8 @@ export interface RedundancyOptions {
   readonly isUp: (host: HostId) => boolean;
   /** Whether this node's replica of a group votes, and has the right data. */
   readonly votesIn: (group: GroupId) => boolean;
+  /** Whether this node's replica of a group runs before its file has been verified. */
+  readonly isVerifying: (group: GroupId) => boolean;
   /** The Raft core of this node's replica of a group; undefined unless the replica runs. */
   readonly coreOf: (group: GroupId) => ReportingCore | undefined;
   /** Whether this node refuses writes for lack of disk space or memory. */
@@ -194,7 +202,8 @@ export class Redundancy {
     const hasFollowerNews = this.#followers.receive(report.followers);
     const isSame = last?.epoch === report.epoch &&
       last.isFull === report.isFull &&
-      last.notVoting.symmetricDifference(report.notVoting).size === 0;
+      last.notVoting.symmetricDifference(report.notVoting).size === 0 &&
+      last.verifying.symmetricDifference(report.verifying).size === 0;
     if (isSame && !hasFollowerNews) return false;
     if (!last) this.#hasFirstReport = true;
     this.#running.set(from, report);
@@ -209,10 +218,11 @@ export class Redundancy {
 
   /** Like {@linkcode ownReport}, if the replicas of all other groups vote, and have no news. */
   reportOn(ids: readonly GroupId[]): ReplicaReport {
-    const { votesIn, coreOf, isFull } = this.#options;
+    const { votesIn, isVerifying, coreOf, isFull } = this.#options;
     return {
       epoch: this.#catalogue.epoch,
       notVoting: new Set(ids.filter((id) => !votesIn(id))),
+      verifying: new Set(ids.filter(isVerifying)),
       isFull: isFull(),
       followers: ids.flatMap((id) => followerReportOf(id, coreOf(id)) ?? []),
     };
@@ -414,16 +424,28 @@ export class Redundancy {
 
   /**
    * The groups that keep this node from reporting that it is ready after its start, because its
-   * replica doesn't vote yet or needs a copy. Operators take readiness as the signal to stop the
-   * next node, which could otherwise cost these groups their majority. Groups that can't be
-   * repaired are left out: they would keep all nodes unready, and so from serving the other
-   * databases.
+   * replica doesn't vote yet, isn't verified or needs a copy. Operators take readiness as the
+   * signal to stop the next node, which could otherwise cost these groups their majority. Groups
+   * that can't be repaired are left out: they would keep all nodes unready, and so from serving the
+   * other databases.
    */
   awaitedGroups(): GroupId[] {
     const members = this.#hosts;
     const hasDisk = ({ host }: PlacedReplica) => members.includes(host);
-    return this.#catalogue.groups()
+    const incomplete = this.#catalogue.groups()
       .filter((group) => this.#awaits(group, hasDisk)).map(({ id }) => id);
+    if (this.#isMajorityVerifying) return incomplete;
+    return [...this.ownReport.verifying, ...incomplete];
+  }
+
+  /**
+   * True if most voters have restarted together, which never happens in a rolling restart. If they
+   * waited for their verifications, a load balancer could have no node for minutes.
+   */
+  get #isMajorityVerifying(): boolean {
+    const isVerifying = (host: HostId) =>
+      (this.#running.get(host)?.verifying.size ?? 0) > 0;
+    return spareOf(this.#defaultVoterSets, isVerifying) >= 0;
   }
 
   #awaits(
@@ -540,7 +562,13 @@ export class Redundancy {
     if (followers?.behind.includes(id)) return "catching up";
     if (this.#followers.get(DEFAULT)?.silent.includes(host)) return "silent";
     if (this.#running.get(host)?.isFull) return "full";
+    if (this.#isVerifying(group, host)) return "verifying its files";
     return votes && followers ? null : "not confirmed yet";
+  }
+
+  #isVerifying(group: GroupId, host: HostId): boolean {
+    if (host === this.#options.host) return this.#options.isVerifying(group);
+    return this.#running.get(host)?.verifying.has(group) ?? false;
   }
 
   /** Whether a replica that was placed in `epoch` votes; null if no report covers it yet. */

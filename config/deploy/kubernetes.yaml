@@ -90,7 +90,7 @@ spec:
           ports:
             - { name: grpc, containerPort: 50051 }
             - { name: deno-kv, containerPort: 8051 }
-          # A starting node loads its queues. Only readiness waits until its files are verified.
+          # A starting node loads its queues. Only readiness may wait until its files are verified.
           startupProbe:
             httpGet: { scheme: HTTPS, port: 50051, path: /livez }
             periodSeconds: 2

@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "c212e1131bc2257305d5db3f892c27ab375d1c3ced9902c9c1d10e7d6e13ab1e";
+export const SOURCES_HASH: string = "c1b945548d932821f8316eba540d94f1255d0d52377fdf758ca557683e489b68";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

@@ -1567,6 +1567,8 @@ export interface Load {
   readonly isComplete?: boolean | undefined;
   /** The groups whose replica on the node knows no leader, or has no connection to it. */
   readonly cutOff: readonly (string)[];
+  /** The groups whose replica runs, but whose file the node hasn't verified since opening it. */
+  readonly verifying: readonly (string)[];
 }
 
 export function writeLoad(writer: pb.Writer, message: Load): void {
@@ -1600,6 +1602,9 @@ export function writeLoad(writer: pb.Writer, message: Load): void {
   }
   for (const element of message.cutOff) {
     writer.string(14, element);
+  }
+  for (const element of message.verifying) {
+    writer.string(15, element);
   }
 }
 
@@ -2887,6 +2892,7 @@ function readLoadInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
   let $lacksHeadroom: Load["lacksHeadroom"] = false;
   let $isComplete: Load["isComplete"];
   const $cutOff: Load["cutOff"][number][] = [];
+  const $verifying: Load["verifying"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -2929,10 +2935,15 @@ function readLoadInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
         $cutOff.push(reader.string());
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 10, 11, 12, 13, 14]);
+      case 122: {
+        reader.countElement($verifying);
+        $verifying.push(reader.string());
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 10, 11, 12, 13, 14, 15]);
     }
   }
-  return { type, from: "", to: "", term: 0, isDiskFull: $isDiskFull, groups: $groups, epoch: $epoch, notVoting: $notVoting, isFull: $isFull, followers: $followers, lacksHeadroom: $lacksHeadroom, isComplete: $isComplete, cutOff: $cutOff };
+  return { type, from: "", to: "", term: 0, isDiskFull: $isDiskFull, groups: $groups, epoch: $epoch, notVoting: $notVoting, isFull: $isFull, followers: $followers, lacksHeadroom: $lacksHeadroom, isComplete: $isComplete, cutOff: $cutOff, verifying: $verifying };
 }
 
 function readEmptyInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {

@@ -20,6 +20,7 @@ Deno.test("load reports: the load of a replaced replica counts from zero", () =>
   const ownReport = {
     epoch: 0,
     notVoting: new Set<string>(),
+    verifying: new Set<string>(),
     isFull: false,
     followers: [],
   };

@@ -7,6 +7,7 @@ import { assert, assertEquals } from "@std/assert";
 import type { CatalogueChange } from "../../proto/generated/entry.ts";
 import { UNLIMITED } from "../../store/catalogue.ts";
 import { Cluster } from "../sim/cluster.ts";
+import { SimFiles } from "../sim/directory.ts";
 import { withOtherHash } from "../sim/disk.ts";
 import type { Machine } from "../sim/machine.ts";
 import { planOf } from "../sim/plan.ts";
@@ -307,3 +308,50 @@ Deno.test("replicas: a restored file never runs without its part of the journal"
   until(() => a.isReady);
   assertEquals(a.host!.replicas.unavailable.damaged, ["g1"]);
 });
+
+/** Restarts nodes whose verifications don't end until the result is called. */
+function restartWithLargeFiles(
+  machines: readonly Machine[],
+  run: (ms: number) => void,
+): () => void {
+  const { verify } = SimFiles.prototype;
+  const ends: (() => void)[] = [];
+  SimFiles.prototype.verify = (_disk, done) => ends.push(() => done(null));
+  try {
+    for (const machine of machines) machine.crash("it is killed", 0);
+    run(10_000);
+  } finally {
+    SimFiles.prototype.verify = verify;
+  }
+  return () => ends.forEach((end) => end());
+}
+
+Deno.test("replicas: in a rolling restart, a node is ready only after its verification", () => {
+  const { a, b, run, until } = clusterOf(3);
+  until(() => b.host!.redundancy.failuresTolerated === 1);
+  const endVerifications = restartWithLargeFiles([a], run);
+  assertEquals([a.isReady, b.isReady], [false, true]);
+  b.crash("it fails", NEVER_MS);
+  run(5000);
+  assertEquals(a.isReady, false);
+  endVerifications();
+  until(() => a.isReady);
+});
+
+for (const nodes of [1, 3]) {
+  Deno.test(`replicas: after a restart of all ${nodes} nodes, they are ready while they verify, but no node may go`, () => {
+    const { cluster: { machines }, run, until } = clusterOf(nodes);
+    const endVerifications = restartWithLargeFiles(machines, run);
+    for (const { host, name } of machines) {
+      const { health, redundancy, verification } = host!;
+      assertEquals(health.readiness, { isReady: true, reason: "" });
+      assertEquals(redundancy.shortfallOf(name), "verifying its files");
+      assertEquals(redundancy.failuresTolerated, 0);
+      assertEquals(redundancy.isReplicated, false);
+      assert(redundancy.refusalToReplace(name) !== "");
+      assertEquals(verification.state.verifiedAtMs, 0);
+    }
+    endVerifications();
+    until(() => machines.every(({ host }) => host!.redundancy.isReplicated));
+  });
+}

@@ -38,6 +38,7 @@ function clusterOf(hosts: string, members = "a b c d e f") {
     catalogue: () => catalogue,
     isUp: (host) => up.has(host),
     votesIn: (id) => own.has(id),
+    isVerifying: () => false,
     coreOf: () => undefined,
     isFull: () => false,
   });
@@ -45,6 +46,7 @@ function clusterOf(hosts: string, members = "a b c d e f") {
     redundancy.receive(host, {
       epoch: catalogue.epoch,
       notVoting: new Set(),
+      verifying: new Set(),
       isFull: false,
       followers: [],
       ...fields,

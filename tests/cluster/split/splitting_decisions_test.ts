@@ -128,6 +128,7 @@ class Leader {
         cutOff: [],
         epoch: this.catalogue.epoch,
         notVoting: [],
+        verifying: [],
         isFull: false,
         followers: [],
         groups: [{ group, voters, ...idle, ...this.load }],
