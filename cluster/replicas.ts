@@ -669,6 +669,7 @@ export class Replicas {
     for (const id of this.#withoutSpace) {
       if (this.list.placed(id) === undefined) this.#withoutSpace.delete(id);
     }
+    const interrupted: GroupId[] = [];
     for (const placement of this.#placements) {
       const { id } = placement;
       if (placement.epoch > this.#epoch) {
@@ -680,9 +681,15 @@ export class Replicas {
       const isAwaited = !this.list.created.has(id) &&
         this.#options.children.isAwaited(placement);
       if (isAwaited || this.main.disk.isInEntry) isComplete = false;
+      else if (this.#files.needsUndo(id)) interrupted.push(id);
       else if (this.#open(placement, member)) this.#withoutSpace.delete(id);
       else this.#awaitSpace(placement);
       yield;
+    }
+    // An undo may take long, so the other replicas have opened first.
+    for (const id of interrupted) {
+      yield* this.#files.undo(id);
+      isComplete = false;
     }
     this.#isReconciling = false;
     if (!isComplete || this.#withoutSpace.size > 0) return;

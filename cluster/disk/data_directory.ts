@@ -13,6 +13,7 @@
  * @module
  */
 
+import { DatabaseSync } from "node:sqlite";
 import { z } from "zod";
 import type { Cancel } from "../../base/clock.ts";
 import { assert, type DkvError, hasCode } from "../../base/errors.ts";
@@ -52,6 +53,7 @@ import { DiskReserve, usingReserve } from "./reserve.ts";
 import { checkFileFormat } from "./schema.ts";
 import { removeOldSnapshots, SnapshotWorkers } from "./snapshots.ts";
 import { openBriefly, type SqliteRows } from "./sqlite.ts";
+import { hasPartialCommits } from "./undo_log.ts";
 import { ValueCache } from "./value_cache.ts";
 import { cancelWork, newCancelFlag } from "./worker_pace.ts";
 
@@ -88,6 +90,13 @@ export interface ReplicaFiles {
   /** Replaces the list of this node's replicas durably. Returns false if the disk is full. */
   saveList(created: ReadonlyMap<GroupId, MemberId>): boolean;
   exists(id: GroupId): boolean;
+  /** True if a crash has left partial commits in a closed file, until {@linkcode undo} has run. */
+  needsUndo(id: GroupId): boolean;
+  /**
+   * Takes back partial commits in steps, which {@linkcode open} would do all at once. It gives up
+   * on damage or a full disk, and leaves it to `open` to report them.
+   */
+  undo(id: GroupId): Steps<void>;
   /**
    * Opens the file of a replica, or creates it.
    *
@@ -156,6 +165,8 @@ export class DataDirectory implements ReplicaFiles {
    * promise, so that workers read one file at a time.
    */
   #verified: Promise<void> = Promise.resolve();
+  /** The groups whose {@linkcode undo} has begun, each with its file while that is open. */
+  readonly #undos = new Map<GroupId, SqliteRows | null>();
   /** Null until {@linkcode load} has read the journal. */
   #journal: Journal | null = null;
 
@@ -236,6 +247,33 @@ export class DataDirectory implements ReplicaFiles {
 
   exists(id: GroupId): boolean {
     return fileBytes(this.#pathOf(id)) > 0;
+  }
+
+  needsUndo(id: GroupId): boolean {
+    if (this.#undos.has(id) || !this.exists(id)) return false;
+    try {
+      using db = new DatabaseSync(this.#pathOf(id), { readOnly: true });
+      return hasPartialCommits(db);
+    } catch {
+      return false; // `open` will run into the error, too, and report it.
+    }
+  }
+
+  *undo(id: GroupId): Steps<void> {
+    const { reserve, indexMemory } = this;
+    const file = { path: this.#pathOf(id), reserve, isForUndo: true };
+    try {
+      const rows = this.#usingReserve(() => openBriefly(file, indexMemory));
+      this.#undos.set(id, rows);
+      yield* rows.undoInSteps();
+    } catch (error) {
+      if (!hasCode(error, "DATA_CORRUPT") && !hasCode(error, "DISK_FULL")) {
+        throw error;
+      }
+    } finally {
+      this.#undos.get(id)?.abandon();
+      this.#undos.set(id, null);
+    }
   }
 
   open(id: GroupId, options: OpenOptions): ReplicaStorage {
@@ -342,6 +380,7 @@ export class DataDirectory implements ReplicaFiles {
   }
 
   close(): void {
+    for (const rows of this.#undos.values()) rows?.abandon();
     this.workers.close();
     this.#checkpoints.end();
     this.#journal?.abandon();
@@ -353,6 +392,7 @@ export class DataDirectory implements ReplicaFiles {
    * read a journal that is being written, take it for damaged, and might write to it.
    */
   *#loadLocked(loader: StoreLoader): Steps<void> {
+    if (this.needsUndo(DEFAULT)) yield* this.undo(DEFAULT);
     const rows = this.#lockDefault();
     try {
       this.#journal = yield* this.#loadJournal();

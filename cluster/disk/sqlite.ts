@@ -73,7 +73,7 @@ import type { ValueCache } from "./value_cache.ts";
 import { scannedOf } from "./version_block.ts";
 import { type Checkpointer, type ShrinkOutcome, WriteAheadLog } from "./wal.ts";
 import { verifySteps } from "./verify.ts";
-import { allSteps } from "../../base/scheduler.ts";
+import { allSteps, type Steps } from "../../base/scheduler.ts";
 
 export interface SqliteFile {
   /** The file, or ":memory:". */
@@ -103,6 +103,8 @@ export interface SqliteRowsOptions extends SqliteFile {
   readonly checkpointer?: Checkpointer | undefined;
   /** Frees the file after its replacement, and its write-ahead log after closing. */
   readonly obsolete?: ObsoleteFiles | undefined;
+  /** True if the file is opened only for {@linkcode SqliteRows.undoInSteps}. */
+  readonly isForUndo?: boolean;
 }
 
 /**
@@ -502,8 +504,17 @@ export class SqliteRows implements Rows {
       if (this.#db.isTransaction) this.#sql.rollback.run();
       this.#undo.end();
       this.#sql.begin.run();
-      this.#recover();
     });
+    allSteps(this.undoInSteps());
+  }
+
+  /**
+   * Returns to the last complete commit, after the file was opened or rolled back. Each step
+   * commits, so the file may be closed between two steps.
+   */
+  *undoInSteps(): Steps<void> {
+    while (this.#run(() => this.#undoBatch())) yield;
+    this.#run(() => this.#undo.end());
   }
 
   /** Closes the file. Uncommitted changes are lost. */
@@ -642,31 +653,27 @@ export class SqliteRows implements Rows {
       // A killed process may have left its last commit in the cache of the operating system.
       this.#wal.sync();
     });
+    if (this.#options.isForUndo) return;
     try {
-      this.#run(() => this.#recover());
+      allSteps(this.undoInSteps());
     } catch (error) {
       this.abandon();
       throw error;
     }
   }
 
-  /** Returns to the last complete commit, after the file was opened or rolled back. */
-  #recover(): void {
+  /** Takes back a part of the partial commits. Returns false if there are none. */
+  #undoBatch(): boolean {
     this.#forget();
-    const undo = this.#undo;
-    while (hasPartialCommits(this.#db)) {
-      this.#commitAndContinue(() =>
-        this.#commitUsingReserve(() => undo.undoBatch())
-      );
-      if (this.#isCommitPostponed) {
-        throw new DkvError(
-          "DISK_FULL",
-          `No space left to open ${this.#path}: free some space on its disk`,
-        );
-      }
-      this.#forget();
-    }
-    undo.end();
+    if (!hasPartialCommits(this.#db)) return false;
+    this.#commitAndContinue(() =>
+      this.#commitUsingReserve(() => this.#undo.undoBatch())
+    );
+    if (!this.#isCommitPostponed) return true;
+    throw new DkvError(
+      "DISK_FULL",
+      `No space left to open ${this.#path}: free some space on its disk`,
+    );
   }
 
   /** Discards all buffers and caches. */
@@ -813,7 +820,9 @@ export class SqliteRows implements Rows {
 
 /** Opens a file that no running replica uses yet, such as a copy, within the node's memory. */
 export function openBriefly(
-  file: SqliteFile & Pick<SqliteRowsOptions, "walBytes" | "timer">,
+  file:
+    & SqliteFile
+    & Pick<SqliteRowsOptions, "walBytes" | "timer" | "reserve" | "isForUndo">,
   indexMemory: IndexMemory,
 ): SqliteRows {
   const cacheBytes = LIMITS.groupCacheBytes;

@@ -309,6 +309,25 @@ Deno.test("replicas: a restored file never runs without its part of the journal"
   assertEquals(a.host!.replicas.unavailable.damaged, ["g1"]);
 });
 
+Deno.test("replicas: a file opens after its undo, and the next file doesn't wait", () => {
+  const { cluster, a, until } = clusterOf(3);
+  cluster.operator.change(
+    creation("events", cluster.machines.map(({ name }) => name)),
+  );
+  until(() => a.host!.replicas.votesIn("g2"));
+  a.crash("it is killed", NEVER_MS);
+  a.start();
+  const files = a.process!.files!;
+  let openAtUndo: string[] | null = null;
+  files.needsUndo = (id) => id === "g1" && openAtUndo === null;
+  files.undo = function* () {
+    yield;
+    openAtUndo = [...files.disks.keys()];
+  };
+  until(() => a.isReady);
+  assertEquals(openAtUndo, ["default", "g2"]);
+});
+
 /** Restarts nodes whose verifications don't end until the result is called. */
 function restartWithLargeFiles(
   machines: readonly Machine[],

@@ -11,7 +11,7 @@ import type {
   OpenOptions,
   ReplicaFiles,
 } from "../../cluster/disk/data_directory.ts";
-import { allSteps } from "../../base/scheduler.ts";
+import { allSteps, type Steps } from "../../base/scheduler.ts";
 import { Journal } from "../../cluster/disk/journal.ts";
 import type { Segment } from "../../cluster/disk/journal_segments.ts";
 import type { ReplicaCopy } from "../../cluster/disk/replica_copy.ts";
@@ -157,6 +157,13 @@ export class SimFiles implements ReplicaFiles {
   exists(id: GroupId): boolean {
     return this.disks.has(id) || this.directory.files.has(id);
   }
+
+  /** A simulated crash has undone the partial commits already. */
+  needsUndo(_id: GroupId): boolean {
+    return false;
+  }
+
+  *undo(): Steps<void> {}
 
   open(id: GroupId, options: OpenOptions): SimDisk {
     const open = () =>

@@ -412,8 +412,8 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--groups 1 --only crash,crashAll --clients 6 --safety-ms 10000",
     what: "a crash doesn't undo the partial commits of an entry",
     file: "cluster/disk/sqlite.ts",
-    find: "while (hasPartialCommits(this.#db)) {",
-    replace: "while (false) {",
+    find: "!hasPartialCommits(this.#db)",
+    replace: "true",
   },
   {
     name: "witness-of-any-term",

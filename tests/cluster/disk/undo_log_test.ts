@@ -1,7 +1,11 @@
-import { assert, assertEquals, assertLess } from "@std/assert";
+import { assert, assertEquals, assertLess, assertThrows } from "@std/assert";
 import fc from "fast-check";
 import { DatabaseSync } from "node:sqlite";
 import { MIB } from "../../../base/limits.ts";
+import { Logger } from "../../../base/log.ts";
+import { Histogram } from "../../../base/metrics.ts";
+import { allSteps } from "../../../base/scheduler.ts";
+import { DataDirectory } from "../../../cluster/disk/data_directory.ts";
 import { fileBytes } from "../../../cluster/disk/free_space.ts";
 import { rowSpaceOf } from "../../../cluster/disk/row_space.ts";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
@@ -102,6 +106,63 @@ directoryTest(
     assertEquals(opened.scanVersions(1, 9), versions);
     opened.close();
     assertCommits(path, 3);
+  },
+);
+
+/** A data directory after a crash, whose one file has partial commits of several batches. */
+function crashedDirectory(directory: string, id: string) {
+  const path = `${directory}/${id}.db`;
+  const rows = new SqliteRows({ path });
+  for (let count = 0; count < 3; count++) commitRow(rows, 9000);
+  appendRows(rows, 1);
+  for (let page = 1; page <= 2000; page++) {
+    rows.pages.write(page, Uint8Array.of(1));
+  }
+  rows.commitPart();
+  rows.abandon();
+  const files = new DataDirectory(directory, {
+    logger: new Logger({ node: "node1", sink: () => {} }),
+    times: { sync: new Histogram([1]), commit: new Histogram([1]) },
+  });
+  const isPartial = () => {
+    using db = new DatabaseSync(path, { readOnly: true });
+    return hasPartialCommits(db);
+  };
+  return { files, path, isPartial };
+}
+
+directoryTest(
+  "undo log: a node can stop between two steps of an undo",
+  (directory) => {
+    const { files, path, isPartial } = crashedDirectory(directory, "default");
+    assertEquals(allSteps(files.load(() => false)), null);
+    assert(isPartial());
+    assertCommits(path, 3);
+  },
+);
+
+directoryTest(
+  "undo log: a node undoes a replica's partial commits in steps",
+  (directory) => {
+    const { files, path, isPartial } = crashedDirectory(directory, "g1");
+    assertEquals([files.needsUndo("g1"), files.needsUndo("g2")], [true, false]);
+    assertLess(2, [...files.undo("g1")].length);
+    assertEquals([files.needsUndo("g1"), isPartial()], [false, false]);
+    files.close();
+    assertCommits(path, 3);
+  },
+);
+
+directoryTest(
+  "undo log: damage in the steps of an undo is left to the opening of the replica",
+  (directory) => {
+    const { files, path, isPartial } = crashedDirectory(directory, "g1");
+    using db = new DatabaseSync(path);
+    db.exec("UPDATE undo SET source = 'lost' WHERE source = 'page'");
+    allSteps(files.undo("g1"));
+    assertEquals([files.needsUndo("g1"), isPartial()], [false, true]);
+    files.close();
+    assertThrows(() => new SqliteRows({ path }), Error, "no such table");
   },
 );
 
