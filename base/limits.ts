@@ -95,11 +95,6 @@ export const LIMITS = {
   leaseTtlMsMax: CLIENT_LIMITS.leaseTtlMsMax,
   /** Leases of a database or shard, not counting the leases of keys with a TTL. */
   leasesMax: 1_000_000,
-  /**
-   * The keys that a request for the keys of one lease returns. Each key counts 24 bytes more than
-   * its length. The lease itself may have any number of keys.
-   */
-  listedLeaseKeyBytesMax: 64 * MIB,
   /** The name of a queue, with its prefix. */
   queueBytesMax: 4 * KIB,
   /** The value of a message in a queue. */

@@ -11,6 +11,7 @@
  *   readQueues   the same, for queues
  *   list         any number of pages, at the pace of the client
  *   respond      one encoded response of any size, sent in pieces
+ *   respondFrom  the same, for other data than ranges
  * ```
  *
  * All of them reject with the errors of `ReadGate.open` and `ReadQueue.run`.
@@ -387,6 +388,25 @@ export class ReadService {
       timeoutMs,
       kind: isSmall ? "key" : "range",
       ranges,
+      onEnd() {
+        views.close();
+        end?.();
+      },
+    });
+  }
+
+  /** Like {@linkcode respond}, for a response that `layout` reads from any of the views. */
+  async respondFrom(
+    access: Footprint,
+    options: ReadOptions,
+    layout: (views: Views) => Steps<Parts>,
+  ): Promise<Encoded> {
+    const end = this.#sample("read", access, options);
+    const views = await this.#open(access, options);
+    return await this.#queue.respond(layout(views), {
+      ...options,
+      kind: "range",
+      ranges: views.keys.newReader(),
       onEnd() {
         views.close();
         end?.();

@@ -4,13 +4,14 @@
  * @module
  */
 
-import { type Encoded, mapErrors } from "../../base/bytes.ts";
+import type { Encoded } from "../../base/bytes.ts";
 import type { KV_METHODS, RangeRequest } from "../../proto/generated/etcd.ts";
 import type { DeleteOperation, TransactRequest } from "../../store/command.ts";
 import type { CallOptions } from "../admission.ts";
 import type { ReadOptions } from "../read_service.ts";
 import { checkLease } from "../../store/validate.ts";
 import type { EncodedResponse } from "../server/call.ts";
+import { responseOf } from "../server/handler.ts";
 import {
   isPlainGet,
   toDeleteOperation,
@@ -152,16 +153,4 @@ async function execute(
       resultLayout(result, { ranges, header: context.header(result.revision) }),
   });
   return responseOf(encoded, context);
-}
-
-/**
- * Converts the errors of a response's later pieces to etcd's statuses. A large response is read
- * while it is sent, so it can fail after its handler has returned.
- */
-function responseOf(encoded: Encoded, context: EtcdContext): EncodedResponse {
-  return {
-    encoded: mapErrors(encoded, (error) => {
-      throw context.toStatus(error);
-    }),
-  };
 }

@@ -12,10 +12,11 @@ import { encode } from "../../base/protobuf.ts";
 import * as etcd from "../../proto/generated/etcd.ts";
 import type { CallOptions } from "../admission.ts";
 import type { KeyValueService } from "../key_value_service.ts";
+import { leaseLayout } from "../lease_keys.ts";
 import { InvalidRequest } from "../server/call.ts";
-import { serveRenewals, visibleTo } from "../server/handler.ts";
+import { responseOf, serveRenewals, visibleTo } from "../server/handler.ts";
 import { EtcdError } from "./errors.ts";
-import type { EtcdHandlers } from "./handler.ts";
+import type { EtcdContext, EtcdHandlers } from "./handler.ts";
 import { encodeList } from "./large_responses.ts";
 import type { LeaseInfo } from "../../store.ts";
 import { checkLease } from "../../store/validate.ts";
@@ -83,19 +84,10 @@ export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
   },
 
   /** As in etcd, a lease that does not exist has a TTL of -1. */
-  async LeaseTimeToLive({ ID, keys }, context, options) {
-    const { service } = context;
-    const missing = { ID, TTL: -1, grantedTTL: 0, keys: [] };
-    const read = keys ? readLeaseWithKeys : readLease;
-    const lease = await read(service, ID, options)
-      .catch(nullIfMissing(service, options));
-    if (lease === null) return missing;
-    const TTL = toSeconds(lease.remainingMs);
-    const response = { ...missing, TTL, grantedTTL: toSeconds(lease.ttlMs) };
-    if (!keys) return response;
-    const header = visibleTo(options.caller, context).header();
-    const write = etcd.writeLeaseTimeToLiveResponse;
-    return { encoded: [encode(write, { header, ...response }), ...lease.keys] };
+  async LeaseTimeToLive(request, context, options) {
+    const found = await readLease(request, context, options)
+      .catch(nullIfMissing(context.service, options));
+    return found ?? { ID: request.ID, TTL: -1, grantedTTL: 0, keys: [] };
   },
 
   async LeaseLeases(_request, context, options) {
@@ -111,46 +103,42 @@ export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
   },
 };
 
-interface FoundLease extends LeaseInfo {
-  /**
-   * The lease's keys, as pieces of a `LeaseTimeToLiveResponse`. Empty unless they were requested.
-   */
-  readonly keys: Pieces;
-}
-
 /** @throws {DkvError} LEASE_INVALID, LEASE_NOT_FOUND */
 async function readLease(
-  { reads }: KeyValueService,
-  lease: bigint,
+  { ID: lease, keys: withKeys }: etcd.LeaseTimeToLiveRequest,
+  context: EtcdContext,
   options: CallOptions,
-): Promise<FoundLease> {
+) {
   checkLease(lease);
-  return await reads.readNow(
+  const { reads } = context.service;
+  if (!withKeys) {
+    return await reads.readNow(
+      INSPECT_DATA,
+      options,
+      ({ leases }) => leaseResponse(leases.get(lease)),
+    );
+  }
+  const { header } = visibleTo(options.caller, context);
+  const encodeInfo = (info: LeaseInfo) =>
+    encode(etcd.writeLeaseTimeToLiveResponse, {
+      header: header(),
+      ...leaseResponse(info),
+    });
+  const encoded = await reads.respondFrom(
     INSPECT_DATA,
     options,
-    ({ leases }) => ({ ...leases.get(lease), keys: [] }),
+    ({ leases }) => leaseLayout(leases, { lease, encodeInfo }),
   );
+  return responseOf(encoded, context);
 }
 
-/** Like {@linkcode readLease}, in steps: a lease can have a million keys. */
-async function readLeaseWithKeys(
-  { reads }: KeyValueService,
-  lease: bigint,
-  options: CallOptions,
-): Promise<FoundLease> {
-  checkLease(lease);
-  const write = etcd.writeLeaseTimeToLiveResponse;
-  const sliceOf = (keys: string[]) => ({ ID: 0n, TTL: 0, grantedTTL: 0, keys });
-  const bytesOf = ({ keys }: FoundLease) => lengthOf(keys);
-  return await reads.read(
-    INSPECT_DATA,
-    { ...options, bytesOf },
-    function* ({ leases }) {
-      const info = leases.get(lease);
-      const keys = yield* encodeList(leases.keysOf(lease), write, sliceOf);
-      return { ...info, keys };
-    },
-  );
+function leaseResponse({ lease, ttlMs, remainingMs }: LeaseInfo) {
+  return {
+    ID: lease,
+    TTL: toSeconds(remainingMs),
+    grantedTTL: toSeconds(ttlMs),
+    keys: [],
+  };
 }
 
 /**

@@ -7,12 +7,13 @@
 import { sendOnlyOnce } from "../../base/buffer_pool.ts";
 import { detached } from "../../base/call.ts";
 import { DkvError } from "../../base/errors.ts";
-import { Reader, Writer } from "../../base/protobuf.ts";
+import { encode, Reader, Writer } from "../../base/protobuf.ts";
 import { readRestoreStep } from "../../proto/generated/entry.ts";
 import {
   KEY_VALUE_METHODS,
   type WriteId,
   writeListResponse,
+  writeTimeToLiveResponse,
 } from "../../proto/generated/kvstore.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import type { Request } from "../../store/command.ts";
@@ -20,11 +21,13 @@ import { scanTenants } from "../../store/reads/tenant_scan.ts";
 import { sumBytes } from "../../store/result.ts";
 import type { CallOptions } from "../admission.ts";
 import type { KeyValueService } from "../key_value_service.ts";
+import { leaseLayout } from "../lease_keys.ts";
 import { InvalidRequest } from "../server/call.ts";
 import {
   type Context,
   fromError,
   type HandlersOf,
+  responseOf,
   serveRenewals,
 } from "../server/handler.ts";
 import { serveLock } from "./lock.ts";
@@ -41,7 +44,6 @@ import { browse, findLocks, rangeBelow } from "../../store/reads/browse.ts";
 import { keyAccess } from "../../cluster/group/read_gate.ts";
 import type { LeaseInfo } from "../../store.ts";
 import { checkKey, checkLease } from "../../store/validate.ts";
-import type { Key } from "../../store/range.ts";
 
 export const METHODS = {
   ...KEY_VALUE_METHODS,
@@ -151,9 +153,9 @@ export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
     return { lease, ttlMs, error: null };
   },
 
-  async TimeToLive({ lease, key, withKeys }, { service }, options) {
+  async TimeToLive({ lease, key, withKeys }, context, options) {
     if (key === "") {
-      return await timeToLive(service, { lease, withKeys }, options);
+      return await timeToLive(context, { lease, withKeys }, options);
     }
     if (withKeys || lease !== 0n) {
       throw new DkvError(
@@ -162,12 +164,12 @@ export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
       );
     }
     checkKey(key);
-    const info = await service.reads.readNow(
+    const info = await context.service.reads.readNow(
       keyAccess(key),
       options,
       ({ leases }) => leases.ofKey(key),
     );
-    return leaseResponse(info, []);
+    return leaseResponse(info);
   },
 
   ListLeases: (_request, { service }, options) =>
@@ -194,27 +196,36 @@ export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
 };
 
 /** @throws {DkvError} LEASE_NOT_FOUND */
-function timeToLive(
-  { reads }: KeyValueService,
+async function timeToLive(
+  context: Context,
   { lease, withKeys }: { lease: bigint; withKeys: boolean },
   options: CallOptions,
 ) {
   checkLease(lease);
+  const { reads } = context.service;
   const access = { type: "inspectData" } as const;
   if (!withKeys) {
-    return reads.readNow(
+    return await reads.readNow(
       access,
       options,
-      ({ leases }) => leaseResponse(leases.get(lease), []),
+      ({ leases }) => leaseResponse(leases.get(lease)),
     );
   }
-  return reads.read(access, options, function* ({ leases }) {
-    return leaseResponse(leases.get(lease), yield* leases.keysOf(lease));
-  });
+  const encodeInfo = (info: LeaseInfo) =>
+    encode(writeTimeToLiveResponse, {
+      header: context.header(),
+      ...leaseResponse(info),
+    });
+  const encoded = await reads.respondFrom(
+    access,
+    options,
+    ({ leases }) => leaseLayout(leases, { lease, encodeInfo }),
+  );
+  return responseOf(encoded, context);
 }
 
-function leaseResponse({ lease, ttlMs, remainingMs }: LeaseInfo, keys: Key[]) {
-  return { lease, grantedTtlMs: ttlMs, remainingMs, keys };
+function leaseResponse({ lease, ttlMs, remainingMs }: LeaseInfo) {
+  return { lease, grantedTtlMs: ttlMs, remainingMs, keys: [] };
 }
 
 /**

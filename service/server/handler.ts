@@ -19,6 +19,7 @@
 import type * as grpc from "@grpc/grpc-js";
 import type { Cancel } from "../../base/clock.ts";
 import type { Budget } from "../../base/budget.ts";
+import { type Encoded, mapErrors } from "../../base/bytes.ts";
 import { ERROR_TABLE } from "../../base/error_table.ts";
 import { refusalOfDatabaseId } from "../database_id.ts";
 import {
@@ -312,6 +313,21 @@ export function visibleTo<C extends UnaryContext>(
         (service.admission.isAllowed(INSPECT, caller) ? undefined : 0),
     );
   return { ...context, header };
+}
+
+/**
+ * Converts the errors of a response's later pieces to statuses. A large response is read while it
+ * is sent, so it can fail after its handler has returned.
+ */
+export function responseOf(
+  encoded: Encoded,
+  context: UnaryContext,
+): EncodedResponse {
+  return {
+    encoded: mapErrors(encoded, (error) => {
+      throw context.toStatus(error);
+    }),
+  };
 }
 
 /** True if the client prefers an error to waiting for a leader: etcd's `WithRequireLeader`. */

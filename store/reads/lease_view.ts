@@ -6,17 +6,17 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import { LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { stepsOf } from "../../base/work.ts";
 import { QUEUE_KEYS } from "../../proto/formats/bookkeeping.ts";
 import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import type { LeaseInfo, Store } from "../../store.ts";
 import type { Access } from "../footprint.ts";
+import type { LeasedPage } from "../key_index/leased_keys.ts";
 import { isQueueKey } from "../queues/keys.ts";
 import { printable } from "../validate.ts";
 import { type Key, NO_END } from "../range.ts";
-import { KEYS_PER_STEP, STRING_BYTES } from "./range_read.ts";
+import { KEYS_PER_STEP } from "./range_read.ts";
 
 export type LeaseSource = Pick<
   Store,
@@ -40,6 +40,14 @@ export interface LeaseViewOptions {
     isAllowed(access: Access): boolean;
     check(access: Access): void;
   };
+}
+
+/** A lease with the keys that it had at one revision. */
+export interface LeaseWithKeys extends LeaseInfo {
+  /** The sum of `sizeOf` over the keys. */
+  readonly bytes: number;
+  /** Reads the keys in order, one page per step. A page may be empty. */
+  pages(): IteratorObject<Key[]>;
 }
 
 const ALL_KEYS = { start: "", end: null };
@@ -89,28 +97,31 @@ export class LeaseView {
   }
 
   /**
-   * The keys of a lease, sorted.
+   * Measures the keys of a lease, and keeps none of them in memory. As for a range
+   * (`range_read.ts`), a second pass reads the same keys at the pace of the client.
    *
-   * @throws {DkvError} LEASE_NOT_FOUND; PERMISSION_DENIED unless the caller may read all the keys;
-   *   REQUEST_TOO_LARGE
+   * @throws {DkvError} LEASE_NOT_FOUND; PERMISSION_DENIED unless the caller may read all the keys
    */
-  *keysOf(lease: bigint): Steps<Key[]> {
+  *withKeys(lease: bigint, sizeOf: (key: Key) => number): Steps<LeaseWithKeys> {
     // A paused command may be ending the lease.
     while (this.#source().isPaused) yield;
-    this.get(lease);
-    const keys: Key[] = [];
+    const info = this.get(lease);
+    // A TTL only looks like a lease, and has no list of keys.
+    if (isDeadline(lease)) {
+      return {
+        ...info,
+        bytes: 0,
+        pages: () => [].values(),
+      };
+    }
+    const pages = this.#pagesOf(lease, this.#source().revision);
     let bytes = 0;
-    const bytesMax = LIMITS.listedLeaseKeyBytesMax;
-    yield* this.#visitKeys(lease, this.#source().revision, (key) => {
-      keys.push(key);
-      bytes += STRING_BYTES + key.length;
-      if (bytes <= bytesMax) return;
-      throw new DkvError(
-        "REQUEST_TOO_LARGE",
-        `Lease ${lease} has too many keys to list: more than ${bytesMax} bytes (listedLeaseKeyBytesMax)`,
-      );
-    });
-    return keys;
+    for (const { keys, next } of pages()) {
+      this.#checkReadable(keys);
+      for (const key of keys) bytes += sizeOf(key);
+      if (next !== NO_END) yield;
+    }
+    return { ...info, bytes, pages: () => pages().map(({ keys }) => keys) };
   }
 
   /**
@@ -122,12 +133,13 @@ export class LeaseView {
     const ids: bigint[] = [];
     const isStepOver = stepsOf(KEYS_PER_STEP, this.#source().ranges.timer);
     for (const lease of this.#ownedIds()) {
-      let keys = 0;
-      if (!this.#mayReadAll) {
-        yield* this.#visitKeys(lease, Infinity, () => keys++);
+      const pages = this.#mayReadAll ? [] : this.#pagesOf(lease, Infinity)();
+      for (const { keys, next } of pages) {
+        this.#checkReadable(keys);
+        if (isStepOver(keys.length) || next !== NO_END) yield;
       }
       ids.push(lease);
-      if (isStepOver(1 + keys)) yield;
+      if (isStepOver(1)) yield;
     }
     return ids;
   }
@@ -162,24 +174,23 @@ export class LeaseView {
     });
   }
 
-  /** Visits the keys of a lease in order, and throws if the caller may not read one of them. */
-  *#visitKeys(
-    lease: bigint,
-    revision: number,
-    visit: (key: Key) => void,
-  ): Steps<void> {
+  #checkReadable(keys: readonly Key[]): void {
+    if (this.#mayReadAll) return;
+    this.#options.permissions.check({ type: "readLeased", keys });
+  }
+
+  /** Returns a function that reads the keys of a lease at a revision, one page per step. */
+  #pagesOf(lease: bigint, revision: number): () => Generator<LeasedPage> {
+    const source = this.#source;
     // A lease from an old backup may have keys of several shard keys, and so of another shard.
-    const isOwned = this.#source().ownership.currentFilter;
-    for (let from = "";; yield) {
-      const query = { from, revision, keysMax: KEYS_PER_STEP };
-      const page = this.#source().ranges.leasedAt(lease, query);
-      const keys = isOwned === null ? page.keys : page.keys.filter(isOwned);
-      if (!this.#mayReadAll) {
-        this.#options.permissions.check({ type: "readLeased", keys });
+    const isOwned = source().ownership.currentFilter;
+    return function* () {
+      for (let from = ""; from !== NO_END;) {
+        const query = { from, revision, keysMax: KEYS_PER_STEP };
+        const { keys, next } = source().ranges.leasedAt(lease, query);
+        yield { keys: isOwned === null ? keys : keys.filter(isOwned), next };
+        from = next;
       }
-      for (const key of keys) visit(key);
-      if (page.next === NO_END) return;
-      from = page.next;
-    }
+    };
   }
 }

@@ -35,7 +35,7 @@ export const KEYS_PER_STEP = 1000;
 /** A page ends with the entry that reaches this size. */
 export const PAGE_BYTES = 256 * 1024;
 /** The memory of a string in an array, besides its characters. */
-export const STRING_BYTES = 24;
+const STRING_BYTES = 24;
 
 /** What ranges are read from: a view, or the store itself inside a command. */
 export type RangeSource = Pick<

@@ -475,10 +475,10 @@ Deno.test("service: the keys of a lease never show a part of a delete", async ()
     assert(count < 10, "the delete doesn't pause");
     runCycle(group);
   }
-  const steps = views.leases.keysOf(1n);
+  const steps = views.leases.withKeys(1n, () => 1);
   assertEquals(steps.next().done, false);
   await cycled(deleted);
-  assertEquals(allSteps(steps), keptKeys.sort());
+  assertEquals([...allSteps(steps).pages()].flat(), keptKeys.sort());
 });
 
 Deno.test("service: reads of leases and TTLs count for the quota of requests, but renewals don't", async () => {

@@ -1,10 +1,8 @@
-import { assert, assertEquals, assertThrows } from "@std/assert";
-import { DkvError } from "../../../base/errors.ts";
+import { assert, assertEquals } from "@std/assert";
 import { allSteps } from "../../../base/scheduler.ts";
 import { Store } from "../../../store.ts";
 import { LeaseView } from "../../../store/reads/lease_view.ts";
 import { KEYS_PER_STEP } from "../../../store/reads/range_read.ts";
-import { smallerLimits } from "../../harness/limits.ts";
 import { emptyStore, TEST_LIMITS } from "../fake_rows.ts";
 import { applyEntry, del, grant, put } from "../requests.ts";
 
@@ -30,19 +28,28 @@ Deno.test("lease_view: reads the keys of one moment in steps, even across a snap
     [{ type: "revoke", lease: 1n } as const],
   ];
   const { replica, view } = largeLease();
-  const reads = changes.map(() => view.keysOf(1n));
+  const reads = changes.map(() => view.withKeys(1n, () => 1));
   for (const steps of reads) assert(!steps.next().done);
   for (const [at, steps] of reads.entries()) {
     replica.store = Store.load(replica.rows, replica.store.state, TEST_LIMITS);
     applyEntry(replica.store, changes[at]!);
-    assertEquals(allSteps(steps), KEYS);
+    const { bytes, pages } = allSteps(steps);
+    assertEquals([bytes, [...pages()].flat()], [KEYS.length, KEYS]);
   }
 });
 
-Deno.test("lease_view: refuses to list too many keys, but lists their lease in one step", () => {
-  using _limits = smallerLimits({ listedLeaseKeyBytesMax: 1000 });
+Deno.test("lease_view: a TTL has no keys in either pass, even if its key changes in between", () => {
+  const { replica: { store }, view } = largeLease();
+  applyEntry(store, [{ ...put("brief"), ttlMs: 1000 }], 1);
+  const { bytes, pages } = allSteps(
+    view.withKeys(store.leaseOfKey("brief")!, () => 1),
+  );
+  applyEntry(store, [del("brief")], 1);
+  assertEquals([bytes, [...pages()].flat()], [0, []]);
+});
+
+Deno.test("lease_view: lists a lease with many keys in one step", () => {
   const { view } = largeLease();
-  assertThrows(() => allSteps(view.keysOf(1n)), DkvError, "too many keys");
   assertEquals(view.ids().next().value, [1n]);
   assertEquals(view.idsWithoutListeners().next().value, [1n]);
 });

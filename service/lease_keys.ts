@@ -1,0 +1,42 @@
+/**
+ * Encodes a lease with any number of keys, for dkv's `TimeToLiveResponse` and for etcd's
+ * `LeaseTimeToLiveResponse`. The keys are read page by page, while the response is sent.
+ *
+ * @module
+ */
+
+import type { Parts } from "../base/bytes.ts";
+import { varintBytes, Writer } from "../base/protobuf.ts";
+import type { Steps } from "../base/scheduler.ts";
+import type { LeaseInfo } from "../store.ts";
+import type { Key } from "../store/range.ts";
+import type { LeaseView } from "../store/reads/lease_view.ts";
+
+/** The number of the field `keys` in both messages. */
+const KEYS_FIELD = 5;
+
+/** With the writer of `encode`, a small response could keep the buffer of a page in memory. */
+const writer = new Writer();
+
+/** Measures the response, and returns its parts. `encodeInfo` encodes all fields but the keys. */
+export function* leaseLayout(
+  leases: LeaseView,
+  { lease, encodeInfo }: {
+    lease: bigint;
+    encodeInfo: (info: LeaseInfo) => Uint8Array;
+  },
+): Steps<Parts> {
+  const { bytes, pages, ...info } = yield* leases.withKeys(lease, encodedBytes);
+  const keys = { length: bytes, pieces: () => pages().map(encodePage) };
+  return [encodeInfo(info), keys];
+}
+
+function encodedBytes({ length }: Key): number {
+  return 1 + varintBytes(length) + length;
+}
+
+function encodePage(keys: readonly Key[]): Uint8Array {
+  writer.reset();
+  for (const key of keys) writer.latin1(KEYS_FIELD, key);
+  return writer.finish();
+}
