@@ -14,6 +14,7 @@ import {
 } from "../../../store/range.ts";
 import { RangeReader } from "../../../store/reads/range_read.ts";
 import { type OperationResult, Store } from "../../../store.ts";
+import { observe } from "../../costs/counters.ts";
 import { smallerLimits } from "../../harness/limits.ts";
 import { READ_ALL, runs, SORTING } from "../arbitrary.ts";
 import { emptyStore, TEST_LIMITS } from "../fake_rows.ts";
@@ -158,6 +159,32 @@ Deno.test("store/range_read: the sorted ranges of a request keep a bounded numbe
     );
     assert(reader.sortedKeyBytes <= 2 * LIMITS.sortBytesMax);
   }
+});
+
+Deno.test("store/range_read: a sort takes a pass for about every 200,000 keys that it returns", () => {
+  // Each key stands for 20,000 keys.
+  using _limits = smallerLimits({ sortBytesMax: LIMITS.sortBytesMax / 20_000 });
+  const { store } = emptyStore();
+  for (let at = 0; at < 100; at++) {
+    apply(store, put(`${100 + at}`.padEnd(40), 1));
+  }
+  const passesFor = (limit: number) => {
+    const query = queryOf(store, {
+      sortTarget: "modRevision",
+      sortOrder: "descend",
+      limit,
+    });
+    let visited = 0;
+    using _spy = observe(
+      store.ranges,
+      "scan",
+      (_, part) => visited += part.visited,
+    );
+    read(store, query, 10);
+    return visited / 100;
+  };
+  // Two more passes find that the keys don't fit into the memory, and measure the response.
+  assertEquals([passesFor(5), passesFor(0)], [1, 10 + 2]);
 });
 
 Deno.test("store/range_read: deferred reads see the state in the middle of their transaction", () => {
