@@ -6,8 +6,6 @@
  * @module
  */
 
-import { assert } from "./errors.ts";
-
 /**
  * The arrays of the heap consist of chunks of at most this many numbers, and each chunk grows by
  * itself. A copy of a whole array with millions of keys would stall the program for a tenth of a
@@ -17,11 +15,10 @@ import { assert } from "./errors.ts";
 const CHUNK_BITS = 16;
 const CHUNK_NUMBERS = 1 << CHUNK_BITS;
 const IN_CHUNK = CHUNK_NUMBERS - 1;
-/** A chunk begins small, because a node may have thousands of groups with few keys. */
+/** A chunk begins small, because most mirrors have few keys with a TTL. */
 const CAPACITY_MIN = 64;
 
 export class DeadlineHeap {
-  readonly #positionOf: (id: number) => number;
   /**
    * The deadline of the key in each slot of the heap; `#ids` has the id of that key. The root is in
    * slot 1, and the children of a slot are in `2 * slot` and `2 * slot + 1`.
@@ -32,33 +29,9 @@ export class DeadlineHeap {
   readonly #slots: Int32Array[] = [];
   #size = 0;
 
-  /**
-   * `positionOf` orders keys with equal deadlines. Call `set` again whenever the position of a key
-   * changes. The store passes the row position of a key's newest version: ids differ between
-   * replicas, so with ids the replicas would delete expired keys in different orders.
-   */
-  constructor(positionOf: (id: number) => number) {
-    this.#positionOf = positionOf;
-  }
-
-  get size(): number {
-    return this.#size;
-  }
-
-  /** The id of the key that expires next. The heap must not be empty. */
-  get firstId(): number {
-    return this.#idAt(1);
-  }
-
   /** The earliest deadline of all keys; Infinity if the heap is empty. */
   get firstDeadlineMs(): number {
     return this.#size === 0 ? Infinity : this.#deadlineMsAt(1);
-  }
-
-  /** The deadline of a key; Infinity if the key has none. */
-  deadlineMsOf(id: number): number {
-    const slot = this.#slotOf(id);
-    return slot === 0 ? Infinity : this.#deadlineMsAt(slot);
   }
 
   /** Adds or moves a key, or removes it if the deadline is Infinity. */
@@ -80,14 +53,11 @@ export class DeadlineHeap {
     this.#settle(slot, id, deadlineMs);
   }
 
-  /**
-   * The ids of at most `countMax` keys whose deadline is `timeMs` or earlier, in no particular
-   * order.
-   */
-  due(timeMs: number, countMax: number): number[] {
+  /** The ids of the keys whose deadline is `timeMs` or earlier, in no particular order. */
+  due(timeMs: number): number[] {
     const ids: number[] = [];
     const visit = (slot: number): void => {
-      if (ids.length === countMax || slot > this.#size) return;
+      if (slot > this.#size) return;
       if (this.#deadlineMsAt(slot) > timeMs) return;
       ids.push(this.#idAt(slot));
       visit(2 * slot);
@@ -97,25 +67,13 @@ export class DeadlineHeap {
     return ids;
   }
 
-  /** Throws if an invariant is violated. For tests: it checks every key. */
-  assertInvariants(): void {
-    for (let slot = 1; slot <= this.#size; slot++) {
-      const id = this.#idAt(slot);
-      assert(this.#slotOf(id) === slot, `Key ${id} is not in slot ${slot}`);
-      assert(
-        slot === 1 || this.#isBefore(slot >> 1, id, this.#deadlineMsAt(slot)),
-        `The deadline in slot ${slot} is before its parent's deadline`,
-      );
-    }
-  }
-
   /**
    * Puts a key into the heap, starting at a slot whose content may be overwritten. Parents move
    * down, or children move up, until the key's deadline is in order with its parent and its
    * children.
    */
   #settle(slot: number, id: number, deadlineMs: number): void {
-    for (; slot > 1 && !this.#isBefore(slot >> 1, id, deadlineMs); slot >>= 1) {
+    for (; slot > 1 && this.#deadlineMsAt(slot >> 1) > deadlineMs; slot >>= 1) {
       this.#write(slot, this.#idAt(slot >> 1), this.#deadlineMsAt(slot >> 1));
     }
     for (let child = 2 * slot; child <= this.#size; child = 2 * slot) {
@@ -124,30 +82,15 @@ export class DeadlineHeap {
       const ids = this.#ids[child >>> CHUNK_BITS]!;
       const left = child & IN_CHUNK;
       const isRightFirst = child < this.#size &&
-        (deadlines[left + 1] === deadlines[left]
-          ? this.#winsTie(ids[left + 1]!, ids[left]!)
-          : deadlines[left + 1]! < deadlines[left]!);
+        deadlines[left + 1]! < deadlines[left]!;
       if (isRightFirst) child++;
       const childId = ids[child & IN_CHUNK]!;
       const childMs = deadlines[child & IN_CHUNK]!;
-      if (childMs > deadlineMs) break;
-      if (childMs === deadlineMs && !this.#winsTie(childId, id)) break;
+      if (childMs >= deadlineMs) break;
       this.#write(slot, childId, childMs);
       slot = child;
     }
     this.#write(slot, id, deadlineMs);
-  }
-
-  /** True if the key in `slot` expires before the key with this id and this deadline. */
-  #isBefore(slot: number, id: number, deadlineMs: number): boolean {
-    const ownMs = this.#deadlineMsAt(slot);
-    if (ownMs !== deadlineMs) return ownMs < deadlineMs;
-    return this.#winsTie(this.#idAt(slot), id);
-  }
-
-  /** True if a key expires before another key that has the same deadline. */
-  #winsTie(id: number, otherId: number): boolean {
-    return this.#positionOf(id) < this.#positionOf(otherId);
   }
 
   #idAt(slot: number): number {

@@ -10,7 +10,7 @@ import { SegmentedMap } from "../../base/segmented_map.ts";
 
 /** All times are Unix times by the cluster's clock. @internal */
 export class ExpiringKeys {
-  readonly #heap = new DeadlineHeap((id) => id);
+  readonly #heap = new DeadlineHeap();
   readonly #ids = new SegmentedMap<string, number>();
   /** The name of each key, by its id in the heap. */
   readonly #names: string[] = [];
@@ -43,6 +43,6 @@ export class ExpiringKeys {
 
   /** The keys that expire at `timeMs` or earlier, in no particular order. */
   due(timeMs: number): string[] {
-    return this.#heap.due(timeMs, Infinity).map((id) => this.#names[id]!);
+    return this.#heap.due(timeMs).map((id) => this.#names[id]!);
   }
 }

@@ -12,16 +12,15 @@ Deno.test("deadline_heap: agrees with a sorted list", () => {
     fc.property(
       fc.array(change, { maxLength: 400, size: "max" }),
       (changes) => {
-        const heap = new DeadlineHeap((id) => -id);
+        const heap = new DeadlineHeap();
         for (const [id, deadlineMs] of changes) heap.set(id, deadlineMs);
-        heap.assertInvariants();
         const sorted = [...new Map(changes)].filter(([, ms]) => ms < Infinity)
           .sort(([a, aMs], [b, bMs]) => aMs - bMs || b - a);
-        const due = sorted.filter(([, ms]) => ms <= 10).length;
-        assertEquals(heap.due(10, 30).length, Math.min(due, 30));
-        for (const first of sorted) {
-          assertEquals([heap.firstId, heap.firstDeadlineMs], first);
-          heap.set(heap.firstId, Infinity);
+        const due = sorted.filter(([, ms]) => ms <= 10).map(([id]) => id);
+        assertEquals(heap.due(10).sort(), due.sort());
+        for (const [id, deadlineMs] of sorted) {
+          assertEquals(heap.firstDeadlineMs, deadlineMs);
+          heap.set(id, Infinity);
         }
         assertEquals(heap.firstDeadlineMs, Infinity);
       },
@@ -32,16 +31,14 @@ Deno.test("deadline_heap: agrees with a sorted list", () => {
 Deno.test("deadline_heap: sorts more keys than a chunk holds, whose ids have large gaps", () => {
   const count = 70_000;
   const idOf = (deadlineMs: number) => 500_000 - 3 * deadlineMs;
-  const heap = new DeadlineHeap((id) => id);
+  const heap = new DeadlineHeap();
   for (let at = 0; at < count; at++) {
     const deadlineMs = at * 7919 % count;
     heap.set(idOf(deadlineMs), deadlineMs);
   }
-  heap.assertInvariants();
-  assertEquals(heap.deadlineMsOf(5), Infinity);
   let expired = 0;
-  for (; heap.size > 0 && heap.firstId === idOf(expired); expired++) {
-    heap.set(heap.firstId, Infinity);
+  for (; heap.due(expired)[0] === idOf(expired); expired++) {
+    heap.set(idOf(expired), Infinity);
   }
-  assertEquals([expired, heap.size], [count, 0]);
+  assertEquals([expired, heap.firstDeadlineMs], [count, Infinity]);
 });
