@@ -33,7 +33,9 @@ export function isSuspect(head: MessageHead): boolean {
 }
 
 /** About how much memory a message takes on each replica. */
-export function headBytes({ id, orderingKey }: MessageHead): number {
+export function headBytes(
+  { id, orderingKey }: Pick<MessageHead, "id" | "orderingKey">,
+): number {
   return HEAD_OVERHEAD_BYTES + id.length + orderingKey.length;
 }
 

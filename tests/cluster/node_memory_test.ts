@@ -4,6 +4,8 @@ import { Logger } from "../../base/log.ts";
 import { NodeResources } from "../../base/resources.ts";
 import { keyIndexBytesMax, NodeMemory } from "../../cluster/node_memory.ts";
 import { IndexMemory, MemoryShare } from "../../store/lsm/memory.ts";
+import { headBytes } from "../../store/queues/head.ts";
+import { needs } from "../harness/needs.ts";
 
 /** A process in a container of 512 MiB. */
 class FakeProcess {
@@ -149,4 +151,39 @@ Deno.test("node memory: messages have a limit, with a headroom below it and a ma
     "full",
     "free",
   ]);
+});
+
+needs(["read"], "node memory: docs/limits.md has the right figures", () => {
+  const page = Deno.readTextFileSync(
+    new URL("../../docs/limits.md", import.meta.url),
+  ).replace(/\s+/g, " ");
+  const processOf = (mib: number) =>
+    Object.assign(new FakeProcess(), { bytesMax: mib * MIB });
+  const cacheMibOf = (mib: number) => keyIndexBytesMax(processOf(mib)) / MIB;
+  const messageBytes = (id: string) => headBytes({ id, orderingKey: "" });
+  /** To two significant digits, for messages with UUIDs. */
+  const messagesOf = (mib: number) => {
+    const count = memoryOf(processOf(mib)).headBytesMax /
+      messageBytes(crypto.randomUUID());
+    return Number(count.toPrecision(2));
+  };
+  const statements = [
+    `256 MiB, leaves only ${cacheMibOf(256)} MiB for the cache`,
+    `a quarter of the memory above ${2048 - 4 * cacheMibOf(2048)} MiB`,
+    `${messageBytes("")} bytes, its id and its ordering key`,
+    `holds about ${messagesOf(512).toLocaleString("en")} messages`,
+    `2 GiB about ${messagesOf(2048) / 1e6} million`,
+    `${LIMITS.leasesMax.toLocaleString("en")} in a database or shard`,
+    `up to ${LIMITS.groupCacheBytes / MIB} MiB of cache`,
+    "seven eighths of its memory",
+  ];
+  assertEquals(statements.filter((text) => !page.includes(text)), []);
+  const refusesAt = (rssMib: number) => {
+    const memory = memoryOf(
+      Object.assign(new FakeProcess(), { liveMib: rssMib - 100 }),
+    );
+    for (let count = 0; count < 3; count++) run(memory);
+    return memory.refusal !== null;
+  };
+  assertEquals([7 / 8 * 512 - 1, 7 / 8 * 512].map(refusesAt), [false, true]);
 });

@@ -1,9 +1,10 @@
 import { assertEquals } from "@std/assert";
 import { allSteps } from "../../../base/scheduler.ts";
-import { browse } from "../../../store/reads/browse.ts";
+import { browse, findLocks } from "../../../store/reads/browse.ts";
 import { View } from "../../../store/reads/view.ts";
+import { wrap } from "../../costs/counters.ts";
 import { emptyStore } from "../fake_rows.ts";
-import { applyEntry } from "../requests.ts";
+import { applyEntry, grant, put } from "../requests.ts";
 
 const keyAt = (at: number) => `folder/${10_000 + at}`;
 
@@ -38,5 +39,32 @@ Deno.test("browse: the size of a folder comes from the keys that exist, wherever
         lease: 0n,
       },
     ]);
+  }
+});
+
+Deno.test("browse: the search for locks finds each candidate once, wherever its pages end", () => {
+  const { store } = emptyStore();
+  const leases = [1n, 2n, 3n];
+  const names = ["a", "b", "c"];
+  for (const lease of leases) {
+    applyEntry(store, [
+      grant(lease, 60_000),
+      ...names.map((name) => put(`${name}/${lease}`, "", lease)),
+    ]);
+  }
+  for (const pageKeys of [1, 2, 3, 100]) {
+    using _pages = wrap(
+      store.ranges,
+      "leasedAfter",
+      (read, [last]) => read(last, pageKeys),
+    );
+    const { locks, more } = allSteps(findLocks(new View(() => store), ""));
+    assertEquals(more, false);
+    assertEquals(
+      locks.map((
+        { name, candidates },
+      ) => [name, candidates.map(({ lease }) => lease)]),
+      names.map((name) => [name, leases]),
+    );
   }
 });
