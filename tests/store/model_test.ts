@@ -23,6 +23,7 @@ import {
 } from "./arbitrary.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 import { stamp } from "./denokv_model.ts";
+import { listPage } from "./list_page.ts";
 import { Model, type ModelEvent } from "./model.ts";
 import type { RestoreStep } from "../../proto/generated/entry.ts";
 import { shownCatalogue } from "./catalogue_model.ts";
@@ -453,7 +454,7 @@ class Pair {
     for (const limit of [0, 2]) {
       for (const part of [{}, { keysOnly: true }, { reverse: true }]) {
         const options = { ...LIST, revision, limit, ...part };
-        const { entries, more } = store.ranges.list(range, options);
+        const { entries, more } = listPage(store, range, options);
         assertEquals(
           plain({ entries, more }),
           plain(model.list(range, options)),

@@ -35,6 +35,7 @@ import { decodeRow } from "../../store/decode_row.ts";
 import { EMPTY_HEAD } from "../../store/queues/head.ts";
 import { runs } from "./arbitrary.ts";
 import { emptyStore, TEST_LIMITS } from "./fake_rows.ts";
+import { listPage } from "./list_page.ts";
 import {
   ALL,
   applyEntry,
@@ -294,11 +295,11 @@ Deno.test("restore: a changed byte in a block is refused, or leaves a file that 
     const outcome = run(store, BEGIN, { ...LOAD, value });
     assert(/^done,(done|MALFORMED)$/.test(outcome), outcome);
     run(store, { ...COMMIT, blocks: 1 });
-    const { entries } = store.ranges.list(ALL, LIST);
+    const { entries } = listPage(store, ALL, LIST);
     while (store.compactor.removeCompacted(3));
     rows.verify();
     const reloaded = Store.load(rows, store.state, TEST_LIMITS);
-    assertEquals(reloaded.ranges.list(ALL, LIST).entries, entries);
+    assertEquals(listPage(reloaded, ALL, LIST).entries, entries);
     for (const { key, value } of entries) {
       assertEquals(value.length, store.valueBytesOf(key));
     }

@@ -23,6 +23,7 @@ import { Watchers } from "../../store/watch.ts";
 import { smallerLimits } from "../harness/limits.ts";
 import { Random } from "../sim/random.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
+import { listPage } from "./list_page.ts";
 import {
   ALL,
   applyEntry,
@@ -123,7 +124,7 @@ class Shard {
   }
 
   keys(range = ALL): string[] {
-    return this.store.ranges.list(range, LIST).entries.map(({ key }) => key);
+    return listPage(this.store, range, LIST).entries.map(({ key }) => key);
   }
 
   /** Compacts all of the history, as the leader does when it is old. */
@@ -159,7 +160,7 @@ class Shard {
   contents(): string[] {
     const { store, rows } = this;
     const entriesOf = (start: string) =>
-      store.ranges.list({ start, end: null }, LIST).entries;
+      listPage(store, { start, end: null }, LIST).entries;
     const queueKeys = entriesOf(bookkeepingKey("queue", ""));
     return [
       ...[...entriesOf(""), ...entriesOf(bookkeepingKey("lock", ""))]

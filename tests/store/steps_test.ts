@@ -8,6 +8,7 @@ import type { Request } from "../../store/command.ts";
 import type { KeyRange } from "../../store/range.ts";
 import { Watchers } from "../../store/watch.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
+import { listPage } from "./list_page.ts";
 import {
   ALL,
   applyEntry,
@@ -38,7 +39,7 @@ function readAll(store: Store) {
   ranges.visit(ALL, ({ key }) => visited.push(key) > 0);
   const expired = store.ranges.keysDue(LATE_MS, 100).sort();
   return {
-    page: store.ranges.list(ALL, LIST),
+    page: listPage(store, ALL, LIST),
     scan: ranges.scan(ALL, { at: ranges.pointOf(0), keysMax: 5000 }).metas,
     counts: [store.ranges.count(ALL, 0), store.metrics.keys],
     single: [...KEYS, "a"].map((

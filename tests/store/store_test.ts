@@ -18,6 +18,7 @@ import {
 } from "../../store.ts";
 import { rangeOf, readOf } from "../../store/range.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
+import { listPage } from "./list_page.ts";
 import {
   ALL,
   applyEntry,
@@ -110,7 +111,7 @@ Deno.test("store: reads at invalid, future and compacted revisions fail with dif
     const reads = [
       () => test.store.get("a", revision),
       () => test.store.ranges.count(ALL, revision),
-      () => test.store.ranges.list(ALL, { ...LIST, revision }),
+      () => listPage(test.store, ALL, { ...LIST, revision }),
     ];
     assertEquals(reads.map(codeOf), [code, code, code], `at ${revision}`);
   }
@@ -151,7 +152,7 @@ Deno.test("store: listing only keys reads no values", () => {
   const test = new TestStore();
   test.apply(put("a"), put("b"), put("a"));
   for (const revision of [0, 2]) {
-    const { entries } = test.store.ranges.list(ALL, {
+    const { entries } = listPage(test.store, ALL, {
       ...LIST,
       revision,
       keysOnly: true,
@@ -171,7 +172,7 @@ Deno.test("store: pages of a list respect the maximum size and are complete toge
     const keys: string[] = [];
     let range = ALL;
     for (let more = true; more;) {
-      const page = test.store.ranges.list(range, {
+      const page = listPage(test.store, range, {
         ...LIST,
         reverse,
         bytesMax: 600,
@@ -194,7 +195,7 @@ Deno.test("store: pages of a list respect the maximum size and are complete toge
       keys.toSorted((a, b) => (a < b ? -1 : 1) * (reverse ? -1 : 1)),
     );
   }
-  const page = test.store.ranges.list(ALL, {
+  const page = listPage(test.store, ALL, {
     ...LIST,
     reverse: true,
     bytesMax: 1,

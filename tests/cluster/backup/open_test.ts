@@ -41,6 +41,7 @@ import { TRUSTED } from "../../../store/caller.ts";
 import type { Request } from "../../../store/command.ts";
 import type { UserChange } from "../../../proto/generated/entry.ts";
 import { directoryTest, needs, tempDir } from "../../harness/needs.ts";
+import { listPage } from "../../store/list_page.ts";
 import {
   ALL,
   atomic,
@@ -292,7 +293,7 @@ directoryTest(
     let keys = {};
     const all = { ...LIST, bytesMax: Infinity };
     const onBegin = () =>
-      keys = keysIn(replica.store.ranges.list(ALL, all).entries);
+      keys = keysIn(listPage(replica.store, ALL, all).entries);
     const frames = fullSection({ ...replica, onBegin }).map((frame, at) => {
       replica.apply([`k${at}`, "k100", "k2499"].map(touch));
       return frame;

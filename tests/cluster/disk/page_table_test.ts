@@ -11,6 +11,7 @@ import { IndexMemory } from "../../../store/lsm/memory.ts";
 import { directoryTest } from "../../harness/needs.ts";
 import { Random } from "../../sim/random.ts";
 import { TEST_LIMITS } from "../../store/fake_rows.ts";
+import { listPage } from "../../store/list_page.ts";
 import { ALL, applyEntry, delRange, LIST, put } from "../../store/requests.ts";
 import { StoredKeys } from "./stored_keys.ts";
 
@@ -31,7 +32,7 @@ directoryTest(
     const uses = [
       (rows: SqliteRows) => rows.verify(),
       (rows: SqliteRows) =>
-        Store.load(rows, keys.store.state, TEST_LIMITS).ranges.list(ALL, LIST),
+        listPage(Store.load(rows, keys.store.state, TEST_LIMITS), ALL, LIST),
     ];
     const path = `${directory}/file.db`;
     for (
@@ -72,7 +73,7 @@ Deno.test("page table: after a snapshot, no read gets a cached page of the old f
   old.add(300);
   leader.add(300, { keyBytes: 900 });
   const sizesIn = (store: Store) =>
-    store.ranges.list(ALL, LIST).entries.map(({ key }) => key.length);
+    listPage(store, ALL, LIST).entries.map(({ key }) => key.length);
   sizesIn(old.store);
   old.disk.rows.replaceWith(
     new SqliteRows({ path: ":memory:", image: leader.disk.rows.image() }),

@@ -10,6 +10,7 @@ import { DkvError } from "../../../base/errors.ts";
 import type { Group } from "../../../cluster/group/group.ts";
 import type { Store } from "../../../store.ts";
 import type { KeyRange, StoredEntry } from "../../../store/range.ts";
+import { listPage } from "../../store/list_page.ts";
 import type { SimReplica } from "../replica.ts";
 import type { Oracle } from "../oracle.ts";
 import { following, must } from "../violation.ts";
@@ -175,7 +176,7 @@ export function listAll(
   { range, revision }: { range: KeyRange; revision: number },
 ) {
   const options = { limit: 0, keysOnly: false, reverse: false };
-  return store.ranges.list(range, { ...options, revision, bytesMax: 2 ** 30 })
+  return listPage(store, range, { ...options, revision, bytesMax: 2 ** 30 })
     .entries;
 }
 

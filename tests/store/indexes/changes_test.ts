@@ -26,6 +26,7 @@ import {
 import { checkRequest } from "../../../store/operations/table.ts";
 import { smallerLimits } from "../../harness/limits.ts";
 import { emptyStore, TEST_LIMITS } from "../fake_rows.ts";
+import { listPage } from "../list_page.ts";
 import {
   ALL,
   applyEntry,
@@ -74,7 +75,7 @@ function definitionOf(store: Store, index: Index) {
 function entriesOf(store: Store, index: Index): string[] {
   const found = definitionOf(store, index);
   const range = entriesRange(found.id);
-  return store.ranges.list(range, LIST).entries.map(({ key }) =>
+  return listPage(store, range, LIST).entries.map(({ key }) =>
     recordKeyOfEntry(key, found).slice(index.prefix.length)
   );
 }

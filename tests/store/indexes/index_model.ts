@@ -26,6 +26,7 @@ import { decodeDefinition } from "../../../store/indexes/index_reader.ts";
 import { definitionsRange } from "../../../store/indexes/layout.ts";
 import { deadlineOf } from "../../../proto/formats/deadline.ts";
 import { FakeRows } from "../fake_rows.ts";
+import { listPage } from "../list_page.ts";
 import { type IndexRules, Model } from "../model.ts";
 import { LIST } from "../requests.ts";
 import {
@@ -391,6 +392,6 @@ function versionOf({ key, modRevision, value }: StoredEntry): string {
 
 /** The definitions of all indexes that a store has at a revision. */
 function definitionsIn(store: Store, revision: number) {
-  return store.ranges.list(definitionsRange(""), { ...LIST, revision }).entries
+  return listPage(store, definitionsRange(""), { ...LIST, revision }).entries
     .map(({ value }) => decodeDefinition(value));
 }

@@ -13,6 +13,7 @@ import { View } from "../../../store/reads/view.ts";
 import { smallerLimits } from "../../harness/limits.ts";
 import { Random } from "../../sim/random.ts";
 import { FakeRows } from "../fake_rows.ts";
+import { listPage } from "../list_page.ts";
 import {
   ALL,
   applyOne,
@@ -70,7 +71,7 @@ class World {
   }
 
   records(revision = this.store.revision) {
-    const { entries } = this.store.ranges.list(ALL, { ...LIST, revision });
+    const { entries } = listPage(this.store, ALL, { ...LIST, revision });
     return new Map(entries.map((entry) => [entry.key, entry]));
   }
 

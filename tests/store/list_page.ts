@@ -1,0 +1,20 @@
+/**
+ * Reads one page of a store's entries without a pause.
+ *
+ * @module
+ */
+
+import { allSteps } from "../../base/scheduler.ts";
+import type { ListOptions, ListPage, Store } from "../../store.ts";
+import type { KeyRange } from "../../store/range.ts";
+import { readEntries } from "../../store/values.ts";
+
+export function listPage(
+  { ranges }: Pick<Store, "ranges">,
+  range: KeyRange,
+  options: ListOptions,
+): ListPage {
+  const { metas, more, revision } = ranges.findPage(range, options);
+  const read = { source: ranges, at: { revision }, keysOnly: options.keysOnly };
+  return { entries: allSteps(readEntries(metas, read)), more, revision };
+}
