@@ -11,7 +11,13 @@ import type { StepTimer } from "./base/step_timer.ts";
 import { WORK } from "./base/work.ts";
 import { deadlineOf } from "./proto/formats/deadline.ts";
 import type { WriteId } from "./proto/generated/kvstore.ts";
-import { refusalOf, usesData } from "./store/authorization.ts";
+import {
+  hasManyLookups,
+  refusalInSteps,
+  refusalOf,
+  type Rules,
+  usesData,
+} from "./store/authorization.ts";
 import type { Caller } from "./store/caller.ts";
 import { Catalogue, type CatalogueReader, DEFAULT } from "./store/catalogue.ts";
 import type { Command, CommandBatch } from "./proto/generated/entry.ts";
@@ -34,7 +40,7 @@ import { Mvcc, type WatchEvent } from "./store/mvcc.ts";
 import { commandOf } from "./store/operations/table.ts";
 import { advanceCensus, contentsOf } from "./store/own_contents.ts";
 import { type InitialShard, Ownership } from "./store/ownership.ts";
-import { isSteps, Pace, type Work } from "./store/pace.ts";
+import { continued, isSteps, Pace, type Work } from "./store/pace.ts";
 import type { StoreParts } from "./store/parts.ts";
 import type { StoreLimits } from "./store/limits.ts";
 import {
@@ -143,6 +149,9 @@ export interface StoreOptions {
   readonly initialShard?: InitialShard | undefined;
   readonly messageObserver?: MessageObserver;
 }
+
+/** The users by which a request is checked. Only the store itself sets `isApplying`. */
+type CheckOptions = DatabaseUsers & { readonly isApplying?: boolean };
 
 export class Store {
   /** Tells when keys have changed. */
@@ -561,27 +570,52 @@ export class Store {
    * Returns the error if a caller may not make a request with this footprint, or if a restore hides
    * the data; otherwise null. For a read, call it right before reading, with no pause in between,
    * since permissions may change. A group other than `default` stores no users, and must pass the
-   * users of `default`. Only the store itself sets `isApplying`.
+   * users of `default`.
    */
   refusalOf(
     footprint: Footprint,
     caller: Caller,
-    { users, database, isApplying = false }: DatabaseUsers & {
-      isApplying?: boolean;
-    } = { users: this.users, database: DEFAULT },
+    options: CheckOptions = { users: this.users, database: DEFAULT },
   ): ErrorResult | null {
+    const rules = this.#rulesFor(caller, options);
+    if ("type" in rules) return rules;
+    return refusalOf(footprint, rules) ??
+      this.#refusalOfHidden(footprint, options);
+  }
+
+  /** Like {@linkcode refusalOf}, for a write that `hasManyLookups`. */
+  *refusalInSteps(
+    footprint: Footprint,
+    caller: Caller,
+    options: CheckOptions,
+  ): Steps<ErrorResult | null> {
+    const rules = this.#rulesFor(caller, options);
+    if ("type" in rules) return rules;
+    return (yield* refusalInSteps(footprint, { rules, timer: this.timer })) ??
+      this.#refusalOfHidden(footprint, options);
+  }
+
+  #rulesFor(
+    caller: Caller,
+    { users, database, isApplying = false }: CheckOptions,
+  ): Rules | ErrorResult {
     const privileges = users.privilegesOf(caller);
     if ("type" in privileges) return privileges;
-    const rules = {
+    return {
       privileges: privileges.in(database),
       leases: this.#leases,
       keys: this.#visible,
       isApplying,
     };
-    return refusalOf(footprint, rules) ??
-      (this.isRestoring && usesData(footprint)
-        ? restoringError(database)
-        : null);
+  }
+
+  #refusalOfHidden(
+    footprint: Footprint,
+    { database }: CheckOptions,
+  ): ErrorResult | null {
+    return this.isRestoring && usesData(footprint)
+      ? restoringError(database)
+      : null;
   }
 
   /** See `Sessions.admit`. The entries of a result are read from the history, which is work. */
@@ -606,13 +640,16 @@ export class Store {
     if (isOutdated && usesData(footprint)) return replacedError(DEFAULT);
     const misplaced = this.ownership.refusalOfWrite(request, footprint, caller);
     if (misplaced !== null) return misplaced;
+    const context = { store: this.#parts, at, footprint, deferReads };
+    if (hasManyLookups(footprint)) {
+      return continued(
+        this.refusalInSteps(footprint, caller, access),
+        (refusal) => refusal ?? definition.apply(request, context),
+        null,
+      );
+    }
     return this.refusalOf(footprint, caller, access) ??
-      definition.apply(request, {
-        store: this.#parts,
-        at,
-        footprint,
-        deferReads,
-      });
+      definition.apply(request, context);
   }
 
   /**

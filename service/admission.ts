@@ -15,7 +15,8 @@ import type { Request } from "../store/command.ts";
 import type { WriteId } from "../proto/generated/kvstore.ts";
 import type { Footprint } from "../store/footprint.ts";
 import { DkvError } from "../base/errors.ts";
-import { usesData } from "../store/authorization.ts";
+import type { Steps } from "../base/scheduler.ts";
+import { hasManyLookups, usesData } from "../store/authorization.ts";
 import { type CatalogueReader, DEFAULT } from "../store/catalogue.ts";
 import { restoringError, SUPERSEDED } from "../store/restore.ts";
 import { rangeOf } from "../store/range.ts";
@@ -54,7 +55,7 @@ export interface AdmittingReplica {
   readonly id: string;
   readonly store: Pick<
     Store,
-    "users" | "sessions" | "refusalOf" | "restoredBy"
+    "users" | "sessions" | "refusalOf" | "refusalInSteps" | "restoredBy"
   >;
   readonly isClosed: boolean;
   readonly divergence: DkvError | null;
@@ -124,6 +125,26 @@ export class Admission implements ReadAdmission {
     const of = { users: known ?? store.users, database };
     return store.refusalOf(access, caller, of) ??
       (this.#isHidden() && usesData(access) ? restoringError(database) : null);
+  }
+
+  /** Like {@linkcode refusalOf}, for a write, whose check may search thousands of leases. */
+  *refusalInSteps(
+    footprint: Footprint,
+    caller: Caller,
+  ): Steps<ErrorResult | null> {
+    if (!hasManyLookups(footprint)) return this.refusalOf(footprint, caller);
+    const refusal = this.refusalOf({ type: "inspectData" }, caller);
+    if (refusal !== null) return refusal;
+    const { store } = this.#group;
+    const { database, users } = this.#options;
+    const of = { users: users ?? store.users, database };
+    return yield* store.refusalInSteps(footprint, caller, of);
+  }
+
+  /** Like {@linkcode isAllowed}, for a write. Also false if the check needs more than one step. */
+  isAllowedAtOnce(footprint: Footprint, caller: Caller): boolean {
+    if (!hasManyLookups(footprint)) return this.isAllowed(footprint, caller);
+    return this.refusalInSteps(footprint, caller).next().value === null;
   }
 
   /**

@@ -5,7 +5,10 @@
  * @module
  */
 
+import { Budget } from "../base/budget.ts";
+import type { DkvError } from "../base/errors.ts";
 import type { GroupBudgets } from "../base/resources.ts";
+import { allSteps } from "../base/scheduler.ts";
 import {
   confirmingStatements,
   type ParallelReader,
@@ -20,6 +23,7 @@ import { layoutOf, rangeOfShard } from "../proto/formats/shard_layout.ts";
 import type { Database } from "../proto/generated/entry.ts";
 import { TRUSTED } from "../store/caller.ts";
 import type { Footprint } from "../store/footprint.ts";
+import type { ReadQueue } from "./read_queue.ts";
 
 /** Clients wait a second for the status of a node. */
 const SHARED_WAIT_MS = 800;
@@ -35,8 +39,12 @@ type ListedShards = Pick<Database, "groups" | "cuts">;
 export function gateOf(
   group: ReadableReplica,
   options: Pick<ReadGateOptions, "database" | "admission" | "countRead"> & {
+    /** Without a queue, the gate searches for expired keys without a pause. */
+    readonly readQueue?: ReadQueue;
     /** May be absent for a database without shards. */
-    readonly catalogue?: () => { database(name: string): ListedShards | null };
+    readonly catalogue?: () => {
+      database(name: string): ListedShards | null;
+    };
   },
 ): ReadGate {
   const { database, catalogue } = options;
@@ -44,6 +52,7 @@ export function gateOf(
     ...options,
     isBehindSplit: splitCheckOf(group, () => catalogue?.().database(database)),
     unverified: group.budgets.unverified,
+    runSteps: stepsIn(options.readQueue),
     hasLeader: () => group.core.leader !== null,
     confirmingStatements: () => confirmingStatements(group),
   });
@@ -73,6 +82,35 @@ function splitCheckOf(
     }
     return listedEnd < shard.range.end;
   };
+}
+
+/**
+ * Makes the gate's `runSteps`. The reads of one gate take turns, since they need the same pages.
+ */
+function stepsIn(queue: ReadQueue | undefined): ReadGateOptions["runSteps"] {
+  const slot = new Budget(1);
+  return (steps, { timeoutMs, onResult, onError }) => {
+    if (queue === undefined) return onResult(allSteps(steps));
+    queue.runSteps(() => steps, { timeoutMs, slot }).then(onResult, onError);
+  };
+}
+
+/** {@linkcode ReadGate.waitForPermission} as a promise. */
+export function waitAfterRefusal(
+  gate: ReadGate,
+  refusal: DkvError,
+  reader: WaitingReader,
+): Promise<void> {
+  const refuse = () => {
+    throw refusal;
+  };
+  return new Promise((resolve, reject) =>
+    gate.waitForPermission(
+      refuse,
+      reader,
+      (error) => error ? reject(error) : resolve(),
+    )
+  );
 }
 
 /** {@linkcode ReadGate.wait} as a promise. */

@@ -51,7 +51,13 @@ import {
 import type { MessageWaiters } from "../cluster/group/message_waiters.ts";
 import type { QueueSignals } from "../cluster/group/queue_signals.ts";
 import type { ReadGate, WaitingReader } from "../cluster/group/read_gate.ts";
-import { gateOf, type ReadableReplica, sharedCatchUp, waitAt } from "./gate.ts";
+import {
+  gateOf,
+  type ReadableReplica,
+  sharedCatchUp,
+  waitAfterRefusal,
+  waitAt,
+} from "./gate.ts";
 import { ReadService, type ResponseOptions } from "./read_service.ts";
 import {
   type MaintainedReplica,
@@ -346,10 +352,9 @@ export class KeyValueService {
       const timed = waiter;
       waiter = { ...timed, settle: (result) => (end(), timed.settle(result)) };
     }
-    const { caller, timeoutMs } = waiter;
     // If this node knows the permission, propose at once. In `default`, every replica checks it
     // again when it applies the write.
-    if (this.admission.refusalOf(footprint, caller) === null) {
+    if (this.admission.isAllowedAtOnce(footprint, waiter.caller)) {
       try {
         return this.#propose(request, footprint, waiter);
       } catch (error) {
@@ -357,12 +362,21 @@ export class KeyValueService {
         return true;
       }
     }
-    // This node's state may be stale, and the user or the permission new. Catch up before refusing.
-    this.admit(footprint, { caller, timeoutMs })
+    this.#admitWrite(footprint, waiter)
       .then(() => this.#propose(request, footprint, waiter))
       .catch((error) => settle(this.#writes.earlierResult(waiter, error)))
       .catch(settle);
     return false;
+  }
+
+  /** Like {@linkcode admit}, for a write, whose check may take many steps. */
+  async #admitWrite(footprint: Footprint, waiter: WriteWaiter): Promise<void> {
+    const first = await this.#writes.refusalOf(footprint, waiter);
+    if (first === null) return;
+    // This node's state may be stale, and the user or the permission new. Catch up before refusing.
+    await waitAfterRefusal(this.gate, first, waiter);
+    const second = await this.#writes.refusalOf(footprint, waiter);
+    if (second !== null) throw second;
   }
 
   /** Returns false if the write waits. */

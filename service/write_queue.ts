@@ -52,7 +52,10 @@ export interface WrittenReplica {
 }
 
 export interface WriteQueueOptions {
-  readonly admission: Pick<Admission, "check" | "timeoutOf">;
+  readonly admission: Pick<
+    Admission,
+    "check" | "isAllowedAtOnce" | "refusalInSteps" | "timeoutOf"
+  >;
   readonly quota: Pick<
     QuotaCheck,
     "predictionOf" | "keysToLookUp" | "checkWrite"
@@ -70,6 +73,9 @@ interface Write {
   /** True if the store has sent the write back. */
   readonly isRepeated: boolean;
 }
+
+/** A write as the checks see it. */
+type CheckedWrite = Omit<Write, "request">;
 
 const NO_CHANGE: Footprint = { type: "inspectData" };
 
@@ -121,6 +127,15 @@ export class WriteQueue {
       : this.#reserve(write, { bytes, releaseQuota });
     if (proposed !== null) this.#track(proposed, waiter);
     return proposed === null;
+  }
+
+  /** The error if the caller may not make a write, as far as this node knows; otherwise null. */
+  refusalOf(
+    footprint: Footprint,
+    waiter: WriteWaiter,
+  ): Promise<DkvError | null> {
+    const endMs = performance.now() + this.#options.admission.timeoutOf(waiter);
+    return this.#refusalOf({ footprint, waiter, endMs, isRepeated: false });
   }
 
   /**
@@ -183,11 +198,24 @@ export class WriteQueue {
     this.#waiting.set(client, ended);
   }
 
+  async #refusalOf(write: CheckedWrite): Promise<DkvError | null> {
+    const { footprint, waiter: { caller } } = write;
+    const steps = this.#options.admission.refusalInSteps(footprint, caller);
+    const first = steps.next();
+    const refusal = first.done
+      ? first.value
+      : await this.#read(() => steps, write);
+    return refusal && new DkvError(refusal.code, refusal.message);
+  }
+
   async #checkInTurn(write: Write): Promise<void> {
     const { admission, quota } = this.#options;
     const { waiter, isRepeated } = write;
     await this.#aheadOf(waiter);
-    admission.check(write.footprint, waiter.caller);
+    if (!admission.isAllowedAtOnce(write.footprint, waiter.caller)) {
+      const refusal = await this.#refusalOf(write);
+      if (refusal !== null) throw refusal;
+    }
     const footprint = this.#countedPart(write.footprint, waiter);
     const prediction = quota.predictionOf(footprint);
     const growthOf = prediction
@@ -216,7 +244,7 @@ export class WriteQueue {
   }
 
   /** Reads the store for a check, which takes its time and memory like any read. */
-  #read<T>(begin: () => Steps<T>, write: Write): Promise<T> {
+  #read<T>(begin: () => Steps<T>, write: CheckedWrite): Promise<T> {
     const { admission, readQueue } = this.#options;
     const { caller, reader } = write.waiter;
     const { store } = this.#group;
@@ -320,7 +348,7 @@ function keyReadBy(access: Access): Key | undefined {
 }
 
 /** @throws {DkvError} OVERLOADED or CANCELLED if nobody waits for the write any more */
-function leftMsOf({ endMs, waiter, isRepeated }: Write): number {
+function leftMsOf({ endMs, waiter, isRepeated }: CheckedWrite): number {
   if (isRepeated && waiter.reader?.cancelled) {
     throw new DkvError("CANCELLED", "The client has cancelled the call");
   }

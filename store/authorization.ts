@@ -12,10 +12,13 @@
  * @module
  */
 
+import type { Steps } from "../base/scheduler.ts";
+import type { StepTimer } from "../base/step_timer.ts";
 import { isBookkeeping } from "../proto/formats/bookkeeping.ts";
 import { entryRange } from "../proto/formats/denokv_keys.ts";
 import {
   type Access,
+  accessesOf,
   findIn,
   type Footprint,
   rangeOfAccess,
@@ -65,8 +68,37 @@ export function refusalOf(
 ): ErrorResult | null {
   const refusal = findIn(footprint, refusalOfIndexKeys);
   if (refusal !== null || rules.privileges.isRoot) return refusal;
-  const own = footprint.type === "all" ? withEachLeaseOnce(rules) : rules;
-  return findIn(footprint, (access) => refusalOfAccess(access, own));
+  return findIn(footprint, (access) => refusalOfAccess(access, rules));
+}
+
+/** True if the check of a write may search several leases, and so must run in steps. */
+export function hasManyLookups(footprint: Footprint): boolean {
+  if (footprint.type !== "all" && footprint.type !== "either") return false;
+  let lookups = 0;
+  return someOf(footprint, (access) => needsLookup(access) && ++lookups > 1);
+}
+
+/** Like {@linkcode refusalOf}, but pauses between two lookups if the step's time is up. */
+export function* refusalInSteps(
+  footprint: Footprint,
+  { rules, timer }: { rules: Rules; timer: StepTimer },
+): Steps<ErrorResult | null> {
+  const reserved = findIn(footprint, refusalOfIndexKeys);
+  if (reserved !== null || rules.privileges.isRoot) return reserved;
+  const own = withEachLeaseOnce(rules);
+  for (const access of accessesOf(footprint)) {
+    if (timer.isUp && needsLookup(access)) yield;
+    const refusal = refusalOfAccess(access, own);
+    if (refusal !== null) return refusal;
+  }
+  return null;
+}
+
+/** True if the check of an access may look up a lease's keys, or the lease of a renamed key. */
+function needsLookup(access: Access): boolean {
+  if (access.type !== "store") return "lease" in access;
+  const { key, lease, from = key } = access;
+  return lease !== 0n || from !== key;
 }
 
 /** Thousands of puts may have the same lease, and each search of its keys may read the disk. */

@@ -242,7 +242,7 @@ export class Mvcc {
   }
 
   /** The keys with a TTL. */
-  get deadlines(): { readonly firstDeadlineMs: number } {
+  get deadlines(): Pick<KeyIndex["deadlines"], "firstDeadlineMs" | "eachDue"> {
     return this.#index.deadlines;
   }
 

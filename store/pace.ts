@@ -109,7 +109,8 @@ export function* mapSteps<T, U>(
   return convert(yield* steps);
 }
 
-function* continued<T, U extends object, Context>(
+/** Like {@linkcode andThen}, for steps with any result. */
+export function* continued<T, U extends object, Context>(
   steps: Steps<T>,
   next: (result: T, context: Context) => Work<U>,
   context: Context,

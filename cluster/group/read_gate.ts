@@ -18,6 +18,7 @@
 import type { Budget } from "../../base/budget.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
+import type { Steps } from "../../base/scheduler.ts";
 import { usesData } from "../../store/authorization.ts";
 import type { Caller } from "../../store/caller.ts";
 import {
@@ -25,7 +26,7 @@ import {
   type Footprint,
   rangeOfAccess,
 } from "../../store/footprint.ts";
-import { sumSlots } from "../../store/key_slots.ts";
+import { slotsOf, sumSlots } from "../../store/key_slots.ts";
 import type { KeyFilter } from "../../store/ownership.ts";
 import {
   isOneKey,
@@ -74,6 +75,12 @@ export interface ReadGateOptions {
   readonly unverified: Budget;
   /** Counts one read against the quota of the database. @throws {DkvError} QUOTA_EXCEEDED */
   readonly countRead: () => void;
+  /** Runs the remaining steps of a search in later time slices. */
+  readonly runSteps: <T>(steps: Steps<T>, call: {
+    readonly timeoutMs: number | null;
+    readonly onResult: (result: T) => void;
+    readonly onError: (error: DkvError) => void;
+  }) => void;
   readonly hasLeader: () => boolean;
   /** True if the catalogue lists a split of this shard that the replica hasn't applied yet. */
   readonly isBehindSplit: () => boolean;
@@ -154,7 +161,8 @@ export class ReadGate {
   wait(access: Footprint, reader: WaitingReader, done: ReadCallback): void {
     this.#replica.quiescence.noteUse();
     if (!this.#admission.isAllowed(access, reader.caller)) {
-      return this.#waitForPermission(access, reader, done);
+      const refuse = () => this.#admission.check(access, reader.caller);
+      return this.waitForPermission(refuse, reader, done);
     }
     if (reader.allowStale) return this.#waitIfUnfit(access, reader, done);
     const targets = reader.isSnapshot ? undefined : targetsOf(access);
@@ -212,9 +220,10 @@ export class ReadGate {
   /**
    * A stale state is not enough to refuse a caller, whose user or permission may be new. But
    * callers without a permission must not use up the room for pending reads, so only few may wait.
+   * For the others, the gate calls `refuse`, which must throw the refusal.
    */
-  #waitForPermission(
-    access: Footprint,
+  waitForPermission(
+    refuse: () => void,
     reader: WaitingReader,
     done: ReadCallback,
   ): void {
@@ -223,7 +232,7 @@ export class ReadGate {
     try {
       const mayWait = unverified.lacking(1) === null &&
         this.#admission.refusalOfUnauthenticated(reader.caller) === null;
-      if (!mayWait) this.#admission.check(access, reader.caller);
+      if (!mayWait) refuse();
       timeoutMs = this.#admission.timeoutOf(reader);
     } catch (error) {
       return done(asRefusal(error));
@@ -240,10 +249,10 @@ export class ReadGate {
   }
 
   /**
-   * A stale read waits in only four cases. A new replica would report that the database is
-   * empty. A replica that has missed a split would show keys that the new shard shows, too. A
-   * follower would refuse the revision of a write that the leader has just acknowledged. And if
-   * more keys have expired than the gate can hide, a leader can delete them.
+   * A stale read waits for a leader in only four cases. A new replica would report that the
+   * database is empty. A replica that has missed a split would show keys that the new shard shows,
+   * too. A follower would refuse the revision of a write that the leader has just acknowledged. And
+   * if more keys have expired than the gate can hide, a leader can delete them.
    */
   #waitIfUnfit(
     access: Footprint,
@@ -256,10 +265,36 @@ export class ReadGate {
         done(error?.code === "NO_LEADER" ? this.#notFilled(error) : error);
       return this.#catchUp(undefined, reader, explain);
     }
-    const isFit = !this.#lacksRevision(reader.revision) &&
-      this.#expiredFor(access, reader) !== "tooMany";
-    if (isFit || !this.#options.hasLeader()) return done(null);
-    this.#catchUp(undefined, reader, done);
+    const onResult = (isFit: boolean) => {
+      if (isFit || !this.#options.hasLeader()) return done(null);
+      this.#catchUp(undefined, reader, done);
+    };
+    const { revision, timeoutMs } = reader;
+    if (revision) return onResult(!this.#lacksRevision(revision));
+    if (!this.#replica.clock.hasExpired()) return done(null);
+    const steps = this.#canHideExpired(targetsOf(access));
+    const first = steps.next();
+    if (first.done) return onResult(first.value);
+    this.#options.runSteps(steps, { timeoutMs, onResult, onError: done });
+  }
+
+  /**
+   * False if too many keys have expired. It also brings the pages into the cache that `#expiredFor`
+   * needs. That method can't pause, because its list must belong to one revision.
+   */
+  *#canHideExpired(targets: Targets): Steps<boolean> {
+    const replica = this.#replica;
+    const { store, clock } = replica;
+    const isNamed = areKeys(targets);
+    let slots = 0;
+    for (const key of isNamed ? targets : store.ranges.eachDue(clock.wallMs)) {
+      if (slots > 0 && store.timer.isUp) yield;
+      if (replica.isClosed || replica.store !== store) break;
+      slots += slotsOf(key);
+      if (isNamed) store.leaseOfKey(key);
+      else if (slots > LIMITS.expiredKeysSkippedMax) return false;
+    }
+    return true;
   }
 
   #lacksRevision(revision = 0): boolean {
@@ -400,7 +435,7 @@ export class ReadGate {
     if (!allowStale || !replica.clock.hasExpired()) return null;
     const untilMs = Math.floor(replica.clock.wallMs);
     const targets = targetsOf(access);
-    if (targets?.every((target) => typeof target === "string")) {
+    if (areKeys(targets)) {
       const keys = targets.filter((key) => replica.clock.hasExpired([key]));
       return { untilMs, keys: new Set(keys) };
     }
@@ -418,6 +453,10 @@ function targetsOf(footprint: Footprint): Targets {
     .flatMap((access) => rangeOfAccess(access) ?? []);
   if (ranges.length === 0 && usesData(footprint)) return undefined;
   return ranges.map(targetOf);
+}
+
+function areKeys(targets: Targets): targets is readonly Key[] {
+  return targets?.every((target) => typeof target === "string") ?? false;
 }
 
 /**

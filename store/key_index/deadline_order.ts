@@ -58,6 +58,15 @@ export class DeadlineOrder {
     return keys;
   }
 
+  /** Like {@linkcode due}, for a caller that pauses. It may miss the changes during a pause. */
+  *eachDue(wallMs: number): Generator<Key> {
+    const span = { start: this.#first, end: this.#span.end };
+    for (const { key } of this.#derived.reader.existing(span)) {
+      if (firstNumberOf(key) > wallMs) return;
+      yield key.slice(HEAD_BYTES);
+    }
+  }
+
   add(version: Version): void {
     const key = this.#derivedKeyOf(version);
     this.#derived.add(key);

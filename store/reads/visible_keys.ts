@@ -20,7 +20,6 @@ import {
   type FoundPage,
   futureError,
   type ListOptions,
-  type ListPage,
   type Mvcc,
   type ScanOptions,
   type ScanPart,
@@ -102,6 +101,13 @@ export class VisibleKeys {
     return replaced.concat(others);
   }
 
+  /** Like {@linkcode keysDue}, for a caller that pauses. It may miss the changes during a pause. */
+  *eachDue(wallMs: number): Generator<Key> {
+    const { deadlines, replacedTtls } = this.#mvcc;
+    if (this.#isPaused) yield* replacedTtls.keysDue(wallMs, Infinity);
+    yield* deadlines.eachDue(wallMs);
+  }
+
   pointOf(revision: number): ReadPoint {
     return this.#mvcc.pointOf(this.#visible(revision));
   }
@@ -126,10 +132,6 @@ export class VisibleKeys {
 
   count(range: KeyRange, revision: number): number {
     return this.#mvcc.count(range, this.#visible(revision));
-  }
-
-  list(range: KeyRange, options: ListOptions): ListPage {
-    return this.#mvcc.list(range, this.#visibleOptions(options));
   }
 
   findPage(range: KeyRange, options: ListOptions): FoundPage {
