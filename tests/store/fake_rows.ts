@@ -7,7 +7,7 @@
 import { Digest } from "../../store/digest.ts";
 import { IndexMemory } from "../../store/lsm/memory.ts";
 import type { StoreBase } from "../../store/parts.ts";
-import { LIMITS, MIB } from "../../base/limits.ts";
+import { KIB, LIMITS } from "../../base/limits.ts";
 import { Block, columnsOf } from "../../cluster/disk/version_block.ts";
 import { assert } from "../../base/errors.ts";
 import {
@@ -52,8 +52,15 @@ export const TEST_LIMITS: StoreLimits = {
   drainingNodesMax: 2,
 };
 
-/** From this many rows on, a tiny key index would make a test several times slower. */
+/** From this many rows on, tiny pages would make a test several times slower. */
 const BULK_ROWS = 1000;
+/** With this budget, the key index still merges every few hundred rows, and misses its cache. */
+const BULK_MEMORY = new IndexMemory(128 * KIB, {
+  leafBytes: 512,
+  fanout: 8,
+  inlineVersionsMax: 4,
+  skippedKeysMax: 16,
+});
 
 export class FakeRows implements Rows {
   readonly pages: FakePageRows;
@@ -71,7 +78,7 @@ export class FakeRows implements Rows {
   failure: Error | null = null;
   readonly #hasDefaultMemory: boolean;
 
-  /** By default, the key index has a tiny budget, and a normal one from `BULK_ROWS` on. */
+  /** By default, the key index has a tiny budget, and a small one from `BULK_ROWS` on. */
   constructor(memory?: IndexMemory) {
     this.pages = new FakePageRows(memory);
     this.#hasDefaultMemory = memory === undefined;
@@ -90,7 +97,7 @@ export class FakeRows implements Rows {
     );
     this.#versions.push({ ...row, value: row.value.slice() });
     if (row.position === BULK_ROWS && this.#hasDefaultMemory) {
-      const { bytesMax, sizes } = new IndexMemory(16 * MIB);
+      const { bytesMax, sizes } = BULK_MEMORY;
       Object.assign(this.pages.share.memory, { bytesMax, sizes });
     }
   }
