@@ -9,10 +9,8 @@ import { ONE_NODE, TestCluster } from "../../harness/cluster.ts";
 import { CLUSTER_NEEDS, needs } from "../../harness/needs.ts";
 import { Meter } from "./meter.ts";
 import { type Read, READS } from "./reads.ts";
-import { buildStage, type Stage } from "./stage.ts";
+import { buildStage, SIZES, type Stage } from "./stage.ts";
 
-/** More than the entries that the query of an index reads ahead. */
-const SMALL_SIZE = 40;
 const timeoutMs = 120_000;
 /** The fields of answers that depend on the time, on chance, or on the number of earlier writes. */
 const INCIDENTAL =
@@ -47,8 +45,8 @@ needs(
       );
       return await buildStage({ client, sharded }, size);
     };
-    const small = await start(SMALL_SIZE),
-      large = await start(100 * SMALL_SIZE);
+    const small = await start(SIZES.small),
+      large = await start(SIZES.large);
     for (const read of READS) {
       await test.step(read.name, () =>
         meter.compare({

@@ -12,6 +12,9 @@ import { assert, assertEquals } from "@std/assert";
 import { SYSTEM_CLOCK } from "../../../base/clock.ts";
 import { encode, Reader } from "../../../base/protobuf.ts";
 import type { ClientCall } from "../../../client/transport/channel.ts";
+import { Endpoints } from "../../../client/transport/endpoints.ts";
+import { LogPositions } from "../../../client/transport/log_positions.ts";
+import { PendingOperation } from "../../../client/transport/pending_operation.ts";
 import { SocketChannel } from "../../../client/transport/socket_channel.ts";
 import { readPipelineRequest } from "../../../proto/generated/kvstore.ts";
 import { Mvcc } from "../../../store/mvcc.ts";
@@ -33,63 +36,56 @@ export interface Comparison {
   large(): Promise<unknown>;
   /** The counts that must grow. All others must not. Default: none. */
   readonly grows?: readonly (keyof Cost)[] | undefined;
-  /** True if the call is one query of the status. Other such queries aren't counted. */
-  readonly isStatus?: boolean | undefined;
+  /** How many more visits the large database may take, without counting as growth. Default: 0. */
+  readonly extraVisits?: number | undefined;
 }
 
 const KINDS = ["requests", "bytes", "visits"] as const;
-/** A client may send a request again after this time, so a slower call is measured anew. */
-const RETRY_MS = 1000;
-const ATTEMPTS_MAX = 5;
+/** So long that no client sends a request again only because the machine is busy. */
+const ATTEMPT_MS = 60_000;
 
 /** Sees the calls that begin while it exists, so create it before the clients connect. */
 export class Meter implements Disposable {
   readonly #spies = new DisposableStack();
   #cost: Cost = { requests: 0, bytes: 0, visits: 0 };
   #counts = new Counts();
-  /** True from the start of a measured call that asks for the status, until it has asked. */
-  #expectsStatus = false;
+  /** True while a client asks for the log index, as it does after some time without writes. */
+  #isRefreshing = false;
 
   constructor() {
     this.#spyOnCalls();
     this.#spyOnVisits();
     this.#ignoreTimers();
+    this.#removeClientTiming();
   }
 
   /** The cost includes all that this process does meanwhile, except on timers. */
   async measure(
     call: () => Promise<unknown>,
-    { isStatus = false }: Pick<Comparison, "isStatus"> = {},
   ): Promise<{ answer: unknown; cost: Cost }> {
-    for (let attempt = 1;; attempt++) {
-      const cost = this.#cost = { requests: 0, bytes: 0, visits: 0 };
-      this.#expectsStatus = isStatus;
-      const startMs = performance.now();
-      let answer: unknown;
-      await countDuring(async (counts) => {
-        this.#counts = counts;
-        answer = await call();
-      });
-      const mayHaveRetried = performance.now() - startMs >= RETRY_MS;
-      if (mayHaveRetried && attempt < ATTEMPTS_MAX) continue;
-      return { answer, cost: { ...cost, visits: this.#visits } };
-    }
+    const cost = this.#cost = { requests: 0, bytes: 0, visits: 0 };
+    let answer: unknown;
+    await countDuring(async (counts) => {
+      this.#counts = counts;
+      answer = await call();
+    });
+    return { answer, cost: { ...cost, visits: this.#visits } };
   }
 
   /** Throws unless the answers are equal, and exactly the expected counts grow. */
   async compare(comparison: Comparison): Promise<void> {
-    const { grows = [] } = comparison;
+    const { grows = [], extraVisits = 0 } = comparison;
     // A first call may also open a connection, or check the indexes of its collection.
     assertEquals(
       await comparison.large(),
       await comparison.small(),
       "The answers differ",
     );
-    const inSmall = await this.measure(comparison.small, comparison);
-    const inLarge = await this.measure(comparison.large, comparison);
+    const inSmall = await this.measure(comparison.small);
+    const inLarge = await this.measure(comparison.large);
     assertEquals(inLarge.answer, inSmall.answer, "The answers differ");
     const small = inSmall.cost, large = inLarge.cost;
-    const allowed = allowedAfter(small);
+    const allowed = allowedAfter(small, extraVisits);
     const grown = KINDS.filter((kind) => large[kind] > allowed[kind]);
     const costs = JSON.stringify({ small, large });
     assert(
@@ -123,17 +119,40 @@ export class Meter implements Disposable {
     );
   }
 
+  /** Keeps the requests that depend on the clients' clocks out of the counts. */
+  #removeClientTiming(): void {
+    const spies = [
+      wrap(Endpoints.prototype, "followMembers", () => {}),
+      wrap(
+        Endpoints.prototype,
+        "retry",
+        (retry, [attempt, options]) =>
+          retry(attempt, { ...options, firstAttemptMs: ATTEMPT_MS }),
+      ),
+      // Only with `usesFetch` does the extra time also apply while the node is silent.
+      wrap(
+        PendingOperation.prototype,
+        "writeAttempt",
+        (write, [writer, nowMs]) =>
+          write(writer, nowMs, { extraMs: ATTEMPT_MS, usesFetch: true }),
+      ),
+      wrap(LogPositions.prototype, "refresh", (refresh, args) => {
+        this.#isRefreshing = true;
+        const refreshed = refresh(...args);
+        this.#isRefreshing = false;
+        return refreshed;
+      }),
+    ];
+    for (const spy of spies) this.#spies.use(spy);
+  }
+
   #spyOnCalls(): void {
     this.#spies.use(
       wrap(
         SocketChannel.prototype,
         "call",
         (open, [method, handlers, settings]) => {
-          // Clients ask for the status by their clocks, whatever calls they make.
-          if (method.path.endsWith("Cluster/Status") && !this.#expectsStatus) {
-            return open(method, handlers, settings);
-          }
-          this.#expectsStatus = false;
+          if (this.#isRefreshing) return open(method, handlers, settings);
           const call: ClientCall = open(method, {
             onMessage: (message) => {
               this.#cost.bytes += message.length;
@@ -177,10 +196,10 @@ export class Meter implements Disposable {
 }
 
 /** Higher revisions take more bytes, and a search may look at a few more neighbours. */
-function allowedAfter(small: Cost): Cost {
+function allowedAfter(small: Cost, extraVisits: number): Cost {
   return {
     requests: small.requests,
     bytes: 1.25 * small.bytes + 16,
-    visits: 1.25 * small.visits + 16,
+    visits: 1.25 * small.visits + 16 + extraVisits,
   };
 }

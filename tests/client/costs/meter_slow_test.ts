@@ -23,6 +23,9 @@ clusterTest("costs: the meter notices growth", ONE_NODE, async (cluster) => {
     "Grown: [], expected: [bytes]": { ...get, grows: ["bytes"] as const },
     "The answers differ": inBoth((kv) => kv.count()),
     "Grown: [bytes,visits]": inBoth(async (kv) => (await keysOf(kv, ""))[0]),
+    "Grown: [requests,bytes": inBoth(async (kv) => {
+      await Promise.all(times(await kv.count(), () => client.status()));
+    }),
     "Grown: [requests,bytes,visits]": inBoth(async (kv) => {
       await Promise.all(times(await kv.count(), (at) => kv.get(`${at}`)));
     }),

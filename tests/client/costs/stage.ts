@@ -24,7 +24,9 @@ export const ttlMs = 3_600_000;
 /** The keys of the users who live in Oslo. They sort into the middle of the other users. */
 export const FEW = ["m1", "m2", "m3"];
 /** Queues, schedules, indexes and the like are expensive, so there is one for this many keys. */
-const KEYS_PER_OBJECT = 20;
+export const KEYS_PER_OBJECT = 20;
+/** Even the small size exceeds the entries that the query of an index reads ahead. */
+export const SIZES = { small: 40, large: 4000 } as const;
 
 export type Stage = Awaited<ReturnType<typeof buildStage>>;
 
