@@ -209,10 +209,14 @@ export class HistoryView {
     let stepBytes = 0;
     for (let steps = 0; rest !== null; steps++) {
       if (steps >= STEPS_MAX) return page(rest.start);
+      // The first keys usually fill the page, and the search for more keys would be wasted.
+      const wanted = steps === 0 && query.limit > 0
+        ? query.limit + 1
+        : Infinity;
       const part = this.#store().keyHistory.changedKeys(rest, {
         revisions: [from, toRevision],
         filter,
-        keysMax: KEYS_PER_STEP,
+        keysMax: Math.min(wanted, KEYS_PER_STEP),
         timer: this.#store().timer,
       });
       for (const key of part.keys) {
