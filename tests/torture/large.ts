@@ -4,6 +4,8 @@
  *
  *     deno task torture large --records 2000000 --only kill,split --seed 7
  *
+ * The phases run in the order of `--only`.
+ *
  * A failed call, wrong data, a crash, or a phase of more than `--minutes` ends the run at once. A
  * node above its memory fails the run at the end, so that all phases show their figures. The seed
  * fixes the calls of each writer and the node that loses its disk, but not the timing.
@@ -219,17 +221,16 @@ async function startSite(cleanup: Cleanup): Promise<Site> {
 }
 
 async function main(cleanup: Cleanup): Promise<void> {
-  const wanted = only.split(",");
-  for (const name of wanted) {
-    assert(
-      [LOAD.name, ...NAMES].includes(name),
-      `--only has no "${name}". Available: ${NAMES}`,
-    );
-  }
+  const chosen = only.split(",").filter((name) => name !== LOAD.name).map(
+    (name) => {
+      const phase = PHASES.find((one) => one.name === name);
+      assert(phase, `--only has no "${name}". Available: ${NAMES}`);
+      return phase;
+    },
+  );
   console.log(`${records} records, seed ${seed}`);
   const site = await startSite(cleanup);
   const exceeded: string[] = [];
-  const chosen = PHASES.filter(({ name }) => wanted.includes(name));
   for (const phase of [LOAD, ...chosen]) {
     try {
       const running = Promise.race([runPhase(site, phase), site.nodes.crashed]);
