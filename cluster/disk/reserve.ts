@@ -39,6 +39,8 @@ const AMPLE_BYTES = 1024 * 1024 * 1024;
  * The reserve grows by at most this much at a time, so that writing zeros doesn't block the node.
  */
 const GROWTH_BYTES_MAX = 8 * 1024 * 1024;
+/** A reserve that was used or deleted is refilled in larger steps, because writes wait for that. */
+const REFILL_BYTES_MAX = 64 * 1024 * 1024;
 /**
  * A reserve that is larger than needed shrinks by at most this much at a time, because the node is
  * blocked while the file system frees the space.
@@ -144,13 +146,13 @@ export class DiskReserve {
     return true;
   }
 
-  /** Grows the file to its full size, or until the disk is full. */
+  /** Grows the file by one step towards its full size, as far as the disk has room. */
   refill(): void {
     if (this.missingBytes > 0) this.#resize(this.#fullBytes);
   }
 
   /**
-   * Truncates the file, or extends it with zeros until it has `bytes` or the disk is full. It opens
+   * Truncates the file, or extends it with zeros by one step towards `bytes`. It opens
    * the file each time, because an operator may have deleted the file to free space.
    */
   #resize(bytes: number): void {
@@ -161,8 +163,9 @@ export class DiskReserve {
       this.#bytes = Math.min(bytes, file.statSync().size);
       file.truncateSync(this.#bytes);
       file.seekSync(0, Deno.SeekMode.End);
-      while (this.#bytes < bytes) {
-        this.#bytes += file.writeSync(ZEROS.subarray(0, bytes - this.#bytes));
+      const end = Math.min(bytes, this.#bytes + REFILL_BYTES_MAX);
+      while (this.#bytes < end) {
+        this.#bytes += file.writeSync(ZEROS.subarray(0, end - this.#bytes));
       }
     });
   }

@@ -332,3 +332,16 @@ smallDiskTest(
     );
   },
 );
+
+directoryTest("reserve: a large reserve is refilled in steps", (directory) => {
+  const path = `${directory}/groups.reserve`;
+  Deno.writeTextFileSync(path, "");
+  Deno.truncateSync(path, 100 * MIB);
+  const reserve = new DiskReserve(path, 16 * MIB);
+  reserve.release(100 * MIB);
+  reserve.refill();
+  assertEquals(fileBytes(path), 64 * MIB);
+  assertEquals(reserve.missingBytes, 36 * MIB);
+  reserve.refill();
+  assertEquals(reserve.missingBytes, 0);
+});
