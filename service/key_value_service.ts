@@ -207,6 +207,7 @@ export class KeyValueService {
       admission,
       quota: this.quota,
       readQueue: queue,
+      catchUp: (refusal, waiter) => waitAfterRefusal(gate, refusal, waiter),
     });
     this.reads = new ReadService(gate, { queue, sample });
     this.maintenance = new ReplicaMaintenance(group, {
@@ -356,38 +357,26 @@ export class KeyValueService {
     // again when it applies the write.
     if (this.admission.isAllowedAtOnce(footprint, waiter.caller)) {
       try {
-        return this.#propose(request, footprint, waiter);
+        const prepared = this.#prepare(request, footprint, waiter);
+        return this.#writes.add(prepared, footprint, waiter);
       } catch (error) {
         settle(this.#writes.earlierResult(waiter, error));
         return true;
       }
     }
-    this.#admitWrite(footprint, waiter)
-      .then(() => this.#propose(request, footprint, waiter))
-      .catch((error) => settle(this.#writes.earlierResult(waiter, error)))
-      .catch(settle);
+    const prepare = () => this.#prepare(request, footprint, waiter);
+    this.#writes.addIfAllowed(prepare, footprint, waiter);
     return false;
   }
 
-  /** Like {@linkcode admit}, for a write, whose check may take many steps. */
-  async #admitWrite(footprint: Footprint, waiter: WriteWaiter): Promise<void> {
-    const first = await this.#writes.refusalOf(footprint, waiter);
-    if (first === null) return;
-    // This node's state may be stale, and the user or the permission new. Catch up before refusing.
-    await waitAfterRefusal(this.gate, first, waiter);
-    const second = await this.#writes.refusalOf(footprint, waiter);
-    if (second !== null) throw second;
-  }
-
-  /** Returns false if the write waits. */
-  #propose(
-    checked: Request,
+  /** Returns a permitted write as the log needs it. Throws like `#checkSharded`. */
+  #prepare(
+    request: Request,
     footprint: Footprint,
-    waiter: WriteWaiter,
-  ): boolean {
+    { caller }: WriteWaiter,
+  ): Request {
     if (this.#isSharded) findIn(footprint, this.#checkSharded);
-    const request = this.admission.withPermissions(checked, waiter.caller);
-    return this.#writes.add(request, footprint, waiter);
+    return this.admission.withPermissions(request, caller);
   }
 
   /**

@@ -1,5 +1,5 @@
 /**
- * Takes the valid and permitted writes of one replica to its log. Most writes go there at once.
+ * Takes the valid writes of one replica to its log. Most writes go there at once.
  * The others wait here, because the store applies many writes at a time and can't wait:
  *
  * ```text
@@ -10,7 +10,8 @@
  *
  * The store sends a large write back if its check is outdated (`store/command_budget.ts`). The
  * client only notices that the write takes longer. A write also waits if the disk is too slow to
- * look up its keys at once (`key_lookups.ts`).
+ * look up its keys at once (`key_lookups.ts`), or if the node can't confirm its permissions at
+ * once.
  *
  * @module
  */
@@ -61,6 +62,10 @@ export interface WriteQueueOptions {
     "predictionOf" | "keysToLookUp" | "checkWrite"
   >;
   readonly readQueue: Pick<ReadQueue, "reserve" | "resources" | "runSteps">;
+  /**
+   * Waits for the current users and leases. Rejects with the refusal if the caller may not wait.
+   */
+  readonly catchUp: (refusal: DkvError, waiter: WriteWaiter) => Promise<void>;
 }
 
 /** A write that waits, or holds something until it ends. */
@@ -74,7 +79,7 @@ interface Write {
   readonly isRepeated: boolean;
 }
 
-/** A write as the checks see it. */
+/** A write without its request, which the check of permissions doesn't need. */
 type CheckedWrite = Omit<Write, "request">;
 
 const NO_CHANGE: Footprint = { type: "inspectData" };
@@ -104,7 +109,8 @@ export class WriteQueue {
   }
 
   /**
-   * Proposes a write, now or later. Returns false if the write waits, and still needs its request.
+   * Proposes a permitted write, now or later. Returns false if the write waits, and still needs its
+   * request.
    *
    * @throws {DkvError} QUOTA_EXCEEDED, OVERLOADED, and other refusals that need no waiting
    */
@@ -129,13 +135,19 @@ export class WriteQueue {
     return proposed === null;
   }
 
-  /** The error if the caller may not make a write, as far as this node knows; otherwise null. */
-  refusalOf(
+  /**
+   * Like {@linkcode add}, for a write whose check of permissions has failed or needs more steps.
+   * The write keeps its place among its client's writes. `prepare` returns the request, and is
+   * only called if the write is allowed.
+   */
+  addIfAllowed(
+    prepare: () => Request,
     footprint: Footprint,
     waiter: WriteWaiter,
-  ): Promise<DkvError | null> {
+  ): void {
     const endMs = performance.now() + this.#options.admission.timeoutOf(waiter);
-    return this.#refusalOf({ footprint, waiter, endMs, isRepeated: false });
+    const write = { footprint, waiter, endMs, isRepeated: false };
+    this.#track(this.#admit(write, prepare), waiter);
   }
 
   /**
@@ -208,14 +220,35 @@ export class WriteQueue {
     return refusal && new DkvError(refusal.code, refusal.message);
   }
 
+  async #checkPermissions(write: CheckedWrite): Promise<void> {
+    const refusal = await this.#refusalOf(write);
+    if (refusal !== null) throw refusal;
+  }
+
+  async #admit(write: CheckedWrite, prepare: () => Request): Promise<void> {
+    const ahead = this.#aheadOf(write.waiter);
+    const refusal = await this.#refusalOf(write);
+    // This node's state may be stale, and the user or the permission new. Catch up before refusing.
+    if (refusal !== null) await this.#options.catchUp(refusal, write.waiter);
+    await ahead;
+    const hasWaited = refusal !== null || ahead !== undefined;
+    if (hasWaited) await this.#checkPermissions(write);
+    await this.#checkRoom({ ...write, request: prepare() });
+  }
+
   async #checkInTurn(write: Write): Promise<void> {
-    const { admission, quota } = this.#options;
-    const { waiter, isRepeated } = write;
+    const { footprint, waiter } = write;
     await this.#aheadOf(waiter);
-    if (!admission.isAllowedAtOnce(write.footprint, waiter.caller)) {
-      const refusal = await this.#refusalOf(write);
-      if (refusal !== null) throw refusal;
+    if (!this.#options.admission.isAllowedAtOnce(footprint, waiter.caller)) {
+      await this.#checkPermissions(write);
     }
+    await this.#checkRoom(write);
+  }
+
+  /** Checks the quota and reserves memory, and then proposes the write. */
+  async #checkRoom(write: Write): Promise<void> {
+    const { quota } = this.#options;
+    const { waiter, isRepeated } = write;
     const footprint = this.#countedPart(write.footprint, waiter);
     const prediction = quota.predictionOf(footprint);
     const growthOf = prediction

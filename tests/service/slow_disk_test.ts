@@ -47,7 +47,8 @@ async function onSlowDisk(
   return total.lookups + total.visits;
 }
 
-Deno.test("slow disk: the check of a user's permissions pauses between leases", async () => {
+/** Each of the `puts` has its own lease, and Ann may repeat them. */
+async function startWithLeases() {
   const services = startSingle();
   const { service } = services;
   const puts = KEYS.map((key, at) => put(key, "", BigInt(1 + at)));
@@ -56,6 +57,25 @@ Deno.test("slow disk: the check of a user's permissions pauses between leases", 
     ...secure([{ access: "readWrite", key: "a", rangeEnd: "b" }]),
   ];
   await Promise.all(setup.map((request) => service.write(request, CALL)));
+  return { services, service, puts };
+}
+
+Deno.test("slow disk: a client's next write doesn't overtake a paused check of permissions", async () => {
+  const { services, service, puts } = await startWithLeases();
+  const call = { ...CALL, caller: ANN };
+  const first = { client: "c", sequence: 1, doneBelow: 1 };
+  const second = { ...first, sequence: 2, after: 1 };
+  await onSlowDisk(services, async () => {
+    const [earlier, later] = await Promise.all([
+      service.write(transact(...puts), { ...call, writeId: first }),
+      service.write(put("a0"), { ...call, writeId: second }),
+    ]);
+    assertEquals(later.revision, earlier.revision + 1);
+  });
+});
+
+Deno.test("slow disk: the check of a user's permissions pauses between leases", async () => {
+  const { services, service, puts } = await startWithLeases();
   const assertOutcome = (expected: string) =>
     onSlowDisk(services, async () => {
       const code = await service.write(transact(...puts), {
