@@ -24,6 +24,7 @@ import { LIMITS } from "../base/limits.ts";
 import type { Logger } from "../base/log.ts";
 import type { Envelope } from "../proto/generated/peer.ts";
 import type { Scheduler } from "../base/scheduler.ts";
+import { mapSteps } from "../store/pace.ts";
 import { DefaultGroup } from "./default_group.ts";
 import type { ReplicaFiles } from "./disk/data_directory.ts";
 import { corruptError, NodeDamageError } from "./disk/errors.ts";
@@ -144,6 +145,8 @@ export class Replicas {
   readonly #budgets = new Map<string, GroupBudgets>();
   /** Groups whose files could not be opened, because the disk was full. */
   readonly #withoutSpace = new Set<GroupId>();
+  /** Groups whose files are in use by an undo, and so must be neither opened nor deleted. */
+  readonly #undoing = new Set<GroupId>();
   #observer: ReplicaObserver | null = null;
   readonly #moves: Moves;
   /**
@@ -660,16 +663,17 @@ export class Replicas {
    */
   *#reconcile(): Generator<void> {
     const { epoch } = this.#catalogue;
+    const mustWait = (id: GroupId) =>
+      this.main.disk.isInEntry || this.#undoing.has(id);
     let isComplete = true;
     for (const [id, created] of this.list.created) {
       if (this.list.placed(id)?.id === created) continue;
-      if (this.main.disk.isInEntry || !this.#remove(id)) isComplete = false;
+      if (mustWait(id) || !this.#remove(id)) isComplete = false;
       yield;
     }
     for (const id of this.#withoutSpace) {
       if (this.list.placed(id) === undefined) this.#withoutSpace.delete(id);
     }
-    const interrupted: GroupId[] = [];
     for (const placement of this.#placements) {
       const { id } = placement;
       if (placement.epoch > this.#epoch) {
@@ -680,16 +684,13 @@ export class Replicas {
       if (this.#slots.has(id) || member === undefined || isReplaced) continue;
       const isAwaited = !this.list.created.has(id) &&
         this.#options.children.isAwaited(placement);
-      if (isAwaited || this.main.disk.isInEntry) isComplete = false;
-      else if (this.#files.needsUndo(id)) interrupted.push(id);
-      else if (this.#open(placement, member)) this.#withoutSpace.delete(id);
+      if (isAwaited || mustWait(id)) isComplete = false;
+      else if (this.#files.needsUndo(id)) {
+        this.#beginUndo(id);
+        isComplete = false;
+      } else if (this.#open(placement, member)) this.#withoutSpace.delete(id);
       else this.#awaitSpace(placement);
       yield;
-    }
-    // An undo may take long, so the other replicas have opened first.
-    for (const id of interrupted) {
-      yield* this.#files.undo(id);
-      isComplete = false;
     }
     this.#isReconciling = false;
     if (!isComplete || this.#withoutSpace.size > 0) return;
@@ -700,6 +701,15 @@ export class Replicas {
         journal.remove(id);
       }
     }
+  }
+
+  /** An undo may take minutes. It has its own job, so that other replicas can open meanwhile. */
+  #beginUndo(id: GroupId): void {
+    this.#undoing.add(id);
+    const steps = mapSteps(this.#files.undo(id), () => {
+      this.#undoing.delete(id);
+    });
+    this.#schedule(steps, this.#slots.get(DEFAULT)!);
   }
 
   #awaitSpace({ id, database }: GroupPlacement): void {

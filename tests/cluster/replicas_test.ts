@@ -309,23 +309,36 @@ Deno.test("replicas: a restored file never runs without its part of the journal"
   assertEquals(a.host!.replicas.unavailable.damaged, ["g1"]);
 });
 
-Deno.test("replicas: a file opens after its undo, and the next file doesn't wait", () => {
-  const { cluster, a, until } = clusterOf(3);
-  cluster.operator.change(
-    creation("events", cluster.machines.map(({ name }) => name)),
-  );
-  until(() => a.host!.replicas.votesIn("g2"));
-  a.crash("it is killed", NEVER_MS);
-  a.start();
-  const files = a.process!.files!;
-  let openAtUndo: string[] | null = null;
-  files.needsUndo = (id) => id === "g1" && openAtUndo === null;
+/** Restarts a node whose undo of g1 doesn't end until the result is called. */
+function restartWithUndo(machine: Machine): () => void {
+  machine.crash("it is killed", NEVER_MS);
+  machine.start();
+  const files = machine.process!.files!;
+  let hasBegun = false;
+  let mayEnd = false;
+  files.needsUndo = (id) => id === "g1" && !hasBegun;
   files.undo = function* () {
-    yield;
-    openAtUndo = [...files.disks.keys()];
+    hasBegun = true;
+    while (!mayEnd) yield;
   };
-  until(() => a.isReady);
-  assertEquals(openAtUndo, ["default", "g2"]);
+  return () => mayEnd = true;
+}
+
+Deno.test("replicas: a file opens after its undo, and neither old nor new databases wait", () => {
+  const { cluster, a, until } = clusterOf(3);
+  const hosts = cluster.machines.map(({ name }) => name);
+  cluster.operator.change(creation("events", hosts));
+  until(() => a.host!.replicas.votesIn("g2"));
+  const endUndo = restartWithUndo(a);
+  until(() => a.host?.replicas.votesIn("g2"));
+  until(() => {
+    cluster.operator.change(creation("later", hosts));
+    return a.host!.replicas.votesIn("g3");
+  });
+  assertEquals([...a.process!.files!.disks.keys()], ["default", "g2", "g3"]);
+  assertEquals(a.isReady, false);
+  endUndo();
+  until(() => a.isReady && a.host!.replicas.votesIn("g1"));
 });
 
 /** Restarts nodes whose verifications don't end until the result is called. */
