@@ -27,11 +27,12 @@ import {
   tuplesWithout,
   unindexableError,
 } from "./entries.ts";
+import { prefixRange } from "./layout.ts";
 import type { IndexUpkeep, RecordEntries } from "./upkeep.ts";
 
 /** What {@linkcode WriteCheck} needs from the store. */
 export interface WriteCheckNeeds {
-  readonly mvcc: Pick<Mvcc, "find" | "visit" | "timer">;
+  readonly mvcc: Pick<Mvcc, "find" | "visit" | "existing" | "timer">;
   readonly indexUpkeep: Pick<IndexUpkeep, "storedTuples">;
   readonly budget: Pick<
     CommandBudget,
@@ -130,7 +131,9 @@ export class WriteCheck {
         for (const tuple of tuples[at]!) {
           if (!mustBeUnique(index, tuple)) continue;
           if (budget.meter(WORK.lookup)) yield;
-          const owner = ownerOf(mvcc, index, { tuple, isIgnored });
+          const owner = this.#deletedRanges === undefined
+            ? ownerOf(mvcc, index, { tuple, isIgnored })
+            : yield* this.#remainingOwner(index, tuple);
           if (owner !== null) {
             return duplicateError(index, { key, otherKey: owner });
           }
@@ -142,6 +145,22 @@ export class WriteCheck {
             : duplicateError(index, { key, otherKey: rival });
         }
       }
+    }
+    return null;
+  }
+
+  /**
+   * Like `ownerOf`, in steps. In a tenant with a flaw (`flaws.ts`), a deleted range may have
+   * millions of records with the same tuple.
+   */
+  *#remainingOwner(index: ActiveIndex, tuple: Tuple): Steps<Key | null> {
+    const { mvcc, budget } = this.#store;
+    const head = index.entryPrefix + tuple;
+    for (const { key } of mvcc.existing(prefixRange(head))) {
+      const record = index.prefix + key.slice(head.length);
+      if (!this.#changes(record)) return record;
+      // `#changes` has counted the work.
+      if (budget.meter(0)) yield;
     }
     return null;
   }

@@ -13,6 +13,7 @@ import { LIMITS } from "../../base/limits.ts";
 import { allSteps, type Steps } from "../../base/scheduler.ts";
 import { STEP_READ_MS, StepTimer } from "../../base/step_timer.ts";
 import { INITIAL_WIDTH } from "../../proto/formats/shard_layout.ts";
+import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
 import { KeyLookups } from "../../service/key_lookups.ts";
 import { EMPTY_STATE, Store, type WatchEvent } from "../../store.ts";
 import { TRUSTED } from "../../store/caller.ts";
@@ -283,4 +284,19 @@ Deno.test("slow disk: counts in many layers end a step even if no read waits", (
   } as const;
   const request = { ...transact(), compares: Array(900).fill(count) };
   assertGreater(twins.compare((store) => applying(store, request)), 1);
+});
+
+Deno.test("slow disk: the check of a unique value pauses among the duplicates that its transaction deletes", () => {
+  const twins = new Twins();
+  const declared = { ...INDEX, prefix: EVERY_TENANT };
+  // With such long keys, the entries fill more leaves than a step may read.
+  const duplicates = KEYS.map((key) => put(key.padEnd(20, "-"), '{"n":1}'));
+  twins.apply(transact(...duplicates), {
+    type: "createIndexes",
+    indexes: [declared],
+  });
+  twins.apply({ type: "advanceIndexes" });
+  assertEquals(twins.slow.contents.indexes?.failed, 1);
+  const old = { start: "a/", end: "a/new" };
+  twins.apply(transact(delRange(old), put("a/new", '{"n":1}')));
 });
