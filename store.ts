@@ -583,7 +583,7 @@ export class Store {
       this.#refusalOfHidden(footprint, options);
   }
 
-  /** Like {@linkcode refusalOf}, for a write that `hasManyLookups`. */
+  /** Like {@linkcode refusalOf}, but pauses between the leases that a write uses. */
   *refusalInSteps(
     footprint: Footprint,
     caller: Caller,

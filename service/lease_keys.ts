@@ -15,7 +15,10 @@ import type { LeaseView } from "../store/reads/lease_view.ts";
 /** The number of the field `keys` in both messages. */
 const KEYS_FIELD = 5;
 
-/** With the writer of `encode`, a small response could keep the buffer of a page in memory. */
+/**
+ * Pages have their own writer. If they shared the buffers of `encode`, a small response that a slow
+ * client hasn't read could keep a whole page in memory.
+ */
 const writer = new Writer();
 
 /** Measures the response, and returns its parts. `encodeInfo` encodes all fields but the keys. */

@@ -90,7 +90,9 @@ export interface ReplicaFiles {
   /** Replaces the list of this node's replicas durably. Returns false if the disk is full. */
   saveList(created: ReadonlyMap<GroupId, MemberId>): boolean;
   exists(id: GroupId): boolean;
-  /** True if a crash has left partial commits in a closed file, until {@linkcode undo} has run. */
+  /**
+   * True if a crash has left partial commits in a closed file, and no {@linkcode undo} has begun.
+   */
   needsUndo(id: GroupId): boolean;
   /**
    * Takes back partial commits in steps, which {@linkcode open} would do all at once. It gives up
@@ -165,7 +167,7 @@ export class DataDirectory implements ReplicaFiles {
    * promise, so that workers read one file at a time.
    */
   #verified: Promise<void> = Promise.resolve();
-  /** The groups whose {@linkcode undo} has begun, each with its file while that is open. */
+  /** The open file of each running {@linkcode undo}; null once the undo has ended or given up. */
   readonly #undos = new Map<GroupId, SqliteRows | null>();
   /** Null until {@linkcode load} has read the journal. */
   #journal: Journal | null = null;

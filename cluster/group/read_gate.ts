@@ -220,7 +220,7 @@ export class ReadGate {
   /**
    * A stale state is not enough to refuse a caller, whose user or permission may be new. But
    * callers without a permission must not use up the room for pending reads, so only few may wait.
-   * For the others, the gate calls `refuse`, which must throw the refusal.
+   * If a caller may not wait, the gate calls `refuse`, which must throw the refusal.
    */
   waitForPermission(
     refuse: () => void,
@@ -279,8 +279,9 @@ export class ReadGate {
   }
 
   /**
-   * False if too many keys have expired. It also brings the pages into the cache that `#expiredFor`
-   * needs. That method can't pause, because its list must belong to one revision.
+   * Returns false if more keys have expired than a view can hide. The search also loads the pages
+   * that `#expiredFor` will read, because `#expiredFor` can't pause for the disk: its list must
+   * belong to one revision.
    */
   *#canHideExpired(targets: Targets): Steps<boolean> {
     const replica = this.#replica;

@@ -209,7 +209,7 @@ export class HistoryView {
     let stepBytes = 0;
     for (let steps = 0; rest !== null; steps++) {
       if (steps >= STEPS_MAX) return page(rest.start);
-      // The first keys usually fill the page, and the search for more keys would be wasted.
+      // The first step searches only one page of changed keys, because these usually all differ.
       const wanted = steps === 0 && query.limit > 0
         ? query.limit + 1
         : Infinity;
