@@ -59,6 +59,13 @@ export function indexOf(shardKey: Key): Index {
   return { ...DECLARED_INDEX, prefix: recordsOf(shardKey), name };
 }
 
+/** The declaration covers all records, also those whose shard key has an index of its own. */
+export function entriesMaxOf(key: Key): number {
+  const shardKey = SHARD_KEYS.find((one) => key.startsWith(recordsOf(one)));
+  if (shardKey === undefined) return 0;
+  return inheritsIndex(shardKey) ? 1 : 2;
+}
+
 export function isExpiring(key: Key): boolean {
   return key.startsWith("l");
 }

@@ -17,7 +17,7 @@ import { SPLIT_DATABASE } from "../plan.ts";
 import type { Random } from "../random.ts";
 import type { SimReplica } from "../replica.ts";
 import { must } from "../violation.ts";
-import { isIn, RECORDS } from "./keys.ts";
+import { entriesMaxOf } from "./keys.ts";
 import type { Shard } from "./routing.ts";
 import type { ShardOracle } from "./shard_oracle.ts";
 
@@ -53,9 +53,8 @@ export class Quotas {
       store.appliedIndex > 0;
     if (!isComparable) return isAccepted;
     const limit = quota.keys || Infinity;
-    // A record may also add an entry to an index.
     const addedMin = Number(!store.has(request.key));
-    const addedMax = addedMin + Number(isIn(RECORDS, request.key));
+    const addedMax = addedMin + entriesMaxOf(request.key);
     must(
       isAccepted
         ? addedMin === 0 || store.quotaKeys + addedMin <= limit
