@@ -381,7 +381,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "steps-visible",
-    seed: 2,
+    seed: 3,
     what: "reads see a part of a revision between two steps",
     file: "store/reads/visible_keys.ts",
     find: "this.#isPaused ? this.#complete.revision : this.#mvcc.revision",
@@ -389,7 +389,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "leader-skips-read-index",
-    seed: 9,
+    seed: 19,
     options: "--groups 1 --only partition,suspend",
     what: "a leader serves a linearizable read without asking a majority",
     file: "cluster/group/read_gate.ts",
@@ -400,7 +400,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "commit-between-steps",
-    seed: 3,
+    seed: 6,
     what: "a part of an entry becomes durable",
     file: "cluster/group/applier.ts",
     find: "disk.isInEntry = !done;",
@@ -441,7 +441,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "commit-old-term",
-    seed: 9,
+    seed: 11,
     options: "--groups 1 --only partition,crash,transfer",
     what: "an entry of an earlier term is committed by counting copies",
     file: "replicate/leader.ts",
@@ -527,7 +527,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "tombstone-dropped",
-    seed: 26,
+    seed: 37,
     options: "--groups 1 --only partition --watches 16 --clients 6",
     what: "compaction drops a delete that a watch can start at",
     file: "store/key_index/key_index.ts",
@@ -581,6 +581,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "merge-boundary-ignored",
+    seed: 3,
     what: "reads take keys from the inputs that a merge has consumed",
     file: "store/lsm/tree.ts",
     find: "start: part.boundary",
@@ -737,7 +738,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "heartbeat-commits-unverified",
     options: "--groups 1 --only partition,crash,transfer",
-    seed: 5,
+    seed: 6,
     what: "a heartbeat commits everything on disk",
     file: "replicate/follower.ts",
     find: "if (this.#installing === null) writer.commitTo(message.commit);",
@@ -747,7 +748,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "snapshot-brings-vote",
     options: "--groups 1 --only crash,transfer",
-    seed: 3,
+    seed: 4,
     what: "a snapshot replaces the term and vote by the leader's",
     file: "cluster/disk/replica_storage.ts",
     find: '"hard", { ...this.#hardState, commit: index }',
@@ -765,7 +766,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "requeue-too-early",
     options: "--groups 1 --only partition,crash,transfer",
-    seed: 23,
+    seed: 25,
     what:
       "a proposal is submitted again while the first copy can still be committed",
     file: "cluster/group/proposals.ts",
@@ -838,6 +839,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "watch-skips-event",
+    seed: 2,
     what: "a watch misses an event after its buffer was full",
     file: "store/watch.ts",
     find: "this.#makeLate(watcher, matching[0]!.modRevision);",
@@ -854,7 +856,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "log-time-ignored",
-    seed: 82,
+    seed: 85,
     options: "--groups 1 --only partition,crash,transfer",
     what: "a follower ignores the log time in the entries",
     file: "cluster/group/log_clock.ts",
@@ -889,7 +891,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "unchecked-frames",
-    seed: 73,
+    seed: 75,
     options: "--groups 1 --only damage",
     what: "checksums of the journal are not verified",
     file: "cluster/disk/journal_frame.ts",
@@ -1094,7 +1096,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "records-of-earlier-replica",
-    seed: 13,
+    seed: 23,
     options: "--groups 4 --only move,crashInWrite",
     what: "a new replica continues with the log of a deleted one",
     file: "cluster/disk/replica_storage.ts",
@@ -1191,7 +1193,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "only-default-verified",
-    seed: 5,
+    seed: 16,
     options: "--groups 6 --only damage --clients 6 --no-noise",
     what: "a node verifies only the file of default",
     file: "cluster/replicas.ts",
@@ -1236,7 +1238,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "finish-without-delivery",
-    seed: 55,
+    seed: 61,
     options: "--groups 1 --queues",
     what: "an earlier delivery of a message can complete a later one",
     file: "store/queues/listeners.ts",
@@ -1304,7 +1306,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "message-removal-lost",
-    seed: 2,
+    seed: 4,
     options: "--groups 1 --queues --only crash",
     what: "a finished job stays on disk, and returns after a restart",
     file: "cluster/disk/message_table.ts",
@@ -1459,6 +1461,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "restore-lacks-settings",
+    seed: 4,
     options: "--groups 1 --queues --only crash",
     what:
       "a restore loses the keys, and so the settings and schedules of queues",
@@ -1468,6 +1471,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "restored-message-stays-running",
+    seed: 7,
     options: "--groups 1 --queues --only crash",
     what:
       "after a restore, a listener of the old cluster still holds its messages",
@@ -1477,7 +1481,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "restored-message-overtaken",
-    seed: 2,
+    seed: 4,
     options: "--groups 1 --queues --only crash",
     what:
       "messages that are enqueued after a restore overtake the restored messages",
@@ -1548,7 +1552,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "stale-name-writes",
-    seed: 70,
+    seed: 74,
     options: "--splits --only transfer --clients 3 --watches 0",
     what: "a shard applies the writes of a client that has missed its split",
     file: "store/ownership.ts",
@@ -1799,7 +1803,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "uniqueness-not-checked",
-    seed: 7,
+    seed: 8,
     options: "--groups 1 --indexes",
     what: "a write may take the unique value of another record",
     file: "store/indexes/write_check.ts",
@@ -1817,6 +1821,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "swap-refused",
+    seed: 3,
     options: "--groups 1 --indexes",
     what: "a transaction can't swap two unique values",
     file: "store/indexes/write_check.ts",
@@ -1911,7 +1916,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "build-forgotten-at-load",
-    seed: 28,
+    seed: 37,
     options: "--groups 1 --indexes --only crash,crashAll",
     what: "after a restart, writes don't update an index that is being built",
     file: "store/indexes/definitions.ts",
@@ -1939,7 +1944,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "comparison-ignores-record",
-    seed: 8,
+    seed: 12,
     options: "--groups 1 --indexes",
     what: "a change of a field without an index is no conflict for a query",
     file: "store/reads/index_query.ts",
