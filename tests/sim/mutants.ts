@@ -484,7 +484,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "read-without-majority",
-    seed: 19,
+    seed: 31,
     options: "--groups 1 --only suspend,partition",
     what: "reads need no confirmation by a majority",
     file: "replicate/read_index.ts",
@@ -811,7 +811,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "new-session-knows-all",
-    seed: 48,
+    seed: 111,
     options: "--groups 1 --only crash,pause",
     what:
       "a client's new session vouches for the writes of its forgotten session",
@@ -830,7 +830,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "restart-forgets-known-since",
     options: "--groups 1 --only crash,pause",
-    seed: 39,
+    seed: 111,
     what:
       "after a restart, a session vouches for the writes of its forgotten predecessor",
     file: "store/session_cache.ts",
@@ -1541,7 +1541,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "child-made-again",
-    seed: 64,
+    seed: 76,
     options: "--splits --only crash --clients 3 --watches 2",
     what:
       "after a restart during a split, a node overwrites the new shard with a fresh copy",
@@ -1637,7 +1637,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "stored-archive-passes-as-round",
-    seed: 62,
+    seed: 65,
     options: "--splits --only transfer --clients 3 --watches 0",
     what:
       "another archive among the values of a torn append passes as a later round",
