@@ -11,7 +11,7 @@
  *   readQueues   the same, for queues
  *   list         any number of pages, at the pace of the client
  *   respond      one encoded response of any size, sent in pieces
- *   respondFrom  the same, for other data than ranges
+ *   respondFrom  the same, for data other than ranges
  * ```
  *
  * All of them reject with the errors of `ReadGate.open` and `ReadQueue.run`.

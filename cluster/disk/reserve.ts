@@ -39,7 +39,7 @@ const AMPLE_BYTES = 1024 * 1024 * 1024;
  * The reserve grows by at most this much at a time, so that writing zeros doesn't block the node.
  */
 const GROWTH_BYTES_MAX = 8 * 1024 * 1024;
-/** A reserve that was used or deleted is refilled in larger steps, because writes wait for that. */
+/** The node refills a used reserve in larger steps, because it refuses writes meanwhile. */
 const REFILL_BYTES_MAX = 64 * 1024 * 1024;
 /**
  * A reserve that is larger than needed shrinks by at most this much at a time, because the node is

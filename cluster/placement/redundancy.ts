@@ -53,7 +53,7 @@ export type Shortfall =
   | "verifying its files"
   | "not confirmed yet";
 
-/** Nobody knows yet whether the replica counts. That is no reason for an alarm. */
+/** A replica with these shortfalls may be healthy, so the node raises no alarm for it. */
 const UNKNOWN: readonly Shortfall[] = [
   "verifying its files",
   "not confirmed yet",

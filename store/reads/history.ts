@@ -209,7 +209,7 @@ export class HistoryView {
     let stepBytes = 0;
     for (let steps = 0; rest !== null; steps++) {
       if (steps >= STEPS_MAX) return page(rest.start);
-      // The first step searches only one page of changed keys, because these usually all differ.
+      // Most changed keys differ, so the first step searches only as many keys as fill a page.
       const wanted = steps === 0 && query.limit > 0
         ? query.limit + 1
         : Infinity;

@@ -78,7 +78,7 @@ export class FakeRows implements Rows {
   failure: Error | null = null;
   readonly #hasDefaultMemory: boolean;
 
-  /** By default, the key index has a tiny budget, and a small one from `BULK_ROWS` on. */
+  /** By default, the key index has a tiny budget, and a small budget from `BULK_ROWS` on. */
   constructor(memory?: IndexMemory) {
     this.pages = new FakePageRows(memory);
     this.#hasDefaultMemory = memory === undefined;

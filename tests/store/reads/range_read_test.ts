@@ -162,7 +162,7 @@ Deno.test("store/range_read: the sorted ranges of a request keep a bounded numbe
 });
 
 Deno.test("store/range_read: a sort takes a pass for about every 200,000 keys that it returns", () => {
-  // Each key stands for 20,000 keys.
+  // With 1/20,000 of the memory, 100 keys need as many passes as two million keys on a real node.
   using _limits = smallerLimits({ sortBytesMax: LIMITS.sortBytesMax / 20_000 });
   const { store } = emptyStore();
   for (let at = 0; at < 100; at++) {
