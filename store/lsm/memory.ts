@@ -6,7 +6,7 @@
  */
 
 import { MIB } from "../../base/limits.ts";
-import { type CachedPage, PageCache } from "./page_cache.ts";
+import { CachedPage, PageCache } from "./page_cache.ts";
 
 /** The sizes in which trees write. Readers accept all sizes, so tests can make them tiny. */
 export interface TreeSizes {
@@ -102,7 +102,9 @@ export class MemoryShare {
 
   /** Caches a page. With `isUsed`, the page needs no second read to stay. */
   cache(id: number, data: DataView, { isUsed }: { isUsed: boolean }): void {
-    this.memory.cache.add({ id, file: this.#pages, data, isUsed });
+    const page = new CachedPage(id, this.#pages, data);
+    page.isUsed = isUsed;
+    this.memory.cache.add(page);
     this.memory.shrinkCache();
   }
 

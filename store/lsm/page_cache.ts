@@ -21,41 +21,60 @@ const PROBATION_BYTES_MAX = 256 * KIB;
  */
 const ADMISSION_INTERVAL = 16;
 
-export interface CachedPage {
+export class CachedPage {
   readonly id: number;
   /** The cached pages of the same file, by their ids. */
   readonly file: Map<number, CachedPage>;
   readonly data: DataView;
   /** Readers set this flag, and the cache clears it when it keeps the page. */
-  isUsed: boolean;
+  isUsed = false;
+  /** The page's queue, and its neighbours there. Only that queue changes these fields. */
+  queue: PageQueue | null = null;
+  older: CachedPage | null = null;
+  newer: CachedPage | null = null;
+
+  constructor(id: number, file: Map<number, CachedPage>, data: DataView) {
+    this.id = id;
+    this.file = file;
+    this.data = data;
+  }
 }
 
-/** Pages in the order of their arrival. */
+/**
+ * Pages in the order of their arrival, as a linked list. With a `Set`, the dropped pages would stay
+ * in memory until a full collection, because V8's outgrown hash tables still refer to them.
+ */
 class PageQueue {
   bytes = 0;
-  readonly #pages = new Set<CachedPage>();
-  /** A new iterator would have to pass the holes of all pages that were taken before. */
-  #oldest: Iterator<CachedPage, undefined> | null = null;
+  #oldest: CachedPage | null = null;
+  #newest: CachedPage | null = null;
 
   push(page: CachedPage): void {
-    this.#pages.add(page);
+    this.#join(this.#newest, page);
+    this.#newest = page;
+    page.queue = this;
     this.bytes += page.data.byteLength + PAGE_OVERHEAD_BYTES;
   }
 
   /** Takes the oldest page. The queue must not be empty. */
   shift(): CachedPage {
-    const oldest = this.#oldest ?? this.#pages.values();
-    const page = oldest.next().value!;
+    const page = this.#oldest!;
     this.delete(page);
-    this.#oldest = oldest;
     return page;
   }
 
   delete(page: CachedPage): void {
-    if (!this.#pages.delete(page)) return;
+    this.#join(page.older, page.newer);
+    page.queue = page.older = page.newer = null;
     this.bytes -= page.data.byteLength + PAGE_OVERHEAD_BYTES;
-    // An iterator that stands still keeps all earlier hash tables of its set in memory.
-    this.#oldest = null;
+  }
+
+  /** Makes two pages neighbours. Null marks an end of the queue. */
+  #join(older: CachedPage | null, newer: CachedPage | null): void {
+    if (older === null) this.#oldest = newer;
+    else older.newer = newer;
+    if (newer === null) this.#newest = older;
+    else newer.older = older;
   }
 }
 
@@ -77,8 +96,7 @@ export class PageCache {
 
   delete(page: CachedPage): void {
     page.file.delete(page.id);
-    this.#probation.delete(page);
-    this.#main.delete(page);
+    page.queue?.delete(page);
   }
 
   /** Drops pages until the cache has at most this size. */
