@@ -87,14 +87,17 @@ export class Definitions {
     return this.#stored.get(definitionKey(index));
   }
 
-  /**
-   * The definition that the tenant of an index inherits, if a declaration has the same fields and
-   * options.
-   */
-  inherited(index: Index): FoundIndex | undefined {
+  /** The declaration with the same fields and options, which the tenant of an index inherits. */
+  declarationFor(index: Index): StoredIndex | undefined {
+    if (this.#declared.size === 0) return undefined;
     const declaring = declaringIndexOf(index);
-    const declared = declaring && this.get(declaring);
-    return declared ? inherit(declared, index.prefix) : undefined;
+    return declaring ? this.get(declaring) : undefined;
+  }
+
+  /** The definition that the tenant of an index inherits from {@linkcode declarationFor}. */
+  inherited(index: Index): FoundIndex | undefined {
+    const declared = this.declarationFor(index);
+    return declared && inherit(declared, index.prefix);
   }
 
   /** The declarations for all tenants, in no order. */

@@ -19,6 +19,7 @@ import {
   type Tuple,
   type Tuples,
 } from "../../proto/formats/index_entry.ts";
+import type { StoredIndex } from "../../proto/generated/entry.ts";
 import type { Index, IndexInfo } from "../../proto/generated/kvstore.ts";
 import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
@@ -35,6 +36,7 @@ import {
 } from "./entries.ts";
 import { duplicateFlawKey, stateOf, unindexableFlawKey } from "./flaws.ts";
 import type { IndexWriter } from "./index_writer.ts";
+import { type FoundIndex, inherit } from "./inheritance.ts";
 import { prefixRange } from "./layout.ts";
 
 /** The entries that a record will have after a write. */
@@ -63,7 +65,7 @@ export interface IndexUpkeepNeeds {
   >;
   readonly definitions: Pick<
     Definitions,
-    "covering" | "hasActive" | "markMultikey" | "get" | "inherited"
+    "covering" | "hasActive" | "markMultikey" | "get" | "declarationFor"
   >;
   readonly writer: Pick<IndexWriter, "add" | "addNew" | "delete">;
   readonly pace: Pick<Pace, "meter">;
@@ -75,6 +77,8 @@ export class IndexUpkeep {
   readonly #writer: IndexUpkeepNeeds["writer"];
   readonly #pace: IndexUpkeepNeeds["pace"];
   #changes: RecordChange[] = [];
+  /** The results of `#isReadyForAll`. Each change of a definition makes a new object. */
+  readonly #readyForAll = new WeakMap<StoredIndex, boolean>();
 
   constructor({ mvcc, definitions, writer, pace }: IndexUpkeepNeeds) {
     this.#mvcc = mvcc;
@@ -110,12 +114,26 @@ export class IndexUpkeep {
   }
 
   #stateOf(index: Index): IndexInfo["state"] | "missing" {
+    const declared = this.#definitions.declarationFor(index);
+    if (declared !== undefined && this.#isReadyForAll(declared)) return "ready";
     const own = this.#definitions.get(index)?.state ?? "missing";
-    if (own === "ready") return own;
-    const inherited = this.#definitions.inherited(index);
-    if (inherited === undefined) return own;
-    const keys = { mvcc: this.#mvcc, revision: this.#mvcc.revision };
-    return stateOf(inherited, keys);
+    if (own === "ready" || declared === undefined) return own;
+    return this.#stateNow(inherit(declared, index.prefix));
+  }
+
+  /**
+   * True if a declaration was ready and had no flaw when it was first checked. Only a build adds
+   * flaws, so a write then needn't search for the flaws of its tenant.
+   */
+  #isReadyForAll(declared: StoredIndex): boolean {
+    return this.#readyForAll.getOrInsertComputed(
+      declared,
+      () => this.#stateNow(declared) === "ready",
+    );
+  }
+
+  #stateNow(found: FoundIndex): FoundIndex["state"] {
+    return stateOf(found, { mvcc: this.#mvcc, revision: this.#mvcc.revision });
   }
 
   /** Reads a stored version of a record, and returns its tuples in each of these indexes. */
