@@ -11,6 +11,7 @@
  * @module
  */
 
+import { joinBytes } from "../../base/bytes.ts";
 import type { StepTimer } from "../../base/step_timer.ts";
 import {
   Block,
@@ -22,7 +23,7 @@ import {
   packedBlocks,
 } from "./version_block.ts";
 import { assert } from "../../base/errors.ts";
-import { BLOCK_VERSIONS_MAX } from "../../store/block_meta.ts";
+import { BLOCK_BYTES, BLOCK_VERSIONS_MAX } from "../../store/block_meta.ts";
 import type {
   PlacedBlock,
   SomeValues,
@@ -191,6 +192,7 @@ export class VersionTable {
     missing.sort((a, b) => positions[a]! - positions[b]!);
     const ahead = this.#scatteredBlocks(missing.map((at) => positions[at]!));
     let next = ahead.next().value;
+    const isScattered = next !== undefined;
     for (const at of missing) {
       const position = positions[at]!;
       for (; next && next.position <= position; next = ahead.next().value) {
@@ -208,7 +210,7 @@ export class VersionTable {
     if (missing.length >= SCATTERED_BLOCKS.min) {
       this.#block = this.#previousBlock = null;
     }
-    return values;
+    return isScattered ? withoutBlocks(values) : values;
   }
 
   /**
@@ -375,6 +377,20 @@ export class VersionTable {
     this.#block = block;
     return this.#block;
   }
+}
+
+/**
+ * Copies the small values into one buffer. As views, they would keep their blocks in memory, which
+ * can be a hundred times the size that the budgets count for a response.
+ */
+function withoutBlocks(values: SomeValues): SomeValues {
+  const isSmall = (value: Uint8Array | undefined): value is Uint8Array =>
+    value !== undefined && value.length < BLOCK_BYTES;
+  const copies = joinBytes(values.filter(isSmall));
+  let end = 0;
+  return values.map((value) =>
+    isSmall(value) ? copies.subarray(end, end += value.length) : value
+  );
 }
 
 function covers(block: Block | null, position: number): boolean {

@@ -163,6 +163,24 @@ Deno.test("version block: reads the values of scattered, adjacent, large and buf
   rows.close();
 });
 
+Deno.test("version block: scattered values don't keep their blocks in memory", () => {
+  const rows = new SqliteRows({ path: ":memory:" });
+  const value = new Uint8Array(20);
+  for (let position = 1; position <= 30_000; position++) {
+    rows.appendVersion(versionAt(position, value));
+  }
+  const positions = Array.from({ length: 100 }, (_, at) => 1 + 250 * at);
+  const buffers = new Set(
+    rows.readValues(positions).map((read) => read!.buffer),
+  );
+  const keptBytes = buffers.values().reduce(
+    (sum, { byteLength }) => sum + byteLength,
+    0,
+  );
+  assertEquals(keptBytes, positions.length * value.length);
+  rows.close();
+});
+
 Deno.test("version block: a disk returns the same versions as a list", () => {
   fc.assert(
     fc.property(fc.array(anyStep, { maxLength: 40 }), (steps) => {
