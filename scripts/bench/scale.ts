@@ -2,7 +2,8 @@
  * The cost of a record as the data outgrows the memory: inserts into one node, kills during further
  * inserts, and reads. Works on Linux only.
  *
- * - Times are the CPU time of the server, so a busy machine changes them little.
+ * - Times are the CPU time of the server. A shared machine changes even that by half within
+ *   minutes, so the nodes take turns at the reads.
  * - "bytes written" are the bytes that the server passes to the kernel, including its logs.
  * - "disk" is the size of the records and their indexes, without logs.
  *
@@ -18,7 +19,7 @@ import { hashOf, idOf, userOf } from "../../tests/harness/user_records.ts";
 import { Random } from "../../tests/sim/random.ts";
 import type { Cleanup } from "./cleanup.ts";
 import { Figures } from "./figures.ts";
-import type { Benchmark } from "./options.ts";
+import type { Benchmark, Options } from "./options.ts";
 import { deployPostgres } from "./postgres.ts";
 import * as report from "./report.ts";
 import { measureInserts, type Note } from "./scale_inserts.ts";
@@ -30,8 +31,9 @@ const SETTINGS = { memoryBytesMax: 512 * MIB };
 const FURTHER_INSERTS_MAX = 200_000;
 /** Each kill follows up to a fiftieth more records, and at most this number. */
 const KILL_INSERTS_MAX = 20_000;
-/** A kind of read that is this slow ends before it has made all its calls. */
-const READS_MS_MAX = 30_000;
+/** A kind of read that is this slow ends its round before it has made all its calls. */
+const READS_MS_MAX = 3000;
+const READ_ROUNDS = 9;
 
 interface Context {
   readonly cleanup: Cleanup;
@@ -42,8 +44,15 @@ interface Context {
   readonly note: Note;
 }
 
+/** A node with all its records. */
+interface Loaded {
+  readonly node: ScaleNode;
+  readonly note: Note;
+}
+
 interface Read {
   readonly name: string;
+  /** In each round. */
   readonly calls: number;
   /** Default: as many as inserts. */
   readonly inFlight?: number;
@@ -52,19 +61,19 @@ interface Read {
 }
 
 /** With few in flight, the time limit also holds for counts that visit every key. */
-const RANGE_COUNTS = { calls: 2000, inFlight: 16 };
+const RANGE_COUNTS = { calls: 1000, inFlight: 16 };
 
 const READS: readonly Read[] = [{
   name: "get by key",
-  calls: 100_000,
+  calls: 20_000,
   issue: (users, pick) => users.get(idOf(pick())),
 }, {
   name: "get by a unique index",
-  calls: 50_000,
+  calls: 10_000,
   issue: (users, pick) => users.by("email").get(userOf(pick()).email),
 }, {
   name: "page of 100 by an index",
-  calls: 2000,
+  calls: 256,
   issue: (users, pick) =>
     users.by("newest").page({ equals: userOf(pick()).team, limit: 100 }),
 }, {
@@ -87,24 +96,26 @@ export const scale: Benchmark = {
   --records N      number of records (1000000)
   --rounds N       number of kills (5)
   --against DIR    also another checkout, without a limit of memory
-  --only A,B       any of dkv, other and postgres (all)
-  --keep DIR       keep the data in DIR/dkv and DIR/other; a later run only adds some records`,
-  async run(options, outer) {
+  --larger N       also a node with this many records
+  --only A,B       any of dkv, other, larger and postgres (all)
+  --keep DIR       keep the nodes' data below DIR; a later run only adds some records`,
+  async run(options, cleanup) {
     const records = options.number("records", 1_000_000);
     const kills = options.number("rounds", 5);
     const keep = options.text("keep");
-    const stores = options.select("only", storesOf(options.text("against")));
+    const stores = options.select("only", storesOf(options));
+    const loaded: Loaded[] = [];
     const figures = new Figures();
-    for (const { name, measure } of stores) {
+    for (const { name, load } of stores) {
       const note: Note = (figure, value) => {
         figures.add(figure, name, value);
         console.log(`${name}: ${figure}: ${report.numberText(value)}`);
       };
       const dataDir = keep && resolve(keep, name);
-      await outer.within((cleanup) =>
-        measure({ cleanup, records, kills, dataDir, note })
-      );
+      const node = await load({ cleanup, records, kills, dataDir, note });
+      if (node !== null) loaded.push({ node, note });
     }
+    await measureReads(loaded);
     const [first, ...others] = stores.map(({ name }) => name);
     await report.print({
       [`${report.numberText(records)} records`]: figures.compare(
@@ -115,35 +126,49 @@ export const scale: Benchmark = {
   },
 };
 
-function storesOf(against: string | undefined) {
+function storesOf(options: Options) {
+  const against = options.text("against");
+  const records = options.number("larger", 0);
   const other = against === undefined ? [] : [{
     name: "other",
-    measure: (context: Context) => measureDkv(context, resolve(against)),
+    load: (context: Context) => loadDkv(context, resolve(against)),
+  }];
+  const larger = records === 0 ? [] : [{
+    name: "larger",
+    load: (context: Context) => loadDkv({ ...context, records }),
   }];
   return [
-    { name: "dkv", measure: measureDkv },
+    { name: "dkv", load: loadDkv },
     ...other,
-    { name: "postgres", measure: measurePostgres },
+    ...larger,
+    { name: "postgres", load: loadPostgres },
   ];
 }
 
-async function measurePostgres(
+/** Measures only the inserts, and leaves no server for the reads. */
+async function loadPostgres(
   { cleanup, records, note }: Context,
-): Promise<void> {
-  const postgres = await cleanup.own(() =>
-    deployPostgres(1, { isAlone: true })
-  );
-  console.log(
-    postgres?.version ?? "PostgreSQL isn't installed, so its part is skipped",
-  );
-  if (postgres === null) return;
-  await measureInserts(await createUsersTable(postgres), {
-    count: records,
-    note,
+): Promise<null> {
+  await cleanup.within(async (inner) => {
+    const postgres = await inner.own(() =>
+      deployPostgres(1, { isAlone: true })
+    );
+    console.log(
+      postgres?.version ?? "PostgreSQL isn't installed, so its part is skipped",
+    );
+    if (postgres === null) return;
+    await measureInserts(await createUsersTable(postgres), {
+      count: records,
+      note,
+    });
   });
+  return null;
 }
 
-async function measureDkv(context: Context, checkout?: string): Promise<void> {
+async function loadDkv(
+  context: Context,
+  checkout?: string,
+): Promise<ScaleNode> {
   const { cleanup, dataDir, note } = context;
   const cluster = await cleanup.own(() =>
     TestCluster.start({
@@ -153,26 +178,22 @@ async function measureDkv(context: Context, checkout?: string): Promise<void> {
       ...dataDir && { dataDir: () => dataDir },
     })
   );
-  const parts = {
-    inserts: measureLoad,
-    restarts: measureRestarts,
-    reads: measureReads,
-  };
   try {
     const node = await cleanup.own(() => ScaleNode.open(cluster, checkout));
-    let peakBytes = 0;
-    for (const [name, measure] of Object.entries(parts)) {
-      await measure(node, context);
-      const bytes = await node.takePeakBytes();
-      note(`peak memory of the ${name}, MiB`, bytes / MIB);
-      peakBytes = Math.max(peakBytes, bytes);
-    }
-    note("peak memory, MiB", peakBytes / MIB);
+    await measureLoad(node, context);
+    await notePeak({ node, note }, "inserts");
+    await measureRestarts(node, context);
+    await notePeak({ node, note }, "restarts");
     const entries = await node.users().by("updatedAt").count();
     assertEquals(entries, node.records, "The number of index entries");
+    return node;
   } catch (error) {
     throw withOutput(error, cluster);
   }
+}
+
+async function notePeak({ node, note }: Loaded, part: string): Promise<void> {
+  note(`peak memory of the ${part}, MiB`, await node.takePeakBytes() / MIB);
 }
 
 async function measureLoad(
@@ -207,18 +228,32 @@ async function measureRestarts(
   );
 }
 
-async function measureReads(node: ScaleNode, { note }: Context): Promise<void> {
-  const users = node.users();
+/** Each round picks other records, so a node finds in its caches only what it would in real use. */
+async function measureReads(loaded: readonly Loaded[]): Promise<void> {
+  let picked = 0;
+  const turns = [...loaded];
   for (const { name, calls, inFlight = IN_FLIGHT, issue } of READS) {
-    let picked = 0;
-    const pick = () => hashOf(picked++) % node.records;
-    const before = await node.work();
-    const { count } = await closedLoop(async () => {
-      assert(await issue(users, pick) !== null, `${name}: a record is missing`);
-    }, { inFlight, count: Math.min(calls, node.records), forMs: READS_MS_MAX });
-    const cpuMs = (await node.work()).cpuMs - before.cpuMs;
-    note(`${name}, CPU µs`, 1000 * cpuMs / count);
+    for (let round = 0; round < READ_ROUNDS; round++) {
+      for (const { node, note } of turns.reverse()) {
+        const users = node.users();
+        const pick = () => hashOf(picked++) % node.records;
+        const before = await node.work();
+        const { count } = await closedLoop(async () => {
+          assert(
+            await issue(users, pick) !== null,
+            `${name}: a record is missing`,
+          );
+        }, {
+          inFlight,
+          count: Math.min(calls, node.records),
+          forMs: READS_MS_MAX,
+        });
+        const cpuMs = (await node.work()).cpuMs - before.cpuMs;
+        note(`${name}, CPU µs`, 1000 * cpuMs / count);
+      }
+    }
   }
+  for (const store of loaded) await notePeak(store, "reads");
 }
 
 /** On average, the range has a third of the records. */
