@@ -151,7 +151,15 @@ async function openNodes(
 /** The client library of a checkout. Default: this checkout. */
 export async function connectOf(dir?: string): Promise<typeof connect> {
   if (dir === undefined) return connect;
-  return (await import(`${pathToFileURL(dir)}/client/client.ts`)).connect;
+  const other = await import(`${pathToFileURL(dir)}/client/client.ts`);
+  return async (...args) => {
+    const kv = await other.connect(...args);
+    // In older checkouts, `collection` has the name `json`.
+    for (const owner of [kv, kv.tenants]) {
+      if (owner?.json) Object.getPrototypeOf(owner).collection = owner.json;
+    }
+    return kv;
+  };
 }
 
 /**

@@ -9,6 +9,7 @@ import { z } from "zod";
 import { closedLoop } from "../../cli/load.ts";
 import type { Client } from "../../client/client.ts";
 import { TestCluster } from "../../tests/harness/cluster.ts";
+import { startCheckout } from "./checkout.ts";
 import type { Cleanup } from "./cleanup.ts";
 import { connectTo } from "./dkv.ts";
 import type { Benchmark } from "./options.ts";
@@ -75,6 +76,7 @@ const PARTS = [
 export const indexes: Benchmark = {
   usage: `collections with and without indexes, and PostgreSQL (about 4 minutes)
   --parts LIST     any of collections, postgres, plain and build (all)
+  --against DIR    instead, the collections next to another checkout
   --seconds S      duration of each measurement (0.5)
   --rounds N       number of rounds (9)
   --keys N         number of records for the build (1000000)
@@ -83,10 +85,18 @@ export const indexes: Benchmark = {
     const seconds = options.number("seconds", 0.5);
     const rounds = options.number("rounds", 9);
     const keys = options.number("keys", 1_000_000);
+    const forMs = 1000 * seconds;
+    const dir = options.text("against");
+    if (dir !== undefined) {
+      await report.print(
+        await compareCheckouts(dir, { cleanup, forMs, rounds, keys }),
+      );
+      return;
+    }
     const tables: Record<string, readonly report.Cells[]> = {};
     for (const { name, measure } of options.select("parts", PARTS)) {
       const measured = await cleanup.within((cleanup) =>
-        measure({ cleanup, forMs: 1000 * seconds, rounds, keys })
+        measure({ cleanup, forMs, rounds, keys })
       );
       Object.assign(tables, measured);
       console.log(`${name} measured`);
@@ -129,21 +139,21 @@ function rateOf(
   return async () => (await closedLoop(() => issue(next++), options)).perSecond;
 }
 
-/** Runs each workload with and without indexes, in alternating rounds. */
+/** Runs each workload on two sets of records, in alternating rounds. */
 async function compareUsers(
-  { indexed, plain }: Record<"indexed" | "plain", Users>,
+  sides: Readonly<Record<string, Users>>,
   { forMs, rounds }: Setting,
 ): Promise<report.Cells[]> {
-  for (const users of [indexed, plain]) {
+  for (const users of Object.values(sides)) {
     const options = { inFlight: IN_FLIGHT_MAX, count: RECORDS };
     await closedLoop((n) => users.put(`${n}`, userOf(n)), options);
   }
   const rows = [];
   for (const { name, inFlight, issue } of WORKLOADS) {
-    const cells = await compared({
-      "3 indexes": rateOf((n) => issue(indexed, n), { inFlight, forMs }),
-      "no index": rateOf((n) => issue(plain, n), { inFlight, forMs }),
-    }, rounds);
+    const measures = Object.entries(sides).map(([side, users]) =>
+      [side, rateOf((n) => issue(users, n), { inFlight, forMs })] as const
+    );
+    const cells = await compared(Object.fromEntries(measures), rounds);
     rows.push({ Workload: name, ...cells });
   }
   return rows;
@@ -153,33 +163,61 @@ async function compareUsers(
  * Starts a cluster with two new databases, and returns a client of each. In a shared database, the
  * side without indexes would pay for the size of the other side's indexes.
  */
-async function twoDatabases(cleanup: Cleanup): Promise<[Client, Client]> {
-  const cluster = await cleanup.own(() => TestCluster.start());
-  const kv = await cleanup.own(() => connectTo(cluster));
+async function twoDatabases(
+  cleanup: Cleanup,
+  dir?: string,
+): Promise<[Client, Client]> {
+  const { connect } = await startCheckout(cleanup, { dir });
+  const kv = await cleanup.own(() => connect());
   const open = async (name: string) => {
     await kv.databases.create(name);
-    return await cleanup.own(() => connectTo(cluster, name));
+    return await cleanup.own(() => connect(name));
   };
   return [await open("first"), await open("second")];
 }
 
 async function measureCollections(setting: Setting): Promise<report.Tables> {
-  const [first, second] = await twoDatabases(setting.cleanup);
+  const collections = await openCollections(setting.cleanup);
+  return { [COLLECTIONS_TITLE]: await compareUsers(collections, setting) };
+}
+
+async function compareCheckouts(
+  dir: string,
+  setting: Setting,
+): Promise<report.Tables> {
+  const own = await openCollections(setting.cleanup);
+  const other = await openCollections(setting.cleanup, dir);
+  const tables: Record<string, report.Cells[]> = {};
+  for (const kind of ["3 indexes", "no index"] as const) {
+    const sides = { dkv: own[kind], other: other[kind] };
+    tables[`Operations per second with ${kind}`] = await compareUsers(
+      sides,
+      setting,
+    );
+  }
+  return tables;
+}
+
+/** Without `dir`, uses this checkout. */
+async function openCollections(
+  cleanup: Cleanup,
+  dir?: string,
+): Promise<Record<"3 indexes" | "no index", Users>> {
+  const [first, second] = await twoDatabases(cleanup, dir);
   const indexed = first.collection("users/", USER, {
     indexes: { email: { unique: true }, city: {}, score: {} },
   });
   const plain = second.collection("users/", USER);
-  const rows = await compareUsers({
-    indexed: {
+  return {
+    "3 indexes": {
       put: (id, user) => indexed.put(id, user),
       get: (n) => indexed.by("email").get(userOf(n).email),
     },
-    plain: {
+    "no index": {
       put: (id, user) => plain.put(id, user),
       get: (n) => plain.get(`${n}`),
     },
-  }, setting);
-  return { [COLLECTIONS_TITLE]: rows };
+  };
 }
 
 async function measurePostgres(setting: Setting): Promise<report.Tables> {
@@ -191,8 +229,8 @@ async function measurePostgres(setting: Setting): Promise<report.Tables> {
     return {};
   }
   const rows = await compareUsers({
-    indexed: await createTable(postgres, "indexed"),
-    plain: await createTable(postgres, "plain"),
+    "3 indexes": await createTable(postgres, "indexed"),
+    "no index": await createTable(postgres, "plain"),
   }, setting);
   const title = `${postgres.version} with a synchronous standby, the same work`;
   return { [title]: rows };

@@ -14,6 +14,7 @@ import { MIB } from "../../base/limits.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { TestCluster } from "../../tests/harness/cluster.ts";
 import { usageOf } from "../../tests/harness/memory.ts";
+import { startCheckout } from "./checkout.ts";
 import { rotated } from "./compare.ts";
 import { connectTo, timeoutMs } from "./dkv.ts";
 import { BadOption, type Benchmark } from "./options.ts";
@@ -80,32 +81,31 @@ const LOADS: Readonly<Record<string, Load>> = {
   "64 senders, 8 listeners of 16": MANY,
 };
 
-const openDkv =
-  (addresses: readonly string[], database = "default"): Open => (load, onJob) =>
-    deploy(async (stack) => {
-      const open = async () =>
-        stack.use(await connect(addresses, { database, timeoutMs }))
-          .queue("jobs");
-      const { concurrency, prefetch = 0, timeLimitMs = 0 } = load;
-      const listeners = await Promise.all(
-        (await Promise.all(Array.from({ length: load.listeners }, open))).map((
-          queue,
-        ) =>
-          queue.listen((job) => (job.json(), onJob()), {
-            concurrency,
-            prefetch,
-          })
-        ),
-      );
-      // All at once, or the last listeners would work off a backlog meanwhile.
-      stack.defer(async () =>
-        void await Promise.all(listeners.map((one) => one.stop()))
-      );
-      const queue = await open();
-      return {
-        enqueue: () => queue.enqueue(JSON.stringify(JOB), { timeLimitMs }),
-      };
-    });
+const openDkv = (connectClient: () => Promise<Client>): Open => (load, onJob) =>
+  deploy(async (stack) => {
+    const open = async () =>
+      stack.use(await connectClient())
+        .queue("jobs");
+    const { concurrency, prefetch = 0, timeLimitMs = 0 } = load;
+    const listeners = await Promise.all(
+      (await Promise.all(Array.from({ length: load.listeners }, open))).map((
+        queue,
+      ) =>
+        queue.listen((job) => (job.json(), onJob()), {
+          concurrency,
+          prefetch,
+        })
+      ),
+    );
+    // All at once, or the last listeners would work off a backlog meanwhile.
+    stack.defer(async () =>
+      void await Promise.all(listeners.map((one) => one.stop()))
+    );
+    const queue = await open();
+    return {
+      enqueue: () => queue.enqueue(JSON.stringify(JOB), { timeLimitMs }),
+    };
+  });
 
 /** One listener for all tenants. The jobs go to `TENANTS` tenants in turn. */
 const openTenants =
@@ -247,22 +247,39 @@ interface Setting {
   readonly divisor: number;
 }
 
-async function againstBullMq(
+/** A row for each load, with the rates of dkv and of another system. */
+async function compareRates(
   { cluster, rounds, divisor }: Setting,
-  valkeyAddress: string,
-): Promise<report.Tables> {
+  other: { name: string; open: Open },
+): Promise<report.Cells[]> {
   const rates = [];
   for (const [name, full] of Object.entries(LOADS)) {
     const load = { ...full, jobs: full.jobs / divisor };
     const cells = await compared({
-      dkv: () => jobsPerSecond(openDkv(cluster.addresses), load),
-      BullMQ: () => jobsPerSecond(openBullMq(valkeyAddress), load),
+      dkv: () => jobsPerSecond(openDkv(() => connectTo(cluster)), load),
+      [other.name]: () => jobsPerSecond(other.open, load),
     }, rounds);
     rates.push({ Load: name, ...cells });
   }
+  return rates;
+}
+
+async function againstBullMq(
+  setting: Setting,
+  valkeyAddress: string,
+): Promise<report.Tables> {
+  const { cluster, divisor } = setting;
+  const rates = await compareRates(setting, {
+    name: "BullMQ",
+    open: openBullMq(valkeyAddress),
+  });
   const load = { ...ALONE, jobs: 1000 / divisor, senders: 8, listeners: 20 };
   const traffic = await compared({
-    dkv: () => bytesPerJob(openDkv, { servers: cluster.addresses, load }),
+    dkv: () =>
+      bytesPerJob((relays) => openDkv(() => connect(relays, { timeoutMs })), {
+        servers: cluster.addresses,
+        load,
+      }),
     BullMQ: () =>
       bytesPerJob(([relay]) => openBullMq(relay!), {
         servers: [valkeyAddress],
@@ -280,7 +297,10 @@ async function underStrain(
 ): Promise<report.Tables> {
   const load = { ...MANY, jobs: MANY.jobs / divisor };
   const rateIn = (database: string, listeners = load.listeners) => () =>
-    jobsPerSecond(openDkv(cluster.addresses, database), { ...load, listeners });
+    jobsPerSecond(openDkv(() => connectTo(cluster, database)), {
+      ...load,
+      listeners,
+    });
   const crowd = await compared(
     { with: rateIn("default", 100), without: rateIn("default") },
     rounds,
@@ -331,7 +351,7 @@ async function afterManyJobs(
 ): Promise<report.Tables> {
   const load = { jobs: 0, senders: 1024, listeners: 4, concurrency: 256 };
   const waiting: (() => void)[] = [];
-  await using jobs = await openDkv(cluster.addresses)(
+  await using jobs = await openDkv(() => connectTo(cluster))(
     load,
     () => waiting.pop()?.(),
   );
@@ -370,6 +390,7 @@ export const queue: Benchmark = {
   usage:
     `jobs per second and traffic, against BullMQ on Valkey (about 3 minutes)
   --rounds N       number of rounds, after one to warm up (9)
+  --against DIR    instead, the rates next to another checkout
   --memory         instead, the memory of the nodes after 100,000 and a million jobs
   --strain         instead, the rate with a backlog of a million jobs, and with 100 listeners
   --tenants        instead, the rate of a listener for all tenants on eight shards
@@ -381,6 +402,16 @@ export const queue: Benchmark = {
       rounds: options.number("rounds", 9),
       divisor: options.flag("quick") ? QUICK_DIVISOR : 1,
     };
+    const dir = options.text("against");
+    if (dir !== undefined) {
+      const other = await startCheckout(cleanup, { dir });
+      const rates = await compareRates(setting, {
+        name: "other",
+        open: openDkv(other.connect),
+      });
+      await report.print({ [RATES_TITLE]: rates });
+      return;
+    }
     if (options.flag("memory")) {
       await report.print(await afterManyJobs(setting));
       return;

@@ -34,8 +34,6 @@ const IDLE = { cpuMs: 100, forMs: 3000 };
 export type Users = ReturnType<typeof usersOf>;
 
 function usersOf(kv: Client) {
-  // In older checkouts, the method has the name `json`.
-  kv.collection ??= Reflect.get(kv, "json");
   return kv.collection(USER_PREFIX, unchecked<User>(), {
     indexes: USER_INDEXES,
   });

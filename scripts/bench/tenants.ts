@@ -16,10 +16,9 @@ import { assert } from "../../base/errors.ts";
 import { MIB } from "../../base/limits.ts";
 import { closedLoop } from "../../cli/load.ts";
 import type { Client } from "../../client/client.ts";
-import { TestCluster } from "../../tests/harness/cluster.ts";
 import { cpuMsDuring, memoryOf } from "../../tests/harness/memory.ts";
+import { type RunningCheckout, startCheckout } from "./checkout.ts";
 import type { Cleanup } from "./cleanup.ts";
-import { connectTo } from "./dkv.ts";
 import { Figures } from "./figures.ts";
 import type { Benchmark } from "./options.ts";
 import * as report from "./report.ts";
@@ -53,11 +52,13 @@ type Workload = "sign-up" | "job" | "job in a backlog";
 /** Makes this many calls. */
 type Run = (count: number) => Promise<unknown>;
 
-interface Sizes {
+interface Setting {
   /** The number of the many tenants. */
   readonly count: number;
   readonly signUps: number;
   readonly rounds: number;
+  /** Another checkout. */
+  readonly against: string | undefined;
 }
 
 const PARTS = [
@@ -68,37 +69,42 @@ const PARTS = [
 export const tenants: Benchmark = {
   usage:
     `The cost of sign-ups, jobs and migrations, with many tenants and with few
-  --parts A,B  any of calls and migration (all)
-  --tenants N  the many tenants (100000)
-  --signups N  sign-ups in each round (3000)
-  --rounds N   number of rounds (5)`,
+  --parts A,B    any of calls and migration (all)
+  --tenants N    the many tenants (100000)
+  --signups N    sign-ups in each round (3000)
+  --against DIR  also the many tenants in another checkout
+  --rounds N     number of rounds (5)`,
   async run(options, cleanup) {
-    const sizes = {
+    const setting = {
+      against: options.text("against"),
       count: options.number("tenants", 100_000),
       signUps: options.number("signups", 3000),
       rounds: options.number("rounds", 5),
     };
     for (const { run } of options.select("parts", PARTS)) {
-      await cleanup.within((inner) => run(sizes, inner));
+      await cleanup.within((inner) => run(setting, inner));
     }
   },
 };
 
 async function compareCalls(
-  { count, signUps, rounds }: Sizes,
+  { count, signUps, rounds, against }: Setting,
   cleanup: Cleanup,
 ) {
-  const start = () => cleanup.own(() => TestCluster.start({ nodes: 1 }));
-  const [large, small] = await Promise.all([start(), start()]);
-  const [many] = await Promise.all([
-    cleanup.own(() => openProduct(large, count)),
+  const start = (dir?: string) => startCheckout(cleanup, { dir, nodes: 1 });
+  const fill = (node: RunningCheckout) =>
+    cleanup.own(() => openProduct(node, count));
+  const small = await start();
+  const [many, other] = await Promise.all([
+    start().then(fill),
+    against === undefined ? null : start(against).then(fill),
     cleanup.within((inner) => inner.own(() => openProduct(small, count))),
   ]);
   const figures = new Figures();
   // Round 0 only warms up.
   for (let round = 0; round <= rounds; round++) {
     await using few = await openProduct(small, FEW_TENANTS);
-    const turns = Object.entries({ many, few });
+    const turns = Object.entries({ many, few, ...other && { other } });
     if (round % 2 === 1) turns.reverse();
     const calls: [Workload, number][] = [
       ["job", JOBS_PER_SIGN_UP * signUps],
@@ -117,34 +123,45 @@ async function compareCalls(
     console.log(`${round}/${rounds} rounds`);
   }
   const mib = Math.round((await memoryOf(many.pid) ?? NaN) / MIB);
-  await report.print({ "CPU time in µs": figures.compare("many", "few") }, [
+  await report.print({
+    "CPU time in µs": figures.compare("many", "few", ...other ? ["other"] : []),
+  }, [
     `Many: from ${count} tenants on. Few: ${FEW_TENANTS} before the ${signUps} sign-ups of a round.`,
     `The node with many tenants ends with ${mib} MiB.`,
   ]);
 }
 
-async function compareMigrations({ count, rounds }: Sizes, cleanup: Cleanup) {
-  const cluster = await cleanup.own(() => TestCluster.start({ nodes: 1 }));
-  const { pid } = cluster.node("node1");
-  const { databases } = await cleanup.own(() => connectTo(cluster));
-  const fill = async (database: string, keyOf: (name: string) => string) => {
+async function compareMigrations(
+  { count, rounds, against }: Setting,
+  cleanup: Cleanup,
+) {
+  const fill = async (node: RunningCheckout, database: "many" | "one") => {
+    const { databases } = await cleanup.own(() => node.connect());
     await databases.create(database, { shards: 1 });
-    const kv = await cleanup.own(() => connectTo(cluster, database));
+    const kv = await cleanup.own(() => node.connect(database));
+    const isMany = database === "many";
+    const keyOf = (name: string) =>
+      isMany ? `${name}/fare/only` : `only/fare/${name}`;
     let filled = 0;
     await repeated(() => kv.put(keyOf(nameOf(filled++)), '{"cents":0}'))(count);
-    return kv;
+    const fares = isMany
+      ? kv.tenants.collection<Fare>("fare/")
+      : kv.collection<Fare>("only/fare/");
+    return { fares, pid: node.cluster.node("node1").pid };
   };
-  const many = await fill("many", (name) => `${name}/fare/only`);
-  const one = await fill("one", (name) => `only/fare/${name}`);
+  const own = await startCheckout(cleanup, { nodes: 1 });
+  const other = against &&
+    await startCheckout(cleanup, { dir: against, nodes: 1 });
   const turns = Object.entries({
-    many: many.tenants.collection<Fare>("fare/"),
-    one: one.collection<Fare>("only/fare/"),
+    many: await fill(own, "many"),
+    one: await fill(own, "one"),
+    ...other && { other: await fill(other, "many") },
   });
   const raise = ({ cents }: Fare) => ({ cents: cents + 1 });
   const figures = new Figures();
   // Round 0 only warms up.
   for (let round = 0; round <= rounds; round++) {
-    for (const [size, fares] of turns.reverse()) {
+    for (const [size, { fares, pid }] of turns.reverse()) {
       const startMs = performance.now();
       const cpuUs = await measure(async () => {
         const { rewritten } = await fares.migrate(raise, { name: `${round}` });
@@ -166,7 +183,11 @@ async function compareMigrations({ count, rounds }: Sizes, cleanup: Cleanup) {
     console.log(`${round}/${rounds} rounds`);
   }
   await report.print({
-    "Migration, in µs for a record": figures.compare("many", "one"),
+    "Migration, in µs for a record": figures.compare(
+      "many",
+      "one",
+      ...other ? ["other"] : [],
+    ),
   }, [
     `Many: ${count} tenants with one record each. One: ${count} records of one tenant.`,
   ]);
@@ -192,12 +213,12 @@ async function measure(
 }
 
 /** Creates a database with 20 indexes, one worker and `count` tenants. Disposing deletes it. */
-function openProduct(cluster: TestCluster, count: number) {
+function openProduct({ cluster, connect }: RunningCheckout, count: number) {
   return deploy(async (stack) => {
-    const { databases } = stack.use(await connectTo(cluster));
+    const { databases } = stack.use(await connect());
     await databases.create(DATABASE, { shards: 1 });
     stack.defer(() => databases.delete(DATABASE));
-    const kv = stack.use(await connectTo(cluster, DATABASE));
+    const kv = stack.use(await connect(DATABASE));
     const signUp = await declareCollections(kv);
     await closedLoop(signUp, { count, inFlight: 4 * IN_FLIGHT });
     const jobs = await startWorker(kv, { count, stack });
