@@ -9,6 +9,11 @@
 import { toBuffer } from "../../base/bytes.ts";
 import type { Key } from "../range.ts";
 
+/**
+ * From this length on, native code copies and compares bytes. For shorter keys, the call costs more
+ * than a loop.
+ */
+export const NATIVE_BYTES_MIN = 1024;
 const VARINT_BYTES_MAX = 8;
 const CAPACITY_MIN = 256;
 
@@ -32,10 +37,14 @@ export class ByteWriter {
     this.length = at;
   }
 
-  /** Writes the bytes from `start` to `end`. For short keys, a loop is faster than `set`. */
+  /** Writes the bytes from `start` to `end`. */
   copy(from: DataView, start: number, end: number): void {
     let at = this.skip(end - start);
     const { view } = this;
+    if (end - start >= NATIVE_BYTES_MIN) {
+      toBuffer(from).copy(toBuffer(view), at, start, end);
+      return;
+    }
     for (; start + 4 <= end; start += 4, at += 4) {
       view.setInt32(at, from.getInt32(start, true), true);
     }

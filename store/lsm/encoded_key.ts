@@ -5,7 +5,9 @@
  * @module
  */
 
+import { toBuffer } from "../../base/bytes.ts";
 import type { Key } from "../range.ts";
+import { NATIVE_BYTES_MIN } from "./buffers.ts";
 
 const WORD_BYTES = 4;
 
@@ -67,7 +69,9 @@ export class EncodedKey {
   ): number {
     const { view } = this;
     const end = Math.min(length, this.length);
-    let at = known;
+    let at = end - known < NATIVE_BYTES_MIN
+      ? known
+      : this.#skipEqualParts(stored, start, { known, end });
     while (
       at + WORD_BYTES <= end &&
       stored.getInt32(start + at, true) === view.getInt32(at, true)
@@ -84,13 +88,34 @@ export class EncodedKey {
     if (at === length || at === this.length) return this.length - length;
     return this.#bytes[at]! - (stored.getInt8(start + at) & 0xff);
   }
+
+  /** A binary search. Returns an offset shortly before the first difference, or before `end`. */
+  #skipEqualParts(
+    stored: DataView,
+    start: number,
+    { known, end }: { known: number; end: number },
+  ): number {
+    const own = toBuffer(this.view);
+    const other = toBuffer(stored);
+    while (end - known >= NATIVE_BYTES_MIN) {
+      const middle = known + end >>> 1;
+      // Deno 2.9.3 refuses valid offsets in `compare`: see findings/deno-buffer-compare-range.sh.
+      const part = other.subarray(start + known, start + middle);
+      if (own.subarray(known, middle).equals(part)) known = middle;
+      else end = middle;
+    }
+    return known;
+  }
 }
 
 /** The last two keys. A write meets one key in several layers, and a range has two ends. */
 let latest = new EncodedKey();
 let previous = new EncodedKey();
 
-/** The bytes of a key, which must not be `NO_END`. They are valid until the next call. */
+/**
+ * The bytes of a key, which must not be `NO_END`. They stay valid during the next call, but no
+ * longer.
+ */
 export function encoded(key: Key): EncodedKey {
   if (key === latest.key) return latest;
   const other = previous;

@@ -191,11 +191,8 @@ export class PageBuilder {
 
 /** The shortest key that sorts after `before`, but not after `key`. */
 export function separator(before: Key, key: Key): Key {
-  let shared = 0;
-  while (
-    shared < before.length &&
-    before.charCodeAt(shared) === key.charCodeAt(shared)
-  ) shared++;
+  const { view, length } = encoded(before);
+  const shared = encoded(key).sharedBytes(view, 0, length);
   return key.slice(0, shared + 1);
 }
 
