@@ -14,6 +14,7 @@
  * @module
  */
 
+import { MIB } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { type Key, NO_END } from "../range.ts";
 import type { StemRule } from "./bloom_filter.ts";
@@ -41,6 +42,12 @@ const STEP_LEAVES = 12;
  * that drops nearly everything would free all its inputs in one step.
  */
 const CONSUMED_SEGMENTS_MAX = 8;
+/**
+ * Each segment rewrites the branches above it. If keys share a long prefix, the fences in these
+ * branches are as long. So a segment consumes at least this many times the length of its fence, or
+ * `bytesMax` if that is less.
+ */
+const CONSUMED_FENCES = { factor: 8, bytesMax: 4 * MIB } as const;
 
 export class Merge {
   /** The newest first. */
@@ -111,10 +118,13 @@ export class Merge {
     const { leafBytes, fanout } = batch.file.sizes;
     const segmentBytes = fanout * leafBytes;
     const stepEnd = progress.consumed + STEP_LEAVES * leafBytes;
+    const { factor, bytesMax } = CONSUMED_FENCES;
+    const consumedMin = Math.min(factor * this.boundary.length, bytesMax);
     while (progress.consumed < stepEnd) {
       const isFull = batch.bytes >= segmentBytes ||
         progress.consumed >= CONSUMED_SEGMENTS_MAX * segmentBytes;
-      if (isFull || walk.item === null) return false;
+      if (isFull && progress.consumed >= consumedMin) return false;
+      if (walk.item === null) return false;
       const items = [walk.item];
       while (walk.advance()) items.push(walk.item);
       const merged = new MergedItem(items, batch, this.#context.horizon);

@@ -231,6 +231,20 @@ Deno.test("tree: keys that are larger than a page, and differ only at their ends
   );
 });
 
+Deno.test("tree: a long prefix that all keys share at most doubles the written bytes", () => {
+  const long = "k".repeat(270_000);
+  const bytesWritten = (keyOf: (name: number) => Key) => {
+    const pair = new Pair(new IndexMemory(32_000_000));
+    for (let at = 0; at < 60; at++) pair.write("put", keyOf(at));
+    pair.settle();
+    return pair.rows.bytesWritten;
+  };
+  assertLess(
+    bytesWritten((name) => long + name),
+    2 * bytesWritten((name) => name + long),
+  );
+});
+
 Deno.test("tree: costs hardly grow with the keys, even if only the writes merge", async (t) => {
   const count = 60_000;
   const memory = new IndexMemory(1_000_000);
