@@ -62,6 +62,15 @@ function firstFlaw(
   return firstKeys(flawPrefixOf(place), 1, keys)[0];
 }
 
+/** How many keys among the entries of a stored index are flaws. Only a declaration has any. */
+export function countFlaws(
+  place: IndexPlace,
+  mvcc: Pick<Mvcc, "count">,
+): number {
+  if (!isDeclaration(place.index.prefix)) return 0;
+  return mvcc.count(prefixRange(flawPrefixOf(place)), 0);
+}
+
 /** The error for the {@linkcode firstFlaw}. It names only records below the prefix of the index. */
 export function errorOfFlaw(
   place: IndexPlace,

@@ -37,7 +37,7 @@ import { type BuildNeeds, buildStep } from "./build.ts";
 import { coveragesOf } from "./coverage.ts";
 import type { Definitions } from "./definitions.ts";
 import { describeIndex, quoteKey } from "./entries.ts";
-import { stateOf } from "./flaws.ts";
+import { countFlaws, stateOf } from "./flaws.ts";
 import type { IndexWriter } from "./index_writer.ts";
 import type { FoundIndex } from "./inheritance.ts";
 import {
@@ -116,15 +116,18 @@ export class IndexLifecycle implements IndexWork {
     const { mvcc } = this.#store;
     const keys = { mvcc, revision: mvcc.revision };
     if (isOwned === null) {
-      const flawed = this.#definitions.declared().filter((stored) =>
-        stateOf(stored, keys) !== stored.state
-      ).length;
+      let entries = mvcc.count(ALL_ENTRIES, 0);
+      let flawed = 0;
+      for (const stored of this.#definitions.declared()) {
+        entries -= countFlaws(stored, mvcc);
+        if (stateOf(stored, keys) !== stored.state) flawed++;
+      }
       const { ready, building, failed } = this.#definitions.states;
       return {
         ready: ready - flawed,
         building,
         failed: failed + flawed,
-        entries: mvcc.count(ALL_ENTRIES, 0),
+        entries,
       };
     }
     const counts = {
@@ -137,7 +140,9 @@ export class IndexLifecycle implements IndexWork {
       const { index, id, state } = stored;
       if (!isOwned(index.prefix)) continue;
       counts[stateOf(stored, keys)]++;
-      if (state !== "failed") counts.entries += mvcc.count(entriesRange(id), 0);
+      if (state === "failed") continue;
+      counts.entries += mvcc.count(entriesRange(id), 0) -
+        countFlaws(stored, mvcc);
     }
     return counts.ready + counts.building + counts.failed > 0
       ? counts

@@ -561,6 +561,25 @@ Deno.test("trimming: the entries of a declaration count towards the size of a st
   assertEquals([...counts], [12, 9, 6, 3]);
 });
 
+Deno.test("split: a flaw never counts as an entry of its declaration", () => {
+  const shard = new Shard();
+  shard.apply(
+    STALE,
+    put(`${KEPT}indexed`, '{"n":1}'),
+    put(`${KEPT}unindexable`, '{"n":{}}'),
+    createIndexes(EVERY_TENANT),
+  );
+  shard.apply(TRUSTED, SPLIT);
+  do {
+    assertEquals(shard.store.contents.indexes, {
+      ready: 0,
+      building: 0,
+      failed: 1,
+      entries: 1,
+    });
+  } while (shard.trimStep());
+});
+
 Deno.test("split: a large shard counts its own keys in steps, while the keys change", () => {
   const shard = new Shard();
   const count = 10_000;

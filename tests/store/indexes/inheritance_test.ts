@@ -166,6 +166,11 @@ Deno.test("inherited indexes: each equals a scan, and has failed only while its 
           }`,
         );
       }
+      assertEquals(
+        world.store.contents.indexes?.entries,
+        TENANTS.flatMap((tenant) => scan(indexOf(tenant), world.records()))
+          .length,
+      );
     }
     for (const tenant of TENANTS) world.apply(delRange(prefixRange(tenant)));
     assertEquals(world.store.contents.indexes, {
