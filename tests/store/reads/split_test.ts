@@ -13,9 +13,15 @@ import { EMPTY_STATE, Store } from "../../../store.ts";
 import { type Caller, TRUSTED } from "../../../store/caller.ts";
 import type { Request } from "../../../store/command.ts";
 import { childState } from "../../../store/ownership.ts";
-import { type Key, rangeAfter, readOf } from "../../../store/range.ts";
+import {
+  type Key,
+  type KeyRange,
+  rangeAfter,
+  readOf,
+} from "../../../store/range.ts";
 import { browse, rangeBelow } from "../../../store/reads/browse.ts";
 import { HistoryView } from "../../../store/reads/history.ts";
+import { KEYS_PER_STEP } from "../../../store/reads/range_read.ts";
 import { View } from "../../../store/reads/view.ts";
 import { Watchers, type WatchOptions } from "../../../store/watch.ts";
 import { FakeRows, TEST_LIMITS } from "../fake_rows.ts";
@@ -264,6 +270,25 @@ Deno.test("split: a page skips a long run of foreign keys in steps, and is never
   const options = { limit: 0, reverse: false, keysOnly: true, bytesMax: 1e9 };
   assert([...view.page(ALL, options)].length >= 8, "a step per 1000 keys");
   assert([...view.count(ALL)].length >= 15, "a step per 1000 keys");
+});
+
+Deno.test("split: a count across tenants is exact, and scans only until the shard is trimmed", () => {
+  const shard = new TestShard();
+  const length = 2 * KEYS_PER_STEP;
+  for (const user of [OWN, FOREIGN]) {
+    shard.apply(...Array.from({ length }, (_, n) => put(`${user}/${n}`)));
+  }
+  shard.apply(SPLIT);
+  const countOf = (range: KeyRange) => shard.view(CURRENT, 0).count(range);
+  const pausesOf = (range: KeyRange) => [...countOf(range)].length;
+  assert(pausesOf(ALL) >= 3, "the keys of both tenants take four steps");
+  assertEquals(pausesOf(rangeBelow(`${OWN}/`)), 0);
+  while (shard.store.ownership.shard!.trimCursor !== null) {
+    assertEquals(allSteps(countOf(ALL)), length);
+    shard.apply(TRIM);
+  }
+  assertEquals(allSteps(countOf(ALL)), length);
+  assertEquals(pausesOf(ALL), 0);
 });
 
 for (const isInSnapshot of [false, true]) {
