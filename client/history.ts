@@ -206,7 +206,7 @@ export class History {
    * ```
    *
    * @throws {OutcomeUnknownError} if some keys may have been reverted. Call it again, with the
-   *   start of the first call as `until`.
+   *   start of the first call as `until`, unless the error's `cause` is REVISION_COMPACTED.
    * @throws {DkvError} PERMISSION_DENIED unless the user may read and write the keys;
    *   REVISION_INVALID if `since` is later than `until`.
    */

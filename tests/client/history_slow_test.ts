@@ -1,6 +1,13 @@
 /** `split_slow_test.ts` has the history during splits. */
 
-import { assertEquals, assertRejects } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertRejects,
+  assertStringIncludes,
+} from "@std/assert";
+import { hasCode } from "../../base/errors.ts";
+import { counted } from "../../base/text.ts";
 import { Admin } from "../../client/admin.ts";
 import { History } from "../../client/history.ts";
 import {
@@ -79,6 +86,30 @@ clientSteps("history", {
       assertEquals(await fares.get("OSL"), 2);
     },
   ),
+
+  async "a revert that a compaction stops says how far it got, and can't be repeated"(
+    kv,
+  ) {
+    const write = kv.atomic();
+    for (let n = 0; n < 3000; n++) write.put(`k/${n}`, "");
+    const { revision: since } = await write.commit();
+    const { revision } = await kv.delete({ prefix: "k/" });
+    const history = new History(kv);
+    let reverted = 0;
+    let compacting: Promise<unknown> | undefined;
+    const onProgress = (count: number) => {
+      reverted = count;
+      // The compaction is one write, and the revert has 29 more writes to make, one at a time.
+      compacting ??= new Admin(kv).compact(revision);
+    };
+    const revert = () => history.revert({ prefix: "k/", since, onProgress });
+    const { cause, message } = await rejectsWith("OUTCOME_UNKNOWN", revert());
+    await compacting;
+    assert(hasCode(cause, "REVISION_COMPACTED"), message);
+    assertStringIncludes(message, `after at least ${counted(reverted, "key")}`);
+    await rejectsWith("REVISION_COMPACTED", revert());
+    assertEquals(await kv.count({ prefix: "k/" }), reverted);
+  },
 
   "an empty key is refused in every shard": inEachKind(async (kv) => {
     const limits = { timeoutMs: 5000 };
