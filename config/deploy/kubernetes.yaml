@@ -145,6 +145,7 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         resources:
+          # This size limits the number of keys; see "Disk and memory" in docs/limits.md.
           requests: { storage: 10Gi }
 ---
 # Copy the backups elsewhere, too: this volume may be lost together with the cluster.
