@@ -82,6 +82,11 @@ const SETTLE_TICKS = 60;
  * three times their size, in SQLite's pages and in the redo logs.
  */
 const UNCOMMITTED_PART = 1 / 64;
+/**
+ * Likewise for the replicas that are in the middle of a log entry. Their share is larger, because
+ * they can only make partial commits, which cost more than complete commits.
+ */
+const IN_ENTRY_PART = 1 / 32;
 
 /** A running replica, as far as the upkeep of its file goes. */
 export interface MaintainedReplica extends ShrinkableReplica {
@@ -246,15 +251,14 @@ export class DiskMaintenance {
 
   /** If all replicas together have too many changes, those above an equal share must commit. */
   #limitUncommitted(all: readonly MaintainedReplica[]): void {
-    const bytesMax = UNCOMMITTED_PART *
-      (this.#options.memoryBytesMax ?? Infinity);
-    const bytes = all.reduce(
-      (sum, { disk }) => sum + disk.rows.changedBytes,
-      0,
-    );
-    if (bytes <= bytesMax) return;
-    for (const { disk } of all) {
-      if (disk.rows.changedBytes > bytesMax / all.length) disk.requestCommit();
+    const { memoryBytesMax = Infinity } = this.#options;
+    const disks = all.map(({ disk }) => disk);
+    for (const disk of aboveShare(disks, UNCOMMITTED_PART * memoryBytesMax)) {
+      disk.requestCommit();
+    }
+    const inEntry = disks.filter((disk) => disk.isInEntry);
+    for (const disk of aboveShare(inEntry, IN_ENTRY_PART * memoryBytesMax)) {
+      disk.rows.requestPartialCommit();
     }
   }
 
@@ -324,6 +328,18 @@ export class DiskMaintenance {
       logger.warn("the disk is full: refusing writes until it has space");
     } else logger.info("the disk has space again: accepting writes");
   }
+}
+
+/** The disks whose changes exceed an equal share of `bytesMax`; none if all changes fit. */
+function aboveShare(
+  disks: readonly ReplicaStorage[],
+  bytesMax: number,
+): ReplicaStorage[] {
+  const bytes = disks.reduce((sum, { rows }) => sum + rows.changedBytes, 0);
+  if (bytes <= bytesMax) return [];
+  return disks.filter(({ rows }) =>
+    rows.changedBytes > bytesMax / disks.length
+  );
 }
 
 function* defragment(replica: MaintainedReplica): Steps<void> {

@@ -153,6 +153,7 @@ export class SqliteRows implements Rows {
   #damage: DkvError | null = null;
   #failure: Error | null = null;
   #isCommitPostponed = false;
+  #isPartialCommitWanted = false;
   /** The size of the rows that the open transaction has added to the undo log. */
   #savedBytes = 0;
   /** The size of the pages that the open transaction has freed by removing versions. */
@@ -415,6 +416,11 @@ export class SqliteRows implements Rows {
     this.#commitAndContinue(() => this.#end(onDurable));
   }
 
+  /** Makes a partial commit due, however small the open transaction is. */
+  requestPartialCommit(): void {
+    this.#isPartialCommitWanted = true;
+  }
+
   /** Call between two steps of a log entry. Makes a partial commit if the transaction is large. */
   commitPartIfDue(): void {
     this.#savedBytes += this.#run(() => this.#undo.takeSavedBytes());
@@ -632,7 +638,9 @@ export class SqliteRows implements Rows {
   }
 
   get #needsPartialCommit(): boolean {
-    return this.#writtenBytes >= PARTIAL_COMMIT_BYTES && !this.#hasCleared;
+    if (this.#hasCleared) return false;
+    return this.#isPartialCommitWanted ||
+      this.#writtenBytes >= PARTIAL_COMMIT_BYTES;
   }
 
   /**
@@ -692,6 +700,7 @@ export class SqliteRows implements Rows {
     this.#redo.clear();
     this.messages.committed();
     this.#isCommitPostponed = this.#hasCleared = this.#dirty = false;
+    this.#isPartialCommitWanted = false;
     this.#savedBytes = this.#removedBytes = 0;
   }
 

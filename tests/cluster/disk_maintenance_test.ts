@@ -40,6 +40,24 @@ function node(replicas: MaintainedReplica[] = []) {
   return { maintenance, log, run };
 }
 
+/** A replica whose open transaction has this size. */
+function replicaWithChanges(mib: number): MaintainedReplica {
+  const disk = new ReplicaStorage({
+    path: ":memory:",
+    journal: journalInMemory(),
+    bootstrap: simpleConfiguration(["a"]),
+  });
+  disk.rows.appendVersion(versionAt(1, new Uint8Array(mib * MIB)));
+  return {
+    disk,
+    merges: { mergeAhead: () => false, reclaim() {} },
+    deletionBytes: 0,
+    isHalted: false,
+    guard: (run) => run(),
+    removeCompactedRows: () => false,
+  };
+}
+
 Deno.test("disk maintenance: a full disk stays full until it has had much room for a while", () => {
   const { maintenance, log, run } = node();
   for (let round = 0; round < 5; round++) {
@@ -78,22 +96,7 @@ Deno.test("disk maintenance: many replicas together keep only a share of the mem
   const replicas: MaintainedReplica[] = [];
   const { run } = node(replicas);
   const dueAfterAdding = (mib: number) => {
-    const bootstrap = simpleConfiguration(["a"]);
-    const disk = new ReplicaStorage({
-      path: ":memory:",
-      journal: journalInMemory(),
-      bootstrap,
-    });
-    disk.rows.appendVersion(versionAt(1, new Uint8Array(mib * MIB)));
-    const merges = { isMerging: false, mergeAhead: () => false, reclaim() {} };
-    replicas.push({
-      disk,
-      merges,
-      deletionBytes: 0,
-      isHalted: false,
-      guard: (run) => run(),
-      removeCompactedRows: () => false,
-    });
+    replicas.push(replicaWithChanges(mib));
     run(5000, 1);
     return replicas.map(({ disk }) => disk.isCommitDue);
   };
@@ -103,4 +106,21 @@ Deno.test("disk maintenance: many replicas together keep only a share of the mem
     true,
   ]]);
   for (const { disk } of replicas) disk.close();
+});
+
+Deno.test("disk maintenance: the long entries of many replicas share the memory, too", () => {
+  const replicas = [1, 6, 6, 6].map(replicaWithChanges);
+  const disks = replicas.map(({ disk }) => disk);
+  const { run } = node(replicas);
+  const mibAfterStep = (paused: readonly ReplicaStorage[]) => {
+    for (const disk of paused) disk.isInEntry = true;
+    run(5000, 1);
+    for (const disk of paused) disk.afterEntryStep();
+    return paused.map(({ rows }) => Math.round(rows.changedBytes / MIB));
+  };
+  assertEquals(mibAfterStep(disks.slice(0, 3)), [1, 6, 6]);
+  assertEquals(mibAfterStep(disks), [1, 0, 0, 0]);
+  disks[1]!.rows.appendVersion(versionAt(2, new Uint8Array(MIB)));
+  assertEquals(mibAfterStep(disks), [1, 1, 0, 0]);
+  for (const disk of disks) disk.close();
 });
