@@ -524,6 +524,8 @@ export class Store {
     this.#parts.digest.number(this.#state.work);
     this.#state.hash = this.#parts.digest.seal();
     this.#recentHashes.add(this.#state.hash);
+    // Otherwise, each idle replica would keep the TTLs that its last command has replaced.
+    this.#visible.markComplete();
     return results;
   }
 

@@ -164,7 +164,7 @@ export interface MvccNeeds {
 }
 
 export class Mvcc {
-  /** `VisibleKeys` reads this list, and clears it before each command. */
+  /** `VisibleKeys` reads this list, and clears it after each command. */
   readonly replacedTtls: ReplacedTtls = new ReplacedTtls();
   readonly timer: StepTimer;
   readonly #rows: MvccNeeds["rows"];

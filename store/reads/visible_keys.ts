@@ -50,7 +50,7 @@ export class VisibleKeys {
 
   // ---------------------------------------------------------------- for the store
 
-  /** Call before each command: all changes so far may be seen. */
+  /** Call before each command, and after the last command: all changes so far may be seen. */
   markComplete(): void {
     this.#complete.revision = this.#mvcc.revision;
     this.#complete.nextPosition = this.#mvcc.nextPosition;
