@@ -1907,6 +1907,14 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "owners < 3",
   },
   {
+    name: "required-index-has-flaw",
+    test: "tests/store/indexes/inheritance_test.ts",
+    what: "a view's put is stored although its tenant's index has failed",
+    file: "store/indexes/upkeep.ts",
+    find: "this.#stateNow(declared)",
+    replace: "declared.state",
+  },
+  {
     name: "flaw-of-other-tenant",
     test: "tests/store/indexes/inheritance_test.ts",
     what: "the duplicates of one tenant fail the index of the other tenants",

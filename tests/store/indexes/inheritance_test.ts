@@ -186,6 +186,30 @@ Deno.test("inherited indexes: each equals a scan, and has failed only while its 
   );
 });
 
+Deno.test("inherited indexes: a write that requires an index follows the flaws of its tenant, whatever earlier writes have found", () => {
+  const world = new World();
+  const refusedTenants = () =>
+    TENANTS.filter((tenant) => {
+      const requiredIndexes = [indexOf(tenant)];
+      const write = { ...record(`${tenant}m/9`, 9), requiredIndexes };
+      return world.apply(write) === "INDEX_NOT_READY";
+    });
+  world.apply(create(DECLARED));
+  assertEquals(refusedTenants(), []);
+  world.apply(drop(DECLARED));
+  assertEquals(refusedTenants(), TENANTS);
+  world.apply(record("a/m/1", 9));
+  world.apply(record("x{a}/m/1", {}));
+  world.apply(create(DECLARED)); // The new index has the same id.
+  assertEquals(refusedTenants(), ["a/", "x{a}/"]);
+  world.apply(del("a/m/1"));
+  assertEquals(refusedTenants(), ["x{a}/"]);
+  world.restore();
+  assertEquals(refusedTenants(), ["x{a}/"]);
+  world.apply(del("x{a}/m/1"));
+  assertEquals(refusedTenants(), []);
+});
+
 Deno.test("inherited indexes: a tenant's own index serves until it is dropped, and has its own limits", () => {
   using _limits = smallerLimits({
     indexesMax: 1,
