@@ -9,52 +9,64 @@
  */
 
 import { LIMITS } from "../base/limits.ts";
-import { deadlineOf, isDeadline } from "../proto/formats/deadline.ts";
+import { deadlineOf } from "../proto/formats/deadline.ts";
 import { fillSlots, slotsOf, sumSlots } from "./key_slots.ts";
 import type { EntryMeta, Key } from "./range.ts";
 
-type Version = Pick<EntryMeta, "key" | "lease">;
+/** The list drops its latest deadlines once it has this many times the keys that a read needs. */
+const GROWTH_MAX = 1.25;
 
 export class ReplacedTtls {
-  #versions: Version[] = [];
-  #slots = 0;
-  /** The `lease` of the version that expires first; 0n if there are no versions. */
-  #firstLease = 0n;
-
   /** The Unix time at which the first version expires; Infinity if there are no versions. */
-  get firstDeadlineMs(): number {
-    return deadlineOf(this.#firstLease);
-  }
+  firstDeadlineMs = Infinity;
+  /**
+   * The key and the deadline of each version. Objects would take twice the memory, and all shards
+   * of a node may fill their lists at once.
+   */
+  #keys: Key[] = [];
+  #deadlinesMs: number[] = [];
+  #slots = 0;
+  /** From this Unix time on, the list has more expired keys than a read may hide. */
+  #tooManyMs = Infinity;
 
   /** Call for each version that is replaced or deleted. Versions without a TTL are ignored. */
-  add(version: Version): void {
-    const { lease } = version;
-    if (!isDeadline(lease)) return;
-    if (this.#firstLease === 0n || lease < this.#firstLease) {
-      this.#firstLease = lease;
-    }
+  add({ key, lease }: Pick<EntryMeta, "key" | "lease">): void {
+    const deadlineMs = deadlineOf(lease);
+    if (deadlineMs >= this.#tooManyMs) return;
+    this.firstDeadlineMs = Math.min(this.firstDeadlineMs, deadlineMs);
+    this.#keys.push(key);
+    this.#deadlinesMs.push(deadlineMs);
+    this.#slots += slotsOf(key);
     // A read hides at most `expiredKeysSkippedMax` keys, and needs one more key to learn that too
     // many have expired. So the versions with later deadlines can be dropped, to bound the memory.
-    const keptMax = LIMITS.expiredKeysSkippedMax + 1;
-    this.#versions.push(version);
-    this.#slots += slotsOf(version);
-    if (this.#slots < 2 * keptMax) return;
-    this.#versions.sort((a, b) => Number(a.lease - b.lease));
-    this.#versions = fillSlots(this.#versions, keptMax);
-    this.#slots = sumSlots(this.#versions);
+    const neededSlots = LIMITS.expiredKeysSkippedMax + 1;
+    if (this.#slots >= GROWTH_MAX * neededSlots) {
+      this.#keepEarliest(neededSlots);
+    }
   }
 
   /** Fills `slots` (`key_slots.ts`) with keys that have expired at the Unix time `wallMs`. */
   keysDue(wallMs: number, slots: number): Key[] {
-    const due = this.#versions.values().filter(({ lease }) =>
-      deadlineOf(lease) <= wallMs
+    const due = this.#keys.values().filter((_, at) =>
+      this.#deadlinesMs[at]! <= wallMs
     );
-    return fillSlots(due.map(({ key }) => key), slots);
+    return fillSlots(due, slots);
   }
 
   clear(): void {
-    if (this.#versions.length === 0) return;
-    this.#versions.length = this.#slots = 0;
-    this.#firstLease = 0n;
+    if (this.#keys.length === 0) return;
+    this.#keys.length = this.#deadlinesMs.length = this.#slots = 0;
+    this.firstDeadlineMs = this.#tooManyMs = Infinity;
+  }
+
+  #keepEarliest(slots: number): void {
+    const sorted = this.#keys
+      .map((key, at) => ({ key, deadlineMs: this.#deadlinesMs[at]! }))
+      .sort((a, b) => a.deadlineMs - b.deadlineMs);
+    const kept = fillSlots(sorted, slots);
+    this.#keys = kept.map(({ key }) => key);
+    this.#deadlinesMs = kept.map(({ deadlineMs }) => deadlineMs);
+    this.#slots = sumSlots(kept);
+    this.#tooManyMs = kept.at(-1)!.deadlineMs;
   }
 }
