@@ -346,7 +346,8 @@ export class Watchers {
    * Delivers the changes of an applied log entry, or of one of its steps, to the live watchers.
    * Call it after each entry and each step, before the store changes again. The changes of an
    * unfinished command are held back until it is complete. If they take more than `heldMax` slots
-   * (`key_slots.ts`), they are discarded, and the watchers read them from the history later.
+   * (`key_slots.ts`), or if no watcher is live, they are discarded, and the watchers read them from
+   * the history later.
    */
   publish(changes: readonly WatchEvent[], heldMax = Infinity): void {
     this.#followSplits();
@@ -361,9 +362,8 @@ export class Watchers {
       const end = events.findIndex((event) => event.modRevision > revision);
       this.#held = events.slice(end);
       events = events.slice(0, end);
-      if (this.#unkept !== null || sumSlots(this.#held) > heldMax) {
-        this.#discardHeld();
-      }
+      const areNeeded = this.#live.size > 0 && this.#unkept === null;
+      if (!areNeeded || sumSlots(this.#held) > heldMax) this.#discardHeld();
     }
     if (events.length > 0 && this.#live.size > 0) this.#publish(events);
     if (this.#store.isRestoring) {

@@ -18,6 +18,7 @@ import {
   put,
   transact,
 } from "./requests.ts";
+import { watchersOf } from "./watchers.ts";
 
 const KEYS = Array.from({ length: 30 }, (_, at) => `k${at * 7 % 30}`);
 const OF_KEYS = { start: "k", end: "l" };
@@ -155,6 +156,35 @@ for (
     }
   });
 }
+
+Deno.test("store/steps: no changes are kept without a watcher, so a new watcher reads the history", () => {
+  const store = filledStore(false);
+  const watchers = watchersOf(store);
+  const request = delRange(OF_KEYS);
+  const commands = [{
+    origin: 1,
+    id: 0,
+    caller: ANONYMOUS,
+    writeId: null,
+    request,
+  }];
+  const batch = { timeMs: 1, commands };
+  const steps = store.applyInSteps({ index: 2, term: 1, batch });
+  let seen: string[] | undefined;
+  for (let isDone = false; !isDone;) {
+    store.pace.beginStep(10);
+    isDone = steps.next().done!;
+    const events = store.takeEvents();
+    watchers.publish(events);
+    if (events.length > 0) seen ??= watch(watchers, ALL, 0);
+  }
+  assertEquals(seen, []);
+  while (watchers.deliverHistory());
+  assertEquals(
+    seen,
+    KEYS.toSorted().map((key) => `${store.revision} delete ${key}`),
+  );
+});
 
 Deno.test("store/steps: a revocation checks the permissions in its request before it deletes a key", () => {
   const store = filledStore(false);
