@@ -253,7 +253,10 @@ async function measureReads(loaded: readonly Loaded[]): Promise<void> {
       }
     }
   }
-  for (const store of loaded) await notePeak(store, "reads");
+  for (const { node, note } of loaded) {
+    await notePeak({ node, note }, "reads");
+    note("peak memory, MiB", node.overallPeakBytes / MIB);
+  }
 }
 
 /** On average, the range has a third of the records. */

@@ -41,6 +41,8 @@ function usersOf(kv: Client) {
 
 export class ScaleNode implements Loadable, AsyncDisposable {
   records = 0;
+  /** The highest result of `takePeakBytes`. */
+  overallPeakBytes = 0;
   readonly #cluster: TestCluster;
   readonly #connect: () => Promise<Client>;
   #kv: Client;
@@ -137,6 +139,7 @@ export class ScaleNode implements Loadable, AsyncDisposable {
     const bytes = Math.max(this.#killedPeakBytes, await peakBytesOf(this.#pid));
     await peakBytesOf(this.#pid, "reset");
     this.#killedPeakBytes = 0;
+    this.overallPeakBytes = Math.max(this.overallPeakBytes, bytes);
     return bytes;
   }
 
