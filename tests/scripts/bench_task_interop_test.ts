@@ -76,6 +76,11 @@ for (
     "transactions --seconds=0.1 --rounds=1": /50 records( +[\d.,]+){3}/,
     "tenants --tenants=200 --signups=10 --rounds=1":
       /job, both( +[\d.,]+){3}[^]*elapsed( +[\d.,]+){3}/,
+    "tenants --tenants=100 --signups=10 --rounds=1 --against=.":
+      /(÷ other[^]*){2}/,
+    "indexes --seconds=0.05 --rounds=1 --against=.":
+      /(put new 64( +[\d.,]+){3}[^]*){2}/,
+    "queue --quick --rounds=1 --against=.": /8 listeners of 16( +[\d.,]+){3}/,
     "auth --seconds=0.1 --keys=1024 --rounds=1 --out=.tmp/bench":
       /default( +[\d.,]+){3}[^]*sign out( +[\d.,]+){3}|PostgreSQL isn't installed/,
     "scale --only=postgres --records=1000":
