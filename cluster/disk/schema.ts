@@ -257,6 +257,20 @@ function timed<Columns>(
   };
 }
 
+/** Like {@linkcode timed}, for a statement that changes rows. */
+function timedWrite(
+  statement: WriteStatement,
+  timer?: StepTimer,
+): WriteStatement {
+  return {
+    run(...values) {
+      const startMs = performance.now();
+      statement.run(...values);
+      timer?.add(performance.now() - startMs);
+    },
+  };
+}
+
 /** Prepares every statement that runs more than once. `timer` gets the time of all queries. */
 export function prepareStatements(
   db: DatabaseSync,
@@ -292,7 +306,7 @@ export function prepareStatements(
     walFrames: rows<WalColumns>("PRAGMA wal_checkpoint(NOOP)"),
     ...rowStatements({ write, rows }),
     ...messageStatements({ write, rows }),
-    page: pageStatements({ write, rows }),
+    page: pageStatements({ write, rows }, timer),
     session: sessionStatements({ write, rows }),
     stateAll: rows<[string, unknown, number]>(
       "SELECT name, data, crc FROM state",
@@ -388,12 +402,13 @@ function rowStatements({ write, rows }: Preparer) {
   };
 }
 
-function pageStatements({ write, rows }: Preparer) {
+function pageStatements({ write, rows }: Preparer, timer?: StepTimer) {
   // Takes the ids as a JSON array.
   const listed = "FROM page WHERE id IN (SELECT atom FROM json_each(?))";
   return {
     insert: write("INSERT INTO page VALUES (?, ?)"),
-    remove: write(`DELETE ${listed}`),
+    // SQLite reads the pages that it frees, and their neighbours.
+    remove: timedWrite(write(`DELETE ${listed}`), timer),
     clear: write("DELETE FROM page"),
     get: rows<[unknown]>("SELECT data FROM page WHERE id = ?"),
     after: rows<[number, unknown]>(

@@ -246,24 +246,37 @@ export class Tree {
     const merge = this.#merges.reduce((chosen, other) =>
       other.debt > Math.max(0, chosen.debt) ? other : chosen
     );
-    const droppedWeight = yield* merge.writeSegment();
-    this.#storedWeight -= droppedWeight;
-    if (merge.boundary === NO_END) {
-      this.#parts = this.#parts.flatMap((part) =>
-        part === merge ? merge.output ?? [] : part
-      );
-      const wasMemtable = merge.inputs[0] === this.#frozen;
-      if (wasMemtable) {
-        this.#frozen = null;
-        this.#log.dropBefore(this.#activePage);
-      }
-      // The put of an obsolete delete may be in any older run, so only a merge of all drops both.
-      // That merge follows a memtable. Otherwise, it could lack the deletes, and repeat forever.
-      const mergesAll = wasMemtable && this.#isTooObsolete;
-      if (mergesAll) this.#obsoleteRatio = OBSOLETE_RATIO.usual;
-      this.#mergeRuns(mergesAll ? TIER_RATIO.all : TIER_RATIO.busy);
+    // After a restart, only the log of a merged memtable may be left to free.
+    if (merge.boundary !== NO_END) {
+      const droppedWeight = yield* merge.writeSegment();
+      this.#storedWeight -= droppedWeight;
+      this.#partsChanged();
     }
+    if (merge.boundary === NO_END) yield* this.#endMerge(merge);
+  }
+
+  /** Replaces a complete merge with its output, and begins the merges that are due then. */
+  *#endMerge(merge: Merge): Steps<void> {
+    const wasMemtable = merge.inputs[0] === this.#frozen;
+    if (wasMemtable) yield* this.#dropFrozen();
+    this.#parts = this.#parts.flatMap((part) =>
+      part === merge ? merge.output ?? [] : part
+    );
+    // The put of an obsolete delete may be in any older run, so only a merge of all drops both.
+    // That merge follows a memtable. Otherwise, it could lack the deletes, and repeat forever.
+    const mergesAll = wasMemtable && this.#isTooObsolete;
+    if (mergesAll) this.#obsoleteRatio = OBSOLETE_RATIO.usual;
+    this.#mergeRuns(mergesAll ? TIER_RATIO.all : TIER_RATIO.busy);
     this.#partsChanged();
+  }
+
+  /** Frees the merged memtable and its log. The disk must read each page to free it. */
+  *#dropFrozen(): Steps<void> {
+    while (this.#log.first < this.#activePage) {
+      if (this.#context.file.rows.timer.isUp) yield;
+      this.#log.dropBefore(this.#log.first + 1);
+    }
+    this.#frozen = null;
   }
 
   /** Begins the merges of runs that are due. */
@@ -283,7 +296,7 @@ export class Tree {
     for (const part of this.#parts) {
       const complete = part instanceof Run ? part : part.output;
       if (complete !== null) layers.push({ layer: complete, start: "" });
-      if (part instanceof Run) continue;
+      if (part instanceof Run || part.boundary === NO_END) continue;
       for (const layer of part.inputs) {
         layers.push({ layer, start: part.boundary });
       }

@@ -2,6 +2,7 @@ import { assertEquals, assertLess, assertThrows } from "@std/assert";
 import { DatabaseSync } from "node:sqlite";
 import { DkvError } from "../../../base/errors.ts";
 import { MIB } from "../../../base/limits.ts";
+import { StepTimer } from "../../../base/step_timer.ts";
 import { deletionSpaceOf } from "../../../cluster/disk/reserve.ts";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
 import { verifyLiveFile } from "../../../cluster/disk/verify.ts";
@@ -23,6 +24,17 @@ const DAMAGES = [
 ];
 /** The first leaf of a run, and the first page of the memtable's log. */
 const PAGES = ["id = 1", "id = (SELECT min(id) FROM page)"];
+
+Deno.test("page table: the timer gets the time of both statements that remove pages", () => {
+  const timer = new StepTimer();
+  const rows = new SqliteRows({ path: ":memory:", timer });
+  rows.pages.write(1, Uint8Array.of(1));
+  let statements = 0;
+  timer.add = () => statements++;
+  rows.pages.remove([1]);
+  assertEquals(statements, 2);
+  rows.close();
+});
 
 directoryTest(
   "page table: reads and verifications report damaged and missing pages",

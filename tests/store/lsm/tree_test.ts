@@ -1,5 +1,6 @@
 import { assert, assertEquals, assertGreater, assertLess } from "@std/assert";
 import { allSteps } from "../../../base/scheduler.ts";
+import { StepTimer } from "../../../base/step_timer.ts";
 import type { Span } from "../../../store/lsm/layer.ts";
 import { IndexMemory } from "../../../store/lsm/memory.ts";
 import { PageFile } from "../../../store/lsm/page_file.ts";
@@ -322,6 +323,33 @@ Deno.test("tree: merges end even if the obsolete versions are in the memtable", 
     tree.plan(Infinity);
   }
   assertEquals(pair.rows.pages.size, 0);
+});
+
+Deno.test("tree: on a slow disk, a memtable's log is freed in steps, also across restarts", () => {
+  for (const restarts of [false, true]) {
+    const random = new Random(1);
+    const pair = new Pair(new IndexMemory());
+    const { rows } = pair;
+    const logPages = () => [...rows.pages.keys()].filter((id) => id < 0).length;
+    for (let commits = 0; commits < 100; commits++) {
+      pair.write(random.pick(["put", "put", "delete"]), randomKey(random));
+      rows.manifest();
+    }
+    rows.timer = new StepTimer(10);
+    const remove = rows.remove.bind(rows);
+    rows.remove = (ids) => {
+      rows.timer.add(5 * ids.length);
+      remove(ids);
+    };
+    for (pair.tree.plan(1); pair.tree.isMerging;) {
+      const before = logPages();
+      rows.timer.step(() => pair.tree.mergeStep());
+      assertLess(before - logPages(), 3);
+      if (restarts) pair.reopen();
+      compareReads(pair, random);
+    }
+    assertEquals(logPages(), 0);
+  }
 });
 
 Deno.test("tree: a visit passes only a few deleted keys that are larger than a page", () => {
