@@ -263,11 +263,16 @@ export class DataDirectory implements ReplicaFiles {
 
   *undo(id: GroupId): Steps<void> {
     const { reserve, indexMemory } = this;
+    const logger = this.#options.logger.with({ group: id });
     const file = { path: this.#pathOf(id), reserve, isForUndo: true };
     try {
       const rows = this.#usingReserve(() => openBriefly(file, indexMemory));
       this.#undos.set(id, rows);
+      logger.info(
+        "undoing a large write that was interrupted, to apply it again",
+      );
       yield* rows.undoInSteps();
+      logger.info("the undo has ended");
     } catch (error) {
       if (!hasCode(error, "DATA_CORRUPT") && !hasCode(error, "DISK_FULL")) {
         throw error;

@@ -1,4 +1,10 @@
-import { assert, assertEquals, assertLess, assertThrows } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertLess,
+  assertMatch,
+  assertThrows,
+} from "@std/assert";
 import fc from "fast-check";
 import { DatabaseSync } from "node:sqlite";
 import { MIB } from "../../../base/limits.ts";
@@ -120,15 +126,16 @@ function crashedDirectory(directory: string, id: string) {
   }
   rows.commitPart();
   rows.abandon();
+  const lines: string[] = [];
   const files = new DataDirectory(directory, {
-    logger: new Logger({ node: "node1", sink: () => {} }),
+    logger: new Logger({ node: "node1", sink: (line) => lines.push(line) }),
     times: { sync: new Histogram([1]), commit: new Histogram([1]) },
   });
   const isPartial = () => {
     using db = new DatabaseSync(path, { readOnly: true });
     return hasPartialCommits(db);
   };
-  return { files, path, isPartial };
+  return { files, path, isPartial, lines };
 }
 
 directoryTest(
@@ -163,6 +170,19 @@ directoryTest(
     assertEquals([files.needsUndo("g1"), isPartial()], [false, true]);
     files.close();
     assertThrows(() => new SqliteRows({ path }), Error, "no such table");
+  },
+);
+
+directoryTest(
+  "undo log: a node logs the beginning and the end of an undo",
+  (directory) => {
+    const { files, lines } = crashedDirectory(directory, "g1");
+    const steps = files.undo("g1");
+    steps.next();
+    assertMatch(lines.splice(0).join(), /undoing a large write .*group=g1/);
+    allSteps(steps);
+    files.close();
+    assertMatch(lines.join(), /the undo has ended.*group=g1/);
   },
 );
 
