@@ -325,7 +325,9 @@ export class DiskMaintenance {
     this.#isFull = isFull;
     if (isFull) {
       this.#filledTick = this.#ticks;
-      logger.warn("the disk is full: refusing writes until it has space");
+      logger.warn("the disk is full: refusing writes until it has space", {
+        reserveLacksBytes: files.reserve.unclaimedBytes,
+      });
     } else logger.info("the disk has space again: accepting writes");
   }
 }

@@ -2,6 +2,7 @@
 
 import { assertEquals } from "@std/assert";
 import { MIB } from "../../base/limits.ts";
+import type { LogFields } from "../../base/log.ts";
 import { Scheduler } from "../../base/scheduler.ts";
 import { ReplicaStorage } from "../../cluster/disk/replica_storage.ts";
 import {
@@ -16,6 +17,7 @@ import { versionAt } from "./disk/sqlite_rows.ts";
 /** The maintenance of a node with 512 MiB of memory, and the lines that it logs. */
 function node(replicas: MaintainedReplica[] = []) {
   const log: string[] = [];
+  const warnings: LogFields[] = [];
   const files = {
     journal: journalInMemory(),
     spareBytes: Infinity,
@@ -30,14 +32,20 @@ function node(replicas: MaintainedReplica[] = []) {
     isReplicaWaiting: () => false,
     isReplicaOpening: () => false,
     releaseJournal() {},
-    logger: { info: () => log.push("space"), warn: () => log.push("full") },
+    logger: {
+      info: () => log.push("space"),
+      warn(_text, fields = {}) {
+        log.push("full");
+        warnings.push(fields);
+      },
+    },
   });
   /** Lets ticks pass with this much free space. */
   const run = (spareMib: number, ticks: number) => {
     files.spareBytes = spareMib * MIB;
     for (let tick = 0; tick < ticks; tick++) maintenance.tick();
   };
-  return { maintenance, log, run };
+  return { maintenance, files, log, warnings, run };
 }
 
 /** A replica whose open transaction has this size. */
@@ -70,6 +78,13 @@ Deno.test("disk maintenance: a full disk stays full until it has had much room f
   assertEquals([log, maintenance.writeRefusal], [["full", "space"], null]);
   run(5, 200);
   assertEquals(log, ["full", "space"]);
+});
+
+Deno.test("disk maintenance: a full node logs how much space its reserve will take first", () => {
+  const { files, warnings, run } = node();
+  files.reserve.unclaimedBytes = 3000 * MIB;
+  run(0, 10);
+  assertEquals(warnings, [{ reserveLacksBytes: 3000 * MIB }]);
 });
 
 Deno.test("disk maintenance: a little space is enough if it hasn't come free by itself", () => {
