@@ -50,12 +50,12 @@ export type Shortfall =
   | "catching up"
   | "silent"
   | "full"
-  | "verifying its files"
+  | "verifying files"
   | "not confirmed yet";
 
 /** A replica with these shortfalls may be healthy, so the node raises no alarm for it. */
 const UNKNOWN: readonly Shortfall[] = [
-  "verifying its files",
+  "verifying files",
   "not confirmed yet",
 ];
 /** With these shortfalls, a replica is still connected and has the data, so it needs no repair. */
@@ -562,7 +562,7 @@ export class Redundancy {
     if (followers?.behind.includes(id)) return "catching up";
     if (this.#followers.get(DEFAULT)?.silent.includes(host)) return "silent";
     if (this.#running.get(host)?.isFull) return "full";
-    if (this.#isVerifying(group, host)) return "verifying its files";
+    if (this.#isVerifying(group, host)) return "verifying files";
     return votes && followers ? null : "not confirmed yet";
   }
 

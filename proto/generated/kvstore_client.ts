@@ -7111,8 +7111,8 @@ export interface Member {
   readonly connected: boolean;
   /**
    * Why the member's replica of `default` doesn't count towards the failures that the cluster
-   * survives: unreachable, not voting, catching up, silent, full, verifying its files or not
-   * confirmed yet. Absent if the replica counts, and in the status of another database.
+   * survives: unreachable, not voting, catching up, silent, full, verifying files or not confirmed
+   * yet. Absent if the replica counts, and in the status of another database.
    */
   readonly shortfall?: string | undefined;
 }

@@ -377,7 +377,7 @@ for (const nodes of [1, 3]) {
     for (const { host, name } of machines) {
       const { health, redundancy, verification } = host!;
       assertEquals(health.readiness, { isReady: true, reason: "" });
-      assertEquals(redundancy.shortfallOf(name), "verifying its files");
+      assertEquals(redundancy.shortfallOf(name), "verifying files");
       assertEquals(redundancy.failuresTolerated, 0);
       assertEquals(redundancy.isReplicated, false);
       assert(redundancy.refusalToReplace(name) !== "");
