@@ -15,6 +15,8 @@ const FREED_BYTES = 32 * KIB;
 const LEFT_BYTES_MAX = 4 * FREED_BYTES;
 /** The packer measures and rewrites at most this many blocks of a stretch, to keep a step short. */
 const BLOCKS_MAX = 1024;
+/** It measures this many blocks first. If they are full, it needn't read the others. */
+const FIRST_BLOCKS = 128;
 
 export class PagePacker {
   readonly #sql: Pick<
@@ -44,14 +46,20 @@ export class PagePacker {
 
   /** Deletes the blocks of a stretch, which frees their pages, and inserts the blocks again. */
   #pack(first: number, last: number): void {
-    const { eventRange, eventRangeSize, eventRemove, eventInsert } = this.#sql;
-    const [count, bytes] = eventRangeSize.get(first, last, BLOCKS_MAX)!;
-    // A block that is larger than a page has pages of its own, which are full.
-    const isLoose = count > 1 && bytes <= LEFT_BYTES_MAX &&
-      bytes < count * PAGE_BYTES;
-    if (!isLoose) return;
+    const { eventRange, eventRemove, eventInsert } = this.#sql;
+    if (!this.#isLoose(first, last)) return;
     const blocks = eventRange.all(first, last, BLOCKS_MAX);
     for (const [position] of blocks) eventRemove.run(position);
     for (const columns of blocks) eventInsert.run(...columns);
+  }
+
+  #isLoose(first: number, last: number): boolean {
+    for (let limit = FIRST_BLOCKS;; limit *= 2) {
+      const [count, bytes] = this.#sql.eventRangeSize.get(first, last, limit)!;
+      if (bytes > LEFT_BYTES_MAX) return false;
+      if (count === limit && limit < BLOCKS_MAX) continue;
+      // A block that is larger than a page has pages of its own, which are full.
+      return count > 1 && bytes < count * PAGE_BYTES;
+    }
   }
 }

@@ -1,5 +1,12 @@
 import { assertEquals, assertLess } from "@std/assert";
+import { KIB } from "../../../base/limits.ts";
+import { RedoLog } from "../../../cluster/disk/redo_log.ts";
+import {
+  openDatabase,
+  prepareStatements,
+} from "../../../cluster/disk/schema.ts";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
+import { VersionTable } from "../../../cluster/disk/version_table.ts";
 import { versionAt } from "./sqlite_rows.ts";
 
 Deno.test("page packer: removing every second version frees half of the pages", () => {
@@ -28,4 +35,23 @@ Deno.test("page packer: removing every second version frees half of the pages", 
     rows.verify();
     rows.close();
   }
+});
+
+Deno.test("page packer: reads only the beginning of a long stretch that is still full", () => {
+  using db = openDatabase(":memory:", {});
+  const sql = prepareStatements(db, new RedoLog());
+  const measure = sql.eventRangeSize.get.bind(sql.eventRangeSize);
+  let measuredBytes = 0;
+  sql.eventRangeSize.get = (...values) => {
+    const row = measure(...values)!;
+    measuredBytes += row[1];
+    return row;
+  };
+  const table = new VersionTable(sql, { path: ":memory:" });
+  for (let position = 1; position <= 3000; position++) {
+    table.append(versionAt(position, new Uint8Array(1500)));
+  }
+  table.remove(Array.from({ length: 30 }, (_, at) => 1 + 100 * at));
+  assertLess(0, measuredBytes);
+  assertLess(measuredBytes, 256 * KIB);
 });
