@@ -499,9 +499,9 @@ export class SqliteRows implements Rows {
     });
   }
 
-  /** See {@linkcode WriteAheadLog.hasBacklog}. */
+  /** Like {@linkcode WriteAheadLog.hasBacklog}, but also true if the next commit fills the log. */
   get hasWalBacklog(): boolean {
-    return this.#wal.hasBacklog;
+    return this.#wal.hasBacklog || this.changedBytes >= this.#wal.roomBytes;
   }
 
   /** Discards everything written since the last complete commit. */

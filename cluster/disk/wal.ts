@@ -156,6 +156,11 @@ export class WriteAheadLog {
     return this.#restBytes >= this.#limitBytes / 2 || this.#isPinned;
   }
 
+  /** How much the log can take before it reaches its limit. Soon after that, commits must wait. */
+  get roomBytes(): number {
+    return this.#limitBytes - this.#bytes;
+  }
+
   /** By how much the log's file is larger than ordinary commits make it. */
   get excessBytes(): number {
     return Math.max(0, this.#fileBytes - 2 * this.#limitBytes);

@@ -21,5 +21,8 @@ export function mergeInBackground(
   }
   // An idle replica makes no commit that would continue the checkpoints after a reader has left.
   if (rows.hasWalBacklog) rows.shrinkWal();
-  return !rows.hasWalBacklog && merges.mergeAhead();
+  const hasMerged = !rows.hasWalBacklog && merges.mergeAhead();
+  // Otherwise, the merge would wait for the next regular commit, which can take half a minute.
+  if (hasMerged && rows.hasWalBacklog) disk.requestCommit();
+  return hasMerged;
 }

@@ -3,8 +3,11 @@
 import { assert, assertEquals, assertLess } from "@std/assert";
 import { DatabaseSync } from "node:sqlite";
 import { MIB } from "../../../base/limits.ts";
+import type { Mutable } from "../../../base/protobuf.ts";
 import { Scheduler } from "../../../base/scheduler.ts";
 import { fileBytes } from "../../../cluster/disk/free_space.ts";
+import { PAGE_BYTES } from "../../../cluster/disk/schema.ts";
+import type { Checkpointer } from "../../../cluster/disk/wal.ts";
 import { DiskMaintenance } from "../../../cluster/disk_maintenance.ts";
 import { mergeInBackground } from "../../../cluster/group/background_merge.ts";
 import { ManualClock } from "../../harness/manual_clock.ts";
@@ -45,6 +48,47 @@ directoryTest(
     disk.isInEntry = false;
     merge();
     assert(!merges.isMerging);
+  },
+);
+
+directoryTest(
+  "background merge: leaves the copying of its pages to a slow checkpointer",
+  (directory) => {
+    const path = `${directory}/file.db`;
+    const restBytesAfter = (mode: "PASSIVE" | "NOOP") => {
+      using db = new DatabaseSync(path);
+      const { log, checkpointed } = db.prepare(`PRAGMA wal_checkpoint(${mode})`)
+        .get()!;
+      return (Number(log) - Number(checkpointed)) * PAGE_BYTES;
+    };
+    /** For each checkpoint that has blocked the node, how much was left to copy. */
+    const blockedBytes: number[] = [];
+    const checkpointer: Mutable<Checkpointer> = {
+      state: "absent",
+      begin: () => checkpointer.state = "working",
+      settle: () => blockedBytes.push(restBytesAfter("NOOP")),
+      close() {},
+    };
+    using keys = new StoredKeys({ path, checkpointer });
+    const { disk, store: { merges, compactor } } = keys;
+    keys.add(8000);
+    deleteQuarter(keys);
+    while (compactor.removeCompacted(1000));
+    disk.makeSpace();
+    keys.add(1);
+    merges.reclaim();
+    blockedBytes.length = 0;
+    for (let tick = 0; tick < 100; tick++) {
+      if (tick % 5 === 0) {
+        if (checkpointer.state === "working") restBytesAfter("PASSIVE");
+        checkpointer.state = "idle";
+      }
+      while (mergeInBackground(merges, disk));
+      if (disk.isCommitDue) disk.commit();
+    }
+    disk.commit();
+    assert(!merges.isMerging);
+    assertLess(Math.max(...blockedBytes), MIB);
   },
 );
 
