@@ -31,6 +31,11 @@ const BALLAST_IN_FLIGHT = 16;
 /** The filling prints a line after each this many keys. */
 const PROGRESS_KEYS = 1_000_000;
 const NODES = { nodes: 4 };
+/** This metric is above 0 while a node trims a shard, from at most `delayMs` after the split. */
+const TRIMMING = {
+  metric: 'dkv_background_lag_seconds{work="trimming"}',
+  delayMs: 2000,
+};
 
 interface Scene {
   readonly cluster: TestCluster;
@@ -295,15 +300,17 @@ function split(scene: Scene) {
 
 /** Ends when each half of the split has deleted the keys of the other half. */
 function trim(scene: Scene) {
+  const { cluster } = scene;
   const isTrimmed = async () => {
-    const states = await leaderStates(scene);
-    const keys = report.sum(states.map((state) => state.keys));
-    return keys === scene.keys + scene.ballastKeys;
+    const lags = await Promise.all(
+      cluster.ids.map((id) => cluster.metric(id, TRIMMING.metric)),
+    );
+    return report.sum(lags) === 0;
   };
-  return withoutMoves(
-    scene,
-    () => eventually("each key is in one shard only", isTrimmed, WORK_MS_MAX),
-  );
+  return withoutMoves(scene, async () => {
+    await delay(TRIMMING.delayMs);
+    await eventually("each key is in one shard only", isTrimmed, WORK_MS_MAX);
+  });
 }
 
 /**
