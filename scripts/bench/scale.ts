@@ -230,6 +230,7 @@ async function measureRestarts(
 
 /** Each round picks other records, so a node finds in its caches only what it would in real use. */
 async function measureReads(loaded: readonly Loaded[]): Promise<void> {
+  for (const { node } of loaded.toReversed()) await node.cacheFile();
   let picked = 0;
   const turns = [...loaded];
   for (const { name, calls, inFlight = IN_FLIGHT, issue } of READS) {

@@ -126,6 +126,12 @@ export class ScaleNode implements Loadable, AsyncDisposable {
     }, WAIT_MS_MAX);
   }
 
+  /** Reads the node's file into the system's cache, which may have dropped it for another store. */
+  async cacheFile(): Promise<void> {
+    const file = await Deno.open(`${this.#cluster.dataDir(ID)}/default.db`);
+    await file.readable.pipeTo(new WritableStream());
+  }
+
   work(): Promise<Work> {
     return workOf(this.#pid);
   }
