@@ -72,7 +72,7 @@ export const tenants: Benchmark = {
   --parts A,B    any of calls and migration (all)
   --tenants N    the many tenants (100000)
   --signups N    sign-ups in each round (3000)
-  --against DIR  also the many tenants in another checkout
+  --against DIR  also the calls of the many tenants in another checkout
   --rounds N     number of rounds (5)`,
   async run(options, cleanup) {
     const setting = {
@@ -131,37 +131,28 @@ async function compareCalls(
   ]);
 }
 
-async function compareMigrations(
-  { count, rounds, against }: Setting,
-  cleanup: Cleanup,
-) {
-  const fill = async (node: RunningCheckout, database: "many" | "one") => {
-    const { databases } = await cleanup.own(() => node.connect());
+async function compareMigrations({ count, rounds }: Setting, cleanup: Cleanup) {
+  const { cluster, connect } = await startCheckout(cleanup, { nodes: 1 });
+  const { pid } = cluster.node("node1");
+  const { databases } = await cleanup.own(() => connect());
+  const fill = async (database: string, keyOf: (name: string) => string) => {
     await databases.create(database, { shards: 1 });
-    const kv = await cleanup.own(() => node.connect(database));
-    const isMany = database === "many";
-    const keyOf = (name: string) =>
-      isMany ? `${name}/fare/only` : `only/fare/${name}`;
+    const kv = await cleanup.own(() => connect(database));
     let filled = 0;
     await repeated(() => kv.put(keyOf(nameOf(filled++)), '{"cents":0}'))(count);
-    const fares = isMany
-      ? kv.tenants.collection<Fare>("fare/")
-      : kv.collection<Fare>("only/fare/");
-    return { fares, pid: node.cluster.node("node1").pid };
+    return kv;
   };
-  const own = await startCheckout(cleanup, { nodes: 1 });
-  const other = against &&
-    await startCheckout(cleanup, { dir: against, nodes: 1 });
+  const many = await fill("many", (name) => `${name}/fare/only`);
+  const one = await fill("one", (name) => `only/fare/${name}`);
   const turns = Object.entries({
-    many: await fill(own, "many"),
-    one: await fill(own, "one"),
-    ...other && { other: await fill(other, "many") },
+    many: many.tenants.collection<Fare>("fare/"),
+    one: one.collection<Fare>("only/fare/"),
   });
   const raise = ({ cents }: Fare) => ({ cents: cents + 1 });
   const figures = new Figures();
   // Round 0 only warms up.
   for (let round = 0; round <= rounds; round++) {
-    for (const [size, { fares, pid }] of turns.reverse()) {
+    for (const [size, fares] of turns.reverse()) {
       const startMs = performance.now();
       const cpuUs = await measure(async () => {
         const { rewritten } = await fares.migrate(raise, { name: `${round}` });
@@ -183,11 +174,7 @@ async function compareMigrations(
     console.log(`${round}/${rounds} rounds`);
   }
   await report.print({
-    "Migration, in µs for a record": figures.compare(
-      "many",
-      "one",
-      ...other ? ["other"] : [],
-    ),
+    "Migration, in µs for a record": figures.compare("many", "one"),
   }, [
     `Many: ${count} tenants with one record each. One: ${count} records of one tenant.`,
   ]);

@@ -77,7 +77,7 @@ for (
     "tenants --tenants=200 --signups=10 --rounds=1":
       /job, both( +[\d.,]+){3}[^]*elapsed( +[\d.,]+){3}/,
     "tenants --tenants=100 --signups=10 --rounds=1 --against=.":
-      /(÷ other[^]*){2}/,
+      /÷ other\njob, node( +[\d.,]+){5}/,
     "indexes --seconds=0.05 --rounds=1 --against=.":
       /(put new 64( +[\d.,]+){3}[^]*){2}/,
     "queue --quick --rounds=1 --against=.": /8 listeners of 16( +[\d.,]+){3}/,
