@@ -1761,7 +1761,13 @@ Deno.test("group: only a replica with a full disk merges its key index for a few
   );
   world.full.add(world.followers[0]!.member);
   for (const group of world.followers) group.rowRemoval.force();
-  world.tickUntil(() => full!.bytes < 0.7 * other!.bytes);
+  world.tickUntil(() => {
+    // A merge waits for these commits, which `DiskMaintenance` makes in a node.
+    for (const disk of world.disks.values()) {
+      if (disk.isCommitDue) disk.commit();
+    }
+    return full!.bytes < 0.7 * other!.bytes;
+  });
 });
 
 Deno.test("group: a quiescent leader whose disk becomes full hands over without a request", () => {
