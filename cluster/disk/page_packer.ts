@@ -15,7 +15,7 @@ const FREED_BYTES = 32 * KIB;
 const LEFT_BYTES_MAX = 4 * FREED_BYTES;
 /** The packer measures and rewrites at most this many blocks of a stretch, to keep a step short. */
 const BLOCKS_MAX = 1024;
-/** It measures this many blocks first. If they are full, it needn't read the others. */
+/** The packer measures this many blocks first, and reads no further if these blocks are full. */
 const FIRST_BLOCKS = 128;
 
 export class PagePacker {

@@ -22,7 +22,7 @@ export function mergeInBackground(
   // An idle replica makes no commit that would continue the checkpoints after a reader has left.
   if (rows.hasWalBacklog) rows.shrinkWal();
   const hasMerged = !rows.hasWalBacklog && merges.mergeAhead();
-  // Otherwise, the merge would wait for the next regular commit, which can take half a minute.
+  // Without this request, the merge would wait up to half a minute for the next regular commit.
   if (hasMerged && rows.hasWalBacklog) disk.requestCommit();
   return hasMerged;
 }

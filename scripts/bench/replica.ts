@@ -31,7 +31,7 @@ const BALLAST_IN_FLIGHT = 16;
 /** The filling prints a line after each this many keys. */
 const PROGRESS_KEYS = 1_000_000;
 const NODES = { nodes: 4 };
-/** This metric is above 0 while a node trims a shard, from at most `delayMs` after the split. */
+/** The metric rises above 0 within `delayMs` after a split, and is 0 again after the trimming. */
 const TRIMMING = {
   metric: 'dkv_background_lag_seconds{work="trimming"}',
   delayMs: 2000,

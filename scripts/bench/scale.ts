@@ -31,7 +31,7 @@ const SETTINGS = { memoryBytesMax: 512 * MIB };
 const FURTHER_INSERTS_MAX = 200_000;
 /** Each kill follows up to a fiftieth more records, and at most this number. */
 const KILL_INSERTS_MAX = 20_000;
-/** A kind of read that is this slow ends its round before it has made all its calls. */
+/** A round of reads ends after this time, even if calls are left. */
 const READS_MS_MAX = 3000;
 const READ_ROUNDS = 9;
 
@@ -52,7 +52,7 @@ interface Loaded {
 
 interface Read {
   readonly name: string;
-  /** In each round. */
+  /** The number of calls in each round. */
   readonly calls: number;
   /** Default: as many as inserts. */
   readonly inFlight?: number;
@@ -228,7 +228,7 @@ async function measureRestarts(
   );
 }
 
-/** Each round picks other records, so a node finds in its caches only what it would in real use. */
+/** Each round reads new random records. With the same records, it would measure only cache hits. */
 async function measureReads(loaded: readonly Loaded[]): Promise<void> {
   for (const { node } of loaded.toReversed()) await node.cacheFile();
   let picked = 0;

@@ -126,7 +126,7 @@ export class ScaleNode implements Loadable, AsyncDisposable {
     }, WAIT_MS_MAX);
   }
 
-  /** Reads the node's file into the system's cache, which may have dropped it for another store. */
+  /** Reads the node's file into the page cache. Loading another store may have evicted the file. */
   async cacheFile(): Promise<void> {
     const file = await Deno.open(`${this.#cluster.dataDir(ID)}/default.db`);
     await file.readable.pipeTo(new WritableStream());

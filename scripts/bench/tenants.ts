@@ -57,7 +57,7 @@ interface Setting {
   readonly count: number;
   readonly signUps: number;
   readonly rounds: number;
-  /** Another checkout. */
+  /** The path of a checkout to compare with. */
   readonly against: string | undefined;
 }
 

@@ -113,8 +113,8 @@ let latest = new EncodedKey();
 let previous = new EncodedKey();
 
 /**
- * The bytes of a key, which must not be `NO_END`. They stay valid during the next call, but no
- * longer.
+ * The bytes of a key, which must not be `NO_END`. The function reuses two buffers, so only its last
+ * two results are valid.
  */
 export function encoded(key: Key): EncodedKey {
   if (key === latest.key) return latest;

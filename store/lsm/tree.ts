@@ -270,7 +270,10 @@ export class Tree {
     this.#partsChanged();
   }
 
-  /** Frees the merged memtable and its log. The disk must read each page to free it. */
+  /**
+   * Frees the merged memtable and its log. That takes steps, because SQLite reads each page that it
+   * frees.
+   */
   *#dropFrozen(): Steps<void> {
     while (this.#log.first < this.#activePage) {
       if (this.#context.file.rows.timer.isUp) yield;
