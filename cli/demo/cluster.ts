@@ -15,6 +15,7 @@ import { tempDirectory } from "../installation.ts";
 import { ClusterLauncher } from "../launch/launcher.ts";
 import { STATUS_TIMEOUT_MS } from "../monitor.ts";
 import type { PlainClient } from "./plain_client.ts";
+import { StepFailed } from "./report.ts";
 
 /** A node of the cluster. */
 export interface DemoNode {
@@ -53,6 +54,25 @@ export async function until<T>(
   }
   const text = `Timed out after ${timeoutMs} ms waiting until ${condition}`;
   throw new DkvError("DEADLINE_EXCEEDED", text + reason);
+}
+
+/**
+ * Asks a node for its status, without retries.
+ *
+ * @throws {StepFailed} if another node responds at its address, or a node of another cluster.
+ */
+async function statusOf(
+  { id, address, client }: DemoNode,
+): Promise<NodeStatus> {
+  const status = await client.status(address, { timeoutMs: STATUS_TIMEOUT_MS });
+  const { nodeId, clusterId } = status;
+  // A node that is still starting may not know its cluster yet.
+  if (nodeId === id && [client.clusterId, ""].includes(clusterId)) {
+    return status;
+  }
+  throw new StepFailed(
+    `expected ${id} of cluster ${client.clusterId} at ${address}, but found ${nodeId} of cluster ${clusterId}`,
+  );
 }
 
 /** The nodes that the demo uses, and everything that it must clean up. */
@@ -114,9 +134,14 @@ export class DemoCluster {
     this.nodes.push({ ...node, plain });
   }
 
-  /** Connects a client, which is closed together with the cluster. */
+  /**
+   * Connects a client, which is closed together with the cluster. The client keeps to `addresses`.
+   * If it followed the members, another node would answer in place of a node that was killed.
+   */
   async client(addresses: readonly string[]): Promise<Client> {
-    return this.#cleanup.use(await connect(addresses));
+    return this.#cleanup.use(
+      await connect(addresses, { followMembers: false }),
+    );
   }
 
   /** The node at an index; wraps around if the cluster has fewer nodes. */
@@ -127,16 +152,13 @@ export class DemoCluster {
   }
 
   /** Sends a request to every node. */
-  onAll<T>(
-    request: (client: Client) => Promise<T>,
-    nodes: readonly DemoNode[] = this.nodes,
-  ): Promise<T[]> {
-    return Promise.all(nodes.map(({ client }) => request(client)));
+  onAll<T>(request: (client: Client) => Promise<T>): Promise<T[]> {
+    return Promise.all(this.nodes.map(({ client }) => request(client)));
   }
 
-  statuses(nodes?: readonly DemoNode[]): Promise<NodeStatus[]> {
-    const options = { timeoutMs: STATUS_TIMEOUT_MS };
-    return this.onAll((client) => client.status(undefined, options), nodes);
+  /** The status of each node, from that node. */
+  statuses(nodes: readonly DemoNode[] = this.nodes): Promise<NodeStatus[]> {
+    return Promise.all(nodes.map(statusOf));
   }
 
   /** Waits until all given nodes report the same leader among them, and returns its id. */

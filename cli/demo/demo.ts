@@ -93,7 +93,10 @@ async function runningNodes({ cluster, nodes }: Config): Promise<string[]> {
     nodes.map(async ({ address }) => {
       // Usually no cluster is running, and a plain connection is refused much faster than gRPC.
       if (!await acceptsConnections(address)) return [];
-      await using client = await connect(address, { timeoutMs: 1000 });
+      await using client = await connect(address, {
+        timeoutMs: 1000,
+        followMembers: false,
+      });
       const status = await client.status();
       const isUsable = status.cluster === cluster && status.leader !== "";
       return isUsable ? [address] : [];

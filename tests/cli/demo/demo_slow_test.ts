@@ -52,6 +52,12 @@ needs(
       stdout,
       /caught up within \d+\.\d\d s: all nodes have the same state/,
     );
+    const lastTable = stdout.slice(stdout.lastIndexOf("NODE "));
+    assertEquals(lastTable.match(/node\d(?= +(leader|follower))/g), [
+      "node1",
+      "node2",
+      "node3",
+    ]);
     assertMatch(stdout, /✓ 6 steps, all results verified/);
     assertEquals(stdout.match(/✗|\bat .*:\d+:\d+|\binfo\b|\bwarn\b/g), null);
   },
