@@ -1,23 +1,29 @@
 /**
- * Writes the files that freeze the formats of a release, for `release_slow_test.ts`:
+ * Writes the files that freeze the formats of this release, for `release_slow_test.ts`:
  *
- *     deno run -A --deny-sys=hostname tests/versions/freeze.ts tests/versions/0.3.0
+ *     deno run -A --deny-sys=hostname tests/versions/freeze.ts
  *
- * Run it once, just before the release. Later releases must read these files as they are.
+ * It replaces the folder that is named after the release, and no other folder. Run it only until
+ * the release is published. Later releases must read these files as they are.
  *
  * @module
  */
 
 import { Buffer } from "node:buffer";
+import { rmSync } from "node:fs";
+import { RELEASE } from "../../base/version.ts";
 import { fetchBackup } from "../../cli/backup.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { openKv } from "../../client/denokv/kv.ts";
+import type { Keyspace } from "../../client/keyspace.ts";
 import { LowLevel } from "../../client/low_level.ts";
 import { Users } from "../../client/users.ts";
 import { FULL_BACKUP } from "../../cluster/backup/request.ts";
 import { saveBackup } from "../../cluster/backup/save.ts";
+import { unchecked } from "../../mod.ts";
 import { followInto } from "../cluster/backup/contents.ts";
 import { eventually, ONE_NODE, TestCluster } from "../harness/cluster.ts";
+import { ROOT } from "../harness/needs.ts";
 import {
   bodyDecoder,
   filesIn,
@@ -44,11 +50,24 @@ async function fill(
   await kv.put("key", "old");
   await kv.put("key", prefix);
   await kv.put("expiring", "", { ttlMs: CENTURY_MS });
+  await kv.put("renewed", "", { ttlMs: DAY_MS });
+  await kv.expire("renewed", 2 * CENTURY_MS);
+  await kv.put("deleted", "");
+  await kv.delete("deleted");
   const lease = stack.use(await kv.lease({ ttlMs: DAY_MS }));
   await kv.put("leased", "", { lease: lease.id });
   stack.use(await kv.lock("lock", { ttlMs: DAY_MS }));
+  stack.use(await kv.election("chair").campaign("ann", { ttlMs: DAY_MS }));
   await kv.indexes.create({ prefix: "user/", name: "email", unique: true });
   await kv.put("user/1", '{"email":"a@b.c"}');
+  await kv.put("fare/1", "2");
+  await kv.collection<number>("fare/")
+    .migrate((euros) => 100 * euros, { name: "cents" });
+  await fillQueues(kv, stack);
+}
+
+/** Adds a message in each state, a kept id and a schedule. */
+async function fillQueues(kv: Keyspace, stack: AsyncDisposableStack) {
   const mail = kv.queue("mail");
   await mail.configure({ defaults: { priority: 2 } });
   await mail.enqueue("dead", { id: "dead", backoffMs: [] });
@@ -66,6 +85,26 @@ async function fill(
   await mail.enqueue("blocked", { id: "blocked", orderingKey: "order" });
   await mail.enqueue("delayed", { id: "delayed", delayMs: CENTURY_MS });
   await kv.queue("reports").schedule("rare", "sales", { everyMs: CENTURY_MS });
+
+  const videos = kv.queue("videos");
+  await videos.configure({ keep: { ageMs: CENTURY_MS, bytes: 1_000_000 } });
+  await videos.enqueue("cat", { id: "completed", keepIdMs: CENTURY_MS });
+  {
+    await using _ = await videos.listen((_, { complete }) => complete("done"));
+    await videos.result("completed");
+  }
+
+  const scans = kv.queue("scans");
+  await scans.enqueue("running", { id: "running" });
+  const started = Promise.withResolvers<void>();
+  const ended = Promise.withResolvers<void>();
+  const handler = () => {
+    started.resolve();
+    return ended.promise;
+  };
+  stack.use(await scans.listen(handler, { leaseTtlMs: DAY_MS }));
+  stack.defer(ended.resolve);
+  await started.promise;
 }
 
 /** Writes the state of all databases, and splits `events` afterwards. */
@@ -83,8 +122,19 @@ async function fillCluster(
   );
   await fill(admin, { prefix: "ann/", stack });
   for (const prefix of OWNERS) await fill(events, { prefix, stack });
+  const staff = events.tenants.collection(
+    "staff/",
+    unchecked<{ email: string }>(),
+    {
+      indexes: { email: { unique: true } },
+    },
+  );
+  await staff.of("ann").put("1", { email: "d@e.f" });
+  await events.tenants.queue("welcome").of("ann").enqueue("hi", { id: "hi" });
   await using denoKv = await openKv(cluster.addresses);
   await denoKv.set(["date"], new Date(7));
+  await denoKv.set(["expiring"], 1, { expireIn: CENTURY_MS });
+  await denoKv.enqueue("work");
   const users = new Users(admin);
   await users.add("ann", "correct horse battery staple");
   await users.addRole("reader");
@@ -197,6 +247,7 @@ async function recordCalls(cluster: TestCluster): Promise<RecordedCall[]> {
 }
 
 async function freeze(folder: string): Promise<void> {
+  rmSync(folder, { recursive: true, force: true });
   Deno.mkdirSync(folder);
   await using cluster = await TestCluster.start(ONE_NODE);
   await using client = await connect(cluster.addresses);
@@ -225,4 +276,4 @@ async function freeze(folder: string): Promise<void> {
 const { now } = Date;
 const shiftMs = ORIGIN_MS - now();
 Date.now = () => now() + shiftMs;
-await freeze(Deno.args[0]!);
+await freeze(`${ROOT}tests/versions/${RELEASE}`);

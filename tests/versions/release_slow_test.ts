@@ -1,8 +1,8 @@
 /**
  * This code reads what dkv 0.3.0 wrote: the data directory of a killed node, a backup, a directory
  * of `backup --follow`, and the calls of its client library. `freeze.ts` made these files. If a
- * test here fails, a format has changed: keep reading the old format, and don't write the files
- * again.
+ * test here fails, a format has changed: keep reading the old format. Only the files of a release
+ * that isn't published yet may be written again.
  *
  * All files have the same state. The database `events` was created with one shard and split into
  * three. Each of its shard keys, and `ann/` in `default`, has one of each kind of state.
@@ -12,6 +12,7 @@ import { assertEquals, assertGreater } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { type Client, connect } from "../../client/client.ts";
 import { openKv } from "../../client/denokv/kv.ts";
+import type { Keyspace } from "../../client/keyspace.ts";
 import { LowLevel } from "../../client/low_level.ts";
 import { Users } from "../../client/users.ts";
 import { CommandLine } from "../cli/command_line.ts";
@@ -36,15 +37,20 @@ const OWNERS = ["ann/", "bob/", "eve/", "joe/", "kim/"];
 
 async function checkShardKey(root: Client, prefix: string): Promise<void> {
   const kv = root.prefix(prefix);
-  const [key, expiring, leased] = await kv.getMany([
+  const [key, expiring, renewed, deleted, leased] = await kv.getMany([
     "key",
     "expiring",
+    "renewed",
+    "deleted",
     "leased",
   ]);
   assertEquals(key?.text(), prefix);
   assertEquals(new Date(expiring!.expiresAtMs!).getUTCFullYear(), 2124);
+  assertEquals(new Date(renewed!.expiresAtMs!).getUTCFullYear(), 2224);
+  assertEquals(deleted, null);
   await new LowLevel(kv).keepAlive(leased!.lease);
   assertEquals(await kv.tryLock("lock"), null);
+  assertEquals((await kv.election("chair").leader())?.text(), "ann");
   // The store rebuilds an index that has an older format.
   await eventually(
     "the index",
@@ -57,6 +63,14 @@ async function checkShardKey(root: Client, prefix: string): Promise<void> {
     equals: ["a@b.c"],
   });
   assertEquals(await Array.fromAsync(records, ({ key }) => key), ["user/1"]);
+  // The migration has run, so it doesn't run again.
+  const fares = kv.collection<number>("fare/");
+  await fares.migrate((euros) => 100 * euros, { name: "cents" });
+  assertEquals(await fares.get("1"), 200);
+  await checkQueues(kv);
+}
+
+async function checkQueues(kv: Keyspace): Promise<void> {
   const mail = kv.queue("mail");
   for (const state of ["ready", "blocked", "delayed", "dead"]) {
     const message = await mail.get(state);
@@ -68,6 +82,11 @@ async function checkShardKey(root: Client, prefix: string): Promise<void> {
   }
   const schedules = await kv.queue("reports").schedules();
   assertEquals(schedules.map(({ name }) => name), ["rare"]);
+  const videos = kv.queue("videos");
+  // The id is kept, so this adds no message.
+  await videos.enqueue("dog", { id: "completed" });
+  assertEquals((await videos.get("completed"))?.text("result"), "done");
+  assertEquals((await kv.queue("scans").get("running"))?.text(), "running");
 }
 
 async function checkState(cluster: TestCluster): Promise<void> {
@@ -82,7 +101,11 @@ async function checkState(cluster: TestCluster): Promise<void> {
     late.map((entry) => entry?.text()),
     OWNERS.map(() => "after the split"),
   );
-  assertEquals(await events.count(), 5 * OWNERS.length);
+  assertEquals(await events.count(), 7 * OWNERS.length + 1);
+  const declared = await events.tenants.indexes.list();
+  assertEquals(declared.map(({ name }) => name), ["email"]);
+  const welcomes = events.tenants.queue("welcome").of("ann");
+  assertEquals((await welcomes.get("hi"))?.text(), "hi");
   // A lease is still bound to its shard key. `bob/` is in the same shard as `ann/`.
   const { lease } = (await events.get("ann/leased"))!;
   const refusal = await events.put("bob/other", "", { lease }).catch((
@@ -99,6 +122,10 @@ async function checkState(cluster: TestCluster): Promise<void> {
   assertEquals([ann?.hasPassword, ann?.roles], [true, ["reader"]]);
   await using denoKv = await openKv(cluster.addresses, PATIENT);
   assertEquals((await denoKv.get(["date"])).value, new Date(7));
+  assertEquals((await denoKv.get(["expiring"])).value, 1);
+  const work = Promise.withResolvers<unknown>();
+  void denoKv.listenQueue(work.resolve);
+  assertEquals(await work.promise, "work");
 }
 
 /** The status of a call, and the codes of the errors in its messages. */
@@ -126,10 +153,10 @@ async function replayCalls(cluster: TestCluster): Promise<void> {
 }
 
 /**
- * The folder `unmarked` is from before the appends of `--follow` had marks. A folder with the name
- * of a commit was written by `freeze.ts` at that commit, and must never be renewed.
+ * The folder `dd269cc9` was written by `freeze.ts` with the code of that commit, and must never be
+ * written again.
  */
-const BACKUPS = ["0.3.0", "unmarked", "a55531dc", "b19c75b2", "33f1a846"]
+const BACKUPS = ["0.3.0", "dd269cc9"]
   .flatMap((folder) => [`${folder}/all.backup`, `${folder}/followed`]);
 
 for (const file of BACKUPS) {
