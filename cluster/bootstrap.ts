@@ -9,7 +9,7 @@
 import type { Clock } from "../base/clock.ts";
 import type { Config } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
-import { CLUSTER_VERSION_MIN, restoreAdvice } from "../base/version.ts";
+import { CLUSTER_VERSION_MIN, OLD_CLUSTER_ADVICE } from "../base/version.ts";
 import { clusterVersionsOf } from "./peer/frame.ts";
 import type { Hello, Report } from "../proto/generated/peer.ts";
 import { withDigest } from "./peer/handshake.ts";
@@ -408,9 +408,7 @@ function answerOf(
   const { fingerprint, memberId, incarnation } = hello;
   const { current, max } = clusterVersionsOf(hello);
   if (max < CLUSTER_VERSION_MIN) {
-    return `it runs dkv ${hello.softwareVersion}, which is too old. ${
-      restoreAdvice(max)
-    }`;
+    return `it runs dkv ${hello.softwareVersion}, which is too old. ${OLD_CLUSTER_ADVICE}`;
   }
   const clusterVersion = memberId === "" ? max : current;
   return {

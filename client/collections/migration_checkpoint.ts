@@ -22,10 +22,9 @@ interface Progress {
   readonly cursor?: string | null;
   /**
    * How many records failed, by the number of the shard that counted them.
-   * Both halves of a split inherit the counts, so a single number would be added up twice. The
-   * checkpoints in the backups of previews have such a number.
+   * Both halves of a split inherit the counts, so a single number would be added up twice.
    */
-  readonly failed?: number | Readonly<Record<number, number>>;
+  readonly failed?: Readonly<Record<number, number>>;
 }
 
 /** Where a checkpoint is kept. @internal */
@@ -64,8 +63,7 @@ export class Checkpoint {
 
   /** The counts of failed records that were last read or committed. */
   get failedByShard(): Readonly<Record<number, number>> {
-    const { failed = {} } = this.#progress;
-    return typeof failed === "number" ? { 0: failed } : failed;
+    return this.#progress.failed ?? {};
   }
 
   /** Reads the stored progress. Returns true if another call has changed it. */

@@ -5,14 +5,11 @@
  * @module
  */
 
-import { toLatin1 } from "../../base/latin1.ts";
 import { allWrites, inSteps } from "../../base/outcome.ts";
 import { NO_BYTES } from "../../base/protobuf.ts";
-import { declarationOf } from "../../proto/formats/tenant.ts";
 import { QUEUES_LIST_QUEUES } from "../../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "../arguments.ts";
 import { ALL_KEYS } from "../every_shard.ts";
-import { nameOf } from "../keys.ts";
 import { Queue } from "../queues/queue.ts";
 import type { Requests } from "../requests.ts";
 import { ShardWalk } from "../shard_walk.ts";
@@ -28,7 +25,6 @@ export function queuesWithDead(
   name: string,
   limits: CallOptions,
 ): AsyncIterable<Queue[]> {
-  const declaration = nameOf(declaredPath(name));
   const open = (path: Uint8Array) =>
     new Queue(root.forTenant(path.subarray(0, path.indexOf(SLASH) + 1)), {
       name,
@@ -45,12 +41,10 @@ export function queuesWithDead(
         deadLettersOf: declaredPath(name),
         ...progress,
       }, limits);
-      // An older node ignores `deadLettersOf`, and lists all queues.
-      const found = queues.filter(({ queue, dead }) =>
-        dead > 0 && declarationOf(toLatin1(queue)) === declaration
-      );
-      while (found.length > 0) {
-        yield found.splice(0, CONCURRENCY).map(({ queue }) => open(queue));
+      for (let at = 0; at < queues.length; at += CONCURRENCY) {
+        yield queues.slice(at, at + CONCURRENCY).map(({ queue }) =>
+          open(queue)
+        );
       }
       progress.start = next;
     } while (progress.start.length > 0);

@@ -14,27 +14,26 @@
  * The search for such a mark also passes over stored values. They can't pass as a later mark: the
  * salt is random and never sent to the cluster, and a copy of the file has no later round.
  *
- * Early archives have neither marks nor a salt. There, the header of a backup takes the place of
- * the mark, and the id of the cluster takes the place of the salt.
- *
  * @module
  */
 
 import { Buffer } from "node:buffer";
-import { DkvError, hasCode } from "../../base/errors.ts";
+import { hasCode } from "../../base/errors.ts";
 import { headOf, readPieces, replaceFile, writeAll } from "../../base/files.ts";
 import { MIB } from "../../base/limits.ts";
 import {
+  damagedBackup,
   frameOf,
   FrameReader,
   type Header,
   MAGIC,
   notContinued,
+  oldBackup,
   PREFIX_BYTES,
   TruncatedError,
 } from "./frame.ts";
 import { copyBackup, type Saved } from "./save.ts";
-import { type Contents, headerAt, scanNext } from "./scan.ts";
+import { type Contents, scanNext } from "./scan.ts";
 
 const ROUND_BYTES = 6;
 const SALT_BYTES = 8;
@@ -45,10 +44,8 @@ interface Mark {
   readonly salt: Uint8Array;
 }
 
-/** What a reader expects of the next append. The salt is null in a file without marks. */
-interface Expected extends Pick<Header, "clusterId" | "round"> {
-  readonly salt: Uint8Array | null;
-}
+/** What a reader expects of the next append. */
+type Expected = Mark & Pick<Header, "clusterId">;
 
 /** The offsets of the bytes that follow the last intact append of a file. */
 export interface Tail {
@@ -132,6 +129,15 @@ export function sealChanges(path: string, tail: Tail | null): void {
 }
 
 /**
+ * Refuses a file in the older format, which begins with a backup instead of a mark.
+ *
+ * @throws {DkvError} FORMAT_UNSUPPORTED
+ */
+export function checkChangesFormat(path: string): void {
+  if (headOf(path, MAGIC.length).equals(MAGIC)) throw oldBackup(path);
+}
+
+/**
  * Verifies the rounds of a file that continues the backup `previous`, and calls `onRound` for each.
  * Returns the last append if it is unfinished or torn, which only the newest file may have.
  *
@@ -145,13 +151,15 @@ export async function readChanges(
     onRound(contents: Contents): void;
   },
 ): Promise<Tail | null> {
+  checkChangesFormat(path);
+  // The first mark of a file is synced before any append, so a crash can't have torn it.
   const first = decodeMark(headOf(path, MARK_BYTES));
-  if (first && first.round !== previous.round) throw notContinued(path);
-  const salt = first?.salt ?? null;
+  if (first === null) throw damagedBackup(path, "its first mark is missing");
+  if (first.round !== previous.round) throw notContinued(path);
+  const { salt } = first;
   // The file may grow meanwhile. All steps below must see the same last append.
   const end = Deno.statSync(path).size;
-  const appends = { start: first ? MARK_BYTES : 0, end };
-  await using reader = FrameReader.open(path, appends);
+  await using reader = FrameReader.open(path, { start: MARK_BYTES, end });
   for (let round = previous.round + 1; await reader.hasMore(); round++) {
     const expected = { clusterId: previous.clusterId, round, salt };
     const tail = { start: reader.offset, end };
@@ -160,8 +168,6 @@ export async function readChanges(
     } catch (error) {
       if (!isNewest || !hasCode(error, "BACKUP_INVALID")) throw error;
       if (error instanceof TruncatedError) return tail;
-      // The first mark of a file is synced before any append, so a crash can't have torn it.
-      if (tail.start === 0 && hasMarkedAppend(path)) throw error;
       if (await hasLaterRound(path, { ...tail, ...expected })) throw error;
       return tail;
     }
@@ -174,8 +180,7 @@ async function readAppend(
   { clusterId, round, salt }: Expected,
 ): Promise<Contents> {
   const problem = `round ${round} is missing at byte ${reader.offset}`;
-  const isMarked = salt === null ||
-    roundOf(await reader.bytes(MARK_BYTES), salt) === round;
+  const isMarked = roundOf(await reader.bytes(MARK_BYTES), salt) === round;
   if (!isMarked) throw reader.damaged(problem);
   const contents = await scanNext(reader);
   const { header } = contents;
@@ -185,46 +190,22 @@ async function readAppend(
   return contents;
 }
 
-/** True if the second mark of a file is intact. */
-function hasMarkedAppend(path: string): boolean {
-  return decodeMark(headOf(path, 2 * MARK_BYTES).subarray(MARK_BYTES)) !== null;
-}
-
 /** True if a later round than the expected round begins anywhere in a tail. */
 async function hasLaterRound(
   path: string,
-  { start, end, clusterId, round, salt }: Tail & Expected,
+  { start, end, round, salt }: Tail & Mark,
 ): Promise<boolean> {
   let bytes = Buffer.alloc(0);
-  let readTo = start;
   for await (const piece of readPieces(path, MIB, { start, end })) {
     // The beginning of an append may span two pieces.
     bytes = Buffer.concat([bytes.subarray(-MARK_BYTES - MAGIC.length), piece]);
-    readTo += piece.length;
-    let at = bytes.indexOf(MAGIC, salt === null ? 0 : MARK_BYTES);
+    let at = bytes.indexOf(MAGIC, MARK_BYTES);
     for (; at >= 0; at = bytes.indexOf(MAGIC, at + 1)) {
-      const offset = readTo - bytes.length + at;
-      const found = salt === null
-        ? await unmarkedRound(path, { offset, clusterId })
-        : roundOf(bytes.subarray(at - MARK_BYTES, at), salt);
+      const found = roundOf(bytes.subarray(at - MARK_BYTES, at), salt);
       if (found !== null && found > round) return true;
     }
   }
   return false;
-}
-
-/** The round of the backup at an offset; null unless its header is intact and from this cluster. */
-async function unmarkedRound(
-  path: string,
-  { offset, clusterId }: { offset: number; clusterId: string },
-): Promise<number | null> {
-  try {
-    const header = await headerAt(path, offset);
-    return header.clusterId === clusterId ? header.round : null;
-  } catch (error) {
-    if (error instanceof DkvError) return null;
-    throw error;
-  }
 }
 
 /** The frame that precedes the backup of a round. */

@@ -22,11 +22,15 @@ import {
   childrenSince,
   describeTail,
 } from "./archive.ts";
-import { ChangesWriter, sealChanges } from "./changes_file.ts";
+import {
+  ChangesWriter,
+  checkChangesFormat,
+  sealChanges,
+} from "./changes_file.ts";
 import { type BackupRequest, FULL_BACKUP } from "./request.ts";
 import { completedMs, markCompleted, Retention } from "./retention.ts";
 import { saveBackup, type Saved } from "./save.ts";
-import { headerAt } from "./scan.ts";
+import { headerOf } from "./scan.ts";
 import type { Cursor } from "./section.ts";
 
 /**
@@ -72,8 +76,7 @@ export async function follow(
 ): Promise<void> {
   makeDirectory(directory);
   // A directory in another format stays as it is, so this check precedes even the lock file.
-  const base = archiveFiles(directory).findLast(({ kind }) => kind === "base");
-  if (base !== undefined) await headerAt(base.path, 0);
+  await checkFormat(directory);
   using lock = Deno.openSync(`${directory}/lock`, {
     create: true,
     append: true,
@@ -111,6 +114,16 @@ export async function follow(
   );
 }
 
+/** @throws {DkvError} FORMAT_UNSUPPORTED; BACKUP_INVALID if the newest base has no header */
+async function checkFormat(directory: string): Promise<void> {
+  const files = archiveFiles(directory);
+  const base = files.findLast(({ kind }) => kind === "base");
+  if (base !== undefined) await headerOf(base.path);
+  for (const { kind, path } of files) {
+    if (kind === "changes") checkChangesFormat(path);
+  }
+}
+
 /**
  * Deletes the old files of a verified directory, without any write. Returns false if none is old.
  */
@@ -121,7 +134,7 @@ async function makeRoom(
   },
 ): Promise<boolean> {
   const base = archiveFiles(directory).findLast(({ kind }) => kind === "base")!;
-  const { clusterId } = await headerAt(base.path, 0);
+  const { clusterId } = await headerOf(base.path);
   const cluster = await status?.();
   return cluster?.clusterId === clusterId && retention.prune(cluster.timeMs);
 }

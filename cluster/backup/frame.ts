@@ -37,6 +37,7 @@ import { joinBytes, toBuffer } from "../../base/bytes.ts";
 import { DkvError } from "../../base/errors.ts";
 import { readPieces } from "../../base/files.ts";
 import { LIMITS } from "../../base/limits.ts";
+import { RELEASE } from "../../base/version.ts";
 import type { Point } from "../disk/timeline_block.ts";
 import type { GroupId } from "../../store/catalogue.ts";
 import type { Contents } from "../../store/key_index/key_census.ts";
@@ -204,6 +205,15 @@ export function splitsIn(frame: Frame): readonly SavedSplit[] {
  */
 export function prefixCrc(frame: Frame, earlier = 0): number {
   return crc32(frame.subarray(0, AT.prefixCrc), earlier);
+}
+
+/** The error for a file of a backup or an archive whose format is too old for this release. */
+export function oldBackup(path: string): DkvError {
+  return new DkvError(
+    "FORMAT_UNSUPPORTED",
+    `${path} has an older format than dkv ${RELEASE} reads. Nothing was changed. ` +
+      "Restore it with the version of dkv that wrote it, and copy the keys to a new cluster",
+  );
 }
 
 /**

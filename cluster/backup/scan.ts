@@ -18,11 +18,11 @@ import {
   MAGIC,
   type MessageScan,
   type Missing,
+  oldBackup,
   paddingBytes,
   prefixCrc,
   type Section,
 } from "./frame.ts";
-import { COPY_KEYS_ADVICE } from "../../base/version.ts";
 
 const SHA256_BYTES = 32;
 
@@ -142,12 +142,12 @@ function extend(
 }
 
 /**
- * Reads and verifies only the header of the backup that begins at an offset of a file.
+ * Reads and verifies only the header of a file with one backup.
  *
  * @throws {DkvError} BACKUP_INVALID, FORMAT_UNSUPPORTED
  */
-export async function headerAt(path: string, start: number): Promise<Header> {
-  await using reader = FrameReader.open(path, { start });
+export async function headerOf(path: string): Promise<Header> {
+  await using reader = FrameReader.open(path);
   return (await readHeader(reader)).header;
 }
 
@@ -162,13 +162,11 @@ async function readHeader(reader: FrameReader) {
   if (type !== "header") throw reader.damaged("its header is missing");
   const header = parse<Header>(body, reader);
   if (header.format === FORMAT) return { header, prefix, body };
-  const advice = header.format < FORMAT
-    ? COPY_KEYS_ADVICE
-    : `Use dkv ${header.release} or newer`;
+  if (header.format < FORMAT) throw oldBackup(path);
   throw new DkvError(
     "FORMAT_UNSUPPORTED",
     `${path} has format ${header.format}, and this version of dkv reads format ${FORMAT}. ` +
-      `Nothing was changed. ${advice}`,
+      `Nothing was changed. Use dkv ${header.release} or newer`,
   );
 }
 

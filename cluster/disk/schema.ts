@@ -13,7 +13,7 @@ import { headOf } from "../../base/files.ts";
 import {
   CLUSTER_VERSION_MAX,
   CLUSTER_VERSION_MIN,
-  restoreAdvice,
+  OLD_CLUSTER_ADVICE,
 } from "../../base/version.ts";
 import { corruptError } from "./errors.ts";
 import { fileBytes } from "./free_space.ts";
@@ -144,7 +144,7 @@ function checkFormat(path: string, format: number): void {
   if (format > FORMAT_MAX) throw corruptError(path, `its format is ${format}`);
   const advice = format > FORMAT_NEWEST
     ? "Start the node with the newer version of dkv that wrote it"
-    : restoreAdvice(format - FORMAT_OFFSET);
+    : OLD_CLUSTER_ADVICE;
   throw new DkvError(
     "FORMAT_UNSUPPORTED",
     `${path} has format ${format}, this version of dkv reads formats ${FORMAT_OLDEST} to ${FORMAT_NEWEST}. Nothing was changed. ${advice}`,

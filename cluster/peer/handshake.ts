@@ -8,7 +8,7 @@
 import {
   CLUSTER_VERSION_MAX,
   CLUSTER_VERSION_MIN,
-  restoreAdvice,
+  OLD_CLUSTER_ADVICE,
 } from "../../base/version.ts";
 import { clusterVersionsOf } from "./frame.ts";
 import type { Hello } from "../../proto/generated/peer.ts";
@@ -114,7 +114,7 @@ function versionMismatch(hello: Hello, own: Hello): string | null {
     })`;
   const older = isOlder ? quote(hello.nodeId) : own.nodeId;
   const advice = max < CLUSTER_VERSION_MIN
-    ? `These releases can't form a cluster. ${restoreAdvice(max)}`
+    ? `These releases can't form a cluster. ${OLD_CLUSTER_ADVICE}`
     : `The cluster no longer supports the older release: upgrade dkv on ${older}`;
   return `it ${speaks(hello)}, ${own.nodeId} ${speaks(own)}. ${advice}`;
 }

@@ -8,8 +8,8 @@
 export const ROOT_ROLE = "root";
 
 /**
- * The role that may read backups. Without the prefix, a role `backup` in a snapshot of etcd or in
- * an older backup would give its users all data.
+ * The role that may read backups. Without the prefix, a role `backup` in a snapshot of etcd
+ * would give its users all data.
  */
 export const BACKUP_ROLE = "dkv:backup";
 

@@ -46,27 +46,13 @@ const DIALECT: Dialect = {
     events?.events.map(({ entry }) => entry!) ?? [],
 };
 
-/** The options of a stale read, for the client library of a checkout. Default: this checkout. */
-function staleOptions(dir?: string): object {
-  const isOlder = dir !== undefined &&
-    !Deno.readTextFileSync(`${dir}/proto/kvstore.proto`).includes(
-      "allow_stale",
-    );
-  return isOlder ? { serializable: true } : { allowStale: true };
-}
-
-/** Uses the client library. `dir` is the checkout that the client comes from. */
-export function librarySystem(
-  kv: Client,
-  name: SystemName = "dkv",
-  { dir }: { dir?: string | undefined } = {},
-) {
-  const stale = staleOptions(dir);
+/** Uses the client library. */
+export function librarySystem(kv: Client, name: SystemName = "dkv") {
   return {
     name,
     put: (key, value) => kv.put(key, value),
     get: (key) => kv.get(key),
-    getStale: (key) => kv.get(key, stale),
+    getStale: (key) => kv.get(key, { allowStale: true }),
     update: (key, value) => kv.update(key, () => value),
     cache() {
       const cache = kv.cache("");
@@ -112,7 +98,7 @@ export const deployDkv = (wrapper: readonly string[] = [], dir?: string) =>
       clients.push(stack.use(await open(cluster.addresses, { timeoutMs })));
     }
     const bulk: System[] = [{
-      ...librarySystem(kv, name, { dir }),
+      ...librarySystem(kv, name),
       updateFrom: (at, key, value) => clients[at]!.update(key, () => value),
     }];
     const etcd = unarySystem(
@@ -152,14 +138,7 @@ async function openNodes(
 export async function connectOf(dir?: string): Promise<typeof connect> {
   if (dir === undefined) return connect;
   const other = await import(`${pathToFileURL(dir)}/client/client.ts`);
-  return async (...args) => {
-    const kv = await other.connect(...args);
-    // In older checkouts, `collection` has the name `json`.
-    for (const owner of [kv, kv.tenants]) {
-      if (owner?.json) Object.getPrototypeOf(owner).collection = owner.json;
-    }
-    return kv;
-  };
+  return other.connect;
 }
 
 /**
@@ -177,7 +156,7 @@ export const deployCheckout = (wrapper: readonly string[], dir?: string) =>
     await kv.databases.create("events", { shards: SHARDS });
     const options = { database: "events", timeoutMs };
     const events = stack.use(await open(cluster.addresses, options));
-    const bulk: System[] = [librarySystem(kv, name, { dir }), {
+    const bulk: System[] = [librarySystem(kv, name), {
       name: `${name}-shards`,
       // Without a slash, each key is its own shard key.
       put: (key, value) => events.put(key.replace("/", "-"), value),

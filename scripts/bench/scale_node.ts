@@ -117,8 +117,7 @@ export class ScaleNode implements Loadable, AsyncDisposable {
   /** Waits until the node has verified its file, and is idle. */
   async settle(): Promise<void> {
     await eventually("the node is idle", async () => {
-      // An older checkout doesn't report its verification, so its CPU time must tell.
-      const { verifiedAtMs = Infinity } = await this.#kv.status();
+      const { verifiedAtMs } = await this.#kv.status();
       const before = await this.work();
       await delay(IDLE.forMs);
       const cpuMs = (await this.work()).cpuMs - before.cpuMs;

@@ -4,7 +4,7 @@ import { encode, type Reader, type Writer } from "../../base/protobuf.ts";
 import * as entry from "../../proto/generated/entry.ts";
 import { decodeRow } from "../../store/decode_row.ts";
 
-Deno.test("decode_row: the rows in backups of 0.2.0 keep their bytes", () => {
+Deno.test("decode_row: the rows in backups keep their bytes", () => {
   const check = <Row>(
     [read, write]: [
       (reader: Reader) => Row,

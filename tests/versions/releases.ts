@@ -21,7 +21,7 @@ export function writeNextRelease(directory: string): void {
   const path = `${directory}/base/version.ts`;
   const source = Deno.readTextFileSync(path);
   const raised = source.replace(
-    /(CLUSTER_VERSION_MAX =) \d+/,
+    /(CLUSTER_VERSION_MAX =) \w+/,
     `$1 ${CLUSTER_VERSION_MAX + 1}`,
   );
   assertNotEquals(raised, source);

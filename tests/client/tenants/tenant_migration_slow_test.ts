@@ -154,10 +154,10 @@ clientSteps("tenant migrations", {
           "tenants.collection",
         );
       }
-      // A checkpoint as the backups of previews have it.
+      // The checkpoint of a migration of one tenant's prefix.
       await kv.put(
         keyOf(`${MIGRATIONS}acme/fare/\0"cents"`),
-        '{"cursor":null,"failed":3}',
+        '{"cursor":null,"failed":{"0":3}}',
       );
       await rejectsWith("MALFORMED", toCents(kv));
       const own = await kv.collection("acme/fare/").migrate(undefined, {

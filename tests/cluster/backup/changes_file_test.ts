@@ -1,20 +1,18 @@
 /** What a loss of power, and other damage, does to the directory of `dkv backup --follow`. */
 
 import { assertEquals, assertRejects } from "@std/assert";
-import { cpSync } from "node:fs";
-import { joinBytes, toBuffer } from "../../../base/bytes.ts";
+import { joinBytes } from "../../../base/bytes.ts";
 import { DkvError } from "../../../base/errors.ts";
 import { MIB } from "../../../base/limits.ts";
 import { Archive, archiveFiles } from "../../../cluster/backup/archive.ts";
 import { ChangesWriter } from "../../../cluster/backup/changes_file.ts";
 import { follow } from "../../../cluster/backup/follower.ts";
-import { MAGIC } from "../../../cluster/backup/frame.ts";
 import { openBackup } from "../../../cluster/backup/open.ts";
 import {
   fullSection,
   incrementalSection,
 } from "../../../cluster/backup/section.ts";
-import { directoryTest, ROOT } from "../../harness/needs.ts";
+import { directoryTest } from "../../harness/needs.ts";
 import { SEED } from "../../harness/seed.ts";
 import { filesIn } from "../../versions/frozen.ts";
 import { tearNextAppend } from "../../sim/checks/torn_appends.ts";
@@ -152,26 +150,5 @@ directoryTest(
     }
     const { header, tail } = await Archive.read(directory);
     assertEquals([header?.round, tail], [2, null]);
-  },
-);
-
-directoryTest(
-  "backup/changes_file: an archive without marks survives a torn append, and is continued",
-  async (directory) => {
-    cpSync(`${ROOT}tests/versions/unmarked/followed`, directory, {
-      recursive: true,
-    });
-    const { round } = (await Archive.read(directory)).header!;
-    const path = newest(directory);
-    const bytes = Deno.readFileSync(path);
-    const lastStart = toBuffer(bytes).lastIndexOf(MAGIC);
-    Deno.writeFileSync(path, bytes.with(lastStart - 1, 0));
-    await assertRefused(Archive.read(directory));
-
-    Deno.writeFileSync(path, joinBytes([bytes, new Uint8Array(8192), bytes]));
-    assertEquals((await Archive.read(directory)).tail?.start, bytes.length);
-    await followOnce(directory);
-    const { header, tail } = await Archive.read(directory);
-    assertEquals([header?.round, tail], [round + 1, null]);
   },
 );

@@ -11,8 +11,8 @@ import {
   assertRejects,
   assertThrows,
 } from "@std/assert";
+import { cpSync } from "node:fs";
 import fc from "fast-check";
-import { COPY_KEYS_ADVICE } from "../../../base/version.ts";
 import "../../harness/seed.ts";
 import {
   Archive,
@@ -40,7 +40,7 @@ import { EMPTY_STATE } from "../../../store.ts";
 import { TRUSTED } from "../../../store/caller.ts";
 import type { Request } from "../../../store/command.ts";
 import type { UserChange } from "../../../proto/generated/entry.ts";
-import { directoryTest, needs, tempDir } from "../../harness/needs.ts";
+import { directoryTest, needs, ROOT, tempDir } from "../../harness/needs.ts";
 import { listPage } from "../../store/list_page.ts";
 import {
   ALL,
@@ -403,30 +403,45 @@ Deno.test("backup/scan: refuses every truncation, changed byte and lost frame, a
   await refused(await encoded([], { format: FORMAT + 1 }), "dkv 9.0.0");
 });
 
-directoryTest(
-  "backup/scan: an older format is refused with the way forward, and stays as it is",
-  async (directory) => {
+/** By name: a function that writes an archive, and returns the paths that a user can restore. */
+const OLD_ARCHIVES = {
+  async "a base in an older format"(directory: string) {
     append(directory, "base", await encoded([], { format: FORMAT - 1 }));
-    Deno.writeTextFileSync(`${directory}/000002.base.00.partial`, "");
-    const files = filesIn(directory);
-    const readers = [
-      () => openBackup(directory),
-      () => openBackup(`${directory}/000001.base`),
-      () =>
-        follow(directory, {
-          retainMs: HOUR_MS,
-          signal: AbortSignal.abort(),
-          isTransient: () => false,
-          log() {},
-          async *fetch() {},
-        }),
-    ];
-    for (const read of readers) {
-      const { code } = await assertRejects(read, DkvError, COPY_KEYS_ADVICE);
-      assertEquals([code, filesIn(directory)], ["FORMAT_UNSUPPORTED", files]);
-    }
+    return [directory, `${directory}/000001.base`];
   },
-);
+  "an archive without marks"(directory: string) {
+    cpSync(`${ROOT}tests/versions/refused/followed`, directory, {
+      recursive: true,
+    });
+    return [directory];
+  },
+};
+
+for (const [name, write] of Object.entries(OLD_ARCHIVES)) {
+  directoryTest(
+    `backup/scan: ${name} is refused, and stays as it is`,
+    async (directory) => {
+      const paths = await write(directory);
+      Deno.writeTextFileSync(`${directory}/000002.base.00.partial`, "");
+      const files = filesIn(directory);
+      const readers = [
+        ...paths.map((path) => () => openBackup(path)),
+        () =>
+          follow(directory, {
+            retainMs: HOUR_MS,
+            signal: AbortSignal.abort(),
+            isTransient: () => false,
+            log() {},
+            async *fetch() {},
+          }),
+      ];
+      for (const read of readers) {
+        const { code } = await assertRejects(read, DkvError, "an older format");
+        assertEquals([code, filesIn(directory)], ["FORMAT_UNSUPPORTED", files]);
+      }
+    },
+  );
+}
 
 Deno.test("backup/section: a pin pauses a removal in progress, except on a full disk", async () => {
   using replica = new Replica();

@@ -7,7 +7,7 @@ import { cpSync, existsSync } from "node:fs";
 import { PAGE_BYTES } from "../../../cluster/disk/schema.ts";
 import { metaOf, SqliteRows } from "../../../cluster/disk/sqlite.ts";
 import { AssertionError, DkvError } from "../../../base/errors.ts";
-import { COPY_KEYS_ADVICE } from "../../../base/version.ts";
+import { OLD_CLUSTER_ADVICE } from "../../../base/version.ts";
 import type { Entry } from "../../../replicate/message.ts";
 import { EMPTY_STATE, type VersionRow } from "../../../store/rows.ts";
 import { plain } from "../../harness/bytes.ts";
@@ -311,7 +311,7 @@ directoryTest(
     assertThrows(
       () => open(path),
       DkvError,
-      `Nothing was changed. ${COPY_KEYS_ADVICE}`,
+      `Nothing was changed. ${OLD_CLUSTER_ADVICE}`,
     );
   },
 );

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { COPY_KEYS_ADVICE } from "../../../base/version.ts";
+import { OLD_CLUSTER_ADVICE } from "../../../base/version.ts";
 import {
   type Hello,
   type SnapshotChunk,
@@ -459,19 +459,9 @@ const FOREIGN_HELLOS: readonly [string, Partial<Hello>, string][] = [
   ["the node's own id", { nodeId: "n1" }, "has the same id"],
   ["another protocol", { protocolVersion: 99 }, "speaks version 99"],
   [
-    "a node of dkv 0.2.0",
-    { protocolVersion: 3, protocolVersionMax: 3 },
-    COPY_KEYS_ADVICE,
-  ],
-  [
-    "a node of a preview of dkv 0.3.0",
-    { protocolVersion: 4, protocolVersionMax: 4 },
-    COPY_KEYS_ADVICE,
-  ],
-  [
-    "a node of the oldest preview whose backups can be restored",
-    { protocolVersion: 5, protocolVersionMax: 5 },
-    "dkv restore",
+    "a node that is too old",
+    { protocolVersion: 8, protocolVersionMax: 8 },
+    OLD_CLUSTER_ADVICE,
   ],
 ];
 
