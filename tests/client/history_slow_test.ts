@@ -9,7 +9,9 @@ import {
 import { hasCode } from "../../base/errors.ts";
 import { counted } from "../../base/text.ts";
 import { Admin } from "../../client/admin.ts";
+import { connect } from "../../client/client.ts";
 import { History } from "../../client/history.ts";
+import { Proxy } from "../harness/proxy.ts";
 import {
   clientSteps,
   create,
@@ -89,22 +91,25 @@ clientSteps("history", {
 
   async "a revert that a compaction stops says how far it got, and can't be repeated"(
     kv,
+    cluster,
   ) {
     const write = kv.atomic();
     for (let n = 0; n < 3000; n++) write.put(`k/${n}`, "");
     const { revision: since } = await write.commit();
     const { revision } = await kv.delete({ prefix: "k/" });
-    const history = new History(kv);
     let reverted = 0;
     let compacting: Promise<unknown> | undefined;
+    // After its first page, the revert waits in the proxy until the compaction is done.
+    await using proxy = new Proxy(cluster.address("node1"));
+    proxy.before("forward", async () => void await compacting);
+    await using held = await connect(proxy.address, { timeoutMs: 60_000 });
+    const history = new History(held);
     const onProgress = (count: number) => {
       reverted = count;
-      // The compaction is one write, and the revert has 29 more writes to make, one at a time.
       compacting ??= new Admin(kv).compact(revision);
     };
     const revert = () => history.revert({ prefix: "k/", since, onProgress });
     const { cause, message } = await rejectsWith("OUTCOME_UNKNOWN", revert());
-    await compacting;
     assert(hasCode(cause, "REVISION_COMPACTED"), message);
     assertStringIncludes(message, `after at least ${counted(reverted, "key")}`);
     await rejectsWith("REVISION_COMPACTED", revert());
