@@ -376,8 +376,9 @@ export class Node {
 
   /** The node to which a call must be passed on; null if this node handles the call itself. */
   #proxyTo(
-    { path, credentials, database = DEFAULT, hop, nodeId }: ProxiedCall,
+    call: ProxiedCall,
   ): ProxyTarget | null {
+    const { path, credentials, database = DEFAULT, hop, nodeId } = call;
     if (this.#services === null) return null;
     const { admin, router } = this.#services;
     // A call for a certain node is not passed on without a login. Otherwise, the errors would tell
@@ -395,7 +396,7 @@ export class Node {
     if (target === null || admin.isUnauthenticated(credentials)) return null;
     // The other node can't know that a call has waited in this node.
     if (path === UNLOCK_PATH) {
-      refuseLateUnlock({ receivedMs: performance.now() });
+      refuseLateUnlock({ receivedMs: call.receivedMs ?? performance.now() });
     }
     const isUnverified = !admin.authentication.mayUse(credentials, database);
     const renewToken = () => admin.authentication.renew(credentials);

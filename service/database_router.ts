@@ -36,7 +36,7 @@ import type { KeyValueService } from "./key_value_service.ts";
 import { printable } from "../store/validate.ts";
 import type { CallLimits } from "../base/call.ts";
 
-/** How often a request checks whether its replica has opened. */
+/** How often a request checks whether a replica can serve it. */
 const POLL_MS = 20;
 
 /** What a request carries when one node passes it on to another. */
@@ -84,9 +84,7 @@ export interface RoutedService extends
 
 export interface DatabaseRouterOptions {
   readonly nodeId: string;
-  /**
-   * The longest wait for this node's replica to open. The client's retry may go to another node.
-   */
+  /** The longest wait for a replica. The client's retry may go to another node. */
   readonly requestTimeoutMs: number;
   readonly catalogue: () => RoutingCatalogue;
   /** True if the node of a member is connected, and still has that member's data directory. */
@@ -195,16 +193,37 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
     return this.#services.has(this.#knownGroup(name) ?? "");
   }
 
-  /** Waits for a replica that this node should have, at most until the call ends. */
-  async opened(name: string, { timeoutMs, reader }: CallLimits): Promise<void> {
+  /**
+   * Waits while a request has no replica to go to, as after a restart of this node. Without the
+   * wait, the request would fail, and etcd's clients don't repeat a write. Returns early if the
+   * call ends, and after `requestTimeoutMs` at the latest. `hasTarget` tells whether the request
+   * can be passed on to another node now.
+   */
+  async waitForReplica(
+    name: string,
+    { timeoutMs, reader, hasTarget }: CallLimits & { hasTarget(): boolean },
+  ): Promise<void> {
     const endMs = performance.now() +
       Math.min(timeoutMs ?? Infinity, this.#options.requestTimeoutMs);
     while (!reader?.cancelled && performance.now() + POLL_MS < endMs) {
-      const group = this.#knownGroup(name);
-      if (group === null || !this.#isPlacedHere(group)) return;
-      if (this.#services.has(group)) return;
+      if (!this.expectsReplica(name) || hasTarget()) return;
       await new Promise((resolve) => setTimeout(resolve, POLL_MS));
     }
+  }
+
+  /**
+   * True if this node can't serve a database yet: it hasn't opened its replica, has no connection
+   * to a node with a replica, or may not have learned of the database.
+   */
+  expectsReplica(name: string): boolean {
+    const group = this.#knownGroup(name);
+    if (group === null) {
+      return this.#databaseOf(name) === null &&
+        !this.#options.readiness().isReady;
+    }
+    if (this.#services.has(group)) return false;
+    return this.#isPlacedHere(group) ||
+      this.#betterReplica(group) === undefined;
   }
 
   #isPlacedHere(group: GroupId): boolean {

@@ -27,6 +27,7 @@ import {
   DEVELOPMENT_TOKEN,
   developmentAccess,
 } from "./databases.ts";
+import { DkvError } from "../../base/errors.ts";
 import { ERROR_TABLE } from "../../base/error_table.ts";
 import {
   type AcceptedRequest,
@@ -199,7 +200,24 @@ export class KvConnect {
       access ??= await this.#logIn(token, request);
       checkHeaders(request, access);
       const { router, proxy, config } = this.#options;
-      const target = router.proxyTo(access.home, hopOf(request.header));
+      const { home } = access;
+      const findTarget = () => router.proxyTo(home, hopOf(request.header));
+      if (router.expectsReplica(home)) {
+        const hasTarget = () => findTarget() !== null;
+        await router.waitForReplica(home, {
+          timeoutMs: null,
+          reader,
+          hasTarget,
+        });
+        // The client may have sent newer writes since it gave up, which this write would overwrite.
+        if (reader.cancelled) {
+          throw new DkvError(
+            "CANCELLED",
+            "The client has given up the request",
+          );
+        }
+      }
+      const target = findTarget();
       if (target) {
         // The other node counts the request, because the response has no field for the code.
         return await proxy.forward(request, { ...target, body, reader });
@@ -207,7 +225,7 @@ export class KvConnect {
       const response = await handler(body, {
         database: access.name,
         limits: config.denoKvLimits,
-        service: router.serviceOf(access.home),
+        service: router.serviceOf(home),
         caller: access.caller,
         reader,
         onError: (error) => void toError(error, this.#options),

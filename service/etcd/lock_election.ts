@@ -76,7 +76,7 @@ export const LOCK: EtcdHandlers<typeof etcd.LOCK_METHODS> = {
   },
 
   async Unlock({ key }, { service }, options) {
-    const receivedMs = performance.now();
+    const { receivedMs } = options.reader;
     const remove = deletionOf(key);
     await service.admit(checkRequest(remove, service.settings), options);
     // The caller may delete the key, and needs no permission to read or compare it.

@@ -43,7 +43,6 @@ import type { MethodKind, ServerMethod } from "../../base/protobuf.ts";
 import { parseShardName } from "../../proto/formats/shard_layout.ts";
 import { type Caller, withKnownShards } from "../../store/caller.ts";
 import type { KeyValueService } from "../key_value_service.ts";
-import { DEFAULT } from "../../store/catalogue.ts";
 import type { AdminService } from "../admin_service.ts";
 import type { BackupService } from "../backup_service.ts";
 import type { DatabaseRouter } from "../database_router.ts";
@@ -218,7 +217,7 @@ export function serve<
     // The cast is safe: the type `Handler` has chosen the handler's type by the same `kind` that
     // chooses the adapter here.
     const run = ADAPTERS[method.kind](context, handlers[name] as never);
-    return { name, method, run };
+    return { name, method, run: waitingForReplica(context, run) };
   });
 }
 
@@ -265,21 +264,41 @@ function contextByName<C extends UnaryContext>(
 }
 
 /**
- * Like {@linkcode contextOf}, but if the database's replica is still opening, waits for it instead
- * of failing. etcd's clients wouldn't retry a write after that error.
+ * Makes the calls of a method wait while their database has no replica to go to. A call then runs
+ * on this node, or is passed on. If the wait was in vain, `run` reports the reason.
  */
-function contextOrWait<C extends UnaryContext>(
-  context: C,
-  call: ServerCall,
-): C | Promise<C> {
+function waitingForReplica(
+  context: UnaryContext,
+  run: Served["run"],
+): Served["run"] {
+  if (context.inDatabase === null) return run;
+  const { router, proxy } = context;
+  return (call, callback) => {
+    if (!mustWait(context, call)) return run(call, callback);
+    // A stream of requests has no listener yet, so its requests would be lost.
+    if (call.info.method.definition.requestStream) call.pause();
+    router.waitForReplica(call.info.database!, {
+      timeoutMs: timeoutOf(call),
+      reader: call,
+      hasTarget: () => proxy.hasTarget(call),
+    }).then(() => {
+      if (call.cancelled) return;
+      if (!proxy.takeOverUnstarted(call)) run(call, callback);
+      call.resume();
+    }).catch((error) => call.emit("error", context.toStatus(error)));
+  };
+}
+
+/** True if a call would be refused now, and only because it has no replica to go to. */
+function mustWait(context: UnaryContext, call: ServerCall): boolean {
+  const { database } = call.info;
+  if (database === undefined || requiresLeader(call)) return false;
+  if (!context.router.expectsReplica(database)) return false;
   try {
-    return contextOf(context, call);
+    contextOf(context, call);
+    return false;
   } catch (error) {
-    if (!hasCode(error, "NO_LEADER")) throw error;
-    return context.router.opened(
-      call.info.database ?? DEFAULT,
-      optionsOf(call, context),
-    ).then(() => contextOf(context, call));
+    return hasCode(error, "NO_LEADER", "UNREACHABLE");
   }
 }
 
@@ -357,8 +376,7 @@ function unaryHandler<Request, C extends UnaryContext>(
     let own = context;
     try {
       if (call.request instanceof InvalidRequest) throw call.request.error;
-      const found = contextOrWait(context, call);
-      own = found instanceof Promise ? await found : found;
+      own = contextOf(context, call);
       const options = optionsOf(call, own);
       checkLeader(own, call);
       // Check the permission before the handler runs, because the handler may end the caller's own

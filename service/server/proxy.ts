@@ -63,6 +63,8 @@ export interface ProxiedCall {
   readonly hop: Hop | null;
   /** The node that the client has asked for, if any. */
   readonly nodeId?: string | undefined;
+  /** When the call arrived, by `performance.now()`. Default: now. */
+  readonly receivedMs?: number | undefined;
 }
 
 /**
@@ -139,9 +141,9 @@ export class CallProxy {
 
   /**
    * Returns a call that passes `info` on to another node, or `info` itself if this node can serve
-   * it.
+   * it. Pass `receivedMs` for a call that has waited on this node.
    */
-  route(info: CallInfo): CallInfo {
+  route(info: CallInfo, receivedMs?: number): CallInfo {
     const { path } = info.method.definition;
     const { credentials, database, headers } = info;
     const hop = hopOf((name) => headerOf(headers, name));
@@ -149,7 +151,7 @@ export class CallProxy {
       ? headerOf(headers, NODE_HEADER)
       : undefined;
     try {
-      const proxied = { path, credentials, database, hop, nodeId };
+      const proxied = { path, credentials, database, hop, nodeId, receivedMs };
       const target = this.#options.route(proxied);
       if (target === null || !nodeId && !PATH_REGEXP.test(path)) return info;
       return withHandler(info, (call) => this.#passOn(call, info, target));
@@ -157,6 +159,26 @@ export class CallProxy {
       if (!(error instanceof DkvError)) throw error;
       return withHandler(info, (call) => call.emit("error", toStatus(error)));
     }
+  }
+
+  /** True if {@linkcode takeOverUnstarted} would take the call now. */
+  hasTarget({ info, receivedMs }: ServerCall): boolean {
+    return this.route(info, receivedMs) !== info;
+  }
+
+  /**
+   * Passes on a call of any kind that has waited on this node, and whose handler hasn't begun.
+   * Returns false, and does nothing, if this node should serve the call.
+   */
+  takeOverUnstarted(call: ServerCall): boolean {
+    const info = this.route(call.info, call.receivedMs);
+    if (info === call.info) return false;
+    call.replaceHandler(info);
+    if (call.message !== null) {
+      call.emit("data", call.message);
+      call.emit("end");
+    }
+    return true;
   }
 
   /**

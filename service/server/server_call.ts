@@ -151,12 +151,13 @@ export class ServerCall extends EventEmitter
   uploads: StreamUploads | null = null;
   /** Changes only in {@linkcode replaceHandler}. */
   info: CallInfo;
+  /** When the node read the headers of the call, by `performance.now()`. */
+  readonly receivedMs: number = performance.now();
   readonly #stream: CallStream;
   readonly #sender: Sender;
   readonly #responder: Responder;
   readonly #reader: MessageReader;
   readonly #deadline: number;
-  readonly #startedMs = performance.now();
   /** The input that is handled in time slices. Null as long as all input was handled at once. */
   #queue: RequestQueue | null = null;
   /** Not null while input waits for a time slice. */
@@ -241,7 +242,7 @@ export class ServerCall extends EventEmitter
     if (this.info.method.definition.requestStream) this.#run();
   }
 
-  /** Gives the rest of a stream of requests to the handler of `info`. The stream must be idle. */
+  /** Gives the rest of the call to the handler of `info`. No request may be in progress. */
   replaceHandler(info: CallInfo): void {
     for (const event of ["data", "end", "drain"]) {
       this.removeAllListeners(event);
@@ -270,7 +271,7 @@ export class ServerCall extends EventEmitter
     const queue = this.#queue ??= this.#newQueue();
     const wasEmpty = queue.data.length === 0;
     queue.push(data);
-    if (queue.waitingBytes > BACKLOG_BYTES_MAX) {
+    if (this.#isPausedByHandler || queue.waitingBytes > BACKLOG_BYTES_MAX) {
       this.#hasPausedStream = this.#stream.isPaused = true;
     }
     this.#handleQueue();
@@ -373,7 +374,7 @@ export class ServerCall extends EventEmitter
   }
 
   #close(status: number, ownCode?: string): void {
-    const seconds = (performance.now() - this.#startedMs) / 1000;
+    const seconds = (performance.now() - this.receivedMs) / 1000;
     this.info.method.statistics.handled(status, seconds);
     if (this.info.isCounted) {
       this.#sender.counts.of(this.info.database).add(
@@ -634,7 +635,7 @@ export class ServerCall extends EventEmitter
     return end;
   }
 
-  /** Call while handling a request: no further ones are emitted until {@linkcode resume}. */
+  /** No further requests are emitted until {@linkcode resume}. */
   pause(): void {
     this.#isPausedByHandler = true;
   }

@@ -66,9 +66,11 @@ Deno.test("router: a node that may lack the newest databases doesn't say that a 
   const codeOf = (name: string) =>
     assertThrows(() => databases.serviceOf(name), DkvError).code;
   assertEquals(codeOf("orders"), "NO_LEADER");
+  assertEquals(databases.expectsReplica("orders"), true);
   assertEquals(databases.serviceOf("default"), main);
   readiness = { isReady: true, reason: "" };
   assertEquals(codeOf("orders"), "DATABASE_NOT_FOUND");
+  assertEquals(databases.expectsReplica("orders"), false);
 });
 
 /** A node that knows `orders` as the group g1, and learns that it is g2 when it catches up. */
@@ -196,12 +198,28 @@ Deno.test("router: a request passes nodes whose replica is absent, each at most 
 
 Deno.test("router: a request waits for a replica that is opening", async () => {
   const router = duringMove("b");
-  const found = router.opened("orders", { timeoutMs: null }).then(() =>
-    router.serviceOf("orders")
-  );
+  const found = router.waitForReplica("orders", {
+    timeoutMs: null,
+    hasTarget: () => false,
+  }).then(() => router.serviceOf("orders"));
   const service = serviceWith();
   setTimeout(() => router.add("g1", service));
   assertStrictEquals(await found, service);
+});
+
+Deno.test("router: a request without any replica to go to waits no longer than its timeout", async () => {
+  const router = duringMove("e", { down: "abcd" });
+  assertEquals(router.expectsReplica("orders"), true);
+  await router.waitForReplica("orders", {
+    timeoutMs: 50,
+    hasTarget: () => false,
+  });
+  const error = assertThrows(() => router.serviceOf("orders"), DkvError);
+  assertEquals(error.code, "UNREACHABLE");
+  assertEquals(
+    duringMove("e", { down: "abc" }).expectsReplica("orders"),
+    false,
+  );
 });
 
 Deno.test("router: a replica with a full disk or wrong data passes on requests of other nodes, too", () => {

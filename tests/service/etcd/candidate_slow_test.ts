@@ -1,6 +1,6 @@
 /** Lock calls that their client cancels at a frozen node, and then repeats at another node. */
 
-import { assert, assertEquals } from "@std/assert";
+import { assert, assertEquals, assertMatch } from "@std/assert";
 import { setTimeout as delay } from "node:timers/promises";
 import { connect } from "../../../client/client.ts";
 import { clusterTest, eventually, PATIENT } from "../../harness/cluster.ts";
@@ -90,7 +90,7 @@ clusterTest(
 
 clusterTest(
   "etcd: an Unlock that has waited in a frozen node is refused, even without a cancellation",
-  { settings: PATIENT },
+  { settings: { ...PATIENT, requestTimeoutMs: 60_000 }, proxied: true },
   async (cluster) => {
     const leader = await cluster.leader();
     await using kv = await connect(cluster.address(leader));
@@ -135,5 +135,36 @@ clusterTest(
         return !("error" in await late.tryCall("Lock.Unlock", key, place));
       });
     }
+
+    // The node also remembers a freeze while an Unlock waits for a connection to a replica.
+    const single = places[1]!;
+    await client.call("Lock.Lock", lock("lock", OWN), single);
+    // This closes the node's connections, and holds back its new ones.
+    cluster.reconnect(frozen);
+    cluster.isolate(frozen);
+    await eventually("the node reaches no replica", async () => {
+      const { proxies } = await cluster.status(frozen, { database: "single" });
+      return !proxies;
+    });
+    const received = async () =>
+      (await cluster.page(frozen, "/metrics")).text
+        .match(/^grpc_server_msg_received_total.*"Unlock".*$/m)![0];
+    const before = await received();
+    const waiting = late.tryCall("Lock.Unlock", key, {
+      ...single,
+      timeoutMs: 60_000,
+    });
+    await eventually(
+      "the Unlock waits",
+      async () => await received() !== before,
+    );
+    cluster.freeze(frozen);
+    await delay(1000);
+    cluster.thaw(frozen);
+    // In the first second after a freeze, the node refuses every Unlock.
+    await delay(1500);
+    cluster.reconnect(frozen);
+    const outcome = await waiting;
+    assertMatch("error" in outcome ? outcome.error.message : "", /was frozen/);
   },
 );
