@@ -181,6 +181,8 @@ export class Store {
     KeyIndex,
     "isMerging" | "mergeAhead" | "flushMemtables" | "reclaim" | "consolidate"
   >;
+  /** Checks that the key index returns the keys that were written. */
+  readonly keyCheck: Pick<KeyIndex, "check" | "fault">;
   /** The {@linkcode StoreState.hash} after each of the latest log entries, to compare replicas. */
   readonly recentHashes: Pick<RecentHashes, "after">;
   /**
@@ -215,7 +217,8 @@ export class Store {
     const budget = new CommandBudget(base);
     while (loader.step(rows));
     const shardBase = (state.shard ?? initialShard)?.range.base;
-    const index = this.merges = this.#index = loader.keys;
+    const index = this.#index = loader.keys;
+    this.merges = this.keyCheck = index;
     index.attach(rows.pages);
     const leases = new Leases({ ...base, index, shardBase }, loader.leases);
     this.leases = this.#leases = leases;

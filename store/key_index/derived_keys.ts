@@ -20,6 +20,7 @@ import type { Tree } from "../lsm/tree.ts";
 import type { TreeReader } from "../lsm/tree_reader.ts";
 import type { Version } from "../lsm/version.ts";
 import type { Key } from "../range.ts";
+import { KeySum } from "./key_sum.ts";
 
 /** The first byte of each derived key. */
 export const KINDS = {
@@ -35,21 +36,30 @@ const HALF = 2 ** 24;
 
 export class DerivedKeys {
   readonly reader: TreeReader;
+  /** Covers only the keys, because a delete doesn't know the `lease` of its key. */
+  readonly sum: KeySum;
   readonly #tree: Tree;
 
-  constructor(tree: Tree) {
+  /** `sum` is the saved total of {@linkcode sum}. */
+  constructor(tree: Tree, sum: number) {
     this.#tree = tree;
     this.reader = tree.reader;
+    this.sum = new KeySum(sum, {
+      reader: tree.reader,
+      summed: ({ key }) => versionOf(key, 1, 0n),
+    });
   }
 
   /** Adds a key that doesn't exist. */
   add(key: Key, lease = 0n): void {
     this.#tree.add(versionOf(key, 1, lease), false);
+    this.sum.add(versionOf(key, 1, 0n));
   }
 
   /** Deletes a key that exists. */
   delete(key: Key): void {
     this.#tree.add(versionOf(key, 0, 0n), true);
+    this.sum.subtract(versionOf(key, 1, 0n));
     // Nobody needs the put any more, nor the delete itself.
     this.#tree.release(key.length);
     this.#tree.release(key.length);

@@ -42,6 +42,7 @@ import type { VersionView } from "../rows.ts";
 import { DeadlineOrder } from "./deadline_order.ts";
 import { DerivedKeys, KINDS } from "./derived_keys.ts";
 import { KeyCensus } from "./key_census.ts";
+import { KeySum } from "./key_sum.ts";
 import {
   LeasedKeys,
   type LeasedPage,
@@ -72,6 +73,9 @@ interface Manifest {
   readonly obsoleteRows: ObsoleteRowsState;
   readonly horizon: Horizon;
   readonly totals: KeyTotals;
+  /** The totals of the two trees' sums (`key_sum.ts`). */
+  readonly sums: { readonly keys: number; readonly derived: number };
+  readonly fault: string | null;
 }
 
 const EMPTY_MANIFEST: Manifest = {
@@ -81,6 +85,8 @@ const EMPTY_MANIFEST: Manifest = {
   obsoleteRows: { ...emptyLog(3), removedRevision: 0 },
   horizon: { revision: 0, deletePosition: 0 },
   totals: { keys: 0, dataKeys: 0, keyBytes: 0 },
+  sums: { keys: 0, derived: 0 },
+  fault: null,
 };
 
 /** The length of an index entry's key before its values: its kind, and the id of its index. */
@@ -98,6 +104,8 @@ export class KeyIndex {
   #leased!: LeasedKeys;
   #renewed!: RenewedDeadlines;
   #census!: KeyCensus;
+  #sums!: { readonly keys: KeySum; readonly derived: KeySum };
+  #fault: string | null = null;
 
   private constructor() {}
 
@@ -118,6 +126,8 @@ export class KeyIndex {
   clear(): void {
     // A paused iteration would otherwise miss its pages, and report the file as damaged.
     this.#keys.reader.layers = this.#derived.reader.layers = [];
+    this.#sums.keys.clear();
+    this.#sums.derived.clear();
     allSteps(this.#open(this.#file.rows, EMPTY_MANIFEST));
   }
 
@@ -275,6 +285,8 @@ export class KeyIndex {
       );
     }
     this.#keys.add(record, existed);
+    if (existed) this.#sums.keys.subtract(old);
+    if (isPut(record)) this.#sums.keys.add(record);
     if (existed) this.#addObsolete(old.position, record.modRevision);
     // A compaction keeps the deletes of its own revision, because a watch may start there.
     if (!isPut(record)) {
@@ -292,6 +304,8 @@ export class KeyIndex {
     this.#listOf(record)!.delete(record);
     this.#listOf(renewed)!.add(renewed);
     this.#renewed.set(renewed);
+    this.#sums.keys.subtract(record);
+    this.#sums.keys.add(renewed);
   }
 
   // ---------------------------------------------------------------- compaction
@@ -352,6 +366,24 @@ export class KeyIndex {
     this.#derived.plan(this.#file.sizes.leafBytes);
   }
 
+  // ---------------------------------------------------------------- checks
+
+  /** What the last {@linkcode check} has found to be wrong, even before a restart; or null. */
+  get fault(): string | null {
+    return this.#fault;
+  }
+
+  /**
+   * Checks that reads return the keys that were written (`key_sum.ts`), and sets {@linkcode fault}.
+   * The index may change between the steps. Call `return` on steps that are given up.
+   */
+  *check(): Steps<void> {
+    const fault = (yield* this.#sums.keys.check()) ??
+      (yield* this.#sums.derived.check());
+    if (fault !== this.#fault) this.#file.changed();
+    this.#fault = fault;
+  }
+
   /** Throws if the parts of the index disagree. For tests: it reads every key. */
   assertInvariants(): void {
     const ranges = ["", BOOKKEEPING].map((start) => ({ start, end: null }));
@@ -381,6 +413,9 @@ export class KeyIndex {
     assertSame("deadlines", expiring.sort(), keysWith(isDeadline));
     const leased = this.#leased.all().map(({ key }) => key).toArray();
     assertSame("leased keys", leased.sort(), keysWith(isLease));
+    for (const sum of Object.values(this.#sums)) {
+      assertSame("fault", null, allSteps(sum.check()));
+    }
   }
 
   // ---------------------------------------------------------------- private
@@ -404,7 +439,13 @@ export class KeyIndex {
     );
     yield* this.#keys.replay();
     yield* this.#derived.replay();
-    const derived = new DerivedKeys(this.#derived);
+    const derived = new DerivedKeys(this.#derived, manifest.sums.derived);
+    const keySum = new KeySum(manifest.sums.keys, {
+      reader: this.#keys.reader,
+      summed: (stored) => this.#recordOf(stored),
+    });
+    this.#sums = { keys: keySum, derived: derived.sum };
+    this.#fault = manifest.fault;
     this.#deadlines = new DeadlineOrder(derived, KINDS.deadline);
     this.#timers = new DeadlineOrder(derived, KINDS.timer);
     this.#leased = new LeasedKeys(derived);
@@ -420,6 +461,8 @@ export class KeyIndex {
       obsoleteRows: this.#obsoleteRows.save(),
       horizon: this.#horizon,
       totals: this.#totals,
+      sums: { keys: this.#sums.keys.total, derived: this.#sums.derived.total },
+      fault: this.#fault,
     };
   }
 

@@ -51,10 +51,7 @@ export class EncodedKey {
     }
     let rest = 0;
     for (; at < length; at++) rest = rest << 8 | view.getUint8(at);
-    hash = mix(hash, rest);
-    hash = Math.imul(hash ^ hash >>> 16, 0x85ebca6b);
-    hash = Math.imul(hash ^ hash >>> 13, 0xc2b2ae35);
-    return hash ^ hash >>> 16;
+    return finalMix(mix(hash, rest));
   }
 
   /**
@@ -124,9 +121,17 @@ export function encoded(key: Key): EncodedKey {
   return latest = other;
 }
 
-function mix(hash: number, word: number): number {
+/** Adds a 32-bit word to a hash, as MurmurHash3 does. */
+export function mix(hash: number, word: number): number {
   let mixed = Math.imul(word, 0xcc9e2d51);
   mixed = Math.imul(mixed << 15 | mixed >>> 17, 0x1b873593);
   const low = hash ^ mixed;
   return Math.imul(low << 13 | low >>> 19, 5) + 0xe6546b64 | 0;
+}
+
+/** The last step of MurmurHash3, after which each bit of the hash depends on all words. */
+export function finalMix(hash: number): number {
+  hash = Math.imul(hash ^ hash >>> 16, 0x85ebca6b);
+  hash = Math.imul(hash ^ hash >>> 13, 0xc2b2ae35);
+  return hash ^ hash >>> 16;
 }

@@ -60,10 +60,10 @@ const SKIPPED_SLOTS_MAX = 8;
 export class TreeReader {
   /** The newest first. The tree replaces the list after each segment of a merge. */
   layers: readonly OpenLayer[] = [];
-  readonly #context: MergeContext;
+  readonly context: MergeContext;
 
   constructor(context: MergeContext) {
-    this.#context = context;
+    this.context = context;
   }
 
   /** The last put or delete of a key up to a revision; null if there is none. */
@@ -172,7 +172,7 @@ export class TreeReader {
   }
 
   get #timer(): StepTimer {
-    return this.#context.file.rows.timer;
+    return this.context.file.rows.timer;
   }
 
   #walks(
@@ -207,7 +207,7 @@ export class TreeReader {
   }
 
   #stemHashOf({ start, end }: Span): number | null {
-    const stemBytes = this.#context.stemRule(start);
+    const stemBytes = this.context.stemRule(start);
     const hasOneStem = stemBytes > 0 &&
       end <= prefixEnd(start.slice(0, stemBytes));
     return hasOneStem ? encoded(start).hashOfFirst(stemBytes) : null;
@@ -230,7 +230,7 @@ export class TreeReader {
       if (item.exists || newest.modRevision >= selection.changedFrom) {
         if (!visit(newest)) return null;
         skipped = 0;
-      } else if (skipped >= this.#context.file.sizes.skippedKeysMax) {
+      } else if (skipped >= this.context.file.sizes.skippedKeysMax) {
         return restFrom(span, item.key, selection);
       } else {
         skipped += Math.min(slotsOf(item), SKIPPED_SLOTS_MAX);

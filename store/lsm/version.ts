@@ -6,6 +6,7 @@
 
 import type { EntryMeta, Key } from "../range.ts";
 import type { ByteReader, ByteWriter } from "./buffers.ts";
+import { encoded, finalMix, mix } from "./encoded_key.ts";
 
 /**
  * Everything about a version but its value. For a delete, `createRevision`, `version`, `valueBytes`
@@ -39,6 +40,18 @@ export function isPut({ version }: Version): boolean {
 
 export function isForgottenDelete(version: Version, horizon: Horizon): boolean {
   return !isPut(version) && version.position <= horizon.deletePosition;
+}
+
+/** A 32-bit hash of the key and all numbers of a version. It is part of the file format. */
+export function hashOfVersion(version: Version): number {
+  let hash = mix(encoded(version.key).hash, version.modRevision);
+  hash = mix(mix(hash, version.position), version.version);
+  hash = mix(mix(hash, version.createRevision), version.valueBytes);
+  if (version.lease !== 0n) {
+    wholeLease[0] = version.lease;
+    for (const part of leaseParts) hash = mix(hash, part);
+  }
+  return finalMix(hash);
 }
 
 /** Writes a version without its key. The revision comes first, so that searches read no more. */

@@ -1,0 +1,153 @@
+/**
+ * Proves that the reads of a tree (`../lsm/tree.ts`) return the keys that were written. Checksums
+ * can't: a merge with a defect writes a wrong page with a correct checksum.
+ *
+ * The writes keep a sum of the hashes of all existing keys, which no merge touches. A check reads
+ * all keys in order, and must arrive at that sum. Writes go on between its steps:
+ *
+ * ```text
+ *   a  c  f  g │ k  m  p  t        a write from `next` on also changes `unread`;
+ *      read    next                each key that the check reads is subtracted from `unread`
+ * ```
+ *
+ * So the check compares the keys of the revision at which it ends, and holds up no compaction.
+ *
+ * @module
+ */
+
+import { hasCode } from "../../base/errors.ts";
+import type { Steps } from "../../base/scheduler.ts";
+import type { Span } from "../lsm/layer.ts";
+import { changedAfter, PRESENT, type TreeReader } from "../lsm/tree_reader.ts";
+import { hashOfVersion, type Version, weightOf } from "../lsm/version.ts";
+import { type Key, keyAfter, NO_END } from "../range.ts";
+
+/** A step of a check reads keys of the weight of this many leaves, in about a millisecond. */
+const STEP_LEAVES = 2;
+/** Selects every key that a layer has, deleted keys included. */
+const EVERY_KEY = changedAfter(-1);
+
+export interface KeySumOptions {
+  readonly reader: TreeReader;
+  /** Turns a stored version into the version that writes add to the sum. */
+  readonly summed: (stored: Version) => Version;
+}
+
+/** A check in progress. */
+interface Check {
+  /** The keys before this key have been read. */
+  next: Key;
+  /** The sum that the keys from `next` on must have. */
+  unread: number;
+}
+
+export class KeySum {
+  #total: number;
+  #checks: Check[] = [];
+  readonly #options: KeySumOptions;
+
+  /** Continues from a {@linkcode total}; 0 for an empty tree. */
+  constructor(total: number, options: KeySumOptions) {
+    this.#total = total;
+    this.#options = options;
+  }
+
+  /** The sum as a 32-bit integer, which must be committed together with the tree. */
+  get total(): number {
+    return this.#total;
+  }
+
+  /** Call with each put. */
+  add(version: Version): void {
+    this.#change(version.key, hashOfVersion(version));
+  }
+
+  /** Call with each put that a write replaces or deletes. */
+  subtract(version: Version): void {
+    this.#change(version.key, -hashOfVersion(version));
+  }
+
+  /** Call when the tree has lost all its layers on purpose. Running checks would fail otherwise. */
+  clear(): void {
+    this.#total = 0;
+    for (const check of this.#checks) check.unread = 0;
+  }
+
+  /**
+   * Reads all keys by lists, lookups and counts. Returns what is wrong, or null. The text names no
+   * key, because it goes into the log. Call `return` on steps that are given up.
+   */
+  *check(): Steps<string | null> {
+    const check = { next: "", unread: this.#total };
+    this.#checks.push(check);
+    try {
+      while (check.next !== NO_END) {
+        const fault = this.#step(check);
+        if (fault !== null) return fault;
+        yield;
+      }
+    } catch (error) {
+      if (hasCode(error, "DATA_CORRUPT")) return "has a damaged page";
+      throw error;
+    } finally {
+      this.#checks = this.#checks.filter((other) => other !== check);
+    }
+    return check.unread === 0 ? null : "has other keys than were written";
+  }
+
+  #change(key: Key, difference: number): void {
+    this.#total = this.#total + difference | 0;
+    for (const check of this.#checks) {
+      if (key >= check.next) check.unread = check.unread + difference | 0;
+    }
+  }
+
+  #step(check: Check): string | null {
+    const { reader, summed } = this.#options;
+    const span = this.#lookUpFrom(check.next);
+    if (span === null) return "answers a lookup and a list differently";
+    let count = 0;
+    reader.visit(span, PRESENT, (stored) => {
+      check.unread = check.unread - hashOfVersion(summed(stored)) | 0;
+      count++;
+      return true;
+    });
+    check.next = span.end;
+    return reader.count(span) === count ? null : "counts its keys wrongly";
+  }
+
+  /** Looks up the keys of one step, and returns their span; null if a lookup has gone wrong. */
+  #lookUpFrom(start: Key): Span | null {
+    const { reader } = this.#options;
+    const { file } = reader.context;
+    let weightLeft = STEP_LEAVES * file.sizes.leafBytes;
+    let span: Span | null = { start, end: NO_END };
+    reader.visit(span, EVERY_KEY, (newest) => {
+      if (weightLeft <= 0) span = { start, end: newest.key };
+      else if (!this.#isFound(newest)) span = null;
+      else {
+        weightLeft -= weightOf(newest.key.length);
+        if (file.rows.timer.isUp) weightLeft = 0;
+        return true;
+      }
+      return false;
+    });
+    return span;
+  }
+
+  /** True if the reads that trust the Bloom filters find the version that a walk has found. */
+  #isFound(newest: Version): boolean {
+    const { reader } = this.#options;
+    const { key } = newest;
+    const isSame = (found: Version | null) =>
+      found !== null && hashOfVersion(found) === hashOfVersion(newest);
+    if (!isSame(reader.at(key))) return false;
+    if (reader.context.stemRule(key) === 0) return true;
+    let isListed = false;
+    reader.visit({ start: key, end: keyAfter(key) }, EVERY_KEY, (found) => {
+      isListed = isSame(found);
+      return false;
+    });
+    return isListed;
+  }
+}

@@ -1,0 +1,40 @@
+/**
+ * Plants a defect in the merges of all key indexes of this process. The wrong pages have correct
+ * checksums, so only a check of the keys can notice the defect.
+ *
+ * @module
+ */
+
+import { SegmentWriter } from "../../store/lsm/segment_writer.ts";
+import type { NewItem } from "../../store/lsm/stored_item.ts";
+
+export interface MergeDefect extends Disposable {
+  /** How many items the defect has changed so far. */
+  readonly strikes: number;
+}
+
+/**
+ * Until the result is disposed, merges write `change(item)` instead of each item, or nothing if
+ * that is null. The defect ends after it has changed `strikesMax` items.
+ */
+export function plantMergeDefect(
+  change: (item: NewItem) => NewItem | null,
+  { strikesMax = 1 } = {},
+): MergeDefect {
+  const { add } = SegmentWriter.prototype;
+  const defect = {
+    strikes: 0,
+    [Symbol.dispose]: () => void (SegmentWriter.prototype.add = add),
+  };
+  SegmentWriter.prototype.add = function (item) {
+    const written = defect.strikes < strikesMax ? change(item) : item;
+    if (written !== item) defect.strikes++;
+    if (written !== null) add.call(this, written);
+  };
+  return defect;
+}
+
+/** A change for {@linkcode plantMergeDefect} that drops the item of one key. */
+export function dropKey(key: string): (item: NewItem) => NewItem | null {
+  return (item) => item.versions[0]!.key === key ? null : item;
+}
