@@ -90,6 +90,8 @@ const POLICIES = {
   backup: { sliceMs: 2, pauseMs: /* @__PURE__ */ share(4) },
   /** The regular verification of the journal. */
   verification: { sliceMs: 2, pauseMs: /* @__PURE__ */ share(VERIFY_PERCENT) },
+  /** The regular check of the key indexes, which takes longer than reading their files. */
+  keyCheck: { sliceMs: 2, pauseMs: /* @__PURE__ */ share(4) },
   /** All work for connections without a valid login. */
   unauthenticated: { sliceMs: 1, pauseMs: /* @__PURE__ */ share(10) },
 } satisfies Record<string, Policy>;

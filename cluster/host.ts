@@ -30,6 +30,7 @@ import {
   type ReplicaLinks,
   type SharedOutputs,
 } from "./hosted_replica.ts";
+import { KeyChecks } from "./key_checks.ts";
 import { KnownUsers } from "./known_users.ts";
 import { LoadReports } from "./load_reports.ts";
 import type { NodeFigures, NodeMetrics } from "./metrics.ts";
@@ -56,7 +57,7 @@ import { removed } from "./start_decision.ts";
 import type { StatusFacts } from "./status.ts";
 import { Ticker } from "./ticker.ts";
 import { Verification } from "./verification.ts";
-import { verifiedFilesOf } from "./verified_files.ts";
+import { failedChecksOf, verifiedFilesOf } from "./verified_files.ts";
 
 /** How often the leader lets connected nodes join, and every node looks for problems. */
 const CHECK_TICKS = 10;
@@ -119,6 +120,7 @@ export class NodeHost<N extends Network = Network> {
   readonly #clockWarning: ClockWarning;
   readonly #cycles: ReadyCycles<HostedReplica>;
   readonly #slowDisk: SlowDisk;
+  readonly #keyChecks: KeyChecks;
   readonly #reports: LoadReports;
   readonly #heartbeats: NodeHeartbeats;
   readonly #removal: RemovalCheck;
@@ -182,6 +184,7 @@ export class NodeHost<N extends Network = Network> {
       balancer: options.balancer,
     });
     this.#removal = this.#makeRemovalCheck();
+    this.#keyChecks = this.#makeKeyChecks();
     this.#reports = this.#makeReports();
     this.peers = this.#makePeers();
     this.memory = this.#makeMemory();
@@ -388,6 +391,7 @@ export class NodeHost<N extends Network = Network> {
       this.#heartbeats.received(nodeId);
       for (const replica of this.replicas.all) replica.delayed(nodeId);
     }
+    this.#keyChecks.tick();
     this.replicas.tick();
     if (!this.#isHalted) this.#splits.tick();
     if (this.#isHalted) return;
@@ -658,18 +662,31 @@ export class NodeHost<N extends Network = Network> {
     });
   }
 
+  #makeKeyChecks(): KeyChecks {
+    return new KeyChecks({
+      replicas: this.replicas,
+      otherHostsOf: (id) => this.redundancy.otherVotersOf(id),
+      isUp: (host) => this.addresses.isUp(host),
+      scheduler: this.#environment.scheduler,
+      logger: this.#options.logger,
+    });
+  }
+
   #makeVerification(): Verification {
     const { replicas, redundancy } = this;
     const { clock, files, scheduler } = this.#environment;
     const { settings } = this.#options.config;
+    const keyChecks = this.#keyChecks;
+    const node = { replicas, files, redundancy, keyChecks, scheduler };
     return new Verification({
       settings,
       clock,
-      files: () => verifiedFilesOf({ replicas, files, redundancy, scheduler }),
+      files: () => verifiedFilesOf(node),
+      failedChecks: () => failedChecksOf(node),
       hasRepairTurn: () =>
         hasRepairTurn(replicas.defaultGroup, settings.tickMs),
       isOpening: () =>
-        replicas.unavailable.opening !== undefined ||
+        replicas.unavailable.opening !== undefined || keyChecks.isBusy ||
         replicas.watchedIds.some((id) => replicas.isVerifying(id)),
       logger: this.#options.logger,
     });
@@ -691,6 +708,7 @@ export class NodeHost<N extends Network = Network> {
     return new LoadReports({
       main: this.replicas.defaultGroup,
       redundancy: this.redundancy,
+      keyChecks: this.#keyChecks,
       isUp: (host) => this.addresses.isUp(host),
       isDiskFull: () => this.maintenance.writeRefusal !== null,
       hasHeadroom: () => this.maintenance.hasHeadroom(),

@@ -429,7 +429,7 @@ export class HostedReplica {
       group: this.group,
       disk: this.disk,
       isDiskFull: () => links.outputs.writeRefusal() !== null,
-      isDamaged: () => this.isDamaged,
+      isDamaged: () => this.#hasKnownDamage,
       files: this.#snapshotFiles,
       slot: links.snapshotSlots.getOrInsert(nodeId, new Budget(1)),
       randomId: () => links.environment.randomHex(8),
@@ -443,9 +443,14 @@ export class HostedReplica {
     this.#outgoing.set(to, snapshot);
   }
 
+  /** True if a copy of this replica would be damaged, or would return wrong keys. */
+  get #hasKnownDamage(): boolean {
+    return this.isDamaged || this.group.store.keyCheck.fault !== null;
+  }
+
   /** Why this replica shouldn't lead, although its node could; null if it is fit. */
   #unfitReason({ children }: ReplicaLinks): string | null {
-    if (this.isDamaged) return "its file is damaged";
+    if (this.#hasKnownDamage) return "its file is damaged";
     return children().isStuck(this)
       ? "it can't copy a shard that splits"
       : null;

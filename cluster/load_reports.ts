@@ -5,6 +5,7 @@
  * ```text
  *   which replicas don't count                ──▶ every node (`placement/redundancy.ts`)
  *   which replicas reach no leader            ──▶ every node (`group/detours.ts`)
+ *   which key indexes are wrong               ──▶ every node (`key_checks.ts`)
  *   whether the node's disk is full           ──▶ every node (`balancing.ts`)
  *   the load of the groups that it leads      ──▶ the leader of `default` (`balancing.ts`)
  * ```
@@ -26,6 +27,7 @@ import type {
 import type { GroupId, HostId } from "../store/catalogue.ts";
 import type { Contents } from "../store/key_index/key_census.ts";
 import type { LargestShardKey } from "../store/shard_key_sizes.ts";
+import type { KeyChecks } from "./key_checks.ts";
 import type { Redundancy, ReplicaReport } from "./placement/redundancy.ts";
 import { loadsOf, type Traffic, trafficOf } from "./placement/load.ts";
 import type { HotShardKey } from "./placement/split_advice.ts";
@@ -78,6 +80,7 @@ export interface LoadReportsOptions {
     Redundancy,
     "tick" | "ownReport" | "reportOn" | "receive"
   >;
+  readonly keyChecks: Pick<KeyChecks, "reportTo" | "receive">;
   readonly isUp: (host: HostId) => boolean;
   /** Whether this node refuses writes for lack of space. */
   readonly isDiskFull: () => boolean;
@@ -155,7 +158,7 @@ export class LoadReports {
 
   /** Takes the report of a node. */
   receive(report: LoadReport): void {
-    const { redundancy, onReport } = this.#options;
+    const { main, redundancy, keyChecks, onReport } = this.#options;
     const { from, epoch, notVoting, verifying, isFull, followers } = report;
     const isNews = redundancy.receive(from, {
       epoch,
@@ -166,6 +169,7 @@ export class LoadReports {
     });
     // A node whose catalogue was behind has ignored the groups that it didn't know.
     if (isNews) this.#completeFor = null;
+    if (from !== main.member) keyChecks.receive(from, report);
     onReport(report);
   }
 
@@ -190,6 +194,7 @@ export class LoadReports {
         ...own,
         notVoting: [...own.notVoting],
         verifying: [...own.verifying],
+        ...this.#options.keyChecks.reportTo(to),
         groups: to === main.leader ? groups : [],
       };
       if (to === main.member) this.receive(report);

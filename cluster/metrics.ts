@@ -368,7 +368,7 @@ function writeVerification(
       Number(isOverdue),
     ],
     dkv_damaged_files: [
-      "Damaged files that the node still uses, because a repair would cost a database its majority.",
+      "Damaged files that the node still uses, because the other nodes cannot repair them yet.",
       damaged.length,
     ],
   });

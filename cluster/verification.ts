@@ -1,7 +1,7 @@
 /**
  * Verifies all files of a node regularly, so that damage in data that nobody reads is found while
- * other copies exist. A pass reads the file of each replica, and then the journal. Dormant replicas
- * stay dormant.
+ * other copies exist. A pass reads the file of each replica, then checks each key index
+ * (`key_checks.ts`), and then reads the journal. Dormant replicas stay dormant.
  *
  * A start verifies the same files, and counts as the first pass. So the node needn't remember its
  * passes, however often it restarts.
@@ -23,7 +23,7 @@ const OVERDUE_INTERVALS = 2;
 /** How often the node checks whether the repair of a damaged file has become possible. */
 const REPAIR_CHECK_MS = 5000;
 
-/** The file of a replica, or the journal. */
+/** The file of a replica, its key index, or the journal. */
 export interface VerifiedFile {
   /** The same in every pass. */
   readonly name: string;
@@ -44,7 +44,9 @@ export interface VerificationOptions {
   readonly clock: Pick<Clock, "nowMs" | "wallMs">;
   /** The files in use. A file that is opened later is verified at that time. */
   readonly files: () => VerifiedFile[];
-  /** True while a replica is being opened. */
+  /** The key indexes that have failed a check, in a pass or not. They need no second reading. */
+  readonly failedChecks: () => Damage[];
+  /** True while a replica is being opened, or is verified for the first time. */
   readonly isOpening: () => boolean;
   /** True while no other node would stop a replica: see `repair_turns.ts`. */
   readonly hasRepairTurn: () => boolean;
@@ -65,7 +67,7 @@ interface Moment {
   readonly wallMs: number;
 }
 
-interface Damage {
+export interface Damage {
   readonly file: VerifiedFile;
   readonly error: Error;
 }
@@ -98,12 +100,15 @@ export class Verification {
   }
 
   get state(): VerificationState {
-    const { clock, settings } = this.#options;
+    const { clock, settings, failedChecks } = this.#options;
     const ageMs = clock.nowMs() - (this.#verified ?? this.#started).nowMs;
     return {
       verifiedAtMs: this.#verified?.wallMs ?? 0,
       isOverdue: ageMs > OVERDUE_INTERVALS * settings.verifyIntervalMs,
-      damaged: [...this.#damaged.keys()],
+      damaged: [
+        ...this.#damaged.keys(),
+        ...failedChecks().map(({ file }) => file.name),
+      ],
     };
   }
 
@@ -114,11 +119,15 @@ export class Verification {
 
   /** Call on every tick. At most one file begins in a tick. */
   tick(): void {
-    const { clock, isOpening } = this.#options;
+    const { clock, isOpening, failedChecks, hasRepairTurn } = this.#options;
     if (this.#verified === null && !isOpening()) this.#verified = this.#started;
     if (this.#damaged.size > 0) this.#reviewDamage();
     if (this.#pass !== null) this.#continue(this.#pass);
     else if (clock.nowMs() >= this.#dueMs) this.#begin();
+    for (const { file, error } of failedChecks()) {
+      const mayRepair = !file.isObsolete() && file.isDispensable();
+      if (mayRepair && hasRepairTurn()) file.fail(error);
+    }
   }
 
   /** Gives up the running pass. */

@@ -9,22 +9,32 @@ import { DEFAULT } from "../store/catalogue.ts";
 import type { ReplicaFiles } from "./disk/data_directory.ts";
 import { translateError } from "./disk/errors.ts";
 import type { HostedReplica } from "./hosted_replica.ts";
+import { faultError, type KeyChecks } from "./key_checks.ts";
 import type { Redundancy } from "./placement/redundancy.ts";
 import type { Replicas } from "./replicas.ts";
-import type { VerifiedFile } from "./verification.ts";
+import type { Damage, VerifiedFile } from "./verification.ts";
 
 export interface VerifiedFilesOptions {
   readonly replicas: Pick<Replicas, "all" | "main" | "defaultGroup">;
   readonly files: Pick<ReplicaFiles, "journal" | "verifySlowly">;
   readonly redundancy: Pick<Redundancy, "mayLeave" | "mayStop">;
+  readonly keyChecks: Pick<KeyChecks, "check" | "failed" | "hasGoodSource">;
   readonly scheduler: Scheduler;
 }
 
 export function verifiedFilesOf(node: VerifiedFilesOptions): VerifiedFile[] {
   return [
     ...node.replicas.all.map((replica) => fileOf(replica, node)),
+    ...node.replicas.all.map((replica) => keyIndexOf(replica, node)),
     journalOf(node),
   ];
+}
+
+export function failedChecksOf(node: VerifiedFilesOptions): Damage[] {
+  return node.keyChecks.failed.map((replica) => ({
+    file: keyIndexOf(replica, node),
+    error: faultError(replica),
+  }));
 }
 
 function fileOf(
@@ -47,6 +57,23 @@ function fileOf(
       if (isDamaged) replica.group.quiescence.disturb();
     },
     fail: replica.fail,
+  };
+}
+
+function keyIndexOf(
+  replica: HostedReplica,
+  node: VerifiedFilesOptions,
+): VerifiedFile {
+  const { keyChecks } = node;
+  const { name, isObsolete, isDispensable, fail } = fileOf(replica, node);
+  return {
+    name: `the key index of ${name}`,
+    verify: (done) => keyChecks.check(replica, () => done(null)),
+    // A damaged file gets a repair of its own, and a read of it could stop the replica too early.
+    isObsolete: () => isObsolete() || replica.isDamaged,
+    isDispensable: () =>
+      isDispensable() && keyChecks.hasGoodSource(replica.group.id),
+    fail,
   };
 }
 

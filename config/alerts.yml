@@ -306,7 +306,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} has a damaged file, and no majority to repair it: don't restart the node"
+          summary: "{{ $labels.instance }} has a damaged file, and the other nodes can't repair it: see its log, and don't restart it"
 
       - alert: DkvVerificationOverdue
         expr: dkv_verification_overdue == 1

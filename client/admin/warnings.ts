@@ -72,7 +72,9 @@ export const NODE_WARNINGS: readonly Warning<readonly Row[]>[] = [
     lines: ofEachNode(({ damagedFiles }) =>
       damagedFiles.length === 0
         ? ""
-        : `damaged, but needed for a majority: ${damagedFiles.join(", ")}`
+        : `damaged, and the other nodes cannot repair it yet: ${
+          damagedFiles.join(", ")
+        }`
     ),
   },
   {

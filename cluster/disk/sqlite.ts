@@ -390,6 +390,19 @@ export class SqliteRows implements Rows {
   }
 
   /**
+   * Runs reads whose damage isn't remembered. The damage would otherwise stop the replica, even if
+   * a majority needs the replica and no client needs the damaged part.
+   */
+  probe<T>(read: () => T): T {
+    const damage = this.#damage;
+    try {
+      return read();
+    } finally {
+      this.#damage = damage;
+    }
+  }
+
+  /**
    * The error that made SQLite roll back the open transaction, or null. An I/O error does that even
    * in a read. All later operations throw this error: a later commit would save an applied index
    * without the rows that were lost.

@@ -416,6 +416,15 @@ export class Redundancy {
       this.#catalogue.groupsOf(own).every((group) => this.mayLeave(group));
   }
 
+  /** The other hosts whose replicas of a group may be voters at the moment. */
+  otherVotersOf(id: GroupId): HostId[] {
+    const { replicas = [], former = [] } = this.#catalogue.group(id) ?? {};
+    const hosts = id === DEFAULT
+      ? this.#defaultVoterSets.flat()
+      : [...replicas, ...former].map(({ host }) => host);
+    return hosts.filter((host) => host !== this.#options.host);
+  }
+
   /** Why a node must not start over with an empty data directory; empty if it may. */
   refusalToReplace(nodeId: string): string {
     const hosts = this.#hosts.filter((host) => nodeOfMember(host) === nodeId);

@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "2b73c4ddd9a0125009dce0cffd5056ee6a8975976e6e0215b6fc908be84f6ac9";
+export const SOURCES_HASH: string = "88ea0c5623646f9541c5352beb673d5ba296229094beccb3a4bdab2e7d80a280";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

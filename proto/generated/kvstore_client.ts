@@ -6714,8 +6714,8 @@ export interface StatusResponse {
   /** True if the last complete verification began more than twice `verifyIntervalMs` ago. */
   readonly isVerificationOverdue: boolean;
   /**
-   * The damaged files that the node still uses, because a repair would cost a database its
-   * majority.
+   * The damaged files and key indexes that the node still uses, because a repair would cost a
+   * database its majority, or because no other replica has passed its check.
    */
   readonly damagedFiles: readonly (string)[];
 }

@@ -1569,6 +1569,13 @@ export interface Load {
   readonly cutOff: readonly (string)[];
   /** The groups whose replica runs, but whose file the node hasn't verified since opening it. */
   readonly verifying: readonly (string)[];
+  /** The groups whose replica on the node has failed the check of its key index. */
+  readonly failedChecks: readonly (string)[];
+  /**
+   * Of the receiver's `failed_checks`: the groups whose replica on the node has passed a check that
+   * began after the receiver's report.
+   */
+  readonly passedChecks: readonly (string)[];
 }
 
 export function writeLoad(writer: pb.Writer, message: Load): void {
@@ -1605,6 +1612,12 @@ export function writeLoad(writer: pb.Writer, message: Load): void {
   }
   for (const element of message.verifying) {
     writer.string(15, element);
+  }
+  for (const element of message.failedChecks) {
+    writer.string(16, element);
+  }
+  for (const element of message.passedChecks) {
+    writer.string(17, element);
   }
 }
 
@@ -2893,6 +2906,8 @@ function readLoadInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
   let $isComplete: Load["isComplete"];
   const $cutOff: Load["cutOff"][number][] = [];
   const $verifying: Load["verifying"][number][] = [];
+  const $failedChecks: Load["failedChecks"][number][] = [];
+  const $passedChecks: Load["passedChecks"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -2940,10 +2955,20 @@ function readLoadInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
         $verifying.push(reader.string());
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 10, 11, 12, 13, 14, 15]);
+      case 130: {
+        reader.countElement($failedChecks);
+        $failedChecks.push(reader.string());
+        break;
+      }
+      case 138: {
+        reader.countElement($passedChecks);
+        $passedChecks.push(reader.string());
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 10, 11, 12, 13, 14, 15, 16, 17]);
     }
   }
-  return { type, from: "", to: "", term: 0, isDiskFull: $isDiskFull, groups: $groups, epoch: $epoch, notVoting: $notVoting, isFull: $isFull, followers: $followers, lacksHeadroom: $lacksHeadroom, isComplete: $isComplete, cutOff: $cutOff, verifying: $verifying };
+  return { type, from: "", to: "", term: 0, isDiskFull: $isDiskFull, groups: $groups, epoch: $epoch, notVoting: $notVoting, isFull: $isFull, followers: $followers, lacksHeadroom: $lacksHeadroom, isComplete: $isComplete, cutOff: $cutOff, verifying: $verifying, failedChecks: $failedChecks, passedChecks: $passedChecks };
 }
 
 function readEmptyInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {

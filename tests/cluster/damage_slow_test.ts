@@ -180,7 +180,7 @@ clusterTest(
     await cluster.logLine("node1", "The file stays in use");
     await dkv.prints(
       "status",
-      /node1: damaged, but needed for a majority: g1\.db/,
+      /node1: damaged, .*: g1\.db/,
     );
     assertEquals(await cluster.metric("node1", "dkv_damaged_files"), 1);
     await assertValues(database, { value: MARK, address });

@@ -37,6 +37,10 @@ Deno.test("load reports: the load of a replaced replica counts from zero", () =>
       reportOn: () => ownReport,
       receive: () => false,
     },
+    keyChecks: {
+      reportTo: () => ({ failedChecks: [], passedChecks: [] }),
+      receive() {},
+    },
     isUp: () => true,
     isDiskFull: () => false,
     hasHeadroom: () => true,

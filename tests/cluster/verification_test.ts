@@ -41,6 +41,7 @@ function scene({ openMs = 0 } = {}) {
     settings: { verifyIntervalMs: INTERVAL_MS },
     clock: { nowMs: () => nowMs, wallMs: () => START_MS + nowMs },
     files: () => [a, b],
+    failedChecks: () => [],
     isOpening: () => nowMs < openMs,
     hasRepairTurn: () => true,
     logger: { info() {}, warn() {}, error() {} },

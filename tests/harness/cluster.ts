@@ -19,7 +19,7 @@
 import { dirname } from "node:path";
 import type { PemTls } from "./grpc_client.ts";
 import type { KeyPair } from "../../base/tls/issuer.ts";
-import { assert } from "@std/assert";
+import { assert, assertEquals } from "@std/assert";
 import { readConfig, type Settings } from "../../base/config.ts";
 import { fetchPackages } from "../../cli/installation.ts";
 import {
@@ -106,6 +106,7 @@ export const PATIENT = {
 
 const START_MS_MAX = 60_000;
 const WAIT_MS_MAX = 30_000;
+const VERIFY_MS_MAX = 180_000;
 /** The pauses of a wait grow to this length, because each poll takes CPU time from the nodes. */
 const POLL_MS_MAX = 80;
 /** Keeps running while a test has stopped the clock. */
@@ -505,6 +506,26 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
       `Replicas diverged: ${each.join(", ")}`,
     );
     return states;
+  }
+
+  /**
+   * Makes the running nodes verify their files, and asserts that they find no damage. Unlike
+   * {@linkcode agreed}, that shows that reads return the keys that were written.
+   */
+  async verified(timeoutMs = VERIFY_MS_MAX): Promise<void> {
+    await Promise.all(
+      this.running().map(async (id) => {
+        const passAfter = (last: number) =>
+          eventually(`a verification on ${id}`, async () => {
+            const status = await this.status(id);
+            assertEquals(status.damagedFiles, [], `Damage on ${id}`);
+            return status.verifiedAtMs !== last && status.verifiedAtMs;
+          }, timeoutMs);
+        const first = await passAfter(0);
+        await this.call(id, "Cluster.Verify", {});
+        await passAfter(first);
+      }),
+    );
   }
 
   /** What a node has logged since its last start. */

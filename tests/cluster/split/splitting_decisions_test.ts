@@ -129,6 +129,8 @@ class Leader {
         epoch: this.catalogue.epoch,
         notVoting: [],
         verifying: [],
+        failedChecks: [],
+        passedChecks: [],
         isFull: false,
         followers: [],
         groups: [{ group, voters, ...idle, ...this.load }],

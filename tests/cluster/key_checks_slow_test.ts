@@ -1,0 +1,125 @@
+/** Real nodes whose merges have a defect. */
+
+import { assertEquals, assertMatch } from "@std/assert";
+import { existsSync } from "node:fs";
+import type { NewItem } from "../../store/lsm/stored_item.ts";
+import { CommandLine } from "../cli/command_line.ts";
+import {
+  clusterTest,
+  eventually,
+  ONE_NODE,
+  type TestCluster,
+} from "../harness/cluster.ts";
+import { createDatabase, type TestDatabase } from "../harness/kinds.ts";
+import { dropKey, plantMergeDefect } from "../harness/merge_defect.ts";
+
+const KEY = "account/ann";
+/** Too long for the memtable of an idle replica. */
+const FILLER = "filler".repeat(1000);
+const FAILED = "Its reads may be wrong";
+
+/** Writes a long key, and waits until three replicas have merged it, as idle replicas do. */
+async function mergeFiller(database: TestDatabase): Promise<void> {
+  // A copy of the item changes nothing, but counts.
+  const copy = (item: NewItem) =>
+    item.versions[0]!.key === FILLER ? { ...item } : item;
+  using merges = plantMergeDefect(copy, { strikesMax: 3 });
+  await using kv = await database.connect();
+  await kv.put("first", "");
+  await kv.put(FILLER, "");
+  await eventually("the merges", () => merges.strikes === 3);
+}
+
+/** Writes {@linkcode KEY}, which the next merge loses on `count` nodes. An idle replica merges. */
+async function loseKey(database: TestDatabase, count: number): Promise<void> {
+  using defect = plantMergeDefect(dropKey(KEY), { strikesMax: count });
+  await using kv = await database.connect();
+  await kv.put(KEY, "100");
+  await kv.put(FILLER, "");
+  await eventually("the merges", () => defect.strikes === count);
+}
+
+/** The value of {@linkcode KEY} at one node; null if the node doesn't find the key. */
+async function valueAt(
+  cluster: TestCluster,
+  { id, database }: { id: string; database: string },
+): Promise<string | null> {
+  const { entry } = await cluster.call<{ entry?: { value: Uint8Array } }>(
+    id,
+    "KeyValue.Get",
+    { key: new TextEncoder().encode(KEY) },
+    { database },
+  );
+  return entry ? new TextDecoder().decode(entry.value) : null;
+}
+
+function repairedNodes(cluster: TestCluster, file: string): string[] {
+  return cluster.ids.filter((id) =>
+    existsSync(`${cluster.dataDir(id)}/${file}.damaged`)
+  );
+}
+
+clusterTest(
+  "key checks: failed replicas are repaired from a replica that passes, and otherwise go on",
+  { inProcess: true, settings: { tickMs: 10, electionTicksMin: 100 } },
+  async (cluster) => {
+    const dkv = new CommandLine(cluster);
+    const [two, all] = [
+      await createDatabase(cluster, { name: "two" }),
+      await createDatabase(cluster, { name: "all" }),
+    ];
+    await mergeFiller(two);
+    await cluster.verified();
+    await loseKey(two, 2);
+    await loseKey(all, 3);
+    await dkv.prints("verify", /^(node\d verifies its files\n){3}$/);
+    await eventually(
+      "two replicas are replaced",
+      () => repairedNodes(cluster, "g1.db").length === 2,
+      60_000,
+    );
+    for (const id of cluster.ids) {
+      await eventually(
+        `${id} has a replica`,
+        async () => (await cluster.status(id, { database: "two" })).keys === 3,
+      );
+      assertEquals(await valueAt(cluster, { id, database: "two" }), "100");
+      const { damagedFiles } = await cluster.status(id);
+      assertEquals(damagedFiles, ["the key index of g2.db"]);
+      assertEquals(await cluster.metric(id, "dkv_damaged_files"), 1);
+    }
+    // The two repairs have taken long enough for a third, if the nodes had allowed it.
+    assertEquals(repairedNodes(cluster, "g2.db"), []);
+    await dkv.prints("status", /node1: damaged.*the key index of g2\.db/);
+    await using kv = await all.connect();
+    await kv.put("new", "1");
+    assertEquals((await kv.get("new"))?.text(), "1");
+  },
+);
+
+clusterTest(
+  "key checks: a single node reports a lost key, also after a restart, and a backup has that key",
+  { ...ONE_NODE, settings: { tickMs: 10 } },
+  async (cluster) => {
+    const dkv = new CommandLine(cluster);
+    const id = "node1";
+    const only = await createDatabase(cluster, { name: "only", replicas: 1 });
+    await cluster.verified();
+    await loseKey(only, 1);
+    assertEquals(await valueAt(cluster, { id, database: "only" }), null);
+    await dkv.prints("verify", /verifies/);
+    assertMatch(await cluster.logLine(id, FAILED), /g1\.db/);
+    await cluster.stop(id);
+    await cluster.restart(id);
+    await cluster.logLine(id, FAILED);
+    await cluster.ready(id);
+    assertEquals(await cluster.metric(id, "dkv_damaged_files"), 1);
+
+    const file = cluster.path("only.backup");
+    await dkv.prints(`backup ${file}`, /Saved/);
+    await dkv.prints("database del only --yes", "");
+    await dkv.prints(`restore ${file} --database only`, /Restored/);
+    assertEquals(await valueAt(cluster, { id, database: "only" }), "100");
+    await cluster.verified();
+  },
+);
