@@ -1192,6 +1192,50 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "",
   },
   {
+    name: "merge-drops-key",
+    test: "tests/store/key_index/key_sum_test.ts",
+    what: "the merges of every replica drop a key",
+    file: "store/lsm/merge.ts",
+    find: "if (merged.keptCount > 0) writer.add(merged);",
+    replace:
+      'if (merged.keptCount > 0 && items[0].key !== "key8") writer.add(merged);',
+  },
+  {
+    name: "one-merge-drops-key",
+    test: "tests/cluster/key_checks_slow_test.ts",
+    what: "one merge of one node drops a key",
+    file: "store/lsm/merge.ts",
+    find: "if (merged.keptCount > 0) writer.add(merged);",
+    replace:
+      "if (merged.keptCount > 0 && (Merge.merged = (Merge.merged ?? 0) + 1) > 1) writer.add(merged);",
+  },
+  {
+    name: "merge-drops-entry",
+    test: "tests/store/key_index/key_sum_test.ts",
+    what: "a merge drops the entry of a secondary index",
+    file: "store/lsm/merge.ts",
+    find: "if (merged.keptCount > 0) writer.add(merged);",
+    replace:
+      'if (merged.keptCount > 0 && !items[0].key.includes("value7\\0")) writer.add(merged);',
+  },
+  {
+    name: "merge-revives-key",
+    test: "tests/store/key_index/key_sum_test.ts",
+    what: "a merge drops a delete whose put is in an older run",
+    file: "store/lsm/merge.ts",
+    find: "if (merged.keptCount > 0) writer.add(merged);",
+    replace:
+      "if (merged.keptCount > 0 && (items[0].exists || !merged.existed)) writer.add(merged);",
+  },
+  {
+    name: "repaired-from-failed-replica",
+    test: "tests/cluster/key_checks_slow_test.ts",
+    what: "a replica is repaired although all others have failed their checks",
+    file: "cluster/key_checks.ts",
+    find: "reports.some(hasPassed) &&",
+    replace: "",
+  },
+  {
     name: "only-default-verified",
     seed: 16,
     options: "--groups 6 --only damage --clients 6 --no-noise",

@@ -5,7 +5,7 @@
  */
 
 import { smallerLimits } from "../harness/limits.ts";
-import { checkIndexUse } from "./checks/key_index.ts";
+import { checkIndexUse, checkStoredKeys } from "./checks/key_index.ts";
 import { checkSurvival } from "./checks/survival.ts";
 import { Cluster } from "./cluster.ts";
 import { type PlanChanges, planOf } from "./plan.ts";
@@ -36,6 +36,7 @@ export async function runSeed(
     await cluster.backups.restore();
     await cluster.splitDatabase?.checkBackups();
     checkSurvival(cluster);
+    checkStoredKeys(cluster);
     checkIndexUse(cluster);
   } catch (thrown) {
     error = thrown as Error;

@@ -11,7 +11,7 @@ import type { TestCluster } from "../harness/cluster.ts";
 
 /** Matches output that only a bug can cause. */
 const DEFECT_REGEXP =
-  /broken invariant|\bdefect\b|AssertionError|panicked|Uncaught|^\s+at .*:\d+:\d+\)?$/;
+  /broken invariant|\bdefect\b|its key index (?!has a damaged page)|AssertionError|panicked|Uncaught|^\s+at .*:\d+:\d+\)?$/;
 const DAMAGED_REGEXP = /is damaged/;
 const SNAPSHOT = "installing a snapshot";
 const VIOLATIONS_MAX = 10;

@@ -4,7 +4,7 @@
  *
  * ```text
  *   start ▸ load and faults ▸ heal ▸ each client is served ▸ last write ▸ replicas are equal
- *         ▸ watches are complete ▸ read the history of each node ▸ check
+ *         ▸ watches are complete ▸ read the history of each node ▸ verify each node ▸ check
  * ```
  *
  * @module
@@ -336,6 +336,7 @@ class Checks {
       );
     }
     await this.try("files match", () => databases.filesMatch());
+    await this.try("reads return what was written", () => cluster.verified());
   }
 
   checkMemory(highestMib: number): void {

@@ -1,10 +1,12 @@
 /**
- * Checks that a run has tested the key index on disk. With too large a budget, all keys would stay
- * in the memtables, and the run would pass whatever the merges do.
+ * Checks that the key indexes return the keys that were written, and that a run has tested them on
+ * disk. With too large a budget, all keys would stay in the memtables, and the run would pass
+ * whatever the merges do.
  *
  * @module
  */
 
+import { allSteps } from "../../../base/scheduler.ts";
 import type { PageRows } from "../../../store/lsm/page_file.ts";
 import type { Cluster } from "../cluster.ts";
 import { must } from "../violation.ts";
@@ -27,6 +29,22 @@ export function countIndexPages(pages: PageRows, cluster: Cluster): void {
     if (id > 0) cluster.count(WRITTEN);
     write.call(pages, id, data);
   };
+}
+
+/** Call at the end of a run. Makes the check of a verification on every running replica. */
+export function checkStoredKeys(cluster: Cluster): void {
+  for (const { members } of cluster.liveGroups) {
+    for (const { isUp, group, disk, member } of members) {
+      if (!isUp || disk.isRotten) continue;
+      const { keyCheck } = group!.store;
+      allSteps(keyCheck.check());
+      must(
+        keyCheck.fault === null,
+        "reads return what was written",
+        () => `the key index of ${member} ${keyCheck.fault}`,
+      );
+    }
+  }
 }
 
 /** Call at the end of a run. */
