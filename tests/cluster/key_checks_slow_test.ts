@@ -13,7 +13,6 @@ import {
 import { createDatabase, type TestDatabase } from "../harness/kinds.ts";
 import { dropKey, plantMergeDefect } from "../harness/merge_defect.ts";
 
-const KEY = "account/ann";
 /** Too long for the memtable of an idle replica. */
 const FILLER = "filler".repeat(1000);
 const FAILED = "Its reads may be wrong";
@@ -30,16 +29,18 @@ async function mergeFiller(database: TestDatabase): Promise<void> {
   await eventually("the merges", () => merges.strikes === 3);
 }
 
-/** Writes {@linkcode KEY}, which the next merge loses on `count` nodes. An idle replica merges. */
+/** Writes the name of a database as a key, which the next merge loses on `count` nodes. */
 async function loseKey(database: TestDatabase, count: number): Promise<void> {
-  using defect = plantMergeDefect(dropKey(KEY), { strikesMax: count });
+  using defect = plantMergeDefect(dropKey(database.name), {
+    strikesMax: count,
+  });
   await using kv = await database.connect();
-  await kv.put(KEY, "100");
+  await kv.put(database.name, "100");
   await kv.put(FILLER, "");
   await eventually("the merges", () => defect.strikes === count);
 }
 
-/** The value of {@linkcode KEY} at one node; null if the node doesn't find the key. */
+/** The value of that key at one node; null if the node doesn't find the key. */
 async function valueAt(
   cluster: TestCluster,
   { id, database }: { id: string; database: string },
@@ -47,7 +48,7 @@ async function valueAt(
   const { entry } = await cluster.call<{ entry?: { value: Uint8Array } }>(
     id,
     "KeyValue.Get",
-    { key: new TextEncoder().encode(KEY) },
+    { key: new TextEncoder().encode(database) },
     { database },
   );
   return entry ? new TextDecoder().decode(entry.value) : null;
