@@ -91,7 +91,10 @@ clusterTest(
     }
     // The two repairs have taken long enough for a third, if the nodes had allowed it.
     assertEquals(repairedNodes(cluster, "g2.db"), []);
-    await dkv.prints("status", /node1: damaged.*the key index of g2\.db/);
+    await dkv.prints(
+      "status --wait",
+      /node1: damaged.*the key index of g2\.db/,
+    );
     await using kv = await all.connect();
     await kv.put("new", "1");
     assertEquals((await kv.get("new"))?.text(), "1");
