@@ -668,6 +668,7 @@ export class NodeHost<N extends Network = Network> {
       otherHostsOf: (id) => this.redundancy.otherVotersOf(id),
       isUp: (host) => this.addresses.isUp(host),
       scheduler: this.#environment.scheduler,
+      tickMs: this.#options.config.settings.tickMs,
       logger: this.#options.logger,
     });
   }

@@ -27,12 +27,17 @@ import type { GroupId, HostId } from "../store/catalogue.ts";
 import { corruptError } from "./disk/errors.ts";
 import type { HostedReplica } from "./hosted_replica.ts";
 
+/** Up to this many reads and writes a second, the checks take about half of the node's time. */
+const QUIET_REQUESTS_PER_SECOND = 200;
+
 /** What one node tells another node about its checks. */
 export type CheckReport = Pick<Load, "failedChecks" | "passedChecks">;
 
 export interface KeyChecksOptions {
   readonly replicas: {
     readonly dormancy: { readonly awake: readonly HostedReplica[] };
+    /** How many reads and writes the awake replicas have served. */
+    readonly requestCount: number;
     get(id: GroupId): HostedReplica | undefined;
     votesIn(id: GroupId): boolean;
     isVerifying(id: GroupId): boolean;
@@ -40,7 +45,8 @@ export interface KeyChecksOptions {
   /** The other hosts whose replicas of a group may vote, and so may send a snapshot. */
   readonly otherHostsOf: (id: GroupId) => readonly HostId[];
   readonly isUp: (host: HostId) => boolean;
-  readonly scheduler: Pick<Scheduler, "schedule">;
+  readonly scheduler: Pick<Scheduler, "schedule" | "refund">;
+  readonly tickMs: number;
   readonly logger: Pick<Logger, "error">;
 }
 
@@ -62,6 +68,8 @@ export class KeyChecks {
   /** The stores whose first check has begun. A start, a snapshot and a split make new stores. */
   readonly #known = new WeakSet<Store>();
   #firstChecks = 0;
+  /** The number of requests at the last tick. */
+  #requestCount = 0;
   readonly #failed = new Set<HostedReplica>();
   readonly #peers = new Map<HostId, Peer>();
 
@@ -99,6 +107,7 @@ export class KeyChecks {
       for (const { cancel } of answers.values()) cancel();
       this.#peers.delete(host);
     }
+    this.#hurryIfQuiet();
   }
 
   /** Checks a replica at a bounded rate. Calls `done` later; a failure shows in `failed`. */
@@ -146,6 +155,16 @@ export class KeyChecks {
       const replica = this.#sourceOf(id);
       if (replica === undefined || hasFailed(replica)) continue;
       answers.getOrInsertComputed(id, () => this.#beginAnswer(replica));
+    }
+  }
+
+  /** In their share of the time, the checks would take three minutes for a million keys. */
+  #hurryIfQuiet(): void {
+    const { replicas: { requestCount }, scheduler, tickMs } = this.#options;
+    const perSecond = 1000 * (requestCount - this.#requestCount) / tickMs;
+    this.#requestCount = requestCount;
+    if (perSecond <= QUIET_REQUESTS_PER_SECOND) {
+      scheduler.refund("keyCheck", tickMs);
     }
   }
 

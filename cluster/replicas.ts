@@ -368,6 +368,15 @@ export class Replicas {
     return state;
   }
 
+  /** How many reads and writes the awake replicas have served since they were opened. */
+  get requestCount(): number {
+    return this.dormancy.awake.reduce(
+      (sum, { group }) =>
+        sum + group.commandsApplied + (this.#observer?.readsOf(group) ?? 0),
+      0,
+    );
+  }
+
   /** The work that each running replica has done since it was opened. */
   work(
     { withDormant }: { withDormant: boolean },
