@@ -10,7 +10,13 @@ import { setTimeout as delay } from "node:timers/promises";
 import { readConfig } from "../../base/config.ts";
 import { assert, DkvError } from "../../base/errors.ts";
 import { makeDirectory, writeJson } from "../../base/files.ts";
-import { type Client, connect, type NodeStatus } from "../../client/client.ts";
+import {
+  type Change,
+  type Client,
+  connect,
+  type NodeStatus,
+  type Watch,
+} from "../../client/client.ts";
 import { tempDirectory } from "../installation.ts";
 import { ClusterLauncher } from "../launch/launcher.ts";
 import { STATUS_TIMEOUT_MS } from "../monitor.ts";
@@ -29,32 +35,6 @@ export interface DemoNode {
 
 const WAIT_MS_MAX = 15_000;
 const POLL_MS = 10;
-
-/**
- * Polls until `poll` returns something other than false. A DkvError counts as false.
- *
- * @param condition what it waits for, for the error message.
- * @throws {DkvError} DEADLINE_EXCEEDED after `timeoutMs`.
- */
-export async function until<T>(
-  condition: string,
-  poll: () => Promise<T | false> | T | false,
-  timeoutMs = WAIT_MS_MAX,
-): Promise<T> {
-  const endMs = performance.now() + timeoutMs;
-  let reason = "";
-  for (; performance.now() < endMs; await delay(POLL_MS)) {
-    try {
-      const result = await poll();
-      if (result !== false) return result;
-    } catch (error) {
-      if (!(error instanceof DkvError)) throw error;
-      reason = `: ${error.message}`;
-    }
-  }
-  const text = `Timed out after ${timeoutMs} ms waiting until ${condition}`;
-  throw new DkvError("DEADLINE_EXCEEDED", text + reason);
-}
 
 /**
  * Asks a node for its status, without retries.
@@ -87,7 +67,13 @@ export class DemoCluster {
     dataDir: `${this.#directory}/${id}`,
   }));
   readonly #cleanup = new AsyncDisposableStack();
+  readonly #waitMsMax: number;
   #directory = "";
+
+  /** `waitMsMax` limits each wait for the nodes. */
+  constructor(waitMsMax = WAIT_MS_MAX) {
+    this.#waitMsMax = waitMsMax;
+  }
 
   /** Starts a private node at each address, with data in a temporary directory. */
   async start(addresses: readonly string[]): Promise<void> {
@@ -161,9 +147,45 @@ export class DemoCluster {
     return Promise.all(nodes.map(statusOf));
   }
 
+  /**
+   * Polls until `poll` returns something other than false. A DkvError counts as false.
+   *
+   * @param condition what it waits for, for the error message.
+   * @throws {DkvError} DEADLINE_EXCEEDED after `timeoutMs`.
+   */
+  async until<T>(
+    condition: string,
+    poll: () => Promise<T | false> | T | false,
+    timeoutMs = this.#waitMsMax,
+  ): Promise<T> {
+    const endMs = performance.now() + timeoutMs;
+    let reason = "";
+    for (; performance.now() < endMs; await delay(POLL_MS)) {
+      try {
+        const result = await poll();
+        if (result !== false) return result;
+      } catch (error) {
+        if (!(error instanceof DkvError)) throw error;
+        reason = `: ${error.message}`;
+      }
+    }
+    const text = `Timed out after ${timeoutMs} ms waiting until ${condition}`;
+    throw new DkvError("DEADLINE_EXCEEDED", text + reason);
+  }
+
+  /** Yields a watch's changes for a limited time, so that a lost change can't hang the demo. */
+  async *changesOf(watch: Watch): AsyncGenerator<Change> {
+    const timer = setTimeout(() => watch.return(), this.#waitMsMax);
+    try {
+      yield* watch;
+    } finally {
+      clearTimeout(timer);
+    }
+  }
+
   /** Waits until all given nodes report the same leader among them, and returns its id. */
   leader(nodes: readonly DemoNode[] = this.nodes): Promise<string> {
-    return until("the nodes agree on a leader", async () => {
+    return this.until("the nodes agree on a leader", async () => {
       const statuses = await this.statuses(nodes);
       const leader = nodes.find(({ id }) =>
         statuses.every((status) => status.leader === id)
@@ -174,7 +196,7 @@ export class DemoCluster {
 
   /** Waits until all nodes have applied the same index, and returns their statuses. */
   agreed(timeoutMs?: number): Promise<NodeStatus[]> {
-    return until("all nodes have applied the same index", async () => {
+    return this.until("all nodes have applied the same index", async () => {
       const all = await this.statuses();
       return all.every(({ leader, appliedIndex }) =>
         leader !== "" && appliedIndex === all[0]?.appliedIndex

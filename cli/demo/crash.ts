@@ -8,9 +8,9 @@ import { bold } from "../terminal.ts";
 import { setTimeout as delay } from "node:timers/promises";
 import { DkvError } from "../../base/errors.ts";
 import { counted } from "../../base/text.ts";
-import type { Client, Entry, Watch } from "../../client/client.ts";
+import type { Change, Client, Entry } from "../../client/client.ts";
 import { closedLoop } from "../load.ts";
-import { type DemoCluster, until } from "./cluster.ts";
+import type { DemoCluster } from "./cluster.ts";
 import {
   printBars,
   printNote,
@@ -44,7 +44,7 @@ export async function crash(cluster: DemoCluster): Promise<void> {
   const prefix = `${cluster.prefix}load/`;
   await using watch = (await cluster.client(addresses)).watch({ prefix });
   await watch.started();
-  const load = startLoad(clients, prefix);
+  await using load = startLoad(clients, prefix);
   await delay(LOAD_MS);
   const { pid } = cluster.launcher.node(killed.id);
   const killedMs = load.elapsedMs();
@@ -53,7 +53,10 @@ export async function crash(cluster: DemoCluster): Promise<void> {
   // The killed leader may have sent acknowledgements just before it died. They say nothing about
   // the new leader, so wait for a write that is acknowledged from now on.
   const { size } = load.writes;
-  await until("writes are acknowledged again", () => load.writes.size > size);
+  await cluster.until(
+    "writes are acknowledged again",
+    () => load.writes.size > size,
+  );
   await delay(LOAD_MS);
   const unknown = await load.stop();
   const timesMs = [...load.writes.values()].map(({ timeMs }) => timeMs);
@@ -65,7 +68,7 @@ export async function crash(cluster: DemoCluster): Promise<void> {
     0,
   );
   const paused = `writes paused for ${bold(seconds(gapMs))}, then continued`;
-  verify(leader !== killed.id, paused, `${killed.id} still leads`);
+  verify(load.writes.size > size, paused, "none was acknowledged");
   const all = counted(load.writes.size, "acknowledged write");
   for (const { id, client } of others) {
     const has = await hasAll(load.writes, client.list({ prefix }));
@@ -77,7 +80,7 @@ export async function crash(cluster: DemoCluster): Promise<void> {
       `${writes} had an unknown outcome, so dkv guarantees nothing about them`,
     );
   }
-  await checkWatch(watch, load.writes);
+  await checkWatch(cluster.changesOf(watch), load.writes);
   await restart(cluster, killed.id);
   const local = killed.client.list({ prefix, allowStale: true });
   const claim = `${killed.id} has all acknowledged writes too`;
@@ -110,7 +113,8 @@ function startLoad(clients: readonly Client[], prefix: string) {
     stopped.abort();
     return loop.then(() => unknown);
   };
-  return { writes, elapsedMs, stop };
+  const dispose = async () => void await stop();
+  return { writes, elapsedMs, stop, [Symbol.asyncDispose]: dispose };
 }
 
 /** True if the entries contain every write, with its value and revision. */
@@ -118,24 +122,32 @@ async function hasAll(
   writes: Writes,
   entries: AsyncIterable<Entry>,
 ): Promise<boolean> {
-  let count = 0;
+  const found = new Set<string>();
   for await (const entry of entries) {
     const { value, revision } = writes.get(entry.key) ?? {};
-    if (entry.text() === value && entry.modRevision === revision) count++;
+    if (entry.text() === value && entry.modRevision === revision) {
+      found.add(entry.key);
+    }
   }
-  return count === writes.size;
+  return found.size === writes.size;
 }
 
 /** Checks that the watch has received every acknowledged write once, in order. */
-async function checkWatch(watch: Watch, writes: Writes): Promise<void> {
+async function checkWatch(
+  changes: AsyncIterable<Change>,
+  writes: Writes,
+): Promise<void> {
   const revisions = writes.values().map(({ revision }) => revision);
   const last = revisions.reduce((max, revision) => Math.max(max, revision), 0);
   const seen = new Set<string>();
   let [before, missing, isOrdered] = [0, writes.size, true];
-  for await (const { key, revision } of watch) {
+  for await (const { key, revision, entry } of changes) {
     isOrdered &&= revision > before && !seen.has(key);
     seen.add(key);
-    if (writes.get(key)?.revision === revision) missing--;
+    const write = writes.get(key);
+    if (write?.revision === revision && write.value === entry?.text()) {
+      missing--;
+    }
     if ((before = revision) >= last) break;
   }
   const claim = "a watch has received every write once and in order";

@@ -5,6 +5,7 @@
  * @module
  */
 
+import { hasCode } from "../../base/errors.ts";
 import { LowLevel } from "../../client/low_level.ts";
 import { bold, green, red, yellow } from "../terminal.ts";
 import type { Watch } from "../../client/client.ts";
@@ -159,7 +160,7 @@ export async function checkWatch(
   const { id } = cluster.at(2);
   printStep(`Print what a watch on ${id} has received since the start`);
   const seen: MadeChange[] = [];
-  for await (const { revision, key, entry } of watch) {
+  for await (const { revision, key, entry } of cluster.changesOf(watch)) {
     seen.push({ revision, key, value: entry?.text() });
     if (seen.length === made.length) break;
   }
@@ -180,7 +181,10 @@ export async function checkWatch(
 /** Compares the nodes of a running cluster, which the demo may not kill. */
 export async function compare(cluster: DemoCluster): Promise<void> {
   printStep("Compare the state of the nodes");
-  const agreed = await cluster.agreed(AGREE_MS).catch(() => null);
+  const agreed = await cluster.agreed(AGREE_MS).catch((error) => {
+    if (!hasCode(error, "DEADLINE_EXCEEDED")) throw error;
+    return null;
+  });
   const isSame = printStates(agreed ?? await cluster.statuses());
   if (agreed === null) {
     return printNote(
