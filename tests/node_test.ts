@@ -26,7 +26,7 @@ await kv.set(["connect"], Deno.args[1]);`;
 
 const APIS: Record<string, Swap> = {
   async "the client library"(value, { cluster, id }) {
-    await using kv = await connect(cluster.address(id), { timeoutMs });
+    await using kv = await cluster.connectTo(id, { timeoutMs });
     const previous = await kv.get("library");
     await kv.put("library", value);
     return previous?.text();

@@ -664,6 +664,11 @@ needs(["read"], "style: only the command line may reach other machines", () => {
   assertEquals(open.map(([name]) => name), ["dkv"]);
 });
 
+needs(["read"], "style: a test's client of one node uses connectTo", () => {
+  const regexp = /(?<![.\w])connect\(\[?cluster\.address\(/;
+  assertEquals(hits(sources(), regexp), []);
+});
+
 needs(["read"], "style: files are written durably, by base/files.ts", () => {
   const counts = modules()
     .filter(({ path }) => !FILE_WRITERS_REGEXP.test(path))

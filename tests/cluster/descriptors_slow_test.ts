@@ -4,7 +4,6 @@ import { assert, assertEquals } from "@std/assert";
 import { clusterTest, eventually } from "../harness/cluster.ts";
 import { bytes } from "../harness/load.ts";
 import { openSocket } from "../harness/raw_http2.ts";
-import { connect } from "../../client/client.ts";
 
 const PUT = { key: bytes("a"), value: bytes("1") };
 const WAIT_MS = 20_000;
@@ -47,7 +46,7 @@ clusterTest(
     );
     const putOnNewConnection = async () => {
       const options = { tls: cluster.tls, timeoutMs: 1000 };
-      await using kv = await connect(cluster.address("node1"), options);
+      await using kv = await cluster.connectTo("node1", options);
       await kv.put("a", "1");
       return true;
     };

@@ -333,7 +333,7 @@ clusterTest(
   { proxied: true, inProcess: true },
   async (cluster) => {
     const [cutOff = "", other = ""] = await cluster.followers();
-    await using root = await connect(cluster.address(other), PATIENT);
+    await using root = await cluster.connectTo(other, PATIENT);
     using etcd = await GrpcClient.open(cluster.address(cutOff), ETCD_API);
     using elsewhere = await GrpcClient.open(cluster.address(other), ETCD_API);
     const lease = await grant({ etcd, metadata: () => ({}) });
@@ -407,8 +407,8 @@ clusterTest(
   async (cluster) => {
     const [cutOff = "", other = ""] = await cluster.followers();
     await using stack = new AsyncDisposableStack();
-    await using root = await connect(cluster.address(other), PATIENT);
-    await using kv = await connect(cluster.address(cutOff), PATIENT);
+    await using root = await cluster.connectTo(other, PATIENT);
+    await using kv = await cluster.connectTo(cutOff, PATIENT);
     using etcd = await GrpcClient.open(cluster.address(cutOff), ETCD_API);
     const address = cluster.address(cutOff);
     const scene = {
@@ -445,7 +445,7 @@ clusterTest(
   async (cluster) => {
     const stopping = await cluster.leader();
     const [other = ""] = await cluster.followers();
-    await using root = await connect(cluster.address(other), PATIENT);
+    await using root = await cluster.connectTo(other, PATIENT);
     using etcd = await GrpcClient.open(cluster.address(stopping), ETCD_API);
     const lease = await grant({ etcd, metadata: () => ({}) });
     await holdInEtcd(root, "l");

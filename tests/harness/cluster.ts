@@ -21,6 +21,11 @@ import type { PemTls } from "./grpc_client.ts";
 import type { KeyPair } from "../../base/tls/issuer.ts";
 import { assert, assertEquals } from "@std/assert";
 import { readConfig, type Settings } from "../../base/config.ts";
+import {
+  type Client,
+  connect,
+  type ConnectOptions,
+} from "../../client/client.ts";
 import { fetchPackages } from "../../cli/installation.ts";
 import {
   ClusterLauncher,
@@ -402,8 +407,20 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
     }
   }
 
+  /** The status of a node. Rejects if another node responds at its address. */
   async status(id: string, options: RpcOptions = {}): Promise<Status> {
-    return await this.call<Status>(id, "Cluster.Status", {}, options);
+    const status = await this.call<Status>(id, "Cluster.Status", {}, options);
+    const { nodeId } = status.header;
+    if (nodeId === id) return status;
+    throw new Error(`${nodeId} responds at the address of ${id}`);
+  }
+
+  /**
+   * Connects the client library to one node, and to no other. An ordinary client moves on to other
+   * members if its node fails, so a check of that node would pass without it.
+   */
+  connectTo(id: string, options: ConnectOptions = {}): Promise<Client> {
+    return connect(this.address(id), { ...options, followMembers: false });
   }
 
   /**

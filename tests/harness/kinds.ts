@@ -40,7 +40,10 @@ export interface TestDatabase {
   partOf(key: string): string;
   /** Waits for the node that leads the part with this key. */
   leaderOf(key: string, except?: string): Promise<string>;
-  /** Default: to all nodes, and with the certificate of root if there is one. */
+  /**
+   * Default: to all nodes, and with the certificate of root if there is one. A client with
+   * `addresses` keeps to them, so that no other member answers in place of their nodes.
+   */
   connect(
     options?: ConnectOptions & { addresses?: readonly string[] },
   ): Promise<Client>;
@@ -68,8 +71,9 @@ export async function createDatabase(
         }
         return false;
       }),
-    connect: ({ addresses = cluster.addresses, ...options } = {}) =>
-      connect(addresses, {
+    connect: ({ addresses, ...options } = {}) =>
+      connect(addresses ?? cluster.addresses, {
+        ...addresses && { followMembers: false },
         database: name,
         timeoutMs: TIMEOUT_MS,
         tls: cluster.authority !== null && cluster.tls,

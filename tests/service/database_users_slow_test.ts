@@ -61,7 +61,7 @@ clusterTest(
     );
     // Through every node, also right after its permission was granted.
     for (const node of ["node1", "node2", "node3"]) {
-      await using ann = await connect([cluster.address(node)], login);
+      await using ann = await cluster.connectTo(node, login);
       await ann.put("a", node);
       assertEquals((await ann.get("a"))?.text(), node);
       assertEquals(await outcomeOf(() => ann.get("b")), "PERMISSION_DENIED");
@@ -157,11 +157,11 @@ clusterTest(
         (await cluster.status(leader, { database })).role === "leader",
     );
     const behind = cluster.ids.find((id) => id !== leader)!;
-    await using owner = await connect([cluster.address(leader)], {
+    await using owner = await cluster.connectTo(leader, {
       tls: cluster.tls,
       database,
     });
-    await using ann = await connect([cluster.address(behind)], login);
+    await using ann = await cluster.connectTo(behind, login);
     await ann.put("a", "");
     const { lease } = await new LowLevel(owner).grant({ ttlMs: 600_000 });
     // The node can still forward writes, but receives no entries.

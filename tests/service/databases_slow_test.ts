@@ -97,7 +97,7 @@ clusterTest(
     assertEquals(leader, nodeId);
     assertEquals((await cluster.status("node1")).term, term);
 
-    await using admin = await connect(cluster.address("node2"), { timeoutMs });
+    await using admin = await cluster.connectTo("node2", { timeoutMs });
     await admin.databases.delete(database);
     await isDeletedOn(cluster, "node1");
   },

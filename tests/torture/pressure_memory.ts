@@ -178,7 +178,10 @@ const LOADS: Readonly<
   async writers(target) {
     const write = (count: number) =>
       closedLoop(async (n) => {
-        await using kv = await connect(target.address, { timeoutMs: 30_000 });
+        await using kv = await connect(target.address, {
+          timeoutMs: 30_000,
+          followMembers: false,
+        });
         await kv.put(`short/${n % 100}`, "x");
       }, { inFlight: 32, count });
     const medians = [];

@@ -131,10 +131,9 @@ async function failLeaderOfWaiters(
   const { database } = workplace;
   const leader = await workplace.leader();
   const follower = random.pick(cluster.ids.filter((id) => id !== leader));
-  await using client = await connect(cluster.address(follower), {
+  await using client = await cluster.connectTo(follower, {
     database,
     timeoutMs: TIMEOUT_MS,
-    followMembers: false,
   });
   const kv = keysOf(client, database);
   const awaitedKey = `answers/${random.hex(8)}`;

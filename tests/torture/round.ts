@@ -360,18 +360,20 @@ class Checks {
     this.#parts.record({ t: "violation", check, text });
   }
 
-  async #connect(
-    endpoints: readonly string[],
-    name: string,
-  ): Promise<Keyspace> {
-    const client = await connect(endpoints, { database: databaseOf(name) });
-    return keyspaceOf(this.#parts.stack.use(client), name);
+  /** Connects to all nodes, or only to the node `id`. */
+  async #connect(name: string, id?: string): Promise<Keyspace> {
+    const { cluster, stack } = this.#parts;
+    const options = { database: databaseOf(name) };
+    const client = id === undefined
+      ? await connect(cluster.addresses, options)
+      : await cluster.connectTo(id, options);
+    return keyspaceOf(stack.use(client), name);
   }
 
   async #mark(database: string, keys: readonly string[]): Promise<void> {
     const op = `r${this.#parts.round}h.0-${++this.#marks}`;
     const request: Request = { type: "mark", keys, value: op };
-    const kv = await this.#connect(this.#parts.cluster.addresses, database);
+    const kv = await this.#connect(database);
     const at = performance.now();
     this.#parts.record({ t: "call", database, op, at, request });
     const { revision, results } = await new LowLevel(kv).transact({
@@ -387,7 +389,7 @@ class Checks {
 
   /** Records a node's history of all keys that clients wrote, and the final counters. */
   async #readHistory(database: string, id: string): Promise<void> {
-    const kv = await this.#connect([this.#parts.cluster.address(id)], database);
+    const kv = await this.#connect(database, id);
     const events: Event[] = [];
     const watch = kv.watch({ prefix: ROOT, from: 1 });
     const read = async () => {

@@ -72,7 +72,7 @@ clusterTest(
   async (cluster) => {
     const [frozen, healthy] = await cluster.followers() as [string, string];
     const leader = await cluster.leader();
-    await using writer = await connect(cluster.address(leader), { timeoutMs });
+    await using writer = await cluster.connectTo(leader, { timeoutMs });
     // At most one of the two running nodes has the replica, so a stream below is passed on.
     await writer.databases.create("single", { replicas: 1 });
     const { databases } = await writer.databases.list();
@@ -93,7 +93,7 @@ clusterTest(
     try {
       for (const id of running) {
         const options = { database: "single", timeoutMs };
-        await using single = await connect(cluster.address(id), options);
+        await using single = await cluster.connectTo(id, options);
         await single.get("opens the replica");
       }
       const events: unknown[] = [];

@@ -128,15 +128,15 @@ clusterTest(
     const proxies: boolean[] = [];
     // Each client evicts the session of the one before it. A unary call's error has no index, so a
     // client that couldn't ask for the index would be refused until its timeout.
-    for (const address of [...cluster.addresses, ...cluster.addresses]) {
-      await using kv = await connect(address, options);
+    for (const id of [...cluster.ids, ...cluster.ids]) {
+      await using kv = await cluster.connectTo(id, options);
       await new LowLevel(kv).grant({ ttlMs: 600_000 });
       proxies.push((await kv.status()).proxies);
     }
     assertEquals(proxies.filter(Boolean).length, 2);
 
-    await using first = await connect(
-      cluster.addresses[proxies.indexOf(true)]!,
+    await using first = await cluster.connectTo(
+      cluster.ids[proxies.indexOf(true)]!,
       options,
     );
     await first.put("a", "");

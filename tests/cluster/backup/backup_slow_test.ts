@@ -71,7 +71,7 @@ async function saveInterrupted(
   cluster: TestCluster,
   { node, meanwhile }: { node: string; meanwhile(): Promise<unknown> },
 ) {
-  await using kv = await connect(cluster.address(node), { timeoutMs: 30_000 });
+  await using kv = await cluster.connectTo(node, { timeoutMs: 30_000 });
   async function* chunks() {
     let large = 0;
     for await (const chunk of fetchBackup(kv, { request: FULL_BACKUP })) {

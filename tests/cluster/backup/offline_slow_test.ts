@@ -75,7 +75,7 @@ clusterTest(
     await cluster.copyData("node2", copy);
     await cluster.restart("node2");
     await cluster.stop("node3");
-    await using kv = await connect([cluster.address("node1")]);
+    await using kv = await cluster.connectTo("node1");
     for (const key of "abc") await kv.put(key, "");
     await kv.close();
     for (const id of ["node1", "node2"]) await cluster.stop(id);

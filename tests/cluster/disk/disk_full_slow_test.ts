@@ -340,7 +340,7 @@ smallDisksTest(
       return true;
     });
     const useNode3 = async (database: string) => {
-      await using kv = await connect(cluster.address("node3"), {
+      await using kv = await cluster.connectTo("node3", {
         ...options,
         database,
       });

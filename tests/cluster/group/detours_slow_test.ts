@@ -76,7 +76,6 @@ clusterTest(
     );
     await using kv = await shop.connect({
       addresses: [cluster.address("node3")],
-      followMembers: false,
     });
     const { revision } = await kv.put("b", "before");
     const event = kv.watch({ key: "b", from: revision + 1 })

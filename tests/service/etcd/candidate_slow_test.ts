@@ -2,7 +2,6 @@
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { setTimeout as delay } from "node:timers/promises";
-import { connect } from "../../../client/client.ts";
 import { clusterTest, eventually, PATIENT } from "../../harness/cluster.ts";
 import { bytes } from "../../harness/load.ts";
 import { EtcdClient } from "./client.ts";
@@ -93,7 +92,7 @@ clusterTest(
   { settings: { ...PATIENT, requestTimeoutMs: 60_000 }, proxied: true },
   async (cluster) => {
     const leader = await cluster.leader();
-    await using kv = await connect(cluster.address(leader));
+    await using kv = await cluster.connectTo(leader);
     await kv.databases.create("single", { replicas: 1 });
     const { databases } = await kv.databases.list();
     const [owner] = databases.find(({ name }) => name === "single")!
