@@ -381,13 +381,17 @@ export class Node {
     const { path, credentials, database = DEFAULT, hop, nodeId } = call;
     if (this.#services === null) return null;
     const { admin, router } = this.#services;
-    // A call for a certain node is not passed on without a login. Otherwise, the errors would tell
-    // anyone which nodes exist.
-    if (nodeId && admin.isUnauthenticated(credentials)) return null;
+    // A call for another node is refused without a login. If it were passed on, the errors would
+    // tell anyone which nodes exist. If it were served here, it would describe the wrong node.
+    if (nodeId && nodeId !== this.#identity.nodeId) {
+      const caller = admin.authentication.callerOf(credentials);
+      const refusal = admin.admission.refusalOfUnauthenticated(caller);
+      if (refusal !== null) throw refusal;
+    }
     // A list of the databases goes to the leader of `default`, because only that node knows how
     // busy the databases are.
     const target = nodeId
-      ? router.proxyToNode(nodeId)
+      ? router.proxyToNode(nodeId, hop)
       : path === LIST_DATABASES
       ? hop === null ? router.proxyToLeader(DEFAULT) : null
       : router.proxyTo(database, hop);

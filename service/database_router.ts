@@ -280,10 +280,16 @@ export class DatabaseRouter<Service extends RoutedService = KeyValueService> {
   /**
    * A node that the client has named; null if it is this node.
    *
-   * @throws {DkvError} UNREACHABLE if the cluster has no such node
+   * @throws {DkvError} UNREACHABLE if the cluster has no such node, or if another node has passed
+   *   the request on to an address that now belongs to this node
    */
-  proxyToNode(nodeId: string): ProxyTarget | null {
-    if (nodeId === this.#options.nodeId) return null;
+  proxyToNode(nodeId: string, hop: Hop | null): ProxyTarget | null {
+    const { nodeId: ownId } = this.#options;
+    if (nodeId === ownId) return null;
+    if (hop !== null) {
+      const text = `${ownId} responds at the address of ${printable(nodeId)}`;
+      throw new DkvError("UNREACHABLE", text);
+    }
     const target = this.#target(nodeId, { group: DEFAULT, hop: null });
     if (target !== null) return target;
     throw new DkvError(
