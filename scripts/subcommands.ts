@@ -15,7 +15,7 @@ import { subcommandOf } from "./task_arguments.ts";
 const TASKS: Record<string, Record<string, readonly string[]>> = {
   torture: {
     faults: [
-      "(default) faults of all kinds: --seconds 300 --seed N --databases, or --check FILE",
+      "(default) faults of all kinds: --seconds 300 --seed N --databases --only A,B --without A,B, or --check FILE",
       "run tests/torture/main.ts",
     ],
     crash: [

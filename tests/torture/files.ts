@@ -1,10 +1,12 @@
 /**
  * `deno task torture files`: damages files of each kind that dkv reads, and prints what becomes of
- * them. It fails if damage to a format with checksums goes unnoticed.
+ * them. It fails if damage to a format with checksums goes unnoticed, or if it can't make a kind
+ * of file that `--only` leaves in.
  *
  * @module
  */
 
+import { assert } from "@std/assert";
 import { parseArgs } from "@std/cli/parse-args";
 import { forTerminal, table } from "../../cli/terminal.ts";
 import { fuzzFiles, OUTCOMES } from "../cluster/backup/damage.ts";
@@ -21,16 +23,28 @@ const seed = Number(args.seed ?? Date.now() % 2 ** 31);
 const count = Number(args.files ?? 1000);
 console.log(`seed ${seed}, ${count} damaged files of each kind`);
 
+const only = args.only?.split(",");
+const needsEtcd = only?.some((kind) => kind.startsWith("etcd-")) ?? true;
+const missing = missingProgram("etcd") ?? missingProgram("etcdctl");
+if (needsEtcd && missing !== null) {
+  console.error(
+    `Cannot make the files of etcd: ${missing}. To leave them out, name the other kinds in --only`,
+  );
+  Deno.exit(1);
+}
+
 await using dir = await tempDir();
-const withoutEtcd = missingProgram("etcd") ?? missingProgram("etcdctl");
-if (withoutEtcd !== null) console.log(`No files of etcd: ${withoutEtcd}`);
 const samples = [
   ...await dkvSamples(dir.path),
   ...await denoKvSamples(dir.path),
-  ...withoutEtcd === null ? await etcdSamples(dir.path) : [],
+  ...needsEtcd ? await etcdSamples(dir.path) : [],
 ];
+const kinds = samples.map(({ kind }) => kind);
+for (const kind of only ?? []) {
+  assert(kinds.includes(kind), `--only has no "${kind}". Available: ${kinds}`);
+}
 for (const sample of samples) {
-  if (args.only?.split(",").includes(sample.kind) === false) continue;
+  if (only?.includes(sample.kind) === false) continue;
   const counts = Object.entries(await fuzzFiles(sample, { seed, count }));
   const rows = counts.map((
     [damage, one],

@@ -459,10 +459,12 @@ if (import.meta.main) {
   const { megabytes } = optionsOf({ megabytes: 500 });
   const missing = PROGRAMS.flatMap((program) => missingProgram(program) ?? []);
   if (missing.length > 0) {
-    console.log(
-      `Skipped: ${missing.join(", ")}. Run PATH=$(.ci/programs interop) first`,
+    console.error(
+      `Cannot run Kubernetes: ${
+        missing.join(", ")
+      }. Run PATH=$(.ci/programs interop) first`,
     );
-    Deno.exit(0);
+    Deno.exit(1);
   }
   const found = await onDkv(megabytes);
   const expected = await onEtcd(megabytes);

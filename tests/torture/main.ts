@@ -9,9 +9,12 @@
  *   --nodes N        number of nodes (3 or 5; 4 to 6 with several databases)
  *   --databases      several databases in every round, not only in some
  *   --only A,B       only these kinds of faults; `kill` stands for all kinds of kills
+ *   --without A,B    not these kinds of faults, or no loss of power on `ext4` or `xfs`
  *   --go-on          continue after a round with violations
  *   --check FILE     check the records of an earlier run, without running anything
  * ```
+ *
+ * A run fails if it can't inject a fault that these options leave in (`plan.ts`).
  *
  * The same seed gives the same faults and operations, but not the same timing, because it depends
  * on the scheduler of the system. To analyze a failure, use the recorded history.
@@ -29,10 +32,11 @@ import {
   type Violation,
 } from "./checker.ts";
 import { DEFAULT } from "./databases.ts";
-import { type FileSystem, usableFileSystems } from "./disk_images.ts";
+import { usableFileSystems } from "./disk_images.ts";
 import { SEVERAL } from "./keyspaces.ts";
 import type { MigrationCounts } from "./migrations.ts";
 import { Deck, FAULTS } from "./nemesis.ts";
+import { KINDS, Plan } from "./plan.ts";
 import type { TortureRecord } from "./record.ts";
 import {
   MEMORY_MIB_MAX,
@@ -49,10 +53,10 @@ const AROUND_SECONDS = 25;
 const LOAD_SECONDS_MIN = 5;
 /** A run that takes this much longer than requested is stopped. */
 const LATE_SECONDS_MAX = 240;
+/** A run may take this much longer for each fault that it must inject. */
+const REQUIRED_FAULT_SECONDS = 30;
 const CLEAN_MS_MAX = 30_000;
 const FLUSH_CHARACTERS = 64 * 1024;
-const KINDS: readonly string[] = Object.values(FAULTS).flat();
-const KILLS = KINDS.filter((kind) => kind.startsWith("kill "));
 
 const options = optionsOf({
   seconds: 300,
@@ -60,14 +64,25 @@ const options = optionsOf({
   history: "",
   nodes: 0,
   only: "",
+  without: "",
   check: "",
   databases: false,
   "go-on": false,
 });
 const { seconds, seed } = options;
 const path = options.history || `.tmp/torture-${seed}.jsonl`;
-const only = options.only.split(",").filter((kind) => kind !== "")
-  .flatMap((kind) => kind === "kill" ? KILLS : kind);
+const plan = planOrExit();
+const rounds = Math.max(plan.roundsMin, Math.round(seconds / ROUND_SECONDS));
+
+function planOrExit(): Plan {
+  try {
+    return new Plan(options);
+  } catch (error) {
+    if (!(error instanceof RangeError)) throw error;
+    console.error(error.message);
+    Deno.exit(2);
+  }
+}
 
 /** Settings of different rounds. With a short log, lagging nodes need snapshots. */
 const SETTINGS = [
@@ -164,11 +179,11 @@ function summarize(results: readonly RoundResult[], passed: boolean): void {
 
 /** Checks the records in a file. Returns true if there are no violations. */
 async function checkFile(path: string): Promise<boolean> {
-  let [rounds, found] = [0, 0];
+  let [checked, found] = [0, 0];
   for await (const records of roundsOf(path)) {
     const { counts, events, steps, violations } = checkRecords(records);
     console.log(
-      `round ${rounds++}: ${
+      `round ${checked++}: ${
         countText(counts)
       }, ${events} changes, ${steps} steps, ${violations.length} violations`,
     );
@@ -176,7 +191,7 @@ async function checkFile(path: string): Promise<boolean> {
     found += violations.length;
   }
   const verdict = found === 0 ? "passed" : "FAILED";
-  console.log(`${path}: ${rounds} rounds, ${found} violations: ${verdict}`);
+  console.log(`${path}: ${checked} rounds, ${found} violations: ${verdict}`);
   return found === 0;
 }
 
@@ -199,12 +214,20 @@ async function stop(why: string): Promise<void> {
 async function playRound(
   own: Pick<
     RoundOptions,
-    "round" | "loadMs" | "storage" | "shortSessions" | "random" | "deck"
+    | "round"
+    | "loadMs"
+    | "storage"
+    | "shortSessions"
+    | "random"
+    | "deck"
+    | "required"
   >,
 ): Promise<RoundResult> {
   const { round, random } = own;
   // By chance alone, a run could have no splits and no tenants.
-  const hasSeveral = random.below(2) === 0 || round === 1 || options.databases;
+  const hasSeveral = random.below(2) === 0 ||
+    round === Math.min(1, rounds - 1) || options.databases ||
+    FAULTS.database.some((kind) => plan.required.includes(kind));
   const databases = hasSeveral ? SEVERAL : [DEFAULT];
   const nodes = options.nodes ||
     (hasSeveral ? random.between(4, 6) : random.pick([3, 5]));
@@ -218,7 +241,7 @@ async function playRound(
     databases,
     settings: { ...random.pick(SETTINGS), ...hasSeveral && SETTINGS_SEVERAL },
     seed: seed + round,
-    isSelected: (kind) => only.length === 0 || only.includes(kind),
+    isSelected: (kind) => plan.selected.includes(kind),
     onRecord: write,
     stack,
     signal: abort.signal,
@@ -238,71 +261,54 @@ async function playRound(
   return result;
 }
 
-/** The rounds take turns with the kinds of storage that the selected faults need. */
-function storageOf(
-  round: number,
-  { mounts, fileSystems }: { mounts: boolean; fileSystems: FileSystem[] },
-): RoundOptions["storage"] {
-  const small = mounts ? "small disks" : "directories";
-  const image = fileSystems[(seed + round) % fileSystems.length] ??
-    "directories";
-  const turns: RoundOptions["storage"][] = [];
-  if (only.length === 0) turns.push("directories");
-  const isSelected = (name: string) =>
-    only.length === 0 || only.some((kind) => kind.startsWith(name));
-  if (isSelected("full disk")) turns.push(small);
-  if (isSelected("power loss")) turns.push(image);
-  return turns[round % turns.length] ?? "directories";
-}
-
-/** Runs rounds until the time is up. Returns true if there are no violations. */
+/** Runs rounds until the time is up. Returns true if the plan is met without violations. */
 async function torture(): Promise<boolean> {
-  const mounts = mayMount();
   console.log(`torture: ${seconds} s, seed ${seed}, history in ${path}`);
-  if (!mounts) {
-    console.log("  without full disks: no permission to mount file systems");
-  }
-  const fileSystems = await usableFileSystems();
-  if (fileSystems.length === 0) {
-    console.log(
-      "  without power loss: it needs xfsprogs, and permission to mount images",
-    );
-    if (only.includes("power loss")) return false;
-  }
+  const obstacles = plan.obstaclesOn({
+    mayMount: mayMount(),
+    fileSystems: await usableFileSystems(),
+  });
+  for (const obstacle of obstacles) console.error(obstacle);
+  if (obstacles.length > 0) return false;
   Deno.mkdirSync(".tmp", { recursive: true });
   Deno.writeTextFileSync(path, "");
   write({ t: "run", seed, seconds });
   const random = new Random(seed, "torture");
   const deck = new Deck(new Random(seed, "deck"));
-  const rounds = Math.max(1, Math.round(seconds / ROUND_SECONDS));
   const startMs = performance.now();
   onStop((signal) => void stop(signal));
-  setTimeout(stop, 1000 * (seconds + LATE_SECONDS_MAX), "time limit exceeded");
+  let { required } = plan;
+  const lateSeconds = LATE_SECONDS_MAX +
+    REQUIRED_FAULT_SECONDS * required.length;
+  setTimeout(stop, 1000 * (seconds + lateSeconds), "time limit exceeded");
   const results: RoundResult[] = [];
   let passed = true;
   for (let round = 0; round < rounds && (passed || options["go-on"]); round++) {
     const spent = (performance.now() - startMs) / 1000;
     const share = (seconds - spent) / (rounds - round);
     const loadMs = 1000 * Math.max(LOAD_SECONDS_MIN, share - AROUND_SECONDS);
-    const shortSessions = round % 2 === 0 || only.includes("outlast sessions");
+    const shortSessions = round % 2 === 0 ||
+      plan.required.includes("outlast sessions");
     const result = await playRound({
       round,
       loadMs,
-      storage: storageOf(round, { mounts, fileSystems }),
+      storage: plan.storageOf(round, seed),
+      required,
       shortSessions,
       random,
       deck,
     });
     results.push(result);
+    required = required.filter((kind) => !result.faults.includes(kind));
     passed &&= result.violations.length === 0 && !abort.signal.aborted;
+  }
+  if (passed && required.length > 0) {
+    console.error(`No round could inject: ${required.join(", ")}`);
+    passed = false;
   }
   flush();
   summarize(results, passed);
   return passed;
 }
 
-for (const kind of only.filter((kind) => !KINDS.includes(kind))) {
-  console.error(`Unknown fault "${kind}". Available: ${KINDS.join(", ")}`);
-  Deno.exit(2);
-}
 Deno.exit(await (options.check ? checkFile(options.check) : torture()) ? 0 : 1);

@@ -167,22 +167,23 @@ export class Nemesis {
     this.#probe = new ClusterProbe(options);
   }
 
+  /** Injects and undoes each of these faults that the round allows, one at a time. */
+  async injectEach(kinds: readonly FaultKind[]): Promise<void> {
+    for (const kind of kinds) {
+      if (!this.#allows(kind)) continue;
+      await this.#sleep(this.#options.random.between(500, 1500));
+      if (this.#abort.signal.aborted) return;
+      await this.#inject(kind);
+    }
+  }
+
   /** Injects faults until {@linkcode end}. Undoes each fault before it returns. */
   async run(
     deck: Deck,
     isSelected: (kind: FaultKind) => boolean,
   ): Promise<void> {
-    const { random, databases, disks, images, shortSessions } = this.#options;
-    const hasSeveral = databases.names.length > 1;
-    const fits = (kind: FaultKind) =>
-      isSelected(kind) && (!kind.startsWith("full disk") || disks !== null) &&
-      (kind !== "power loss" || images !== null) &&
-      (kind !== "outlast sessions" || shortSessions) &&
-      (groupOf(kind) !== "database" || hasSeveral) &&
-      (kind !== "lose new node" ||
-        disks === null && images === null && this.#newNodes < NEW_NODES_MAX) &&
-      // The directory of a small disk can't be moved.
-      (kind !== "wipe majority" || disks === null);
+    const { random } = this.#options;
+    const fits = (kind: FaultKind) => isSelected(kind) && this.#allows(kind);
     await this.#sleep(random.between(500, 1500));
     while (!this.#abort.signal.aborted) {
       const rare = RARE.filter(fits).find(() => random.below(4) === 0);
@@ -231,6 +232,19 @@ export class Nemesis {
     await databases.useAllNodes();
     await databases.maintain();
     await databases.settled();
+  }
+
+  /** True if the round has the disks, the databases and the sessions that a fault needs. */
+  #allows(kind: FaultKind): boolean {
+    const { databases, disks, images, shortSessions } = this.#options;
+    return (!kind.startsWith("full disk") || disks !== null) &&
+      (kind !== "power loss" || images !== null) &&
+      (kind !== "outlast sessions" || shortSessions) &&
+      (groupOf(kind) !== "database" || databases.names.length > 1) &&
+      (kind !== "lose new node" ||
+        disks === null && images === null && this.#newNodes < NEW_NODES_MAX) &&
+      // The directory of a small disk can't be moved.
+      (kind !== "wipe majority" || disks === null);
   }
 
   async #inject<Kind extends FaultKind>(kind: Kind): Promise<void> {

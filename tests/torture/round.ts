@@ -68,6 +68,8 @@ export interface RoundOptions {
   readonly random: Random;
   readonly deck: Deck;
   readonly isSelected: (kind: FaultKind) => boolean;
+  /** The round begins with these faults, as far as it allows them, however short `loadMs` is. */
+  readonly required: readonly FaultKind[];
   readonly onRecord: (record: TortureRecord) => void;
   /** Receives all resources of the round. The caller must dispose of it. */
   readonly stack: AsyncDisposableStack;
@@ -151,10 +153,7 @@ export async function runRound(options: RoundOptions): Promise<RoundResult> {
     (text) => checks.violate("changes of roles are applied once", text),
   );
   stack.use(administrator);
-  const injecting = nemesis.run(options.deck, options.isSelected);
-  await Promise.race([injecting, sleep(options.loadMs, options.signal)]);
-  nemesis.end();
-  await injecting;
+  await injectFaults(nemesis, options);
   await checks.try("all nodes start again", () => nemesis.heal());
   await administrator[Symbol.asyncDispose]();
   const jobs = await checks.countJobs();
@@ -175,6 +174,15 @@ export async function runRound(options: RoundOptions): Promise<RoundResult> {
     splits: await parts.databases.countSplits().catch(() => 0),
     output: cluster.output(),
   };
+}
+
+/** Injects the required faults, and then random faults for `loadMs`. */
+async function injectFaults(nemesis: Nemesis, options: RoundOptions) {
+  await nemesis.injectEach(options.required);
+  const injecting = nemesis.run(options.deck, options.isSelected);
+  await Promise.race([injecting, sleep(options.loadMs, options.signal)]);
+  nemesis.end();
+  await injecting;
 }
 
 /** Gives each node a file system of its own, if the round needs that. */

@@ -1,9 +1,9 @@
 /** Short runs of the subcommands of `deno task torture`. */
 
-import { assert } from "@std/assert";
+import { assert, assertEquals, assertMatch } from "@std/assert";
 import { clusterTest } from "../harness/cluster.ts";
 import { CLUSTER_NEEDS, needs } from "../harness/needs.ts";
-import { outputOf } from "../harness/outcome.ts";
+import { outcomeOf, outputOf } from "../harness/outcome.ts";
 import { SEED } from "../harness/seed.ts";
 import { Random } from "../sim/random.ts";
 import { Deck, type FaultKind, FAULTS } from "./nemesis.ts";
@@ -32,6 +32,7 @@ needs(
       random: new Random(seed),
       deck: new Deck(new Random(seed, "deck")),
       isSelected: (kind) => !SLOW.includes(kind),
+      required: [],
       onRecord: () => {},
       stack,
       signal: new AbortController().signal,
@@ -77,5 +78,27 @@ needs(
       ...["run", "-q", "--lock", "--frozen", "--no-prompt", "-P=test"],
       ...["tests/torture/tls.ts", "--seconds", "10"],
     ]);
+  },
+);
+
+needs(
+  CLUSTER_NEEDS,
+  "torture: a task fails if it lacks a program for its faults",
+  async () => {
+    const cases = {
+      "main.ts": /Cannot inject "full disk"[^]*Cannot inject "power loss"/,
+      "files.ts": /Cannot make the files of etcd/,
+      "kubernetes.ts": /Cannot run Kubernetes/,
+    };
+    // Without --allow-run, every program counts as missing.
+    const permissions = ["-RES", "--allow-write=.tmp"];
+    for (const [file, message] of Object.entries(cases)) {
+      const { code, stderr } = await outcomeOf([
+        ...["run", "-q", "--lock", "--frozen", "--no-prompt", ...permissions],
+        `tests/torture/${file}`,
+      ]);
+      assertEquals(code, 1, stderr);
+      assertMatch(stderr, message);
+    }
   },
 );
