@@ -6,12 +6,19 @@ import { READABLE_VARIABLES } from "../../cli/launch/launcher.ts";
 import { NODE_V8_FLAGS } from "../../cli/launch/node_flags.ts";
 import { protoFile, readableFolders } from "../../cli/installation.ts";
 import manifest from "../../deno.json" with { type: "json" };
+import importMap from "../../imports.json" with { type: "json" };
 import { importsOf, resolved } from "../harness/imports.ts";
 import { needs, ROOT, tempDir } from "../harness/needs.ts";
 import { outcomeOf } from "../harness/outcome.ts";
 
+const WORKERS = manifest.compile.include.filter((path) =>
+  path.endsWith("_worker.ts")
+);
 const FILE_REGEXP =
   /\$\{import\.meta\.dirname\}\/([\w./-]+)|new URL\(\s*"([\w./-]+)",\s*import\.meta\.url/g;
+/** An import outside a comment. The group is the name of the package. */
+const PACKAGE_IMPORT_REGEXP =
+  /^(?! *\*).*(?:from |import\(?) ?"((?:@[\w-]+\/)?\w[\w.-]*)/gm;
 
 /** The program's modules: what is imported from `entry`, and from there on. */
 function modulesFrom(entry: string): Map<string, string> {
@@ -26,9 +33,26 @@ function modulesFrom(entry: string): Map<string, string> {
   return found;
 }
 
+/** The npm packages of `imports.json`, and the packages that the program imports. */
+function packagesByUse() {
+  const code = ["cli/main.ts", ...WORKERS]
+    .flatMap((entry) => [...modulesFrom(entry).values()]).join("\n");
+  const imported = Array.from(
+    code.matchAll(PACKAGE_IMPORT_REGEXP),
+    ([, name]) => name,
+  );
+  const names = Object.entries(importMap.imports)
+    .filter(([name, target]) => target.startsWith(`npm:${name}@`))
+    .map(([name]) => name);
+  return {
+    used: names.filter((name) => imported.includes(name)),
+    all: names,
+  };
+}
+
 needs(
   ["read", "write", "run"],
-  "compile: the task runs to its end with a stand-in for the base binary",
+  "compile: on a stand-in for the base, the binary has the program's files and only its packages",
   async () => {
     await using dir = await tempDir();
     const binary = `${dir.path}/dkv`;
@@ -52,6 +76,13 @@ needs(
         `The binary lacks ${path}`,
       );
     }
+    const { all, used } = packagesByUse();
+    assert(used.includes("zod") && !used.includes("fast-check"));
+    // The binary has the `package.json` of each package that it holds.
+    assertEquals(
+      all.filter((name) => bytes.includes(`"name": "${name}"`)),
+      used,
+    );
   },
 );
 
@@ -102,11 +133,8 @@ needs(
   ["read", "run"],
   "workers: a node may read every module of its workers",
   () => {
-    const workers = manifest.compile.include.filter((path) =>
-      path.endsWith("_worker.ts")
-    );
     const folders = readableFolders();
-    const unreadable = workers.flatMap((path) => [...modulesFrom(path).keys()])
+    const unreadable = WORKERS.flatMap((path) => [...modulesFrom(path).keys()])
       .filter((path) =>
         !folders.some((folder) => `${ROOT}${path}`.startsWith(`${folder}/`))
       );
