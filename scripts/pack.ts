@@ -1,6 +1,7 @@
 /**
  * `deno task pack`: builds the npm packages `@dkv/client` and `dkv`, as files that npm can install.
- * `deno task release` adds the binary for this machine, and SHA256SUMS.
+ * `deno task release` adds the binary for this machine, runs the demo of the package and of the
+ * binary, and adds SHA256SUMS.
  *
  * ```text
  *   dist/dkv-client-VERSION.tgz   dist/dkv-VERSION.tgz
@@ -15,6 +16,8 @@
 
 import { parseArgs } from "@std/cli/parse-args";
 import { createHash } from "node:crypto";
+import { rmSync } from "node:fs";
+import { resolve } from "node:path";
 import { RELEASE } from "../base/version.ts";
 import { quoteForShell } from "../cli/launch/exec.ts";
 import { CLIENT_ENTRIES, webName } from "./client_entries.ts";
@@ -25,10 +28,16 @@ const USAGE = `Usage: deno task pack [-- --out DIR]
 Builds the npm packages @dkv/client and dkv.
 
   --out DIR  directory for the packages; default dist
-  --release  also build the binary, and SHA256SUMS for all three files`;
+  --release  also build the binary, run both demos, and write SHA256SUMS`;
 
 const ROOT = decodeURIComponent(new URL("..", import.meta.url).pathname);
 const OUT = "dist";
+const BINARY = `dkv-${RELEASE}-${Deno.build.target}`;
+const CHECKSUMS = "SHA256SUMS";
+/** The demo's last line. An exit code alone would also accept a program that does nothing. */
+const DEMO_PASSED_REGEXP = /✓ \d+ steps, all results verified/;
+/** Ends a step that hangs. */
+const STEP_MS_MAX = 600_000;
 /** The first version with `Symbol.asyncDispose`. */
 const NODE_VERSION_MIN = "20.5.0";
 /** The version that runs `dkv`. Change it together with README.md, `.ci/run` and the workflows. */
@@ -78,7 +87,7 @@ interface Project {
 
 async function main(): Promise<number> {
   let unknown = "";
-  const { out, help, release } = parseArgs(
+  const { out, help, release: isRelease } = parseArgs(
     Deno.args.filter((arg) => arg !== "--"),
     {
       boolean: ["help", "release"],
@@ -96,11 +105,7 @@ async function main(): Promise<number> {
   }
   try {
     Deno.mkdirSync(out, { recursive: true });
-    const names = await build(out);
-    if (release) {
-      names.push(await compile(out));
-      names.push(writeChecksums(out, names));
-    }
+    const names = await (isRelease ? release(out) : build(out));
     for (const name of names) console.log(`${out}/${name}`);
     return 0;
   } catch (error) {
@@ -108,6 +113,62 @@ async function main(): Promise<number> {
     console.error(error.message);
     return 1;
   }
+}
+
+/**
+ * Builds and runs everything that a release ships, and returns the names of the files. The files
+ * reach `out` only after both demos have passed, and the checksums come last.
+ */
+async function release(out: string): Promise<string[]> {
+  for (const name of [CHECKSUMS, BINARY]) {
+    rmSync(`${out}/${name}`, { force: true });
+  }
+  const temp = resolve(Deno.makeTempDirSync({ dir: out, prefix: "release-" }));
+  try {
+    const packages = await build(temp);
+    const cwd = `${temp}/project`;
+    await install(packages.map((name) => `${temp}/${name}`), cwd);
+    await runDemo("the npm package", { cwd, program: "node_modules/.bin/dkv" });
+    await compile(`${temp}/${BINARY}`);
+    await runDemo("the binary", { cwd: temp, program: `./${BINARY}` });
+    const names = [...packages, BINARY];
+    writeChecksums(temp, names);
+    names.push(CHECKSUMS);
+    for (const name of names) {
+      Deno.renameSync(`${temp}/${name}`, `${out}/${name}`);
+    }
+    return names;
+  } finally {
+    Deno.removeSync(temp, { recursive: true });
+  }
+}
+
+/** Installs packed files into a new project, as a user does. */
+async function install(files: readonly string[], project: string) {
+  Deno.mkdirSync(project);
+  writeJson(`${project}/package.json`, { private: true });
+  const options = ["--loglevel=error", "--ignore-scripts", "--no-audit"];
+  await run("npm", ["install", "--prefix", project, ...options, ...files]);
+}
+
+/** Fails unless a program runs the whole demo, on three nodes of its own. */
+async function runDemo(
+  what: string,
+  { cwd, program }: { cwd: string; program: string },
+): Promise<void> {
+  // This process may only start `deno` and `npm`, so a task starts the program.
+  const output = await run("deno", [
+    ...["task", "--quiet", "--cwd", cwd, "--eval"],
+    `NO_COLOR=1 ${quoteForShell(program)} demo --private`,
+  ]);
+  if (!DEMO_PASSED_REGEXP.test(output)) {
+    throw new StepFailed(
+      `The demo of ${what} hasn't verified its results. It printed: ${
+        output || "nothing"
+      }`,
+    );
+  }
+  console.log(`The demo of ${what} has passed`);
 }
 
 /** Builds both packages and returns the names of their files. */
@@ -141,29 +202,26 @@ async function build(out: string): Promise<string[]> {
   }
 }
 
-/** Builds the binary as the task `compile` does, and returns the name of its file. */
-async function compile(out: string): Promise<string> {
-  const name = `dkv-${RELEASE}-${Deno.build.target}`;
+/** Builds the binary as the task `compile` does. */
+async function compile(path: string): Promise<void> {
   const { command } = readJson<Project>("deno.json").tasks.compile;
   // `deno task ok` checks the types.
   const changed = command.replace(
     `--output ${OUT}/dkv`,
-    () => `--no-check --output ${quoteForShell(`${out}/${name}`)}`,
+    () => `--no-check --output ${quoteForShell(path)}`,
   );
   await run("deno", ["task", "--quiet", "--eval", changed]);
-  return name;
 }
 
-/** Writes the file that `sha256sum --check` reads, and returns its name. */
-function writeChecksums(out: string, names: readonly string[]): string {
+/** Writes the file that `sha256sum --check` reads. */
+function writeChecksums(out: string, names: readonly string[]): void {
   const lines = names.map((name) => {
     const hash = createHash("sha256").update(
       Deno.readFileSync(`${out}/${name}`),
     );
     return `${hash.digest("hex")}  ${name}\n`;
   });
-  Deno.writeTextFileSync(`${out}/SHA256SUMS`, lines.join(""));
-  return "SHA256SUMS";
+  Deno.writeTextFileSync(`${out}/${CHECKSUMS}`, lines.join(""));
 }
 
 /** Writes the code and the types of both packages. */
@@ -318,6 +376,7 @@ async function run(command: string, args: readonly string[]): Promise<string> {
       stdin: "null",
       stdout: "piped",
       stderr: "piped",
+      signal: AbortSignal.timeout(STEP_MS_MAX),
     }).output();
   } catch (error) {
     if (!(error instanceof Deno.errors.NotFound)) throw error;

@@ -58,6 +58,8 @@ export const LONGEST_FILES: readonly string[] = [
   "tests/service/console/browser_interop_test.ts",
   "tests/service/etcd/kubernetes_interop_test.ts",
   "tests/pack/pack_interop_test.ts",
+  "tests/pack/release_interop_test.ts",
+  "tests/torture/power_interop_test.ts",
 ];
 
 /** Returns the suite of a file, or null if the file has no tests. */

@@ -1,5 +1,5 @@
-# Builds the npm packages, the binary and SHA256SUMS for a tag, and attaches them to a draft of the
-# release. It publishes nothing: see "Releases" in CONTRIBUTING.md.
+# Builds the npm packages, the binary and SHA256SUMS for a tag, runs them, and attaches them to a
+# draft of the release. It publishes nothing: see "Releases" in CONTRIBUTING.md.
 name: Release
 
 on:
@@ -13,8 +13,24 @@ jobs:
   test:
     uses: ./.github/workflows/ci.yml
 
+  interop:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    # As in ci.yml. Losses of power also need the loop devices that the kernel adds to /dev.
+    container:
+      image: node:20-bookworm
+      options: --init --privileged -v /dev:/dev
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: .ci/run interop
+
   build:
-    needs: test
+    needs: [test, interop]
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     permissions:
