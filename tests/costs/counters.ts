@@ -13,6 +13,7 @@ import { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import { countParts } from "../../proto/formats/json_text.ts";
 import { RecordFields } from "../../proto/formats/record_fields.ts";
 import { QuotaCheck } from "../../service/quota.ts";
+import { PageFile } from "../../store/lsm/page_file.ts";
 import { TreeReader } from "../../store/lsm/tree_reader.ts";
 
 const NO_WORK = {
@@ -22,6 +23,8 @@ const NO_WORK = {
   /** The searches in the key index, and the keys that ranges have passed. */
   lookups: 0,
   visits: 0,
+  /** The pages of runs that were read in both trees of the key index, also from the cache. */
+  pages: 0,
   jsonParts: 0,
 };
 export type Work = typeof NO_WORK;
@@ -144,6 +147,7 @@ function rowSpies(counts: Counts): Disposable[] {
 
 function searchSpies(counts: Counts): Disposable[] {
   return [
+    observe(PageFile.prototype, "read", () => counts.add("pages", 1)),
     observe(TreeReader.prototype, "at", () => counts.add("lookups", 1)),
     observe(TreeReader.prototype, "count", () => counts.add("lookups", 1)),
     wrap(TreeReader.prototype, "visit", (visit, [span, selection, visitor]) => {

@@ -173,6 +173,24 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "",
   },
   {
+    name: "count-walks-keys",
+    test: "tests/client/costs/costs_slow_test.ts",
+    what: "a count walks all keys of a run, instead of adding up its summaries",
+    file: "store/lsm/run.ts",
+    find: "return this.#count(this.root, span);",
+    replace:
+      "return this.walk({ ...span, reverse: false, changedFrom: 0, withPresent: true, " +
+      "fillsCache: true }).reduce((sum, item) => sum + +item.exists - +item.existed, 0);",
+  },
+  {
+    name: "count-reads-all-leaves",
+    test: "tests/client/costs/costs_slow_test.ts",
+    what: "a count opens the branches that lie wholly inside its range",
+    file: "store/lsm/run.ts",
+    find: "if (isWhole || node.effectiveItems === 0)",
+    replace: "if (node.effectiveItems === 0)",
+  },
+  {
     name: "list-without-pause",
     test: "tests/costs/costs_slow_test.ts",
     what: "a list of a past revision skips any number of keys in one step",

@@ -1,12 +1,15 @@
 /**
  * A call costs what its answer costs. Each method that reads gives the same answer in a small
- * database and in one that is a hundred times larger, for the same requests, bytes and visits.
+ * database and in one that is a hundred times larger, for the same requests, bytes and visits, and
+ * for about as many pages of the key index.
  */
 
-import { assert } from "@std/assert";
+import { assert, assertEquals } from "@std/assert";
 import { connect } from "../../../client/client.ts";
+import { Flusher, smallLeaves } from "../../costs/flusher.ts";
 import { ONE_NODE, TestCluster } from "../../harness/cluster.ts";
 import { CLUSTER_NEEDS, needs } from "../../harness/needs.ts";
+import { growthOf, listedNameOf, READ_NO_PAGE } from "./key_index_use.ts";
 import { Meter } from "./meter.ts";
 import { type Read, READS } from "./reads.ts";
 import { buildStage, SIZES, type Stage } from "./stage.ts";
@@ -31,6 +34,8 @@ needs(
   "costs: a call costs what its answer costs",
   async (test) => {
     using meter = new Meter();
+    using flusher = new Flusher();
+    using _leaves = smallLeaves();
     await using cleanup = new AsyncDisposableStack();
     const start = async (size: number) => {
       const settings = { requestTimeoutMs: 60_000 };
@@ -43,17 +48,23 @@ needs(
       const sharded = cleanup.use(
         await connect(addresses, { database: "sharded", timeoutMs }),
       );
-      return await buildStage({ client, sharded }, size);
+      return await buildStage({ client, sharded, flusher }, size);
     };
     const small = await start(SIZES.small),
       large = await start(SIZES.large);
     for (const read of READS) {
-      await test.step(read.name, () =>
-        meter.compare({
-          ...read,
+      await test.step(read.name, async () => {
+        const { pages } = await meter.compare({
+          ...growthOf(read),
           small: () => answerOf(read, small),
           large: () => answerOf(read, large),
-        }));
+        });
+        assertEquals(
+          pages === 0,
+          READ_NO_PAGE.includes(listedNameOf(read)),
+          `The call has read ${pages} pages`,
+        );
+      });
     }
   },
 );

@@ -17,6 +17,7 @@ import { LogPositions } from "../../../client/transport/log_positions.ts";
 import { PendingOperation } from "../../../client/transport/pending_operation.ts";
 import { SocketChannel } from "../../../client/transport/socket_channel.ts";
 import { readPipelineRequest } from "../../../proto/generated/kvstore.ts";
+import { Run } from "../../../store/lsm/run.ts";
 import { Mvcc } from "../../../store/mvcc.ts";
 import { newSortedSet, type SortedSet } from "../../../store/queues/head.ts";
 import { countDuring, Counts, observe, wrap } from "../../costs/counters.ts";
@@ -28,26 +29,42 @@ export interface Cost {
   bytes: number;
   /** The rows, keys, queues and messages that the nodes have looked at. */
   visits: number;
+  /** The deleted keys that walks of runs have passed. */
+  tombstones: number;
+  /** The pages of runs that the nodes have read, also from the cache. */
+  pages: number;
 }
 
 /** The same call in two databases. Both must be repeatable, and return equal answers. */
 export interface Comparison {
   small(): Promise<unknown>;
   large(): Promise<unknown>;
-  /** The counts that must grow. All others must not. Default: none. */
+  /**
+   * The counts that must grow. All others must not, except that more visits may meet more
+   * tombstones, and that both may take more pages. Default: none.
+   */
   readonly grows?: readonly (keyof Cost)[] | undefined;
   /** How many more visits the large database may take, without counting as growth. Default: 0. */
   readonly extraVisits?: number | undefined;
 }
 
-const KINDS = ["requests", "bytes", "visits"] as const;
+const NO_COST: Cost = {
+  requests: 0,
+  bytes: 0,
+  visits: 0,
+  tombstones: 0,
+  pages: 0,
+};
+const KINDS = Object.keys(NO_COST) as (keyof Cost)[];
+/** The counts of the nodes' work. The other counts are taken at the clients. */
+const NODE_KINDS = ["visits", "tombstones", "pages"] as const;
 /** So long that no client sends a request again only because the machine is busy. */
 const ATTEMPT_MS = 60_000;
 
 /** Sees the calls that begin while it exists, so create it before the clients connect. */
 export class Meter implements Disposable {
   readonly #spies = new DisposableStack();
-  #cost: Cost = { requests: 0, bytes: 0, visits: 0 };
+  #cost = { ...NO_COST };
   #counts = new Counts();
   /** True while a client asks for the log index, as it does after some time without writes. */
   #isRefreshing = false;
@@ -55,6 +72,7 @@ export class Meter implements Disposable {
   constructor() {
     this.#spyOnCalls();
     this.#spyOnVisits();
+    this.#spyOnTombstones();
     this.#ignoreTimers();
     this.#removeClientTiming();
   }
@@ -63,17 +81,20 @@ export class Meter implements Disposable {
   async measure(
     call: () => Promise<unknown>,
   ): Promise<{ answer: unknown; cost: Cost }> {
-    const cost = this.#cost = { requests: 0, bytes: 0, visits: 0 };
+    this.#cost = { ...NO_COST };
     let answer: unknown;
     await countDuring(async (counts) => {
       this.#counts = counts;
       answer = await call();
     });
-    return { answer, cost: { ...cost, visits: this.#visits } };
+    return { answer, cost: this.#total };
   }
 
-  /** Throws unless the answers are equal, and exactly the expected counts grow. */
-  async compare(comparison: Comparison): Promise<void> {
+  /**
+   * Throws unless the answers are equal, and exactly the expected counts grow. Returns the cost in
+   * the large database.
+   */
+  async compare(comparison: Comparison): Promise<Cost> {
     const { grows = [], extraVisits = 0 } = comparison;
     // A first call may also open a connection, or check the indexes of its collection.
     assertEquals(
@@ -86,29 +107,42 @@ export class Meter implements Disposable {
     assertEquals(inLarge.answer, inSmall.answer, "The answers differ");
     const small = inSmall.cost, large = inLarge.cost;
     const allowed = allowedAfter(small, extraVisits);
+    if (grows.includes("visits")) {
+      allowed.tombstones = allowed.pages = Infinity;
+    } else if (grows.includes("tombstones")) {
+      allowed.pages += large.tombstones;
+    }
     const grown = KINDS.filter((kind) => large[kind] > allowed[kind]);
     const costs = JSON.stringify({ small, large });
     assert(
       KINDS.every((kind) => grown.includes(kind) === grows.includes(kind)),
       `Grown: [${grown}], expected: [${grows}]. ${costs}`,
     );
+    return large;
   }
 
   [Symbol.dispose](): void {
     this.#spies.dispose();
   }
 
-  get #visits(): number {
-    const { rows, lookups, visits } = this.#counts.total;
-    return this.#cost.visits + rows + lookups + visits;
+  get #total(): Cost {
+    const { rows, lookups, visits, pages } = this.#counts.total;
+    return {
+      ...this.#cost,
+      visits: this.#cost.visits + rows + lookups + visits,
+      pages: this.#cost.pages + pages,
+    };
   }
 
-  /** Takes back the visits of the nodes' ticks. */
+  /** Takes back the work of the nodes' ticks. */
   #ignoreTimers(): void {
     const uncounted = (run: () => void) => () => {
-      const before = this.#visits;
+      const before = this.#total;
       run();
-      this.#cost.visits -= this.#visits - before;
+      const after = this.#total;
+      for (const kind of NODE_KINDS) {
+        this.#cost[kind] -= after[kind] - before[kind];
+      }
     };
     this.#spies.use(
       wrap(
@@ -193,13 +227,28 @@ export class Meter implements Disposable {
     ];
     for (const spy of spies) this.#spies.use(spy);
   }
+
+  #spyOnTombstones(): void {
+    this.#spies.use(
+      wrap(Run.prototype, "walk", (walk, args) =>
+        walk(...args).map((item) => {
+          if (!item.exists) this.#cost.tombstones++;
+          return item;
+        })),
+    );
+  }
 }
 
-/** Higher revisions take more bytes, and a search may look at a few more neighbours. */
+/**
+ * Higher revisions take more bytes, a search may look at a few more neighbours, and larger runs are
+ * higher trees.
+ */
 function allowedAfter(small: Cost, extraVisits: number): Cost {
   return {
     requests: small.requests,
     bytes: 1.25 * small.bytes + 16,
     visits: 1.25 * small.visits + 16 + extraVisits,
+    tombstones: 1.25 * small.tombstones + 16,
+    pages: 2 * small.pages + 16 + extraVisits,
   };
 }

@@ -2,6 +2,7 @@
 
 import { assertRejects } from "@std/assert";
 import type { Keyspace } from "../../../client/client.ts";
+import { Flusher } from "../../costs/flusher.ts";
 import { times } from "../../costs/scenario.ts";
 import { clusterTest, ONE_NODE } from "../../harness/cluster.ts";
 import { keysOf, open } from "../helpers.ts";
@@ -9,10 +10,15 @@ import { Meter } from "./meter.ts";
 
 clusterTest("costs: the meter notices growth", ONE_NODE, async (cluster) => {
   using meter = new Meter();
+  using flusher = new Flusher();
   await using client = await open(cluster);
   const small = client.prefix("small/"), large = client.prefix("large/");
   await small.put("0", "");
   await Promise.all(times(100, (at) => large.put(`${at}`, "")));
+  await Promise.all(times(100, (at) => large.put(`x${at}`, "")));
+  flusher.flush();
+  await large.delete({ prefix: "x" });
+  flusher.flush();
   const inBoth = (call: (kv: Keyspace) => Promise<unknown>) => ({
     small: () => call(small),
     large: () => call(large),
@@ -22,11 +28,14 @@ clusterTest("costs: the meter notices growth", ONE_NODE, async (cluster) => {
   const failures = {
     "Grown: [], expected: [bytes]": { ...get, grows: ["bytes"] as const },
     "The answers differ": inBoth((kv) => kv.count()),
-    "Grown: [bytes,visits]": inBoth(async (kv) => (await keysOf(kv, ""))[0]),
+    "Grown: [bytes,visits,tombstones]": inBoth(async (kv) =>
+      (await keysOf(kv, ""))[0]
+    ),
+    "Grown: [tombstones]": inBoth((kv) => keysOf(kv, "x")),
     "Grown: [requests,bytes": inBoth(async (kv) => {
       await Promise.all(times(await kv.count(), () => client.status()));
     }),
-    "Grown: [requests,bytes,visits]": inBoth(async (kv) => {
+    "Grown: [requests,bytes,visits,pages]": inBoth(async (kv) => {
       await Promise.all(times(await kv.count(), (at) => kv.get(`${at}`)));
     }),
   };

@@ -120,6 +120,8 @@ function keyCalls(owner: string): Calls<Keyspace | Tx> {
       ),
     [`${owner}.list among deleted keys`]: (kv) =>
       all(kv.list({ prefix: "gone/" })),
+    [`${owner}.list among deleted keys without a history`]: (kv) =>
+      all(kv.list({ prefix: "ended/" })),
     [`${owner}.count`]: async (kv, { userCount }) =>
       await kv.count(USERS) === userCount,
   };

@@ -7,6 +7,12 @@ import { assertEquals } from "@std/assert";
 import { CLIENT_ENTRIES } from "../../../scripts/client_entries.ts";
 import { needs } from "../../harness/needs.ts";
 import { exportedBy } from "../surface.ts";
+import {
+  listedNameOf,
+  PASS_ENDED_DELETES,
+  PASS_RECENT_DELETES,
+  READ_NO_PAGE,
+} from "./key_index_use.ts";
 import { type Read, READS } from "./reads.ts";
 
 /** The public methods without a call, by reason and class. Functions have the class "". */
@@ -139,6 +145,16 @@ needs(["read"], "costs: each public method that reads has a call", () => {
     missing: [...unmeasured.difference(new Set(exempt))],
     stale: exempt.filter((name) => !unmeasured.has(name)),
   }, { missing: [], stale: [] });
+});
+
+Deno.test("costs: the lists about the key index name only existing calls", () => {
+  const names = new Set(READS.map(listedNameOf));
+  const listed = [
+    ...PASS_ENDED_DELETES,
+    ...PASS_RECENT_DELETES,
+    ...READ_NO_PAGE,
+  ];
+  assertEquals(listed.filter((name) => !names.has(name)), []);
 });
 
 needs(["read"], "costs: a docstring says why a cost grows", () => {

@@ -1,0 +1,99 @@
+/**
+ * How the calls of `reads.ts` use the key index. The lists are exact: a call fails if it is missing
+ * from a list, and also if it no longer belongs there. A name applies inside transactions, too.
+ *
+ * @module
+ */
+
+import type { Comparison } from "./meter.ts";
+import type { Read } from "./reads.ts";
+
+/**
+ * A known defect: these calls pass deleted keys whose history has ended. A merge drops such keys
+ * only when it joins the runs of their puts and their deletes, and no read makes that merge due.
+ */
+export const PASS_ENDED_DELETES: readonly string[] = [
+  "Collection.migrate",
+  "Collection.mirror",
+  "Collection.watch",
+  "CollectionIndex.delete",
+  "CollectionIndex.list",
+  "CollectionIndex.list by a beginning",
+  "DkvSessionStore.all",
+  "Driver.getKeys",
+  "Election.leader",
+  "Election.observe",
+  "IndexQueries.delete",
+  "IndexQueries.page",
+  "IndexQueries.query",
+  "KeyReader.list among deleted keys without a history",
+  "KeyReader.list in reverse",
+  "KeyReader.list of a prefix",
+  "KeyReader.list of the past",
+  "KeyReader.list with a limit",
+  "KeyReader.watch with the current entries",
+  "Keyspace.mirror",
+  "KeyvStore.iterator",
+  "Kv.list",
+  "Kv.list with a limit",
+  "LowLevel.timeToLive",
+  "LowLevel.transact",
+  "Tx.list after a delete",
+  "Tx.list among deleted keys without a history",
+  "Tx.list in reverse",
+  "Tx.list in reverse after a delete",
+  "Tx.list of a prefix",
+  "Tx.list with a limit",
+];
+
+/**
+ * These calls meet thousands of deleted keys in a row, which are still in the history. They pass
+ * some hundred of these keys, and then search for the next existing key by counts.
+ */
+export const PASS_RECENT_DELETES: readonly string[] = [
+  "Admin.browse",
+  "KeyReader.list among deleted keys",
+  "TenantCollections.migrate",
+  "Tenants.list",
+  "Tx.list among deleted keys",
+];
+
+/** All other calls must read a page. Otherwise, their costs would say nothing about the disk. */
+export const READ_NO_PAGE: readonly string[] = [
+  // These calls read no key.
+  "Client.status",
+  "Databases.list",
+  "Driver.watch",
+  "Users.list",
+  "Watch.synced",
+  // The rows of messages, of versions and of the timeline answer these calls.
+  "History.diff",
+  "History.lastChange",
+  "History.revisionAt",
+  "Queue.get",
+  "Queue.messages",
+  "Queue.result",
+  // The call's previous write has put its key into the memtable.
+  "KeyValue.update",
+];
+
+/** The counts of the searches for the next existing key. A walk would take thousands of visits. */
+const SEARCH_VISITS = 250;
+
+/** The name of a call in the lists above. */
+export function listedNameOf({ name }: Read): string {
+  return name.split(",")[0]!;
+}
+
+/** The growth of a call: its own, and the growth that deleted keys add. */
+export function growthOf(
+  read: Read,
+): Pick<Comparison, "grows" | "extraVisits"> {
+  const { grows = [], extraVisits = 0 } = read;
+  const searches = PASS_RECENT_DELETES.includes(listedNameOf(read));
+  const passes = searches || PASS_ENDED_DELETES.includes(listedNameOf(read));
+  return {
+    grows: passes ? [...grows, "tombstones"] : grows,
+    extraVisits: extraVisits + (searches ? SEARCH_VISITS : 0),
+  };
+}
