@@ -315,7 +315,7 @@ async function failuresAcross(event: Event, world: World): Promise<string[]> {
 clusterTest("events: a client that has missed nothing goes on", {
   nodes: 4,
   kvConnect: {},
-  program: `${ROOT}tests/events/jumping_clock_node.ts`,
+  program: `${ROOT}tests/events/node.ts`,
 }, async (cluster) => {
   await using stack = new AsyncDisposableStack();
   const world = await setUp(cluster, stack);

@@ -1,0 +1,11 @@
+/**
+ * Runs `dkv` like `jumping_clock_node.ts`, with a balancer that doesn't even out the nodes. In a
+ * long run, the balancer would move a replica, and so end calls that the event itself doesn't end.
+ *
+ * @module
+ */
+
+import { BALANCER_DEFAULTS } from "../../cluster/placement/balancer.ts";
+
+Object.assign(BALANCER_DEFAULTS, { unevenMs: Infinity });
+await import("./jumping_clock_node.ts");
