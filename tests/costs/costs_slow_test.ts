@@ -12,6 +12,7 @@ import { COMMANDS, OPERATIONS } from "../../store/operations/table.ts";
 import { clusterTest, ONE_NODE } from "../harness/cluster.ts";
 import { smallerLimits } from "../harness/limits.ts";
 import { countDuring, type Counts, type Work } from "./counters.ts";
+import { Flusher } from "./flusher.ts";
 import { sendChecked, type WorstRequest } from "./scenario.ts";
 import { SCENARIOS, WITHOUT_SCENARIO } from "./scenarios.ts";
 import { addUser, User } from "./user.ts";
@@ -28,8 +29,14 @@ const STEP_MAX: Work = {
   bytes: 3 * LIMITS.valueBytesMax,
   lookups: 4 * LIMITS.transactionOperationsMax,
   visits: 20_000,
+  pages: 100_000,
   jsonParts: 180_000,
 };
+
+/** A search reads a filter and up to two paths of each run, however many keys its range has. */
+const SEARCH_PAGES_MAX = 16;
+/** A merge may read this many pages in the background, even during a request without a search. */
+const MERGE_PAGES_MAX = 5000;
 
 clusterTest("costs: the most expensive requests are bounded", {
   ...ONE_NODE,
@@ -41,10 +48,12 @@ clusterTest("costs: the most expensive requests are bounded", {
     derivedBytesMax: SCALE * LIMITS.derivedBytesMax + MIB,
     readWorkMax: SCALE * LIMITS.transactionWorkMax,
   });
+  using flusher = new Flusher();
   await using user = await User.connect(await addUser(cluster, SCALE));
   const covered = Object.values(WITHOUT_SCENARIO);
   for (const scenario of SCENARIOS) {
     for await (const request of scenario(user)) {
+      flusher.flush();
       const counts = await countDuring(() => sendChecked(request));
       assertBounded(request, counts);
       covered.push(request.covers);
@@ -74,6 +83,8 @@ function assertBounded(
   for (const kind of ["keys", "bytes"] as const) {
     check(`added ${kind}`, growth[kind], request.refusedBy ? 0 : allowed[kind]);
   }
+  const readPagesMax = SEARCH_PAGES_MAX * total.lookups + total.visits;
+  check("pages", total.pages, readPagesMax + MERGE_PAGES_MAX);
   if (request.exemption !== undefined) return;
   const work = total.rows * WORK.row + total.bytes * WORK.readByte +
     total.lookups * WORK.lookup +
