@@ -35,8 +35,12 @@ export interface Postgres extends AsyncDisposable {
   readonly pool: unknown;
   /** The primary, as `host:port`. */
   readonly address: string;
-  /** The parent of all processes of the primary. */
-  readonly pid: number;
+  /** The parent of all processes of the primary. A restart changes it. */
+  pid(): number;
+  /** The data directory of the primary. */
+  readonly dir: string;
+  /** Stops the primary cleanly, and starts it again with empty buffers. */
+  restart(): Promise<void>;
   /** Opens another pool, to a proxy of the primary. */
   poolAt(address: string): unknown;
   /** Runs a statement on the primary and returns its rows. A statement with a name is prepared. */
@@ -69,26 +73,15 @@ export async function deployPostgres(
     const [port, standbyPort] = freeAddresses(2).map((address) =>
       Number(address.split(":")[1])
     );
-    await run("initdb", `${path}/primary`, "-U", USER, "--no-locale", "-N");
+    const dir = `${path}/primary`;
+    await run("initdb", dir, "-U", USER, "--no-locale", "-N");
     const settings = isAlone ? [] : REPLICATED_SETTINGS;
-    const pid = await serve(stack, {
-      dir: `${path}/primary`,
-      port: port!,
-      settings,
-    });
+    // `deploy` empties `stack` at its end, and a restart adds a server after that.
+    const primaries = stack.use(new AsyncDisposableStack());
+    const startPrimary = () => serve(primaries, { dir, port: port!, settings });
+    let primary = await startPrimary();
     if (!isAlone) {
-      await run(
-        ...["pg_basebackup", "-D", `${path}/standby`, "--write-recovery-conf"],
-        ...[
-          "-h",
-          "127.0.0.1",
-          "-p",
-          `${port}`,
-          "-U",
-          USER,
-          "--checkpoint=fast",
-        ],
-      );
+      await copyPrimary(port!, `${path}/standby`);
       await serve(stack, {
         dir: `${path}/standby`,
         port: standbyPort!,
@@ -97,15 +90,7 @@ export async function deployPostgres(
     }
     const pools = stack.use(new AsyncDisposableStack());
     const poolAt = (address: string) => {
-      const pool = new Pool({
-        host: "127.0.0.1",
-        port: Number(address.split(":")[1]),
-        user: USER,
-        database: "postgres",
-        max: connections,
-        // Otherwise, a measurement would begin with opening the connections again.
-        idleTimeoutMillis: 0,
-      });
+      const pool = new Pool(poolOptionsOf(address, connections));
       // Failed statements reject their promises. Without a listener, the pool would also throw.
       pool.on("error", () => {});
       pools.defer(() => pool.end());
@@ -118,11 +103,43 @@ export async function deployPostgres(
       const text = "SELECT FROM pg_stat_replication WHERE sync_state = 'sync'";
       return isAlone || (await query({ text })).length === 1;
     });
-    return { version, pool, address, pid, poolAt, query };
+    return {
+      version,
+      pool,
+      address,
+      dir,
+      poolAt,
+      query,
+      pid: () => primary.pid,
+      async restart() {
+        // With SIGINT, the server closes its connections, and writes a checkpoint.
+        primary.kill("SIGINT");
+        await primary.exited;
+        primary = await startPrimary();
+      },
+    };
   });
 }
 
-/** Returns the process id of the server. */
+function poolOptionsOf(address: string, connections: number) {
+  return {
+    host: "127.0.0.1",
+    port: Number(address.split(":")[1]),
+    user: USER,
+    database: "postgres",
+    max: connections,
+    // Otherwise, a measurement would begin with opening the connections again.
+    idleTimeoutMillis: 0,
+  };
+}
+
+function copyPrimary(port: number, dir: string): Promise<void> {
+  return run(
+    ...["pg_basebackup", "-D", dir, "--write-recovery-conf"],
+    ...["-h", "127.0.0.1", "-p", `${port}`, "-U", USER, "--checkpoint=fast"],
+  );
+}
+
 async function serve(
   stack: AsyncDisposableStack,
   { dir, port, settings }: {
@@ -130,7 +147,7 @@ async function serve(
     port: number;
     settings: readonly string[];
   },
-): Promise<number> {
+): Promise<Subprocess> {
   const args = commandOf(
     ...["postgres", "-D", dir, "-p", `${port}`],
     "--listen_addresses=127.0.0.1",
@@ -144,7 +161,7 @@ async function serve(
     await server.exited;
   });
   await server.waitForLine("database system is ready to accept");
-  return server.pid;
+  return server;
 }
 
 async function run(...words: string[]): Promise<void> {

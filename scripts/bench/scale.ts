@@ -4,6 +4,8 @@
  *
  * - Times are the CPU time of the server. A shared machine changes even that by half within
  *   minutes, so the nodes take turns at the reads.
+ * - The "cached" reads exceed the node's memory, but find its whole file in the system's cache.
+ *   `scale_cold.ts` measures reads that wait for the disk.
  * - "bytes written" are the bytes that the server passes to the kernel, including its logs.
  * - "disk" is the size of the records and their indexes, without logs.
  *
@@ -20,8 +22,14 @@ import { Random } from "../../tests/sim/random.ts";
 import type { Cleanup } from "./cleanup.ts";
 import { Figures } from "./figures.ts";
 import type { Benchmark, Options } from "./options.ts";
+import { canEvict } from "./page_cache.ts";
 import { deployPostgres } from "./postgres.ts";
 import * as report from "./report.ts";
+import {
+  COLD_CONDITIONS,
+  type ColdReadable,
+  measureColdReads,
+} from "./scale_cold.ts";
 import { measureInserts, type Note } from "./scale_inserts.ts";
 import { IN_FLIGHT, ScaleNode, type Users } from "./scale_node.ts";
 import { createUsersTable } from "./scale_postgres.ts";
@@ -34,6 +42,9 @@ const KILL_INSERTS_MAX = 20_000;
 /** A round of reads ends after this time, even if calls are left. */
 const READS_MS_MAX = 3000;
 const READ_ROUNDS = 9;
+const PARTS = [{ name: "kills" }, { name: "cached" }, { name: "cold" }];
+const CACHED_CONDITIONS =
+  "Before the cached reads, the benchmark has read the whole file into the system's cache.";
 
 interface Context {
   readonly cleanup: Cleanup;
@@ -42,6 +53,8 @@ interface Context {
   /** The directory to keep. Default: a temporary directory. */
   readonly dataDir: string | undefined;
   readonly note: Note;
+  /** Takes a sentence about each other store, for the line below a table. */
+  readonly versions: string[];
 }
 
 /** A node with all its records. */
@@ -94,37 +107,75 @@ const READS: readonly Read[] = [{
 export const scale: Benchmark = {
   usage: `many records in one node of 512 MiB, and in PostgreSQL
   --records N      number of records (1000000)
-  --rounds N       number of kills (5)
+  --rounds N       number of kills, and of rounds of cold reads (5)
   --against DIR    also another checkout, without a limit of memory
   --larger N       also a node with this many records
   --only A,B       any of dkv, other, larger and postgres (all)
-  --keep DIR       keep the nodes' data below DIR; a later run only adds some records`,
+  --parts A,B      after the inserts, any of kills, cached and cold (all)
+  --keep DIR       keep the nodes' data below DIR; a later run only adds some records
+  --out DIR        write the cold reads into DIR/README.md`,
   async run(options, cleanup) {
     const records = options.number("records", 1_000_000);
-    const kills = options.number("rounds", 5);
+    const rounds = options.number("rounds", 5);
     const keep = options.text("keep");
+    const parts = options.select("parts", PARTS).map(({ name }) => name);
+    const kills = parts.includes("kills") ? rounds : 0;
     const stores = options.select("only", storesOf(options));
-    const loaded: Loaded[] = [];
+    const servers = new Map<string, ColdReadable>();
+    const nodes: Loaded[] = [];
     const figures = new Figures();
+    const versions: string[] = [];
     for (const { name, load } of stores) {
       const note: Note = (figure, value) => {
         figures.add(figure, name, value);
         console.log(`${name}: ${figure}: ${report.numberText(value)}`);
       };
       const dataDir = keep && resolve(keep, name);
-      const node = await load({ cleanup, records, kills, dataDir, note });
-      if (node !== null) loaded.push({ node, note });
+      const context = { cleanup, records, kills, dataDir, note, versions };
+      const server = await load(context);
+      if (server !== null) servers.set(name, server);
+      if (server instanceof ScaleNode) nodes.push({ node: server, note });
     }
-    await measureReads(loaded);
+    const hasCachedReads = parts.includes("cached") && nodes.length > 0;
+    if (hasCachedReads) await measureCachedReads(nodes);
     const [first, ...others] = stores.map(({ name }) => name);
-    await report.print({
-      [`${report.numberText(records)} records`]: figures.compare(
-        first!,
-        ...others,
-      ),
-    });
+    const title = `${report.numberText(records)} records`;
+    await report.print(
+      { [title]: figures.compare(first!, ...others) },
+      hasCachedReads ? [CACHED_CONDITIONS] : [],
+    );
+    if (parts.includes("cold") && servers.size > 0) {
+      const { out } = options;
+      await reportColdReads(servers, { title, rounds, versions, out });
+    }
   },
 };
+
+async function reportColdReads(
+  servers: ReadonlyMap<string, ColdReadable>,
+  { title, rounds, versions, out }: {
+    title: string;
+    rounds: number;
+    versions: readonly string[];
+    out: string;
+  },
+): Promise<void> {
+  if (!await canEvict()) {
+    console.log("fincore isn't installed, so the cold reads are skipped");
+    return;
+  }
+  const figures = await measureColdReads(servers, rounds);
+  const [first, ...others] = servers.keys();
+  const tables = {
+    [`Reads with cold caches, ${title}`]: figures.compare(first!, ...others),
+  };
+  const conditions = await report.print(tables, [
+    `${rounds} rounds.`,
+    COLD_CONDITIONS,
+    ...versions,
+  ]);
+  await report.saveSection(out, { name: "cold reads", conditions, tables });
+}
 
 function storesOf(options: Options) {
   const against = options.text("against");
@@ -145,24 +196,25 @@ function storesOf(options: Options) {
   ];
 }
 
-/** Measures only the inserts, and leaves no server for the reads. */
+/** Returns null if PostgreSQL isn't installed. */
 async function loadPostgres(
-  { cleanup, records, note }: Context,
-): Promise<null> {
-  await cleanup.within(async (inner) => {
-    const postgres = await inner.own(() =>
-      deployPostgres(1, { isAlone: true })
-    );
-    console.log(
-      postgres?.version ?? "PostgreSQL isn't installed, so its part is skipped",
-    );
-    if (postgres === null) return;
-    await measureInserts(await createUsersTable(postgres), {
-      count: records,
-      note,
-    });
-  });
-  return null;
+  { cleanup, records, note, versions }: Context,
+): Promise<ColdReadable | null> {
+  const postgres = await cleanup.own(() =>
+    deployPostgres(1, { isAlone: true })
+  );
+  console.log(
+    postgres?.version ?? "PostgreSQL isn't installed, so its part is skipped",
+  );
+  if (postgres === null) return null;
+  versions.push(
+    `${postgres.version} with its default settings, but no autovacuum.`,
+  );
+  const table = await createUsersTable(postgres);
+  await measureInserts(table, { count: records, note });
+  // Otherwise, the first read of a page would also update its hint bits.
+  await postgres.query({ text: "VACUUM ANALYZE users" });
+  return table;
 }
 
 async function loadDkv(
@@ -182,8 +234,10 @@ async function loadDkv(
     const node = await cleanup.own(() => ScaleNode.open(cluster, checkout));
     await measureLoad(node, context);
     await notePeak({ node, note }, "inserts");
-    await measureRestarts(node, context);
-    await notePeak({ node, note }, "restarts");
+    if (context.kills > 0) {
+      await measureRestarts(node, context);
+      await notePeak({ node, note }, "restarts");
+    }
     const entries = await node.users().by("updatedAt").count();
     assertEquals(entries, node.records, "The number of index entries");
     return node;
@@ -229,7 +283,7 @@ async function measureRestarts(
 }
 
 /** Each round reads new random records. With the same records, it would measure only cache hits. */
-async function measureReads(loaded: readonly Loaded[]): Promise<void> {
+async function measureCachedReads(loaded: readonly Loaded[]): Promise<void> {
   for (const { node } of loaded.toReversed()) await node.cacheFile();
   let picked = 0;
   const turns = [...loaded];
@@ -250,7 +304,7 @@ async function measureReads(loaded: readonly Loaded[]): Promise<void> {
           forMs: READS_MS_MAX,
         });
         const cpuMs = (await node.work()).cpuMs - before.cpuMs;
-        note(`${name}, CPU µs`, 1000 * cpuMs / count);
+        note(`cached ${name}, CPU µs`, 1000 * cpuMs / count);
       }
     }
   }

@@ -20,6 +20,7 @@ import {
   userOf,
 } from "../../tests/harness/user_records.ts";
 import { connectOf } from "./dkv.ts";
+import type { ColdReadable } from "./scale_cold.ts";
 import type { Loadable } from "./scale_inserts.ts";
 
 export const IN_FLIGHT = 256;
@@ -39,13 +40,15 @@ function usersOf(kv: Client) {
   });
 }
 
-export class ScaleNode implements Loadable, AsyncDisposable {
+export class ScaleNode implements Loadable, ColdReadable, AsyncDisposable {
   records = 0;
   /** The highest result of `takePeakBytes`. */
   overallPeakBytes = 0;
   readonly #cluster: TestCluster;
   readonly #connect: () => Promise<Client>;
   #kv: Client;
+  /** Kept, because the first query of a new collection checks its indexes. */
+  #users: Users;
   /** The peak memory of the processes that were killed since `takePeakBytes`. */
   #killedPeakBytes = 0;
 
@@ -56,6 +59,7 @@ export class ScaleNode implements Loadable, AsyncDisposable {
     this.#cluster = cluster;
     this.#connect = connect;
     this.#kv = kv;
+    this.#users = usersOf(kv);
   }
 
   /** Connects with the client library of a checkout. Default: this checkout. */
@@ -70,9 +74,26 @@ export class ScaleNode implements Loadable, AsyncDisposable {
     return node;
   }
 
-  /** The collection works until the next kill. */
+  /** The collection works until the next restart. */
   users(): Users {
-    return usersOf(this.#kv);
+    return this.#users;
+  }
+
+  get dir(): string {
+    return this.#cluster.dataDir(ID);
+  }
+
+  async getById(id: string): Promise<number> {
+    return await this.users().get(id) === null ? 0 : 1;
+  }
+
+  async getByEmail(email: string): Promise<number> {
+    return await this.users().by("email").get(email) === null ? 0 : 1;
+  }
+
+  async pageOfTeam(team: string, limit: number): Promise<number> {
+    const page = await this.users().by("newest").page({ equals: team, limit });
+    return page.entries.length;
   }
 
   async insertUpTo(end: number): Promise<void> {
@@ -96,10 +117,11 @@ export class ScaleNode implements Loadable, AsyncDisposable {
     await this.#kv.close();
   }
 
-  /** Starts the killed node. Returns its CPU time until it has answered a put and a count. */
+  /** Starts the node again. Returns its CPU time until it has answered a put and a count. */
   async restart(): Promise<number> {
     await this.#cluster.launch(ID).waitForLine(LISTENING, WAIT_MS_MAX);
     this.#kv = await this.#connect();
+    this.#users = usersOf(this.#kv);
     await this.#kv.put("restarted", "");
     const found = await this.#count();
     // A sample takes a while, in which the node would go on verifying its file.
@@ -112,6 +134,14 @@ export class ScaleNode implements Loadable, AsyncDisposable {
     );
     await this.#fillGaps();
     return cpuMs;
+  }
+
+  /** The verification after a start reads the whole file, so the method waits for its end. */
+  async reopen(): Promise<void> {
+    await this.#kv.close();
+    await this.#cluster.stop(ID);
+    await this.restart();
+    await this.settle();
   }
 
   /** Waits until the node has verified its file, and is idle. */
@@ -127,7 +157,7 @@ export class ScaleNode implements Loadable, AsyncDisposable {
 
   /** Reads the node's file into the page cache. Loading another store may have evicted the file. */
   async cacheFile(): Promise<void> {
-    const file = await Deno.open(`${this.#cluster.dataDir(ID)}/default.db`);
+    const file = await Deno.open(`${this.dir}/default.db`);
     await file.readable.pipeTo(new WritableStream());
   }
 

@@ -8,6 +8,7 @@ import { z } from "zod";
 import { workOf } from "../../tests/harness/memory.ts";
 import { idOf, userOf } from "../../tests/harness/user_records.ts";
 import type { Postgres } from "./postgres.ts";
+import type { ColdReadable } from "./scale_cold.ts";
 import type { Loadable } from "./scale_inserts.ts";
 
 const BATCH_RECORDS = 200;
@@ -25,9 +26,19 @@ const SIZE = {
   text: "SELECT pg_total_relation_size('users')::float8 AS bytes",
 };
 
+const READS = {
+  id: "SELECT doc FROM users WHERE id = $1",
+  email: "SELECT doc FROM users WHERE doc->>'email' = $1",
+  team: "SELECT id, doc FROM users WHERE doc->>'team' = $1 " +
+    "ORDER BY (doc->'createdAt')::bigint LIMIT $2",
+};
+
 export async function createUsersTable(
-  { query, pid }: Postgres,
-): Promise<Loadable> {
+  postgres: Postgres,
+): Promise<Loadable & ColdReadable> {
+  const { query } = postgres;
+  const read = async (name: keyof typeof READS, values: unknown[]) =>
+    (await query({ name, text: READS[name], values })).length;
   for (const text of DEFINITIONS) await query({ text });
   let records = 0;
   return {
@@ -46,10 +57,21 @@ export async function createUsersTable(
       }
     },
     settle: () => query({ text: "CHECKPOINT" }),
-    work: () => workOf(pid),
+    work: () => workOf(postgres.pid()),
     async diskBytes() {
       const [row] = await query(SIZE);
       return z.object({ bytes: z.number() }).parse(row).bytes;
     },
+    dir: `${postgres.dir}/base`,
+    async reopen() {
+      // The workers of autovacuum would read files into the cache during the eviction.
+      await query({ text: "ALTER SYSTEM SET autovacuum = off" });
+      await postgres.restart();
+      // Opens the connection, which the first read would otherwise wait for.
+      await query({ text: "SELECT 1" });
+    },
+    getById: (id) => read("id", [id]),
+    getByEmail: (email) => read("email", [email]),
+    pageOfTeam: (team, limit) => read("team", [team, limit]),
   };
 }

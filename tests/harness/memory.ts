@@ -77,8 +77,8 @@ export async function peakGrowthOf<T>(pid: number, run: () => Promise<T>) {
 }
 
 /**
- * Prints `ticks bytes` for a process and its children. The kernel adds the figures of an ended
- * child to its parent, so the sampler begins again if the children change meanwhile.
+ * Prints `ticks written read` for a process and its children. The kernel adds the figures of an
+ * ended child to its parent, so the sampler begins again if the children change meanwhile.
  */
 const WORK_SAMPLER = `
 const [root] = Deno.args;
@@ -91,13 +91,15 @@ const children = () => Array.from(Deno.readDirSync("/proc"), ({ name }) => name)
 for (let attempt = 1;; attempt++) {
   try {
     const before = children();
-    let ticks = 0, bytes = 0;
+    let ticks = 0, written = 0, fetched = 0;
     for (const pid of [root, ...before]) {
       for (const field of statOf(pid).slice(11, 15)) ticks += Number(field);
-      bytes += Number(/wchar: (\\d+)/.exec(read(pid, "io"))[1]);
+      const io = read(pid, "io");
+      written += Number(/wchar: (\\d+)/.exec(io)[1]);
+      fetched += Number(/read_bytes: (\\d+)/.exec(io)[1]);
     }
     if (children().join() !== before.join()) throw new Error("The children keep changing");
-    console.log(ticks + " " + bytes);
+    console.log(ticks + " " + written + " " + fetched);
     break;
   } catch (error) {
     if (attempt === 10) throw error;
@@ -110,13 +112,19 @@ export interface Work {
   readonly cpuMs: number;
   /** The bytes passed to `write` and similar calls, whether or not they have reached a disk. */
   readonly writtenBytes: number;
+  /** The bytes that came from a disk, and not from the cache of the system. */
+  readonly readBytes: number;
 }
 
 /** Throws without `/proc`, or if the process has exited. */
 export async function workOf(pid: number): Promise<Work> {
   const args = ["eval", "--quiet", "--no-config", WORK_SAMPLER, String(pid)];
-  const [ticks, bytes] = (await outputOf(args)).split(" ");
-  return { cpuMs: Number(ticks) * TICK_MS, writtenBytes: Number(bytes) };
+  const [ticks, written, read] = (await outputOf(args)).split(" ");
+  return {
+    cpuMs: Number(ticks) * TICK_MS,
+    writtenBytes: Number(written),
+    readBytes: Number(read),
+  };
 }
 
 /** Prints `id nanoseconds` for each thread of the processes. Fails if a process doesn't exist. */

@@ -83,8 +83,8 @@ for (
     "queue --quick --rounds=1 --against=.": /8 listeners of 16( +[\d.,]+){3}/,
     "auth --seconds=0.1 --keys=1024 --rounds=1 --out=.tmp/bench":
       /default( +[\d.,]+){3}[^]*sign out( +[\d.,]+){3}|PostgreSQL isn't installed/,
-    "scale --only=postgres --records=1000":
-      /insert, bytes written +[1-9]|PostgreSQL isn't installed/,
+    "scale --only=postgres --records=1000 --rounds=1":
+      /insert, bytes written +[1-9][^]*(key: read from the disk, KB +(0\.0*)?[1-9]|fincore isn't installed)|PostgreSQL isn't installed/,
     "stall --parts=reads --megabytes=1 --rounds=1":
       /(once +dkv( +[\d.,]+){6}[^]*){3}/,
     "shards --parts=rate --seconds=0.2 --rounds=1":
@@ -108,7 +108,7 @@ needs(CLUSTER_NEEDS, "bench: scale continues in a kept directory", async () => {
     `--keep=${dir.path}/kept`,
   ];
   assertMatch(
-    await succeeds("scale", ...short),
+    await succeeds("scale", ...short, "--parts=kills"),
     /has 0 records, and gets 1000 more/,
   );
   const output = await succeeds("scale", ...short);
@@ -117,6 +117,9 @@ needs(CLUSTER_NEEDS, "bench: scale continues in a kept directory", async () => {
     output,
     /median CPU s +\d.*range of an index, CPU µs +\d.*peak memory, MiB +[1-9]/s,
   );
+  assertMatch(output, /has read the whole file into the system's cache/);
+  // A start replays so few records from the journal, so the reads may need no disk.
+  assertMatch(output, /key: cold, ms +\d|fincore isn't installed/);
 });
 
 programTest(["etcd", "h2load"], "bench: api prints its table", async () => {
