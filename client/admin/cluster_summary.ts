@@ -121,6 +121,15 @@ export function summaryOf(rows: readonly Row[]): ClusterSummary | null {
     const text = `no majority for ${weakestShard}: ${cause}`;
     return { acceptsWrites: false, text };
   }
+  // A node with damage stops by itself, as soon as the others can do without it.
+  const damaged = statuses.find(({ damagedFiles }) => damagedFiles.length > 0);
+  if (damaged !== undefined) {
+    const causes = [`${damaged.nodeId} has a damaged file`, problems];
+    const text = `cannot lose another node: ${
+      causes.filter(Boolean).join("; ")
+    }`;
+    return { acceptsWrites, text };
+  }
   const complete = voters.filter(({ problem }) => problem === "").length;
   const isReplicated = statuses.every((status) =>
     status.isReplicated || status.notReady !== ""
@@ -305,7 +314,8 @@ function withoutCutLinks(
 function problemText(members: readonly MemberCondition[]): string {
   const nodesOf = new Map<string, string[]>();
   for (const { nodeId, problem } of members) {
-    if (problem === "") continue;
+    // While a node is replaced, it has two members.
+    if (problem === "" || nodesOf.get(problem)?.includes(nodeId)) continue;
     nodesOf.set(problem, [...nodesOf.get(problem) ?? [], nodeId]);
   }
   return [...nodesOf].map(([problem, nodes]) =>

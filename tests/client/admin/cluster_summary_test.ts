@@ -19,6 +19,7 @@ interface Node {
   readonly suffrage?: string;
   readonly writeRefusal?: string;
   readonly warning?: string;
+  readonly damagedFiles?: readonly string[];
   /** True if the other nodes reach it, even if the command doesn't. */
   readonly connected?: boolean;
   /** The id of a node that this node can't reach, although others can. */
@@ -63,6 +64,7 @@ function rowsOf(nodes: readonly Node[]): Row[] {
       writeRefusal: node.writeRefusal ?? "",
       notReady: node.notReady,
       warning: node.warning ?? "",
+      damagedFiles: node.damagedFiles ?? [],
       weakestShard: node.weakestShard ?? "",
       spareReplicas: node.spareReplicas ?? 0,
       members: members.map((member) => ({
@@ -76,6 +78,11 @@ function rowsOf(nodes: readonly Node[]): Row[] {
 
 const CASES: readonly [readonly Node[], boolean, string][] = [
   [[UP, UP, UP], true, "survives the loss of 1 node"],
+  [
+    [UP, { ...UP, damagedFiles: ["g1.db"] }, UP],
+    true,
+    "cannot lose another node: node2 has a damaged file",
+  ],
   [[UP, UP, UP, UP, UP], true, "survives the loss of 2 nodes"],
   [
     [{ ...UP, weakestShard: "a", spareReplicas: 1 }, UP, UP, UP, UP],
