@@ -68,6 +68,8 @@ const CHECK_TICKS = 10;
 const SAVE_TICKS = 200;
 /** How long a stopping node waits for a new leader. */
 const TRANSFER_MS_MAX = 2000;
+const WRONG_KEYS =
+  "the key index of default has failed its check, so the node serves no clients. It stops once there is a majority without it";
 
 export interface NodeHostOptions {
   readonly config: Config;
@@ -403,7 +405,8 @@ export class NodeHost<N extends Network = Network> {
     if (main.ticks % CHECK_TICKS === 0) {
       this.addresses.joinConnected();
       this.memory.measure();
-      this.health.obstacle = this.#options.problem();
+      this.health.obstacle = this.#options.problem() ??
+        (this.#keyChecks.hasPassedPeer(DEFAULT) ? WRONG_KEYS : null);
     }
     if (
       main.ticks % SAVE_TICKS === 0 && this.maintenance.writeRefusal === null
@@ -546,6 +549,7 @@ export class NodeHost<N extends Network = Network> {
       outputs: this.#makeOutputs(),
       cycles: this.#cycles,
       children: () => this.#splits.children,
+      keyChecks: () => this.#keyChecks,
       send: (nodeId, group, message) => {
         this.#heartbeats.sent(nodeId);
         this.peers.send(nodeId, group, message);

@@ -165,6 +165,11 @@ export interface ReplicaLinks {
     standbyIndex(parent: HostedReplica): Index;
     isStuck(parent: HostedReplica): boolean;
   };
+  /** Tells how the other replicas have done in their checks; see `key_checks.ts`. */
+  readonly keyChecks: () => {
+    hasPassedPeer(id: GroupId): boolean;
+    isBestSource(id: GroupId, receiverNode: string): boolean;
+  };
   /** Sends a message to another node. It may get lost. */
   readonly send: (nodeId: string, group: GroupId, message: Message) => void;
   readonly isConnected: (nodeId: string) => boolean;
@@ -308,6 +313,11 @@ export class HostedReplica {
     return Math.max(0, this.disk.rows.usedBytes - this.group.store.exemptBytes);
   }
 
+  /** True while the replica runs although its key index has failed its last check. */
+  get hasFailedCheck(): boolean {
+    return !this.isHalted && this.group.store.keyCheck.fault !== null;
+  }
+
   get isLeader(): boolean {
     return this.group.core.role === "leader";
   }
@@ -429,7 +439,9 @@ export class HostedReplica {
       group: this.group,
       disk: this.disk,
       isDiskFull: () => links.outputs.writeRefusal() !== null,
-      isDamaged: () => this.#hasKnownDamage,
+      isDamaged: () =>
+        this.isDamaged || this.hasFailedCheck &&
+          !links.keyChecks().isBestSource(this.group.id, nodeId),
       files: this.#snapshotFiles,
       slot: links.snapshotSlots.getOrInsert(nodeId, new Budget(1)),
       randomId: () => links.environment.randomHex(8),
@@ -443,14 +455,9 @@ export class HostedReplica {
     this.#outgoing.set(to, snapshot);
   }
 
-  /** True if a copy of this replica would be damaged, or would return wrong keys. */
-  get #hasKnownDamage(): boolean {
-    return this.isDamaged || this.group.store.keyCheck.fault !== null;
-  }
-
   /** Why this replica shouldn't lead, although its node could; null if it is fit. */
   #unfitReason({ children }: ReplicaLinks): string | null {
-    if (this.#hasKnownDamage) return "its file is damaged";
+    if (this.isDamaged || this.hasFailedCheck) return "its file is damaged";
     return children().isStuck(this)
       ? "it can't copy a shard that splits"
       : null;
@@ -470,6 +477,7 @@ export class HostedReplica {
       wake: this.wake,
       rouse: options.rouse,
       hasChild: (handover) => children().hasChild(this, handover),
+      hasPassedPeer: () => links.keyChecks().hasPassedPeer(id),
       standbyIndex: () => children().standbyIndex(this),
       unfitReason: (role) =>
         links.outputs.unfitReason(role) ?? this.#unfitReason(links),

@@ -11,8 +11,8 @@
  *   node3                       checks g1 now ── "g1 has failed" ──▶ node1, which may be repaired
  * ```
  *
- * A failed replica hands its leadership over and sends no snapshot. So once every running replica
- * has answered, the copy can only come from a replica that has passed.
+ * Unless all running replicas have failed, a failed replica hands its leadership over and sends no
+ * snapshot. So the copy for a repair comes from a replica that has passed.
  *
  * @module
  */
@@ -26,6 +26,7 @@ import type { Store } from "../store.ts";
 import type { GroupId, HostId } from "../store/catalogue.ts";
 import { corruptError } from "./disk/errors.ts";
 import type { HostedReplica } from "./hosted_replica.ts";
+import { nodeOfMember } from "./peer/identity.ts";
 
 /** Up to this many reads and writes a second, the checks take about half of the node's time. */
 const QUIET_REQUESTS_PER_SECOND = 200;
@@ -49,6 +50,8 @@ export interface KeyChecksOptions {
   readonly tickMs: number;
   readonly logger: Pick<Logger, "error">;
 }
+
+type Verdict = "passed" | "failed" | "unknown";
 
 /** A check that began because another node has reported a failure. */
 interface Answer {
@@ -84,7 +87,7 @@ export class KeyChecks {
 
   /** The running replicas that have failed their last check. */
   get failed(): HostedReplica[] {
-    return [...this.#failed].filter(hasFailed);
+    return [...this.#failed].filter((replica) => replica.hasFailedCheck);
   }
 
   /** Call on every tick, before a new replica can become dormant. */
@@ -100,7 +103,7 @@ export class KeyChecks {
       this.#run(replica, options, () => this.#firstChecks--);
     }
     for (const replica of this.#failed) {
-      if (!hasFailed(replica)) this.#failed.delete(replica);
+      if (!replica.hasFailedCheck) this.#failed.delete(replica);
     }
     for (const [host, { answers }] of this.#peers) {
       if (isUp(host)) continue;
@@ -115,17 +118,35 @@ export class KeyChecks {
     return this.#run(replica, { priority: "keyCheck" }, done);
   }
 
-  /** True if every other running replica of a group has answered, and one of them has passed. */
+  /** True if another replica of a group has passed its check since this node's replica failed. */
+  hasPassedPeer(id: GroupId): boolean {
+    return this.#verdictsOn(id).includes("passed");
+  }
+
+  /** Like {@linkcode hasPassedPeer}, but every other running replica must have answered. */
   hasGoodSource(id: GroupId): boolean {
+    return this.hasPassedPeer(id) && !this.#verdictsOn(id).includes("unknown");
+  }
+
+  /**
+   * True if all replicas that could send a snapshot to a node have failed, as this node's replica
+   * has. Without that snapshot, the node would never catch up, and the group would lose a voter.
+   */
+  isBestSource(id: GroupId, receiverNode: string): boolean {
+    return this.#verdictsOn(id, { exceptNode: receiverNode })
+      .every((verdict) => verdict === "failed");
+  }
+
+  /** What the other running replicas of a group have reported. */
+  #verdictsOn(id: GroupId, { exceptNode = "" } = {}): Verdict[] {
     const { otherHostsOf, isUp } = this.#options;
-    const reports = otherHostsOf(id).filter(isUp)
-      .map((host) => this.#peers.get(host)?.report);
-    const hasPassed = (report?: CheckReport) =>
-      report?.passedChecks.includes(id);
-    return reports.some(hasPassed) &&
-      reports.every((report) =>
-        hasPassed(report) || report?.failedChecks.includes(id)
-      );
+    return otherHostsOf(id)
+      .filter((host) => isUp(host) && nodeOfMember(host) !== exceptNode)
+      .map((host) => {
+        const report = this.#peers.get(host)?.report;
+        if (report?.failedChecks.includes(id)) return "failed";
+        return report?.passedChecks.includes(id) ? "passed" : "unknown";
+      });
   }
 
   reportTo(host: HostId): CheckReport {
@@ -153,7 +174,7 @@ export class KeyChecks {
     }
     for (const id of asked) {
       const replica = this.#sourceOf(id);
-      if (replica === undefined || hasFailed(replica)) continue;
+      if (replica === undefined || replica.hasFailedCheck) continue;
       answers.getOrInsertComputed(id, () => this.#beginAnswer(replica));
     }
   }
@@ -218,7 +239,7 @@ export class KeyChecks {
   }
 
   #noteFailure(replica: HostedReplica): void {
-    if (!hasFailed(replica) || this.#failed.has(replica)) return;
+    if (!replica.hasFailedCheck || this.#failed.has(replica)) return;
     const { group, disk } = replica;
     this.#failed.add(replica);
     // A quiescent replica would neither hand its leadership over, nor commit the fault.
@@ -227,8 +248,8 @@ export class KeyChecks {
     this.#options.logger.error(
       `${
         faultError(replica).message
-      }. Its reads may be wrong. It stays in use until another ` +
-        "replica has passed the same check, and there is a majority without it",
+      }. Its reads may be wrong. It serves clients until ` +
+        "another replica has passed the same check. See docs/operations.md",
     );
   }
 }
@@ -236,8 +257,4 @@ export class KeyChecks {
 /** The error that says what a failed check has found. */
 export function faultError({ group, disk }: HostedReplica): DkvError {
   return corruptError(disk.path, `its key index ${group.store.keyCheck.fault}`);
-}
-
-function hasFailed({ isHalted, group }: HostedReplica): boolean {
-  return !isHalted && group.store.keyCheck.fault !== null;
 }

@@ -14,7 +14,7 @@ import { note, oneLine } from "../terminal.ts";
 
 export const verify = command({
   usage: ["[NODE]"],
-  about: "make the nodes look for damaged files now",
+  about: "make the nodes look for damaged files and lost keys now",
   details: [
     "Without NODE, all nodes begin. They work in the background, and dkv status says when the last complete verification began. Only for the role root.",
     "If a node doesn't respond, the others still begin, and the exit code is 5.",

@@ -254,7 +254,9 @@ export class Group {
 
   /** The error for all requests if this replica is known to have wrong data; otherwise null. */
   get divergence(): DkvError | null {
-    if (!this.stateCheck.isDiverged) return null;
+    const hasWrongKeys = this.store.keyCheck.fault !== null &&
+      this.#out.hasPassedPeer?.();
+    if (!this.stateCheck.isDiverged && !hasWrongKeys) return null;
     // At the code NO_LEADER, the clients of all APIs try another node.
     return new DkvError("NO_LEADER", `${DIVERGED}. Use another node`);
   }
@@ -396,7 +398,8 @@ export class Group {
   /** Wakes a quiescent group for a new request, and throws if this replica must not serve it. */
   #admit(): void {
     this.quiescence.disturb();
-    if (this.stateCheck.isDiverged) throw this.divergence;
+    const { divergence } = this;
+    if (divergence !== null) throw divergence;
     if (this.#isClosed) {
       const text = `The node is stopping. ${NOTHING_CHANGED}`;
       throw new DkvError("SHUTTING_DOWN", text);

@@ -84,6 +84,8 @@ export interface GroupOutputs {
   hasChild(handover: Handover): boolean;
   /** True once a majority has the shard that a split has created, as far as this node knows. */
   isSplitFinished(child: string): boolean;
+  /** True if this replica has failed the check of its key index, and another replica has passed. */
+  hasPassedPeer?(): boolean;
   /** A copy of this replica needs the log entries after this index; Infinity without a copy. */
   standbyIndex(): Index;
   /** Reports a message that no correct replica sends, and that the group has therefore ignored. */

@@ -62,42 +62,75 @@ function repairedNodes(cluster: TestCluster, file: string): string[] {
 
 clusterTest(
   "key checks: failed replicas are repaired from a replica that passes, and otherwise go on",
-  { inProcess: true, settings: { tickMs: 10, electionTicksMin: 100 } },
+  {
+    inProcess: true,
+    settings: { tickMs: 10, electionTicksMin: 100, catchUpEntries: 10 },
+  },
   async (cluster) => {
-    const dkv = new CommandLine(cluster);
-    const [two, all] = [
+    const [one, two, all] = [
+      await createDatabase(cluster, { name: "one" }),
       await createDatabase(cluster, { name: "two" }),
       await createDatabase(cluster, { name: "all" }),
     ];
-    await mergeFiller(two);
+    await mergeFiller(one);
     await cluster.verified();
+    await loseKey(one, 1);
     await loseKey(two, 2);
     await loseKey(all, 3);
-    await dkv.prints("verify", /^(node\d verifies its files\n){3}$/);
+    const values = await Promise.all(
+      cluster.ids.map((id) => valueAt(cluster, { id, database: "one" })),
+    );
+    const wrong = cluster.ids[values.indexOf(null)]!;
+    const stopped = cluster.ids.find((id) => id !== wrong)!;
+    await cluster.stop(stopped);
+    for (const id of cluster.running()) {
+      await cluster.call(id, "Cluster.Verify", {});
+    }
     await eventually(
-      "two replicas are replaced",
-      () => repairedNodes(cluster, "g1.db").length === 2,
+      "the wrong replica leaves its reads to the replica that has passed",
+      async () =>
+        await valueAt(cluster, { id: wrong, database: "one" }) === "100",
+    );
+    assertEquals(repairedNodes(cluster, "g1.db"), []);
+
+    // The stopped node needs a snapshot, although no replica of `all` passes.
+    await using kv = await all.connect({
+      addresses: cluster.running().map((id) => cluster.address(id)),
+    });
+    await eventually("the log is dropped", async () => {
+      await kv.put("new", "1");
+      const statuses = await Promise.all(
+        cluster.running().map((id) => cluster.status(id, { database: "all" })),
+      );
+      return statuses.every(({ firstIndex }) => firstIndex > 20);
+    });
+    await cluster.restart(stopped);
+    await eventually(
+      "three replicas are replaced",
+      () =>
+        repairedNodes(cluster, "g1.db").length === 1 &&
+        repairedNodes(cluster, "g2.db").length === 2,
       60_000,
     );
     for (const id of cluster.ids) {
-      await eventually(
-        `${id} has a replica`,
-        async () => (await cluster.status(id, { database: "two" })).keys === 3,
-      );
+      await eventually(`${id} has all data, and knows its fault`, async () => {
+        const statuses = await Promise.all(
+          ["two", "all"].map((database) => cluster.status(id, { database })),
+        );
+        return statuses.map(({ keys }) => keys).join() === "2,3" &&
+          (await cluster.status(id)).damagedFiles.length === 1;
+      });
       assertEquals(await valueAt(cluster, { id, database: "two" }), "100");
       const { damagedFiles } = await cluster.status(id);
-      assertEquals(damagedFiles, ["the key index of g2.db"]);
+      assertEquals(damagedFiles, ["the key index of g3.db"]);
       assertEquals(await cluster.metric(id, "dkv_damaged_files"), 1);
     }
-    // The two repairs have taken long enough for a third, if the nodes had allowed it.
-    assertEquals(repairedNodes(cluster, "g2.db"), []);
-    await dkv.prints(
-      "status --wait",
-      /node1: damaged.*the key index of g2\.db/,
+    // The other repairs have taken long enough for one more, if the nodes had allowed it.
+    assertEquals(repairedNodes(cluster, "g3.db"), []);
+    assertMatch(
+      (await new CommandLine(cluster).run("status")).out,
+      /^(?!survives)[^]*node1: damaged.*the key index of g3\.db/,
     );
-    await using kv = await all.connect();
-    await kv.put("new", "1");
-    assertEquals((await kv.get("new"))?.text(), "1");
   },
 );
 

@@ -1250,7 +1250,7 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/cluster/key_checks_slow_test.ts",
     what: "a replica is repaired although all others have failed their checks",
     file: "cluster/key_checks.ts",
-    find: "reports.some(hasPassed) &&",
+    find: "this.hasPassedPeer(id) &&",
     replace: "",
   },
   {
