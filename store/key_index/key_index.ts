@@ -106,6 +106,7 @@ export class KeyIndex {
   #census!: KeyCensus;
   #sums!: { readonly keys: KeySum; readonly derived: KeySum };
   #fault: string | null = null;
+  #failedChecks = 0;
 
   private constructor() {}
 
@@ -378,8 +379,12 @@ export class KeyIndex {
    * The index may change between the steps. Call `return` on steps that are given up.
    */
   *check(): Steps<void> {
+    const failedBefore = this.#failedChecks;
     const fault = (yield* this.#sums.keys.check()) ??
       (yield* this.#sums.derived.check());
+    if (fault !== null) this.#failedChecks++;
+    // A faster check may have found a fault in keys that this check had read earlier.
+    else if (this.#failedChecks > failedBefore) return;
     if (fault !== this.#fault) this.#file.changed();
     this.#fault = fault;
   }

@@ -3,14 +3,15 @@
  * can't: a merge with a defect writes a wrong page with a correct checksum.
  *
  * The writes keep a sum of the hashes of all existing keys, which no merge touches. A check reads
- * all keys in order, and must arrive at that sum. Writes go on between its steps:
+ * all keys, and must arrive at that sum. Writes go on between its steps:
  *
  * ```text
- *   a  c  f  g │ k  m  p  t        a write from `next` on also changes `unread`;
- *      read    next                each key that the check reads is subtracted from `unread`
+ *   a  c  f  g │ k  m  p  t        a write before `end` also changes `unread`;
+ *             end   read           each key that the check reads is subtracted from `unread`
  * ```
  *
- * So the check compares the keys of the revision at which it ends, and holds up no compaction.
+ * So the check compares the keys of the revision at which it ends, and holds up no compaction. It
+ * goes backwards, because logs and deadlines grow at their ends, faster than a check reads.
  *
  * @module
  */
@@ -25,7 +26,7 @@ import { type Key, keyAfter, NO_END } from "../range.ts";
 /** A step of a check reads keys of the weight of this many leaves, in about a millisecond. */
 const STEP_LEAVES = 2;
 /** Selects every key that a layer has, deleted keys included. */
-const EVERY_KEY = changedAfter(-1);
+const EVERY_KEY = { ...changedAfter(-1), reverse: true };
 
 export interface KeySumOptions {
   readonly reader: TreeReader;
@@ -35,9 +36,9 @@ export interface KeySumOptions {
 
 /** A check in progress. */
 interface Check {
-  /** The keys before this key have been read. */
-  next: Key;
-  /** The sum that the keys from `next` on must have. */
+  /** The keys from this key on have been read. */
+  end: Key;
+  /** The sum that the keys before `end` must have. */
   unread: number;
 }
 
@@ -78,10 +79,10 @@ export class KeySum {
    * key, because it goes into the log. Call `return` on steps that are given up.
    */
   *check(): Steps<string | null> {
-    const check = { next: "", unread: this.#total };
+    const check = { end: NO_END, unread: this.#total };
     this.#checks.push(check);
     try {
-      while (check.next !== NO_END) {
+      while (check.end !== "") {
         const fault = this.#step(check);
         if (fault !== null) return fault;
         yield;
@@ -98,13 +99,13 @@ export class KeySum {
   #change(key: Key, difference: number): void {
     this.#total = this.#total + difference | 0;
     for (const check of this.#checks) {
-      if (key >= check.next) check.unread = check.unread + difference | 0;
+      if (key < check.end) check.unread = check.unread + difference | 0;
     }
   }
 
   #step(check: Check): string | null {
     const { reader, summed } = this.#options;
-    const span = this.#lookUpFrom(check.next);
+    const span = this.#lookUpBefore(check.end);
     if (span === null) return "answers a lookup and a list differently";
     let count = 0;
     reader.visit(span, PRESENT, (stored) => {
@@ -112,18 +113,18 @@ export class KeySum {
       count++;
       return true;
     });
-    check.next = span.end;
+    check.end = span.start;
     return reader.count(span) === count ? null : "counts its keys wrongly";
   }
 
   /** Looks up the keys of one step, and returns their span; null if a lookup has gone wrong. */
-  #lookUpFrom(start: Key): Span | null {
+  #lookUpBefore(end: Key): Span | null {
     const { reader } = this.#options;
     const { file } = reader.context;
     let weightLeft = STEP_LEAVES * file.sizes.leafBytes;
-    let span: Span | null = { start, end: NO_END };
+    let span: Span | null = { start: "", end };
     reader.visit(span, EVERY_KEY, (newest) => {
-      if (weightLeft <= 0) span = { start, end: newest.key };
+      if (weightLeft <= 0) span = { start: keyAfter(newest.key), end };
       else if (!this.#isFound(newest)) span = null;
       else {
         weightLeft -= weightOf(newest.key.length);

@@ -153,6 +153,34 @@ Deno.test("key sum: a lost key still shows after a write has created that key ag
   assertMatch(scene.check() ?? "", /other keys/);
 });
 
+Deno.test("key sum: a slow check doesn't clear a fault that a later check has found", () => {
+  const scene = new Scene();
+  scene.write(200);
+  scene.write(1, ["\xff".repeat(30)]);
+  const slow = scene.index.check();
+  slow.next();
+  using defect = plantMergeDefect(lose("\xff".repeat(30)));
+  scene.write(200);
+  scene.flush();
+  assertEquals(defect.strikes, 1);
+  const fault = scene.check();
+  allSteps(slow);
+  assertMatch(fault ?? "", /./);
+  assertEquals(scene.index.fault, fault);
+});
+
+Deno.test("key sum: a check ends although a log grows faster than the check reads", () => {
+  const scene = new Scene();
+  let lines = 0;
+  const append = () => scene.write(1, [`log/${1e6 + lines++}`]);
+  while (lines < 50) append();
+  for (const _step of scene.index.check()) {
+    for (let count = 0; count < 10; count++) append();
+    assertGreater(2000, lines);
+  }
+  assertEquals(scene.index.fault, null);
+});
+
 for (const [name, offset] of Object.entries(FILTER_OFFSETS)) {
   Deno.test(`key sum: finds a Bloom filter that lacks its ${name}`, () => {
     const { finish } = SegmentWriter.prototype;
