@@ -30,6 +30,8 @@ import { nodeOfMember } from "./peer/identity.ts";
 
 /** Up to this many reads and writes a second, the checks take about half of the node's time. */
 const QUIET_REQUESTS_PER_SECOND = 200;
+/** The load is measured over this time. In a single tick, a busy node may only wait for a sync. */
+const SAMPLE_MS = 1000;
 
 /** What one node tells another node about its checks. */
 export type CheckReport = Pick<Load, "failedChecks" | "passedChecks">;
@@ -71,8 +73,8 @@ export class KeyChecks {
   /** The stores whose first check has begun. A start, a snapshot and a split make new stores. */
   readonly #known = new WeakSet<Store>();
   #firstChecks = 0;
-  /** The number of requests at the last tick. */
-  #requestCount = 0;
+  /** The number of requests when the current sample began, and the result of the last sample. */
+  #sample = { requestCount: 0, elapsedMs: 0, isQuiet: true };
   readonly #failed = new Set<HostedReplica>();
   readonly #peers = new Map<HostId, Peer>();
 
@@ -181,12 +183,17 @@ export class KeyChecks {
 
   /** In their share of the time, the checks would take three minutes for a million keys. */
   #hurryIfQuiet(): void {
-    const { replicas: { requestCount }, scheduler, tickMs } = this.#options;
-    const perSecond = 1000 * (requestCount - this.#requestCount) / tickMs;
-    this.#requestCount = requestCount;
-    if (perSecond <= QUIET_REQUESTS_PER_SECOND) {
-      scheduler.refund("keyCheck", tickMs);
-    }
+    const { replicas, scheduler, tickMs } = this.#options;
+    const sample = this.#sample;
+    if (sample.isQuiet) scheduler.refund("keyCheck", tickMs);
+    sample.elapsedMs += tickMs;
+    if (sample.elapsedMs < SAMPLE_MS) return;
+    // The count falls when a replica becomes dormant, which says nothing about the others.
+    const { requestCount } = replicas;
+    const added = Math.abs(requestCount - sample.requestCount);
+    const isQuiet =
+      1000 * added / sample.elapsedMs <= QUIET_REQUESTS_PER_SECOND;
+    this.#sample = { requestCount, elapsedMs: 0, isQuiet };
   }
 
   /** This node's replica of a group, if it could be copied. An empty replica passes any check. */
