@@ -121,6 +121,20 @@ export function summaryOf(rows: readonly Row[]): ClusterSummary | null {
     const text = `no majority for ${weakestShard}: ${cause}`;
     return { acceptsWrites: false, text };
   }
+  return survivalOf(statuses, { members, weakestShard, spareReplicas });
+}
+
+/** How many nodes a cluster that accepts writes can lose. */
+function survivalOf(
+  statuses: readonly NodeStatus[],
+  { members, weakestShard, spareReplicas }:
+    & Pick<NodeStatus, "weakestShard" | "spareReplicas">
+    & { members: readonly MemberCondition[] },
+): ClusterSummary {
+  const acceptsWrites = true;
+  const problems = problemText(members);
+  const voters = members.filter(({ isVoter }) => isVoter);
+  const majority = Math.floor(voters.length / 2) + 1;
   // A node with damage stops by itself, as soon as the others can do without it.
   const damaged = statuses.find(({ damagedFiles }) => damagedFiles.length > 0);
   if (damaged !== undefined) {
