@@ -50,7 +50,8 @@ export async function getMany(
         partsOf(group, { prefix: requests.prefix, keysMax }).map(
           async (part) => {
             const compares = part.map((key) => ({ key, version: 0 }));
-            return (await requests.transact({ compares }, options)).revision;
+            return (await requests.transact({ compares }, options))
+              .storeRevision;
           },
         ),
       );

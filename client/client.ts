@@ -152,6 +152,8 @@ export {
 export type {
   Atomic,
   AtomicResult,
+  CommitOptions,
+  Committed,
   Compare,
   DeleteOptions,
   DeleteResult,

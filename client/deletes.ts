@@ -8,7 +8,7 @@ import { allWrites } from "../base/outcome.ts";
 import type { DeleteResult } from "./operation.ts";
 
 /**
- * Waits for all deletes, and adds them up. The revision is 0, because they have no common revision.
+ * Waits for all deletes, and adds them up. They have no common revision.
  *
  * @throws {OutcomeUnknownError} if some have failed and others haven't.
  * @internal
@@ -22,7 +22,7 @@ export async function allDeleted(
 /** @internal */
 export function sumOf(results: readonly DeleteResult[]): DeleteResult {
   return {
-    revision: 0,
+    revision: undefined,
     deleted: results.reduce((sum, { deleted }) => sum + deleted, 0),
     previous: results.flatMap(({ previous }) => previous),
   };

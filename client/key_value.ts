@@ -29,6 +29,10 @@ import { KeyReader } from "./key_reader.ts";
 import {
   Atomic,
   type AtomicResult,
+  COMMIT_OPTIONS,
+  type CommitOptions,
+  type Committed,
+  committed,
   DELETE_OPTIONS,
   type DeleteOptions,
   type DeleteResult,
@@ -114,12 +118,12 @@ export class KeyValue extends KeyReader {
       returnPrevious: !!put.returnPrevious,
       [REQUIRED_INDEXES]: options[REQUIRED_INDEXES],
     };
-    const { revision, results: [result] } = await this.#requests.transact({
+    const { results: [result] } = await this.#requests.transact({
       compares: [{ key, version: 0 }],
       then: [{ type: "put", key, value, ...put }],
       else: [{ type: "modify", function: "set", ...set }],
     }, options);
-    const { version, previous } = result as PutResult;
+    const { revision, version, previous } = result as PutResult;
     return { revision, version, previous };
   }
 
@@ -155,8 +159,9 @@ export class KeyValue extends KeyReader {
    * keys were deleted.
    *
    * The delete is atomic, except across shards, and for an array of more than 10,000 keys or 8 MiB.
-   * Then it consists of several writes, of which some can fail, and its `revision` is 0. Each write
-   * has the limits of a transaction, so `returnPrevious` throws REQUEST_TOO_LARGE above 8 MiB.
+   * Then it consists of several writes, of which some can fail, and it has no `revision`. Each
+   * write has the limits of a transaction, so `returnPrevious` throws REQUEST_TOO_LARGE above 8
+   * MiB.
    *
    * ```ts
    * import { connect } from "@dkv/client";
@@ -188,7 +193,8 @@ export class KeyValue extends KeyReader {
    * Runs a function as a strictly serializable transaction, and returns its result. The writes of
    * the function are applied together when it returns, and not at all if it throws. If anything
    * that it has read has changed by then, it runs again. `timeoutMs` is for all attempts together.
-   * Later calls don't wait for a transaction, so await it.
+   * Later calls don't wait for a transaction, so await it. With `returnRevision`, the result is
+   * `{ value, revision }`, whose `revision` is undefined if no key was put or deleted.
    *
    * ```ts
    * import { connect } from "@dkv/client";
@@ -208,12 +214,12 @@ export class KeyValue extends KeyReader {
    *   10,000 reads, of which a list counts as two; REQUEST_TOO_LARGE; CROSS_SHARD if the keys have
    *   different shard keys.
    */
-  async transaction<Result>(
+  async transaction<Result, Flag extends boolean = false>(
     run: TxFunction<Result>,
-    options: CallOptions = {},
-  ): Promise<Result> {
-    checkOptions(options, CALL_OPTIONS);
-    return await transaction(this.#requests, run, options);
+    options: CommitOptions<Flag> = {},
+  ): Promise<Committed<Result, Flag, number | undefined>> {
+    checkOptions(options, COMMIT_OPTIONS);
+    return committed(await transaction(this.#requests, run, options), options);
   }
 
   /**
@@ -261,18 +267,18 @@ export class KeyValue extends KeyReader {
    * @throws {DkvError} DEADLINE_EXCEEDED if the key keeps changing until the timeout.
    * @throws {OutcomeUnknownError} if the value may or may not have been changed.
    */
-  async update(
+  async update<Flag extends boolean = false>(
     key: Key,
     change: Updater,
-    options: CallOptions = {},
-  ): Promise<Uint8Array> {
+    options: CommitOptions<Flag> = {},
+  ): Promise<Committed<Uint8Array, Flag>> {
     checkBytes("key", key);
     checkArgument("change", { kind: "callback", value: change });
-    checkOptions(options, CALL_OPTIONS);
-    const requests = this.#requests, job = { ...options, change };
+    checkOptions(options, COMMIT_OPTIONS);
+    const requests = this.#requests;
+    const run = () => update(requests, key, { ...options, change });
     const { tracing } = requests.connections;
-    return await (tracing?.parent("update", () => update(requests, key, job)) ??
-      update(requests, key, job));
+    return committed(await (tracing?.parent("update", run) ?? run()), options);
   }
 
   /**

@@ -109,6 +109,27 @@ export interface GetOptions extends CallOptions {
   readonly allowStale?: boolean;
 }
 
+/** Options of {@linkcode Client.transaction} and {@linkcode Client.update}. */
+export interface CommitOptions<Flag extends boolean = boolean>
+  extends CallOptions {
+  /** Return `{ value, revision }` instead of only the value, for example for `History.undo`. */
+  readonly returnRevision?: Flag;
+}
+
+/** A value, and with `returnRevision` also the revision of the commit. */
+export type Committed<Value, Flag extends boolean, Revision = number> =
+  Flag extends true ? { readonly value: Value; readonly revision: Revision }
+    : Value;
+
+/** The result of a call with these options. @internal */
+export function committed<Value, Flag extends boolean, Revision>(
+  outcome: { readonly value: Value; readonly revision: Revision },
+  { returnRevision }: CommitOptions<Flag> = {},
+): Committed<Value, Flag, Revision> {
+  const result = returnRevision ? outcome : outcome.value;
+  return result as Committed<Value, Flag, Revision>;
+}
+
 /** Options of {@linkcode Client.delete}. */
 export interface DeleteOptions extends CallOptions {
   /** Return the deleted entries. */
@@ -141,6 +162,11 @@ export const GET_OPTIONS = {
 } as const satisfies OptionKinds<GetOptions>;
 
 export const LISTING = { keysOnly: "boolean", reverse: "boolean" } as const;
+
+export const COMMIT_OPTIONS = {
+  ...CALL_OPTIONS,
+  returnRevision: "boolean",
+} as const satisfies OptionKinds<CommitOptions>;
 
 export const DELETE_OPTIONS = {
   ...CALL_OPTIONS,
@@ -277,8 +303,8 @@ export interface PutResult {
 
 /** The result of a delete. */
 export interface DeleteResult {
-  /** The revision of this delete; the current revision if no key matched; 0 if it took several. */
-  readonly revision: number;
+  /** The revision of this delete; undefined if no key matched, or if it took several writes. */
+  readonly revision: number | undefined;
   /** How many keys were deleted. */
   readonly deleted: number;
   /** With `returnPrevious`: the deleted entries. */
@@ -286,7 +312,9 @@ export interface DeleteResult {
 }
 
 /** The result of computing a new value in the store, for example by `append`. */
-export interface ModifyResult extends PutResult {
+export interface ModifyResult extends Omit<PutResult, "revision"> {
+  /** The revision of this write; undefined if it has only postponed the end of a TTL. */
+  readonly revision: number | undefined;
   /** The new value: decimal numbers as text, `uint64le` numbers as 8 bytes. */
   readonly value: Uint8Array;
 }
@@ -403,7 +431,7 @@ const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
     }),
     targets: ({ key, range }) => [key ?? range!],
     result: ({ revision, deleted, previous }, prefix) => ({
-      revision,
+      revision: deleted > 0 ? revision : undefined,
       deleted,
       previous: previous.map((entry) => prefix.entry(entry)),
     }),
@@ -496,8 +524,8 @@ const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
       requiredIndexes: modify[REQUIRED_INDEXES],
     }),
     targets: ({ key }) => [key],
-    result: ({ revision, version, value, previous }, prefix) => ({
-      revision,
+    result: ({ revision, version, value, previous, isRenewal }, prefix) => ({
+      revision: isRenewal ? undefined : revision,
       version,
       value,
       previous: previous && prefix.entry(previous),
@@ -684,8 +712,10 @@ export interface Transaction {
 
 /** The result of a transaction. */
 export interface TransactResult {
-  /** The revision of the transaction; the current revision if it changed nothing. */
-  readonly revision: number;
+  /** The revision of the transaction; undefined if it has put or deleted no key. */
+  readonly revision: number | undefined;
+  /** The revision of the store after the transaction, at which further reads see the same state. */
+  readonly storeRevision: number;
   /** True if all comparisons held, so that `then` ran; false if `else` ran. */
   readonly succeeded: boolean;
   /** The result of each operation that ran, in order. */
@@ -775,7 +805,19 @@ export function transactResult(
       type: result.type,
       ...definitionOf(result).result(result, prefix),
     }) as OperationResult;
-  return { revision, succeeded, results: results.map(resultOf) };
+  return {
+    revision: results.some(hasNewVersion) ? revision : undefined,
+    storeRevision: revision,
+    succeeded,
+    results: results.map(resultOf),
+  };
+}
+
+/** Without a new version, the revision of a response belongs to some other write. */
+function hasNewVersion(result: api.OperationResult): boolean {
+  if (result.type === "delete") return result.deleted > 0;
+  if (result.type === "modify") return !result.isRenewal;
+  return result.type === "put" || result.type === "rename";
 }
 
 /**
@@ -788,8 +830,8 @@ export type Expected = Entry | null | KeyProperty;
 export interface AtomicResult {
   /** True if all checks held and the changes were applied; false if nothing was changed. */
   readonly ok: boolean;
-  /** The revision of the changes; the current revision if nothing was changed. */
-  readonly revision: number;
+  /** The revision of the changes; undefined if no key was put or deleted. */
+  readonly revision: number | undefined;
   /**
    * The result of each operation, in order; empty if a check failed. A put or delete that a later
    * put or delete of its key has replaced has no result.

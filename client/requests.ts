@@ -373,7 +373,7 @@ export class Requests {
     const keys = listedKeys(options);
     const then = [{ type: "list", ...keys, limit: 1, keysOnly: true }] as const;
     const request = { then, isSnapshot: true };
-    return { revision: (await this.transact(request, options)).revision };
+    return { revision: (await this.transact(request, options)).storeRevision };
   }
 
   /**

@@ -11,13 +11,7 @@
 
 import { delay } from "../base/timer.ts";
 import { queuePath } from "../proto/formats/queue_path.ts";
-import {
-  CALL_OPTIONS,
-  type CallOptions,
-  checkArgument,
-  checkBytes,
-  checkOptions,
-} from "./arguments.ts";
+import { checkArgument, checkBytes, checkOptions } from "./arguments.ts";
 import {
   type Commit,
   type Observe,
@@ -38,6 +32,8 @@ import {
 } from "./keys.ts";
 import { listedKeys, type ListOptions } from "./list.ts";
 import {
+  COMMIT_OPTIONS,
+  type CommitOptions,
   type Compare,
   EXPIRY,
   type Expiry,
@@ -322,7 +318,16 @@ export class Tx {
   }
 }
 
-interface TransactionOptions extends CallOptions {
+/**
+ * What the function has returned, and the revision of its writes; undefined if it has none.
+ * @internal
+ */
+export interface TransactionOutcome<Result> {
+  readonly value: Result;
+  readonly revision: number | undefined;
+}
+
+interface TransactionOptions extends CommitOptions {
   /**
    * Sends the commit in place of `transact`. A queue's handler uses it to tie the commit to its
    * message.
@@ -344,7 +349,7 @@ export function transaction<Result>(
   requests: Requests,
   body: TxFunction<Result>,
   options: TransactionOptions,
-): Promise<Result> {
+): Promise<TransactionOutcome<Result>> {
   return requests.connections.tracing
     ?.parent("transaction", () => runUntilCommitted(requests, body, options)) ??
     runUntilCommitted(requests, body, options);
@@ -355,9 +360,9 @@ async function runUntilCommitted<Result>(
   body: TxFunction<Result>,
   { commit, deadline, observe = (call) => call, ...options }:
     TransactionOptions,
-): Promise<Result> {
+): Promise<TransactionOutcome<Result>> {
   checkArgument("function", { kind: "callback", value: body });
-  checkOptions(options, CALL_OPTIONS);
+  checkOptions(options, COMMIT_OPTIONS);
   const { root } = requests;
   deadline ??= requests.deadline(options);
   commit ??= (request, left) => root.transact(request, left);
@@ -382,7 +387,7 @@ async function runUntilCommitted<Result>(
       }
       const startMs = performance.now();
       if (done && !run.isOvertaken && await observe(run.commit())) {
-        return done.result;
+        return { value: done.result, revision: run.committedRevision };
       }
       deadline.noteConflict(startMs, run.describeConflict(previous));
       previous = run;

@@ -149,6 +149,8 @@ export class TransactionRun {
   isOvertaken = false;
   /** True once the function has returned or failed. Further calls of its `Tx` then throw. */
   isOver = false;
+  /** The revision of the commit, once it has put or deleted a key. */
+  committedRevision: number | undefined;
   /** The time limit of all runs of the transaction together. */
   readonly deadline: Deadline;
   /** The writes that wait for the commit, by the name of their key; null for a delete. */
@@ -629,10 +631,11 @@ export class TransactionRun {
     for (const [name, { options }] of this.#increments) {
       atomic.increment(keyOf(name), options);
     }
-    const { ok } = await writeWhenReady(() => atomic.commit(), {
+    const { ok, revision } = await writeWhenReady(() => atomic.commit(), {
       collections: [...collections],
       deadline: this.deadline,
     });
+    this.committedRevision = revision;
     if (!ok && this.guards.length > 0) {
       const check = { compares: this.guards };
       const options = this.deadline.left();
@@ -683,10 +686,11 @@ export class TransactionRun {
       return send(inShard, []).catch(() => Promise.reject(error));
     };
     const pin = async () => {
-      const { revision, results } = await send(this.requests, [read]).catch(
-        sendEmpty,
-      );
-      this.#revision = revision;
+      const { storeRevision, results } = await send(this.requests, [read])
+        .catch(
+          sendEmpty,
+        );
+      this.#revision = storeRevision;
       return results[0];
     };
     const pinning = this.#pinning = this.#observe(pin());

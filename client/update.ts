@@ -32,6 +32,12 @@ import { type KeyState, QueuePlace } from "./update_queue.ts";
  */
 export type Updater = (current: Uint8Array | null) => Value | Promise<Value>;
 
+/** The value that an update has written, and the revision of that write. */
+interface Outcome {
+  readonly value: Uint8Array;
+  readonly revision: number;
+}
+
 interface UpdateOptions extends CallOptions {
   readonly change: Updater;
   readonly required?: RequiredIndexes;
@@ -48,7 +54,7 @@ export function update(
   requests: Requests,
   key: Key,
   options: UpdateOptions,
-): Promise<Uint8Array> {
+): Promise<Outcome> {
   // Copies a binary key, because the program may reuse its buffer while the update runs.
   if (typeof key !== "string") key = new Uint8Array(key);
   const result = new Update(requests, key, options).run(options.change);
@@ -82,7 +88,7 @@ class Update {
     this.#place = new QueuePlace(requests.shards.updateQueues, this.#name);
   }
 
-  async run(change: Updater): Promise<Uint8Array> {
+  async run(change: Updater): Promise<Outcome> {
     const place = this.#place;
     const contender = this.#requests.contender(this.#deadline);
     try {
@@ -92,7 +98,9 @@ class Update {
         const value = await this.#changed(old, change);
         const { succeeded, state } = await this.#write(old, value);
         // The caller gets a copy, because the next update may still need the value.
-        if (succeeded) return value.slice();
+        if (succeeded) {
+          return { value: value.slice(), revision: state!.modRevision };
+        }
         const hasWaited = !place.isFirst &&
           await this.#waitForOthers(contender);
         // The failed write has read the key, which saves a get unless the update has waited since.
@@ -190,11 +198,11 @@ class Update {
       required: this.#required,
     });
     this.#place.noteRequest();
-    const { succeeded, revision, results: [result] } = await this.#requests
+    const { succeeded, storeRevision, results: [result] } = await this.#requests
       .transact(write, limits);
     const state = result?.type === "get"
       ? result.entry
-      : { value, modRevision: revision, lease: old?.lease ?? 0n };
+      : { value, modRevision: storeRevision, lease: old?.lease ?? 0n };
     this.#place.noteOutcome(state);
     if (succeeded) this.#place.noteSuccess();
     else this.#deadline.noteConflict(startMs, describeKey(this.#name));

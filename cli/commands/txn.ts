@@ -105,7 +105,9 @@ export const txn = command({
   async run(cli) {
     const clauses = await clausesOf(cli);
     await using client = await connect(cli);
-    const { succeeded, revision, results } = await new LowLevel(client)
+    const { succeeded, storeRevision: revision, results } = await new LowLevel(
+      client,
+    )
       .transact({
         compares: clauses.if,
         then: clauses.then.map(({ operation }) => operation),

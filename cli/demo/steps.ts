@@ -116,7 +116,7 @@ export async function compete(cluster: DemoCluster): Promise<MadeChange> {
     "if seat/12A does not exist, put my name; otherwise, read whose it is\n",
   );
   const book = async (name: string, { id, client }: DemoNode) => {
-    const { succeeded, revision, results: [result] } = await new LowLevel(
+    const { succeeded, revision = 0, results: [result] } = await new LowLevel(
       client,
     ).transact({
       compares: [{ key, version: 0 }],

@@ -17,6 +17,10 @@ import type { Keys, Target } from "../keys.ts";
 import { LOCAL_OPTIONS } from "../recipes/feed.ts";
 import { Mirror, type MirrorOptions } from "../recipes/mirror.ts";
 import {
+  COMMIT_OPTIONS,
+  type CommitOptions,
+  type Committed,
+  committed,
   type DeleteOptions,
   type DeleteResult,
   EXPIRY,
@@ -228,14 +232,14 @@ export class Collection<Input, Output = Input, Declared = unknown>
    *   sets a field that the schema strips, or if an element of an array has an unknown field, and
    *   was moved, replaced or removed.
    */
-  async update(
+  async update<Flag extends boolean = false>(
     key: string,
     change: (current: Output | null) => Input | Promise<Input>,
-    options: CallOptions & RewriteOptions = {},
-  ): Promise<Output> {
+    options: CommitOptions<Flag> & RewriteOptions = {},
+  ): Promise<Committed<Output, Flag>> {
     checkArgument("key", { kind: "text", value: key });
     checkArgument("change", { kind: "callback", value: change });
-    checkOptions(options, { ...CALL_OPTIONS, ...REWRITE_OPTIONS });
+    checkOptions(options, { ...COMMIT_OPTIONS, ...REWRITE_OPTIONS });
     const { schema, indexes } = this.#definition;
     const rewrite = { ...options, schema, change };
     let output: Output;
@@ -249,15 +253,17 @@ export class Collection<Input, Output = Input, Declared = unknown>
           return stored.text;
         },
       });
-    if (indexes.mayDelayWrites) {
+    const writeWithIndexes = () => {
       // The client's timeout limits the wait for indexes, and then starts anew for the update.
       const whole = new Deadline(options);
-      await writeWhenReady(() => write(whole.left()), {
+      return writeWhenReady(() => write(whole.left()), {
         collections: [indexes],
         deadline: this.#requests.deadline(options),
       });
-    } else await write(options);
-    return output!;
+    };
+    const { revision } =
+      await (indexes.mayDelayWrites ? writeWithIndexes() : write(options));
+    return committed({ value: output!, revision }, options);
   }
 
   /**

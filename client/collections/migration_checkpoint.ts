@@ -110,7 +110,7 @@ export class Checkpoint {
     if (!result.succeeded && await this.refresh(deadline.left())) return null;
     if (result.succeeded) {
       this.#progress = progress;
-      this.#modRevision = result.revision;
+      this.#modRevision = result.storeRevision;
     }
     return result;
   }

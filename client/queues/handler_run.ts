@@ -23,10 +23,17 @@ import type { Key, Value } from "../keys.ts";
 import {
   Atomic,
   type CheckedTransaction,
+  type CommitOptions,
+  type Committed,
+  committed,
   type TransactResult,
 } from "../operation.ts";
 import type { Requests } from "../requests.ts";
-import { transaction, type Tx } from "../transaction.ts";
+import {
+  transaction,
+  type TransactionOutcome,
+  type Tx,
+} from "../transaction.ts";
 import { Deadline } from "../transport/deadline.ts";
 import { backoffMs, isOutage } from "../transport/retry.ts";
 import { failureKindOf } from "./refused_messages.ts";
@@ -66,10 +73,10 @@ export interface MessageContext<Input = Value | void> {
    */
   readonly atomic: () => HandlerAtomic<Input>;
   /** Like `Client.transaction`, but it commits only while this handler holds the message. */
-  readonly transaction: <Result>(
+  readonly transaction: <Result, Flag extends boolean = false>(
     run: (tx: HandlerTx<Input>) => Result | Promise<Result>,
-    options?: CallOptions,
-  ) => Promise<Result>;
+    options?: CommitOptions<Flag>,
+  ) => Promise<Committed<Result, Flag, number | undefined>>;
   /** Stores how far the job is, in at most 4 KiB. */
   readonly progress: (progress: Value, options?: CallOptions) => Promise<void>;
   /**
@@ -280,7 +287,8 @@ export class HandlerRun {
   #context(): RunContext {
     return new Context(() => this.#readSignal(), {
       atomic: () => this.#atomic(),
-      transaction: (run, options) => this.#transaction(run, options),
+      transaction: async (run, options) =>
+        committed(await this.#transaction(run, options), options),
       progress: async (progress, options) => {
         checkBytes("progress", progress);
         await this.#commit({ ...this.#report(), progress }, { options });
@@ -319,8 +327,8 @@ export class HandlerRun {
 
   async #transaction<Result>(
     body: (tx: HandlerTx<unknown>) => Result | Promise<Result>,
-    options?: CallOptions,
-  ): Promise<Result> {
+    options?: CommitOptions,
+  ): Promise<TransactionOutcome<Result>> {
     checkArgument("function", { kind: "callback", value: body });
     const requests = this.#requests.root;
     let change: Change;

@@ -500,6 +500,19 @@ export const HISTORY_REVERT: pb.ServerMethod<RevertRequest, RevertResponse, "una
 };
 
 /**
+ * Takes back what one write did to the keys of a range, in one transaction. Fails with
+ * UNDO_REFUSED, and changes nothing, if one of these keys has another value by now, has a lease,
+ * had a TTL that has ended, or was passed by a named migration. If all keys have their earlier
+ * values already, it succeeds without a change.
+ */
+export const HISTORY_UNDO: pb.ServerMethod<UndoRequest, UndoResponse, "unary"> = {
+  path: "/kvstore.v1.History/Undo",
+  kind: "unary",
+  readRequest: readUndoRequest,
+  writeResponse: writeUndoResponse,
+};
+
+/**
  * The retained history of a database or shard. Times are in Unix milliseconds, by the clocks of the
  * nodes.
  */
@@ -510,6 +523,7 @@ export const HISTORY_METHODS: {
   readonly Versions: typeof HISTORY_VERSIONS;
   readonly Diff: typeof HISTORY_DIFF;
   readonly Revert: typeof HISTORY_REVERT;
+  readonly Undo: typeof HISTORY_UNDO;
 } = {
   Locate: HISTORY_LOCATE,
   LastChange: HISTORY_LAST_CHANGE,
@@ -517,6 +531,7 @@ export const HISTORY_METHODS: {
   Versions: HISTORY_VERSIONS,
   Diff: HISTORY_DIFF,
   Revert: HISTORY_REVERT,
+  Undo: HISTORY_UNDO,
 };
 
 /**
@@ -1979,6 +1994,8 @@ export interface ModifyResponse {
   readonly value: Uint8Array;
   /** The replaced entry, if requested. */
   readonly previous: Entry | null;
+  /** True if the operation has only postponed the end of a TTL, which creates no version. */
+  readonly isRenewal?: boolean | undefined;
 }
 
 export function writeModifyResponse(writer: pb.Writer, message: ModifyResponse): void {
@@ -2000,6 +2017,9 @@ export function writeModifyResponse(writer: pb.Writer, message: ModifyResponse):
     const opened = writer.open(5, message.previous.key.length + 2 + message.previous.value.length + 2);
     writeEntry(writer, message.previous);
     writer.close(opened);
+  }
+  if (message.isRenewal !== undefined) {
+    writer.boolean(6, message.isRenewal);
   }
 }
 
@@ -7471,6 +7491,55 @@ export function writeRevertResponse(writer: pb.Writer, message: RevertResponse):
   }
 }
 
+export interface UndoRequest {
+  /** The keys to undo. In a database with shards, they must have one shard key. */
+  readonly range: Range;
+  /** The revision of the write. */
+  readonly revision: number;
+}
+
+export function readUndoRequest(reader: pb.Reader): UndoRequest {
+  let $range: UndoRequest["range"] | null = null;
+  let $revision: UndoRequest["revision"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $range = reader.message(readRange);
+        break;
+      }
+      case 16: {
+        $revision = reader.revision("revision");
+        break;
+      }
+      default: reader.skipUnknown(tag, 2);
+    }
+  }
+  $range ??= reader.absent(readRange);
+  return { range: $range, revision: $revision };
+}
+
+export interface UndoResponse {
+  readonly header?: Header | undefined;
+  /** The number of keys that were put or deleted. */
+  readonly reverted: number;
+  /** The revision of the undo; 0 if it has changed nothing. */
+  readonly revision: number;
+}
+
+export function writeUndoResponse(writer: pb.Writer, message: UndoResponse): void {
+  if (message.header !== undefined) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  if (message.reverted !== 0) {
+    writer.int64(2, message.reverted);
+  }
+  if (message.revision !== 0) {
+    writer.int64(3, message.revision);
+  }
+}
+
 export interface TopRequest {
   /** Return longer lists, of only the node that receives the request. */
   readonly onlyThisNode: boolean;
@@ -10389,6 +10458,7 @@ function readModifyResponseInOneof<Tag extends string>(reader: pb.Reader, type: 
   let $version: ModifyResponse["version"] = 0;
   let $value: ModifyResponse["value"] = pb.NO_BYTES;
   let $previous: ModifyResponse["previous"] | null = null;
+  let $isRenewal: ModifyResponse["isRenewal"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -10411,10 +10481,14 @@ function readModifyResponseInOneof<Tag extends string>(reader: pb.Reader, type: 
         $previous = reader.message(readEntry);
         break;
       }
-      default: reader.skipUnknown(tag, 5);
+      case 48: {
+        $isRenewal = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 6);
     }
   }
-  return { type, header: $header, revision: $revision, version: $version, value: $value, previous: $previous };
+  return { type, header: $header, revision: $revision, version: $version, value: $value, previous: $previous, isRenewal: $isRenewal };
 }
 
 function readRangeResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {

@@ -500,6 +500,19 @@ export const HISTORY_REVERT: pb.ClientMethod<RevertRequest, RevertResponse, "una
 };
 
 /**
+ * Takes back what one write did to the keys of a range, in one transaction. Fails with
+ * UNDO_REFUSED, and changes nothing, if one of these keys has another value by now, has a lease,
+ * had a TTL that has ended, or was passed by a named migration. If all keys have their earlier
+ * values already, it succeeds without a change.
+ */
+export const HISTORY_UNDO: pb.ClientMethod<UndoRequest, UndoResponse, "unary"> = {
+  path: "/kvstore.v1.History/Undo",
+  kind: "unary",
+  writeRequest: writeUndoRequest,
+  readResponse: readUndoResponse,
+};
+
+/**
  * The retained history of a database or shard. Times are in Unix milliseconds, by the clocks of the
  * nodes.
  */
@@ -510,6 +523,7 @@ export const HISTORY_METHODS: {
   readonly Versions: typeof HISTORY_VERSIONS;
   readonly Diff: typeof HISTORY_DIFF;
   readonly Revert: typeof HISTORY_REVERT;
+  readonly Undo: typeof HISTORY_UNDO;
 } = {
   Locate: HISTORY_LOCATE,
   LastChange: HISTORY_LAST_CHANGE,
@@ -517,6 +531,7 @@ export const HISTORY_METHODS: {
   Versions: HISTORY_VERSIONS,
   Diff: HISTORY_DIFF,
   Revert: HISTORY_REVERT,
+  Undo: HISTORY_UNDO,
 };
 
 /**
@@ -1540,6 +1555,8 @@ export interface ModifyResponse {
   readonly value: Uint8Array;
   /** The replaced entry, if requested. */
   readonly previous: Entry | null;
+  /** True if the operation has only postponed the end of a TTL, which creates no version. */
+  readonly isRenewal?: boolean | undefined;
 }
 
 /**
@@ -6239,6 +6256,56 @@ export function readRevertResponse(reader: pb.Reader): RevertResponse {
   return { header: $header, reverted: $reverted, conflicts: $conflicts, skipped: $skipped, next: $next };
 }
 
+export interface UndoRequest {
+  /** The keys to undo. In a database with shards, they must have one shard key. */
+  readonly range: Range | null;
+  /** The revision of the write. */
+  readonly revision: number;
+}
+
+export function writeUndoRequest(writer: pb.Writer, message: UndoRequest): void {
+  if (message.range !== null) {
+    const opened = writer.open(1, message.range.start.length + 2 + message.range.end.length + 2);
+    writeRange(writer, message.range);
+    writer.close(opened);
+  }
+  if (message.revision !== 0) {
+    writer.int64(2, message.revision);
+  }
+}
+
+export interface UndoResponse {
+  readonly header: Header | null;
+  /** The number of keys that were put or deleted. */
+  readonly reverted: number;
+  /** The revision of the undo; 0 if it has changed nothing. */
+  readonly revision: number;
+}
+
+export function readUndoResponse(reader: pb.Reader): UndoResponse {
+  let $header: UndoResponse["header"] | null = null;
+  let $reverted: UndoResponse["reverted"] = 0;
+  let $revision: UndoResponse["revision"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $header = reader.message(readHeader);
+        break;
+      }
+      case 16: {
+        $reverted = reader.int64();
+        break;
+      }
+      case 24: {
+        $revision = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 3);
+    }
+  }
+  return { header: $header, reverted: $reverted, revision: $revision };
+}
+
 export interface TopRequest {
   /** Return longer lists, of only the node that receives the request. */
   readonly onlyThisNode: boolean;
@@ -8332,6 +8399,7 @@ function readModifyResponseInOneof<Tag extends string>(reader: pb.Reader, type: 
   let $version: ModifyResponse["version"] = 0;
   let $value: ModifyResponse["value"] = pb.NO_BYTES;
   let $previous: ModifyResponse["previous"] | null = null;
+  let $isRenewal: ModifyResponse["isRenewal"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8354,10 +8422,14 @@ function readModifyResponseInOneof<Tag extends string>(reader: pb.Reader, type: 
         $previous = reader.message(readEntry);
         break;
       }
-      default: reader.skipUnknown(tag, 5);
+      case 48: {
+        $isRenewal = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 6);
     }
   }
-  return { type, header: $header, revision: $revision, version: $version, value: $value, previous: $previous };
+  return { type, header: $header, revision: $revision, version: $version, value: $value, previous: $previous, isRenewal: $isRenewal };
 }
 
 function readRangeResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {

@@ -577,7 +577,7 @@ function deleteFolderAction(
       });
       const place = {
         prefix,
-        ...revision > 0 && { revision: String(revision - 1) },
+        ...revision !== undefined && { revision: String(revision - 1) },
       };
       const link = a({ href: href("history", place) }, "the history");
       const text = `${counted(deleted, "key")} deleted.`;

@@ -115,6 +115,7 @@ export const MODIFY: OperationDefinition<ModifyRequest> = {
         version,
         value: request.function === "touch" ? NO_BYTES : value,
         previous: entries[0] ?? null,
+        ...isRenewal && { isRenewal },
       }, deferred);
     };
   },

@@ -510,7 +510,7 @@ clientSteps("keyspace", {
     assertEquals(await kv.count({ prefix: "p" }), 5);
     assertEquals(await kv.count({ range: { start: "p3" } }), 3);
     const { revision } = await kv.delete({ prefix: "p" });
-    assertEquals(await kv.count({ revision: revision - 1 }), 7);
+    assertEquals(await kv.count({ revision: revision! - 1 }), 7);
     assertEquals(await kv.count({ prefix: "p", allowStale: true }), 0);
   },
 

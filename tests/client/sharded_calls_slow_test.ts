@@ -62,7 +62,7 @@ async function checkTogether(events: Client): Promise<void> {
   await events.put("ann/1", "ann/1");
   const [first, second] = await events.getMany(["ann/1", "ann/9"]);
   assertEquals([first?.text(), second?.text()], ["ann/1", "new"]);
-  const { revision } = await events.delete("ann/9");
+  const revision = (await events.delete("ann/9")).revision!;
   const past = { prefix: "ann/", revision: revision - 1 };
   assertEquals(await events.count(past), 3);
 

@@ -26,7 +26,7 @@ clusterTest(
       for (let at = 0; at < 100; at++) write.put(`vehicle/${at}`, value);
       return write.commit();
     };
-    const { revision } = await save(0);
+    const revision = (await save(0)).revision!;
     // The replaced entries of the index have 24 MB.
     for (let round = 1; round <= 80; round++) await save(round);
     const { text } = await cluster.page("node1", "/metrics");

@@ -77,7 +77,8 @@ async function randomWrites(kv: Client, random: Random): Promise<State[]> {
           state.set(key, "v".repeat(random.below(3))).get(key)!,
         );}
     }
-    states[(await write.commit()).revision] = state;
+    const { revision } = await write.commit();
+    if (revision !== undefined) states[revision] = state;
   }
   return states;
 }

@@ -133,7 +133,7 @@ clusterTest(
     await checkEtcdWatch(cluster);
     await checkDenoKv(cluster);
 
-    const { revision } = await kv.delete({ prefix });
+    const revision = (await kv.delete({ prefix })).revision!;
     const { reverted } = await new History(kv).undo({ prefix, revision });
     assertEquals(reverted, KEYS.length);
   },

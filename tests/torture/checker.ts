@@ -520,7 +520,9 @@ function revisionOf(response: Response) {
   if (response.type === "got") {
     return { revision: response.modRevision, isCurrent: false };
   }
-  if (response.type === "added") return { revision: 0, isCurrent: false };
+  const hasNone = response.type === "added" ||
+    response.type === "deleted" && response.deleted === 0;
+  if (hasNone) return { revision: 0, isCurrent: false };
   if (response.type !== "balances" || response.revision !== 0) {
     return { revision: response.revision, isCurrent: true };
   }

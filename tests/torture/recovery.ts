@@ -97,7 +97,7 @@ async function change(
       { type: "delete", key: gone },
     ],
   });
-  assert(succeeded);
+  assert(succeeded && revision !== undefined);
   delete keys[gone];
   for (const key of [first, second]) {
     const { createRevision = revision, version = 0 } = keys[key] ?? {};

@@ -384,7 +384,7 @@ class Checks {
     const kv = await this.#connect(database);
     const at = performance.now();
     this.#parts.record({ t: "call", database, op, at, request });
-    const { revision, results } = await new LowLevel(kv).transact({
+    const { revision = 0, results } = await new LowLevel(kv).transact({
       then: keys.map((key) => ({ type: "put", key, value: op })),
     });
     const [put] = results;

@@ -296,9 +296,12 @@ class Sequence {
         return { type: "put", revision, version, ...more };
       }
       case "delete": {
-        const { revision, deleted, previous } = await kv.delete(request.key, {
-          returnPrevious: true,
-        });
+        const { revision = 0, deleted, previous } = await kv.delete(
+          request.key,
+          {
+            returnPrevious: true,
+          },
+        );
         const [entry = null] = previous;
         return { type: "deleted", revision, deleted, previous: textOf(entry) };
       }
@@ -343,10 +346,11 @@ async function compareAndPut(
     : request.expected === ""
     ? { key, version: 0 }
     : { key, value: request.expected };
-  const { revision, succeeded, results } = await new LowLevel(kv).transact({
-    compares: [compare],
-    then: [{ type: "put", key, value }],
-  });
+  const { storeRevision: revision, succeeded, results } = await new LowLevel(kv)
+    .transact({
+      compares: [compare],
+      then: [{ type: "put", key, value }],
+    });
   const [put] = results;
   const version = put?.type === "put" ? put.version : 0;
   return { type: "compared", revision, succeeded, version };
@@ -383,7 +387,7 @@ async function readBalances(
   const read = await new LowLevel(kv).transact({
     then: keysOf(bank).map((key) => ({ type: "get", key })),
   });
-  const { revision } = read;
+  const revision = read.storeRevision;
   return { type: "balances", revision, accounts: accountsOf(read) };
 }
 
@@ -410,7 +414,7 @@ async function transfer(
     then: keys.map((key, at) => ({ type: "put", key, value: values[at]! })),
     else: keysOf(bank).map((key) => ({ type: "get", key })),
   });
-  const { revision, succeeded } = result;
+  const { storeRevision: revision, succeeded } = result;
   return {
     type: "transferred",
     revision,

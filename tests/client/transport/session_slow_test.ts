@@ -162,7 +162,7 @@ async function retriedWritesOfKeys(direct: Client, lose: Lose): Promise<void> {
   const deleted = await lose((kv) => kv.delete({ prefix: "job/" }, options));
   assertEquals(deleted.previous, entries);
   const range = { start: encode("job/"), end: encode("job0") };
-  const revert = { range, fromRevision, toRevision: deleted.revision };
+  const revert = { range, fromRevision, toRevision: deleted.revision! };
   const { reverted, next } = await lose((kv) =>
     rawCalls(kv).call(HISTORY_METHODS.Revert, revert, { write: true })
   );
