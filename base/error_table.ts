@@ -201,6 +201,13 @@ export const ERROR_TABLE = {
     http: 409,
     advice: "choose another value, or change the other record first",
   },
+  /** A key of the write has changed since, or can't get its earlier value back. */
+  UNDO_REFUSED: {
+    class: "precondition",
+    grpc: 9,
+    http: 409,
+    advice: "undo the later writes first, or make the change by hand",
+  },
   /** The index doesn't exist, or didn't at the revision of the read. */
   INDEX_NOT_FOUND: {
     class: "precondition",

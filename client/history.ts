@@ -10,6 +10,7 @@ import {
   HISTORY_DENSITY,
   HISTORY_LAST_CHANGE,
   HISTORY_LOCATE,
+  HISTORY_UNDO,
   HISTORY_VERSIONS,
 } from "../proto/generated/kvstore_client.ts";
 import {
@@ -23,12 +24,7 @@ import {
 } from "./arguments.ts";
 import { deepCopy } from "./deep_copy.ts";
 import { Diff, type DiffPlan, type RevertResult } from "./history/diff.ts";
-import {
-  REVERT_OPTIONS,
-  Reverter,
-  type RevertOptions,
-  type UndoResult,
-} from "./history/reverter.ts";
+import { REVERT_OPTIONS, type RevertOptions } from "./history/reverter.ts";
 import { type KeyReader, requestsOf } from "./key_reader.ts";
 import { checkTarget, type Key, rangeOf, TARGET, type Target } from "./keys.ts";
 import type { Requests } from "./requests.ts";
@@ -38,8 +34,8 @@ import type { Shard } from "./shards.ts";
 export type { Diff, Difference, RevertResult } from "./history/diff.ts";
 export type {
   RefusedKey,
+  RevertCounts,
   RevertOptions,
-  UndoResult,
 } from "./history/reverter.ts";
 export type { LeftOut } from "./left_out.ts";
 
@@ -51,7 +47,10 @@ export type Moment = Date | number;
 
 /** A `key`, a `prefix` or a `range`, and two moments. */
 export type DiffOptions = Target & CallOptions & {
-  /** The earlier state. The diff doesn't include the write that created this revision. */
+  /**
+   * The earlier state. The diff doesn't include the write that created this revision. After a
+   * `Date`, it includes each write that begins later, even in the same millisecond.
+   */
   readonly since: Moment;
   /** The later state. Default: now. */
   readonly until?: Moment | undefined;
@@ -69,6 +68,14 @@ export interface WriteTime {
 export interface Version extends WriteTime {
   /** The entry that the put stored; null for a delete. */
   readonly entry: Entry | null;
+}
+
+/** The result of {@linkcode History.undo}. */
+export interface UndoResult {
+  /** How many keys got their earlier state back; 0 if they had it already. */
+  readonly reverted: number;
+  /** The revision of the undo, which can be undone, too; undefined if it has changed nothing. */
+  readonly revision: number | undefined;
 }
 
 const MOMENTS = { since: "any", until: "any" } as const;
@@ -133,11 +140,11 @@ export class History {
   }
 
   /**
-   * Undoes one write to the selected keys. Pass the `revision` that the write returned. A key that
-   * changed again after that write stays as it is, and a second call changes nothing.
+   * Takes back what one write did to the selected keys, wholly or not at all. Pass the `revision`
+   * that the write returned. Jobs that the write has enqueued stay.
    *
-   * A call that changed nothing, such as a delete with `deleted: 0`, returns the revision of an
-   * earlier write. Don't pass that revision: it would undo the earlier write.
+   * Like `git revert`, it compares values, so several writes can be undone, the newest first. If
+   * all keys have their earlier values already, as at a second call, it changes nothing.
    *
    * ```ts
    * import { connect } from "@dkv/client";
@@ -145,14 +152,16 @@ export class History {
    *
    * await using kv = await connect("127.0.0.1:50051");
    * await kv.put("note/7", "Call Ann");
-   * const { revision } = await kv.delete("note/7");
+   * const { revision } = await kv.put("note/7", "Call Bob");
    * const { reverted } = await new History(kv).undo({ key: "note/7", revision });
    * console.log(reverted); // 1
    * ```
    *
-   * @throws {TypeError} for the revision 0 of a delete that took several writes. Use `revert` with
-   *   a time instead.
-   * @throws {OutcomeUnknownError} if some keys may have been reverted. Call it again then.
+   * @throws {DkvError} UNDO_REFUSED if a key has another value by now, has a lease, had a TTL that
+   *   has ended, or was passed by a named migration since; UNIQUE_VIOLATION or INDEX_VALUE_INVALID
+   *   if an index refuses an earlier value; TOO_MANY_OPERATIONS or REQUEST_TOO_LARGE if the earlier
+   *   values don't fit into one transaction: use `revert` then. None of them has changed anything.
+   * @throws {OutcomeUnknownError} if the write may or may not have been undone.
    */
   async undo(
     options: Target & CallOptions & { readonly revision: number },
@@ -160,12 +169,14 @@ export class History {
     const range = this.#checkedRange(options, { revision: "any" });
     const { revision, timeoutMs, signal } = options;
     checkArgument("revision", { kind: "count", value: revision });
-    // Revision 1 is the empty store, so undoing revision 1 changes nothing.
-    const moments = { since: Math.max(1, revision - 1), until: revision };
-    const { visits } = await this.#plan(range, { ...options, ...moments });
-    return await new Reverter(this.#requests, { range, timeoutMs, signal }).run(
-      visits,
-    );
+    this.#checkMoment(revision, range);
+    const { shards } = this.#requests;
+    const undone = await shards.ownerOf(shards.hashOf(range)!)
+      .write(HISTORY_UNDO, { range, revision }, { timeoutMs, signal });
+    return {
+      reverted: undone.reverted,
+      revision: undone.revision || undefined,
+    };
   }
 
   /**
@@ -311,7 +322,8 @@ export class History {
     const planIn = async (shard: Shard, left: CallOptions) => {
       const fromRevision = typeof since === "number"
         ? since
-        : (await locate(shard, { ...left, moment: since })).revision;
+        : (await locate(shard, { ...left, moment: since }))
+          .revision;
       const { revision: toRevision, nowMs } = await locate(shard, {
         ...left,
         moment: until,

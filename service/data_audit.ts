@@ -51,11 +51,11 @@ export class DataAudit {
   }
 
   /**
-   * Runs and logs one page of a revert. {@linkcode observe} can't do that, because the write of a
-   * revert has neither the range nor the revision that the client has asked for.
+   * Runs and logs one page of a revert, or an undo. {@linkcode observe} can't do that, because the
+   * write of a revert has neither the range nor the revision that the client has asked for.
    */
   async revert<Counts extends { readonly reverted: number }>(
-    { range, fromRevision }: RevertRequest,
+    { range, fromRevision }: Pick<RevertRequest, "range" | "fromRevision">,
     requester: Requester,
     run: () => Promise<Counts>,
   ): Promise<Counts> {

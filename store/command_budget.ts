@@ -70,7 +70,7 @@ export class CommandBudget {
     this.#work = this.#derivedBytes = 0;
     this.#refusal = null;
     // Only etcd's API defers reads. The limits of sizes bound all commands but transactions.
-    this.#isLimited = request.type === "revert" ||
+    this.#isLimited = request.type === "revert" || request.type === "undo" ||
       request.type === "transact" && !deferReads;
     this.#isCheckOutdated = checkedAtWork !== undefined &&
       state.work - checkedAtWork > limits.uncheckedWorkMax;

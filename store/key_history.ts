@@ -6,7 +6,11 @@
  */
 
 import type { StepTimer } from "../base/step_timer.ts";
-import { deadlineOf } from "../proto/formats/deadline.ts";
+import {
+  deadlineOf,
+  isDeadline,
+  leaseOfDeadline,
+} from "../proto/formats/deadline.ts";
 import type { KeyIndex, KeyRecord } from "./key_index/key_index.ts";
 import { changedAfter } from "./lsm/tree_reader.ts";
 import type { Mvcc } from "./mvcc.ts";
@@ -15,7 +19,7 @@ import type { Key, KeyRange, StoredEntry } from "./range.ts";
 import type { Rows } from "./rows.ts";
 
 /**
- * How many later versions `lastDeadlineMs` follows at most. Each of them takes a read from the
+ * How many later versions `withLastDeadline` follows at most. Each of them takes a read from the
  * disk.
  */
 const LATER_VERSIONS_MAX = 16;
@@ -131,12 +135,17 @@ export class KeyHistory {
   }
 
   /**
-   * The Unix time at which an old entry with a TTL would have expired if it hadn't been replaced. A
-   * revert needs it, so that it doesn't bring back a key whose time is over. The result includes
+   * Gives an entry with a TTL the deadline at which it would expire if it hadn't been replaced. A
+   * revert needs it, so that it doesn't bring back a key whose time is over. The deadline includes
    * the renewals of the entry, and the renewals of later versions that kept its deadline, as after
    * a rename.
    */
-  lastDeadlineMs({ key, modRevision }: StoredEntry): number {
+  withLastDeadline(entry: StoredEntry): StoredEntry {
+    if (!isDeadline(entry.lease)) return entry;
+    return { ...entry, lease: leaseOfDeadline(this.#lastDeadlineMs(entry)) };
+  }
+
+  #lastDeadlineMs({ key, modRevision }: StoredEntry): number {
     const { position } = this.#index.get(key, modRevision)!;
     let [row] = this.#rows.scanVersions(position, 1);
     let lastMs = 0;

@@ -45,6 +45,7 @@ const ATOMIC: ReadonlySet<Request["type"]> = new Set([
   "createIndexes",
   "deleteMatches",
   "listen",
+  "undo",
   "transact",
 ]);
 

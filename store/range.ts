@@ -11,6 +11,7 @@
  *
  * @module
  */
+import { compareBytes } from "../base/byte_order.ts";
 import { type Key, prefixEnd } from "../base/latin1.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import {
@@ -188,4 +189,13 @@ export function passes(entry: EntryMeta, operation: RangeOperation): boolean {
     (modRevisionMax === 0 || modRevision <= modRevisionMax) &&
     (createRevisionMin === 0 || createRevision >= createRevisionMin) &&
     (createRevisionMax === 0 || createRevision <= createRevisionMax);
+}
+
+/** What a key has, apart from its revisions; null if the key doesn't exist. */
+export type Content = Pick<StoredEntry, "value" | "lease"> | null;
+
+/** True if two entries have equal values, and the same lease or deadline. */
+export function isSame(a: Content, b: Content): boolean {
+  if (a === null || b === null) return a === b;
+  return a.lease === b.lease && compareBytes(a.value, b.value) === 0;
 }

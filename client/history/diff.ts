@@ -14,9 +14,9 @@ import { type ShardVisit, ShardWalk } from "../shard_walk.ts";
 import { type Period, readPage, turnPage } from "./period.ts";
 import {
   REVERT_OPTIONS,
+  type RevertCounts,
   Reverter,
   type RevertOptions,
-  type UndoResult,
 } from "./reverter.ts";
 
 /** A key whose value, lease or expiry differs between two moments. */
@@ -36,7 +36,7 @@ export interface Difference {
 }
 
 /** The result of a revert, including the state that the revert left unchanged. */
-export interface RevertResult extends UndoResult {
+export interface RevertResult extends RevertCounts {
   /** The queues and named migrations among these keys. A revert never changes them. */
   readonly leftOut: readonly LeftOut[];
 }

@@ -43,7 +43,7 @@ export interface RefusedKey {
 }
 
 /** The outcome for the changed keys. Keys that already have their old state aren't counted. */
-export interface UndoResult {
+export interface RevertCounts {
   /** How many keys have their old state back. */
   readonly reverted: number;
   /** How many keys were left alone because a later write changed them again. */
@@ -87,7 +87,7 @@ export class Reverter {
   }
 
   /** Reverts one shard after the other. */
-  async run(periods: readonly ShardVisit<Period>[]): Promise<UndoResult> {
+  async run(periods: readonly ShardVisit<Period>[]): Promise<RevertCounts> {
     const visits = periods.map(({ shard, progress }) => (
       { shard, progress: { ...progress, postponed: new Set<string>() } }
     ));

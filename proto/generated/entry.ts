@@ -90,7 +90,7 @@ export interface Command {
    */
   readonly deferReads?: boolean | undefined;
   /** The change to make. store/operations/ has a module for each. */
-  readonly request: { readonly type: "put" } & imported.PutRequest | { readonly type: "delete" } & imported.DeleteRequest | { readonly type: "transact" } & imported.TransactRequest | { readonly type: "grant" } & imported.GrantRequest | { readonly type: "revoke" } & Revoke | { readonly type: "keepAlive" } & imported.KeepAliveRequest | { readonly type: "compact" } & imported.CompactRequest | { readonly type: "identify" } & Identify | { readonly type: "enqueue" } & imported.EnqueueRequest | { readonly type: "changeCatalogue" } & ChangeCatalogue | { readonly type: "restore" } & Restore | { readonly type: "atomicWrite" } & AtomicWrite | { readonly type: "changeUsers" } & ChangeUsers | { readonly type: "endSessions" } & EndSessions | { readonly type: "listen" } & Listen | { readonly type: "pauseListener" } & PauseListener | { readonly type: "planSchedules" } & PlanSchedules | { readonly type: "createIndexes" } & imported.CreateIndexesRequest | { readonly type: "dropIndex" } & imported.DropIndexRequest | { readonly type: "advanceIndexes" } & AdvanceIndexes | { readonly type: "deleteMatches" } & imported.DeleteMatchesRequest | { readonly type: "split" } & Split | { readonly type: "trimShard" } & TrimShard | { readonly type: "revert" } & Revert | { readonly type: "eraseTenant" } & imported.EraseTenantRequest;
+  readonly request: { readonly type: "put" } & imported.PutRequest | { readonly type: "delete" } & imported.DeleteRequest | { readonly type: "transact" } & imported.TransactRequest | { readonly type: "grant" } & imported.GrantRequest | { readonly type: "revoke" } & Revoke | { readonly type: "keepAlive" } & imported.KeepAliveRequest | { readonly type: "compact" } & imported.CompactRequest | { readonly type: "identify" } & Identify | { readonly type: "enqueue" } & imported.EnqueueRequest | { readonly type: "changeCatalogue" } & ChangeCatalogue | { readonly type: "restore" } & Restore | { readonly type: "atomicWrite" } & AtomicWrite | { readonly type: "changeUsers" } & ChangeUsers | { readonly type: "endSessions" } & EndSessions | { readonly type: "listen" } & Listen | { readonly type: "pauseListener" } & PauseListener | { readonly type: "planSchedules" } & PlanSchedules | { readonly type: "createIndexes" } & imported.CreateIndexesRequest | { readonly type: "dropIndex" } & imported.DropIndexRequest | { readonly type: "advanceIndexes" } & AdvanceIndexes | { readonly type: "deleteMatches" } & imported.DeleteMatchesRequest | { readonly type: "split" } & Split | { readonly type: "trimShard" } & TrimShard | { readonly type: "revert" } & Revert | { readonly type: "eraseTenant" } & imported.EraseTenantRequest | { readonly type: "undo" } & Undo;
   /**
    * The total work of the store when the client's node checked the quota and the memory for this
    * command. If absent, the store never sends the command back: see store/command_budget.ts.
@@ -232,7 +232,11 @@ export function readCommand(reader: pb.Reader): Command {
         $request = reader.member(imported_readEraseTenantRequestInOneof, "eraseTenant");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 14, 6, 7, 8, 9, 10, 11, 12, 13, 29, 16, 17, 20, 21, 22, 30, 31, 32, 40, 41, 42, 43, 50, 51, 52, 60]);
+      case 490: {
+        $request = reader.member(readUndoInOneof, "undo");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 14, 6, 7, 8, 9, 10, 11, 12, 13, 29, 16, 17, 20, 21, 22, 30, 31, 32, 40, 41, 42, 43, 50, 51, 52, 60, 61]);
     }
   }
   $caller ??= reader.absent(readCaller);
@@ -411,6 +415,12 @@ export function writeCommand(writer: pb.Writer, message: Command): void {
       writer.close(opened);
       break;
     }
+    case "undo": {
+      const opened = writer.open(61);
+      writeUndo(writer, message.request);
+      writer.close(opened);
+      break;
+    }
   }
   if (message.checkedAtWork !== undefined) {
     writer.int64(14, message.checkedAtWork);
@@ -436,6 +446,73 @@ export function writeRevert(writer: pb.Writer, message: Revert): void {
   }
   if (message.toRevision !== undefined) {
     writer.int64(2, message.toRevision);
+  }
+}
+
+/**
+ * Takes back one write. It changes nothing unless all its keys still have the values of that write.
+ */
+export interface Undo {
+  /** The revision of the write. */
+  readonly revision: number;
+  /** The keys of the write, as they were before it. */
+  readonly keys: readonly (EarlierKey)[];
+}
+
+export function writeUndo(writer: pb.Writer, message: Undo): void {
+  if (message.revision !== 0) {
+    writer.int64(1, message.revision);
+  }
+  for (const element of message.keys) {
+    const opened = writer.open(2, element.key.length + 2);
+    writeEarlierKey(writer, element);
+    writer.close(opened);
+  }
+}
+
+/** A key as it was before a write. */
+export interface EarlierKey {
+  /** The key. */
+  readonly key: string;
+  /** Absent if the key didn't exist. */
+  readonly value?: Uint8Array | undefined;
+  /** The lease or the deadline of the key; 0 for none. */
+  readonly lease: bigint;
+}
+
+export function readEarlierKey(reader: pb.Reader): EarlierKey {
+  let $key: EarlierKey["key"] = "";
+  let $value: EarlierKey["value"];
+  let $lease: EarlierKey["lease"] = 0n;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.latin1();
+        break;
+      }
+      case 18: {
+        $value = reader.bytes();
+        break;
+      }
+      case 24: {
+        $lease = reader.bigint();
+        break;
+      }
+      default: reader.skipUnknown(tag, 3);
+    }
+  }
+  return { key: $key, value: $value, lease: $lease };
+}
+
+export function writeEarlierKey(writer: pb.Writer, message: EarlierKey): void {
+  if (message.key !== "") {
+    writer.latin1(1, message.key);
+  }
+  if (message.value !== undefined) {
+    writer.bytes(2, message.value);
+  }
+  if (message.lease !== 0n) {
+    writer.bigint(3, message.lease);
   }
 }
 
@@ -4923,6 +5000,26 @@ function imported_readEraseTenantRequestInOneof<Tag extends string>(reader: pb.R
     }
   }
   return { type, tenant: $tenant, writeId: $writeId };
+}
+
+function readUndoInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $revision: Undo["revision"] = 0;
+  const $keys: Undo["keys"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $revision = reader.int64("revision");
+        break;
+      }
+      case 18: {
+        reader.countElement($keys);
+        $keys.push(reader.message(readEarlierKey));
+        break;
+      }
+      default: reader.skipUnknown(tag, 2);
+    }
+  }
+  return { type, revision: $revision, keys: $keys };
 }
 
 function readAnonymousInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {

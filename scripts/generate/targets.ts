@@ -121,6 +121,7 @@ export const TARGETS: readonly Target[] = [
         /\.(?!(value|operand|data|min|max|body|note|progress|result)$)/,
         "latin1",
       ],
+      ["int64", /^EarlierKey\.lease$/, "bigint"],
     ],
     required:
       /\.capacity$|^(Command\.(caller|request)|\w+Mutation\.value|StoredResult\.result|Change\w+\.change|Restore\.step|\w*Database\.quota|RolePermission\.permission|TokenUser\.access|Listen\.request|StoredIndex\.index|MessageRow\.head|Revert\.transaction|Splitting\.split)$/,

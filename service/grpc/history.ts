@@ -1,6 +1,6 @@
 /**
  * The service `History` of `proto/kvstore.proto`: finds the revision for a time, compares two
- * revisions, and reverts changes.
+ * revisions, reverts changes, and undoes one write.
  *
  * ```text
  *   time ──locate──▶ revision ──diff──▶ keys ──revert──▶ one transaction per page
@@ -14,7 +14,7 @@
 
 import type * as api from "../../proto/generated/kvstore.ts";
 import { commandBytesMaxOf } from "../../base/config.ts";
-import { DkvError } from "../../base/errors.ts";
+import { DkvError, hasCode } from "../../base/errors.ts";
 import { afterChange } from "../../base/outcome.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { findMoment } from "../../cluster/backup/moment.ts";
@@ -28,13 +28,14 @@ import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
 import { checkRequest } from "../../store/operations/table.ts";
 import { steadyMs } from "../../store/eras.ts";
 import {
+  adviceToRevert,
   type Difference,
   differenceBytes,
   type DiffPage,
-  isSame,
   mayRevert,
+  type Replaced,
 } from "../../store/reads/history.ts";
-import { isWithin, type KeyRange, rangeOf } from "../../store/range.ts";
+import { isSame, isWithin, type KeyRange, rangeOf } from "../../store/range.ts";
 import { PAGE_BYTES } from "../../store/reads/range_read.ts";
 import { entryBytes, sumBytes } from "../../store/result.ts";
 import { isBookkeeping } from "../../proto/formats/bookkeeping.ts";
@@ -110,7 +111,51 @@ export const HISTORY: HandlersOf<typeof api.HISTORY_METHODS, Context> = {
     const run = () => revertPage(service, query, options);
     return query.dryRun ? run() : service.audit.revert(query, options, run);
   },
+
+  Undo({ range, revision }, { service }, options) {
+    const period = { range, fromRevision: revision - 1 };
+    const run = () => undoWrite(service, { range, revision }, options);
+    return service.audit.revert(period, options, run);
+  },
 };
+
+/** Reads the values that a write has replaced. The store decides whether they come back. */
+async function undoWrite(
+  service: KeyValueService,
+  { range, revision }: api.UndoRequest,
+  options: CallOptions,
+): Promise<Omit<api.UndoResponse, "header">> {
+  checkRange(range);
+  checkRevision(revision);
+  if (revision === 0) {
+    throw new DkvError("REVISION_INVALID", "No write has the revision 0");
+  }
+  const keysMax = service.settings.transactionOperationsMax;
+  const bytesMax = commandBytesMaxOf(service.settings);
+  const replaced = await service.reads.read(
+    { type: "read", range },
+    // As for a revert, a shard that has split still serves the revision, for the sake of a retry.
+    { ...options, revision, bytesOf: replacedBytes },
+    ({ history }) => history.replacedBy({ range, revision, keysMax, bytesMax }),
+  );
+  if (replaced.length === 0) return { reverted: 0, revision: 0 };
+  const keys = replaced.map(({ key, from }) => (
+    { key, value: from?.value, lease: from?.lease ?? 0n }
+  ));
+  const request = { type: "undo", revision, keys } as const;
+  const result = await service.write(request, options).catch((error) => {
+    if (!hasCode(error, "REQUEST_TOO_LARGE")) throw error;
+    const text = `${error.message}. ${adviceToRevert(revision)}`;
+    throw new DkvError(error.code, text, { isStored: error.isStored });
+  });
+  return result.succeeded
+    ? { reverted: keys.length, revision: result.revision }
+    : { reverted: 0, revision: 0 };
+}
+
+function replacedBytes(replaced: readonly Replaced[]): number {
+  return sumBytes(replaced.flatMap(({ from }) => from ?? []));
+}
 
 /**
  * Undoes one page of the differences, or the named keys, in one transaction. Keys that have

@@ -48,6 +48,7 @@ import { defineRevert } from "./revert.ts";
 import { REVOKE } from "./revoke.ts";
 import { SPLIT, TRIM_SHARD } from "./split.ts";
 import { atRevision, defineTransact } from "./transact.ts";
+import { defineUndo } from "./undo.ts";
 import { printable } from "../validate.ts";
 
 /** The operations that a transaction can contain. */
@@ -100,6 +101,7 @@ export const COMMANDS = {
   split: SPLIT,
   transact: asCommand("transact"),
   trimShard: TRIM_SHARD,
+  undo: defineUndo(asCommand("transact")),
 } satisfies {
   [Kind in Request as Kind["type"]]: CommandDefinition<Kind, Result["type"]>;
 };

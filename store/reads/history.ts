@@ -4,19 +4,17 @@
  * @module
  */
 
-import { compareBytes } from "../../base/byte_order.ts";
 import { DkvError } from "../../base/errors.ts";
 import {
   deadlineOf,
   isDeadline,
   isLease,
-  leaseOfDeadline,
 } from "../../proto/formats/deadline.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import type { Store } from "../../store.ts";
 import { VISITED_KEYS_MAX } from "./browse.ts";
 import type { KeyFilter } from "../ownership.ts";
-import type { Key, KeyRange, StoredEntry } from "../range.ts";
+import { isSame, type Key, type KeyRange, type StoredEntry } from "../range.ts";
 import { KEYS_PER_STEP, PAGE_BYTES } from "./range_read.ts";
 import { entryBytes } from "../result.ts";
 
@@ -42,6 +40,17 @@ export interface DiffQuery {
   readonly limit: number;
 }
 
+/** A key that a write has put or deleted, and its entry before that write. */
+export type Replaced = Pick<Difference, "key" | "from">;
+
+/** Selects the keys of one write. The limits are for these keys with their earlier values. */
+export interface WriteQuery {
+  readonly range: KeyRange;
+  readonly revision: number;
+  readonly keysMax: number;
+  readonly bytesMax: number;
+}
+
 export interface DiffPage {
   readonly differences: Difference[];
   /** How many keys of this page exist only in `to`, in both, and only in `from`. */
@@ -62,10 +71,21 @@ const STEPS_MAX = VISITED_KEYS_MAX / KEYS_PER_STEP;
 /** Reading a key from disk takes about as long as copying this many bytes. */
 const READ_COST_BYTES = 512;
 
+/** Selects the pages of events in which a step finds the keys of a write. */
+const ONLY_KEYS = {
+  keysOnly: true,
+  withPrevious: false,
+  noPuts: false,
+  noDeletes: false,
+  eventsMax: KEYS_PER_STEP,
+  rowsMax: KEYS_PER_STEP,
+  bytesMax: PAGE_BYTES,
+} as const;
+
 /** What the history is read from. */
 export type HistorySource = Pick<
   Store,
-  "ranges" | "keyHistory" | "compactRevision" | "get" | "timer"
+  "ranges" | "keyHistory" | "eventHistory" | "compactRevision" | "get" | "timer"
 >;
 
 /**
@@ -295,15 +315,83 @@ export class HistoryView {
   }
 
   /**
+   * The keys of a range that one revision has put or deleted, each with its entry before that
+   * revision.
+   *
+   * @throws {DkvError} TOO_MANY_OPERATIONS above `keysMax`; REQUEST_TOO_LARGE above `bytesMax`
+   */
+  *replacedBy(query: WriteQuery): Steps<Replaced[]> {
+    const { revision, bytesMax } = query;
+    const replaced: Replaced[] = [];
+    let bytes = 0;
+    for (const key of yield* this.#keysWrittenBy(query)) {
+      const from = this.#entryAt(key, revision - 1);
+      replaced.push({ key, from });
+      const ownBytes = key.length + (from?.value.length ?? 0);
+      bytes += ownBytes;
+      if (bytes > bytesMax) {
+        const size = `more than ${bytesMax} bytes`;
+        throw tooLargeToUndo("REQUEST_TOO_LARGE", { revision, size });
+      }
+      if (ownBytes > PAGE_BYTES / KEYS_PER_STEP || this.#store().timer.isUp) {
+        yield;
+      } else if (replaced.length % KEYS_PER_STEP === 0) yield;
+    }
+    return replaced;
+  }
+
+  *#keysWrittenBy({ range, revision, keysMax }: WriteQuery): Steps<Key[]> {
+    this.#store().ranges.pointOf(revision);
+    // Revision 1 is the empty store, which no write has made.
+    if (revision === 1) return [];
+    this.#store().ranges.pointOf(revision - 1);
+    const filter = this.#filterSince(revision - 1);
+    const keys: Key[] = [];
+    for (let fromPosition = 0;; yield) {
+      const page = this.#store().eventHistory.page({
+        ...ONLY_KEYS,
+        range,
+        filter,
+        fromRevision: revision,
+        lastRevision: revision,
+        fromPosition,
+      });
+      keys.push(...page.events.map(({ key }) => key));
+      if (keys.length > keysMax) {
+        const size = `more than ${keysMax} keys`;
+        throw tooLargeToUndo("TOO_MANY_OPERATIONS", { revision, size });
+      }
+      if (page.throughRevision >= revision) return keys;
+      fromPosition = page.nextPosition;
+    }
+  }
+
+  /**
    * The entry of a key at a revision, with the deadline that its TTL has reached through renewals.
    * Renewals have no revision, so they count for both sides of a difference, and are never undone.
    */
   #entryAt(key: Key, revision: number): StoredEntry | null {
     const entry = this.#store().get(key, revision);
-    if (entry === null || !isDeadline(entry.lease)) return entry;
-    const deadlineMs = this.#store().keyHistory.lastDeadlineMs(entry);
-    return { ...entry, lease: leaseOfDeadline(deadlineMs) };
+    return entry && this.#store().keyHistory.withLastDeadline(entry);
   }
+}
+
+function tooLargeToUndo(
+  code: "TOO_MANY_OPERATIONS" | "REQUEST_TOO_LARGE",
+  { revision, size }: { revision: number; size: string },
+): DkvError {
+  return new DkvError(
+    code,
+    `Cannot undo revision ${revision} in one transaction: that write has replaced ${size}. ` +
+      adviceToRevert(revision),
+  );
+}
+
+/** The advice for a write that is too large for an undo. */
+export function adviceToRevert(revision: number): string {
+  return `Instead, revert the changes from revision ${
+    revision - 1
+  } to ${revision}`;
 }
 
 export function differenceBytes({ from, to }: Difference): number {
@@ -314,12 +402,6 @@ export function differenceBytes({ from, to }: Difference): number {
 function readCostBytes({ from, to }: Difference): number {
   const hasTtl = isDeadline(from?.lease ?? 0n) || isDeadline(to?.lease ?? 0n);
   return hasTtl ? 4 * READ_COST_BYTES : READ_COST_BYTES;
-}
-
-/** True if two entries have equal values, and the same lease or deadline. */
-export function isSame(a: StoredEntry | null, b: StoredEntry | null): boolean {
-  if (a === null || b === null) return a === b;
-  return a.lease === b.lease && compareBytes(a.value, b.value) === 0;
 }
 
 /**

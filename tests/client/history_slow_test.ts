@@ -56,24 +56,6 @@ clientSteps("history", {
     );
   }),
 
-  async "an undo spares later writes, and reports a duplicate"(kv) {
-    const users = kv.collection("user/");
-    await kv.indexes.create({ prefix: "user/", name: "email", unique: true });
-    await users.put("ann", { email: "a" });
-    const { revision } = await users.delete("ann");
-    const undo = () => new History(users).undo({ key: "ann", revision });
-    await users.put("bob", { email: "a" });
-    assertEquals(
-      (await undo()).refused.map(({ key, error }) => [key, error.code]),
-      [["ann", "UNIQUE_VIOLATION"]],
-    );
-    await users.delete("bob");
-    assertEquals(await undo(), { ...NOTHING, reverted: 1 });
-    assertEquals(await undo(), NOTHING);
-    await users.put("ann", { email: "b" });
-    assertEquals(await undo(), { ...NOTHING, conflicts: 1 });
-  },
-
   "a revert names the queues and migrations that it leaves out": inEachKind(
     async (kv) => {
       const fares = kv.collection<number>("bus/");
@@ -95,8 +77,8 @@ clientSteps("history", {
   ) {
     const write = kv.atomic();
     for (let n = 0; n < 3000; n++) write.put(`k/${n}`, "");
-    const { revision: since } = await write.commit();
-    const { revision } = await kv.delete({ prefix: "k/" });
+    const since = (await write.commit()).revision!;
+    const revision = (await kv.delete({ prefix: "k/" })).revision!;
     let reverted = 0;
     let compacting: Promise<unknown> | undefined;
     // After its first page, the revert waits in the proxy until the compaction is done.

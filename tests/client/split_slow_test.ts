@@ -127,7 +127,7 @@ clientSteps("split", {
     const notes = (kv: Client) => kv.tenants.of(LEAVES).collection("note/");
     let split: Promise<void> | undefined;
     await using proxy = proxyOf(cluster, async (method, forward) => {
-      if (method === "Revert") {
+      if (method === "Undo") {
         await (split ??= admin.databases.split("undo", { shards: 2 }));
       }
       return await forward();
@@ -136,7 +136,7 @@ clientSteps("split", {
     await notes(events).put("7", { text: "Call Ann" });
     // The second client missed the split, and gets a revision of the new shard.
     for (const kv of [web, outdated]) {
-      const { revision } = await notes(events).delete("7");
+      const revision = (await notes(events).delete("7")).revision!;
       const { reverted } = await new History(notes(kv)).undo({
         key: "7",
         revision,

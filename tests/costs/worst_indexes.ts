@@ -190,6 +190,13 @@ async function* manyEntries(user: User): AsyncGenerator<WorstRequest, void> {
     exemption: "removal",
     send: () => user.call("History.Revert", { range: APP_RANGE, fromRevision }),
   };
+  const revision = await user.revision();
+  yield {
+    name: "an undo of the most entries",
+    covers: "undo History.Undo",
+    send: () => user.call("History.Undo", { range: APP_RANGE, revision }),
+  };
+  await user.call("KeyValue.Delete", { range: APP_RANGE });
   await user.compact();
   yield {
     name: "puts with many entries, all at once",

@@ -276,6 +276,11 @@ const COMMANDS: Kinds<Request> = {
       else: constant([]),
     }),
   }),
+  undo: record({
+    type: constant("undo"),
+    revision: fc.integer({ min: 2, max: 9 }),
+    keys: fc.array(put, { maxLength: 1 }),
+  }),
   createIndexes: record({
     type: constant("createIndexes"),
     indexes: fc.array(index, { minLength: 1, maxLength: 2 }),

@@ -627,19 +627,19 @@ const HISTORY = scenarios(async ({ kv }) => {
 function deletedKeys(length: number) {
   return async ({ kv }: Stage): Promise<[number, () => Promise<unknown>]> => {
     await Promise.all(Array.from({ length }, (_, at) => kv.put(`${at}`, "")));
-    return [(await kv.delete({ prefix: "" })).revision, () => keysOf(kv)];
+    return [(await kv.delete({ prefix: "" })).revision!, () => keysOf(kv)];
   };
 }
 
 const REVERTS = [
   // One key more than a page has.
   ...scenarios(deletedKeys(101), {
-    "History.undo": (revision, { kv }) =>
-      new History(kv).undo({ prefix: "", revision }),
-  }),
-  ...scenarios(deletedKeys(1), {
     "History.revert": (revision, { kv }) =>
       new History(kv).revert({ prefix: "", since: revision - 1 }),
+  }),
+  ...scenarios(deletedKeys(1), {
+    "History.undo": (revision, { kv }) =>
+      new History(kv).undo({ prefix: "", revision }),
     "Diff.revert": async (revision, { kv }) =>
       (await new History(kv).diff({ prefix: "", since: revision - 1 }))
         .revert(),

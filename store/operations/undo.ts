@@ -1,0 +1,194 @@
+/**
+ * `undo` takes back one earlier write, wholly or not at all. Like `git revert`, it compares values,
+ * and not writers, so that undos can follow each other:
+ *
+ * ```text
+ *   all keys have their values from before the write   succeeds without a change
+ *   all keys have the values of the write              restores the earlier values
+ *   otherwise                                          UNDO_REFUSED
+ * ```
+ *
+ * The store decides, and not the node that has read the history. Otherwise, the retry of an undo
+ * that was applied could report a refusal.
+ *
+ * @module
+ */
+
+import type { Steps } from "../../base/scheduler.ts";
+import { WORK, workToRead } from "../../base/work.ts";
+import { DkvError } from "../../base/errors.ts";
+import { textOfKey } from "../../base/latin1.ts";
+import {
+  deadlineOf,
+  isDeadline,
+  isLease,
+} from "../../proto/formats/deadline.ts";
+import {
+  hasPassed,
+  quotedNameOf,
+} from "../../proto/formats/migration_checkpoint.ts";
+import type { Undo } from "../../proto/generated/entry.ts";
+import type { Operation } from "../../proto/generated/kvstore.ts";
+import { Checkpoints } from "../checkpoints.ts";
+import { isSteps } from "../pace.ts";
+import type { StoreParts } from "../parts.ts";
+import {
+  type Content,
+  isSame,
+  type Key,
+  rangeOf,
+  type StoredEntry,
+} from "../range.ts";
+import { type ErrorResult, errorResult } from "../result.ts";
+import { checkRevision, printable } from "../validate.ts";
+import type { CommandDefinition } from "./definition.ts";
+
+/** Reading the deadline of an old entry follows up to 16 later versions. */
+const DEADLINE_WORK = 4 * WORK.row;
+
+/** Makes the command `undo` from the command `transact`, which makes the changes. */
+export function defineUndo(
+  transact: CommandDefinition<Operation, "transact">,
+): CommandDefinition<Undo, "transact"> {
+  return {
+    result: "transact",
+    check(undo, limits) {
+      checkRevision(undo.revision);
+      if (undo.revision < 2) {
+        const text = `No write has the revision ${undo.revision}`;
+        throw new DkvError("REVISION_INVALID", text);
+      }
+      transact.check(transactionOf(undo.keys), limits);
+    },
+    footprint: ({ keys }) => transact.footprint(transactionOf(keys)),
+    *apply(undo, context) {
+      const { budget, mvcc: { revision } } = context.store;
+      const writes = yield* budget.guard(plan(undo, context.store));
+      if (writes === null) {
+        return { type: "transact", revision, succeeded: false, results: [] };
+      }
+      if (!Array.isArray(writes)) return writes;
+      const work = transact.apply(transactionOf(writes), context);
+      const result = isSteps(work) ? yield* work : work;
+      // The session of the client would keep thousands of results that nobody needs.
+      return result.type === "transact" ? { ...result, results: [] } : result;
+    },
+  };
+}
+
+type Write = Undo["keys"][number];
+
+function transactionOf(writes: readonly Write[]): Operation {
+  const then = writes.map(({ key, value, lease }): Operation =>
+    value === undefined
+      ? { type: "delete", range: rangeOf(key), returnPrevious: false }
+      : { type: "put", key, value, lease, returnPrevious: false }
+  );
+  return { type: "transact", compares: [], then, else: [] };
+}
+
+/** The writes of an undo; null if it has nothing to do. */
+function* plan(
+  undo: Undo,
+  store: StoreParts,
+): Steps<Write[] | ErrorResult | null> {
+  const { revision, keys } = undo;
+  const { mvcc } = store;
+  if (revision <= mvcc.compactRevision) {
+    const text =
+      `Cannot undo revision ${revision}: compacted to revision ${mvcc.compactRevision}`;
+    return errorResult("REVISION_COMPACTED", text);
+  }
+  if (revision > mvcc.revision) {
+    const text =
+      `Cannot undo revision ${revision}: the store is at revision ${mvcc.revision}`;
+    return errorResult("REVISION_FUTURE", text);
+  }
+  let isUndone = true;
+  let refusal: ErrorResult | null = null;
+  for (const write of keys) {
+    const { key, value, lease } = write;
+    const now = yield* entryAt(store, { key, revision: mvcc.revision });
+    isUndone &&= isSame(now, value === undefined ? null : { value, lease });
+    if (refusal === null) {
+      const written = yield* entryAt(store, { key, revision });
+      const obstacle = obstacleTo(write, { now, written, store });
+      refusal = obstacle === null ? null : refused(undo, { key, obstacle });
+    }
+    if (refusal !== null && !isUndone) return refusal;
+  }
+  return isUndone ? null : yield* withMigrations(undo, store);
+}
+
+/** Why a key can't get its earlier value back; null if it can. */
+function obstacleTo(
+  { lease }: Write,
+  { now, written, store }: {
+    now: Content;
+    written: Content;
+    store: StoreParts;
+  },
+): string | null {
+  if (!isSame(now, written)) return "has changed since";
+  // Such a key belongs to a running program, such as the holder of a lock.
+  if (isLease(lease) || isLease(now?.lease ?? 0n)) return "has a lease";
+  return deadlineOf(lease) <= store.keys.wallTimeMs
+    ? "had a TTL that has ended"
+    : null;
+}
+
+/**
+ * Refuses an undo if a named migration has passed one of its keys since, because the earlier value
+ * has the old form. Otherwise, returns the writes of the undo.
+ *
+ * A migration that is still before a deleted key may have read its next batch without that key. So
+ * the undo writes that checkpoint again, and the migration's commit fails and reads anew.
+ */
+function* withMigrations(
+  undo: Undo,
+  store: StoreParts,
+): Steps<Write[] | ErrorResult> {
+  const { mvcc, budget: { meter } } = store;
+  const checkpoints = new Checkpoints(mvcc, meter);
+  const rewritten = new Map<Key, Write>();
+  for (const { key, value } of undo.keys) {
+    for (const checkpoint of yield* checkpoints.covering(key)) {
+      if (meter(WORK.lookup + checkpoint.value.length * WORK.parsedByte)) yield;
+      if (!hasPassed(checkpoint, key)) {
+        const isRecreated = value !== undefined && !mvcc.find(key);
+        if (isRecreated) rewritten.set(checkpoint.key, checkpoint);
+      } else if (checkpoint.modRevision >= undo.revision) {
+        const revision = undo.revision - 1;
+        const before = yield* entryAt(store, { key: checkpoint.key, revision });
+        if (before !== null && hasPassed(before, key)) continue;
+        const name = textOfKey(quotedNameOf(checkpoint.key));
+        const obstacle = `was passed by the migration ${name} since`;
+        return refused(undo, { key, obstacle });
+      }
+    }
+  }
+  return [...undo.keys, ...rewritten.values()];
+}
+
+function* entryAt(
+  { mvcc, keyHistory, budget: { meter } }: StoreParts,
+  { key, revision }: { key: Key; revision: number },
+): Steps<StoredEntry | null> {
+  const record = mvcc.findAt(key, revision);
+  const hasTtl = isDeadline(record?.lease ?? 0n);
+  const work = workToRead(record?.valueBytes ?? 0) +
+    (hasTtl ? DEADLINE_WORK : 0);
+  if (meter(work)) yield;
+  if (record === undefined) return null;
+  return keyHistory.withLastDeadline(mvcc.read(record.position));
+}
+
+function refused(
+  { revision }: Undo,
+  { key, obstacle }: { key: Key; obstacle: string },
+): ErrorResult {
+  const text = `Cannot undo revision ${revision}: the key ${
+    printable(key)
+  } ${obstacle}`;
+  return errorResult("UNDO_REFUSED", text);
+}
