@@ -322,7 +322,7 @@ export class History {
     const planIn = async (shard: Shard, left: CallOptions) => {
       const fromRevision = typeof since === "number"
         ? since
-        : (await locate(shard, { ...left, moment: since }))
+        : (await locate(shard, { ...left, moment: justBefore(since) }))
           .revision;
       const { revision: toRevision, nowMs } = await locate(shard, {
         ...left,
@@ -378,6 +378,11 @@ export class History {
   #hasOneRevision(range: api.Range): boolean {
     return this.#requests.shards.hashOf(range) !== null;
   }
+}
+
+/** The state at a time includes the writes of that millisecond, which may have begun later. */
+function justBefore(time: Date): Date {
+  return new Date(time.getTime() - 1);
 }
 
 /**

@@ -210,7 +210,10 @@ async function selectedDiff(
   // the command. A single group needs no clock.
   const untilMs = flags.until ?? (isWide ? nowMs : undefined);
   const until = untilMs === undefined ? undefined : toDate(untilMs);
-  const since = flags.at === undefined ? flags.revision : toDate(flags.at);
+  // `--at` means the state after that millisecond, so that it takes the time of a version.
+  const since = flags.at === undefined
+    ? flags.revision
+    : new Date(unixMsOf(flags.at, nowMs) + 1);
   if (since !== undefined) {
     return await history.diff({ ...target, since, until });
   }

@@ -141,7 +141,8 @@ async function resolve(
   const client = await node.client(database);
   const diff = await new History(client).diff({
     ...keysIn(range),
-    since: firstMoment(selection),
+    // The page shows the state after the millisecond `atMs`, which may be the time of a version.
+    since: selection.revision || new Date(selection.atMs + 1),
     until: untilMs ? new Date(untilMs) : undefined,
     signal,
   });

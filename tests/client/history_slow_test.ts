@@ -98,6 +98,19 @@ clientSteps("history", {
     assertEquals(await kv.count({ prefix: "k/" }), reverted);
   },
 
+  async "a Date separates the writes before it from the writes after it"(kv) {
+    const history = new History(kv);
+    await kv.put("k", "start");
+    for (let round = 0; round < 300; round++) {
+      await kv.put("k", `before ${round}`);
+      for (const ackedMs = Date.now(); Date.now() === ackedMs;);
+      const since = new Date();
+      await kv.put("k", "after");
+      await history.revert({ key: "k", since, until: new Date() });
+      assertEquals((await kv.get("k"))?.text(), `before ${round}`);
+    }
+  },
+
   "an empty key is refused in every shard": inEachKind(async (kv) => {
     const limits = { timeoutMs: 5000 };
     for (const tenant of ["a", "b", "c", "d"]) {
