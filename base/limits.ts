@@ -158,7 +158,7 @@ export const LIMITS = {
   undeliveredBytesMax: 8 * MIB,
   /** The queue messages that one listener may hold at the same time, prefetched ones included. */
   listenerConcurrencyMax: CLIENT_LIMITS.listenerConcurrencyMax,
-  /** The jobs that wait for the store in a listener for all tenants, without taking a handler. */
+  /** The started jobs in a listener for all tenants, unless its `concurrency` is higher. */
   listenerStalledJobsMax: CLIENT_LIMITS.listenerStalledJobsMax,
   /** The name of a schedule. The name and the time of an occurrence form the id of its message. */
   scheduleNameBytesMax: 200,

@@ -80,7 +80,7 @@ export type Commit = (
   options: CallOptions,
 ) => Promise<TransactResult>;
 
-/** Sees each wait of a transaction for the store, and may delay its result. @internal */
+/** Sees each wait of a transaction for the store. @internal */
 export type Observe = <Result>(call: Promise<Result>) => Promise<Result>;
 
 interface Put {

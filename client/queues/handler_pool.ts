@@ -8,6 +8,7 @@
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import type { StoreWaits } from "./handler_run.ts";
 import { isolation } from "./isolation.ts";
+import { JobCounts } from "./job_state.ts";
 import type { Held, ListenerSession } from "./listener_session.ts";
 import { claimTurn } from "./turn_budget.ts";
 
@@ -21,9 +22,9 @@ export interface PoolStream {
 export class HandlerPool {
   /** The sessions that haven't ended. */
   readonly sessions = new Set<ListenerSession>();
+  /** Also counts the jobs of sessions that have ended. */
+  readonly totals = new JobCounts();
   protected readonly concurrency: number;
-  /** The number of places that are taken. */
-  protected handlers = 0;
   /** The number of running handlers, with or without a place. */
   #runs = 0;
 
@@ -40,8 +41,8 @@ export class HandlerPool {
 
   /** True if the handlers of sessions that have ended take all places. */
   get isClogged(): boolean {
-    let count = this.handlers;
-    for (const { handlers } of this.sessions) count -= handlers;
+    let count = this.totals.running;
+    for (const { counts } of this.sessions) count -= counts.running;
     return count >= this.concurrency;
   }
 
@@ -53,7 +54,7 @@ export class HandlerPool {
   /** Call when a handler has ended, and call {@linkcode dispatch} next. */
   release(held: Held): void {
     this.#runs--;
-    this.setPlace(held, false);
+    if (held.hasHandler) held.state = "ended";
   }
 
   /** Stops the timers, which would keep the program alive. */
@@ -64,7 +65,7 @@ export class HandlerPool {
 
   protected fillPlaces(): void {
     for (const session of this.sessions) {
-      while (this.handlers < this.concurrency && session.hasWaiting) {
+      while (this.totals.running < this.concurrency && session.hasWaiting) {
         // Closing the session gives the suspect back to the store (`isolation.ts`).
         if (isolation.reserved && session.isNextBlamable) {
           return session.closed.abort();
@@ -83,14 +84,7 @@ export class HandlerPool {
     options: { nowMs: number; waits?: StoreWaits },
   ): void {
     this.#runs++;
-    this.setPlace(held, true);
+    held.state = "running";
     void held.session.handle(held, options);
-  }
-
-  protected setPlace(held: Held, hasPlace: boolean): void {
-    const change = Number(hasPlace) - Number(held.hasPlace);
-    held.hasPlace = hasPlace;
-    held.session.handlers += change;
-    this.handlers += change;
   }
 }

@@ -34,7 +34,6 @@ import {
   type TransactionOutcome,
   type Tx,
 } from "../transaction.ts";
-import { Deadline } from "../transport/deadline.ts";
 import { backoffMs, isOutage } from "../transport/retry.ts";
 import { failureKindOf } from "./refused_messages.ts";
 import type { RunningHandlers } from "./running_handlers.ts";
@@ -114,10 +113,9 @@ interface Holder {
 
 /** Follows the calls of one run, so that a job that waits for the store can give up its place. */
 export interface StoreWaits {
-  begin(): void;
-  /** If the job has given up its place, the promise resolves when the job may go on. */
-  end(): Promise<void> | null;
-  /** Call when the run is over. It resolves the promise of `end`. */
+  /** Settles like `call`. */
+  readonly observe: <Result>(call: Promise<Result>) => Promise<Result>;
+  /** Call when the run is over. Its calls then no longer count. */
   close(): void;
 }
 
@@ -343,9 +341,9 @@ export class HandlerRun {
       };
       return body(Object.assign(tx, { complete }));
     };
-    const outcome = transaction(this.#requests, run, {
+    return await transaction(this.#requests, run, {
       ...options,
-      observe: this.#options.waits && ((call) => this.#observe(call)),
+      observe: this.#options.waits?.observe,
       // Only a timeout that the program has chosen keeps the commit from outlasting an outage.
       commit: (transaction, left) =>
         this.#commit(change, {
@@ -354,9 +352,6 @@ export class HandlerRun {
           options: { ...left, timeoutMs: options?.timeoutMs && left.timeoutMs },
         }),
     });
-    if (!this.#options.waits) return await outcome;
-    // At its timeout or signal, a transaction throws without waiting for its reads or for a place.
-    return await outcome.catch(() => this.#observe(outcome));
   }
 
   #report(): Extract<Change, { type: "report" }> {
@@ -383,28 +378,9 @@ export class HandlerRun {
     return { ...finish, lateResult: result };
   }
 
-  /** Waits for a call of the context, and then for a place if the job has given up its place. */
-  async #observe<Result>(call: Promise<Result>): Promise<Result> {
-    const { waits, running } = this.#options;
-    if (!this.#isOver) waits!.begin();
-    try {
-      return await call;
-    } finally {
-      const place = this.#isOver ? null : waits!.end();
-      if (place !== null && !this.#hasReturned) {
-        // An aborted handler only cleans up, and has no time to wait.
-        const { signal } = this.#abort ??= new AbortController();
-        await running.suspend(
-          this,
-          new Deadline({ signal }).wait(place).catch(() => {}),
-        );
-      }
-    }
-  }
-
   #commit(change: Change, commit: Commit): Promise<TransactResult> {
     const call = this.#commitAndNote(change, commit);
-    return this.#options.waits ? this.#observe(call) : call;
+    return this.#options.waits?.observe(call) ?? call;
   }
 
   /** Commits a transaction together with `change`, and notes what has become of the message. */

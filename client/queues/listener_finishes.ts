@@ -43,14 +43,21 @@ export class Finishes {
    * shard key: in a sharded database, two tenants can't share a transaction.
    */
   readonly #batches = new Map<number, Finish[]>();
+  /** The finishes that aren't done, by their `delivery`, with the oldest first. */
+  readonly #pending = new Map<number, Finish>();
 
   constructor(requests: Requests, options: FinishesOptions) {
     this.#requests = requests;
     this.#options = options;
   }
 
+  get oldest(): Finish | undefined {
+    return this.#pending.values().next().value;
+  }
+
   /** Sends a finish. A failure goes alone, because a full disk may refuse its whole transaction. */
   add(finish: Finish): void {
+    this.#pending.set(finish.delivery, finish);
     if (finish.errors.length > 0) return void this.#send([finish]);
     const hash = this.#requests.shardHashOf(finish.queue);
     const waiting = this.#batches.get(hash);
@@ -99,6 +106,9 @@ export class Finishes {
         } else await delay(backoffMs(attempts, { random }), lost);
       }
     }
-    for (const finish of finishes) onDone(finish);
+    for (const finish of finishes) {
+      this.#pending.delete(finish.delivery);
+      onDone(finish);
+    }
   }
 }

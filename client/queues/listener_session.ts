@@ -4,12 +4,6 @@
  * given back a suspect (`isolation.ts`). A listener of all tenants has a session for each shard,
  * and when a shard splits, the sessions of its halves take over the messages in every stage.
  *
- * ```text
- *   receive ─▶ waiting ─▶ running ─▶ finishing ─▶ gone
- *                 ▲          │
- *                 └ refused ◀┘
- * ```
- *
  * @module
  */
 
@@ -30,6 +24,7 @@ import {
   type StoreWaits,
 } from "./handler_run.ts";
 import { runIsolated } from "./isolation.ts";
+import { JobCounts, type JobState } from "./job_state.ts";
 import { type Finish, Finishes } from "./listener_finishes.ts";
 import type { ListenerLease } from "./listener_lease.ts";
 import type { ListenerRoute, MessageSource } from "./listener_route.ts";
@@ -58,6 +53,8 @@ export interface SessionOptions {
   /** Checks a message against the queue's schema. The run begins only after this check. */
   readonly prepare: (message: QueueMessage) => Job | Promise<Job>;
   readonly running: RunningHandlers;
+  /** The counts of all sessions of the listener. */
+  readonly totals: JobCounts;
   /** As in `ListenOptions`. */
   readonly graceMs: number;
   /** Aborted when the program stops the listener. */
@@ -73,8 +70,6 @@ export interface SessionOptions {
 
 /** A message that the store has handed to a listener. */
 export class Held {
-  /** A split can change the session during any `await`. */
-  session: ListenerSession;
   readonly message: api.QueueMessage;
   readonly source: MessageSource;
   /** By `performance.now()`. */
@@ -85,18 +80,48 @@ export class Held {
   run: HandlerRun | null = null;
   /** How the job has ended; null until the listener begins to tell the store. */
   finish: Finish | null = null;
-  /** True while the job takes a place of `concurrency`. */
-  hasPlace = false;
+  #session: ListenerSession;
+  #state: JobState = "unstarted";
 
   constructor(
     session: ListenerSession,
     delivery: Pick<Held, "message" | "source" | "arrivedMs" | "rateLimit">,
   ) {
-    this.session = session;
+    this.#session = session;
     this.message = delivery.message;
     this.source = delivery.source;
     this.arrivedMs = delivery.arrivedMs;
     this.rateLimit = delivery.rateLimit;
+  }
+
+  /** A split can change the session during any `await`. */
+  get session(): ListenerSession {
+    return this.#session;
+  }
+
+  set session(session: ListenerSession) {
+    this.#session.counts.add(this, -1);
+    this.#session = session;
+    session.counts.add(this, 1);
+  }
+
+  get state(): JobState {
+    return this.#state;
+  }
+
+  set state(state: JobState) {
+    this.#session.counts.add(this, -1);
+    this.#state = state;
+    this.#session.counts.add(this, 1);
+  }
+
+  /** True while the pool waits for the end of the job's handler. */
+  get hasHandler(): boolean {
+    return this.#state === "running" || this.#state === "stalled";
+  }
+
+  get tenant(): string | undefined {
+    return this.source.tenant;
   }
 
   /** Why another listener may have the message by now; null if none can. */
@@ -111,8 +136,7 @@ type Timing = "early" | "on time" | "late";
 export class ListenerSession {
   readonly route: ListenerRoute;
   readonly leaseId: bigint;
-  /** The number of places of `concurrency` that the jobs of this session take. */
-  handlers = 0;
+  readonly counts: JobCounts;
   /** Among equally busy sessions, the lowest turn gets the next handler (`shared_pool.ts`). */
   turn = 0;
   /** Null until the node has created the lease. */
@@ -123,8 +147,6 @@ export class ListenerSession {
   readonly waiting: Held[] = [];
   /** In a listener for all tenants: the refused messages whose pause is over. */
   readonly retries: Held[] = [];
-  /** The held messages that wait for the store without a place (`shared_pool.ts`). */
-  readonly stalled: Set<Held> = new Set();
   readonly #requests: Requests;
   readonly #options: SessionOptions;
   /** Aborted when the lease is lost or given up, so that other listeners get the held messages. */
@@ -157,6 +179,7 @@ export class ListenerSession {
     this.#requests = requests;
     this.#options = options;
     this.route = options.route;
+    this.counts = new JobCounts(options.totals);
     this.leaseId = parent?.leaseId ?? randomLeaseId();
     this.#starts = parent ? parent.#starts : new StartsByTenant();
     this.#finishes = new Finishes(requests, {
@@ -180,9 +203,14 @@ export class ListenerSession {
     return this.#held.size === 0;
   }
 
-  /** The held messages that take a place of `concurrency`. */
-  get placed(): Held[] {
-    return [...this.#held.values()].filter(({ hasPlace }) => hasPlace);
+  /** The messages that have arrived and aren't finished. */
+  get jobs(): Iterable<Held> {
+    return this.#held.values();
+  }
+
+  /** The finish that has waited longest for the store; undefined if no finish waits. */
+  get oldestFinish(): Finish | undefined {
+    return this.#finishes.oldest;
   }
 
   /** True if a message of `waiting` may start. */
@@ -220,11 +248,8 @@ export class ListenerSession {
       const half = halves.find(({ route }) => route.covers(held.source.queue))!;
       held.session = half;
       half.#held.set(delivery, held);
-      half.handlers += Number(held.hasPlace);
-      const isStalled = this.stalled.delete(held);
-      if (isStalled) half.stalled.add(held);
       if (unstarted.has(held)) {
-        (isStalled ? half.retries : half.waiting).push(held);
+        (held.state === "refused" ? half.retries : half.waiting).push(held);
       }
       // If this session's own attempt gets through too, the store refuses the later finish.
       if (held.finish !== null) half.#finishes.add(held.finish);
@@ -286,7 +311,7 @@ export class ListenerSession {
   dropUnstarted(): void {
     for (const held of this.#takeUnstarted()) {
       this.#held.delete(held.message.delivery);
-      this.stalled.delete(held);
+      held.state = "ended";
     }
   }
 
@@ -464,7 +489,7 @@ export class ListenerSession {
     } else if (isExcused && goesBack) {
       this.#end(held, { ...failure, retryAfterMs: REFUSAL_PAUSE_MS });
     } else if (isExcused) {
-      this.stalled.add(held);
+      held.state = "refused";
       const isHeld = !run.mayHaveCompleted || await this.#holds(held);
       const { session } = held;
       const waits = isHeld && !session.closed.signal.aborted &&
@@ -490,7 +515,7 @@ export class ListenerSession {
   /** Ends the work on a message. `finish` is null if the store needn't be told anything. */
   #end(held: Held, finish: Finish | null): void {
     const refused = this.#refused.get(held.source.tenant);
-    this.stalled.delete(held);
+    if (!held.hasHandler) held.state = "ended";
     refused?.end(held);
     if (refused?.isEmpty) this.#refused.delete(held.source.tenant);
     held.finish = finish;

@@ -70,7 +70,14 @@ export type MessageHandler<
 
 /** Options of {@linkcode Queue.listen}. */
 export interface ListenOptions {
-  /** How many handlers of this listener run at the same time. Default: 1; at most 10,000. */
+  /**
+   * How many handlers of this listener run at the same time. Default: 1; at most 10,000.
+   *
+   * A listener for all tenants doesn't count a handler while a call of its context has had no
+   * answer for a second. With the answer, the handler goes on at once, and no job starts until
+   * fewer than `concurrency` run. At worst, `concurrency` handlers of each tenant run, and in all
+   * 1000, or `concurrency` if that is more.
+   */
   readonly concurrency?: number;
   /**
    * How many further messages the listener holds, so that a handler begins its next job without
@@ -249,6 +256,7 @@ export class QueueListener implements AsyncDisposable {
       encodeResult: this.#options.encodeResult,
       prepare: this.#options.prepare,
       running: this.#running,
+      totals: this.#pool.totals,
       graceMs: this.#options.graceMs,
       stopping: this.#stopping.signal,
       onChange,

@@ -27,16 +27,6 @@ export class RunningHandlers {
     this.#wakeAt(endMs);
   }
 
-  /** Keeps the time until `wait` resolves from counting against the time limit of a run. */
-  async suspend(run: Run, wait: Promise<void>): Promise<void> {
-    const leftMs = this.#endsMs.get(run)! - performance.now();
-    this.#endsMs.set(run, Infinity);
-    await wait;
-    if (this.#endsMs.has(run) && leftMs !== Infinity) {
-      this.add(run, Math.max(1, leftMs));
-    }
-  }
-
   /** Leaves the timer running, because it also serves the next runs. */
   delete(run: Run): void {
     this.#endsMs.delete(run);

@@ -10,6 +10,7 @@ import { hasCode } from "../../base/errors.ts";
 import { delay } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { backoffMs, isOutage } from "../transport/retry.ts";
+import type { Finish } from "./listener_finishes.ts";
 import type { ListenerSession } from "./listener_session.ts";
 import type { Share } from "./places.ts";
 
@@ -42,26 +43,50 @@ export class ShardShare implements Share {
   #requestTicks: number | null = null;
   /** For how long the shard has had a backlog and a free place, and has sent nothing. */
   #idleTicks = 0;
+  /** The session's oldest finish at the last tick, and for how long it has been the oldest. */
+  #finish: Finish | undefined;
+  #finishTicks = 0;
+  /** The shard counts as silent until it has accepted a capacity with at least this version. */
+  #probeVersion = 0;
+  readonly #onAnswer: () => void;
 
-  constructor(session: ListenerSession) {
+  /** `onAnswer` is called when a silent shard has answered. */
+  constructor(session: ListenerSession, onAnswer: () => void) {
     this.#session = session;
+    this.#onAnswer = onAnswer;
   }
 
   /** True if the shard doesn't answer, so that a job would only start in order to wait. */
   get isSilent(): boolean {
-    return (this.#requestTicks ?? 0) >= SILENCE_TICKS;
+    return (this.#requestTicks ?? 0) >= SILENCE_TICKS ||
+      (this.#confirmed?.version ?? 0) < this.#probeVersion;
   }
 
   /** True if {@linkcode tick} has something to count. */
   get isWaiting(): boolean {
-    return this.#requestTicks !== null || this.#awaitsJob;
+    return this.#requestTicks !== null || this.#awaitsJob ||
+      this.#session.hasWaiting && this.#session.oldestFinish !== undefined;
   }
 
   get #awaitsJob(): boolean {
     return this.wanted > 0 && this.places > this.used;
   }
 
+  /**
+   * Call when a job's call has got no answer. The cause may be the shard, or only the job's tenant.
+   * So the shard gets its capacity again, and counts as silent until it has answered that request.
+   */
+  probe(): void {
+    this.#probeVersion = ++lastVersion;
+    this.capacity = { ...this.capacity, version: this.#probeVersion };
+  }
+
   tick(): void {
+    const finish = this.#session.oldestFinish;
+    const isStuck = finish !== undefined && finish === this.#finish;
+    this.#finish = finish;
+    this.#finishTicks = isStuck ? this.#finishTicks + 1 : 0;
+    if (this.#finishTicks === SILENCE_TICKS) this.probe();
     if (this.#requestTicks !== null) this.#requestTicks++;
     this.#idleTicks = this.#awaitsJob ? this.#idleTicks + 1 : 0;
     // Other shards may now take the places. This shard reports its backlog again when it receives
@@ -82,19 +107,20 @@ export class ShardShare implements Share {
       this.places = Math.min(this.places, this.used);
     }
     // The size of the backlog is unknown, so the places double with each round trip.
+    const { waitingForStore } = this.#session.counts;
     this.wanted = exhausted
-      ? Math.max(1, 2 * (exhausted.places - this.#session.stalled.size))
+      ? Math.max(1, 2 * (exhausted.places - waitingForStore))
       : 0;
   }
 
-  /** Tells the shard its places, if they have changed. Stalled jobs get further places. */
+  /** Tells the shard its places, if they have changed. Jobs that wait for the store get more. */
   publish(concurrency: number): void {
-    const stalled = Math.min(
-      this.#session.stalled.size,
+    const waiting = Math.min(
+      this.#session.counts.waitingForStore,
       CLIENT_LIMITS.listenerStalledJobsMax,
     );
-    const places = this.places && this.places + stalled;
-    const tenantPlaces = stalled && concurrency;
+    const places = this.places && this.places + waiting;
+    const tenantPlaces = waiting && concurrency;
     if (
       places !== this.capacity.places ||
       tenantPlaces !== this.capacity.tenantPlaces
@@ -117,9 +143,11 @@ export class ShardShare implements Share {
           { queue: route.queue, lease, capacity },
           signal,
         );
+        const wasSilent = this.isSilent;
         this.#confirmed = capacity;
         this.#requestTicks = null;
         attempts = 0;
+        if (wasSilent) this.#onAnswer();
       } catch (error) {
         // The stream follows a split, and ends with the client.
         if (

@@ -5,9 +5,10 @@
  * for a shard to give up a place, because that shard may be down. If a job then arrives without a
  * free handler, the pool gives the job back at once. With `prefetch`, each shard has all places.
  *
- * A job is "stalled" while it waits for the store: it was refused, or a call of its context gets no
- * answer. A stalled job has no place, so one tenant's trouble doesn't stop the other tenants. The
- * job needs a place again before it goes on.
+ * A job that waits for the store has no place, so one tenant's trouble doesn't stop the other
+ * tenants (`job_state.ts`). When a stalled job gets its answer, the job goes on at once, even above
+ * `concurrency`. If it waited for a place, the jobs in all places could wait for ever for a lock or
+ * a connection that the stalled job holds.
  *
  * @see docs/decisions.md#a-listener-moves-its-places-between-shards
  * @module
@@ -36,8 +37,6 @@ export class SharedPool extends HandlerPool {
   readonly #suspects = new SuspectGate(this.dispatch);
   /** The jobs whose contexts have open calls, with the ticks since their last answer. */
   readonly #calling = new Map<Held, number>();
-  /** The stalled jobs that have got their answer, and wait for a place. */
-  readonly #answered = new Map<Held, PromiseWithResolvers<void>>();
   #starts = 0;
   /** True if the job that started last had been refused before. */
   #hasRetried = false;
@@ -75,7 +74,8 @@ export class SharedPool extends HandlerPool {
   #shareOf(session: ListenerSession): ShardShare {
     let share = this.#shares.get(session);
     if (share === undefined) {
-      this.#shares.set(session, share = new ShardShare(session));
+      share = new ShardShare(session, this.dispatch);
+      this.#shares.set(session, share);
     }
     return share;
   }
@@ -88,7 +88,7 @@ export class SharedPool extends HandlerPool {
     );
     return Math.min(
       this.concurrency,
-      jobsMax - sum(this.sessions, ({ stalled }) => stalled.size),
+      jobsMax - this.totals.waitingForStore,
     );
   }
 
@@ -96,12 +96,7 @@ export class SharedPool extends HandlerPool {
 
   protected override fillPlaces(): void {
     this.#settleSoon();
-    for (const held of this.#answered.keys()) {
-      if (this.handlers === this.concurrency) break;
-      this.setPlace(held, true);
-      this.#endStall(held);
-    }
-    while (this.handlers < this.concurrency) {
+    while (this.totals.running < this.concurrency) {
       const nowMs = performance.now();
       const line = this.#nextLine(nowMs);
       if (line === undefined || !claimTurn(nowMs, this.dispatch)) return;
@@ -111,10 +106,15 @@ export class SharedPool extends HandlerPool {
         session.giveBack(line.shift()!);
         continue;
       }
-      if (!this.#suspects.admit(held, { nowMs, isIdle: this.handlers === 0 })) {
+      if (
+        !this.#suspects.admit(held, {
+          nowMs,
+          isIdle: this.totals.running === 0,
+        })
+      ) {
         return;
       }
-      this.#hasRetried = session.stalled.delete(held);
+      this.#hasRetried = held.state === "refused";
       session.turn = ++this.#starts;
       this.start(line.shift()!, { nowMs, waits: this.#waitsOf(held) });
     }
@@ -126,7 +126,7 @@ export class SharedPool extends HandlerPool {
    */
   #nextLine(nowMs: number): Held[] | undefined {
     const retries = this.#firstLine("retries", nowMs);
-    if (retries && !this.#hasRetried || this.handlers >= this.#places) {
+    if (retries && !this.#hasRetried || this.totals.running >= this.#places) {
       return retries;
     }
     const waiting = this.#firstLine("waiting", nowMs);
@@ -146,7 +146,8 @@ export class SharedPool extends HandlerPool {
       }
       if (
         !first ||
-        (session.handlers - first.handlers || session.turn - first.turn) < 0
+        (session.counts.running - first.counts.running ||
+            session.turn - first.turn) < 0
       ) {
         first = session;
       }
@@ -160,15 +161,18 @@ export class SharedPool extends HandlerPool {
   }
 
   /**
-   * True for a prefetched job that could give its tenant more than `concurrency` stalled jobs. The
-   * tenant's running jobs count too, because each of them can stall.
+   * True for a prefetched job that could give its tenant more than `concurrency` jobs that wait for
+   * the store. The tenant's running jobs count too, because each of them can stall.
    */
-  #couldStallTooMany({ session, source: { tenant } }: Held): boolean {
+  #couldStallTooMany({ session, tenant }: Held): boolean {
     if (!this.#options.hasPrefetch) return false;
-    const count = (jobs: Iterable<Held>) =>
-      sum(jobs, ({ source }) => Number(source.tenant === tenant));
-    const stalled = count(session.stalled);
-    return stalled > 0 && stalled + count(session.placed) >= this.concurrency;
+    const waiting = session.counts.waitingForStoreOf(tenant);
+    if (waiting === 0) return false;
+    const running = sum(
+      session.jobs,
+      (job) => Number(job.tenant === tenant && job.state === "running"),
+    );
+    return waiting + running >= this.concurrency;
   }
 
   // ---------------------------------------------------------------- dividing places
@@ -192,7 +196,7 @@ export class SharedPool extends HandlerPool {
   get #free(): number {
     return this.#suspects.isShut(performance.now())
       ? 0
-      : this.#places - this.handlers;
+      : this.#places - this.totals.running;
   }
 
   /**
@@ -205,7 +209,8 @@ export class SharedPool extends HandlerPool {
       this.#calling.keys(),
       (held) =>
         Number(
-          held.session === session && held.hasPlace && held.run!.isCompleting,
+          held.session === session && held.state === "running" &&
+            held.run!.isCompleting,
         ),
     );
     return Math.max(0, session.waiting.length - completing);
@@ -237,13 +242,14 @@ export class SharedPool extends HandlerPool {
       const starting = hasPrefetch || !this.#mayStart(session, nowMs)
         ? 0
         : this.#unplacedOf(session);
-      share.used = session.handlers + starting;
+      share.used = session.counts.running + starting;
       share.turn = session.turn;
       if (hasPrefetch) share.places = this.concurrency;
       return share;
     });
     if (!this.#options.hasPrefetch) {
-      dividePlaces(shares, this.#free + sum(open, ({ handlers }) => handlers));
+      const running = sum(open, ({ counts }) => counts.running);
+      dividePlaces(shares, this.#free + running);
     }
     for (const share of shares) {
       share.hasNewJob = false;
@@ -255,33 +261,31 @@ export class SharedPool extends HandlerPool {
 
   #waitsOf(held: Held): StoreWaits {
     let calls = 0;
+    let isOver = false;
     return {
-      begin: () => {
+      observe: async (call) => {
+        if (isOver) return await call;
         if (calls++ === 0) this.#calling.set(held, 0);
         this.#tickSoon();
-      },
-      end: () => {
-        if (--calls === 0) this.#calling.delete(held);
-        else this.#calling.set(held, 0);
-        if (held.session.hasWaiting) this.#settleSoon();
-        if (held.hasPlace) return null;
-        const place = this.#answered.get(held) ?? Promise.withResolvers();
-        this.#answered.set(held, place);
-        this.dispatch();
-        return place.promise;
+        try {
+          return await call;
+        } finally {
+          if (!isOver) this.#noteAnswer(held, --calls);
+        }
       },
       close: () => {
+        isOver = true;
         this.#calling.delete(held);
-        this.#endStall(held);
       },
     };
   }
 
-  #endStall(held: Held): void {
-    held.session.stalled.delete(held);
-    this.#answered.get(held)?.resolve();
-    this.#answered.delete(held);
-    if (this.#calling.has(held)) this.#calling.set(held, 0);
+  #noteAnswer(held: Held, openCalls: number): void {
+    if (openCalls === 0) this.#calling.delete(held);
+    else this.#calling.set(held, 0);
+    const wasStalled = held.state === "stalled";
+    if (wasStalled) held.state = "running";
+    if (wasStalled || held.session.hasWaiting) this.#settleSoon();
   }
 
   #tickSoon(): void {
@@ -293,9 +297,9 @@ export class SharedPool extends HandlerPool {
     for (const session of this.sessions) this.#shareOf(session).tick();
     for (const [held, ticks] of this.#calling) {
       this.#calling.set(held, ticks + 1);
-      if (ticks < SILENCE_TICKS) continue;
-      this.setPlace(held, false);
-      held.session.stalled.add(held);
+      if (ticks < SILENCE_TICKS || held.state === "stalled") continue;
+      held.state = "stalled";
+      this.#shareOf(held.session).probe();
     }
     this.dispatch();
   };

@@ -8,6 +8,7 @@
 
 import { after } from "../../base/timer.ts";
 import { isolation, reservedMsOf } from "./isolation.ts";
+import { waitsForStore } from "./job_state.ts";
 import type { Held } from "./listener_session.ts";
 
 /** How long a suspect waits for the listener's other handlers to end, as it does in the store. */
@@ -27,11 +28,11 @@ export class SuspectGate {
     this.#retry = retry;
   }
 
-  /** True while a suspect keeps all other messages out. A stalled suspect doesn't. */
+  /** True while a suspect keeps all other messages out. A wait for the store ends that. */
   isShut(nowMs: number): boolean {
     if (this.#isolated === null) return false;
     const { held, endMs } = this.#isolated;
-    return held.session.has(held) && !held.session.stalled.has(held) &&
+    return held.session.has(held) && !waitsForStore(held.state) &&
       this.#waitsUntil(endMs, nowMs);
   }
 

@@ -1980,8 +1980,25 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/client/tenants/tenant_queues_slow_test.ts",
     what: "the refused jobs of one tenant stop the other tenants",
     file: "client/queues/shard_share.ts",
-    find: "this.places && this.places + stalled",
+    find: "this.places && this.places + waiting",
     replace: "this.places",
+  },
+  {
+    name: "answer-waits-for-place",
+    test: "tests/torture/torture_slow_test.ts",
+    what: "a stalled job gets the store's answer only when a place is free",
+    file: "client/queues/shared_pool.ts",
+    find: "if (!isOver) this.#noteAnswer(",
+    replace:
+      'while (held.state === "stalled" && this.totals.running >= this.concurrency) await new Promise((wake) => setTimeout(wake, 10)); if (!isOver) this.#noteAnswer(',
+  },
+  {
+    name: "silent-shard-starts-jobs",
+    test: "tests/client/queues/listener_session_test.ts",
+    what: "the prefetched jobs of a silent shard take its stalled jobs' places",
+    file: "client/queues/shared_pool.ts",
+    find: "this.#shareOf(held.session).probe();",
+    replace: "",
   },
   {
     name: "flaw-deleted-early",

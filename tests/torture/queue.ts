@@ -4,7 +4,9 @@
  *
  * - the transaction of each job is applied exactly once, in the order of its key;
  * - the handlers see the promises of `queue_runs.ts` kept;
- * - beside a refused tenant, the chores of all other tenants run once, within `concurrency`;
+ * - beside a refused tenant, the chores of all other tenants run once, and start only in a free
+ *   place of `concurrency`;
+ * - jobs that share a pool of `concurrency` connections all end after the nodes were frozen;
  * - each program that waits for a job gets its result, although the queue keeps none.
  *
  *     deno task torture queue --seconds 1200 --listeners 3 --splits 7 --seed 1
@@ -43,6 +45,10 @@ const WAITERS = 8;
 const FREEZE_MS = { min: 1200, max: 3000 };
 /** In each round, each of these tenants gets a chore before each kind of fault. */
 const TENANTS = Array.from({ length: 24 }, (_, at) => `tenant${at}`);
+/** The database of the jobs that share connections. */
+const RENDERS = { name: "renders", shards: 4 };
+/** Long enough for running jobs to stall, so that the jobs of other shards take their places. */
+const OUTAGE_MS = 2500;
 
 /** With `splits`, the workload runs in a shard that is split this often meanwhile. */
 interface QueueTorture {
@@ -154,6 +160,34 @@ async function untilEmpty(queue: Queue): Promise<void> {
   }, TIMEOUT_MS);
 }
 
+/** Freezes all nodes while some jobs hold all connections, and further jobs are prefetched. */
+async function freezeUnderRenders(
+  cluster: TestCluster,
+  awaitedKey: string,
+): Promise<void> {
+  await using client = await connect(cluster.addresses, {
+    database: RENDERS.name,
+    timeoutMs: TIMEOUT_MS,
+  });
+  const { tenants } = client;
+  const queues = TENANTS.map((tenant) => tenants.queue("renders").of(tenant));
+  await Promise.all(queues.map((queue) => queue.enqueue(awaitedKey)));
+  for (const queue of queues) {
+    await eventually(
+      "a worker holds the render",
+      async () => (await queue.status()).running === 1,
+      TIMEOUT_MS,
+    );
+  }
+  for (const id of cluster.ids) cluster.freeze(id);
+  await delay(OUTAGE_MS);
+  for (const id of cluster.ids) cluster.thaw(id);
+  await Promise.all(
+    TENANTS.map((name) => tenants.of(name).put(awaitedKey, "")),
+  );
+  for (const queue of queues) await untilEmpty(queue);
+}
+
 async function checkCommits(kv: Keyspace, messages: number): Promise<void> {
   await untilEmpty(kv.queue("jobs"));
   assertEquals(await counter(kv, "handled"), messages);
@@ -210,10 +244,14 @@ export async function tortureQueue(
     defaults: { timeLimitMs: 1000, backoffMs: Array(10).fill(10) },
   });
   await kv.queue("questions").configure({ keep: { ageMs: 1, bytes: 1 } });
+  await client.databases.create(RENDERS.name, {
+    shards: RENDERS.shards,
+  });
   const runs = new Runs();
   await using workers = new Programs("queue_worker.ts", [
     cluster.addresses.join(),
     database,
+    RENDERS.name,
   ], {
     onLine: (line) => runs.read(line),
   });
@@ -223,6 +261,7 @@ export async function tortureQueue(
     Math.min(1, (performance.now() - startMs) / 1000 / size.seconds);
   let [rounds, messages] = [0, 0];
   do {
+    await freezeUnderRenders(cluster, `round${rounds}`);
     const start = messages;
     messages += ROUND_PERIODS * size.rate;
     await send(kv, { start, end: messages });

@@ -1,5 +1,5 @@
 /**
- * A worker of `queue.ts`, which serves three queues. In a database with shards, it listens to
+ * A worker of `queue.ts`, which serves four queues. In a database with shards, it listens to
  * `jobs` for all tenants.
  *
  * Each message of `jobs` is a number. Its handler counts it, and appends it to the list of its key,
@@ -10,6 +10,9 @@
  * A job of `questions` reports progress, and ends when the key that its value names exists.
  *
  * Many tenants have `chores`, which compete for two handlers. The tenant `full` is always refused.
+ *
+ * The jobs of `renders` share a pool of `concurrency` connections, in a database of their own. Each
+ * job keeps its connection, and asks the store, until its tenant has the key that its value names.
  *
  * @module
  */
@@ -31,11 +34,10 @@ const POLL_MS = 250;
 /** The lease and the grace period outlast all faults but a kill, so the promises must hold. */
 const OPTIONS = { leaseTtlMs: 12_000, graceMs: 60_000, onError() {} };
 
-const [endpoints, database = ""] = Deno.args;
+const [endpoints, database = "", rendersDatabase = ""] = Deno.args;
 const client = await connect(endpoints, { database, timeoutMs: 60_000 });
 const kv = keysOf(client, database);
 let runs = 0;
-let isStopping = false;
 
 /** Prints the start of a run, and its end on disposal. */
 function record({ id, orderingKey: key, error }: QueueMessage): Disposable {
@@ -91,23 +93,63 @@ const CHORE_HANDLERS = 2;
 let working = 0;
 
 const chores = await client.tenants.queue("chores").listen(
-  (_, { tenant, transaction }) =>
-    transaction(async (tx) => {
+  (_, { tenant, transaction }) => {
+    // After a stall, more chores may work than there are places, but then no chore may start.
+    if (working >= CHORE_HANDLERS) console.log("crowded");
+    return transaction(async (tx) => {
       const done = Number((await tx.get("chores"))?.text() ?? 0);
-      if (++working > CHORE_HANDLERS && !isStopping) console.log("crowded");
+      working++;
       await delay(20);
       working--;
       if (tenant === "full") throw new DkvError("QUOTA_EXCEEDED", "No room");
       tx.put("chores", `${done + 1}`);
       tx.complete();
-    }),
+    });
+  },
   { ...OPTIONS, concurrency: CHORE_HANDLERS },
 );
 
+const CONNECTIONS = 2;
+/** Negative while jobs wait for a connection. */
+let freeConnections = CONNECTIONS;
+const connectionWaiters: (() => void)[] = [];
+
+async function takeConnection(): Promise<Disposable> {
+  if (--freeConnections < 0) {
+    await new Promise<void>((wake) => connectionWaiters.push(wake));
+  }
+  return {
+    [Symbol.dispose]() {
+      freeConnections++;
+      connectionWaiters.shift()?.();
+    },
+  };
+}
+
+const { tenants } = await connect(endpoints, {
+  database: rendersDatabase,
+  timeoutMs: 60_000,
+});
+const renders = await tenants.queue("renders").listen(
+  async (message, { transaction }) => {
+    using _ = await takeConnection();
+    let mayEnd = false;
+    while (true) {
+      await transaction(async (tx) => {
+        mayEnd = await tx.get(message.text()) !== null;
+      });
+      if (mayEnd) return;
+      await delay(POLL_MS);
+    }
+  },
+  { ...OPTIONS, concurrency: CONNECTIONS, prefetch: 24 },
+);
+
 Deno.addSignalListener("SIGTERM", async () => {
-  isStopping = true;
   await Promise.all(
-    [jobs, questions, chores].map((one) => one.stop({ timeoutMs: 100 })),
+    [jobs, questions, chores, renders].map((one) =>
+      one.stop({ timeoutMs: 100 })
+    ),
   );
   Deno.exit();
 });

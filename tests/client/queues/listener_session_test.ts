@@ -37,6 +37,10 @@ class FakeQueue {
   answersRenewals = true;
   /** If set, the pipeline answers only after this promise has resolved. */
   outage: Promise<void> | undefined;
+  /** If set, a new capacity is confirmed only after this promise has resolved. */
+  silence: Promise<void> | undefined;
+  /** Called with each request for a new capacity. */
+  onCapacity = () => {};
   readonly #ids: readonly string[];
 
   constructor(ids: readonly string[]) {
@@ -81,7 +85,9 @@ class FakeQueue {
       if (!this.answersRenewals) return;
     }
     if (call.getPath().endsWith("/Transact")) {
-      return void call.write({ succeeded: true }, () => call.end());
+      this.onCapacity();
+      return void Promise.resolve(this.silence)
+        .then(() => call.write({ succeeded: true }, () => call.end()));
     }
     const status = { role: "leader", leader: "x", clusterId: "c" };
     call.write({ ...status, ttlMs: 1 }, () => call.end());
@@ -175,106 +181,75 @@ needs(
 
 needs(
   NODE_NEEDS,
-  "listener: a tenant's job gives up its place while a call gets no answer, and then waits for a place",
+  "listener: stalled jobs give up their places, go on at once with their answers, and count again",
   async () => {
-    const queue = new FakeQueue(["writer", "reader", "healthy"]);
+    const queue = new FakeQueue(["writer", "reader", "healthy", "last"]);
     using node = await serveFake(queue.serve);
     await using kv = await connect(node.address, { timeoutMs: 60_000 });
     const outage = Promise.withResolvers<void>();
     queue.outage = outage.promise;
     const events: string[] = [];
+    const answered = () => events.filter((one) => one === "answer").length;
     await using _ = await kv.tenants.queue("mail").listen(
-      async (_, context) => {
-        const note = () => events.push(context.tenant);
-        if (context.tenant === "writer") await context.progress("").then(note);
-        else if (context.tenant === "reader") {
-          await context.transaction((tx) => tx.get("a").then(note));
-        } else {
+      async (_, { tenant, progress, transaction }) => {
+        if (tenant === "last") return void events.push("last starts");
+        if (tenant === "healthy") {
           outage.resolve();
-          // This answer follows the answers to the other two jobs.
-          await kv.get("b").then(note);
+          // This job keeps the only place until the stalled jobs have their answers.
+          await eventually("the answers", () => answered() === 2);
+          return;
         }
+        if (tenant === "writer") await progress("");
+        else await transaction((tx) => tx.get("a"));
+        events.push("answer");
+        await eventually("a finish", () => queue.completed.includes("healthy"));
+        events.push("end");
       },
-      { prefetch: 2 },
+      { prefetch: 3 },
     );
-    await eventually("the finishes", () => queue.completed.length === 3);
-    assertEquals([events.shift(), events.sort()], ["healthy", [
-      "reader",
-      "writer",
-    ]]);
+    await eventually("the finishes", () => queue.completed.length === 4);
+    assertEquals(events, ["answer", "answer", "end", "end", "last starts"]);
   },
   OPTIONS,
 );
 
-needs(
-  NODE_NEEDS,
-  "listener: a tenant's job also waits for a place after its transaction has given up",
-  async () => {
-    const queue = new FakeQueue(["stalled", "healthy"]);
-    using node = await serveFake(queue.serve);
-    await using kv = await connect(node.address, { timeoutMs: 60_000 });
-    const outage = Promise.withResolvers<void>();
-    queue.outage = outage.promise;
-    const patience = new AbortController();
-    const ended: string[] = [];
-    await using _ = await kv.tenants.queue("mail").listen(
-      async (_, { tenant, transaction }) => {
-        if (tenant === "stalled") {
-          await transaction((tx) => tx.get("a"), { signal: patience.signal })
-            .catch(() => {});
-        } else {
-          patience.abort();
-          outage.resolve();
-          await kv.get("b");
-        }
-        ended.push(tenant);
-      },
-      { prefetch: 1 },
-    );
-    await eventually("the finishes", () => queue.completed.length === 2);
-    assertEquals(ended, ["healthy", "stalled"]);
-  },
-  OPTIONS,
-);
-
-needs(
-  NODE_NEEDS,
-  "listener: the time limit of a tenant's job pauses while the job waits for a place",
-  async () => {
-    const queue = new FakeQueue(["stalled", "slow"]);
-    queue.timeLimitMs = 50;
-    using node = await serveFake(queue.serve);
-    await using kv = await connect(node.address, { timeoutMs: 60_000 });
-    const outage = Promise.withResolvers<void>();
-    queue.outage = outage.promise;
-    // The wait for the store does count, so the clock stands still until the store has answered.
-    using clock = new DisposableStack();
-    clock.use(stopClock());
-    const events: string[] = [];
-    await using _ = await kv.tenants.queue("mail").listen(
-      async (_, { tenant, progress, signal }) => {
-        if (tenant === "stalled") await progress("");
-        else {
-          outage.resolve();
-          await kv.get("b");
-          clock.dispose();
-        }
-        if (!signal.aborted) events.push(`${tenant} goes on`);
-        await aborted(signal);
-        events.push(`${tenant} times out`);
-      },
-      { prefetch: 1, onError() {} },
-    );
-    await eventually(
-      "the time limit",
-      () => events.includes("stalled times out"),
-    );
-    assertEquals(events, [
-      "slow goes on",
-      "slow times out",
-      "stalled goes on",
-      "stalled times out",
-    ]);
-  },
-  OPTIONS,
-);
+for (const unanswered of ["call", "finish"]) {
+  needs(
+    NODE_NEEDS,
+    `listener: after a ${unanswered} without an answer, no prefetched job starts until the shard answers`,
+    async () => {
+      const ids = ["first", "second", "third"];
+      const queue = new FakeQueue(ids);
+      using node = await serveFake(queue.serve);
+      await using kv = await connect(node.address, { timeoutMs: 60_000 });
+      const outage = Promise.withResolvers<void>();
+      const probed = Promise.withResolvers<void>();
+      const started: string[] = [];
+      await using _ = await kv.tenants.queue("mail").listen(
+        async (_, { tenant, progress }) => {
+          started.push(tenant);
+          if (tenant === "second") return await probed.promise;
+          if (tenant !== "first") return;
+          queue.outage = queue.silence = outage.promise;
+          queue.onCapacity = probed.resolve;
+          if (unanswered === "call") await progress("");
+        },
+        { prefetch: 2, leaseTtlMs: 4000 },
+      );
+      await probed.promise;
+      const { renewals } = queue;
+      await eventually("a later request", () => queue.renewals > renewals);
+      const startedInSilence = [...started];
+      outage.resolve();
+      await eventually(
+        "the finishes",
+        () => new Set(queue.completed).size === 3,
+      );
+      assertEquals(
+        startedInSilence,
+        ids.slice(0, unanswered === "call" ? 1 : 2),
+      );
+    },
+    OPTIONS,
+  );
+}

@@ -1,0 +1,65 @@
+/**
+ * The state of a job that a listener holds, and the counts that follow from these states.
+ *
+ * ```text
+ *                 stalled
+ *                   ▲ │
+ *                   │ ▼
+ *   unstarted ─▶  running ─▶ ended
+ *                   ▲ │
+ *                   │ ▼
+ *                 refused
+ * ```
+ *
+ * A job can also end in each other state, for example when its listener stops.
+ *
+ * @module
+ */
+
+/**
+ * Only a `running` job takes a place of `concurrency`. The handler of a `stalled` job waits for a
+ * call that gets no answer (`shared_pool.ts`). The handler of a `refused` job has thrown, and will
+ * run again (`refused_messages.ts`).
+ */
+export type JobState =
+  | "unstarted"
+  | "running"
+  | "stalled"
+  | "refused"
+  | "ended";
+
+export function waitsForStore(state: JobState): boolean {
+  return state === "stalled" || state === "refused";
+}
+
+/** Counts the jobs of a session, or of all sessions of a listener. */
+export class JobCounts {
+  running = 0;
+  /** The stalled and the refused jobs. */
+  waitingForStore = 0;
+  readonly #waitingByTenant = new Map<string | undefined, number>();
+  readonly #totals: JobCounts | undefined;
+
+  /** `totals` gets each change, too. */
+  constructor(totals?: JobCounts) {
+    this.#totals = totals;
+  }
+
+  /** One tenant's part of {@linkcode waitingForStore}. */
+  waitingForStoreOf(tenant: string | undefined): number {
+    return this.#waitingByTenant.get(tenant) ?? 0;
+  }
+
+  add(
+    job: { readonly state: JobState; readonly tenant: string | undefined },
+    change: 1 | -1,
+  ): void {
+    this.#totals?.add(job, change);
+    if (job.state === "running") this.running += change;
+    if (!waitsForStore(job.state)) return;
+    this.waitingForStore += change;
+    const count = this.waitingForStoreOf(job.tenant) + change;
+    if (count === 0) this.#waitingByTenant.delete(job.tenant);
+    else this.#waitingByTenant.set(job.tenant, count);
+  }
+}
