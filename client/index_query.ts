@@ -103,7 +103,10 @@ export interface QueryOperation extends IndexFilter {
   readonly limit?: number | undefined;
   /** Start at the last record. */
   readonly reverse?: boolean | undefined;
-  /** Start after this position, from the `positions` of an earlier result of the same query. */
+  /**
+   * Start after this position, from the `positions` of an earlier result of the same query. If that
+   * query had the other direction, the position's own record comes first.
+   */
   readonly after?: string | undefined;
   /** Return no records, only their `count`. */
   readonly countOnly?: boolean | undefined;
@@ -247,6 +250,7 @@ export function selectionOf(
   return new IndexSelection(range.index, {
     range,
     reverse: query.reverse === true,
+    cursor: query.after,
   });
 }
 

@@ -195,6 +195,9 @@ export class KeyReader {
    * never expires, and no entry is repeated or skipped when others are added or deleted. To see all
    * pages as of the same moment, pass the same `revision` each time.
    *
+   * A cursor marks the gap between two pages. With the other value of `reverse`, it gives the page
+   * before that gap, with its last entry first, and a cursor that leads further back.
+   *
    * @throws {DkvError} MALFORMED if the cursor doesn't come from `page`.
    */
   async page(options: PageOptions = {}): Promise<Page> {

@@ -222,14 +222,18 @@ export async function* merge(
 
 // ------------------------------------------------------------------ pages
 
-// Lists in pages, for web pages and APIs. A cursor is the last key of its page, so the next page
-// starts after it, even if keys were added or deleted in the meantime.
+// Lists in pages, for web pages and APIs. A cursor marks the gap between the last key of its page
+// and the next possible key. Pages in both directions start at that gap, even if keys were added or
+// deleted in the meantime.
 
 /** Options of {@linkcode Client.page}. */
 export interface PageOptions extends ListOptions {
   /** The maximum number of entries on the page. Default: 100. */
   readonly limit?: number;
-  /** The cursor of the previous page. Default, or if null or empty: the first page. */
+  /**
+   * The cursor of an earlier page. If that page had the other value of `reverse`, the result goes
+   * back from its last entry. Default, or if null or empty: the first page.
+   */
   readonly cursor?: string | null;
 }
 
@@ -237,7 +241,7 @@ export interface PageOptions extends ListOptions {
 export interface Page<Item = Entry> {
   /** The entries or records, in the order of their keys or of an index. */
   readonly entries: readonly Item[];
-  /** Pass it to `page` to get the next page. Null if this is the last page. */
+  /** Pass it to `page` to go on after this page. Null if no entry follows in this direction. */
   readonly cursor: string | null;
 }
 
@@ -254,9 +258,10 @@ export const PAGE_OPTIONS = {
 /** The default size of a page. @internal */
 export const PAGE_LIMIT = 100;
 /**
- * Begins each cursor of a page. Otherwise, a word such as "null" would pass for a key in base64.
+ * Begins each cursor of a page, and tells on which side of its key the gap is. Without a mark, a
+ * word such as "null" would pass for a key in base64.
  */
-const CURSOR_MARK = "k-";
+const CURSOR_MARKS = { above: "k-", below: "b-" };
 
 /** @internal */
 export async function page<Item extends Pick<Entry, "keyBytes">>(
@@ -275,7 +280,8 @@ export async function page<Item extends Pick<Entry, "keyBytes">>(
   ) {
     if (entries.length === limit) {
       const { keyBytes } = entries.at(-1)!;
-      return { entries, cursor: CURSOR_MARK + toBase64Url(keyBytes) };
+      const mark = reverse ? CURSOR_MARKS.below : CURSOR_MARKS.above;
+      return { entries, cursor: mark + toBase64Url(keyBytes) };
     }
     entries.push(entry);
   }
@@ -297,12 +303,19 @@ function rangeAfter(
   cursor: string,
   { start, end, reverse }: api.Range & { reverse: boolean },
 ): api.Range | null {
-  if (!cursor.startsWith(CURSOR_MARK)) throw foreignCursor();
-  const last = keyOfCursor(cursor.slice(CURSOR_MARK.length));
+  const gap = gapOf(cursor);
   if (!reverse) {
-    const next = keyAfter(last);
-    if (compareBytes(next, start) > 0) start = next;
-  } else if (end.length === 0 || compareBytes(last, end) < 0) end = last;
+    if (compareBytes(gap, start) > 0) start = gap;
+  } else if (gap.length === 0) return null; // An empty `end` would mean no end.
+  else if (end.length === 0 || compareBytes(gap, end) < 0) end = gap;
   const isEmpty = end.length > 0 && compareBytes(start, end) >= 0;
   return isEmpty ? null : { start, end };
+}
+
+/** The lowest key above the gap that a cursor marks. */
+function gapOf(cursor: string): Uint8Array {
+  const { above, below } = CURSOR_MARKS;
+  if (cursor.startsWith(below)) return keyOfCursor(cursor.slice(below.length));
+  if (!cursor.startsWith(above)) throw foreignCursor();
+  return keyAfter(keyOfCursor(cursor.slice(above.length)));
 }

@@ -5,7 +5,10 @@
  * @module
  */
 
-import type { IndexSelection } from "../proto/formats/index_selection.ts";
+import {
+  gapOfCursor,
+  type IndexSelection,
+} from "../proto/formats/index_selection.ts";
 import type { QueriedRange, QueryOperation } from "./index_query.ts";
 import type { Entry } from "./result.ts";
 import { type Span, without } from "./span.ts";
@@ -43,17 +46,27 @@ export function* matchesAmong(
   ranges: OwnIndexEntry[][],
   { query, selection }: { query: QueryOperation; selection: IndexSelection },
 ): Generator<Match, undefined> {
-  const { after, reverse = false } = query;
-  // A record with an array can have several entries, and belongs at the first of them.
+  const { reverse, isTurned, placesAtHighest } = selection;
+  const gap = gapOfCursor(selection, query.after ?? "");
+  const firsts = firstEntries(ranges, placesAtHighest);
+  for (const { position, read } of isTurned ? [...firsts].reverse() : firsts) {
+    if (gap === "" || (reverse ? position < gap : position >= gap)) {
+      yield { entry: read(), position: selection.cursorOf(position) };
+    }
+  }
+}
+
+/** A record with an array can have several entries, and belongs at the first of them. */
+function* firstEntries(
+  ranges: OwnIndexEntry[][],
+  reverse: boolean,
+): Generator<OwnIndexEntry> {
   const seen = new Set<string>();
   for (const range of reverse ? ranges.reverse() : ranges) {
     for (const own of reverse ? range.reverse() : range) {
       if (seen.has(own.name)) continue;
       seen.add(own.name);
-      const position = selection.cursorOf(own.position);
-      if (!after || precedes(after, position, reverse)) {
-        yield { entry: own.read(), position };
-      }
+      yield own;
     }
   }
 }

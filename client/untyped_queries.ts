@@ -37,7 +37,7 @@ export interface QueryOptions extends QueryCountOptions {
   readonly limit?: number | undefined;
   /** Start at the last record. */
   readonly reverse?: boolean | undefined;
-  /** The cursor of the previous page. Default, or if null or empty: start at the first record. */
+  /** A cursor, as in `Client.page`. Default, or if null or empty: start at the first record. */
   readonly cursor?: string | null | undefined;
 }
 
@@ -99,7 +99,7 @@ export class IndexQueries {
    * the indexed values and the key of the page's last record. It may come back from an untrusted
    * user: no cursor reaches beyond the query.
    *
-   * @throws {DkvError} also MALFORMED for the cursor of another index, filter or direction.
+   * @throws {DkvError} also MALFORMED for the cursor of another index or filter.
    */
   async page(
     index: IndexDefinition,

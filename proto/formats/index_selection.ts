@@ -6,8 +6,12 @@
  *   equals "ann", any of "new" or "open", from 10   ─▶   "ann" "new" 10 …    "ann" "open" 10 …
  * ```
  *
+ * A cursor marks the gap after a record, in the direction of the query that has returned the
+ * record. A query in either direction can begin at that gap.
+ *
  * A record with an array can have several entries in these ranges. The record then belongs at its
- * first entry in the direction of the query. That depends on no cursor, so all pages agree on it.
+ * first entry in the direction of the first page. Each cursor tells that direction, so all pages
+ * agree on the record's place, also on the way back.
  *
  * @module
  */
@@ -58,22 +62,42 @@ export class IndexSelection {
   readonly isOneTuple: boolean;
   readonly index: IndexMessage;
   readonly reverse: boolean;
-  /** The checksum of the query, with which its cursors begin. */
+  /** True if the query goes on from a cursor, against the direction of the first page. */
+  readonly isTurned: boolean;
+  /**
+   * The query's cursors begin with this checksum of the query's first page, which is inverted if
+   * the query `isTurned`.
+   */
   readonly checksum: string;
   #rules: EntryRules | undefined;
 
   /** @throws {DkvError} INDEX_INVALID, RANGE_INVERTED */
   constructor(
     index: IndexMessage,
-    { range, reverse }: { readonly range: Filter; readonly reverse: boolean },
+    { range, reverse, cursor = "" }: {
+      readonly range: Filter;
+      readonly reverse: boolean;
+      readonly cursor?: string | undefined;
+    },
   ) {
     this.ranges = rangesOf(range, index);
     this.isOneTuple = range.equals.length === index.fields.length;
     this.index = index;
     this.reverse = reverse;
-    const parts = [index.prefix, index.name, variantOf(index), `${reverse}`];
-    for (const { start, end } of this.ranges) parts.push(start, end);
-    this.checksum = checksumOf(parts);
+    const checksumFor = (direction: boolean) =>
+      checksumOf([
+        ...[index.prefix, index.name, variantOf(index), `${direction}`],
+        ...this.ranges.flatMap(({ start, end }) => [start, end]),
+      ]);
+    const own = checksumFor(reverse);
+    this.isTurned = cursor !== "" && !cursor.startsWith(own) &&
+      !cursor.startsWith(inverted(own));
+    this.checksum = this.isTurned ? inverted(checksumFor(!reverse)) : own;
+  }
+
+  /** True if a record belongs at its highest matching entry, and not at its lowest. */
+  get placesAtHighest(): boolean {
+    return this.reverse !== this.isTurned;
   }
 
   /** A position as callers get it. The cursors of one query sort like their positions. */
@@ -94,22 +118,24 @@ export class IndexSelection {
 }
 
 /**
- * Reverses {@linkcode IndexSelection.cursorOf}; an empty cursor stays empty. The checksum only
- * detects mistakes. A forged cursor does no harm, because a position can only narrow the ranges.
+ * The gap that a cursor marks, as the lowest position above the gap; an empty cursor stays empty.
+ * The checksum only detects mistakes. A forged cursor does no harm, because a position can only
+ * narrow the ranges.
  *
  * @throws {DkvError} MALFORMED
  */
-export function positionOfCursor(
-  selection: IndexSelection,
-  cursor: string,
-): string {
-  if (cursor === "" || cursor.startsWith(selection.checksum)) {
-    return cursor.slice(selection.checksum.length);
+export function gapOfCursor(selection: IndexSelection, cursor: string): string {
+  const { checksum, reverse } = selection;
+  const hasSameDirection = cursor === "" || cursor.startsWith(checksum);
+  if (hasSameDirection || cursor.startsWith(inverted(checksum))) {
+    const position = cursor.slice(checksum.length);
+    const isBelowRecord = reverse === hasSameDirection;
+    return isBelowRecord ? position : position && `${position}\0`;
   }
   const name = JSON.stringify(selection.index.name);
   throw new DkvError(
     "MALFORMED",
-    `The cursor doesn't come from a query of the index ${name} with the same values and direction`,
+    `The cursor doesn't come from a query of the index ${name} with the same values`,
     {
       advice:
         "keep the query the same for all pages, or begin again without a cursor",
@@ -126,7 +152,7 @@ export function* positionOfRecord(
   const positions = yield* selection.positionsInIndex(record, meter);
   const bytes = positions.reduce((sum, { length }) => sum + length, 0);
   if (meter(positions.length * WORK.visit + bytes * WORK.readByte)) yield;
-  if (selection.reverse) positions.reverse();
+  if (selection.placesAtHighest) positions.reverse();
   return positions.find((position) => includes(selection, position));
 }
 
@@ -252,7 +278,7 @@ function boundsOf(
 }
 
 /** Four bytes that depend on all parts, and on where each part ends. */
-function checksumOf(parts: readonly string[]): string {
+export function checksumOf(parts: readonly string[]): string {
   let hash = FNV.offset;
   for (const part of parts) {
     hash = Math.imul(hash ^ part.length, FNV.prime);
@@ -262,6 +288,11 @@ function checksumOf(parts: readonly string[]): string {
   }
   const byte = (shift: number) => hash >>> shift & 0xff;
   return String.fromCharCode(byte(24), byte(16), byte(8), byte(0));
+}
+
+function inverted(checksum: string): string {
+  const bytes = Array.from(checksum, (byte) => byte.charCodeAt(0) ^ 0xff);
+  return String.fromCharCode(...bytes);
 }
 
 function invalid(text: string): DkvError {

@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "1efd5d4d0cd42bf124ca146d927722207089effad27283004d959889c33955a8";
+export const SOURCES_HASH: string = "a7b31fb03f65cb8a5e9af69ceb2243285deae4f06cfe58b88a163483eed2453b";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

@@ -4781,7 +4781,8 @@ export interface QueryRequest {
   readonly reverse: boolean;
   /**
    * Begin after this position, which an earlier response has returned; empty for the first page. A
-   * position from a query with another `range` or `reverse` fails with MALFORMED.
+   * position from a query with another `range` fails with MALFORMED. With the other value of
+   * `reverse`, the query goes back, and begins with the position's own record.
    */
   readonly cursor: string;
   /** The revision to read; 0 for the current one. */
@@ -4895,7 +4896,7 @@ export interface QueryResponse {
   readonly revision: number;
   /**
    * The records in the order of the index. A record with several matching elements of an array
-   * comes once in all pages, at the first of these elements in the direction of the query.
+   * comes once in all pages, at the first of these elements in the direction of the first page.
    */
   readonly entries: readonly (Entry)[];
   /** For each record: its position in the index, to be used as a `cursor`. */

@@ -17,9 +17,10 @@ import type { Steps } from "../../base/scheduler.ts";
 import { type Meter, WORK, workToCount, workToRead } from "../../base/work.ts";
 import {
   charactersOf,
+  checksumOf,
   type Filter,
+  gapOfCursor,
   IndexSelection,
-  positionOfCursor,
   positionOfRecord,
   rangesOf,
 } from "../../proto/formats/index_selection.ts";
@@ -31,7 +32,6 @@ import type {
 import type { ScanOptions, ScanPart } from "../mvcc.ts";
 import {
   type EntryMeta,
-  keyAfter,
   type KeyRange,
   rangeOf,
   type ReadPoint,
@@ -220,18 +220,22 @@ class EntryWalk {
   readonly #reverse: boolean;
   /** The keys of the entries, in the order of the walk. */
   readonly #ranges: KeyRange[] = [];
-  /** The row positions of records that the walk has met; null if no record can come twice. */
-  readonly #seen: Set<number> | null;
+  /**
+   * The records that the walk has met, by their row positions; null if no record can come twice. A
+   * turned query can meet a record before the entry at which the record belongs. The value is then
+   * the checksum of that entry's position, which takes less memory than the position.
+   */
+  readonly #seen: Map<number, string | null> | null;
   /** True while `#seen` has the record of every earlier entry of the query, or is null. */
   #hasSeenAll: boolean;
 
   constructor(source: IndexSource, stored: FoundIndex, bounds: Bounds) {
     const { reverse } = bounds;
     const selection = new IndexSelection(stored.index, bounds);
-    const cursor = positionOfCursor(selection, bounds.cursor);
-    const last = positionOfCursor(selection, bounds.last ?? "");
-    const lowest = reverse ? last : cursor && keyAfter(cursor);
-    const beyond = reverse ? cursor : last && keyAfter(last);
+    const cursor = gapOfCursor(selection, bounds.cursor);
+    const last = gapOfCursor(selection, bounds.last ?? "");
+    const lowest = reverse ? last : cursor;
+    const beyond = reverse ? cursor : last;
     for (let { start, end } of selection.ranges) {
       if (lowest > start) start = lowest;
       if (beyond !== "" && beyond < end) end = beyond;
@@ -244,7 +248,7 @@ class EntryWalk {
     this.#source = source;
     this.#place = stored;
     this.#reverse = reverse;
-    this.#seen = stored.isMultikey && !selection.isOneTuple ? new Set() : null;
+    this.#seen = stored.isMultikey && !selection.isOneTuple ? new Map() : null;
     this.#hasSeenAll = this.#seen === null || cursor === "";
   }
 
@@ -298,8 +302,9 @@ class EntryWalk {
         for (const { key } of part.metas) {
           if (meter(workToRead(key.length))) yield;
           const record = this.#recordOf(key);
-          if (!record || !this.#isUnseen(record)) continue;
+          if (!record) continue;
           const position = positionOfEntry(key, this.#place);
+          if (!this.#mayBelongAt(record, position)) continue;
           const isFirst = this.#hasSeenAll ||
             position === (yield* this.#firstPositionOf(record, meter));
           if (!isFirst) continue;
@@ -330,16 +335,19 @@ class EntryWalk {
     return part;
   }
 
-  /** False if the walk remembers an earlier entry of the record. */
-  #isUnseen(record: EntryMeta): boolean {
+  /** False if the walk remembers that the record belongs at another entry. */
+  #mayBelongAt(record: EntryMeta, position: string): boolean {
     const seen = this.#seen;
     if (seen === null) return true;
-    if (seen.has(record.position)) return false;
+    const known = seen.get(record.position);
+    if (known !== undefined) {
+      return known !== null && known === checksumOf([position]);
+    }
     if (seen.size >= LIMITS.indexQueryRecordsSeenMax) {
       seen.clear();
       this.#hasSeenAll = false;
     }
-    seen.add(record.position);
+    seen.set(record.position, null);
     return true;
   }
 
@@ -353,10 +361,14 @@ class EntryWalk {
   ): Steps<string | undefined> {
     if (meter(workToRead(record.valueBytes))) yield;
     const [value] = this.#source.values([record], this.#source.point);
-    return yield* positionOfRecord(this.selection, {
+    const position = yield* positionOfRecord(this.selection, {
       key: record.key,
       value: value!,
     }, meter);
+    if (this.selection.isTurned && position !== undefined) {
+      this.#seen!.set(record.position, checksumOf([position]));
+    }
+    return position;
   }
 
   /** Undefined if the record has expired and is hidden, or if a faulty backup lacked it. */

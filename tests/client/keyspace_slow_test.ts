@@ -46,6 +46,9 @@ async function forgedCursors(kv: Client): Promise<void> {
   const last = await keys({ cursor: cursorOf("z"), reverse: true });
   assertEquals(last[0], "p4");
   assertEquals((await keys({ cursor: "" })).length, 5);
+  for (const cursor of ["k-", "b-"]) {
+    assertEquals(await keys({ cursor, reverse: true }), []);
+  }
   for (const cursor of ["?", "a", "YQ==", "null"]) {
     const error = await rejectsWith("MALFORMED", kv.page({ cursor }));
     assert(error.message.includes("cursor"));

@@ -2068,7 +2068,15 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--groups 1 --indexes",
     what: "a descending query begins again at each page",
     file: "store/reads/index_query.ts",
-    find: "reverse ? cursor : last &&",
-    replace: 'reverse ? "" : last &&',
+    find: "reverse ? cursor : last;",
+    replace: 'reverse ? "" : last;',
+  },
+  {
+    name: "page-before-moves-record",
+    test: "tests/client/collections/json_query_slow_test.ts",
+    what: "on the way back, a record with an array is on another page",
+    file: "proto/formats/index_selection.ts",
+    find: "this.reverse !== this.isTurned",
+    replace: "this.reverse",
   },
 ];

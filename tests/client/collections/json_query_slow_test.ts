@@ -2,7 +2,12 @@
 
 import { assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { z } from "zod";
-import { type Client, type Tx, unchecked } from "../../../client/client.ts";
+import {
+  type Client,
+  type Page,
+  type Tx,
+  unchecked,
+} from "../../../client/client.ts";
 import { LowLevel } from "../../../client/low_level.ts";
 import { INDEXES_DELETE_MATCHES } from "../../../proto/generated/kvstore_client.ts";
 import { smallerLimits } from "../../harness/limits.ts";
@@ -28,7 +33,122 @@ const keysOf = async (items: AsyncIterable<{ key: string }>) =>
   (await Array.fromAsync(items, ({ key }) => key)).join("");
 const numbers = (length: number) => Array.from({ length }, (_, at) => at);
 
+type Pager = (
+  options: { limit: number; reverse: boolean; cursor: string | null },
+) => Promise<Page<{ key: string }>>;
+
+const keysOn = ({ entries }: Page<{ key: string }>) =>
+  entries.map(({ key }) => key);
+
+/** Goes to the last page, back to the first page, and also turns around at each page. */
+async function checkBothWays(page: Pager, count: number): Promise<void> {
+  const limit = 3;
+  for (const reverse of [false, true]) {
+    const all = keysOn(await page({ limit: 100, reverse, cursor: null }));
+    assertEquals(all.length, count);
+    const [forth, back] = [{ limit, reverse }, { limit, reverse: !reverse }];
+    let cursor: string | null = null;
+    let at = 0;
+    for (; at + limit < count; at += limit) {
+      ({ cursor } = await page({ ...forth, cursor }));
+    }
+    for (; at > 0; at -= limit) {
+      const next = await page({ ...forth, cursor });
+      assertEquals(keysOn(next), all.slice(at, at + limit));
+      const before = await page({ ...back, cursor });
+      assertEquals(keysOn(before).reverse(), all.slice(at - limit, at));
+      cursor = before.cursor;
+    }
+    assertEquals(cursor, null);
+  }
+}
+
 clientSteps("queries of collections", {
+  "pages go both ways, by key and by an index": inEachKind(async (kv) => {
+    const tickets = ticketsOf(kv, "ways/");
+    // Each key begins with the key before it, ranks repeat, and the tags lie far apart.
+    const ticketAt = (at: number) =>
+      ["k".repeat(at + 1), {
+        rank: at % 3,
+        tags: [`a${at % 4}`, `m${at * 7 % 10}`, `z${at % 5}`].slice(at % 3),
+      }] satisfies [string, unknown];
+    const check = async (
+      collection: Pick<ReturnType<typeof tickets.in>, "by" | "page">,
+    ) => {
+      const [board, tags] = [collection.by("board"), collection.by("tags")];
+      const range = { start: "kk", end: "k".repeat(10) };
+      await checkBothWays((page) => collection.page(page), 10);
+      await checkBothWays((page) => collection.page({ ...page, range }), 8);
+      await checkBothWays((page) => board.page(page), 10);
+      await checkBothWays(
+        (page) => board.page({ ...page, equals: "new", anyOf: [0, 2] }),
+        7,
+      );
+      await checkBothWays((page) => tags.page(page), 10);
+      await checkBothWays(
+        (page) => tags.page({ ...page, range: { start: "b" } }),
+        10,
+      );
+    };
+    await Promise.all(
+      [0, 2, 4, 6, 8].map((at) => tickets.put(...ticketAt(at))),
+    );
+    await tickets.by("tags").count();
+    let runs = 0;
+    await kv.transaction(async (tx) => {
+      runs++;
+      for (const at of [1, 3, 4, 5, 7, 9]) {
+        await tickets.in(tx).put(...ticketAt(at));
+      }
+      await check(tickets.in(tx));
+    });
+    assertEquals(runs, 1);
+    await check(tickets);
+  }),
+
+  "the page before follows changes, which are conflicts for a transaction":
+    async (kv) => {
+      const tickets = ticketsOf(kv, "changes/");
+      await Promise.all(
+        [..."abcdef"].map((key, rank) => tickets.put(key, { rank })),
+      );
+      const byKey = await tickets.page({ limit: 4 });
+      const { cursor } = await tickets.by("board").page({ limit: 4 });
+      const back = { limit: 2, reverse: true };
+      const seen: string[] = [];
+      await kv.transaction(async (tx) => {
+        const page = await tickets.in(tx).by("board").page({ ...back, cursor });
+        const runs = seen.push(keysOn(page).join(""));
+        if (runs === 1) await tickets.put("d", { rank: 9 });
+        if (runs === 2) await tickets.delete("c");
+        if (runs === 3) await tickets.delete("e"); // Beyond the cursor.
+        tx.put("changes/seen", "");
+      });
+      assertEquals(seen, ["dc", "cb", "ba"]);
+      await tickets.delete("d");
+      const page = await tickets.page({ ...back, cursor: byKey.cursor });
+      assertEquals([keysOn(page), page.cursor], [["b", "a"], null]);
+    },
+
+  async "pages go both ways across shards, and in a tenant's index"(
+    _,
+    cluster,
+  ) {
+    await using kv = await create(cluster, "ways", { shards: 3 });
+    const tickets = kv.tenants.collection("ticket/", Ticket, {
+      indexes: { tags: {} },
+    });
+    await Promise.all(
+      numbers(16).map((at) =>
+        tickets.of(`t${at < 8 ? 0 : at}`).put(`${at}`, {
+          tags: [`${at % 3}`, `${at}`],
+        })
+      ),
+    );
+    await checkBothWays((page) => kv.page(page), 16);
+    await checkBothWays((page) => tickets.of("t0").by("tags").page(page), 8);
+  },
+
   "an address that is taken is found, until a soft delete frees it": async (
     kv,
   ) => {
@@ -104,7 +224,7 @@ clientSteps("queries of collections", {
         await rejectsWith("MALFORMED", collection.by("tags").page({ cursor }));
         await rejectsWith(
           "MALFORMED",
-          collection.by("tags").page({ ...query, cursor, reverse: true }),
+          collection.by("tags").page({ cursor, reverse: true }),
         );
       };
       await kv.transaction(async (tx) => {
