@@ -27,6 +27,7 @@ import { readValues } from "../values.ts";
 import {
   type ActiveIndex,
   activeIndexOf,
+  describeDefinition,
   describeIndex,
   duplicateError,
   entriesBytes,
@@ -183,7 +184,7 @@ function failureOf(
   const names = groups.map((keys) => keys.map(quoteKey).join(" and "));
   const text = code === "UNIQUE_VIOLATION"
     ? `The unique ${describeIndex(index)} can't be built, because records ` +
-      `have the same ${index.fields.join(", ")}: ${names.join("; ")}`
+      `have the same ${describeDefinition(index)}: ${names.join("; ")}`
     : [message, ...names.slice(1)].join(". It also refuses ");
   const isComplete = !hasUnread && groups.length === refusals.length;
   const rest = isComplete ? "" : ". More records may need a repair";

@@ -18,6 +18,7 @@ import {
   tuplesOf,
   type Unindexable,
 } from "../../proto/formats/index_entry.ts";
+import { optionTexts } from "../../proto/formats/index_text.ts";
 import type { EntryRules } from "../../proto/formats/record_fields.ts";
 import {
   inTenant,
@@ -141,7 +142,7 @@ export function duplicateError(
   { key, otherKey }: { key: Key; otherKey: Key },
 ): ErrorResult {
   const text = `The unique ${describeIndex(index)} refuses ${quoteKey(key)}: ` +
-    `another record has the same ${index.fields.join(", ")}`;
+    `another record has the same ${describeDefinition(index)}`;
   const violation = { index: index.name, key, otherKey };
   return { ...errorResult("UNIQUE_VIOLATION", text), violation };
 }
@@ -165,6 +166,15 @@ export function describeIndex(
   return `index ${JSON.stringify(name)} of ${
     JSON.stringify(textOfKey(shownPath(prefix)))
   }`;
+}
+
+/**
+ * The fields and options of an index: `email (ignores case, where deletedAt=null)`. Two releases of
+ * a program may define an index differently under one name.
+ */
+export function describeDefinition(index: Index): string {
+  const fields = index.fields.join(", "), options = optionTexts(index);
+  return options.length === 0 ? fields : `${fields} (${options.join(", ")})`;
 }
 
 /** Quotes a key for a message, and cuts a long key. */
