@@ -6,7 +6,7 @@
  * @module
  */
 
-import { deepCopy, withFields } from "./json_difference.ts";
+import { deepCopy } from "./json_difference.ts";
 import { checkNotRounded } from "./json_rounding.ts";
 import {
   checkUnchanged,
@@ -23,11 +23,7 @@ import {
   withDefaults,
 } from "./json_schema.ts";
 import { checkNotStripped } from "./json_stripped_fields.ts";
-import {
-  displacedField,
-  type OldVersions,
-  unknownFields,
-} from "./json_unknown_fields.ts";
+import { type OldVersions, withUnknownFields } from "./json_unknown_fields.ts";
 
 /** Options of the writes of a collection that start from the stored value. */
 export interface RewriteOptions {
@@ -132,21 +128,10 @@ export async function rewritten<Output>(
     return { text: encode(key, value, old), output: value as Output };
   }
   const output = outputOf(key, await schema["~standard"].validate(value));
-  const unknown = dropUnknownFields
-    ? []
-    : await unknownFields(old, { schema, output });
-  const merged = withFields(output, { from: old.stored, paths: unknown });
+  const { value: merged, unknown } = dropUnknownFields
+    ? { value: output, unknown: [] }
+    : await withUnknownFields(old, { schema, input: value, output });
   const text = encode(key, merged, old);
-  const path = displacedField(old, { unknown, input: value, output });
-  if (path !== undefined) {
-    const message =
-      "the schema doesn't know this stored field, and its array has changed";
-    throw new InvalidValueError(key, {
-      problem: "would lose a field",
-      issues: [{ message, path }],
-      advice: "add the field to the schema, or pass dropUnknownFields",
-    });
-  }
   if (old.error !== null) checkNotRounded(old, { input: value, output });
   const stored = decode(key, text);
   const again = await validateSafely(deepCopy(stored), schema);
@@ -156,6 +141,7 @@ export async function rewritten<Output>(
     input: value,
     output,
     old,
+    stored,
     dropUnknownFields,
   });
   return { text, output: stored as Output };

@@ -35,6 +35,8 @@ interface Write {
   readonly output: unknown;
   /** Missing if the write creates the record. */
   readonly old?: OldVersions;
+  /** What replaces `old`: the output with the unknown fields. */
+  readonly stored?: unknown;
   readonly dropUnknownFields?: boolean | undefined;
 }
 
@@ -60,8 +62,10 @@ export async function checkNotStripped(
 }
 
 /** True if the program has only passed a field on, or if the schema knew it in the old record. */
-function isFromOldRecord(path: Path, { old, input }: Write): boolean {
-  return isEqual(partAt(old?.stored, path), partAt(input, path)) ||
+function isFromOldRecord(path: Path, { old, input, stored }: Write): boolean {
+  const field = partAt(input, path);
+  return isEqual(partAt(old?.stored, path), field) ||
+    isEqual(partAt(stored, path), field) ||
     hasField(old?.accepted?.value, path);
 }
 

@@ -6,6 +6,9 @@
  * fields through, such as ArkType's or `z.looseObject`, loses no field: what the program returns
  * decides.
  *
+ * Outside of arrays, an unknown field stays at its path. The elements of an array have no identity,
+ * so there an unknown field goes where the program returns it.
+ *
  * @module
  */
 
@@ -18,7 +21,12 @@ import {
   partAt,
   withFields,
 } from "./json_difference.ts";
-import { type StandardSchema, validateSafely } from "./json_schema.ts";
+import { movedFields, rebuiltField } from "./json_moved_fields.ts";
+import {
+  InvalidValueError,
+  type StandardSchema,
+  validateSafely,
+} from "./json_schema.ts";
 
 /** The value of a record before a write. @internal */
 export interface OldVersions {
@@ -29,15 +37,71 @@ export interface OldVersions {
   readonly value: unknown;
 }
 
+/** The program's new value for a record, and the schema's output for that value. */
+interface Write {
+  readonly schema: StandardSchema;
+  readonly input: unknown;
+  readonly output: unknown;
+}
+
 /**
- * The paths of the stored fields that the schema doesn't know, and that `output`, the schema's
- * output for the new value, lacks.
+ * Adds the unknown fields to the schema's output. Returns the value to store, and the paths of the
+ * unknown fields in that value.
  *
+ * @throws {InvalidValueError} if nothing tells to which element of an array a field belongs.
  * @internal
  */
-export async function unknownFields(
+export async function withUnknownFields(
+  old: OldVersions & { readonly key: string },
+  write: Write,
+): Promise<{ value: unknown; unknown: Path[] }> {
+  const { input, output } = write;
+  const stored = await unknownFields(old, write);
+  const isInArray = (path: Path) => {
+    const array = arrayOn(path);
+    return array !== null && Array.isArray(partAt(output, array));
+  };
+  const isInPlace = (path: Path) =>
+    isEqual(partAt(old.stored, path), partAt(input, path));
+  const moved = movedFields(old, {
+    input,
+    stripped: removedFields(input, output).filter((path) =>
+      isInArray(path) && !isInPlace(path) && !hasField(output, path)
+    ),
+  });
+  const inArrays = stored.filter(isInArray);
+  const returned = [...inArrays.filter(isInPlace), ...moved];
+  // An array that is otherwise unchanged keeps the fields that the program has left out, too.
+  const changed = changedArrays(old, { output, inArrays, moved });
+  const isChanged = (path: Path) => changed.has(idOf(arrayOn(path)));
+  const vacated = inArrays.filter((path) =>
+    isChanged(path) && !isInPlace(path)
+  );
+  const path = reorderedField(returned, write) ??
+    rebuiltField(old, { input, vacated, moved });
+  if (path !== undefined) {
+    const message =
+      "the schema doesn't know this stored field, and its element was replaced";
+    throw new InvalidValueError(old.key, {
+      problem: "would lose a field",
+      issues: [{ message, path }],
+      advice:
+        "copy the element with { ...element }, add the field to the schema, or pass dropUnknownFields",
+    });
+  }
+  const vacatedPaths = new Set(vacated);
+  const staying = stored.filter((path) => !vacatedPaths.has(path));
+  const restored = withFields(output, { from: old.stored, paths: staying });
+  return {
+    value: withFields(restored, { from: input, paths: moved }),
+    unknown: [...staying, ...moved],
+  };
+}
+
+/** The paths of the stored fields that the schema doesn't know, and that `output` lacks. */
+async function unknownFields(
   { stored, accepted }: OldVersions,
-  { schema, output }: { schema: StandardSchema; output: unknown },
+  { schema, output }: Write,
 ): Promise<Path[]> {
   if (accepted !== null) {
     return removedFields(stored, accepted.value).filter((path) =>
@@ -55,43 +119,38 @@ export async function unknownFields(
   return unknown;
 }
 
-/**
- * The first of the `unknown` fields that may belong to another element of its array after a write.
- * Elements have no identity. So a field keeps its place only if `input`, the program's new value,
- * still has the field there, or if the rest of the array is unchanged.
- *
- * @internal
- */
-export function displacedField(
+/** The ids of the outermost arrays that differ in more than the absence of their unknown fields. */
+function changedArrays(
   old: OldVersions,
-  { unknown, input, output }: {
-    unknown: readonly Path[];
-    input: unknown;
+  { output, inArrays, moved }: {
     output: unknown;
+    inArrays: readonly Path[];
+    moved: readonly Path[];
   },
-): Path | undefined {
-  const inArrays = unknown.filter((path) => {
-    const array = arrayOn(path);
-    return array !== null && Array.isArray(partAt(output, array));
-  });
-  if (inArrays.length === 0) return undefined;
+): Set<string> {
+  if (inArrays.length === 0) return new Set();
   const unknownIds = new Set(inArrays.map(idOf));
-  const changedArrays = new Set(
-    differences(old.value, output)
-      .filter(({ path }) => !unknownIds.has(idOf(path)))
-      .map(({ path }) => idOf(arrayOn(path) ?? path)),
+  const changes = differences(old.value, output).map(({ path }) => path)
+    .filter((path) => !unknownIds.has(idOf(path)));
+  return new Set(
+    [...changes, ...moved].map((path) => idOf(arrayOn(path) ?? path)),
   );
-  // Where the schema has changed an element, the schema may have sorted or filtered the array.
+}
+
+/**
+ * The first of the `returned` fields whose element the schema has changed. The schema may have
+ * sorted or filtered the array, so that another element has the field's position in the output.
+ */
+function reorderedField(
+  returned: readonly Path[],
+  { input, output }: Write,
+): Path | undefined {
+  if (returned.length === 0) return undefined;
   const replacedElements = new Set(
     differences(input, output).filter(({ kind }) => kind === "changed")
       .map(({ path }) => idOf(elementOn(path))),
   );
-  return inArrays.find((path) => {
-    const field = partAt(input, path);
-    if (field === undefined) return changedArrays.has(idOf(arrayOn(path)));
-    return !isEqual(partAt(old.stored, path), field) ||
-      replacedElements.has(idOf(elementOn(path)));
-  });
+  return returned.find((path) => replacedElements.has(idOf(elementOn(path))));
 }
 
 /** The path of the outermost element that a path leads through; null if there is none. */

@@ -208,16 +208,42 @@ Deno.test("values: an untouched field may have any depth", async () => {
 Deno.test("values: an unknown field never passes to another element", async () => {
   const lines = z.array(z.object({ id: z.number() }));
   const sorted = lines.transform((all) => all.sort((a, b) => a.id - b.id));
-  for (
-    const [schema, value] of [
-      [lines, [{ id: 1, x: 2 }, { id: 1, x: 1 }]],
-      [sorted, [{ id: 2, x: 1 }, { id: 1, x: 2 }]],
-    ] as const
-  ) {
-    await assertRejects(
-      () => replaced('[{"id":1,"x":1},{"id":1,"x":2}]', { schema, value }),
-      InvalidValueError,
-      "0.x",
-    );
-  }
+  const text = '[{"id":1,"x":1},{"id":1,"x":2}]';
+  assertEquals(
+    await replaced(text, {
+      schema: lines,
+      value: [{ id: 1, x: 2 }, { id: 1, x: 1 }],
+    }),
+    '[{"id":1,"x":2},{"id":1,"x":1}]',
+  );
+  await assertRejects(
+    () =>
+      replaced(text, {
+        schema: sorted,
+        value: [{ id: 2, x: 1 }, { id: 1, x: 2 }],
+      }),
+    InvalidValueError,
+    "0.x",
+  );
+});
+
+Deno.test("values: an element takes its unknown fields to another array, also a nested array", async () => {
+  const cards = z.array(z.object({ id: z.number() }));
+  const schema = z.object({
+    columns: z.array(z.object({ cards })),
+    done: cards,
+  });
+  const [a, b, c] = [1, 2, 3].map((id) => ({ id, x: [id] }));
+  const before = {
+    columns: [{ cards: [a, b], y: 1 }, { cards: [c], y: 2 }],
+    done: [],
+  };
+  const value = {
+    columns: [{ cards: [b, c], y: 2 }, { cards: [], y: 1 }],
+    done: [a],
+  };
+  assertEquals(
+    JSON.parse(await replaced(JSON.stringify(before), { schema, value })),
+    value,
+  );
 });

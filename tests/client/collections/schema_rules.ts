@@ -148,6 +148,38 @@ export const RULES: Record<string, (schemas: Schemas) => Promise<void>> = {
     );
   },
 
+  "elements keep their unknown fields, wherever an update moves them": async (
+    { account },
+  ) => {
+    const cards = [
+      { last4: "1", brand: "visa" },
+      { last4: "1" },
+      { last4: "3", brand: "visa" },
+      { last4: "4", brand: "amex", limits: [{ euros: 5 }] },
+    ];
+    const stored = { ...NEWER, cards }, added = { last4: "9" };
+    const edits: ((cards: Account["cards"]) => Account["cards"])[] = [
+      () => [],
+      (all) => all.slice(1),
+      (all) => all.slice(0, 1),
+      (all) => all.toReversed(),
+      (all) => [all[1]!, all[0]!, ...all.slice(2)],
+      (all) => [added, ...all],
+      (all) => [added, ...all.slice(0, -1)],
+      (all) => [...all.slice(1), added],
+      (all) => [...all, ...all],
+      (all) =>
+        all.toReversed().map((card, at) => ({ ...card, last4: `${at}0` })),
+    ];
+    for (const edit of edits) {
+      const change = (old: Account) => ({ ...old, cards: edit(old.cards) });
+      deepStrictEqual(
+        await update(account, { stored, change }),
+        change(stored),
+      );
+    }
+  },
+
   "an update that omits a field loses it only if the schema lets all fields through":
     async ({ account }) => {
       const isLoose = (await write(account, NEWER)).text.includes("team");
@@ -155,13 +187,9 @@ export const RULES: Record<string, (schemas: Schemas) => Promise<void>> = {
         update(account, { stored: NEWER, change: () => value });
       const known = { ...KNOWN, plan: "paid" };
       deepStrictEqual(await replace(known), isLoose ? known : NEWER);
-      for (
-        const cards of [[{ last4: "2" }], [{ last4: "2" }, ...NEWER.cards]]
-      ) {
-        const next = { ...NEWER, cards };
-        if (isLoose) deepStrictEqual(await replace(next), next);
-        else await isRefused("cards.0.brand", replace(next));
-      }
+      const next = { ...NEWER, cards: [{ last4: "2" }] };
+      if (isLoose) deepStrictEqual(await replace(next), next);
+      else await isRefused("cards.0.brand", replace(next));
     },
 
   "an update stores each field that it sets, or is refused": async (
@@ -172,7 +200,9 @@ export const RULES: Record<string, (schemas: Schemas) => Promise<void>> = {
       "nikname": { nikname: "Annie" },
       "team": { team: "blue" },
       "profile.cty": { profile: { ...NEWER.profile, cty: null } },
-      "cards.1.brand": { cards: [...NEWER.cards, ...NEWER.cards] },
+      "cards.1.brand": {
+        cards: [...NEWER.cards, { last4: "2", brand: "new" }],
+      },
     };
     for (const [field, fields] of Object.entries(changes)) {
       const change = (old: Account) => ({ ...old, ...fields });
