@@ -244,6 +244,14 @@ export const ERROR_TABLE = {
     http: 409,
     advice: "change the field that the message names, or drop the index",
   },
+  /** A record has failed in `migrate`. The records before it are migrated. */
+  MIGRATION_STOPPED: {
+    class: "precondition",
+    grpc: 9,
+    http: 409,
+    advice:
+      "repair the record or the function, or skip the record with onError; then continue with the name or the cursor",
+  },
   /**
    * The keys of a sharded database that an operation uses together have different shard keys, or a
    * tenant's transaction reaches outside of the tenant.

@@ -75,11 +75,14 @@ export {
   unchecked,
 } from "./collections/json_schema.ts";
 export {
-  DELETE_RECORD,
-  type MigrateFunction,
   type MigrateOptions,
   type MigrateResult,
+  MigrationError,
 } from "./collections/json_migration.ts";
+export {
+  DELETE_RECORD,
+  type MigrateFunction,
+} from "./collections/migration_plan.ts";
 export type {
   CollectionChange,
   CollectionRecord,

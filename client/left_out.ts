@@ -24,7 +24,8 @@ import { list } from "./list.ts";
 import { Prefix } from "./prefix.ts";
 import type { Requests } from "./requests.ts";
 import type { Shard } from "./shards.ts";
-import { MIGRATIONS, pathOfBytes } from "../proto/formats/bookkeeping.ts";
+import { MIGRATIONS } from "../proto/formats/bookkeeping.ts";
+import { prefixOfCheckpoint } from "../proto/formats/migration_checkpoint.ts";
 import { MESSAGE_STATES } from "../proto/formats/queue_path.ts";
 import {
   inTenant,
@@ -222,9 +223,7 @@ function describeLocks(
   return `${formatCount(locks)} locks or elections`;
 }
 
-/**
- * The paths of the named migrations that cover keys of a range, as far as the user may read them.
- */
+/** The keys of the checkpoints that cover keys of a range, as far as the user may read them. */
 async function findMigrations(
   { endpoints }: Shard,
   { range, ...limits }: Scope,
@@ -238,15 +237,12 @@ async function findMigrations(
       keysOnly: true,
     };
     try {
-      const paths: string[] = [];
+      const keys: string[] = [];
       for await (const { keyBytes } of list(endpoints, scan)) {
-        // The path is the prefix of the collection, a zero byte, and the name.
-        const path = toLatin1(pathOfBytes(keyBytes));
-        if (mayCover(path.slice(0, path.lastIndexOf("\0")), range)) {
-          paths.push(path);
-        }
+        const key = toLatin1(keyBytes);
+        if (mayCover(prefixOfCheckpoint(key), range)) keys.push(key);
       }
-      return paths;
+      return keys;
     } catch (error) {
       if (!hasCode(error, "PERMISSION_DENIED")) throw error;
     }

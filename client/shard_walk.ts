@@ -53,6 +53,10 @@ export class ShardWalk<Progress> {
     return new this(requests.shards, { range, visits });
   }
 
+  get visits(): readonly ShardVisit<Progress>[] {
+    return this.#visits;
+  }
+
   /** The progress in each shard. */
   get progress(): Progress[] {
     return this.#visits.map(({ progress }) => progress);

@@ -14,7 +14,7 @@
 
 import { assert } from "../base/errors.ts";
 import { fromLatin1 } from "../base/latin1.ts";
-import { DECLARED_MIGRATIONS, pathOf } from "../proto/formats/bookkeeping.ts";
+import { pathOf } from "../proto/formats/bookkeeping.ts";
 import { shardKeyOfRange } from "../proto/formats/shard_key.ts";
 import {
   INITIAL_WIDTH,
@@ -154,7 +154,7 @@ export class Ownership {
    * WRONG_SHARD as proof that no attempt had an effect, and sends the write to another shard.
    */
   refusalOfWrite(
-    { type }: Request,
+    request: Request,
     footprint: Footprint,
     caller: Caller,
   ): ErrorResult | null {
@@ -163,13 +163,11 @@ export class Ownership {
     this.#commonPosition = -1;
     // Keys with different shard keys are refused even if this shard has them all. Otherwise, a
     // program would work until a split separates its keys.
-    const refusal = ATOMIC.has(type)
+    const maySpan = request.type === "transact" && request.spansShardKeys;
+    const refusal = ATOMIC.has(request.type) && !maySpan
       ? findIn(footprint, this.#checkCommon)
       : null;
-    if (refusal !== null && !someOf(footprint, movesSharedCheckpoint)) {
-      return refusal;
-    }
-    return findIn(footprint, this.#checkOwned);
+    return refusal ?? findIn(footprint, this.#checkOwned);
   }
 
   /** Refuses an access that has another shard key than the earlier accesses of its command. */
@@ -306,14 +304,6 @@ export class Ownership {
 
 function contains({ start, end }: ShardRange, position: number): boolean {
   return position >= start && position < end;
-}
-
-/**
- * True for the write that marks a batch of a migration of all tenants. Such a batch may span the
- * tenants of its shard: after a split, it is refused, and each half goes on from the checkpoint.
- */
-function movesSharedCheckpoint(access: Access): boolean {
-  return access.type === "store" && access.key.startsWith(DECLARED_MIGRATIONS);
 }
 
 /** True for a declaration, and for the bookkeeping keys of a declaration. */

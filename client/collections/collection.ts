@@ -47,7 +47,6 @@ import {
 } from "./json_records.ts";
 import {
   migrate,
-  type MigrateFunction,
   type MigrateOptions,
   type MigrateResult,
 } from "./json_migration.ts";
@@ -63,6 +62,7 @@ import {
   updated,
 } from "./json_rewrite.ts";
 import { type Stored, toStored } from "./json_schema.ts";
+import type { MigrateFunction } from "./migration_plan.ts";
 
 /** Options of `Client.collection`. */
 export interface CollectionOptions<Output, Declared> {
@@ -229,8 +229,8 @@ export class Collection<Input, Output = Input, Declared = unknown>
    * each unchanged value keeps its text.
    *
    * @throws {DkvError} VALUE_INVALID if the stored value or the new value is invalid, if `change`
-   *   sets a field that the schema strips, or if an element of an array has an unknown field, and
-   *   was moved, replaced or removed.
+   *   sets a field that the schema strips, or if it builds a new element in the place of an array's
+   *   element with an unknown field.
    */
   async update<Flag extends boolean = false>(
     key: string,
@@ -269,31 +269,30 @@ export class Collection<Input, Output = Input, Declared = unknown>
   /**
    * Rewrites each record like `update`, in batches and while other programs write. That stores the
    * schema's defaults. `change` also gets the records that don't match the schema, and can repair
-   * them or return {@linkcode DELETE_RECORD}. Records that stay equal aren't written. Records whose
-   * new value is refused stay as they are, and the result reports them.
+   * them or return {@linkcode DELETE_RECORD}. Records that stay equal aren't written. The migration
+   * stops at the first record that fails, unless `onError` skips that record.
    *
    * ```ts
    * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
    * const flights = kv.collection<{ seats: number; gate?: string }>("flight/");
-   * const { failures } = await flights.migrate((flight) => ({ gate: "A1", ...flight }));
-   * for (const { key, error } of failures) console.error(key, error);
+   * await flights.migrate((flight) => ({ gate: "A1", ...flight }));
    * ```
    *
    * With a `name`, all calls together change each record once, across instances and crashes, and a
    * call after the end changes nothing. After any error, just call it again.
    *
    * Without a name, one call changes each record at most once, but calls `change` again if another
-   * program writes the record first. A call with the cursor of a result skips exactly the finished
-   * records, as does a call with the last cursor of `onProgress` after an abort. After a crash or
-   * another error, up to 100 records after that cursor may already be changed, and are changed
-   * again.
+   * program writes the record first. A call with the cursor of a result, of a `MigrationError` or
+   * of the last `onProgress` skips exactly the finished records. Only after a crash or an unknown
+   * outcome, up to 100 records after that cursor may already be changed, and are changed again.
    *
-   * @throws what `change` throws for a valid record.
+   * @throws {MigrationError} if `change` throws, or the schema or an index refuses its result.
    * @throws {TypeError} for a `name` in one tenant's collection: see `TenantCollections.migrate`.
    * @throws {DkvError} CROSS_SHARD for a `name` if the collection's prefix doesn't determine the
-   *   shard.
+   *   shard; MALFORMED if a migration of all tenants has that name and covers the collection;
+   *   DEADLINE_EXCEEDED if other programs keep changing one record.
    */
   async migrate<Old = Output>(
     change?: MigrateFunction<Old, Input>,

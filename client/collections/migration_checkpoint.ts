@@ -1,117 +1,143 @@
 /**
- * The stored progress of a named migration. Each write of the migration also moves the checkpoint,
- * on the condition that no other call has moved it. So no record is migrated twice, whatever
- * crashes or runs at the same time, and nobody has to hold a lock.
+ * The stored progress of a named migration. Each commit of the migration also moves the checkpoint,
+ * on the condition that nobody has written the checkpoint since before the batch was read. So no
+ * record is migrated twice, whatever crashes or runs at the same time, and nobody has to hold a
+ * lock.
  *
- * The checkpoint is a bookkeeping key (`proto/formats/bookkeeping.ts`), which lists, watches and
- * indexes don't see. Its path begins with the prefix of the collection, so it has the permissions
- * and the shard of the records. A migration of all tenants has a checkpoint in each shard.
+ * The checkpoint is a bookkeeping key (`proto/formats/migration_checkpoint.ts`), which lists,
+ * watches and indexes don't see. Its path begins with the prefix of the collection, so it has the
+ * permissions and the shard of the records. A migration of all tenants has a checkpoint in each
+ * shard.
  *
  * @module
  */
 
-import { MIGRATIONS } from "../../proto/formats/bookkeeping.ts";
+import { DkvError, hasCode } from "../../base/errors.ts";
+import { MIGRATIONS, pathOf } from "../../proto/formats/bookkeeping.ts";
+import { cursorOf } from "../../proto/formats/migration_checkpoint.ts";
+import { declarationOf } from "../../proto/formats/tenant.ts";
+import { KEY_VALUE_TRANSACT } from "../../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "../arguments.ts";
 import { type Key, keyOf, nameOf } from "../keys.ts";
-import type { Transaction, TransactResult } from "../operation.ts";
-import type { Deadline } from "../transport/deadline.ts";
+import {
+  type Transaction,
+  transactRequest,
+  type TransactResult,
+  transactResult,
+} from "../operation.ts";
+import { Prefix } from "../prefix.ts";
+import type { Entry } from "../result.ts";
+import type { Shard } from "../shards.ts";
+import type { Progress } from "./migration_cursor.ts";
 
-/** The progress of a migration. A checkpoint stores it as JSON. */
-interface Progress {
-  /** The last finished key, in Base64URL. Undefined at the start, and null at the end. */
-  readonly cursor?: string | null;
-  /**
-   * How many records failed, by the number of the shard that counted them.
-   * Both halves of a split inherit the counts, so a single number would be added up twice.
-   */
-  readonly failed?: Readonly<Record<number, number>>;
-}
-
-/** Where a checkpoint is kept. @internal */
-export interface CheckpointPlace {
-  /** Runs a transaction with whole keys. */
-  transact(
-    transaction: Transaction,
-    limits: CallOptions,
-  ): Promise<TransactResult>;
-  /** The number of the shard, if each shard has a checkpoint. Default: 0. */
-  readonly shard?: number;
-}
-
-/** The path of the checkpoint for a collection's whole prefix, as latin1. @internal */
-export function checkpointPath(prefix: Key, name: string): string {
+/** The key of the checkpoint for a collection's whole prefix. @internal */
+export function checkpointKey(prefix: Key, name: string): Key {
   // JSON has no zero byte, so no other prefix and name have the same path.
-  return `${nameOf(prefix)}\0${nameOf(JSON.stringify(name))}`;
+  return keyOf(
+    `${MIGRATIONS}${nameOf(prefix)}\0${nameOf(JSON.stringify(name))}`,
+  );
 }
 
-/** @internal */
+/**
+ * Runs a transaction with whole keys in one shard. It goes past the pipeline, which would refuse
+ * keys with different shard keys.
+ *
+ * @throws {DkvError} WRONG_SHARD if the shard has split.
+ * @internal
+ */
+export async function transactIn(
+  { endpoints }: Shard,
+  transaction: Transaction,
+  limits: CallOptions,
+): Promise<TransactResult> {
+  const prefix = new Prefix("");
+  const request = transactRequest(transaction, prefix);
+  const write = request.then.some(({ type }) => type !== "get");
+  const response = await endpoints.call(
+    KEY_VALUE_TRANSACT,
+    { ...request, spansShardKeys: true },
+    { ...limits, write },
+  );
+  return transactResult(response, prefix);
+}
+
+/** A checkpoint in one shard, as it was last read or committed. @internal */
 export class Checkpoint {
-  readonly #place: CheckpointPlace;
+  readonly #shard: Shard;
   readonly #key: Key;
-  #progress: Progress = {};
+  #cursor: Progress["cursor"];
   #modRevision = 0;
 
-  constructor(place: CheckpointPlace, path: string) {
-    this.#place = place;
-    this.#key = keyOf(MIGRATIONS + path);
+  constructor(shard: Shard, key: Key) {
+    this.#shard = shard;
+    this.#key = key;
   }
 
-  /** The cursor that was last read or committed. */
   get cursor(): Progress["cursor"] {
-    return this.#progress.cursor;
+    return this.#cursor;
   }
 
-  /** The counts of failed records that were last read or committed. */
-  get failedByShard(): Readonly<Record<number, number>> {
-    return this.#progress.failed ?? {};
+  get exists(): boolean {
+    return this.#modRevision !== 0;
   }
 
-  /** Reads the stored progress. Returns true if another call has changed it. */
-  async refresh({ timeoutMs, signal }: CallOptions): Promise<boolean> {
+  /** Reads the checkpoint. Returns true if somebody else has written it. */
+  async refresh(limits: CallOptions): Promise<boolean> {
     const then = [{ type: "get", key: this.#key }] as const;
-    const { results: [read] } = await this.#place.transact({ then }, {
-      timeoutMs,
-      signal,
-    });
-    const entry = read?.type === "get" ? read.entry : null;
-    const before = this.#modRevision;
-    this.#modRevision = entry?.modRevision ?? 0;
-    this.#progress = entry?.json<Progress>() ?? {};
-    return this.#modRevision !== before;
+    const { results: [read] } = await transactIn(this.#shard, { then }, limits);
+    return this.#adopt(read?.type === "get" ? read.entry : null);
   }
 
   /**
-   * Runs a transaction with whole keys. If it succeeds, stores `cursor`, and counts `failed` more
-   * records. Returns null, and changes nothing, if another call has moved the checkpoint.
+   * Runs a transaction with whole keys, and stores `cursor` if it succeeds. Returns null, and
+   * changes nothing, if somebody else has written the checkpoint, even with the same value.
    */
   async commit(
-    write: Required<Transaction>,
-    { cursor, failed, deadline }: {
-      cursor: string | null;
-      failed: number;
-      deadline: Deadline;
-    },
+    { compares = [], then = [], else: otherwise = [] }: Transaction,
+    { cursor, ...limits }: CallOptions & Progress,
   ): Promise<TransactResult | null> {
     const key = this.#key;
-    const { shard = 0 } = this.#place;
-    const counts = this.failedByShard;
-    const progress = {
-      cursor,
-      failed: { ...counts, [shard]: (counts[shard] ?? 0) + failed },
-    };
-    const result = await this.#place.transact({
-      compares: [{ key, modRevision: this.#modRevision }, ...write.compares],
-      then: [
-        { type: "put", key, value: JSON.stringify(progress) },
-        ...write.then,
-      ],
-      else: write.else,
-    }, deadline.left());
-    if (!result.succeeded && await this.refresh(deadline.left())) return null;
-    if (result.succeeded) {
-      this.#progress = progress;
-      this.#modRevision = result.storeRevision;
-    }
+    const result = await transactIn(this.#shard, {
+      compares: [...compares, { key, modRevision: this.#modRevision }],
+      then: [...then, { type: "put", key, value: JSON.stringify({ cursor }) }],
+      else: [...otherwise, { type: "get", key }],
+    }, limits);
+    const last = result.results.at(-1);
+    if (last?.type === "get") return this.#adopt(last.entry) ? null : result;
+    this.#cursor = cursor;
+    this.#modRevision = result.storeRevision;
     return result;
   }
+
+  #adopt(entry: Entry | null): boolean {
+    const before = this.#modRevision;
+    this.#modRevision = entry?.modRevision ?? 0;
+    this.#cursor = entry === null ? undefined : cursorOf(entry.value);
+    return this.#modRevision !== before;
+  }
+}
+
+/**
+ * Refuses the checkpoint of one tenant's prefix if all tenants have a migration with that name,
+ * because the tenant's records would change a second time. A user who may not read all keys can't
+ * see that migration, and isn't refused.
+ *
+ * @internal
+ */
+export async function refuseNameOfAllTenants(
+  shard: Shard,
+  { key, ...limits }: CallOptions & { key: Key },
+): Promise<void> {
+  const declaration = declarationOf(pathOf(nameOf(key)));
+  if (declaration === null) return;
+  const shared = new Checkpoint(shard, keyOf(MIGRATIONS + declaration));
+  await shared.refresh(limits).catch((error) => {
+    if (!hasCode(error, "PERMISSION_DENIED")) throw error;
+  });
+  if (!shared.exists) return;
+  throw new DkvError(
+    "MALFORMED",
+    "A migration of all tenants has this name, and covers these records",
+    { advice: "call kv.tenants.collection(…).migrate" },
+  );
 }

@@ -7,10 +7,10 @@
 import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
 import { CALL_OPTIONS, type CallOptions, checkOptions } from "../arguments.ts";
 import type {
-  MigrateFunction,
   MigrateOptions,
   MigrateResult,
 } from "../collections/json_migration.ts";
+import type { MigrateFunction } from "../collections/migration_plan.ts";
 import { keyOf } from "../keys.ts";
 import type { Requests } from "../requests.ts";
 import { declarationsOf, KnownIndexes } from "../collections/json_index.ts";
@@ -61,8 +61,8 @@ export class TenantCollections<Input, Output = Input, Declared = unknown> {
   }
 
   /**
-   * Like {@linkcode Collection.migrate}, for the records of all tenants. `change` and `failures`
-   * get whole keys, such as `acme/fare/OSL`. A `name` belongs to all tenants together: once that
+   * Like {@linkcode Collection.migrate}, for the records of all tenants. `change` and the errors
+   * have whole keys, such as `acme/fare/OSL`. A `name` belongs to all tenants together: once that
    * migration has ended, it changes no record again, whichever tenants come or go.
    *
    * The cost grows with all tenants and with the keys that have no tenant, because the node
@@ -79,8 +79,7 @@ export class TenantCollections<Input, Output = Input, Declared = unknown> {
    * ```
    *
    * @throws {DkvError} PERMISSION_DENIED unless the user may read all keys, and with a `name`,
-   *   write them; MALFORMED if the migration hasn't ended, and a tenant has a cursor of its own
-   *   under that name.
+   *   write them; MALFORMED if a tenant has a cursor of its own under that name.
    */
   async migrate<Old = Output>(
     change?: MigrateFunction<Old, Input>,

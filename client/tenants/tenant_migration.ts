@@ -1,9 +1,9 @@
 /**
  * Migrates the records with one prefix in all tenants, for `TenantCollections.migrate`.
  *
- * With a name, it works in one shard after the other. Each shard has a checkpoint, whose path is a
- * declaration (`proto/formats/tenant.ts`). So both halves of a split keep the checkpoint, and no
- * erase of a tenant removes it.
+ * With a name, each shard has a checkpoint, whose path is a declaration
+ * (`proto/formats/tenant.ts`). So both halves of a split keep the checkpoint, and no erase of a
+ * tenant removes it.
  *
  * @see docs/decisions.md#a-named-migration-commits-its-cursor-with-each-batch
  * @module
@@ -17,29 +17,17 @@ import {
   EVERY_TENANT,
   tenantPrefixOf,
 } from "../../proto/formats/tenant.ts";
-import { KEY_VALUE_TRANSACT } from "../../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "../arguments.ts";
 import {
+  checkJob,
   type Job,
+  migrateRecords,
   type MigrateResult,
-  type RecordReader,
-  withMigration,
 } from "../collections/json_migration.ts";
-import {
-  Checkpoint,
-  checkpointPath,
-  type CheckpointPlace,
-} from "../collections/migration_checkpoint.ts";
-import { ALL_KEYS } from "../every_shard.ts";
-import { keyOf, nameOf } from "../keys.ts";
-import { transactRequest, transactResult } from "../operation.ts";
+import { checkpointKey } from "../collections/migration_checkpoint.ts";
+import { type Key, keyOf, nameOf } from "../keys.ts";
 import type { Requests } from "../requests.ts";
-import { ShardWalk } from "../shard_walk.ts";
-import type { Shard } from "../shards.ts";
 import { scanTenants } from "./tenant_scan.ts";
-
-/** The `cursor` of a result while any shard is unfinished. `migrate` refuses it as an option. */
-const UNFINISHED = "(unfinished)";
 
 /** `prefix` follows the tenant in the keys of the records. @internal */
 export function migrateTenants<Old>(
@@ -47,58 +35,19 @@ export function migrateTenants<Old>(
   prefix: string,
   job: Job<Old>,
 ): Promise<MigrateResult> {
-  const readerFor = (shard?: Shard): RecordReader => ({ limit, ...scan }) =>
-    scanTenants(root, { ...scan, prefix, shard, expected: limit });
-  return withMigration(root, job, async (migration) => {
-    const { name, timeoutMs, signal } = job;
-    if (name === undefined) return await migration.runUnnamed(readerFor());
-    const limits = { timeoutMs, signal };
-    const path = EVERY_TENANT + checkpointPath(prefix, name);
-    const walk = ShardWalk.over(root, {
-      range: ALL_KEYS,
-      progress: { isDone: false },
-    });
-    let isChecked = false;
-    const batches = walk.inTurn(limits, async function* ({ shard, progress }) {
-      const read: RecordReader = async function* (scan) {
-        // Only a call with work left checks, or one tenant could fail every later start.
-        if (!isChecked) await refuseOwnCheckpoints(root, { path, ...limits });
-        isChecked = true;
-        yield* readerFor(shard)(scan);
-      };
-      const checkpoint = new Checkpoint(placeIn(root, shard), path);
-      for await (const _ of migration.runNamed(read, checkpoint)) {
-        progress.isDone = checkpoint.cursor === null;
-        yield;
-      }
-      // Another call may have finished the shard.
-      progress.isDone = checkpoint.cursor === null;
-    });
-    const result = () =>
-      migration.resultAt(
-        walk.progress.every(({ isDone }) => isDone) ? null : UNFINISHED,
-      );
-    for await (const _ of batches) await job.onProgress?.(result());
-    return result();
-  });
-}
-
-/** Sends transactions past the pipeline, which would refuse the keys of several tenants. */
-function placeIn(
-  { prefix }: Requests,
-  { name, endpoints }: Shard,
-): CheckpointPlace {
-  return {
-    shard: name.number,
-    async transact(transaction, limits) {
-      const request = transactRequest(transaction, prefix);
-      const write = request.then.some(({ type }) => type !== "get");
-      return transactResult(
-        await endpoints.call(KEY_VALUE_TRANSACT, request, { ...limits, write }),
-        prefix,
-      );
-    },
-  };
+  checkJob(job);
+  const declaration = keyOf(EVERY_TENANT + nameOf(prefix));
+  let check: Promise<void> | undefined;
+  return migrateRecords({
+    requests: root,
+    read: (shard, { limit, ...scan }) =>
+      scanTenants(root, { ...scan, prefix, shard, expected: limit }),
+    checkpointKey: job.name === undefined
+      ? null
+      : checkpointKey(declaration, job.name),
+    // One check covers all shards.
+    checkName: (_, options) => check ??= refuseOwnCheckpoints(root, options),
+  }, job);
 }
 
 /**
@@ -107,8 +56,9 @@ function placeIn(
  */
 async function refuseOwnCheckpoints(
   root: Requests,
-  { path, ...limits }: CallOptions & { path: string },
+  { key, ...limits }: CallOptions & { key: Key },
 ): Promise<void> {
+  const path = pathOf(nameOf(key));
   const scan = { ...limits, prefix: keyOf(MIGRATIONS), keysOnly: true };
   for await (const { keyBytes } of root.list(scan)) {
     const own = pathOf(nameOf(keyBytes));

@@ -35,13 +35,23 @@ export function hasPassed(
   checkpoint: { readonly key: Key; readonly value: Uint8Array },
   recordKey: Key,
 ): boolean {
-  const prefix = prefixOfCheckpoint(checkpoint.key);
   try {
-    const { cursor } = JSON.parse(toLatin1(checkpoint.value));
+    const cursor = cursorOf(checkpoint.value);
     if (typeof cursor !== "string") return cursor === null;
-    const last = atob(cursor.replaceAll("-", "+").replaceAll("_", "/"));
-    return recordKey <= (isDeclaration(prefix) ? last : prefix + last);
+    return recordKey <= lastKeyOf(checkpoint.key, cursor);
   } catch {
     return false;
   }
+}
+
+/** The cursor in the value of a checkpoint. Throws if the value is unreadable. */
+export function cursorOf(value: Uint8Array): string | null | undefined {
+  return JSON.parse(toLatin1(value)).cursor;
+}
+
+/** The whole key that the cursor of a checkpoint names. Throws if the cursor is unreadable. */
+export function lastKeyOf(checkpointKey: Key, cursor: string): Key {
+  const prefix = prefixOfCheckpoint(checkpointKey);
+  const last = atob(cursor.replaceAll("-", "+").replaceAll("_", "/"));
+  return isDeclaration(prefix) ? last : prefix + last;
 }

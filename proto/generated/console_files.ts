@@ -82,6 +82,7 @@ import client_collections_json_difference_ts from "../../client/collections/json
 import client_collections_json_edit_ts from "../../client/collections/json_edit.ts" with { type: "text" };
 import client_collections_json_index_ts from "../../client/collections/json_index.ts" with { type: "text" };
 import client_collections_json_migration_ts from "../../client/collections/json_migration.ts" with { type: "text" };
+import client_collections_json_moved_fields_ts from "../../client/collections/json_moved_fields.ts" with { type: "text" };
 import client_collections_json_query_ts from "../../client/collections/json_query.ts" with { type: "text" };
 import client_collections_json_records_ts from "../../client/collections/json_records.ts" with { type: "text" };
 import client_collections_json_results_ts from "../../client/collections/json_results.ts" with { type: "text" };
@@ -90,7 +91,10 @@ import client_collections_json_rounding_ts from "../../client/collections/json_r
 import client_collections_json_schema_ts from "../../client/collections/json_schema.ts" with { type: "text" };
 import client_collections_json_stripped_fields_ts from "../../client/collections/json_stripped_fields.ts" with { type: "text" };
 import client_collections_json_unknown_fields_ts from "../../client/collections/json_unknown_fields.ts" with { type: "text" };
+import client_collections_migration_batches_ts from "../../client/collections/migration_batches.ts" with { type: "text" };
 import client_collections_migration_checkpoint_ts from "../../client/collections/migration_checkpoint.ts" with { type: "text" };
+import client_collections_migration_cursor_ts from "../../client/collections/migration_cursor.ts" with { type: "text" };
+import client_collections_migration_plan_ts from "../../client/collections/migration_plan.ts" with { type: "text" };
 import client_condition_ts from "../../client/condition.ts" with { type: "text" };
 import client_contenders_ts from "../../client/contenders.ts" with { type: "text" };
 import client_databases_ts from "../../client/databases.ts" with { type: "text" };
@@ -235,6 +239,7 @@ import proto_formats_json_parser_ts from "../../proto/formats/json_parser.ts" wi
 import proto_formats_json_text_ts from "../../proto/formats/json_text.ts" with { type: "text" };
 import proto_formats_json_wrappers_ts from "../../proto/formats/json_wrappers.ts" with { type: "text" };
 import proto_formats_lock_key_ts from "../../proto/formats/lock_key.ts" with { type: "text" };
+import proto_formats_migration_checkpoint_ts from "../../proto/formats/migration_checkpoint.ts" with { type: "text" };
 import proto_formats_node_status_ts from "../../proto/formats/node_status.ts" with { type: "text" };
 import proto_formats_queue_path_ts from "../../proto/formats/queue_path.ts" with { type: "text" };
 import proto_formats_record_fields_ts from "../../proto/formats/record_fields.ts" with { type: "text" };
@@ -319,6 +324,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/collections/json_edit.ts": client_collections_json_edit_ts,
   "client/collections/json_index.ts": client_collections_json_index_ts,
   "client/collections/json_migration.ts": client_collections_json_migration_ts,
+  "client/collections/json_moved_fields.ts": client_collections_json_moved_fields_ts,
   "client/collections/json_query.ts": client_collections_json_query_ts,
   "client/collections/json_records.ts": client_collections_json_records_ts,
   "client/collections/json_results.ts": client_collections_json_results_ts,
@@ -327,7 +333,10 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/collections/json_schema.ts": client_collections_json_schema_ts,
   "client/collections/json_stripped_fields.ts": client_collections_json_stripped_fields_ts,
   "client/collections/json_unknown_fields.ts": client_collections_json_unknown_fields_ts,
+  "client/collections/migration_batches.ts": client_collections_migration_batches_ts,
   "client/collections/migration_checkpoint.ts": client_collections_migration_checkpoint_ts,
+  "client/collections/migration_cursor.ts": client_collections_migration_cursor_ts,
+  "client/collections/migration_plan.ts": client_collections_migration_plan_ts,
   "client/condition.ts": client_condition_ts,
   "client/contenders.ts": client_contenders_ts,
   "client/databases.ts": client_databases_ts,
@@ -472,6 +481,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/json_text.ts": proto_formats_json_text_ts,
   "proto/formats/json_wrappers.ts": proto_formats_json_wrappers_ts,
   "proto/formats/lock_key.ts": proto_formats_lock_key_ts,
+  "proto/formats/migration_checkpoint.ts": proto_formats_migration_checkpoint_ts,
   "proto/formats/node_status.ts": proto_formats_node_status_ts,
   "proto/formats/queue_path.ts": proto_formats_queue_path_ts,
   "proto/formats/record_fields.ts": proto_formats_record_fields_ts,

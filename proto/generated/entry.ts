@@ -4493,6 +4493,7 @@ function imported_readTransactRequestInOneof<Tag extends string>(reader: pb.Read
   const $else: imported.TransactRequest["else"][number][] = [];
   let $writeId: imported.TransactRequest["writeId"];
   let $isSnapshot: imported.TransactRequest["isSnapshot"];
+  let $spansShardKeys: imported.TransactRequest["spansShardKeys"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -4518,10 +4519,14 @@ function imported_readTransactRequestInOneof<Tag extends string>(reader: pb.Read
         $isSnapshot = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, 5);
+      case 48: {
+        $spansShardKeys = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 6);
     }
   }
-  return { type, compares: $compares, then: $then, else: $else, writeId: $writeId, isSnapshot: $isSnapshot };
+  return { type, compares: $compares, then: $then, else: $else, writeId: $writeId, isSnapshot: $isSnapshot, spansShardKeys: $spansShardKeys };
 }
 
 function imported_readGrantRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {

@@ -2585,6 +2585,11 @@ export interface TransactRequest {
    * Otherwise, those further reads could see expired keys.
    */
   readonly isSnapshot?: boolean | undefined;
+  /**
+   * Lets a transaction that writes use keys with different shard keys, if this shard has them all.
+   * It is for a caller that regroups its keys after a split, as a migration does with its batches.
+   */
+  readonly spansShardKeys?: boolean | undefined;
 }
 
 export function readTransactRequest(reader: pb.Reader): TransactRequest {
@@ -2593,6 +2598,7 @@ export function readTransactRequest(reader: pb.Reader): TransactRequest {
   const $else: TransactRequest["else"][number][] = [];
   let $writeId: TransactRequest["writeId"];
   let $isSnapshot: TransactRequest["isSnapshot"];
+  let $spansShardKeys: TransactRequest["spansShardKeys"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2618,10 +2624,14 @@ export function readTransactRequest(reader: pb.Reader): TransactRequest {
         $isSnapshot = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, 5);
+      case 48: {
+        $spansShardKeys = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 6);
     }
   }
-  return { compares: $compares, then: $then, else: $else, writeId: $writeId, isSnapshot: $isSnapshot };
+  return { compares: $compares, then: $then, else: $else, writeId: $writeId, isSnapshot: $isSnapshot, spansShardKeys: $spansShardKeys };
 }
 
 export function writeTransactRequest(writer: pb.Writer, message: TransactRequest): void {
@@ -2647,6 +2657,9 @@ export function writeTransactRequest(writer: pb.Writer, message: TransactRequest
   }
   if (message.isSnapshot !== undefined) {
     writer.boolean(5, message.isSnapshot);
+  }
+  if (message.spansShardKeys !== undefined) {
+    writer.boolean(6, message.spansShardKeys);
   }
 }
 
@@ -9884,6 +9897,7 @@ function readTransactRequestInOneof<Tag extends string>(reader: pb.Reader, type:
   const $else: TransactRequest["else"][number][] = [];
   let $writeId: TransactRequest["writeId"];
   let $isSnapshot: TransactRequest["isSnapshot"];
+  let $spansShardKeys: TransactRequest["spansShardKeys"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -9909,10 +9923,14 @@ function readTransactRequestInOneof<Tag extends string>(reader: pb.Reader, type:
         $isSnapshot = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, 5);
+      case 48: {
+        $spansShardKeys = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 6);
     }
   }
-  return { type, compares: $compares, then: $then, else: $else, writeId: $writeId, isSnapshot: $isSnapshot };
+  return { type, compares: $compares, then: $then, else: $else, writeId: $writeId, isSnapshot: $isSnapshot, spansShardKeys: $spansShardKeys };
 }
 
 function readRenameRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {

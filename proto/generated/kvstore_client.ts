@@ -1891,6 +1891,11 @@ export interface TransactRequest {
    * Otherwise, those further reads could see expired keys.
    */
   readonly isSnapshot?: boolean | undefined;
+  /**
+   * Lets a transaction that writes use keys with different shard keys, if this shard has them all.
+   * It is for a caller that regroups its keys after a split, as a migration does with its batches.
+   */
+  readonly spansShardKeys?: boolean | undefined;
 }
 
 export function writeTransactRequest(writer: pb.Writer, message: TransactRequest): void {
@@ -1916,6 +1921,9 @@ export function writeTransactRequest(writer: pb.Writer, message: TransactRequest
   }
   if (message.isSnapshot !== undefined) {
     writer.boolean(5, message.isSnapshot);
+  }
+  if (message.spansShardKeys !== undefined) {
+    writer.boolean(6, message.spansShardKeys);
   }
 }
 

@@ -1875,9 +1875,24 @@ export const MUTANTS: readonly Mutant[] = [
     what:
       "a migration takes another instance's write for a conflict, and repeats it",
     file: "client/collections/migration_checkpoint.ts",
-    find:
-      "if (!result.succeeded && await this.refresh(deadline.left())) return null;",
-    replace: "if (!result.succeeded) await this.refresh(deadline.left());",
+    find: "return this.#adopt(last.entry) ? null : result;",
+    replace: "return (this.#adopt(last.entry), result);",
+  },
+  {
+    name: "migration-passes-a-failed-record",
+    test: "tests/client/collections/named_migration_slow_test.ts",
+    what: "a migration goes on after a record has failed, and uses up its name",
+    file: "client/collections/json_migration.ts",
+    find: "if (onError === undefined) throw new Failure(key, cause);",
+    replace: 'if (!onError) return { outcome: "skipped", writes: [] };',
+  },
+  {
+    name: "migration-passes-an-unseen-state",
+    test: "tests/client/collections/named_migration_slow_test.ts",
+    what: "a named migration compares only the records that it writes",
+    file: "client/collections/migration_batches.ts",
+    find: "const compared = this.#checkpoint === null",
+    replace: "const compared = true",
   },
   {
     name: "required-index-still-building",

@@ -4,7 +4,8 @@
  * twice.
  *
  * Two clients race through each migration, and meanwhile a tenant is erased. That tenant then signs
- * up again with the new value, which a further call with the same name must leave alone.
+ * up again with the new value, which a further call with the same name must leave alone. Now and
+ * then the function throws, and the next call must continue at that record.
  *
  * @module
  */
@@ -12,7 +13,7 @@
 import { assertEquals } from "@std/assert";
 import { DkvError, hasClass } from "../../base/errors.ts";
 import { delay } from "../../base/timer.ts";
-import { type Client, connect } from "../../client/client.ts";
+import { type Client, connect, MigrationError } from "../../client/client.ts";
 import { requestsOf } from "../../client/key_reader.ts";
 import { withTimeout } from "../harness/timeout.ts";
 import { Random } from "../sim/random.ts";
@@ -30,6 +31,9 @@ const CHANGE_MS = 10;
 const CALL_RECORDS_MAX = 60;
 /** Shorter than many faults, so that some batches have an unknown outcome. */
 const TIMEOUT_MS = 2000;
+/** The function throws for one of this many records. */
+const RECORDS_PER_FAILURE = 100;
+const OUTAGE = new Error("The function has failed on purpose");
 const RETRY_PAUSE_MS = 200;
 const ENDED_MS_MAX = 60_000;
 
@@ -123,16 +127,19 @@ export class Migrations implements AsyncDisposable {
   }
 
   async #migrate({ tenants }: Client, release: number): Promise<void> {
-    const addOne = (value: number) => delay(CHANGE_MS).then(() => value + 1);
+    const addOne = async (value: number) => {
+      await delay(CHANGE_MS);
+      if (this.#random.below(RECORDS_PER_FAILURE) === 0) throw OUTAGE;
+      return value + 1;
+    };
     while (true) {
-      const { cursor, failedInAllCalls } = await this.#retry(() =>
+      const { cursor } = await this.#retry(() =>
         tenants.collection<number>(PREFIX).migrate(addOne, {
           name: `release ${release}`,
           limit: this.#random.between(1, CALL_RECORDS_MAX),
           timeoutMs: TIMEOUT_MS,
         })
       );
-      assertEquals(failedInAllCalls, 0, `The failures of migration ${release}`);
       if (cursor === null) return;
     }
   }
@@ -174,8 +181,10 @@ export class Migrations implements AsyncDisposable {
       try {
         return await call();
       } catch (error) {
-        const isExplained = error instanceof DkvError &&
-          !IMPOSSIBLE_CODES.has(error.code) && !hasClass(error, "invalid");
+        const isExplained = error instanceof MigrationError
+          ? error.cause === OUTAGE
+          : error instanceof DkvError &&
+            !IMPOSSIBLE_CODES.has(error.code) && !hasClass(error, "invalid");
         if (!isExplained || this.#state === "closed") throw error;
       }
       await delay(RETRY_PAUSE_MS);

@@ -105,7 +105,7 @@ clientSteps("exact records", {
         await collection.raw.put("a", text.replace("COUNT", "0.0"));
         await collection.update("a", count);
         await kv.transaction((tx) => collection.in(tx).update("a", count));
-        assertEquals((await collection.migrate(count)).failures, []);
+        await collection.migrate(count);
         assertEquals((await collection.migrate()).unchanged, 1);
         assertEquals(
           (await collection.raw.get("a"))?.text(),
@@ -131,7 +131,9 @@ clientSteps("exact records", {
       ] as const
     ) {
       await kv.put("post/1", `{"id": ${before}}`);
-      await kv.collection("post/", z.object({ id })).migrate();
+      await kv.collection("post/", z.object({ id })).migrate(undefined, {
+        onError() {},
+      });
       assertEquals((await kv.get("post/1"))?.text(), `{"id": ${after}}`);
     }
   },

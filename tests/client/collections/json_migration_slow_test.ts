@@ -10,6 +10,7 @@ import {
 import { hasCode } from "../../../base/errors.ts";
 import { fromLatin1 } from "../../../base/latin1.ts";
 import { clientSteps, inEachKind, rejectsWith } from "../helpers.ts";
+import { skipInto, stopOf } from "./migration_failures.ts";
 
 const HOUR_MS = 3_600_000;
 const User = z.object({ logins: z.number(), plan: z.string().default("free") });
@@ -65,8 +66,7 @@ clientSteps("values", {
     assertEquals(await users.by("name").count({ equals: "Ann" }), 1);
     await rejectsWith("VALUE_INVALID", users.get("latin1"));
     await rejectsWith("VALUE_INVALID", users.update("latin1", (old) => old));
-    const { failures } = await users.migrate();
-    assertEquals(failures.map(({ key }) => key), ["latin1"]);
+    assertEquals((await stopOf(users.migrate())).key, "latin1");
   },
 
   "migrate covers all shards, also with a deeply nested record": inEachKind(
@@ -75,10 +75,10 @@ clientSteps("values", {
       const users = kv.collection<{ logins?: number }>("t");
       await Promise.all(keys.map((key) => users.put(key, {})));
       await kv.put("tb/deep", "[".repeat(50_000) + "]".repeat(50_000));
-      const { rewritten, failures } = await users.migrate(
+      const { rewritten } = await users.migrate(
         ({ logins = 0 }) => ({ logins: logins + 1 }),
       );
-      assertEquals([rewritten, failures], [keys.length + 1, []]);
+      assertEquals(rewritten, keys.length + 1);
       for (const key of keys) assertEquals(await users.get(key), { logins: 1 });
     },
   ),
@@ -127,8 +127,12 @@ clientSteps("values", {
       }
       await putAll(kv, { invalid: "{}" });
       for (const dropUnknownFields of [false, true]) {
-        const { failed } = await users.migrate(misspell, { dropUnknownFields });
-        assertEquals(failed, 2);
+        const skipped: string[] = [];
+        await users.migrate(misspell, {
+          dropUnknownFields,
+          onError: skipInto(skipped),
+        });
+        assertEquals(skipped, ["a", "invalid"]);
       }
       assertEquals(await storedTexts(kv), ['{"logins":1,"plan":"free"}', "{}"]);
     },
@@ -154,31 +158,31 @@ clientSteps("values", {
       assertEquals((await kv.get("user/a"))?.lease, lease);
     },
 
-  "migrate repairs and deletes invalid records, and reports the others": async (
-    kv,
-  ) => {
-    const users = kv.collection("user/", User);
-    await putAll(kv, {
-      a: '{"logins":"7","team":"red"}',
-      b: "not JSON",
-      c: '{"logins":"x"}',
-      d: "null",
-    });
-    assertEquals((await users.migrate()).failed, 4);
-    const { rewritten, deleted, failures } = await users.migrate(
-      (old: { logins: string } | undefined) =>
-        old === undefined ? DELETE_RECORD : { logins: Number(old.logins) },
-    );
-    assertEquals([rewritten, deleted, failures.map(({ key }) => key)], [1, 1, [
-      "c",
-      "d",
-    ]]);
-    assertEquals(await storedTexts(kv), [
-      '{"logins":7,"team":"red","plan":"free"}',
-      '{"logins":"x"}',
-      "null",
-    ]);
-  },
+  "migrate repairs and deletes invalid records, and onError skips the others":
+    async (
+      kv,
+    ) => {
+      const users = kv.collection("user/", User);
+      await putAll(kv, {
+        a: '{"logins":"7","team":"red"}',
+        b: "not JSON",
+        c: '{"logins":"x"}',
+        d: "null",
+      });
+      assertEquals((await stopOf(users.migrate())).key, "a");
+      const skipped: string[] = [];
+      const { rewritten, deleted } = await users.migrate(
+        (old: { logins: string } | undefined) =>
+          old === undefined ? DELETE_RECORD : { logins: Number(old.logins) },
+        { onError: skipInto(skipped) },
+      );
+      assertEquals([rewritten, deleted, skipped], [1, 1, ["c", "d"]]);
+      assertEquals(await storedTexts(kv), [
+        '{"logins":7,"team":"red","plan":"free"}',
+        '{"logins":"x"}',
+        "null",
+      ]);
+    },
 
   "migrate overwrites no other write, and brings no deleted record back":
     async (kv) => {
@@ -219,20 +223,22 @@ clientSteps("values", {
           return count(user);
         }, { cursor, onProgress, signal: controller.signal })
       );
-      await assertRejects(() =>
-        users.migrate((user, { key }) => {
-          if (key === keys.at(-1)) throw new RangeError();
-          return count(user);
-        }, { cursor, onProgress }), RangeError);
+      const stop = await stopOf(users.migrate((user, { key }) => {
+        if (key === keys.at(-3)) throw new RangeError();
+        return count(user);
+      }, { cursor, onProgress }));
+      assert(stop.cause instanceof RangeError);
+      assertEquals([stop.key, stop.cursor], [keys.at(-3), cursor]);
       const last = await users.migrate(count, { cursor });
-      assertEquals([last.rewritten, last.cursor], [10, null]);
+      assertEquals([last.rewritten, last.cursor], [3, null]);
+      await rejectsWith("MALFORMED", users.migrate(count, { cursor: "0.2.2" }));
       assertEquals(
         await storedTexts(kv),
         keys.map(() => '{"logins":1,"plan":"free"}'),
       );
     },
 
-  "migrate reports a record that a unique index refuses, and goes on": async (
+  "migrate stops at a record that a unique index refuses": async (
     kv,
   ) => {
     await kv.indexes.create({
@@ -242,14 +248,46 @@ clientSteps("values", {
       unique: true,
     });
     const logins = kv.collection<{ email: string }>("login/");
-    for (const email of ["A", "B", "a"]) await logins.put(email, { email });
-    const { rewritten, failures } = await logins.migrate(({ email }) => ({
+    for (const email of "ABCb") await logins.put(email, { email });
+    const toLowerCase = ({ email }: { email: string }) => ({
       email: email.toLowerCase(),
-    }));
-    const refusals = failures.map((
-      { key, error },
-    ) => [key, hasCode(error, "UNIQUE_VIOLATION")]);
-    assertEquals([rewritten, refusals], [1, [["A", true]]]);
+    });
+    const emails = () =>
+      Array.fromAsync(logins.list(), ({ value }) => value.email);
+    const { key, cause, cursor } = await stopOf(logins.migrate(toLowerCase));
+    assert(hasCode(cause, "UNIQUE_VIOLATION"));
+    assertEquals([key, await emails()], ["B", [..."aBCb"]]);
+    await logins.migrate(toLowerCase, { cursor, onError() {} });
+    assertEquals(await emails(), [..."aBcb"]);
+  },
+
+  "a duplicate's error tells two definitions of an index apart": async (kv) => {
+    const release = (email: { ignoreCase?: boolean; where?: { gone: null } }) =>
+      kv.collection("twin/", undefined, {
+        indexes: { email: { unique: true, ...email } },
+      });
+    const first = release({}),
+      second = release({ ignoreCase: true, where: { gone: null } });
+    await second.put("1", { email: "Ann" });
+    await assertRejects(
+      () => first.put("2", { email: "ann" }),
+      Error,
+      "the same email (ignores case, where gone=null)",
+    );
+  },
+
+  "onError gets no record after an abort": async (kv) => {
+    await putAll(kv, { a: "1" });
+    const controller = new AbortController(), { signal } = controller;
+    const abort = () => {
+      controller.abort(new RangeError());
+      signal.throwIfAborted();
+    };
+    const options = { signal, onError() {} };
+    await assertRejects(
+      () => kv.collection("user/").migrate(abort, options),
+      RangeError,
+    );
   },
 
   "every key below the prefix is a record, also a binary key": async (kv) => {

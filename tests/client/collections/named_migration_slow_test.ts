@@ -1,11 +1,14 @@
 /** A migration with a name changes each record once. */
 
 import { assertEquals, assertRejects } from "@std/assert";
+import { z } from "zod";
 import { Admin } from "../../../client/admin.ts";
 import { type Client, connect, DELETE_RECORD } from "../../../client/client.ts";
+import { checkpointKey } from "../../../client/collections/migration_checkpoint.ts";
 import { Users } from "../../../client/users.ts";
 import { clientSteps, create, open, rejectsWith } from "../helpers.ts";
 import { FaultyNetwork } from "../outcomes/faulty_network.ts";
+import { skipInto, stopOf } from "./migration_failures.ts";
 
 interface Fare {
   readonly price: number;
@@ -59,12 +62,13 @@ clientSteps("named migrations", {
       () => fares.migrate(toCents, { name, cursor }),
       TypeError,
     );
-    await assertRejects(() =>
+    await stopOf(
       fares.migrate(async (fare, { key }) => {
         if (fare.note) throw new RangeError();
         if (key === "1070") await fares.put(key, { price: 2, note: "new" });
         return toCents(fare);
-      }, { name }), RangeError);
+      }, { name }),
+    );
     assertEquals((await fares.migrate(toCents, { name })).rewritten, 50);
     assertEquals(await pricesOf(kv), Array(121).fill(200));
   },
@@ -91,10 +95,12 @@ clientSteps("named migrations", {
     assertEquals(codes, new Set(["PERMISSION_DENIED", "OUTCOME_UNKNOWN"]));
   },
 
-  async "it loses no write, and passes large and failing records"(kv) {
+  async "it loses no write, shrinks a large batch, and stops at a record that is too large"(
+    kv,
+  ) {
     await fill(kv, 7);
     const fares = faresOf(kv), name = "mixed";
-    const first = await fares.migrate(async (fare, { key }) => {
+    const { key } = await stopOf(fares.migrate(async (fare, { key }) => {
       if (key === "1000" && fare.price === 2) {
         await fares.put(key, { price: 3 });
         await fares.delete("1001");
@@ -102,11 +108,80 @@ clientSteps("named migrations", {
       if (key === "1002") return DELETE_RECORD;
       const note = "x".repeat(key === "1004" ? 8_400_000 : 600_000);
       return { ...toCents(fare), note };
+    }, { name }));
+    assertEquals([key, await pricesOf(kv)], ["1004", [300, 200, 2, 2, 2]]);
+    await fares.migrate(toCents, { name });
+    assertEquals(await pricesOf(kv), [300, 200, 200, 200, 200]);
+  },
+
+  async "a function that throws for an invalid record doesn't use up the name"(
+    kv,
+  ) {
+    await fill(kv, 3);
+    const fares = kv.collection(
+      "fare/",
+      z.object({ price: z.number(), note: z.string() }),
+    );
+    const name = "required", outage = new Error("outage");
+    const fail = () => Promise.reject(outage);
+    const stop = await stopOf(fares.migrate(fail, { name }));
+    assertEquals([stop.key, stop.cause, stop.noEffect], [
+      "1000",
+      outage,
+      false,
+    ]);
+    const onError = (error: unknown) => Promise.reject(error);
+    assertEquals(
+      (await stopOf(fares.migrate(fail, { name, onError }))).cause,
+      outage,
+    );
+    const { rewritten } = await fares.migrate(
+      (fare) => ({ ...fare, note: "" }),
+      { name },
+    );
+    assertEquals(rewritten, 3);
+  },
+
+  async "it passes no record in a state that the function hasn't seen"(kv) {
+    await fill(kv, 3);
+    const fares = faresOf(kv);
+    await fares.migrate(async (fare, { key }) => {
+      if (fare.price === 3 || key === "1002") return toCents(fare);
+      await fares.put(key, { price: 3 });
+      if (key === "1000") return fare;
+      throw new RangeError();
+    }, { name: "unseen", onError() {} });
+    assertEquals(await pricesOf(kv), [300, 300, 200]);
+  },
+
+  async "its checkpoint exists at once, and a rewrite of it repeats the read"(
+    kv,
+  ) {
+    await fill(kv, 1);
+    const name = "rewrite", key = checkpointKey("fare/", name);
+    let calls = 0;
+    await faresOf(kv).migrate(async (fare) => {
+      if (calls++ === 0) {
+        assertEquals((await kv.get(key))?.text(), "{}");
+        await faresOf(kv).put("0", { price: 3 });
+        await kv.put(key, "{}");
+      }
+      return toCents(fare);
     }, { name });
-    assertEquals(first.failures.map(({ key }) => key), ["1004"]);
-    const { failed, failedInAllCalls } = await fares.migrate(toCents, { name });
-    assertEquals([failed, failedInAllCalls], [0, 1]);
-    assertEquals(await pricesOf(kv), [300, 200, 2, 200, 200]);
+    assertEquals(await pricesOf(kv), [300, 200]);
+  },
+
+  async "a record that keeps changing doesn't hold up the records before it"(
+    kv,
+  ) {
+    await fill(kv, 4);
+    const fares = faresOf(kv);
+    await fares.migrate(async (fare, { key }) => {
+      const isBusy = key === "1002" && (await fares.get("1001"))?.price === 2;
+      if (isBusy) await fares.put(key, fare);
+      return toCents(fare);
+    }, { name: "busy" });
+    assertEquals(await pricesOf(kv), Array(4).fill(200));
   },
 
   async "it repairs the duplicates of a failed index"(kv) {
@@ -117,10 +192,12 @@ clientSteps("named migrations", {
     await rejectsWith("UNIQUE_VIOLATION", users.put("c", { id: "c" }));
     await users.migrate((_, { key }) => ({ id: key }), { name: "repair" });
     await users.put("c", { id: "c" });
-    const { failures } = await users.migrate(() => ({ id: 1 }), {
+    const skipped: string[] = [];
+    await users.migrate(() => ({ id: 1 }), {
       name: "spoil",
+      onError: skipInto(skipped),
     });
-    assertEquals(failures.map(({ key }) => key), ["b", "c"]);
+    assertEquals(skipped, ["b", "c"]);
   },
 
   async "it ends without records, and no mirror shows its cursor"(kv) {

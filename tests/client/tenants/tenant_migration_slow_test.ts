@@ -12,6 +12,7 @@ import { History } from "../../../client/history.ts";
 import { keyOf } from "../../../client/keys.ts";
 import { MIGRATIONS } from "../../../proto/formats/bookkeeping.ts";
 import { runOn } from "../../harness/dkv.ts";
+import { skipInto, stopOf } from "../collections/migration_failures.ts";
 import {
   asUserOf,
   clientSteps,
@@ -80,8 +81,8 @@ clientSteps("tenant migrations", {
       assertEquals((await toCents(kv)).rewritten, 1);
     }),
 
-  "without a name, a cursor leads through all tenants": inEachLayout(
-    async (kv) => {
+  "without a name, a cursor leads through all tenants, with a commit for each batch":
+    inEachLayout(async (kv, { shards = 1 }) => {
       await fill(kv);
       const { cursor } = await faresIn(kv).migrate((n) => n + 1, {
         limit: 130,
@@ -91,10 +92,28 @@ clientSteps("tenant migrations", {
         120,
       );
       assertEquals(await countValues(kv), { 1: 500, 3: 250 });
-    },
-  ),
+      const fares = await Promise.all(
+        TENANTS.map((name) => kv.get(`${name}/fare/OSL`)),
+      );
+      const revisions = new Set(fares.map((fare) => fare!.modRevision));
+      assert(revisions.size <= 3 + shards, `${revisions.size} revisions`);
+    }),
 
-  async "splits and a restore keep the cursor, and count each failure once"(
+  async "without a name, the cursor of an error outlasts a split"(
+    admin,
+    cluster,
+  ) {
+    await using kv = await create(cluster, "stopped", { shards: 2 });
+    await fill(kv);
+    await kv.put("t200/fare/OSL", "bad");
+    const { key, cursor } = await stopOf(faresIn(kv).migrate((n) => n * 100));
+    await admin.databases.split("stopped", { shards: 4 });
+    await kv.put(key, "2");
+    await faresIn(kv).migrate((n) => n * 100, { cursor });
+    assertEquals(await countValues(kv), { 1: 500, 200: 250 });
+  },
+
+  async "splits and a restore keep the cursor, also past skipped records"(
     admin,
     cluster,
   ) {
@@ -103,19 +122,20 @@ clientSteps("tenant migrations", {
     for (const tenant of ["t100", "t349"]) {
       await kv.put(`${tenant}/fare/bad`, "bad");
     }
+    const skipped: string[] = [];
     let calls = 0;
     let shards = 1;
     // Each split comes between the read of a batch and its commit.
-    const { failedInAllCalls, rewritten } = await faresIn(kv).migrate(
+    const { rewritten } = await faresIn(kv).migrate(
       async (euros) => {
         if ([150, 210].includes(++calls)) {
           await admin.databases.split("split", { shards: ++shards });
         }
         return 100 * euros;
       },
-      { name: "cents" },
+      { name: "cents", onError: skipInto(skipped) },
     );
-    assertEquals([shards, rewritten, failedInAllCalls], [3, 250, 2]);
+    assertEquals([shards, rewritten, new Set(skipped).size], [3, 250, 2]);
     const file = cluster.path("split.backup");
     for (
       const command of [["backup", file], [
@@ -134,7 +154,7 @@ clientSteps("tenant migrations", {
     });
     await admin.databases.split("copy", { shards: 5 });
     for (const client of [kv, copy]) {
-      assertEquals((await toCents(client)).failedInAllCalls, 2);
+      assertEquals((await toCents(client)).rewritten, 0);
       assertEquals(await countValues(client), { 1: 500, 200: 250, bad: 2 });
     }
   },
@@ -154,7 +174,7 @@ clientSteps("tenant migrations", {
           "tenants.collection",
         );
       }
-      // The checkpoint of a migration of one tenant's prefix.
+      // The checkpoint of a migration of one tenant's prefix, with a field of older releases.
       await kv.put(
         keyOf(`${MIGRATIONS}acme/fare/\0"cents"`),
         '{"cursor":null,"failed":{"0":3}}',
@@ -163,18 +183,28 @@ clientSteps("tenant migrations", {
       const own = await kv.collection("acme/fare/").migrate(undefined, {
         name: "cents",
       });
-      assertEquals(own.failedInAllCalls, 3);
+      assertEquals(own, {
+        rewritten: 0,
+        deleted: 0,
+        unchanged: 0,
+        cursor: null,
+      });
       assertEquals((await toCents(kv, { name: "other" })).rewritten, 1);
     }),
 
-  "after the end, a tenant's own cursor fails nobody's start": inEachLayout(
-    async (kv) => {
-      const options = { name: "ended" };
-      await toCents(kv, options);
-      await kv.collection("acme/fare/").migrate(undefined, options);
-      assertEquals((await toCents(kv, options)).cursor, null);
-    },
-  ),
+  "after the end, a tenant's prefix can't repeat the name, and fails nobody's start":
+    inEachLayout(
+      async (kv) => {
+        const options = { name: "ended" };
+        await toCents(kv, options);
+        await rejectsWith(
+          "MALFORMED",
+          kv.collection("acme/fare/").migrate(undefined, options),
+        );
+        await kv.put(keyOf(`${MIGRATIONS}acme/fare/\0"ended"`), "{}");
+        assertEquals((await toCents(kv, options)).cursor, null);
+      },
+    ),
 
   "only the last progress has no cursor": inEachLayout(
     async (kv, { shards = 1 }) => {
@@ -204,9 +234,10 @@ clientSteps("tenant migrations", {
         indexes: { rank: {} },
       });
       await tickets.ready();
-      const { failures } = await tickets.migrate();
+      const skipped: string[] = [];
+      await tickets.migrate(undefined, { onError: skipInto(skipped) });
       assertEquals(
-        failures.map(({ key }) => key),
+        skipped.sort(),
         tenants.map((tenant) => `${tenant}/ticket/1`),
       );
       await tickets.migrate<{ title: string }>(

@@ -1,0 +1,58 @@
+/**
+ * The cursor that a migration without a name gives to the program. A migration works in one shard
+ * after the other, so the cursor lists the unfinished shards, each with its last finished key:
+ *
+ * ```text
+ *   1.3.3.YWNtZS83~2.3.3     shard 1 after the key "acme/7", and shard 2 from its start
+ * ```
+ *
+ * @module
+ */
+
+import { DkvError } from "../../base/errors.ts";
+import type { CallOptions } from "../arguments.ts";
+import type { ShardVisit } from "../shard_walk.ts";
+import type { Shards } from "../shards.ts";
+
+/** The progress of a migration in one shard. @internal */
+export interface Progress {
+  /** The last finished key, in Base64URL. Undefined at the start, and null at the end. */
+  cursor: string | null | undefined;
+}
+
+/** Null if all shards are finished. @internal */
+export function formatCursor(
+  visits: readonly ShardVisit<Progress>[],
+): string | null {
+  const parts = visits.flatMap(({ shard, progress: { cursor } }) => {
+    if (cursor === null) return [];
+    const { number, known, base } = shard.name;
+    const name = `${number}.${known}.${base}`;
+    return cursor === undefined ? name : `${name}.${cursor}`;
+  });
+  return parts.join("~") || null;
+}
+
+/** @throws {DkvError} MALFORMED @internal */
+export async function parseCursor(
+  text: string,
+  { shards, ...limits }: CallOptions & { shards: Shards },
+): Promise<ShardVisit<Progress>[]> {
+  // A lazy client only assumes a layout until a node has reported the real layout.
+  if (shards.isSharded) await shards.learnShards(1, limits);
+  return text.split("~").map((part) => {
+    const match = /^(\d+)\.(\d+)\.(\d+)(?:\.([\w-]*))?$/.exec(part) ?? [];
+    const [number = 0, known = 0, base = 0] = match.slice(1, 4).map(Number);
+    const isOwn = number < known && base === shards.layout.base &&
+      (shards.isSharded || known === 1);
+    if (!isOwn) {
+      throw new DkvError(
+        "MALFORMED",
+        "The cursor isn't from a migration without a name in this database",
+        { advice: "continue a named migration with its name" },
+      );
+    }
+    const shard = shards.named({ number, known, base });
+    return { shard, progress: { cursor: match[4] } };
+  });
+}

@@ -1,0 +1,75 @@
+/**
+ * Decides what a migration does with one record.
+ *
+ * @module
+ */
+
+import type { Key } from "../keys.ts";
+import type { Operation } from "../operation.ts";
+import type { Entry } from "../result.ts";
+import { compareAndWrite } from "../update.ts";
+import { isEqual } from "./json_difference.ts";
+import {
+  copyOfValue,
+  readOld,
+  type Rewrite,
+  rewritten,
+} from "./json_rewrite.ts";
+import { decode, type InvalidValueError } from "./json_schema.ts";
+
+/** Return this from the callback of `Collection.migrate` to delete a record. */
+export const DELETE_RECORD: unique symbol = Symbol.for("dkv.DELETE_RECORD");
+
+/**
+ * Computes the new value of a record. `value` is what a read returns. If a read would throw,
+ * `record.error` has the error, and `value` is the stored value, whatever its type; undefined if
+ * `record.text` isn't JSON.
+ */
+export type MigrateFunction<Old, Input> = (
+  value: Old,
+  record: {
+    readonly key: string;
+    readonly text: string;
+    readonly error: InvalidValueError | null;
+  },
+) => Input | typeof DELETE_RECORD | Promise<Input | typeof DELETE_RECORD>;
+
+/** The schema and the program's callback for each record. @internal */
+export interface Conversion<Old> extends Rewrite<unknown> {
+  readonly change: MigrateFunction<Old, unknown> | undefined;
+}
+
+/** What happens to a record, and the operations for that. @internal */
+export interface Plan {
+  readonly outcome: "rewritten" | "deleted" | "unchanged" | "skipped";
+  readonly writes: readonly Operation[];
+}
+
+/**
+ * `wholeKey` is the key of the entry with the prefix of the collection.
+ *
+ * @throws what the callback or the schema throws, or an `InvalidValueError` for the new value.
+ * @internal
+ */
+export async function planFor<Old>(
+  entry: Entry,
+  { wholeKey, change, ...rewrite }: Conversion<Old> & { wholeKey: Key },
+): Promise<Plan> {
+  const { key } = entry;
+  const old = await readOld(entry, rewrite.schema);
+  let value = copyOfValue(old);
+  if (change !== undefined) {
+    const record = { key, text: entry.text(), error: old.error };
+    value = await change(value as Old, record);
+  }
+  if (value === DELETE_RECORD) {
+    return { outcome: "deleted", writes: [{ type: "delete", key: wholeKey }] };
+  }
+  if (value === undefined && old.error !== null) throw old.error;
+  const { text } = await rewritten(old, { ...rewrite, value });
+  if (isEqual(old.stored, decode(key, text))) {
+    return { outcome: "unchanged", writes: [] };
+  }
+  const { then = [] } = compareAndWrite(wholeKey, { old: entry, value: text });
+  return { outcome: "rewritten", writes: then };
+}
