@@ -1,37 +1,58 @@
 /**
- * The command `tenant`, which erases a tenant.
+ * The command `tenant`, which lists and erases tenants.
  *
  * @module
  */
 
-import { counted } from "../../base/text.ts";
+import { counted, printable } from "../../base/text.ts";
+import { toBytes } from "../../client/keys.ts";
 import { command } from "../command.ts";
 import { connect, DATABASE_FLAGS } from "../connection.ts";
-import { UsageError } from "../exit.ts";
+import { notFound, UsageError } from "../exit.ts";
 import { toggle } from "../flags.ts";
 import { type Actions, formsOf, type Invocation } from "../invocation.ts";
 import { note } from "../terminal.ts";
 
-const FLAGS = { yes: toggle("really delete the tenant"), ...DATABASE_FLAGS };
+const FLAGS = {
+  yes: toggle("erase: really delete the tenant"),
+  ...DATABASE_FLAGS,
+};
 
-const ACTIONS: Actions<typeof erase> = { "erase NAME --yes": erase };
+type Cli = Invocation<typeof FLAGS>;
+type Action = (cli: Cli, name: string) => Promise<number | void>;
+
+const ACTIONS: Actions<Action> = { "[list]": list, "erase NAME --yes": erase };
 
 export const tenant = command({
   ...formsOf(ACTIONS),
-  about: "erase a tenant with its keys, jobs and schedules",
+  about: "list the tenants, or erase one with its keys and jobs",
   details: [
-    "A tenant is the part of a key before its first /. erase works in steps; if it fails, run it again. Locks, leases, listeners and the history stay.",
+    "A tenant is the part of a key before its first /. list prints the tenants that have a key. erase works in steps; if it fails, run it again. Locks, leases, listeners and the history stay.",
   ],
-  examples: ["dkv tenant erase acme --yes"],
+  examples: [
+    "dkv put acme/plan free",
+    "dkv tenant list",
+    "dkv tenant erase acme --yes",
+  ],
   synonyms: ["tenants"],
   flags: FLAGS,
   async run(cli) {
     const [action, [name]] = cli.action(ACTIONS);
-    await action(cli, name);
+    return await action(cli, name);
   },
 });
 
-async function erase(cli: Invocation<typeof FLAGS>, name: string) {
+async function list(cli: Cli) {
+  await using client = await connect(cli);
+  let isEmpty = true;
+  for await (const name of client.tenants.list()) {
+    await cli.print({ name }, printable(toBytes(name)));
+    isEmpty = false;
+  }
+  if (isEmpty) return notFound("There are no tenants");
+}
+
+async function erase(cli: Cli, name: string) {
   if (name === "" || name.includes("/")) {
     throw new UsageError("The NAME of a tenant has no /, and isn't empty");
   }
