@@ -232,7 +232,7 @@ clientSteps("undo", {
         const history = new History(rents.of("t"));
         await (undo ??= history.undo({ key: "a", revision: revision! }));
         return 100 * euros;
-      }, { name: "cents" });
+      }, { name: "cents, during an undo" });
       assertEquals(await rents.of("t").getMany(["a", "b"]), [900, 900]);
     },
   ),
