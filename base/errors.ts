@@ -7,6 +7,7 @@
 
 import { ERROR_TABLE, type ErrorClass } from "./error_table.ts";
 import { textOfKey } from "./latin1.ts";
+import { isError } from "./realms.ts";
 
 /** A bug in dkv, never a mistake of the caller. */
 export class AssertionError extends Error {
@@ -176,7 +177,7 @@ export const NOTHING_CHANGED = "Nothing was changed";
  * @internal
  */
 export function attemptText(cause: unknown): string {
-  const message = cause instanceof Error ? cause.message : String(cause);
+  const message = isError(cause) ? cause.message : String(cause);
   return message.replaceAll(`. ${NOTHING_CHANGED}`, "");
 }
 

@@ -9,7 +9,7 @@
  * @module
  */
 
-import { isBytes } from "../base/is_bytes.ts";
+import { isAbortSignal, isBytes } from "../base/realms.ts";
 
 /** Options of every operation. */
 export interface CallOptions {
@@ -90,7 +90,7 @@ const KINDS = {
     (value) => typeof value === "number" || value === null,
   ],
   lease: ["a bigint", (value) => typeof value === "bigint"],
-  signal: ["an AbortSignal", (value) => value instanceof AbortSignal],
+  signal: ["an AbortSignal", isAbortSignal],
   tls: [
     "true, false, an object or a function",
     (value) => /boolean|function/.test(typeof value) || isObject(value),

@@ -5,13 +5,15 @@
  * @module
  */
 
-import { isBytes } from "../base/is_bytes.ts";
+import { isBuiltIn, isBytes } from "../base/realms.ts";
 
 export function deepCopy<Data>(data: Data): Data;
 export function deepCopy(data: unknown): unknown {
   if (isBytes(data)) return new Uint8Array(data);
   if (Array.isArray(data)) return data.map(deepCopy);
   if (typeof data !== "object" || data === null) return data;
-  if (data instanceof Set) return new Set(deepCopy([...data]));
+  if (isBuiltIn(data, "Set")) {
+    return new Set(deepCopy([...data as Set<unknown>]));
+  }
   return Object.fromEntries(deepCopy(Object.entries(data)));
 }

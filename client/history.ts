@@ -5,6 +5,7 @@
  */
 
 import { DkvError } from "../base/errors.ts";
+import { isDate } from "../base/realms.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import {
   HISTORY_DENSITY,
@@ -359,7 +360,7 @@ export class History {
   }
 
   #checkMoment(moment: Moment, range: api.Range): void {
-    if (moment instanceof Date && !Number.isNaN(moment.getTime())) return;
+    if (isDate(moment) && !Number.isNaN(moment.getTime())) return;
     if (!Number.isSafeInteger(moment) || Number(moment) < 1) {
       throw new TypeError(
         `A moment must be a valid Date or a revision from 1 on, not ${
@@ -394,7 +395,7 @@ async function locate(
   { moment, ...limits }: CallOptions & { moment?: Moment | undefined },
 ): Promise<api.LocateResponse> {
   // For the node, the time 0 means now.
-  const timeMs = moment instanceof Date ? Math.max(1, moment.getTime()) : 0;
+  const timeMs = isDate(moment) ? Math.max(1, moment.getTime()) : 0;
   const located = await endpoints.call(HISTORY_LOCATE, { timeMs }, limits);
   return typeof moment === "number"
     ? { ...located, revision: moment }

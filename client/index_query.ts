@@ -5,7 +5,7 @@
  * @module
  */
 
-import { isBytes } from "../base/is_bytes.ts";
+import { isBytes, isDate } from "../base/realms.ts";
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
 import {
   encodeExtendedJson,
@@ -294,14 +294,14 @@ function toAlternative(
 
 function encodeFieldValue(value: FieldValue): string {
   if (isFieldValue(value)) return encodeExtendedJson(value);
-  const given = value instanceof Date ? "an invalid Date" : describe(value);
+  const given = isDate(value) ? "an invalid Date" : describe(value);
   throw new TypeError(
     `A value of a query or condition must be null, a boolean, a number, a bigint, text, a valid Date, a Uint8Array, or an id, UUID or decimal in Extended JSON, not ${given}`,
   );
 }
 
 function isFieldValue(value: unknown): boolean {
-  if (value instanceof Date) return !Number.isNaN(value.getTime());
+  if (isDate(value)) return !Number.isNaN(value.getTime());
   if (typeof value === "number") return !Number.isNaN(value);
   if (isPlainObject(value)) {
     return encodeValue(value) !== null && unwrap(value) === undefined;

@@ -5,7 +5,7 @@
  */
 
 import { DkvError } from "../base/errors.ts";
-import { isBytes } from "../base/is_bytes.ts";
+import { isBytes, isError } from "../base/realms.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import { checkOptions, checkPresent, type Kinds } from "./arguments.ts";
 import { fromLatin1, textOfKey, toLatin1 } from "../base/latin1.ts";
@@ -38,9 +38,7 @@ export function json(value: unknown): string {
     cause = error;
   }
   if (text !== undefined) return text;
-  const why = cause instanceof Error
-    ? cause.message.split("\n")[0]
-    : typeof value;
+  const why = isError(cause) ? cause.message.split("\n")[0] : typeof value;
   const message = `JSON can't represent the value: ${why}`;
   throw new DkvError("MALFORMED", message, { cause });
 }

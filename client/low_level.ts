@@ -6,6 +6,7 @@
  */
 
 import { NO_BYTES } from "../base/protobuf.ts";
+import { isError } from "../base/realms.ts";
 import { KEY_VALUE_TIME_TO_LIVE } from "../proto/generated/kvstore_client.ts";
 import {
   CALL_OPTIONS,
@@ -259,7 +260,7 @@ export class BatchError extends AggregateError {
 
   /** Creates the error from the outcomes of all operations and the number of failures. */
   constructor(results: readonly unknown[], failed: number) {
-    const errors = results.filter((result) => result instanceof Error);
+    const errors = results.filter((result) => isError(result));
     super(errors, `${failed} of ${results.length} operations failed`);
     this.results = results;
   }

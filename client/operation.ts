@@ -6,6 +6,7 @@
  */
 
 import { NO_BYTES } from "../base/protobuf.ts";
+import { isPromise } from "../base/realms.ts";
 import { queuePath } from "../proto/formats/queue_path.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import {
@@ -966,7 +967,7 @@ export class Atomic {
   ): this {
     checkOptions(options, MESSAGE_OPTIONS);
     const stored = typeof queue === "object" ? queue[ENCODE](value) : value;
-    if (typeof queue === "object" && stored instanceof Promise) {
+    if (typeof queue === "object" && isPromise(stored)) {
       stored.catch(() => {}); // `commit` throws the error.
       const enqueue = {
         type: "enqueue",

@@ -19,6 +19,7 @@
 
 import { DkvError, hasCode } from "../base/errors.ts";
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
+import { isPromise } from "../base/realms.ts";
 import type { IndexSelection } from "../proto/formats/index_selection.ts";
 import type { Range } from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
@@ -566,7 +567,7 @@ export class TransactionRun {
     const name = nameOf(key);
     const result = this.#steps.get(name)?.then(step, step) ?? step();
     // A step that returns no promise has already ended, so the next step can run at once, too.
-    if (!(result instanceof Promise)) return result;
+    if (!isPromise(result)) return result;
     const done = () =>
       this.#steps.get(name) === result && this.#steps.delete(name);
     this.#steps.set(name, result);

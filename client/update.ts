@@ -15,7 +15,7 @@
  * @module
  */
 
-import { isBytes } from "../base/is_bytes.ts";
+import { isBytes } from "../base/realms.ts";
 import { type CallOptions, checkBytes } from "./arguments.ts";
 import type { Contender } from "./contenders.ts";
 import { describeKey, type Key, nameOf, toBytes, type Value } from "./keys.ts";

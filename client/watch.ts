@@ -22,6 +22,7 @@
 
 import { DkvError, hasCode, unreachable } from "../base/errors.ts";
 import { encode } from "../base/protobuf.ts";
+import { isPromise } from "../base/realms.ts";
 import { delay } from "../base/timer.ts";
 import type { ShardName } from "../proto/formats/shard_layout.ts";
 import {
@@ -264,7 +265,7 @@ export class Watch<Item = Change>
       this.#checkSynced();
       const change = this.#take();
       const item = change && this.#convert(change);
-      if (item instanceof Promise) {
+      if (isPromise(item)) {
         item.catch(() => this.return());
         return { done: false, value: await item };
       }

@@ -5,6 +5,8 @@
  * @module
  */
 
+import { isDate } from "../../base/realms.ts";
+
 /** The values of a row, by column. Better Auth turns JSON and arrays into text. */
 export type Row = Readonly<Record<string, unknown>>;
 
@@ -90,6 +92,6 @@ export function listOf(value: unknown): readonly unknown[] {
 /** False for null, and for the values of a filter that no column can hold. */
 export function isScalar(value: unknown): value is Scalar {
   if (typeof value === "string" || typeof value === "boolean") return true;
-  return (typeof value === "number" || value instanceof Date) &&
+  return (typeof value === "number" || isDate(value)) &&
     !Number.isNaN(Number(value));
 }

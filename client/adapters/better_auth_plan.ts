@@ -7,6 +7,7 @@
  */
 
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
+import { isDate } from "../../base/realms.ts";
 import type { IndexRange } from "../client.ts";
 import {
   compare,
@@ -181,7 +182,7 @@ function rangeOf(where: Filter, column: string): Selection | undefined {
 function successorOf(value: unknown): Scalar | undefined {
   if (typeof value === "string") return `${value}\0`;
   if (value === false) return true;
-  if (value instanceof Date) {
+  if (isDate(value)) {
     return [new Date(value.getTime() + 1)].find(isScalar);
   }
   if (typeof value !== "number" || value === Infinity) return undefined;

@@ -5,6 +5,7 @@
  * @module
  */
 
+import { isDate } from "../../base/realms.ts";
 import type { Filter, Row } from "./better_auth_filter.ts";
 
 /** The part of Better Auth's `BetterAuthDBSchema` that the adapter needs. */
@@ -163,8 +164,8 @@ export function referringTo(
 }
 
 function convert(value: unknown, type: unknown): unknown {
-  if (type === "date") return value instanceof Date ? value : undefined;
-  if (value instanceof Date) value = value.toISOString();
+  if (type === "date") return isDate(value) ? value : undefined;
+  if (isDate(value)) value = value.toISOString();
   const text = typeof value === "object" ? JSON.stringify(value) : `${value}`;
   if (type === "boolean") return BOOLEANS.get(text);
   if (type !== "number") return text;

@@ -4,6 +4,7 @@
  * @module
  */
 
+import { isPromise } from "../../base/realms.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
@@ -177,7 +178,7 @@ export class Collection<Input, Output = Input, Declared = unknown>
     checkOptions(options, PUT_OPTIONS);
     const stored = toStored({ key, value }, this.#definition.schema);
     if (
-      !(stored instanceof Promise) && !this.#definition.indexes.mayDelayWrites
+      !isPromise(stored) && !this.#definition.indexes.mayDelayWrites
     ) {
       const result = await this.raw.put(key, stored.text, options);
       return { ...result, value: stored.output };
@@ -212,7 +213,7 @@ export class Collection<Input, Output = Input, Declared = unknown>
     checkOptions(options, { ...CALL_OPTIONS, ...EXPIRY });
     const stored = toStored({ key, value }, this.#definition.schema);
     if (
-      !(stored instanceof Promise) && !this.#definition.indexes.mayDelayWrites
+      !isPromise(stored) && !this.#definition.indexes.mayDelayWrites
     ) {
       return await this.raw.putIfAbsent(key, stored.text, options);
     }
@@ -388,15 +389,13 @@ export class Collection<Input, Output = Input, Declared = unknown>
     ) => Promise<Result>,
   ): Promise<Result> {
     // The error is thrown below, by an await.
-    if (stored instanceof Promise) stored.catch(() => {});
+    if (isPromise(stored)) stored.catch(() => {});
     checkBytes("key", key);
     const { indexes } = this.#definition;
     const after = indexes.checksBegun;
     const call = { targets: [this.#requests.prefix.key(key)], ...options };
     return this.#requests.inTurn(call, async (requests, deadline, turn) => {
-      const checked = stored instanceof Promise
-        ? await deadline.wait(stored)
-        : stored;
+      const checked = isPromise(stored) ? await deadline.wait(stored) : stored;
       const send = () =>
         write(
           new KeyValue(requests),

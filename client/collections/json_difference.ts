@@ -6,7 +6,7 @@
  */
 
 import { compareBytes } from "../../base/byte_order.ts";
-import { isBytes } from "../../base/is_bytes.ts";
+import { isBytes, isDate } from "../../base/realms.ts";
 import { isPlainObject, type Path } from "../../proto/formats/extended_json.ts";
 import { type Container, isContainer } from "../../proto/formats/json_text.ts";
 
@@ -96,7 +96,7 @@ export function typeOf(value: unknown): string {
   if (typeof value !== "object") return typeof value;
   if (Array.isArray(value)) return "array";
   if (isPlainObject(value)) return "object";
-  if (value instanceof Date) return "Date";
+  if (isDate(value)) return "Date";
   if (isBytes(value)) return "Uint8Array";
   return `instance of ${value.constructor?.name}`;
 }
@@ -161,7 +161,7 @@ export function deepCopy(value: unknown): unknown {
 function shallowCopy(part: unknown): unknown {
   if (Array.isArray(part)) return [...part];
   if (isPlainObject(part)) return { ...part };
-  if (part instanceof Date) return new Date(part);
+  if (isDate(part)) return new Date(part);
   return isBytes(part) ? new Uint8Array(part) : part;
 }
 
@@ -202,7 +202,7 @@ export function fieldOf(value: unknown, step: string | number): unknown {
 }
 
 function isSameDateOrBytes(old: unknown, next: unknown): boolean {
-  if (old instanceof Date && next instanceof Date) {
+  if (isDate(old) && isDate(next)) {
     return old.getTime() === next.getTime();
   }
   return isBytes(old) && isBytes(next) &&

@@ -5,6 +5,7 @@
  * @module
  */
 
+import { isPromise } from "../../base/realms.ts";
 import {
   type CallOptions,
   checkArgument,
@@ -404,7 +405,7 @@ export class CollectionReader<
     result: Result | Promise<Result>,
     limits: GetOptions | undefined,
   ): Result | Promise<Result> {
-    if (!(result instanceof Promise)) return result;
+    if (!isPromise(result)) return result;
     const deadline = this.#source.deadline?.(limits ?? {});
     return deadline?.wait(result, "The schema did not check the value") ??
       result;
@@ -451,7 +452,7 @@ export class CollectionTx<Input, Output = Input, Declared = unknown>
       const { schema } = this.#definition;
       const { keepTtl, ...expiry } = options;
       const stored = toStored({ key, value }, schema);
-      if (stored instanceof Promise || keepTtl) {
+      if (isPromise(stored) || keepTtl) {
         return this.#putLater(key, stored, options);
       }
       this.#tx.put(key, stored.text, expiry);

@@ -5,6 +5,7 @@
  * @module
  */
 
+import { isError, isPromise } from "../../base/realms.ts";
 import type { Change } from "../result.ts";
 import {
   parseJson,
@@ -44,7 +45,7 @@ export function toRecord<Output>(
   const { key } = entry;
   try {
     const value = parseJson(entry, schema);
-    if (!(value instanceof Promise)) return { key, value };
+    if (!isPromise(value)) return { key, value };
     return value.then(
       (value) => ({ key, value }),
       (error) => invalidRecord(key, error),
@@ -65,7 +66,7 @@ export function toRecordAtOnce<Output>(
   schema: StandardSchema<unknown, Output> | undefined,
 ): CollectionRecord<Output> {
   const record = toRecord(entry, schema);
-  if (!(record instanceof Promise)) return record;
+  if (!isPromise(record)) return record;
   const error = new TypeError("A mirror needs a synchronous schema");
   return invalidRecord(entry.key, error);
 }
@@ -117,6 +118,6 @@ function withoutInvalidValues(this: object): object {
     .filter(([, { enumerable, get }]) => enumerable && get === undefined)
     .map((
       [name, { value }],
-    ) => [name, value instanceof Error ? value.message : value]);
+    ) => [name, isError(value) ? value.message : value]);
   return Object.fromEntries(fields);
 }

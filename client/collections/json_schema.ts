@@ -13,6 +13,7 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
+import { isPromise } from "../../base/realms.ts";
 import {
   decodeExtendedJson,
   encodeExtendedJson,
@@ -171,7 +172,7 @@ export function toStored<Output>(
     const output = outputOf(key, result);
     const text = encode(key, output);
     const again = validateSafely(decodeExtendedJson(text), schema);
-    if (!(again instanceof Promise)) {
+    if (!isPromise(again)) {
       checkUnchanged(key, { output, again });
       return { text, output };
     }
@@ -351,7 +352,7 @@ export function validateSafely(
 ): SchemaResult<unknown> | Promise<SchemaResult<unknown>> {
   try {
     const result = schema["~standard"].validate(value);
-    return result instanceof Promise ? result.catch(asRefusal) : result;
+    return isPromise(result) ? result.catch(asRefusal) : result;
   } catch (error) {
     return asRefusal(error);
   }
@@ -397,5 +398,5 @@ function andThen<Value, Result>(
   value: Value | Promise<Value>,
   next: (value: Value) => Result | Promise<Result>,
 ): Result | Promise<Result> {
-  return value instanceof Promise ? value.then(next) : next(value);
+  return isPromise(value) ? value.then(next) : next(value);
 }

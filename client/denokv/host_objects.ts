@@ -10,6 +10,7 @@ import { Buffer } from "node:buffer";
 import { createSecretKey, KeyObject, randomUUID } from "node:crypto";
 import { types } from "node:util";
 import { DefaultDeserializer } from "node:v8";
+import { isBuiltIn } from "../../base/realms.ts";
 
 const DENO_HOST_OBJECT = 2 ** 32 - 1;
 const HOST_TAG = "\\\xff\xff\xff\xff\x0f";
@@ -31,8 +32,8 @@ const [WRAPPER_HEAD, WRAPPER_TAIL] = [`o"$${BEGIN}`, `"$${END}0{\x02`];
  */
 export function hostObjectOf(value: object): object | null {
   const wrap = (fields: object) => ({ [BEGIN]: fields, [END]: null });
-  if (value instanceof DOMException) {
-    const { message, name, stack } = value;
+  if (isBuiltIn(value, "DOMException")) {
+    const { message, name, stack } = value as DOMException;
     return wrap({ type: "DOMException", message, name, stack });
   }
   if (!types.isCryptoKey(value) || value.type !== "secret") return null;

@@ -10,6 +10,7 @@
  */
 
 import { DkvError, NOTHING_CHANGED } from "../../base/errors.ts";
+import { isPromise } from "../../base/realms.ts";
 import { after, delay } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
@@ -373,7 +374,7 @@ export class HandlerRun {
       return { ...finish, result: given };
     }
     const result = encodeResult(given);
-    if (!(result instanceof Promise)) return { ...finish, result };
+    if (!isPromise(result)) return { ...finish, result };
     result.catch(() => {}); // The commit throws the error.
     return { ...finish, lateResult: result };
   }

@@ -8,6 +8,7 @@
  */
 
 import { hasCode } from "../../base/errors.ts";
+import { isPromise } from "../../base/realms.ts";
 import { after, delay } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { QUEUES_GET_MESSAGE } from "../../proto/generated/kvstore_client.ts";
@@ -357,7 +358,7 @@ export class ListenerSession {
         if (isUnstarted) return;
       }
       const prepared = prepare(message);
-      const job = prepared instanceof Promise ? await prepared : prepared;
+      const job = isPromise(prepared) ? await prepared : prepared;
       const timing = held.session.#admit(held, nowMs - held.arrivedMs);
       isUnstarted = timing !== "on time";
       if (!isUnstarted) await run.execute(job);

@@ -8,6 +8,7 @@
 import { OutcomeUnknownError } from "../../base/errors.ts";
 import { afterChange } from "../../base/outcome.ts";
 import type { ClientMethod } from "../../base/protobuf.ts";
+import { isPromise } from "../../base/realms.ts";
 import { decodeUtf8 } from "../../base/text.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
@@ -252,7 +253,7 @@ export class Queue<
   ): Promise<string> {
     checkOptions(options, ENQUEUE_OPTIONS);
     const stored = this[ENCODE](value);
-    const isLate = stored instanceof Promise;
+    const isLate = isPromise(stored);
     const message = { ...options, value: isLate ? "" : stored };
     return await this.#requests.enqueue(
       enqueueRequest(this[QUEUE_PATH], message),
@@ -392,7 +393,7 @@ export class Queue<
       throw new TypeError("A schedule needs one of everyMs and cron");
     }
     const encoded = this[ENCODE](value);
-    const stored = encoded instanceof Promise ? await encoded : encoded;
+    const stored = isPromise(encoded) ? await encoded : encoded;
     await this.#schedule(name, { ...options, value: stored });
   }
 

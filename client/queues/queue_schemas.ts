@@ -4,6 +4,7 @@
  * @module
  */
 
+import { isPromise } from "../../base/realms.ts";
 import { checkArgument, checkOptions } from "../arguments.ts";
 import {
   checkSchema,
@@ -46,9 +47,7 @@ export function toJson(
   schema: StandardSchema,
 ): string | Promise<string> {
   const stored = toStored(given, schema);
-  return stored instanceof Promise
-    ? stored.then(({ text }) => text)
-    : stored.text;
+  return isPromise(stored) ? stored.then(({ text }) => text) : stored.text;
 }
 
 /** Makes a listener check the messages for a handler, and the handler's results. @internal */
@@ -70,7 +69,7 @@ export function bindHandler<Input, Output>(
       const data = schema ? parseJson({ key, value }, schema) : value as Output;
       const bind = (data: Output) => (context: RunContext) =>
         handler(Object.assign(message, { data }), context);
-      return data instanceof Promise ? data.then(bind) : bind(data);
+      return isPromise(data) ? data.then(bind) : bind(data);
     },
   };
 }

@@ -10,6 +10,7 @@
  */
 
 import { DkvError, hasClass, hasCode } from "../../base/errors.ts";
+import { isAggregateError } from "../../base/realms.ts";
 import { backoffMs } from "../transport/retry.ts";
 import { MirrorTooLargeError } from "../recipes/mirror.ts";
 
@@ -40,7 +41,7 @@ export function failureKindOf(thrown: unknown): FailureKind {
         const own = kindOfStoreError(error);
         if (own === "fault") return own;
         if (own === "timeout") kind = own;
-      } else if (error instanceof AggregateError && error.errors.length > 0) {
+      } else if (isAggregateError(error) && error.errors.length > 0) {
         errors.push(...error.errors);
       } else {
         const { cause }: Partial<Error> = Object(error);

@@ -9,6 +9,7 @@
 
 import type * as otel from "@opentelemetry/api";
 import { DkvError } from "../../base/errors.ts";
+import { isError } from "../../base/realms.ts";
 import { queuePartsOf } from "../../proto/formats/queue_path.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import type { Key } from "../keys.ts";
@@ -226,7 +227,7 @@ export class Tracing {
     try {
       return await context.with(trace.setSpan(context.active(), span), run);
     } catch (error) {
-      const type = error instanceof Error ? error.name : "_OTHER";
+      const type = isError(error) ? error.name : "_OTHER";
       span.setAttribute(
         "error.type",
         error instanceof DkvError ? error.code : type,

@@ -5,6 +5,7 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
+import { isError } from "../../base/realms.ts";
 
 export { FetchChannel as DefaultChannel } from "./fetch_channel.ts";
 
@@ -22,7 +23,7 @@ export function nextTurn(run: () => void): void {
 }
 
 export function inspect(value: unknown): string {
-  return value instanceof Error ? value.stack ?? value.message : String(value);
+  return isError(value) ? value.stack ?? value.message : String(value);
 }
 
 export function emitWarning(text: string): void {

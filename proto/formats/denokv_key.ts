@@ -15,7 +15,7 @@
  * @module
  */
 
-import { isBytes } from "../../base/is_bytes.ts";
+import { isBytes } from "../../base/realms.ts";
 
 /** One part of a Deno KV key. */
 export type KeyPart = Uint8Array | string | bigint | number | boolean;

@@ -20,7 +20,7 @@
  * @module
  */
 
-import { isBytes } from "../../base/is_bytes.ts";
+import { isBytes, isDate } from "../../base/realms.ts";
 import { type Container, isContainer, parseExactly } from "./json_text.ts";
 import { hasWrapperShape, unwrap } from "./json_wrappers.ts";
 
@@ -194,7 +194,7 @@ function writeWrapper(value: unknown): string | undefined {
     const name = BigInt.asIntN(64, value) === value ? "$numberLong" : "$bigint";
     return `{"${name}":"${value}"}`;
   }
-  if (value instanceof Date && !Number.isNaN(value.getTime())) {
+  if (isDate(value) && !Number.isNaN(value.getTime())) {
     const ms = value.getTime();
     return ms >= 0 && ms < YEAR_10000_MS
       ? `{"$date":"${new Date(ms).toISOString()}"}`
@@ -209,7 +209,7 @@ function writeWrapper(value: unknown): string | undefined {
 /** Names a value that `write` can't encode. */
 function describe(value: unknown): string {
   if (value === undefined || typeof value === "number") return String(value);
-  if (value instanceof Date && Number.isNaN(value.getTime())) {
+  if (isDate(value) && Number.isNaN(value.getTime())) {
     return "an invalid Date";
   }
   if (typeof value !== "object") return `a ${typeof value}`;

@@ -18,6 +18,7 @@
 
 import { toLatin1 } from "../../base/latin1.ts";
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
+import { isBytes, isDate } from "../../base/realms.ts";
 import { isPlainObject } from "./extended_json.ts";
 import { binaryOf, decimalOf, objectIdOf, unwrap } from "./json_wrappers.ts";
 
@@ -130,8 +131,8 @@ function encodeWrapper(json: unknown): string | null {
   if (value === undefined) return encodeId(json);
   if (typeof value === "number") return NUMBER + encodeNumber(value);
   if (typeof value === "bigint") return encodeValue(value);
-  if (value instanceof Date) return DATE + encodeNumber(value.getTime());
-  if (value instanceof Uint8Array) return BYTES + terminated(toLatin1(value));
+  if (isDate(value)) return DATE + encodeNumber(value.getTime());
+  if (isBytes(value)) return BYTES + terminated(toLatin1(value));
   const { isNegative, digits, exponent } = value;
   if (Math.abs(exponent) > EXPONENT_MAX) return null;
   return NUMBER + encodeDecimal(isNegative, digits, exponent);

@@ -14,6 +14,7 @@
  */
 
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
+import { isError } from "../../base/realms.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { type Meter, WORK } from "../../base/work.ts";
 import { foldCase } from "./case_folding.ts";
@@ -134,7 +135,7 @@ export class RecordFields {
         this.#record = JSON.parse(text);
       }
     } catch (error) {
-      if (error instanceof SyntaxError || error instanceof TypeError) {
+      if (isError(error) && /^(Syntax|Type)Error$/.test(error.name)) {
         return "other";
       }
       throw error;

@@ -51,10 +51,10 @@ import base_host_port_ts from "../../base/host_port.ts" with { type: "text" };
 import base_http2_byte_buffer_ts from "../../base/http2/byte_buffer.ts" with { type: "text" };
 import base_http2_headers_ts from "../../base/http2/headers.ts" with { type: "text" };
 import base_http2_message_reader_ts from "../../base/http2/message_reader.ts" with { type: "text" };
-import base_is_bytes_ts from "../../base/is_bytes.ts" with { type: "text" };
 import base_latin1_ts from "../../base/latin1.ts" with { type: "text" };
 import base_outcome_ts from "../../base/outcome.ts" with { type: "text" };
 import base_protobuf_ts from "../../base/protobuf.ts" with { type: "text" };
+import base_realms_ts from "../../base/realms.ts" with { type: "text" };
 import base_refused_writes_ts from "../../base/refused_writes.ts" with { type: "text" };
 import base_scheduler_ts from "../../base/scheduler.ts" with { type: "text" };
 import base_segmented_map_ts from "../../base/segmented_map.ts" with { type: "text" };
@@ -293,10 +293,10 @@ export const MODULES: Readonly<Record<string, string>> = {
   "base/http2/byte_buffer.ts": base_http2_byte_buffer_ts,
   "base/http2/headers.ts": base_http2_headers_ts,
   "base/http2/message_reader.ts": base_http2_message_reader_ts,
-  "base/is_bytes.ts": base_is_bytes_ts,
   "base/latin1.ts": base_latin1_ts,
   "base/outcome.ts": base_outcome_ts,
   "base/protobuf.ts": base_protobuf_ts,
+  "base/realms.ts": base_realms_ts,
   "base/refused_writes.ts": base_refused_writes_ts,
   "base/scheduler.ts": base_scheduler_ts,
   "base/segmented_map.ts": base_segmented_map_ts,
