@@ -1,8 +1,42 @@
 /**
- * A timer for delays that users choose, and that may exceed the 24 days that `setTimeout` supports.
+ * The timers and clocks of the client, which fake timers don't affect (`real_time.ts`). The client
+ * imports them in place of the globals with the same names.
  *
  * @module
  */
+
+import { realTime } from "./real_time.ts";
+
+type Timer = ReturnType<typeof realTime.setTimeout>;
+
+// Browsers refuse to run these four functions as methods of another object, hence `call`.
+
+export function setTimeout(run: () => void, delayMs = 0): Timer {
+  return realTime.setTimeout.call(undefined, run, delayMs);
+}
+
+export function clearTimeout(timer: Timer | undefined): void {
+  realTime.clearTimeout.call(undefined, timer);
+}
+
+export function setInterval(run: () => void, everyMs: number): Timer {
+  return realTime.setInterval.call(undefined, run, everyMs);
+}
+
+export function clearInterval(timer: Timer | undefined): void {
+  realTime.clearInterval.call(undefined, timer);
+}
+
+export function queueMicrotask(run: () => void): void {
+  void Promise.resolve().then(run);
+}
+
+export const performance = { now: (): number => realTime.performance.now() };
+
+/** The Unix time in milliseconds, like `Date.now()`. */
+export function wallClockMs(): number {
+  return realTime.Date.now();
+}
 
 /** `setTimeout` fires immediately if the delay is longer. */
 export const TIMER_MS_MAX = 2 ** 31 - 1;
@@ -11,7 +45,7 @@ export const TIMER_MS_MAX = 2 ** 31 - 1;
 export function after(
   delayMs: number,
   run: () => void,
-): ReturnType<typeof setTimeout> | undefined {
+): Timer | undefined {
   if (delayMs > TIMER_MS_MAX) return undefined;
   return setTimeout(run, Math.max(0, delayMs));
 }

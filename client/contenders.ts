@@ -16,7 +16,7 @@
  * @module
  */
 
-import { TIMER_MS_MAX } from "../base/timer.ts";
+import { clearTimeout, setTimeout, TIMER_MS_MAX } from "../base/timer.ts";
 import { overlap, type Span } from "./span.ts";
 import type { Deadline } from "./transport/deadline.ts";
 

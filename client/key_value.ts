@@ -5,6 +5,7 @@
  * @module
  */
 
+import { performance } from "../base/timer.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,

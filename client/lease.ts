@@ -15,7 +15,13 @@
  */
 
 import { DkvError, hasCode, lastFailureOf } from "../base/errors.ts";
-import { after, TIMER_MS_MAX } from "../base/timer.ts";
+import {
+  after,
+  clearTimeout,
+  performance,
+  setTimeout,
+  TIMER_MS_MAX,
+} from "../base/timer.ts";
 import { CALL_OPTIONS, type CallOptions, checkOptions } from "./arguments.ts";
 import { watchJumps } from "./transport/elapsed_time.ts";
 import { Condition } from "./condition.ts";

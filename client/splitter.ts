@@ -16,7 +16,7 @@ import {
 } from "../base/errors.ts";
 import { CLIENT_LIMITS } from "../base/client_limits.ts";
 import { counted } from "../base/text.ts";
-import { delay } from "../base/timer.ts";
+import { delay, performance } from "../base/timer.ts";
 import {
   layoutOf,
   planCuts,

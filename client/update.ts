@@ -16,6 +16,7 @@
  */
 
 import { isBytes } from "../base/realms.ts";
+import { performance } from "../base/timer.ts";
 import { type CallOptions, checkBytes } from "./arguments.ts";
 import type { Contender } from "./contenders.ts";
 import { describeKey, type Key, nameOf, toBytes, type Value } from "./keys.ts";

@@ -19,6 +19,7 @@
  */
 
 import { SlidingMap } from "../base/sliding_map.ts";
+import { performance } from "../base/timer.ts";
 import type { Entry } from "./result.ts";
 import { watchDeadlines } from "./transport/deadline_watcher.ts";
 

@@ -23,7 +23,7 @@
 import { DkvError, hasCode, unreachable } from "../base/errors.ts";
 import { encode } from "../base/protobuf.ts";
 import { isPromise } from "../base/realms.ts";
-import { delay } from "../base/timer.ts";
+import { clearTimeout, delay, performance, setTimeout } from "../base/timer.ts";
 import type { ShardName } from "../proto/formats/shard_layout.ts";
 import {
   KEY_VALUE_WATCH,

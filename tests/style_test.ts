@@ -488,6 +488,32 @@ needs(
   },
 );
 
+needs(
+  ["read"],
+  "style: the client works in any realm, and under fake timers",
+  () => {
+    const code = modules().filter(({ path }) =>
+      /^(client|proto\/formats)\//.test(path)
+    ).map(({ path, text }) => ({ path, text: withoutComments(text) }));
+    // `base/realms.ts` has the replacements. The serializer has made each `copy` itself.
+    const ownRealmOnly =
+      /(?<!copy) instanceof (Date|Promise|Error|Uint8Array|ArrayBuffer|Map|Set|AbortSignal)\b/;
+    assertEquals(hits(code, ownRealmOnly), []);
+    const timers =
+      /(?<![.\w])((set|clear)(Timeout|Interval)|queueMicrotask|performance(?=\.))\b/g;
+    const notImported = code
+      .filter(({ path }) => !/\/(node_timers|worker_requests)\.ts$/.test(path))
+      .flatMap(({ path, text }) => {
+        const [imported = ""] = text.match(/\{[^}]*\} from "\S*base\/timer/) ??
+          [];
+        return [...new Set(text.match(timers))]
+          .filter((name) => !imported.includes(name))
+          .map((name) => `${path}: import ${name} from base/timer.ts`);
+      });
+    assertEquals(notImported, []);
+  },
+);
+
 needs(["read"], "style: modules do not print, but for the command line", () => {
   const code = modules().filter(({ path }) =>
     !/^(cli\/(launch\/cluster|demo\/\w+)|base\/log|client\/transport\/web_runtime)\.ts$/

@@ -11,6 +11,7 @@
  */
 
 import { hasClass, hasCode } from "../../base/errors.ts";
+import { performance } from "../../base/timer.ts";
 import type { CallOptions } from "../arguments.ts";
 import {
   describeKey,

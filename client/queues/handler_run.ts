@@ -11,7 +11,7 @@
 
 import { DkvError, NOTHING_CHANGED } from "../../base/errors.ts";
 import { isPromise } from "../../base/realms.ts";
-import { after, delay } from "../../base/timer.ts";
+import { after, clearTimeout, delay, setTimeout } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
   CALL_OPTIONS,

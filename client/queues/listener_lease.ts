@@ -20,7 +20,12 @@
 
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
-import { after } from "../../base/timer.ts";
+import {
+  after,
+  clearTimeout,
+  performance,
+  setTimeout,
+} from "../../base/timer.ts";
 import { KEY_VALUE_KEEP_ALIVE } from "../../proto/generated/kvstore_client.ts";
 import type { Owner } from "../owner.ts";
 import type { CallLimits } from "../transport/channel.ts";

@@ -9,7 +9,7 @@
 
 import { hasCode } from "../../base/errors.ts";
 import { isPromise } from "../../base/realms.ts";
-import { after, delay } from "../../base/timer.ts";
+import { after, clearTimeout, delay, performance } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { QUEUES_GET_MESSAGE } from "../../proto/generated/kvstore_client.ts";
 import { randomLeaseId } from "../lease_calls.ts";

@@ -18,7 +18,7 @@ import {
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import { LeftoverError } from "../../base/outcome.ts";
 import { encode } from "../../base/protobuf.ts";
-import { after, delay } from "../../base/timer.ts";
+import { after, clearTimeout, delay, performance } from "../../base/timer.ts";
 import {
   QUEUES_LISTEN,
   readListenResponse,

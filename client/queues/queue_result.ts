@@ -7,7 +7,7 @@
 import { compareBytes } from "../../base/byte_order.ts";
 import { DkvError } from "../../base/errors.ts";
 import { encode } from "../../base/protobuf.ts";
-import { after } from "../../base/timer.ts";
+import { after, clearTimeout } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { QUEUES_WATCH_MESSAGE } from "../../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "../arguments.ts";

@@ -11,6 +11,7 @@
 
 import { DkvError, hasClass, hasCode } from "../../base/errors.ts";
 import { isAggregateError } from "../../base/realms.ts";
+import { clearTimeout, setTimeout } from "../../base/timer.ts";
 import { backoffMs } from "../transport/retry.ts";
 import { MirrorTooLargeError } from "../recipes/mirror.ts";
 

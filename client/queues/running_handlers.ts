@@ -5,7 +5,12 @@
  * @module
  */
 
-import { after } from "../../base/timer.ts";
+import {
+  after,
+  clearTimeout,
+  performance,
+  setTimeout,
+} from "../../base/timer.ts";
 
 /** What {@linkcode RunningHandlers} needs from a `HandlerRun`. */
 interface Run {

@@ -15,6 +15,7 @@
  */
 
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
+import { clearTimeout, performance, setTimeout } from "../../base/timer.ts";
 import { HandlerPool, type PoolStream } from "./handler_pool.ts";
 import type { StoreWaits } from "./handler_run.ts";
 import type { Held, ListenerSession } from "./listener_session.ts";

@@ -6,7 +6,7 @@
  * @module
  */
 
-import { after } from "../../base/timer.ts";
+import { after, clearTimeout, setTimeout } from "../../base/timer.ts";
 import { isolation, reservedMsOf } from "./isolation.ts";
 import { waitsForStore } from "./job_state.ts";
 import type { Held } from "./listener_session.ts";

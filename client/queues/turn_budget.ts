@@ -9,6 +9,7 @@
  * @module
  */
 
+import { setTimeout } from "../../base/timer.ts";
 import { nextTurn } from "../transport/runtime.ts";
 
 /** After handlers have had the event loop for this time, no further handler starts in that turn. */

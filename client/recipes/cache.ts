@@ -19,6 +19,7 @@
  */
 
 import { fromLatin1 } from "../../base/latin1.ts";
+import { performance } from "../../base/timer.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,

@@ -6,6 +6,7 @@
  * @module
  */
 
+import { performance } from "../../base/timer.ts";
 import { skippedMs } from "../transport/elapsed_time.ts";
 
 /**

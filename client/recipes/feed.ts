@@ -24,7 +24,14 @@
 
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
-import { after, delay } from "../../base/timer.ts";
+import {
+  after,
+  clearTimeout,
+  delay,
+  performance,
+  queueMicrotask,
+  wallClockMs,
+} from "../../base/timer.ts";
 import { pathOfBytes } from "../../proto/formats/bookkeeping.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import type { OptionKinds } from "../arguments.ts";
@@ -175,7 +182,9 @@ export class Feeds {
    */
   isExpired(entry: Entry | null, atMs: number): boolean {
     if (!entry?.lease) return false;
-    const unixMs = this.clock.isKnown ? this.clock.latestAt(atMs) : Date.now();
+    const unixMs = this.clock.isKnown
+      ? this.clock.latestAt(atMs)
+      : wallClockMs();
     return (entry.expiresAtMs ?? Infinity) <= unixMs;
   }
 

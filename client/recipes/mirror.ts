@@ -9,7 +9,12 @@
 
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { SegmentedMap } from "../../base/segmented_map.ts";
-import { after, TIMER_MS_MAX } from "../../base/timer.ts";
+import {
+  after,
+  clearTimeout,
+  performance,
+  TIMER_MS_MAX,
+} from "../../base/timer.ts";
 import { type CallOptions, checkBytes } from "../arguments.ts";
 import { closedError } from "../transport/connections.ts";
 import { Deadline } from "../transport/deadline.ts";

@@ -7,6 +7,7 @@
  * @module
  */
 
+import { performance } from "../../base/timer.ts";
 import type { Entry } from "../result.ts";
 import { withCaller } from "../transport/caller.ts";
 import { Deadline } from "../transport/deadline.ts";

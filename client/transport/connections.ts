@@ -7,6 +7,7 @@
  */
 
 import { DkvError, hasCode } from "../../base/errors.ts";
+import { performance } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
   type Channel,

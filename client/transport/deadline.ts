@@ -5,6 +5,7 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
+import { performance } from "../../base/timer.ts";
 import type { CallOptions } from "../arguments.ts";
 import { watchDeadlines } from "./deadline_watcher.ts";
 import { attend } from "./worker_requests.ts";

@@ -9,6 +9,8 @@
  * @module
  */
 
+import { clearInterval, performance, setInterval } from "../../base/timer.ts";
+
 /** The time between two checks. */
 export const CHECK_INTERVAL_MS = 25;
 

@@ -9,6 +9,13 @@
  * @module
  */
 
+import {
+  clearInterval,
+  performance,
+  setInterval,
+  wallClockMs,
+} from "../../base/timer.ts";
+
 /** A smaller difference between the two clocks may come from rounding, which browsers do. */
 const JUMP_MS_MIN = 100;
 /** How often the clocks are compared while somebody watches for jumps. */
@@ -31,7 +38,7 @@ let timer: ReturnType<typeof setInterval> | undefined;
 
 /** `performance.now()` plus {@linkcode skippedMs}. @internal */
 export function elapsedMs(): number {
-  return read(Date.now());
+  return read(wallClockMs());
 }
 
 /**
@@ -41,7 +48,7 @@ export function elapsedMs(): number {
  * @internal
  */
 export function coarseElapsedMs(): number {
-  const wallMs = Date.now();
+  const wallMs = wallClockMs();
   burst.calls = wallMs === burst.wallMs ? burst.calls + 1 : 0;
   if (burst.calls < BURST_CALLS_MIN || burst.calls % CALLS_PER_READING === 0) {
     burst.wallMs = wallMs;
@@ -59,7 +66,7 @@ function read(wallMs: number): number {
     clock.skippedMs += gainMs;
   } else if (gainMs < -JUMP_MS_MIN) {
     // The wall clock was set back. After a mere pause, the new reading gives the old lead again.
-    clock.leadMs = Date.now() - nowMs;
+    clock.leadMs = wallClockMs() - nowMs;
   }
   return nowMs + clock.skippedMs;
 }

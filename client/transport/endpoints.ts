@@ -20,7 +20,14 @@
 
 import { DkvError, hasClass, hasCode } from "../../base/errors.ts";
 import { type ClientMethod, encode } from "../../base/protobuf.ts";
-import { delay } from "../../base/timer.ts";
+import {
+  clearInterval,
+  clearTimeout,
+  delay,
+  performance,
+  setInterval,
+  setTimeout,
+} from "../../base/timer.ts";
 import {
   isLimited,
   type NodeStatus,

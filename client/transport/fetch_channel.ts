@@ -14,6 +14,7 @@ import type { Headers } from "../../base/http2/hpack.ts";
 import { MessageReader, prefixOf } from "../../base/http2/message_reader.ts";
 import { toLatin1 } from "../../base/latin1.ts";
 import { encode, type Writer } from "../../base/protobuf.ts";
+import { clearInterval, setInterval } from "../../base/timer.ts";
 import {
   type CallHandlers,
   type CallSettings,

@@ -8,6 +8,7 @@
  */
 
 import { assert, DkvError } from "../../base/errors.ts";
+import { performance } from "../../base/timer.ts";
 import type { CallOptions } from "../arguments.ts";
 import type { FullTarget } from "../keys.ts";
 import { CallOrder, namesOf } from "./call_order.ts";

@@ -8,6 +8,7 @@
 import { DkvError } from "../../base/errors.ts";
 import { CLIENT_LIMITS, MIB } from "../../base/client_limits.ts";
 import { encode, type Writer } from "../../base/protobuf.ts";
+import { performance } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { writePipelineOperation } from "../../proto/generated/kvstore_client.ts";
 import type { OrderedCall } from "./call_order.ts";

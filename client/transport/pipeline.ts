@@ -27,6 +27,7 @@
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { encode } from "../../base/protobuf.ts";
 import { SlidingMap } from "../../base/sliding_map.ts";
+import { performance } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
   KEY_VALUE_PIPELINE,

@@ -7,11 +7,11 @@
 
 import { hostname } from "node:os";
 import process from "node:process";
-import { clearTimeout, setTimeout } from "node:timers";
 import { createSecureContext } from "node:tls";
+import { clearTimeout, setTimeout } from "../../base/timer.ts";
 
 export { readFileSync } from "node:fs";
-export { setImmediate, setImmediate as nextTurn } from "node:timers";
+export { setImmediate, setImmediate as nextTurn } from "./node_timers.ts";
 export { inspect } from "node:util";
 export { SocketChannel as DefaultChannel } from "./socket_channel.ts";
 

@@ -15,7 +15,6 @@
 
 import { connect, isIP, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
-import { clearImmediate, setImmediate } from "node:timers";
 import { splitHostPort } from "../../base/host_port.ts";
 import { DkvError } from "../../base/errors.ts";
 import { Http2Connection } from "../../base/http2/connection.ts";
@@ -28,6 +27,7 @@ import {
 } from "../../base/http2/message_reader.ts";
 import type { Http2Event, Http2Stream } from "../../base/http2/stream.ts";
 import { Writer } from "../../base/protobuf.ts";
+import { clearInterval, setInterval } from "../../base/timer.ts";
 import { SILENT_TICKS_MAX } from "../../proto/formats/heartbeat.ts";
 import {
   type CallHandlers,
@@ -48,6 +48,7 @@ import {
   TICK_MS,
   tooLarge,
 } from "./channel.ts";
+import { clearImmediate, setImmediate } from "./node_timers.ts";
 import type { ConnectionFailure } from "./unreachable.ts";
 
 const HTTP2_LIMITS = {

@@ -10,6 +10,12 @@
  */
 
 const IS_WORKER = globalThis.navigator?.userAgent === "Cloudflare-Workers";
+/** The globals, from before a program's tests could replace them with fakes. */
+const {
+  setTimeout: startOnce,
+  setInterval: startRepeated,
+  clearTimeout: stop,
+} = globalThis;
 /** How often a waiting request runs the timers of requests that have ended. */
 const POLL_MS = 25;
 
@@ -72,7 +78,7 @@ export function attend<T>(result: Promise<T>): Promise<T> {
  * timer of the running request, so a timer still fires if the request that set it has ended.
  */
 function poll(goesOn: () => boolean, firstMs = POLL_MS): void {
-  globalThis.setTimeout(() => {
+  startOnce(() => {
     const nowMs = performance.now();
     for (const timer of timers) {
       if (timer.dueMs > nowMs) continue;
@@ -85,10 +91,10 @@ function poll(goesOn: () => boolean, firstMs = POLL_MS): void {
 }
 
 /** Makes the replacement of a global function that starts a timer. */
-function starter(name: "setTimeout" | "setInterval") {
+function starter({ repeats }: { repeats: boolean }) {
   return (run: () => void, ms = 0): unknown => {
-    if (!IS_WORKER) return globalThis[name](run, ms);
-    const everyMs = name === "setInterval" ? ms : null;
+    if (!IS_WORKER) return (repeats ? startRepeated : startOnce)(run, ms);
+    const everyMs = repeats ? ms : null;
     const timer = { dueMs: performance.now() + ms, everyMs, run };
     timers.add(timer);
     poll(() => timers.has(timer), ms);
@@ -96,8 +102,8 @@ function starter(name: "setTimeout" | "setInterval") {
   };
 }
 
-export const setTimeout = /* @__PURE__ */ starter("setTimeout");
-export const setInterval = /* @__PURE__ */ starter("setInterval");
+export const setTimeout = /* @__PURE__ */ starter({ repeats: false });
+export const setInterval = /* @__PURE__ */ starter({ repeats: true });
 
 /**
  * Cancels a timer of this module. In a Worker, timers are objects, because workerd numbers its
@@ -105,7 +111,7 @@ export const setInterval = /* @__PURE__ */ starter("setInterval");
  */
 export function clearTimeout(timer: Timer | number | undefined): void {
   if (IS_WORKER) timers.delete(timer as Timer);
-  else globalThis.clearTimeout(timer as number);
+  else stop(timer as number);
 }
 
 export { clearTimeout as clearInterval };

@@ -54,6 +54,7 @@ import base_http2_message_reader_ts from "../../base/http2/message_reader.ts" wi
 import base_latin1_ts from "../../base/latin1.ts" with { type: "text" };
 import base_outcome_ts from "../../base/outcome.ts" with { type: "text" };
 import base_protobuf_ts from "../../base/protobuf.ts" with { type: "text" };
+import base_real_time_ts from "../../base/real_time.ts" with { type: "text" };
 import base_realms_ts from "../../base/realms.ts" with { type: "text" };
 import base_refused_writes_ts from "../../base/refused_writes.ts" with { type: "text" };
 import base_scheduler_ts from "../../base/scheduler.ts" with { type: "text" };
@@ -296,6 +297,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "base/latin1.ts": base_latin1_ts,
   "base/outcome.ts": base_outcome_ts,
   "base/protobuf.ts": base_protobuf_ts,
+  "base/real_time.ts": base_real_time_ts,
   "base/realms.ts": base_realms_ts,
   "base/refused_writes.ts": base_refused_writes_ts,
   "base/scheduler.ts": base_scheduler_ts,

@@ -6,6 +6,9 @@
  */
 
 import { setImmediate } from "node:timers/promises";
+import { realTime } from "../../base/real_time.ts";
+// It sets the real timers when it is loaded, which must not happen in the middle of a test.
+import "../../client/transport/node_timers.ts";
 
 interface Timer {
   dueMs: number;
@@ -17,6 +20,7 @@ interface Timer {
 export class FakeTime implements Disposable {
   readonly #timers = new Set<Timer>();
   readonly #real = { setTimeout, setInterval, clearTimeout, clearInterval };
+  readonly #clientTime = { ...realTime };
   readonly #realWallMs = Date.now;
   #nowMs = 0;
   #wallLeadMs = Date.now();
@@ -32,12 +36,14 @@ export class FakeTime implements Disposable {
       return timer;
     };
     const clear = (timer: Timer) => this.#timers.delete(timer);
-    Object.assign(globalThis, {
+    const fakes = {
       setTimeout: set(false),
       setInterval: set(true),
       clearTimeout: clear,
       clearInterval: clear,
-    });
+    };
+    Object.assign(globalThis, fakes);
+    Object.assign(realTime, fakes);
     performance.now = () => this.#nowMs;
     Date.now = () => Math.floor(this.#nowMs + this.#wallLeadMs);
   }
@@ -69,6 +75,7 @@ export class FakeTime implements Disposable {
 
   [Symbol.dispose](): void {
     Object.assign(globalThis, this.#real);
+    Object.assign(realTime, this.#clientTime);
     Date.now = this.#realWallMs;
     Reflect.deleteProperty(performance, "now");
   }

@@ -28,6 +28,8 @@ export type Program =
   | "mongod"
   | "nghttp"
   | "nginx"
+  /** A version of Node that is new enough for Vitest 5. */
+  | "node-newest"
   /** The oldest version of Node that the packages support. */
   | "node-oldest"
   | "openssl"
