@@ -7,7 +7,14 @@
  */
 
 import { sendOnlyOnce } from "../../base/buffer_pool.ts";
-import { lengthOf, type Parts, type Pieces } from "../../base/bytes.ts";
+import {
+  joinBytes,
+  type LazyBytes,
+  lengthOf,
+  type Parts,
+  type Pieces,
+  piecesOf,
+} from "../../base/bytes.ts";
 import { encode, varintBytes, Writer } from "../../base/protobuf.ts";
 import { AssertionError } from "../../base/errors.ts";
 import type { Steps } from "../../base/scheduler.ts";
@@ -57,7 +64,8 @@ export function encodeKeyResponse(
 
 /**
  * Measures a `RangeResponse`, and returns its parts. The entries are encoded later, page by page,
- * while the response is sent. For `RangeStream`, the header is in the last piece.
+ * while the response is sent. For `RangeStream`, the piece with the last entry also has the header,
+ * `more` and `count`, as in etcd: Kubernetes stops reading once it has `limit` entries.
  */
 export function* rangeLayout(
   query: RangeQuery,
@@ -73,8 +81,24 @@ export function* rangeLayout(
   );
   const entries = { length: bytes, pieces: () => pages().map(rangePage) };
   return isStream
-    ? [entries, rangeFields({ header, more, count })]
+    ? [withLastPiece(entries, rangeFields({ header, more, count }))]
     : [rangeFields({ header }), entries, rangeFields({ more, count })];
+}
+
+/** Appends `end` to the piece with the last byte of `part`. */
+function withLastPiece(part: LazyBytes, end: Uint8Array): Parts[number] {
+  if (part.length === 0) return end;
+  return {
+    length: part.length + end.length,
+    pieces() {
+      let leftBytes = part.length;
+      return piecesOf([part]).map((piece) => {
+        leftBytes -= piece.length;
+        const isLast = leftBytes === 0 && piece.length > 0;
+        return isLast ? joinBytes([piece, end]) : piece;
+      });
+    },
+  };
 }
 
 /** Makes a `RangeStreamResponse` of pieces of {@linkcode rangeLayout}. */

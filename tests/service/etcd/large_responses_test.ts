@@ -74,6 +74,26 @@ Deno.test("etcd/large responses: a range has the size that it announces", () => 
   fc.assert(property, runs(200));
 });
 
+// The list of k8s.io/apiserver stops reading `RangeStream` once it has `limit` entries.
+Deno.test("etcd/large responses: Kubernetes 1.37 gets the header with the last entry of a stream", () => {
+  const property = fc.property(fc.array(entry), (kvs) => {
+    const ranges = new RangeReader(() => sourceOf(kvs));
+    const query = { operation: READ_ALL, at: { revision: 1 } };
+    const parts = allSteps(
+      rangeLayout(query, { ranges, header, isStream: true }),
+    );
+    const pieces = [...piecesOf(parts)].filter(({ length }) => length > 0);
+    const fields = { header, kvs: [], more: false, count: kvs.length };
+    const end = encode(etcd.writeRangeResponse, fields);
+    const entries = { kvs, more: false, count: 0 };
+    const whole = joinBytes([encode(etcd.writeRangeResponse, entries), end]);
+    assertEquals(lengthOf(parts), whole.length);
+    assertSame(pieces, whole);
+    assertEquals(pieces.at(-1)!.length > end.length, kvs.length > 0);
+  });
+  fc.assert(property, runs(50));
+});
+
 Deno.test("etcd/large responses: the events of a watch", () => {
   const property = fc.property(
     fc.array(fc.tuple(entry, fc.option(entry))),

@@ -207,6 +207,7 @@ async function checkRangeStream(client: GrpcClient): Promise<void> {
   assertEntries(parts.flatMap(({ kvs }) => kvs));
   assertEquals(parts.findIndex(({ header }) => header), parts.length - 1);
   assertEquals(parts.at(-1)!.count, String(VALUES));
+  assert(parts.at(-1)!.kvs.length > 0, "Kubernetes 1.37 stops at the last key");
 }
 
 async function checkStreams(client: GrpcClient): Promise<void> {
