@@ -73,6 +73,7 @@ export type PeerFigures = ReadonlyMap<string, {
   readonly roundTrips: Histogram;
   /** The number of messages that could not be sent. */
   readonly dropped: number;
+  readonly traffic: Readonly<Record<"sentBytes" | "receivedBytes", number>>;
 }>;
 
 export class NodeMetrics {
@@ -319,6 +320,14 @@ function writePeers(
     etcd_network_peer_sent_failures_total: [
       "Messages that could not be sent to another node.",
       others.map(([To, { dropped }]) => [{ To }, dropped]),
+    ],
+    etcd_network_peer_sent_bytes_total: [
+      "The size of the messages and snapshots sent to another node.",
+      others.map(([To, { traffic }]) => [{ To }, traffic.sentBytes]),
+    ],
+    etcd_network_peer_received_bytes_total: [
+      "The size of the messages and snapshots received from another node.",
+      others.map(([From, { traffic }]) => [{ From }, traffic.receivedBytes]),
     ],
     dkv_peer_connected: [
       "Whether this node is connected to another node.",

@@ -255,11 +255,10 @@ groups:
         annotations:
           summary: "An administrator has raised the alarm NOSPACE, so {{ $labels.job }} refuses puts. End it with: etcdctl alarm disarm"
 
-      # Locks and elections take as long as somebody else holds them.
       - alert: DkvRequestsSlow
         expr: >
-          sum by (job, instance, grpc_method) (rate(grpc_server_handling_seconds_sum{job=~".*dkv.*", grpc_type="unary", grpc_method!~"Lock|Campaign"}[5m]))
-          > 0.25 * sum by (job, instance, grpc_method) (rate(grpc_server_handling_seconds_count{job=~".*dkv.*", grpc_type="unary", grpc_method!~"Lock|Campaign"}[5m]))
+          sum by (job, instance, grpc_method) (rate(grpc_server_handling_seconds_sum{job=~".*dkv.*", grpc_type="unary"}[5m]))
+          > 0.25 * sum by (job, instance, grpc_method) (rate(grpc_server_handling_seconds_count{job=~".*dkv.*", grpc_type="unary"}[5m]))
           or rate(dkv_pipeline_operation_seconds_sum[5m]) > 0.25 * rate(dkv_pipeline_operation_seconds_count[5m])
         for: 10m
         labels: { severity: warning }

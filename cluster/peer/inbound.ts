@@ -31,6 +31,8 @@ export interface AcceptOptions {
   readonly hello: () => Hello;
   /** Receives the messages of the other node, in order. */
   readonly onMessages: (from: Hello, messages: Messages) => void;
+  /** Called with the size of each frame or chunk after the accepted hello. */
+  readonly onBytes: (from: Hello, bytes: number) => void;
   /** A reason to refuse the other node, or null. */
   readonly refusalOf: (hello: Hello) => string | null;
   /** Called when both nodes have accepted each other. */
@@ -63,6 +65,7 @@ export abstract class AcceptedCall {
     call.on("data", (bytes: Buffer) => {
       if (this.isEnded) return;
       this.movedMs = performance.now();
+      if (this.dialer !== null) options.onBytes(this.dialer, bytes.length);
       this.receive(bytes);
     });
     call.on("end", () => this.onInputEnd());

@@ -33,7 +33,7 @@ import {
 import { encodeFrame, messageBytes } from "./frame.ts";
 import { type NodeId, refusalOf } from "./handshake.ts";
 import { Pulses } from "./pulses.ts";
-import { type Dial, dial, type PeerLimits } from "./rpc.ts";
+import { type Dial, dial, type PeerLimits, type Traffic } from "./rpc.ts";
 
 /** What an {@linkcode Outbound} needs from its node. */
 export interface OutboundOptions {
@@ -81,8 +81,11 @@ class OutboundStream {
   sentBytes = 0;
   acknowledgedBytes = 0;
 
-  constructor(dial: Dial) {
+  readonly #traffic: Traffic;
+
+  constructor(dial: Dial, traffic: Traffic) {
     this.dial = dial;
+    this.#traffic = traffic;
   }
 
   /**
@@ -92,6 +95,7 @@ class OutboundStream {
   write(frame: Frame): void {
     const bytes = encodeFrame(frame);
     this.sentBytes += bytes.length;
+    this.#traffic.sentBytes += bytes.length;
     this.inFlight.push({
       endBytes: this.sentBytes,
       messages: frame.type === "messages" ? frame.envelopes.length : 0,
@@ -118,6 +122,7 @@ interface SentFrame {
 export class Outbound {
   /** The time from each ping to its acknowledgement, in seconds. */
   readonly roundTrips = new Histogram(NETWORK_BOUNDS_S);
+  readonly traffic: Traffic = { sentBytes: 0, receivedBytes: 0 };
   /** Open while the stream is open. */
   readonly pulses = new Pulses();
   /** The number of messages that were not sent. */
@@ -321,6 +326,7 @@ export class Outbound {
     this.#isReportedNext = !this.#isReportedNext;
     const stream = this.#stream = new OutboundStream(
       dial(this.dialed, { method: "Exchange", credentials }),
+      this.traffic,
     );
     const { call, ended } = stream.dial;
     call.on("data", (bytes: Buffer) => this.#receive(stream, bytes));

@@ -294,6 +294,7 @@ export class Peers {
       limits: this.#options.limits,
       hello: this.#options.hello,
       refusalOf: (welcome) => outbound.refusalOf(welcome),
+      traffic: outbound.traffic,
     });
     this.#senders.set(nodeId, sender);
     await this.#track(sender.run()).finally(() => this.#senders.delete(nodeId));
@@ -362,6 +363,10 @@ export class Peers {
       refusalOf: (hello) =>
         certificateRefusal(call, { nodeId: hello.nodeId, isSecure }) ??
           this.#refusalOfDialer(hello),
+      onBytes: ({ nodeId }, bytes) => {
+        const traffic = this.outbound.get(nodeId)?.traffic;
+        if (traffic !== undefined) traffic.receivedBytes += bytes;
+      },
       onOpen: (opened, { nodeId, address }) => {
         // A node that calls again has lost its old call, even if this node hasn't noticed yet.
         const text = `${nodeId} has opened a newer stream`;

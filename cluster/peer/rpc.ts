@@ -115,6 +115,12 @@ export function certificateRefusal(
   return `the certificate belongs to ${certifiedId}, not to ${nodeId}`;
 }
 
+/** The size of all frames and snapshots that went to one other node, and that came from it. */
+export interface Traffic {
+  sentBytes: number;
+  receivedBytes: number;
+}
+
 /** A call to another node, on its own connection. */
 export interface Dial {
   readonly call: grpc.ClientDuplexStream<Buffer, Buffer>;

@@ -36,7 +36,7 @@ import {
   type SnapshotDescription,
   type SnapshotSink,
 } from "./frame.ts";
-import { type Dial, type PeerLimits, toDkvError } from "./rpc.ts";
+import { type Dial, type PeerLimits, toDkvError, type Traffic } from "./rpc.ts";
 import {
   AcceptedCall,
   type AcceptOptions,
@@ -61,6 +61,7 @@ export interface SnapshotSenderOptions {
   readonly hello: () => Hello;
   /** Returns a reason to refuse the node that has answered the call, or null. */
   readonly refusalOf: (welcome: Hello) => string | null;
+  readonly traffic: Traffic;
 }
 
 /** What a {@linkcode SnapshotReceiver} needs from its node. */
@@ -149,7 +150,9 @@ export class SnapshotSender {
   }
 
   #write(chunk: SnapshotChunk): void {
-    this.#dial.call.write(encodeForPeer(writeSnapshotChunk, chunk));
+    const bytes = encodeForPeer(writeSnapshotChunk, chunk);
+    this.#options.traffic.sentBytes += bytes.length;
+    this.#dial.call.write(bytes);
   }
 
   readonly #receive = (bytes: Buffer): void => {

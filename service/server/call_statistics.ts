@@ -33,6 +33,13 @@ const CODES = [
   "Unauthenticated",
 ] as const;
 const UNKNOWN = 2;
+/**
+ * The calls that wait for as long as another client holds a lock. Their durations aren't reported:
+ * one standby would fire `etcdGRPCRequestsSlow`, the critical alert of etcd's mixin.
+ */
+const WAITING_REGEXP = /\/(Lock|Campaign)$/;
+/** The start of the paths that only other nodes call. */
+const PEER_PATH = "/kvstore.peer.";
 
 type Definition = Pick<
   grpc.MethodDefinition<unknown, unknown>,
@@ -47,6 +54,9 @@ export class CallStatistics {
   started = 0;
   received = 0;
   sent = 0;
+  /** The size of the messages, without compression and without the headers of calls. */
+  receivedBytes = 0;
+  sentBytes = 0;
 
   constructor(definition: Definition) {
     this.#definition = definition;
@@ -80,9 +90,20 @@ export class CallStatistics {
   /** Writes the metrics of all methods that have been called. */
   static write(text: MetricsText, all: Iterable<CallStatistics>): void {
     const called = [...all].filter(({ started }) => started > 0);
-    const seriesOf = (field: "started" | "received" | "sent" | "durations") =>
+    const seriesOf = (field: "started" | "received" | "sent") =>
       called.map((method): Series => [method.labels, method[field]]);
+    const clientBytes = (field: "receivedBytes" | "sentBytes") =>
+      called.filter((method) => !method.#definition.path.startsWith(PEER_PATH))
+        .reduce((sum, method) => sum + method[field], 0);
     text.add({
+      etcd_network_client_grpc_received_bytes_total: [
+        "The size of the messages received from clients.",
+        clientBytes("receivedBytes"),
+      ],
+      etcd_network_client_grpc_sent_bytes_total: [
+        "The size of the messages sent to clients.",
+        clientBytes("sentBytes"),
+      ],
       grpc_server_started_total: [
         "Calls that have begun.",
         seriesOf("started"),
@@ -100,8 +121,9 @@ export class CallStatistics {
         called.flatMap((method) => method.#handledSeries),
       ],
       grpc_server_handling_seconds: [
-        "The duration of calls.",
-        seriesOf("durations"),
+        "The duration of calls, except for calls that wait for a lock.",
+        called.filter((method) => !WAITING_REGEXP.test(method.#definition.path))
+          .map((method): Series => [method.labels, method.durations]),
       ],
     });
   }

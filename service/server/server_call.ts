@@ -466,6 +466,7 @@ export class ServerCall extends EventEmitter
       throw new DkvError("MALFORMED", "The request has more than one message");
     }
     this.info.method.statistics.received++;
+    this.info.method.statistics.receivedBytes += bytes.length;
     if (this.info.method.definition.requestStream) {
       if (this.#needsDrain) this.#unreadRequests++;
       this.#endReservation = this.uploads?.takeNext() ?? null;
@@ -589,6 +590,7 @@ export class ServerCall extends EventEmitter
       : lengthOf(message);
     this.#responder.sendBody(this.#stream, message, prefixOf(bytes));
     this.info.method.statistics.sent++;
+    this.info.method.statistics.sentBytes += bytes;
   }
 
   #sendHeaders(): void {
@@ -680,6 +682,7 @@ export class ServerCall extends EventEmitter
     this.stopHeartbeats(); // A heartbeat could land in the middle of a message.
     this.#sendHeaders();
     this.#responder.sendBody(this.#stream, data);
+    this.info.method.statistics.sentBytes += data.length;
     return !this.writableNeedDrain;
   }
 

@@ -70,6 +70,12 @@ clusterTest("metrics: every node serves what the documentation lists", {
   for (const name of USED_BY_ALERTS) {
     assert(new RegExp(`^${name}\\b`, "m").test(text), name);
   }
+  for (const side of ["client_grpc", "peer"]) {
+    for (const way of ["received", "sent"]) {
+      const name = `etcd_network_${side}_${way}_bytes_total`;
+      assert(new RegExp(`^${name}\\S* [1-9]`, "m").test(text), name);
+    }
+  }
   if (missingProgram("promtool") === null) await checkMetrics(text);
   const [follower = ""] = await cluster.followers();
   const own = await metricsOf(cluster.address(follower));
