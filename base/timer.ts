@@ -7,7 +7,8 @@
 
 import { realTime } from "./real_time.ts";
 
-type Timer = ReturnType<typeof realTime.setTimeout>;
+/** What the functions that start a timer return. */
+export type Timer = ReturnType<typeof realTime.setTimeout>;
 
 // Browsers refuse to run these four functions as methods of another object, hence `call`.
 

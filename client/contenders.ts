@@ -16,7 +16,12 @@
  * @module
  */
 
-import { clearTimeout, setTimeout, TIMER_MS_MAX } from "../base/timer.ts";
+import {
+  clearTimeout,
+  setTimeout,
+  type Timer,
+  TIMER_MS_MAX,
+} from "../base/timer.ts";
 import { overlap, type Span } from "./span.ts";
 import type { Deadline } from "./transport/deadline.ts";
 
@@ -70,7 +75,7 @@ export class Contender {
   #names: readonly string[] = [];
   /** The contested ranges of this call, by the name of the queue that it has joined for each. */
   #ranges: ReadonlyMap<string, ContestedRange> | undefined;
-  #timer: ReturnType<typeof setTimeout> | undefined;
+  #timer: Timer | undefined;
 
   constructor(
     queues: ConflictQueues,

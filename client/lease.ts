@@ -20,6 +20,7 @@ import {
   clearTimeout,
   performance,
   setTimeout,
+  type Timer,
   TIMER_MS_MAX,
 } from "../base/timer.ts";
 import { CALL_OPTIONS, type CallOptions, checkOptions } from "./arguments.ts";
@@ -95,8 +96,8 @@ export class Lease implements AsyncDisposable {
   readonly signal: AbortSignal = this.#lost.signal;
   /** The number of renewals that have failed in a row. */
   #failures = 0;
-  #renewal: ReturnType<typeof setTimeout> | undefined;
-  #expiry: ReturnType<typeof setTimeout> | undefined;
+  #renewal: Timer | undefined;
+  #expiry: Timer | undefined;
   /** When the lease counts as lost, by `performance.now()`. Each renewal moves it forward. */
   #expiresMs = 0;
   readonly #unwatchJumps = watchJumps(() => void this.#renew());

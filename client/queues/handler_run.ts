@@ -11,7 +11,7 @@
 
 import { DkvError, NOTHING_CHANGED } from "../../base/errors.ts";
 import { isPromise } from "../../base/realms.ts";
-import { after, clearTimeout, delay, setTimeout } from "../../base/timer.ts";
+import { after, clearTimeout, delay, type Timer } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
   CALL_OPTIONS,
@@ -204,7 +204,7 @@ export class HandlerRun {
   /** Created when the handler first reads its signal, or at an abort. */
   #abort: AbortController | undefined;
   #hasReadSignal = false;
-  #graceTimer: ReturnType<typeof setTimeout> | undefined;
+  #graceTimer: Timer | undefined;
   /** Makes `execute` throw without waiting for the handler. */
   #leaveBehind: ((error: Error) => void) | undefined;
   /** The commits in flight. Finishing the message before they have ended would make them fail. */

@@ -24,7 +24,7 @@ import {
   after,
   clearTimeout,
   performance,
-  setTimeout,
+  type Timer,
 } from "../../base/timer.ts";
 import { KEY_VALUE_KEEP_ALIVE } from "../../proto/generated/kvstore_client.ts";
 import type { Owner } from "../owner.ts";
@@ -93,8 +93,8 @@ export class ListenerLease {
   #isQuerying = false;
   /** False once the listener stops, which must not take as long as an outage does. */
   #outlastsOutages = true;
-  #renewalTimer: ReturnType<typeof setTimeout> | undefined;
-  #doubtTimer: ReturnType<typeof setTimeout> | undefined;
+  #renewalTimer: Timer | undefined;
+  #doubtTimer: Timer | undefined;
 
   constructor(owner: Owner, options: ListenerLeaseOptions) {
     this.#owner = owner;

@@ -11,7 +11,7 @@
 
 import { DkvError, hasClass, hasCode } from "../../base/errors.ts";
 import { isAggregateError } from "../../base/realms.ts";
-import { clearTimeout, setTimeout } from "../../base/timer.ts";
+import { clearTimeout, setTimeout, type Timer } from "../../base/timer.ts";
 import { backoffMs } from "../transport/retry.ts";
 import { MirrorTooLargeError } from "../recipes/mirror.ts";
 
@@ -85,7 +85,7 @@ export class RefusedMessages<Message> {
   readonly #timeouts = new Map<Message, number>();
   /** The number of pauses since a refused message last got through. */
   #pauses = 0;
-  #timer: ReturnType<typeof setTimeout> | undefined;
+  #timer: Timer | undefined;
   #isClosed = false;
 
   /** `resume` must run the handler of the message again. */

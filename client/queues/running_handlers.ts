@@ -9,7 +9,7 @@ import {
   after,
   clearTimeout,
   performance,
-  setTimeout,
+  type Timer,
 } from "../../base/timer.ts";
 
 /** What {@linkcode RunningHandlers} needs from a `HandlerRun`. */
@@ -22,7 +22,7 @@ interface Run {
 export class RunningHandlers {
   /** When the time limit of each run ends; Infinity if it has none, or has exceeded it. */
   readonly #endsMs = new Map<Run, number>();
-  #timer: ReturnType<typeof setTimeout> | undefined;
+  #timer: Timer | undefined;
   #timerAtMs = Infinity;
 
   /** Call right before the handler is called. A `timeLimitMs` of 0 means no limit. */

@@ -15,7 +15,12 @@
  */
 
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
-import { clearTimeout, performance, setTimeout } from "../../base/timer.ts";
+import {
+  clearTimeout,
+  performance,
+  setTimeout,
+  type Timer,
+} from "../../base/timer.ts";
 import { HandlerPool, type PoolStream } from "./handler_pool.ts";
 import type { StoreWaits } from "./handler_run.ts";
 import type { Held, ListenerSession } from "./listener_session.ts";
@@ -43,7 +48,7 @@ export class SharedPool extends HandlerPool {
   #hasRetried = false;
   #isSettling = false;
   #isClosed = false;
-  #timer: ReturnType<typeof setTimeout> | undefined;
+  #timer: Timer | undefined;
 
   constructor(concurrency: number, options: SharedPoolOptions) {
     super(concurrency);

@@ -6,7 +6,7 @@
  * @module
  */
 
-import { after, clearTimeout, setTimeout } from "../../base/timer.ts";
+import { after, clearTimeout, type Timer } from "../../base/timer.ts";
 import { isolation, reservedMsOf } from "./isolation.ts";
 import { waitsForStore } from "./job_state.ts";
 import type { Held } from "./listener_session.ts";
@@ -21,7 +21,7 @@ export class SuspectGate {
   #drainEndMs: number | null = null;
   /** The suspect that has started last, and until when it may keep other messages out. */
   #isolated: { readonly held: Held; readonly endMs: number } | null = null;
-  #timer: ReturnType<typeof setTimeout> | undefined;
+  #timer: Timer | undefined;
 
   /** `retry` is called when a wait is over. */
   constructor(retry: () => void) {

@@ -9,7 +9,12 @@
  * @module
  */
 
-import { clearInterval, performance, setInterval } from "../../base/timer.ts";
+import {
+  clearInterval,
+  performance,
+  setInterval,
+  type Timer,
+} from "../../base/timer.ts";
 
 /** The time between two checks. */
 export const CHECK_INTERVAL_MS = 25;
@@ -18,7 +23,7 @@ export const CHECK_INTERVAL_MS = 25;
 type Check = (nowMs: number) => void;
 
 const checks = new Set<Check>();
-let timer: ReturnType<typeof setInterval> | undefined;
+let timer: Timer | undefined;
 
 /**
  * Calls `check` every {@linkcode CHECK_INTERVAL_MS}, until the returned function is called. A

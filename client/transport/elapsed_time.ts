@@ -13,6 +13,7 @@ import {
   clearInterval,
   performance,
   setInterval,
+  type Timer,
   wallClockMs,
 } from "../../base/timer.ts";
 
@@ -34,7 +35,7 @@ const clock = {
 };
 const burst = { wallMs: 0, calls: 0, elapsedMs: 0 };
 const watchers = new Set<() => void>();
-let timer: ReturnType<typeof setInterval> | undefined;
+let timer: Timer | undefined;
 
 /** `performance.now()` plus {@linkcode skippedMs}. @internal */
 export function elapsedMs(): number {

@@ -27,6 +27,7 @@ import {
   performance,
   setInterval,
   setTimeout,
+  type Timer,
 } from "../../base/timer.ts";
 import {
   isLimited,
@@ -283,7 +284,7 @@ export class Endpoints {
   /**
    * The timer that queries the nodes that aren't serving. It runs only while there are such nodes.
    */
-  #recheck: ReturnType<typeof setInterval> | undefined;
+  #recheck: Timer | undefined;
 
   readonly sharding: KnownLayout = new KnownLayout();
   readonly connections: Connections;
@@ -796,7 +797,7 @@ export class Endpoints {
       if (best === null && final !== null) reject(final);
       resolve(best?.endpoint ?? null);
     };
-    const timers: ReturnType<typeof setTimeout>[] = [];
+    const timers: Timer[] = [];
     const query = async (endpoint: Endpoint) => {
       try {
         const { role, leader, notReady } = await this.#query(endpoint);

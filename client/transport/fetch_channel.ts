@@ -14,7 +14,7 @@ import type { Headers } from "../../base/http2/hpack.ts";
 import { MessageReader, prefixOf } from "../../base/http2/message_reader.ts";
 import { toLatin1 } from "../../base/latin1.ts";
 import { encode, type Writer } from "../../base/protobuf.ts";
-import { clearInterval, setInterval } from "../../base/timer.ts";
+import { clearInterval, setInterval, type Timer } from "../../base/timer.ts";
 import {
   type CallHandlers,
   type CallSettings,
@@ -42,7 +42,7 @@ export class FetchChannel extends Channel<FetchCall> {
   readonly #connecting: Connecting;
   readonly #limits: ServerLimits;
   /** The timer that notices silent calls. It runs only while there are calls. */
-  #ticker: ReturnType<typeof setInterval> | undefined;
+  #ticker: Timer | undefined;
   /** The runtime manages the connections, so one channel serves until the client is closed. */
   readonly isUsable = true;
   isEstablished = false;
