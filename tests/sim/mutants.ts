@@ -1230,7 +1230,7 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--groups 3 --only diverge",
     what: "a replica that is known to differ serves reads",
     file: "cluster/group/group.ts",
-    find: "if (this.stateCheck.isDiverged) throw this.divergence;",
+    find: "if (divergence !== null) throw divergence;",
     replace: "",
   },
   {
