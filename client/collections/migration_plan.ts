@@ -22,8 +22,8 @@ export const DELETE_RECORD: unique symbol = Symbol.for("dkv.DELETE_RECORD");
 
 /**
  * Computes the new value of a record. `value` is what a read returns. If a read would throw,
- * `record.error` has the error, and `value` is the stored value, whatever its type; undefined if
- * `record.text` isn't JSON.
+ * `record.error` has the error, and `value` is the stored value, whatever its type. If
+ * `record.text` isn't JSON, `value` is undefined, and any result except `DELETE_RECORD` fails.
  */
 export type MigrateFunction<Old, Input> = (
   value: Old,
@@ -65,7 +65,9 @@ export async function planFor<Old>(
   if (value === DELETE_RECORD) {
     return { outcome: "deleted", writes: [{ type: "delete", key: wholeKey }] };
   }
-  if (value === undefined && old.error !== null) throw old.error;
+  // With `{ ...value, added }`, the function would overwrite a record that it has never seen.
+  const isRepaired = value !== undefined && old.stored !== undefined;
+  if (old.error !== null && !isRepaired) throw old.error;
   const { text } = await rewritten(old, { ...rewrite, value });
   if (isEqual(old.stored, decode(key, text))) {
     return { outcome: "unchanged", writes: [] };

@@ -184,6 +184,14 @@ clientSteps("values", {
       ]);
     },
 
+  async "migrate replaces no record that isn't JSON"(kv) {
+    await putAll(kv, { a: "%PDF" });
+    const users = kv.collection<object>("user/");
+    const migration = users.migrate((user) => ({ ...user, plan: "free" }));
+    assertEquals((await stopOf(migration)).key, "a");
+    assertEquals(await storedTexts(kv), ["%PDF"]);
+  },
+
   "migrate overwrites no other write, and brings no deleted record back":
     async (kv) => {
       const users = kv.collection("user/", User);
