@@ -14,6 +14,12 @@ import {
 } from "../../proto/formats/extended_json.ts";
 import { fieldOf, partAt } from "./json_difference.ts";
 
+/** A stored value, and the schema's output for that value; null if the schema refuses it. */
+interface OldValue {
+  readonly stored: unknown;
+  readonly accepted: { readonly value: unknown } | null;
+}
+
 /**
  * The fields that the schema has `stripped` from `input`, and that an element of a stored array has
  * as unknown fields.
@@ -21,7 +27,7 @@ import { fieldOf, partAt } from "./json_difference.ts";
  * @internal
  */
 export function movedFields(
-  old: { stored: unknown; accepted: { readonly value: unknown } | null },
+  old: OldValue,
   { input, stripped }: { input: unknown; stripped: readonly Path[] },
 ): Path[] {
   if (stripped.length === 0) return [];
@@ -39,13 +45,13 @@ export function movedFields(
 }
 
 /**
- * The first of the `vacated` fields that is lost, and whose element has a newly built element in
- * its place. The program may have meant to edit the old element, or to replace it.
+ * The first of the `vacated` fields that is lost although its element may still be there: a newly
+ * built element has the place of that element, or its known fields.
  *
  * @internal
  */
 export function rebuiltField(
-  old: { stored: unknown; value: unknown },
+  old: OldValue & { value: unknown },
   { input, vacated, moved }: {
     input: unknown;
     /** The stored unknown fields that `input` doesn't have at the same path. */
@@ -53,11 +59,7 @@ export function rebuiltField(
     moved: readonly Path[];
   },
 ): Path | undefined {
-  const candidates = vacated.filter((path) =>
-    isPlainObject(partAt(input, path.slice(0, -1))) &&
-    partAt(input, path) === undefined
-  );
-  if (candidates.length === 0) return undefined;
+  if (vacated.length === 0) return undefined;
   const lost = new Map<string | null, number>();
   const count = (id: string | null, change: number) =>
     lost.set(id, (lost.get(id) ?? 0) + change);
@@ -66,10 +68,16 @@ export function rebuiltField(
   const elementOf = (path: Path) =>
     path.slice(0, path.findLastIndex((step) => typeof step === "number") + 1);
   const before = elementsOf(old.value), after = elementsOf(input);
-  return candidates.find((path) =>
+  const isBuilt = (element: unknown) =>
+    after.has(jsonOf(element)) && !before.has(jsonOf(element));
+  const isReplaced = (path: Path) =>
+    isPlainObject(partAt(input, path.slice(0, -1))) &&
+    partAt(input, path) === undefined &&
+    isBuilt(partAt(input, elementOf(path)));
+  return vacated.find((path) =>
     lost.get(fieldIdAt(old.stored, path))! > 0 &&
     !after.has(jsonOf(partAt(old.value, elementOf(path)))) &&
-    !before.has(jsonOf(partAt(input, elementOf(path))))
+    (isReplaced(path) || isBuilt(partAt(old.accepted?.value, elementOf(path))))
   );
 }
 

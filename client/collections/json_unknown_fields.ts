@@ -86,7 +86,7 @@ export async function withUnknownFields(
       problem: "would lose a field",
       issues: [{ message, path }],
       advice:
-        "copy the element with { ...element }, add the field to the schema, or pass dropUnknownFields",
+        "copy the element with { ...element }, or add the field to the schema; dropUnknownFields would erase all such fields",
     });
   }
   const vacatedPaths = new Set(vacated);

@@ -227,6 +227,18 @@ Deno.test("values: an unknown field never passes to another element", async () =
   );
 });
 
+Deno.test("values: an element that is built anew in another place doesn't lose its unknown fields", async () => {
+  const schema = z.array(z.object({ id: z.number() }));
+  const text = '[{"id":1},{"id":2,"x":1}]';
+  for (const value of [[{ id: 2 }], [{ id: 2 }, { id: 1 }]]) {
+    const update = () => replaced(text, { schema, value });
+    await assertRejects(update, InvalidValueError, "1.x");
+  }
+  const twins = '[{"id":1},{"id":1,"x":1}]';
+  const value = [{ id: 1 }];
+  assertEquals(await replaced(twins, { schema, value }), '[{"id":1}]');
+});
+
 Deno.test("values: an element takes its unknown fields to another array, also a nested array", async () => {
   const cards = z.array(z.object({ id: z.number() }));
   const schema = z.object({
