@@ -5,6 +5,7 @@
  * @module
  */
 
+import { compareBytes } from "../base/byte_order.ts";
 import type { StepTimer } from "../base/step_timer.ts";
 import {
   deadlineOf,
@@ -16,7 +17,7 @@ import { changedAfter } from "./lsm/tree_reader.ts";
 import type { Mvcc } from "./mvcc.ts";
 import type { KeyFilter } from "./ownership.ts";
 import type { Key, KeyRange, StoredEntry } from "./range.ts";
-import type { Rows } from "./rows.ts";
+import type { Rows, ScannedVersion } from "./rows.ts";
 
 /**
  * How many later versions `withLastDeadline` follows at most. Each of them takes a read from the
@@ -31,7 +32,7 @@ export interface KeyHistoryNeeds {
     "get" | "asOf" | "visit" | "positionsSince" | "renewed"
   >;
   readonly rows: Pick<Rows, "scanVersions">;
-  readonly mvcc: Pick<Mvcc, "pointOf">;
+  readonly mvcc: Pick<Mvcc, "pointOf" | "read">;
 }
 
 /** The bounds of one search for changed keys. */
@@ -160,11 +161,20 @@ export class KeyHistory {
       const [own, other] = next ? this.#rows.scanVersions(next, 2) : [];
       // If the next version is a delete, it may be half of a rename, which writes the new key in
       // the following row. The search then continues with the new key.
-      row = own?.type === "delete" && other?.revision === own.revision
-        ? other
-        : own;
-      if (deadlineOf(row?.lease ?? 0n) !== ownMs) break;
+      const mayBeRename = own?.type === "delete" &&
+        other?.revision === own.revision;
+      const successor = mayBeRename ? other : own;
+      if (deadlineOf(successor?.lease ?? 0n) !== ownMs) break;
+      if (mayBeRename && !this.#haveSameValue(row, other)) break;
+      row = successor;
     }
     return lastMs;
+  }
+
+  #haveSameValue(a: ScannedVersion, b: ScannedVersion): boolean {
+    return a.valueBytes === b.valueBytes && compareBytes(
+          this.#mvcc.read(a.position).value,
+          this.#mvcc.read(b.position).value,
+        ) === 0;
   }
 }
