@@ -127,9 +127,6 @@ async function undoWrite(
 ): Promise<Omit<api.UndoResponse, "header">> {
   checkRange(range);
   checkRevision(revision);
-  if (revision === 0) {
-    throw new DkvError("REVISION_INVALID", "No write has the revision 0");
-  }
   const keysMax = service.settings.transactionOperationsMax;
   const bytesMax = commandBytesMaxOf(service.settings);
   const replaced = await service.reads.read(

@@ -341,6 +341,9 @@ export class HistoryView {
   }
 
   *#keysWrittenBy({ range, revision, keysMax }: WriteQuery): Steps<Key[]> {
+    if (revision === 0) {
+      throw new DkvError("REVISION_INVALID", "No write has the revision 0");
+    }
     this.#store().ranges.pointOf(revision);
     // Revision 1 is the empty store, which no write has made.
     if (revision === 1) return [];
