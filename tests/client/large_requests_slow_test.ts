@@ -246,7 +246,7 @@ clientSteps("large requests", {
     for (const keys of [KEYS, long]) {
       await kv.put("last", "");
       const { deleted, revision } = await kv.delete([...keys, "last"]);
-      assertEquals([deleted, revision], [1, 0]);
+      assertEquals([deleted, revision], [1, undefined]);
     }
   },
 
