@@ -206,7 +206,8 @@ export const ERROR_TABLE = {
     class: "precondition",
     grpc: 9,
     http: 409,
-    advice: "undo the later writes first, or make the change by hand",
+    advice:
+      "make the change by hand, or first undo the later changes of that key",
   },
   /** The index doesn't exist, or didn't at the revision of the read. */
   INDEX_NOT_FOUND: {

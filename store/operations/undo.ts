@@ -43,9 +43,6 @@ import { type ErrorResult, errorResult } from "../result.ts";
 import { checkRevision, printable } from "../validate.ts";
 import type { CommandDefinition } from "./definition.ts";
 
-/** Reading the deadline of an old entry follows up to 16 later versions. */
-const DEADLINE_WORK = 4 * WORK.row;
-
 /** Makes the command `undo` from the command `transact`, which makes the changes. */
 export function defineUndo(
   transact: CommandDefinition<Operation, "transact">,
@@ -92,7 +89,7 @@ function* plan(
   undo: Undo,
   store: StoreParts,
 ): Steps<Write[] | ErrorResult | null> {
-  const { revision, keys } = undo;
+  const { revision } = undo;
   const { mvcc } = store;
   if (revision <= mvcc.compactRevision) {
     const text =
@@ -104,32 +101,48 @@ function* plan(
       `Cannot undo revision ${revision}: the store is at revision ${mvcc.revision}`;
     return errorResult("REVISION_FUTURE", text);
   }
-  let isUndone = true;
-  let refusal: ErrorResult | null = null;
-  for (const write of keys) {
-    const { key, value, lease } = write;
-    const now = yield* entryAt(store, { key, revision: mvcc.revision });
-    isUndone &&= isSame(now, value === undefined ? null : { value, lease });
-    if (refusal === null) {
-      const written = yield* entryAt(store, { key, revision });
-      const obstacle = obstacleTo(write, { now, written, store });
-      refusal = obstacle === null ? null : refused(undo, { key, obstacle });
-    }
-    if (refusal !== null && !isUndone) return refusal;
-  }
-  return isUndone ? null : yield* withMigrations(undo, store);
+  const obstacles = yield* obstaclesTo(undo, store);
+  if (obstacles === null) return null;
+  // A migration usually changes the keys, too. Its name tells that no further undo will help.
+  const writes = yield* withMigrations(undo, store);
+  return Array.isArray(writes) ? obstacles.refusal ?? writes : writes;
 }
 
-/** Why a key can't get its earlier value back; null if it can. */
+/** Compares the keys with the write. Null if all keys have their earlier values. */
+function* obstaclesTo(
+  undo: Undo,
+  store: StoreParts,
+): Steps<{ refusal: ErrorResult | null } | null> {
+  let isUndone = true;
+  let refusal: ErrorResult | null = null;
+  for (const { key, value, lease } of undo.keys) {
+    const before = value === undefined ? null : { value, lease };
+    const written = yield* entryAt(store, { key, revision: undo.revision });
+    const now = yield* entryAt(store, { key, revision: store.mvcc.revision });
+    // A renewal is no change, so deadlines only count if the write has changed nothing else.
+    const matches = isSameValue(before, written) ? isSame : isSameValue;
+    const obstacle = matches(now, written)
+      ? obstacleTo(lease, { now, store })
+      : "has changed since";
+    if (obstacle !== null) refusal = refused(undo, { key, obstacle });
+    if (matches(now, before)) continue;
+    isUndone = false;
+    if (obstacle !== null) break;
+  }
+  return isUndone ? null : { refusal };
+}
+
+/** Like `isSame`, but any two deadlines are the same. */
+function isSameValue(a: Content, b: Content): boolean {
+  const haveTtls = a && b && isDeadline(a.lease) && isDeadline(b.lease);
+  return isSame(a, haveTtls ? { value: b.value, lease: a.lease } : b);
+}
+
+/** Why an unchanged key can't get its earlier `lease` or deadline back; null if it can. */
 function obstacleTo(
-  { lease }: Write,
-  { now, written, store }: {
-    now: Content;
-    written: Content;
-    store: StoreParts;
-  },
+  lease: bigint,
+  { now, store }: { now: Content; store: StoreParts },
 ): string | null {
-  if (!isSame(now, written)) return "has changed since";
   // Such a key belongs to a running program, such as the holder of a lock.
   if (isLease(lease) || isLease(now?.lease ?? 0n)) return "has a lease";
   return deadlineOf(lease) <= store.keys.wallTimeMs
@@ -171,16 +184,12 @@ function* withMigrations(
 }
 
 function* entryAt(
-  { mvcc, keyHistory, budget: { meter } }: StoreParts,
+  { mvcc, budget: { meter } }: StoreParts,
   { key, revision }: { key: Key; revision: number },
 ): Steps<StoredEntry | null> {
   const record = mvcc.findAt(key, revision);
-  const hasTtl = isDeadline(record?.lease ?? 0n);
-  const work = workToRead(record?.valueBytes ?? 0) +
-    (hasTtl ? DEADLINE_WORK : 0);
-  if (meter(work)) yield;
-  if (record === undefined) return null;
-  return keyHistory.withLastDeadline(mvcc.read(record.position));
+  if (meter(workToRead(record?.valueBytes ?? 0))) yield;
+  return record === undefined ? null : mvcc.read(record.position);
 }
 
 function refused(

@@ -69,6 +69,32 @@ clientSteps("undo", {
     assertEquals(await textsOf(kv, "note"), ["1"]);
   },
 
+  async "compares no TTLs, unless the write has changed only a TTL"(kv) {
+    const history = new History(kv);
+    const undo = (revision: number) => history.undo({ key: "a", revision });
+    await kv.put("a", "1", { ttlMs: 600_000 });
+    const { revision } = await kv.put("a", "2", { ttlMs: 700_000 });
+    await undo(revision);
+    await kv.expire("a", 800_000);
+    assertEquals(await undo(revision), NOTHING);
+    const shortened = await kv.put("a", "1", { ttlMs: 60_000 });
+    assertEquals((await undo(shortened.revision)).reverted, 1);
+    assertEquals(await undo(shortened.revision), NOTHING);
+    assert((await kv.ttl("a"))! > 700_000);
+  },
+
+  async "gives a key no renewal of another key of its write"(kv) {
+    const ttl = { ttlMs: 60_000 };
+    await kv.atomic().put("code", "1", ttl).put("user/a", "2", ttl).commit();
+    const { revision } = await kv.transaction(async (tx) => {
+      tx.delete("code");
+      await kv.collection("user/").in(tx).update("a", () => 3);
+    }, { returnRevision: true });
+    await kv.expire("user/a", 600_000);
+    await new History(kv).undo({ key: "code", revision: revision! });
+    assert((await kv.ttl("code"))! <= ttl.ttlMs);
+  },
+
   async "changes nothing if an index, a lease or a TTL refuses a key"(kv) {
     const history = new History(kv);
     const deleteAll = async () => {
@@ -207,7 +233,13 @@ clientSteps("undo", {
         );
         await undoD();
         const undoB = await deleted("b");
+        const { revision } = await own.put("c", 9);
         await migrate();
+        const undoC = history.undo({ key: "c", revision });
+        assertMatch(
+          (await rejectsWith("UNDO_REFUSED", undoC)).message,
+          /cents/,
+        );
         await rejectsWith("UNDO_REFUSED", undoE());
         await undoB();
         assertEquals(await own.getMany([..."abcde"]), [

@@ -49,8 +49,8 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/client/undo_slow_test.ts",
     what: "an undo overwrites a key that has changed since",
     file: "store/operations/undo.ts",
-    find: 'if (!isSame(now, written)) return "has changed since";',
-    replace: "",
+    find: '"has changed since"',
+    replace: "null",
   },
   {
     name: "undo-ignores-migrations",
