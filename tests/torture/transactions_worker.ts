@@ -93,7 +93,7 @@ async function randomStep(
 }
 
 async function transact(kv: Keyspace, random: Random): Promise<void> {
-  const { revision: after } = await new LowLevel(kv).transact({});
+  const { storeRevision: after } = await new LowLevel(kv).transact({});
   const key = `log/${crypto.randomUUID()}`;
   const writes = random.below(4) > 0;
   const logged = await kv.transaction(async (tx) => {
