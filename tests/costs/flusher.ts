@@ -13,6 +13,7 @@ import { wrap } from "./counters.ts";
 export class Flusher implements Disposable {
   readonly #trees = new Set<Tree>();
   readonly #spies = new DisposableStack();
+  #isFlushing = false;
 
   constructor() {
     this.#spies.use(wrap(Tree.prototype, "add", (add, args, tree) => {
@@ -25,12 +26,24 @@ export class Flusher implements Disposable {
 
   /** Turns each memtable into a run, and completes the merges that are due then. */
   flush(): void {
+    this.#isFlushing = true;
     for (const tree of this.#trees) {
       completeMerges(tree);
       tree.plan(1);
       completeMerges(tree);
     }
     this.#trees.clear();
+    this.#isFlushing = false;
+  }
+
+  /**
+   * From now on, only `flush` begins merges. Otherwise, the speed of the machine decides which
+   * deleted keys a merge drops, and during which call it reads its pages.
+   */
+  holdMerges(): void {
+    this.#spies.use(wrap(Tree.prototype, "plan", (plan, args) => {
+      if (this.#isFlushing) plan(...args);
+    }));
   }
 
   [Symbol.dispose](): void {

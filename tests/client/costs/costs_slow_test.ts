@@ -35,6 +35,7 @@ needs(
   async (test) => {
     using meter = new Meter();
     using flusher = new Flusher();
+    flusher.holdMerges();
     using _leaves = smallLeaves();
     await using cleanup = new AsyncDisposableStack();
     const start = async (size: number) => {
