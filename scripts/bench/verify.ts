@@ -25,6 +25,7 @@ const RATIO_MIN = 0.9;
 export const verify: Benchmark = {
   usage: `measures puts while all nodes verify their files
   --megabytes N    size of the data in MB (1000)
+  --keys N         further keys with small values, for the check of the keys (200000)
   --puts N         puts in flight (64)
   --seconds N      length of the turns before and after each verification (20)
   --rounds N       number of verifications (3)`,
@@ -40,6 +41,10 @@ export const verify: Benchmark = {
     await closedLoop((n) => kv.put(`old/${n}`, FILLER), {
       count,
       inFlight: 64,
+    });
+    await closedLoop((n) => kv.put(`small/${n}`, VALUE), {
+      count: options.number("keys", 200_000),
+      inFlight: 1000,
     });
     const puts = (until: { forMs: number } | { signal: AbortSignal }) =>
       closedLoop((n) => kv.put(`${n % KEYS}`, VALUE), { inFlight, ...until });
