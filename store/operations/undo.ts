@@ -119,8 +119,10 @@ function* obstaclesTo(
     const before = value === undefined ? null : { value, lease };
     const written = yield* entryAt(store, { key, revision: undo.revision });
     const now = yield* entryAt(store, { key, revision: store.mvcc.revision });
-    // A renewal is no change, so deadlines only count if the write has changed nothing else.
-    const matches = isSameValue(before, written) ? isSame : isSameValue;
+    // A renewal is no change, unless the write itself has only moved the deadline.
+    const isTtlOnly = isSameOrRenewed(before, written) ||
+      isSameOrRenewed(written, before);
+    const matches = isTtlOnly ? isSame : isSameOrRenewed;
     const obstacle = matches(now, written)
       ? obstacleTo(lease, { now, store })
       : "has changed since";
@@ -132,10 +134,11 @@ function* obstaclesTo(
   return isUndone ? null : { refusal };
 }
 
-/** Like `isSame`, but any two deadlines are the same. */
-function isSameValue(a: Content, b: Content): boolean {
-  const haveTtls = a && b && isDeadline(a.lease) && isDeadline(b.lease);
-  return isSame(a, haveTtls ? { value: b.value, lease: a.lease } : b);
+/** Like `isSame`, but `now` may have a later deadline than `earlier`. */
+function isSameOrRenewed(now: Content, earlier: Content): boolean {
+  const isLater = now !== null && earlier !== null && isDeadline(now.lease) &&
+    deadlineOf(now.lease) > deadlineOf(earlier.lease);
+  return isSame(isLater ? { ...now, lease: earlier.lease } : now, earlier);
 }
 
 /** Why an unchanged key can't get its earlier `lease` or deadline back; null if it can. */

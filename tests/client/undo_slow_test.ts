@@ -69,7 +69,7 @@ clientSteps("undo", {
     assertEquals(await textsOf(kv, "note"), ["1"]);
   },
 
-  async "compares no TTLs, unless the write has changed only a TTL"(kv) {
+  async "takes a shortened TTL for a change, but no renewal"(kv) {
     const history = new History(kv);
     const undo = (revision: number) => history.undo({ key: "a", revision });
     await kv.put("a", "1", { ttlMs: 600_000 });
@@ -81,6 +81,9 @@ clientSteps("undo", {
     assertEquals((await undo(shortened.revision)).reverted, 1);
     assertEquals(await undo(shortened.revision), NOTHING);
     assert((await kv.ttl("a"))! > 700_000);
+    const last = await kv.put("a", "3", { keepTtl: true });
+    await kv.expire("a", 60_000);
+    await rejectsWith("UNDO_REFUSED", undo(last.revision));
   },
 
   async "gives a key no renewal of another key of its write"(kv) {
