@@ -25,7 +25,12 @@ export type Footprint =
 /** One thing that a request does, such as writing a key or reading a range. */
 export type Access =
   | StoreAccess
-  | { readonly type: "delete"; readonly range: KeyRange }
+  | {
+    readonly type: "delete";
+    readonly range: KeyRange;
+    /** True if the request deletes only one batch of the range, whatever the range's size. */
+    readonly inBatches?: boolean;
+  }
   /** Read, count or watch the keys of a range. */
   | { readonly type: "read"; readonly range: KeyRange }
   /** Read entries, and put them into the result. */

@@ -13,6 +13,7 @@ import type { Steps } from "../base/scheduler.ts";
 import { WORK } from "../base/work.ts";
 import { QUEUE_KEYS } from "../proto/formats/bookkeeping.ts";
 import {
+  deadlineOf,
   isDeadline,
   isLease,
   leaseOfDeadline,
@@ -236,6 +237,11 @@ export class Keys {
     }
     this.#leases.end(lease);
     return deleted;
+  }
+
+  /** True if the TTL of a key has ended, although the key may not be deleted yet. */
+  isExpired({ lease }: KeyRecord): boolean {
+    return deadlineOf(lease) <= this.wallTimeMs;
   }
 
   get isExpiryDue(): boolean {

@@ -48,7 +48,11 @@ export const DELETE_MATCHES: CommandDefinition<
   /** The number of deleted records tells something about their values, so it is also a read. */
   footprint({ range: { index } }) {
     const range = prefixRange(index.prefix);
-    return all({ type: "read", range }, { type: "delete", range });
+    return all({ type: "read", range }, {
+      type: "delete",
+      range,
+      inBatches: true,
+    });
   },
 
   *apply({ range }, { store: { mvcc, keys, indexReader } }) {

@@ -40,7 +40,7 @@ export const ERASE_TENANT: CommandDefinition<
     const range = prefixRange(`${tenant}/`);
     return all(
       { type: "read", range },
-      { type: "delete", range },
+      { type: "delete", range, inBatches: true },
       { type: "useQueue", queue: range.start, addedBytes: 0 },
     );
   },
