@@ -173,6 +173,12 @@ export class DiskMaintenance {
         this.#options.files.journal.exhausted);
   }
 
+  /** True if what is left of the reserved space is needed for a compaction and a start. */
+  get lacksDeleteRoom(): boolean {
+    return this.#isFull &&
+      this.#options.replicas().some(({ disk }) => disk.rows.isCommitPostponed);
+  }
+
   /**
    * True if the disk is still some way from being full. It measures anew, because a restore writes
    * many megabytes in one tick.

@@ -594,6 +594,7 @@ export class NodeHost<N extends Network = Network> {
         return this.maintenance.isFilling ? "its disk was full lately" : null;
       },
       isDiskTight: () => this.maintenance.isTight,
+      lacksDeleteRoom: () => this.maintenance.lacksDeleteRoom,
       isReserveLow: () => this.maintenance.isReserveLow,
       headroomRefusal: () => {
         if (!this.maintenance.hasHeadroom()) return "noDiskHeadroom";

@@ -143,6 +143,7 @@ export type SharedOutputs = Required<
     | "unfitReason"
     | "isDiskTight"
     | "isReserveLow"
+    | "lacksDeleteRoom"
     | "headroomRefusal"
     | "refusalToRemove"
     | "usersChanged"

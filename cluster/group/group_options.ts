@@ -96,6 +96,8 @@ export interface GroupOutputs {
   isDiskTight(): boolean;
   /** True if the disk is full, and what is left of its reserved space is needed for deletes. */
   isReserveLow(): boolean;
+  /** True if what is left of the reserved space is needed for a compaction and a start. */
+  lacksDeleteRoom(): boolean;
   /** Why a restore would soon make this node refuse the writes of other databases; else null. */
   headroomRefusal(): RefusalCode | null;
   /** True if the disk is so full that this replica cannot even accept entries from a leader. */

@@ -61,7 +61,7 @@ export const ROUTINE_REASONS: readonly string[] = [
   PREFERRED,
 ];
 
-type Space = "enough" | "full" | "reserveLow";
+type Space = "enough" | "full" | "reserveLow" | "noDeleteRoom";
 
 export interface LeadershipOptions {
   readonly core: Pick<
@@ -77,7 +77,11 @@ export interface LeadershipOptions {
   };
   readonly outputs: Pick<
     GroupOutputs,
-    "writeRefusal" | "isReserveLow" | "headroomRefusal" | "unfitReason"
+    | "writeRefusal"
+    | "isReserveLow"
+    | "lacksDeleteRoom"
+    | "headroomRefusal"
+    | "unfitReason"
   >;
   /** Queues a transfer of leadership for the next Ready cycle. */
   readonly enqueue: (input: Input & { type: "transfer" }) => void;
@@ -101,6 +105,8 @@ export class Leadership {
   readonly #full = new Set<MemberId>();
   /** The voters among them that have also reported that their reserved space runs low. */
   readonly #lowOnReserve = new Set<MemberId>();
+  /** The voters among them that have no room for deletes either. */
+  readonly #withoutDeleteRoom = new Set<MemberId>();
   /** The voters that have reported that they have no headroom for bulk work, with their reasons. */
   readonly #withoutHeadroom = new Map<MemberId, RefusalCode>();
   /** The tick at which the role last changed, or at which this replica last tried a transfer. */
@@ -162,6 +168,15 @@ export class Leadership {
   }
 
   /**
+   * True if the leader must also refuse deletes, and pause the expiry: its own disk, or too many
+   * other disks, only have the room for a compaction and a start.
+   */
+  get lacksDeleteRoom(): boolean {
+    return this.#options.outputs.lacksDeleteRoom() ||
+      this.#hasNoQuorumWithout(this.#withoutDeleteRoom);
+  }
+
+  /**
    * During bulk work: why the leader must hold back the steps that need headroom;
    * null if it needn't. One running follower without headroom is reason enough, because the other
    * databases on its node would lose a replica.
@@ -208,6 +223,7 @@ export class Leadership {
   get #space(): Space {
     const { outputs } = this.#options;
     if (outputs.writeRefusal() === null) return "enough";
+    if (outputs.lacksDeleteRoom()) return "noDeleteRoom";
     return outputs.isReserveLow() ? "reserveLow" : "full";
   }
 
@@ -246,6 +262,7 @@ export class Leadership {
       ...isFull && { diskFull: true },
       ...canStandIn && { canStandIn },
       ...outputs.isReserveLow() && { reserveLow: true },
+      ...outputs.lacksDeleteRoom() && { noDeleteRoom: true },
       unfit: true,
     };
   }
@@ -272,6 +289,9 @@ export class Leadership {
     else this.#full.delete(from);
     if (reserveLow && this.#full.has(from)) this.#lowOnReserve.add(from);
     else this.#lowOnReserve.delete(from);
+    if (message.noDeleteRoom && this.#full.has(from)) {
+      this.#withoutDeleteRoom.add(from);
+    } else this.#withoutDeleteRoom.delete(from);
     if (message.headroomRefusal && isVoter(configuration, from)) {
       this.#withoutHeadroom.set(from, message.headroomRefusal);
     } else this.#withoutHeadroom.delete(from);
@@ -292,6 +312,7 @@ export class Leadership {
     this.#reported = null;
     this.#full.clear();
     this.#lowOnReserve.clear();
+    this.#withoutDeleteRoom.clear();
     this.#withoutHeadroom.clear();
     this.#sinceTick = this.#spaceTick = this.#ticks;
   }

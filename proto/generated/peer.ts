@@ -1000,6 +1000,8 @@ export interface HeartbeatReply {
    * headroom for more data.
    */
   readonly headroomRefusal?: RefusalCode | undefined;
+  /** The follower's disk only has the room for a compaction and a start. */
+  readonly noDeleteRoom?: boolean | undefined;
 }
 
 export function writeHeartbeatReply(writer: pb.Writer, message: HeartbeatReply): void {
@@ -1023,6 +1025,9 @@ export function writeHeartbeatReply(writer: pb.Writer, message: HeartbeatReply):
   }
   if (message.headroomRefusal !== undefined) {
     writer.int64(12, numberOfRefusalCode(message.headroomRefusal));
+  }
+  if (message.noDeleteRoom !== undefined) {
+    writer.boolean(13, message.noDeleteRoom);
   }
 }
 
@@ -2599,6 +2604,7 @@ function readHeartbeatReplyInMessage<Tag extends string>(reader: pb.Reader, type
   let $canStandIn: HeartbeatReply["canStandIn"];
   let $applied: HeartbeatReply["applied"];
   let $headroomRefusal: HeartbeatReply["headroomRefusal"];
+  let $noDeleteRoom: HeartbeatReply["noDeleteRoom"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -2617,6 +2623,10 @@ function readHeartbeatReplyInMessage<Tag extends string>(reader: pb.Reader, type
         $reserveLow = reader.bool();
         break;
       }
+      case 104: {
+        $noDeleteRoom = reader.bool();
+        break;
+      }
       case 64: {
         $canStandIn = reader.bool();
         break;
@@ -2629,10 +2639,10 @@ function readHeartbeatReplyInMessage<Tag extends string>(reader: pb.Reader, type
         $headroomRefusal = readRefusalCode(reader);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 7, 8, 9, 12]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 7, 13, 8, 9, 12]);
     }
   }
-  return { type, from: "", to: "", term: 0, readRound: $readRound, diskFull: $diskFull, unfit: $unfit, reserveLow: $reserveLow, canStandIn: $canStandIn, applied: $applied, headroomRefusal: $headroomRefusal };
+  return { type, from: "", to: "", term: 0, readRound: $readRound, diskFull: $diskFull, unfit: $unfit, reserveLow: $reserveLow, canStandIn: $canStandIn, applied: $applied, headroomRefusal: $headroomRefusal, noDeleteRoom: $noDeleteRoom };
 }
 
 function readVoteInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {

@@ -60,6 +60,7 @@ export function testOutputs(
     refused: () => {},
     writeRefusal: () => null,
     isDiskTight: () => false,
+    lacksDeleteRoom: () => false,
     isReserveLow: () => false,
     headroomRefusal: () => null,
     diskExhausted: () => false,
