@@ -61,8 +61,7 @@ export const LIMITS = {
   nestedOperationsMax: 30_000,
   /**
    * The work of a transaction with writes, for which later writes to its database or shard wait.
-   * One unit is about the write of one key or entry of an index. Deletes don't count, and the
-   * transactions of etcd's API have no such limit.
+   * One unit is about the write or the delete of one key or entry of an index.
    */
   transactionWorkMax: 1_000_000,
   /**
@@ -72,8 +71,8 @@ export const LIMITS = {
   readWorkMax: 5_000_000,
   /**
    * The bytes that one write or transaction stores besides its request. Index entries count as for
-   * `indexBytesPerRecordMax`. Copies of messages, such as the runs of a schedule, count three
-   * times.
+   * `indexBytesPerRecordMax`. Each key of a range that is deleted atomically counts twice its
+   * length and 128 bytes. Copies of messages, such as the runs of a schedule, count three times.
    */
   derivedBytesMax: 32 * MIB,
   /**

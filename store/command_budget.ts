@@ -10,7 +10,6 @@
  *   and proposes it again (`service/write_queue.ts`). Otherwise, thousands of commands could pass
  *   the same check, and each use a whole budget while all other writes wait.
  *
- * Removals aren't counted, so that they are always possible. Like all work, they pause (`pace.ts`).
  * The counts decide whether a command is refused, so all replicas must count the same work.
  *
  * @see docs/decisions.md#each-command-has-a-budget
@@ -51,12 +50,14 @@ export interface CommandBudgetNeeds {
  */
 const COPY_WEIGHT = 3;
 
+const DELETE_ADVICE =
+  "dkv del, and the client's delete outside of a transaction, delete any range in batches";
+
 /** The budget of the command that the store is applying. */
 export class CommandBudget {
   readonly #store: CommandBudgetNeeds;
   #work = 0;
   #derivedBytes = 0;
-  #isLimited = false;
   #isCheckOutdated = false;
   /** Counting ends once this is set, because replicas notice it at different pauses. */
   #refusal: ErrorResult | null = null;
@@ -65,13 +66,10 @@ export class CommandBudget {
     this.#store = store;
   }
 
-  begin({ request, deferReads, checkedAtWork }: Command): void {
+  begin({ checkedAtWork }: Command): void {
     const { state, limits } = this.#store;
     this.#work = this.#derivedBytes = 0;
     this.#refusal = null;
-    // Only etcd's API defers reads. The limits of sizes bound all commands but transactions.
-    this.#isLimited = request.type === "revert" || request.type === "undo" ||
-      request.type === "transact" && !deferReads;
     this.#isCheckOutdated = checkedAtWork !== undefined &&
       state.work - checkedAtWork > limits.uncheckedWorkMax;
   }
@@ -106,12 +104,13 @@ export class CommandBudget {
     this.#work += work;
     if (this.#isCheckOutdated && this.#work > smallWriteWorkMax) {
       this.#refusal = SENT_BACK;
-    } else if (this.#isLimited && this.#work > max) {
+    } else if (this.#work > max) {
       const units = Math.ceil(this.#work);
       this.#refusal = errorResult(
         "REQUEST_TOO_LARGE",
         `The transaction was stopped after ${units} units of work, at most ${max} ` +
-          "(transactionWorkMax). Change fewer records or messages, or narrow its queries and counts",
+          "(transactionWorkMax). Change fewer records or messages, or narrow its queries and counts. " +
+          DELETE_ADVICE,
       );
     }
   }
@@ -123,8 +122,8 @@ export class CommandBudget {
     if (this.#derivedBytes <= max) return;
     this.#refusal ??= errorResult(
       "REQUEST_TOO_LARGE",
-      "The index entries and the copied messages of the write count as " +
-        `${this.#derivedBytes} bytes or more, at most ${max} (derivedBytesMax)`,
+      "The deleted keys, index entries and copied messages of the write count as " +
+        `${this.#derivedBytes} bytes or more, at most ${max} (derivedBytesMax). ${DELETE_ADVICE}`,
     );
   }
 

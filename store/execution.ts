@@ -6,7 +6,7 @@
  * ```text
  *   1. the footprint               duplicate keys
  *   2. `apply` of each operation   comparisons, unknown leases, invalid values
- *   3. the announced writes        their entries in indexes, and duplicates among them
+ *   3. the announced writes        the deleted keys, entries in indexes, and duplicates among them
  *   4. the announced reads         invalid revisions, a result that is too large
  *   5. the changes and the reads, in order, which can't fail
  * ```
@@ -19,8 +19,10 @@
 
 import type { Steps } from "../base/scheduler.ts";
 import { WORK, workToCount, workToRead } from "../base/work.ts";
+import type { Tuples } from "../proto/formats/index_entry.ts";
 import type { Index } from "../proto/generated/kvstore.ts";
 import type { CommandBudget } from "./command_budget.ts";
+import { reserveDelete } from "./delete_cost.ts";
 import { findDuplicateWrite } from "./duplicate_writes.ts";
 import {
   type Footprint,
@@ -145,6 +147,10 @@ export class Execution {
 
   /** The announced writes that matter for indexes; undefined as long as there are none. */
   #indexCheck: WriteCheck | undefined;
+  /** The announced deletes whose cost depends on the state; undefined as long as there are none. */
+  #deletes: KeyRange[] | undefined;
+  /** The tuples of the records that are deleted by their keys, so that each is parsed only once. */
+  #deletedTuples: Map<Key, Tuples[]> | undefined;
   #queueChanges: QueueChange[] | undefined;
 
   constructor(
@@ -248,10 +254,21 @@ export class Execution {
     if (this.#store.indexUpkeep.hasIndexes) {
       (this.#indexCheck ??= new WriteCheck(this.#store)).addDelete(range);
     }
+    if (
+      isOneKey(range) && this.#store.indexUpkeep.covering(range.start) === null
+    ) {
+      this.budget.reserve(WORK.row);
+    } else (this.#deletes ??= []).push(range);
     if (this.#announced === null) return;
     const count = isOneKey(range) ? 1 : this.mvcc.count(range, 0);
     this.keys.pace.spend(workToCount(count));
     this.#announced.deletes.push({ range, count });
+  }
+
+  /** Makes the announced delete of one key, in the second phase. False if the key doesn't exist. */
+  delete(key: Key): boolean {
+    const oldTuples = this.#deletedTuples?.get(key);
+    return this.keys.delete(key, this.revision, { oldTuples });
   }
 
   /**
@@ -340,6 +357,7 @@ export class Execution {
     const owned: Key[] = [];
     for (const { key, valueBytes } of mvcc.existing(range)) {
       while (!pace.take()) yield;
+      this.budget.reserve(WORK.visit);
       if (!isOwned(key)) continue;
       owned.push(key);
       const error = this.spend(ENTRY_OVERHEAD_BYTES + key.length + valueBytes);
@@ -389,7 +407,8 @@ export class Execution {
 
   /** False if {@linkcode Execution.checkAnnounced} has nothing to check. */
   get hasChecksLeft(): boolean {
-    return this.#indexCheck !== undefined || this.#selections.length > 0;
+    return this.#indexCheck !== undefined || this.#deletes !== undefined ||
+      this.#selections.length > 0;
   }
 
   /**
@@ -398,6 +417,9 @@ export class Execution {
    * operation, if it has failed. An earlier value that an index refuses goes before that error.
    */
   *checkAnnounced(failure: ErrorResult | null): Steps<ErrorResult | null> {
+    if (failure === null && this.#deletes !== undefined) {
+      for (const range of this.#deletes) yield* this.#reserveDeletes(range);
+    }
     const check = this.#indexCheck;
     const refusal = check === undefined
       ? failure
@@ -418,6 +440,27 @@ export class Execution {
       if (tooLarge !== null) return tooLarge;
     }
     return null;
+  }
+
+  /** Counts the keys of a range in the budget. A key in two ranges counts twice. */
+  *#reserveDeletes(range: KeyRange): Steps<void> {
+    const store = this.#store;
+    if (this.budget.meter(WORK.lookup)) yield;
+    if (isOneKey(range)) {
+      const record = this.mvcc.find(range.start);
+      const tuples = record &&
+        (yield* reserveDelete(record, store, { isKeyFree: true }));
+      if (tuples) (this.#deletedTuples ??= new Map()).set(range.start, tuples);
+      return;
+    }
+    const isOwned = store.ownership.currentFilter;
+    let isKeyFree = range === this.#deletes![0];
+    for (const record of this.mvcc.existing(range)) {
+      if (this.budget.meter(WORK.visit)) yield;
+      if (isOwned !== null && !isOwned(record.key)) continue;
+      yield* reserveDelete(record, store, { isKeyFree });
+      isKeyFree = false;
+    }
   }
 
   #checkRevision(revision: number): ErrorResult | null {

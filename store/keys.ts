@@ -41,6 +41,11 @@ export interface KeyWrite {
   readonly ttlMs?: number | undefined;
 }
 
+export interface DeleteOptions extends Pick<RecordEntries, "oldTuples"> {
+  /** True if the key is deleted because its TTL or its lease ran out. */
+  readonly isExpired?: boolean;
+}
+
 /** What {@linkcode Keys} needs from the store. */
 export interface KeysNeeds {
   readonly mvcc: Pick<
@@ -183,9 +188,9 @@ export class Keys {
   }
 
   /** Deletes a key at `revision`. Returns false if the key doesn't exist. */
-  delete(key: Key, revision: number): boolean {
+  delete(key: Key, revision: number, options?: DeleteOptions): boolean {
     const record = this.#mvcc.find(key);
-    if (record !== undefined) this.deleteRecord(record, revision);
+    if (record !== undefined) this.deleteRecord(record, revision, options);
     return record !== undefined;
   }
 
@@ -211,8 +216,21 @@ export class Keys {
    * Deletes a key that exists. The caller has its record already, which saves a search in the
    * index.
    */
-  deleteRecord(record: KeyRecord, revision: number): void {
-    this.#delete(record, { revision, isExpired: false });
+  deleteRecord(
+    record: KeyRecord,
+    revision: number,
+    options: DeleteOptions = {},
+  ): void {
+    this.#indexes.remove(record, revision, options);
+    this.#recordEvent(this.#mvcc.change({
+      type: "delete",
+      key: record.key,
+      record,
+      value: NO_BYTES,
+      lease: 0n,
+      revision,
+      isExpired: options.isExpired ?? false,
+    }));
   }
 
   /**
@@ -230,7 +248,7 @@ export class Keys {
         record?.lease === lease,
         "A lease has a key that isn't attached to it",
       );
-      this.#delete(record, { revision, isExpired });
+      this.deleteRecord(record, revision, { isExpired });
       if (this.hasUpkeep) yield* this.finishUpkeep();
       if (key.startsWith(QUEUE_KEYS)) this.#endedBookkeeping.push(record);
       if (isOwned === null || isOwned(key)) deleted++;
@@ -254,7 +272,7 @@ export class Keys {
     while (this.isExpiryDue) {
       while (!this.pace.take()) yield;
       const record = this.#mvcc.nextToExpire;
-      this.#delete(record, { revision, isExpired: true });
+      this.deleteRecord(record, revision, { isExpired: true });
       if (this.hasUpkeep) yield* this.finishUpkeep();
       if (record.key.startsWith(QUEUE_KEYS)) {
         this.#endedBookkeeping.push(record);
@@ -281,22 +299,6 @@ export class Keys {
     return ttlMs === undefined
       ? lease
       : leaseOfDeadline(this.wallTimeMs + ttlMs);
-  }
-
-  #delete(
-    record: KeyRecord,
-    { revision, isExpired }: { revision: number; isExpired: boolean },
-  ): void {
-    this.#indexes.remove(record, revision);
-    this.#recordEvent(this.#mvcc.change({
-      type: "delete",
-      key: record.key,
-      record,
-      value: NO_BYTES,
-      lease: 0n,
-      revision,
-      isExpired,
-    }));
   }
 
   /**

@@ -156,11 +156,15 @@ export class IndexUpkeep {
   }
 
   /** Notes that a key loses its entries, if it has any. */
-  remove(old: KeyRecord, revision: number): void {
+  remove(
+    old: KeyRecord,
+    revision: number,
+    { oldTuples }: Pick<RecordEntries, "oldTuples">,
+  ): void {
     const { key } = old;
     const indexes = this.#definitions.covering(key);
     if (indexes !== null) {
-      this.replace({ key, indexes, tuples: [] }, old, revision);
+      this.replace({ key, indexes, tuples: [], oldTuples }, old, revision);
     }
   }
 

@@ -12,7 +12,6 @@ import type { Steps } from "../../base/scheduler.ts";
 import { WORK } from "../../base/work.ts";
 import { isUnindexable, type Tuple } from "../../proto/formats/index_entry.ts";
 import type { CommandBudget } from "../command_budget.ts";
-import type { StoreLimits } from "../limits.ts";
 import type { Mvcc } from "../mvcc.ts";
 import { isOneKey, type Key, type KeyRange } from "../range.ts";
 import { RangeIndex } from "../range_index.ts";
@@ -34,11 +33,7 @@ import type { IndexUpkeep, RecordEntries } from "./upkeep.ts";
 export interface WriteCheckNeeds {
   readonly mvcc: Pick<Mvcc, "find" | "visit" | "existing" | "timer">;
   readonly indexUpkeep: Pick<IndexUpkeep, "storedTuples">;
-  readonly budget: Pick<
-    CommandBudget,
-    "meter" | "reserve" | "reserveBytes" | "work"
-  >;
-  readonly limits: Pick<StoreLimits, "transactionWorkMax">;
+  readonly budget: Pick<CommandBudget, "meter" | "reserve" | "reserveBytes">;
 }
 
 /** The put of a key that indexes cover. */
@@ -76,7 +71,7 @@ export class WriteCheck {
 
   /** Call after the last put. Returns the error if an index refuses a value, or null. */
   *computeEntries(): Steps<ErrorResult | null> {
-    const { mvcc, indexUpkeep, budget, limits } = this.#store;
+    const { mvcc, indexUpkeep, budget } = this.#store;
     const { meter } = budget;
     for (const put of this.#announced) {
       if (mvcc.timer.isUp) yield;
@@ -88,11 +83,7 @@ export class WriteCheck {
         }
         tuples.push(found);
       }
-      // A transaction of etcd's API goes on beyond the limit. It then parses each old version when
-      // it replaces that version, so that it needn't hold the entries of all of them.
-      const old = budget.work > limits.transactionWorkMax
-        ? undefined
-        : mvcc.find(key);
+      const old = mvcc.find(key);
       const oldTuples = old &&
         (yield* indexUpkeep.storedTuples(old, { indexes, meter }));
       const entries = { key, indexes, tuples, oldTuples };
@@ -111,10 +102,12 @@ export class WriteCheck {
       const stale = tuplesWithout(before, after);
       const kept = before.length - stale.length;
       const bytes = entriesBytes(key, after);
-      budget.reserveBytes(bytes);
+      const staleBytes = entriesBytes(key, stale);
+      // With the sum, a record with the most entries could never be replaced.
+      budget.reserveBytes(Math.max(bytes, staleBytes));
       budget.reserve(
         (stale.length + after.length - kept) * WORK.row + kept * WORK.lookup +
-          (bytes + entriesBytes(key, stale)) * WORK.writtenByte,
+          (bytes + staleBytes) * WORK.writtenByte,
       );
     }
   }

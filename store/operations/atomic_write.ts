@@ -33,6 +33,7 @@ import {
 import { DkvError } from "../../base/errors.ts";
 import { NO_BYTES } from "../../base/protobuf.ts";
 import type { AtomicWrite, Mutation } from "../../proto/generated/entry.ts";
+import { reserveDelete } from "../delete_cost.ts";
 import type { Access } from "../footprint.ts";
 import type { StoreParts } from "../parts.ts";
 import { type Key, rangeOf } from "../range.ts";
@@ -144,6 +145,10 @@ export const ATOMIC_WRITE: CommandDefinition<AtomicWrite, "atomicWrite"> = {
         mutate(mutation, { database, overlay, store });
       if (error !== null) return error;
     }
+    if (store.indexUpkeep.hasIndexes) {
+      yield* budget.guard(reserveReplaced(overlay, store));
+    }
+    if (budget.refusal !== null) return budget.refusal;
     const stampCount = yield* commit(request, { overlay, store });
     return stampCount === 0
       ? { type, revision: mvcc.revision, failedChecks }
@@ -168,6 +173,16 @@ function accessOf(mutation: Mutation, database: string): Access {
     lease: 0n,
     rewritesValue: !("expireAtMs" in mutation),
   };
+}
+
+/** Counts the index entries of the records that other APIs have written under the changed keys. */
+function* reserveReplaced(overlay: Overlay, store: StoreParts): Steps<void> {
+  for (const [key, pending] of overlay) {
+    if (pending === null || store.indexUpkeep.covering(key) === null) continue;
+    if (store.budget.meter(WORK.lookup)) yield;
+    const record = store.mvcc.find(key);
+    if (record) yield* reserveDelete(record, store, { isKeyFree: true });
+  }
 }
 
 /** The work of reading and decoding the numbers of a mutation. */

@@ -1,5 +1,6 @@
 /**
- * `delete` deletes a key, or all keys of a range.
+ * `delete` deletes a key, or all keys of a range, in one revision. So a range must fit into the
+ * budget of a transaction.
  *
  * @module
  */
@@ -55,9 +56,10 @@ function* prepareAmongForeign(
 /** The second phase of a delete. It calls `readPrevious` before it deletes anything. */
 function changeOf(
   range: KeyRange,
-  { keys, mvcc, revision }: Execution,
+  execution: Execution,
   readPrevious: () => Work<Selected>,
 ): PreparedChange {
+  const { keys, mvcc, revision } = execution;
   const resultOf = (
     { entries: previous, deferred }: Selected,
     deleted: number,
@@ -68,7 +70,7 @@ function changeOf(
     );
   const deleteAfter = (previous: Selected): Work<OperationResult> =>
     isOneKey(range)
-      ? resultOf(previous, Number(keys.delete(range.start, revision)))
+      ? resultOf(previous, Number(execution.delete(range.start)))
       : mapSteps(
         keys.deleteRange(range, revision),
         (deleted) => resultOf(previous, deleted),

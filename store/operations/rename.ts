@@ -26,7 +26,7 @@ export const RENAME: OperationDefinition<RenameRequest> = {
   }),
 
   apply({ from, to }, execution) {
-    const { mvcc, keys, revision } = execution;
+    const { mvcc, revision } = execution;
     const record = mvcc.find(from);
     if (record === undefined) {
       return errorResult("KEY_NOT_FOUND", `Key not found: ${printable(from)}`);
@@ -40,7 +40,7 @@ export const RENAME: OperationDefinition<RenameRequest> = {
     if (error !== null) return error;
     execution.announceDelete(rangeOf(from));
     return () => {
-      if (from !== to) keys.delete(from, revision);
+      if (from !== to) execution.delete(from);
       return { type: "rename", revision, version: execution.put(write) };
     };
   },

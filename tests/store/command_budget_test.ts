@@ -11,6 +11,7 @@ import { emptyStore } from "./fake_rows.ts";
 import {
   applyEntry,
   del,
+  delRange,
   enqueue,
   indexQuery,
   outcome,
@@ -20,6 +21,7 @@ import {
 
 const INDEX = { prefix: "r/", name: "list", fields: ["list"], unique: false };
 const KEYS = Array.from({ length: 20 }, (_, at) => `r/${at}`);
+const RECORDS = { start: "r/", end: "r0" };
 const RECORD = JSON.stringify({
   list: Array.from({ length: 100 }, (_, at) => at),
 });
@@ -98,6 +100,11 @@ const REFUSED: Record<string, [Request, RegExp]> = {
     transact(...KEYS.slice(12).map((key) => put(key))),
     /transactionWorkMax/,
   ],
+  "deleted records": [
+    transact(...KEYS.slice(12).map(del)),
+    /transactionWorkMax.*dkv del/,
+  ],
+  "records in a range": [delRange(RECORDS), /transactionWorkMax.*dkv del/],
   "compared entries": [{
     ...transact(put("a")),
     compares: [{ key: "", relation: "equal", queried }],
@@ -120,21 +127,29 @@ for (const [name, [request, limit]] of Object.entries(REFUSED)) {
   });
 }
 
-Deno.test("command budget: deletes, and the transactions of etcd, are never refused for their work", () => {
-  const [removing, ofEtcd, nested] = [
-    filledStore(),
-    filledStore(),
-    filledStore(),
-  ];
-  assertEquals(outcome(apply(removing, transact(...KEYS.map(del)))), "ok");
-  assertEquals(outcome(apply(ofEtcd, OVERWRITES, { deferReads: true })), "ok");
-  assertEquals(
-    outcome(apply(nested, transact(OVERWRITES), { deferReads: true })),
-    "ok",
-  );
-  for (const store of [removing, ofEtcd, nested]) {
-    assertEquals(store.contents.indexes?.entries, 0);
+Deno.test("command budget: it also covers the requests of etcd", () => {
+  for (
+    const request of [OVERWRITES, transact(OVERWRITES), delRange(RECORDS, true)]
+  ) {
+    const result = apply(filledStore(), request, { deferReads: true });
+    assertEquals(outcome(result), "REQUEST_TOO_LARGE");
   }
+});
+
+Deno.test("command budget: a hundredth of it deletes 1,000 keys of 100 bytes, but not 1,100", () => {
+  const { store } = emptyStore({
+    transactionWorkMax: LIMITS.transactionWorkMax / 100,
+    derivedBytesMax: LIMITS.derivedBytesMax / 100,
+  });
+  const keys = Array.from(
+    { length: 1100 },
+    (_, at) => `r/${1000 + at}`.padEnd(100),
+  );
+  applyEntry(store, keys.map((key) => put(key)));
+  assertEquals(outcome(apply(store, delRange(RECORDS))), "REQUEST_TOO_LARGE");
+  assertEquals(store.metrics.keys, 1100);
+  apply(store, delRange({ ...RECORDS, end: keys[1000]! }));
+  assertEquals(store.metrics.keys, 100);
 });
 
 Deno.test("command budget: after an outdated check, only a large write is sent back, and it can be repeated", () => {

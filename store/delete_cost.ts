@@ -1,0 +1,51 @@
+/**
+ * Counts deletes in the budget of a command, before the command changes anything. A delete writes
+ * the key once more, and also each of its index entries, and all these rows stay in memory until
+ * the log entry has ended.
+ *
+ * @module
+ */
+
+import type { Steps } from "../base/scheduler.ts";
+import { WORK, workToWrite } from "../base/work.ts";
+import { isUnindexable, type Tuples } from "../proto/formats/index_entry.ts";
+import type { CommandBudget } from "./command_budget.ts";
+import { entriesBytes, ENTRY_OVERHEAD_BYTES } from "./indexes/entries.ts";
+import type { IndexUpkeep } from "./indexes/upkeep.ts";
+import type { KeyRecord } from "./key_index/key_index.ts";
+
+/** A deleted key is also an event for watchers, and may leave a lease or the order of expiry. */
+const KEY_WEIGHT = 2;
+
+export interface DeleteCostNeeds {
+  readonly indexUpkeep: Pick<IndexUpkeep, "covering" | "storedTuples">;
+  readonly budget: Pick<CommandBudget, "meter" | "reserve" | "reserveBytes">;
+}
+
+/**
+ * Counts the delete of a key that exists. `isKeyFree` leaves out the bytes of the key itself: set
+ * it if the request names the key, and for the first key of a range, so that any single record
+ * fits. Returns the record's tuples, with which `Keys.deleteRecord` needn't parse the record again.
+ */
+export function* reserveDelete(
+  record: KeyRecord,
+  { indexUpkeep, budget }: DeleteCostNeeds,
+  { isKeyFree = false } = {},
+): Steps<Tuples[] | undefined> {
+  const { key } = record;
+  const { meter } = budget;
+  if (!isKeyFree) {
+    budget.reserveBytes(KEY_WEIGHT * (key.length + ENTRY_OVERHEAD_BYTES));
+  }
+  if (meter(workToWrite(key.length))) yield;
+  const indexes = indexUpkeep.covering(key);
+  if (indexes === null) return undefined;
+  const stored = yield* indexUpkeep.storedTuples(record, { indexes, meter });
+  for (const tuples of stored) {
+    if (isUnindexable(tuples)) continue;
+    const bytes = entriesBytes(key, tuples);
+    budget.reserveBytes(bytes);
+    budget.reserve(tuples.length * WORK.row + bytes * WORK.writtenByte);
+  }
+  return stored;
+}
