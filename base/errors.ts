@@ -89,6 +89,13 @@ export class DkvError extends Error {
   declare readonly key?: string;
   /** For UNIQUE_VIOLATION: the key of the record that has the value, if the caller may read it. */
   declare readonly otherKey?: string;
+  /** For the delete of a range that has stopped midway: how many keys are known to be deleted. */
+  declare readonly deleted?: number;
+  /** With `deleted`: the moments between which `History.revert` brings these keys back. */
+  declare readonly period?: {
+    readonly since: number | Date;
+    readonly until: number | Date;
+  };
   readonly #violation: IndexViolation | undefined;
   readonly #isStored: boolean;
 

@@ -202,9 +202,13 @@ export const LIMITS = {
   indexBuildStepRecords: 500,
   /** The entries of a dropped index that one step deletes. */
   indexDeleteStepEntries: 2000,
-  /** A batch of a delete by a query ends once it has deleted this many records and entries. */
-  queryDeleteBatchKeys: 4000,
-  /** A batch of a delete by a query also ends once its records have this size. */
+  /** A range with this many keys in a shard is deleted in one batch, if a transaction could. */
+  singleBatchKeysMax: 1000,
+  /** A batch of a delete looks at this many keys, including the keys that it leaves alone. */
+  deleteBatchVisitsMax: 10_000,
+  /** A batch of a larger delete ends once it has deleted this many keys and index entries. */
+  queryDeleteBatchKeys: 1000,
+  /** Such a batch also ends once its keys and values have this size. */
   queryDeleteBatchBytes: 4 * MIB,
   /** The number of users, and also the number of roles. */
   usersMax: 100_000,

@@ -12,8 +12,10 @@ import { attemptText, DkvError, OutcomeUnknownError } from "./errors.ts";
  * index whose build has failed. It has the code of its cause, and `noEffect` is false.
  */
 export class LeftoverError extends DkvError {
-  constructor(cause: DkvError) {
-    super(cause.code, attemptText(cause), {
+  /** `known` says what was left behind, unless the message of the cause does. */
+  constructor(cause: DkvError, known?: string) {
+    const text = attemptText(cause);
+    super(cause.code, known === undefined ? text : `${known}: ${text}`, {
       advice: cause.advice,
       cause,
       violation: cause.violation,

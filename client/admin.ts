@@ -83,7 +83,7 @@ export class Admin extends ClusterAdmin {
    * working.
    *
    * It takes several writes, each with the timeout of `options`. So what programs write meanwhile
-   * may stay.
+   * may stay. Keys that this client writes after the call do stay, except for handlers' commits.
    *
    * ```ts
    * import { connect } from "@dkv/client";

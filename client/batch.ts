@@ -4,12 +4,13 @@
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
+import { DkvError, hasCode } from "../base/errors.ts";
+import { afterChange, allWrites } from "../base/outcome.ts";
 import { toLatin1 } from "../base/latin1.ts";
 import { CLIENT_LIMITS } from "../base/client_limits.ts";
 import { shardKeyOf } from "../proto/formats/shard_key.ts";
 import { checkBytes } from "./arguments.ts";
-import { allDeleted, sumOf } from "./deletes.ts";
+import { deepCopy } from "./deep_copy.ts";
 import { type Key, nameOf, toBytes } from "./keys.ts";
 import type { DeleteOptions, DeleteResult, GetOptions } from "./operation.ts";
 import type { Prefix } from "./prefix.ts";
@@ -20,6 +21,8 @@ import type { Entry } from "./result.ts";
  * The most bytes that a transaction needs for the delete or comparison of a key, besides the key.
  */
 const OPERATION_OVERHEAD_BYTES = 32;
+/** A delete of this many keys is never divided, so later calls needn't wait for its response. */
+const UNDIVIDED_KEYS_MAX = 8;
 
 /**
  * Reads several keys. Keys with the same shard key are read at one revision.
@@ -72,19 +75,65 @@ export async function getMany(
 export function deleteMany(
   requests: Requests,
   keys: readonly Key[],
-  { returnPrevious = false, ...call }: DeleteOptions,
+  options: DeleteOptions,
 ): Promise<DeleteResult> {
   const keysMax = CLIENT_LIMITS.transactionOperationsMax;
   const divide = (group: Key[]) =>
     partsOf(group, { prefix: requests.prefix, keysMax });
-  const parts = groupsOf(requests, keys).flatMap(divide).map(async (keys) => {
-    const type = "delete" as const;
-    const then = keys.map((key) => ({ type, key, returnPrevious }));
-    const { revision, results } = await requests.transact({ then }, call);
-    const deletes = results.filter((result) => result.type === type);
-    return { ...sumOf(deletes), revision };
+  const parts = groupsOf(requests, keys).flatMap(divide).map((part) => {
+    if (options.returnPrevious || part.length <= UNDIVIDED_KEYS_MAX) {
+      return deleteTogether(requests, part, options);
+    }
+    // Without a turn, a half could delete what the client has written since the call.
+    const copy = deepCopy(part);
+    const targets = copy.map((key) => requests.prefix.key(key));
+    return requests.inTurn(
+      { ...options, targets },
+      (inTurn, deadline) => deleteOrHalve(inTurn, copy, deadline.left()),
+    );
   });
-  return parts.length === 1 ? parts[0]! : allDeleted(parts);
+  return parts.length === 1 ? parts[0]! : allWrites(parts).then(sumOf);
+}
+
+async function deleteTogether(
+  requests: Requests,
+  keys: readonly Key[],
+  { returnPrevious = false, ...call }: DeleteOptions,
+): Promise<DeleteResult> {
+  const type = "delete" as const;
+  const then = keys.map((key) => ({ type, key, returnPrevious }));
+  const { revision, results } = await requests.transact({ then }, call);
+  const deletes = results.filter((result) => result.type === type);
+  return { ...sumOf(deletes), revision };
+}
+
+/** Only the store knows whether the index entries of the keys fit into one transaction. */
+async function deleteOrHalve(
+  requests: Requests,
+  keys: readonly Key[],
+  options: DeleteOptions,
+): Promise<DeleteResult> {
+  try {
+    return await deleteTogether(requests, keys, options);
+  } catch (error) {
+    if (keys.length === 1 || !hasCode(error, "REQUEST_TOO_LARGE")) throw error;
+  }
+  const middle = keys.length >> 1;
+  const first = await deleteOrHalve(requests, keys.slice(0, middle), options);
+  const second = deleteOrHalve(requests, keys.slice(middle), options);
+  return sumOf([
+    first,
+    await afterChange(second, "Only some of the keys were deleted"),
+  ]);
+}
+
+/** Adds up deletes, which have no common revision. */
+function sumOf(results: readonly DeleteResult[]): DeleteResult {
+  return {
+    revision: undefined,
+    deleted: results.reduce((sum, { deleted }) => sum + deleted, 0),
+    previous: results.flatMap(({ previous }) => previous),
+  };
 }
 
 /**

@@ -33,13 +33,17 @@ export async function clearDatabase(
   requests: Requests,
   options: CallOptions,
 ): Promise<void> {
+  const { keyWrites } = requests.shards;
+  // This step comes first, so that a user who may not read and write all keys changes nothing.
   const deleteKeys = () =>
-    requests.run({ type: "delete", prefix: "", ...options });
-  // These two steps need the permissions to read and to write all keys. They come first, so that a
-  // user with fewer permissions changes nothing.
-  const leases = await listLeases(requests, options);
-  await deleteKeys();
+    requests.deleteRange({ ...options, prefix: "", requiresRead: true });
+  const deleting = deleteKeys();
+  // A later list would have the leases that the client gets during a long delete.
+  const listing = listLeases(requests, options);
+  listing.catch(() => {});
+  await deleting;
   const rest = async () => {
+    const leases = await listing;
     const queues = [];
     for await (const queue of queuesOf(requests, options)) queues.push(queue);
     await removeEach(queues, (queue) => queue.clear(options));
@@ -63,13 +67,10 @@ export async function clearDatabase(
       await indexes.list(options),
       (index) => indexes.drop(index, options),
     );
-    // Until now, handlers of messages and holders of locks could still write keys.
-    await deleteKeys();
-    await requests.run({
-      type: "delete",
-      prefix: keyOf(MIGRATIONS),
-      ...options,
-    });
+    // Until now, handlers of messages and holders of locks could still write keys. But another pass
+    // would also delete what the program has written since its call.
+    if (requests.shards.keyWrites === keyWrites) await deleteKeys();
+    await requests.deleteRange({ ...options, prefix: keyOf(MIGRATIONS) });
   };
   await afterChange(rest(), "A part of the database was cleared");
 }

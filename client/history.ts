@@ -65,6 +65,14 @@ export interface WriteTime {
   readonly timeMs: number | null;
 }
 
+/** The result of {@linkcode History.lastChange}. */
+export interface LastChange extends WriteTime {
+  /** The `since` with which a revert takes back the write, or all batches of a delete. */
+  readonly since: Moment;
+  /** The Unix time of the write, or of the first batch; null if that is no longer known. */
+  readonly firstTimeMs: number | null;
+}
+
 /** One put or delete of a key. */
 export interface Version extends WriteTime {
   /** The entry that the put stored; null for a delete. */
@@ -238,7 +246,7 @@ export class History {
    */
   async lastChange(
     options: Target & CallOptions & Pick<DiffOptions, "until">,
-  ): Promise<WriteTime | null> {
+  ): Promise<LastChange | null> {
     const range = this.#checkedRange(options, { until: "any" });
     const { until } = options;
     if (until !== undefined) this.#checkMoment(until, range);
@@ -253,12 +261,23 @@ export class History {
         }, left);
       },
     );
-    const [last] = changes.filter(({ revision }) => revision > 0).sort((a, b) =>
-      b.timeMs - a.timeMs
-    );
+    const found = changes.filter(({ revision }) => revision > 0)
+      .sort((a, b) => b.timeMs - a.timeMs);
+    const [last] = found;
     if (last === undefined) return null;
-    const revision = this.#hasOneRevision(range) ? last.revision : 0;
-    return { revision, timeMs: last.timeMs || null };
+    // A delete works in all shards at once, so periods that overlap count as one change.
+    let { firstTimeMs } = last;
+    for (const other of found) {
+      if (other.timeMs < firstTimeMs) break;
+      firstTimeMs = Math.min(firstTimeMs, other.firstTimeMs);
+    }
+    const times = {
+      timeMs: last.timeMs || null,
+      firstTimeMs: firstTimeMs || null,
+    };
+    return this.#hasOneRevision(range)
+      ? { revision: last.revision, since: last.firstRevision - 1, ...times }
+      : { revision: 0, since: new Date(firstTimeMs), ...times };
   }
 
   /** Returns the revision at which `get` and `list` show some keys as they were at a time. */

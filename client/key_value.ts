@@ -159,10 +159,13 @@ export class KeyValue extends KeyReader {
    * Deletes a key, an array of keys, or all keys in a `{ prefix }` or `{ range }`. Returns how many
    * keys were deleted.
    *
-   * The delete is atomic, except across shards, and for an array of more than 10,000 keys or 8 MiB.
-   * Then it consists of several writes, of which some can fail, and it has no `revision`. Each
-   * write has the limits of a transaction, so `returnPrevious` throws REQUEST_TOO_LARGE above 8
-   * MiB.
+   * Up to 1,000 keys of a range in one shard are one revision, if they fit into a transaction. A
+   * larger range goes in batches, in key order, and `timeoutMs` applies to each batch. The result
+   * then has a `period` instead of a `revision`. Keys that are written after the first batch stay,
+   * and so does all that this client writes after the call.
+   *
+   * An array is atomic, too, except across shards, and beyond the limits of a transaction, such as
+   * 10,000 keys. With `returnPrevious`, a write throws REQUEST_TOO_LARGE above 8 MiB of entries.
    *
    * ```ts
    * import { connect } from "@dkv/client";
@@ -175,6 +178,8 @@ export class KeyValue extends KeyReader {
    * ```
    *
    * @throws {OutcomeUnknownError} if the delete may or may not have been applied, or only in part.
+   *   If a range was deleted in part, the error has `deleted` and `period`. Call it again.
+   * @throws {DkvError} DISK_FULL, also midway, with the same two properties: compact first.
    */
   async delete(
     target: Key | readonly Key[] | Keys,

@@ -133,8 +133,10 @@ export function committed<Value, Flag extends boolean, Revision>(
 
 /** Options of {@linkcode Client.delete}. */
 export interface DeleteOptions extends CallOptions {
-  /** Return the deleted entries. */
+  /** Return the deleted entries. A range must then fit into one transaction in each shard. */
   readonly returnPrevious?: boolean;
+  /** Called after each batch of a range, with the keys deleted so far and their estimated total. */
+  readonly onProgress?: ((deleted: number, total: number) => void) | undefined;
 }
 
 export const EXPIRY = {
@@ -172,6 +174,7 @@ export const COMMIT_OPTIONS = {
 export const DELETE_OPTIONS = {
   ...CALL_OPTIONS,
   returnPrevious: "boolean",
+  onProgress: "callback",
 } as const satisfies OptionKinds<DeleteOptions>;
 
 // ------------------------------------------------------------------ operations
@@ -306,6 +309,14 @@ export interface PutResult {
 export interface DeleteResult {
   /** The revision of this delete; undefined if no key matched, or if it took several writes. */
   readonly revision: number | undefined;
+  /**
+   * For a range that took several batches or shards: the moments for `History.revert`. They are
+   * revisions, or times if the keys can be in different shards.
+   */
+  readonly period?: {
+    readonly since: number | Date;
+    readonly until: number | Date;
+  };
   /** How many keys were deleted. */
   readonly deleted: number;
   /** With `returnPrevious`: the deleted entries. */

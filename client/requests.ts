@@ -17,7 +17,6 @@ import {
 import type { CallOptions } from "./arguments.ts";
 import { Contender } from "./contenders.ts";
 import { deepCopy } from "./deep_copy.ts";
-import { allDeleted } from "./deletes.ts";
 import { closedError, type Connections } from "./transport/connections.ts";
 import { Deadline } from "./transport/deadline.ts";
 import type { QueryOperation, QueryResult } from "./index_query.ts";
@@ -27,6 +26,7 @@ import {
   isKey,
   type Key,
   keyOf,
+  type Keys,
   nameOf,
   type Value,
 } from "./keys.ts";
@@ -50,6 +50,7 @@ import type { Request } from "./transport/pending_operation.ts";
 import type { PipelineResponse } from "./transport/pipeline.ts";
 import type { Owner } from "./owner.ts";
 import { Prefix } from "./prefix.ts";
+import { RangeDelete, type RangeDeleteOptions } from "./range_delete.ts";
 import type { Entry } from "./result.ts";
 import type { Shard, ShardCall, Shards } from "./shards.ts";
 import type { Turn } from "./turns.ts";
@@ -234,12 +235,16 @@ export class Requests {
     operation: Single,
   ): Promise<ResultOf<Single["type"]>>;
   run(operation: BatchOperation & GetOptions): Promise<unknown> {
+    if (operation.type === "delete" && !("key" in operation)) {
+      return this.deleteRange(operation);
+    }
     const definition = definitionOf(operation);
     const request = definition.request(operation, this.prefix);
     const targets = definition.targets(request);
+    if (operation.type === "put") this.shards.keyWrites++;
     const options = {
       write: definition.writes,
-      shardHash: this.#homeHash ?? this.shards.hashOf(targets[0]),
+      shardHash: this.#homeHash ?? this.shards.hashOf(targets[0])!,
       // No other call can change what an earlier revision has, and a stale read may be outdated
       // anyway.
       targets: operation.revision || operation.allowStale ? [] : targets,
@@ -247,12 +252,14 @@ export class Requests {
       timeoutMs: operation.timeoutMs,
       signal: operation.signal,
     };
-    if (hasShardHash(options)) return this.#submit(request, options);
-    // Only a delete can have a range.
-    const deletes = this.shards.all.map(({ pipeline }) =>
-      pipeline.submit(request, options)
-    );
-    return allDeleted(deletes as Promise<DeleteResult>[]);
+    return this.#submit(request, options);
+  }
+
+  /** Deletes a prefix or a range, in all shards that can have its keys. */
+  deleteRange(options: Keys & RangeDeleteOptions): Promise<DeleteResult> {
+    const range = this.prefix.range(options);
+    const shardHash = this.#homeHash ?? this.shards.hashOf(range);
+    return new RangeDelete(this, { ...options, shardHash }).run(range);
   }
 
   /**
@@ -351,6 +358,7 @@ export class Requests {
     const request = transactRequest(transaction, this.prefix);
     const { targets, write } = footprintOf(request);
     this.checkTogether(targets);
+    if (write) this.shards.keyWrites++;
     return this.#submit(request, {
       write,
       // The only key may be the guard of a lock that isn't below this client's prefix.
@@ -540,12 +548,6 @@ function checkInTenant(target: FullTarget, tenantPrefix: string): void {
         "use that key in a call of its own, or in a job that the transaction enqueues",
     },
   );
-}
-
-function hasShardHash<Options extends { shardHash: number | null }>(
-  options: Options,
-): options is Options & { shardHash: number } {
-  return options.shardHash !== null;
 }
 
 /**

@@ -21,8 +21,6 @@
 
 import { DkvError } from "../base/errors.ts";
 import { delay } from "../base/timer.ts";
-import { allDeleted } from "./deletes.ts";
-import type { DeleteResult } from "./operation.ts";
 import { rejected } from "./transport/caller.ts";
 import { closedError, type Connections } from "./transport/connections.ts";
 import { watchDeadlines } from "./transport/deadline_watcher.ts";
@@ -36,6 +34,17 @@ const DRAIN_CHECK_MS = 2;
 interface Routed {
   readonly pipeline: Pipeline;
 }
+
+/**
+ * What an operation without a `shardHash` resolves with: the result of its shard, or after a split
+ * the outcome in each shard that has replaced it.
+ */
+export type Rerouted<Shard, Result> =
+  | Result
+  | {
+    readonly shard: Shard;
+    readonly result: Promise<Rerouted<Shard, Result>>;
+  }[];
 
 /** Which shards get the new operations of a client. */
 export interface Routes<Shard extends Routed> {
@@ -123,13 +132,15 @@ export class Rerouting<Shard extends Routed> {
 
   #resend(from: Shard, pending: PendingOperation): void {
     const { shardHash } = pending;
-    const results = this.#routes.heirsOf(from, shardHash)
-      .map(({ pipeline }) => pipeline.adopt(pending));
+    const heirs = this.#routes.heirsOf(from, shardHash)
+      .map((shard) => ({ shard, result: shard.pipeline.adopt(pending) }));
     // Only the delete of a range can have keys with different shard keys.
     pending.resolve(
       shardHash === null
-        ? allDeleted(results as Promise<DeleteResult>[])
-        : results[0],
+        ? Promise.allSettled(heirs.map(({ result }) => result)).then(() =>
+          heirs
+        )
+        : heirs[0]!.result,
     );
     this.#release(pending);
   }

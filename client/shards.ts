@@ -89,6 +89,8 @@ export class Shards {
   readonly updateQueues: UpdateQueues = new Map();
   /** The updates and transactions that try again after a conflict. */
   readonly conflictQueues: ConflictQueues = new Map();
+  /** Counts the puts and transactions of the client, without the commits of handlers. */
+  keyWrites = 0;
   /** All shards that were used, by their full names. Some may have split since. */
   readonly #named = new Map<string, Shard>();
   /** The layout by which new operations are routed. It follows `layout` (`rerouting.ts`). */

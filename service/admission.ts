@@ -202,13 +202,20 @@ export class Admission implements ReadAdmission {
    * The outcome of a write as its caller may see it. The error for a duplicate in a unique index
    * names the other record only if the caller may read that key. The store can't decide that,
    * because only the replicas of `default` have the users. An error also says whether it is the
-   * stored result of the write: only then does it speak for other copies of the request.
+   * stored result of the write: only then does it speak for other copies of the request. The key
+   * at which a delete goes on needs the permission to read, too.
    */
   reveal(
     outcome: Result | Error,
     { caller, writeId }: Pick<CallOptions, "caller" | "writeId">,
   ): Result | Error {
-    if (outcome instanceof Error || outcome.type !== "error") return outcome;
+    if (outcome instanceof Error) return outcome;
+    if (outcome.type === "delete" && outcome.batch?.more) {
+      const range = rangeOf(outcome.batch.next);
+      if (this.isAllowed({ type: "read", range }, caller)) return outcome;
+      return { ...outcome, batch: { ...outcome.batch, next: "" } };
+    }
+    if (outcome.type !== "error") return outcome;
     const isStored = writeId &&
       this.#group.store.sessions.hasRefused(writeId, outcome.code);
     const error = isStored ? { ...outcome, isStored } : outcome;

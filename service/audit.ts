@@ -5,7 +5,9 @@
  * Every successful action of an administrator gets a line. Clients can cause all other events at
  * any rate, so these lines are limited twice. Each kind of event has its own rate, so that wrong
  * passwords can't hide a delete. Within a kind, each source has a lower rate, so that one client
- * can't hide another. The events above a rate are counted, and reported with their source.
+ * can't hide another. Each order of magnitude of a change is a kind of its own, so that small
+ * deletes can't hide a large delete. The events above a rate are counted, and reported with their
+ * source.
  *
  * @module
  */
@@ -23,6 +25,8 @@ const LINES_PER_SOURCE = { perSecond: 1, burst: 60 };
 const LINES_PER_KIND = { perSecond: 5, burst: 300 };
 /** Further sources of a kind count as one source without a name. */
 const SOURCES_PER_KIND_MAX = 100;
+/** Changes of more keys or messages than each of these numbers have their own limit. */
+const SIZES = [100, 1000, 10_000, 100_000];
 const TICKS_PER_FLUSH = 10;
 /** The fields of a change of the users that may appear in the log. Others may be secret. */
 const NAMES: readonly string[] = ["user", "role", "database"];
@@ -52,6 +56,9 @@ export interface AuditEvent extends RequesterNames {
   readonly result: string;
   /** How many keys or messages have changed. */
   readonly changed?: number | undefined;
+  /** For a delete in batches: the keys in its range, and the revision before its first batch. */
+  readonly keys?: number | undefined;
+  readonly revision?: number | undefined;
 }
 
 export class Audit {
@@ -90,7 +97,7 @@ export class Audit {
   /** Logs an event, or only counts it if there are too many. */
   record(event: AuditEvent): void {
     const limit = this.#limits.getOrInsertComputed(
-      event.result === "done" ? event.kind : `failed ${event.kind}`,
+      limitNameOf(event),
       () => new LineLimit(this.#clock),
     );
     if (limit.admit(event)) this.#write(event);
@@ -113,10 +120,22 @@ export class Audit {
   #write(event: AuditEvent): void {
     const { kind, action = kind, user, from, via, database, result, changed } =
       event;
+    const size = event.keys === undefined
+      ? { changed }
+      : { keys: event.keys, revision: event.revision };
     // Clients choose the names in an action, and a name must not look like the field `user=root`.
     const text = action.replaceAll("=", "\\x3d");
-    this.#log(`audit: ${text}`, { user, from, via, database, result, changed });
+    this.#log(`audit: ${text}`, { user, from, via, database, result, ...size });
   }
+}
+
+/** Events with the same name share a limit. */
+function limitNameOf(
+  { kind, result, changed = 0, keys = changed }: AuditEvent,
+): string {
+  const name = result === "done" ? kind : `failed ${kind}`;
+  const size = SIZES.findLast((size) => keys > size);
+  return size === undefined ? name : `${name}, each above ${size}`;
 }
 
 /** The events of a kind that have the same user, IP address, database and result. */

@@ -8,6 +8,7 @@
  * @module
  */
 
+import { hasCode } from "../base/errors.ts";
 import type { WriteWaiter } from "../cluster/group/proposals.ts";
 import { isBookkeeping } from "../proto/formats/bookkeeping.ts";
 import type {
@@ -15,19 +16,37 @@ import type {
   Operation,
   RevertRequest,
 } from "../proto/generated/kvstore.ts";
-import type { Request } from "../store/command.ts";
-import { isOneKey, type KeyRange, pathsOf } from "../store/range.ts";
+import type { Store } from "../store.ts";
+import type { DeleteOperation, Request } from "../store/command.ts";
+import {
+  isOneKey,
+  type Key,
+  type KeyRange,
+  pathsOf,
+  targetOf,
+} from "../store/range.ts";
 import {
   errorOfResult,
   type OperationResult,
   type Result,
 } from "../store/result.ts";
 import { printable } from "../store/validate.ts";
-import { type Audit, type AuditKind, resultOfError } from "./audit.ts";
+import {
+  type Audit,
+  type AuditEvent,
+  type AuditKind,
+  resultOfError,
+} from "./audit.ts";
 import { namesOf, type Requester } from "./requester.ts";
 
 /** A transaction can have thousands of deletes. Its line names only the largest deletes. */
 const TARGETS_PER_LINE_MAX = 4;
+/** How many deletes in batches a replica remembers. A forgotten delete gets a second line. */
+const REMEMBERED_DELETES_MAX = 64;
+/** Keys can have megabytes, and a line shows less than this of each. */
+const REMEMBERED_KEY_BYTES = 64;
+
+type AuditedStore = Pick<Store, "revision" | "ranges">;
 
 interface MassDelete {
   readonly kind: AuditKind;
@@ -39,9 +58,16 @@ interface MassDelete {
 export class DataAudit {
   readonly #audit: Pick<Audit, "record">;
   readonly #database: string;
+  readonly #store: () => AuditedStore;
+  /** The start of the range of each recent delete in batches that has got its line. */
+  readonly #logged = new Map<string, Key>();
 
-  constructor(audit: Pick<Audit, "record">, database: string) {
+  constructor(
+    audit: Pick<Audit, "record">,
+    { database, store }: { database: string; store: () => AuditedStore },
+  ) {
     this.#audit = audit;
+    this.#store = store;
     this.#database = database;
   }
 
@@ -87,16 +113,74 @@ export class DataAudit {
         : errorOfResult(outcome);
       const hasFailed = ended instanceof Error;
       const result = hasFailed ? resultOfError(ended) : "done";
+      const size = request.type === "delete" && request.batch
+        ? this.#sizeOfBatches(request, { ended, user: common.user })
+        : {};
+      if (size === null) return waiter.settle(outcome);
       const all = massDeletesIn(request, hasFailed ? undefined : ended);
       for (const [kind, deletes] of Map.groupBy(all, ({ kind }) => kind)) {
         const action = `${kind} ${describeLargest(deletes)}`.trimEnd();
         const changed = sumOfChanged(deletes);
-        this.#audit.record({ ...common, kind, action, result, changed });
+        this.#audit.record({
+          ...common,
+          kind,
+          action,
+          result,
+          changed,
+          ...size,
+        });
       }
       waiter.settle(outcome);
     };
     return { ...waiter, settle };
   }
+
+  /**
+   * What the line of a batch says about its whole delete; null if that delete has its line already.
+   * A request's claim to be a later batch isn't enough, or any client could avoid the log.
+   */
+  #sizeOfBatches(
+    request: DeleteOperation,
+    { ended, user }: { ended: Result | Error; user: string | undefined },
+  ): Pick<AuditEvent, "keys" | "revision"> | null {
+    const range = targetOf(request);
+    const claimed = request.batch!.sinceRevision;
+    if (ended instanceof Error) {
+      const mayBegin = claimed === 0 && hasCode(ended, "OUTCOME_UNKNOWN");
+      return mayBegin ? this.#sizeNow(range) : {};
+    }
+    if (ended.type !== "delete" || !ended.batch) return {};
+    const { sinceRevision: revision, more, remaining } = ended.batch;
+    if (claimed === 0 && !more) return {};
+    const id = JSON.stringify([
+      user,
+      revision,
+      range.end && beginningOf(range.end),
+    ]);
+    const start = beginningOf(range.start);
+    if (this.#logged.has(id) && this.#logged.get(id)! <= start) return null;
+    this.#logged.set(id, start);
+    if (this.#logged.size > REMEMBERED_DELETES_MAX) {
+      this.#logged.delete(this.#logged.keys().next().value!);
+    }
+    return { keys: ended.deleted + remaining, revision };
+  }
+
+  /** For a first batch that may still be applied, when nobody waits for its result any more. */
+  #sizeNow(range: KeyRange): Pick<AuditEvent, "keys" | "revision"> {
+    try {
+      const { ranges, revision } = this.#store();
+      return { keys: ranges.count(range, 0), revision };
+    } catch {
+      // A replica also ends its writes when its file is damaged or closed.
+      return {};
+    }
+  }
+}
+
+/** A copy, because a slice of a string keeps the whole string in memory. */
+function beginningOf(key: Key): Key {
+  return [...key.slice(0, REMEMBERED_KEY_BYTES)].join("");
 }
 
 /** Every write passes here, so it collects nothing. */

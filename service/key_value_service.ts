@@ -202,7 +202,7 @@ export class KeyValueService {
     });
     this.catchUp = sharedCatchUp(gate);
     this.readQueue = queue;
-    this.audit = new DataAudit(audit, database);
+    this.audit = new DataAudit(audit, { database, store: () => group.store });
     this.#writes = new WriteQueue(group, {
       admission,
       quota: this.quota,

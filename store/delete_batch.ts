@@ -1,33 +1,58 @@
 /**
- * Bounds the work of one step that deletes keys. Deleting a record also parses its value, and
- * deletes its index entries, so the number of keys says little about how long other writes wait.
+ * One batch of a large delete, an erase, or the trimming after a split. Deleting a record also
+ * parses its value, and deletes its index entries, so the number of keys alone says little about
+ * how long other writes wait.
  *
  * @module
  */
 
-import { LIMITS } from "../base/limits.ts";
 import type { Steps } from "../base/scheduler.ts";
+import type { KeyRecord } from "./key_index/key_index.ts";
 import type { StoreParts } from "./parts.ts";
 import type { Key } from "./range.ts";
 
-/** Deletes the first of these existing keys in one revision. Returns how many it has deleted. */
+export type BatchParts = Pick<StoreParts, "mvcc" | "keys" | "limits">;
+
+export interface BatchOptions {
+  /** True for a key that the batch leaves alone. */
+  readonly skips?: (record: KeyRecord) => boolean;
+  /** See `KeyChange.firstRevision`. */
+  readonly firstRevision?: number;
+}
+
+export interface Batch {
+  /** The number of deleted keys, without the keys that had expired already. */
+  readonly deleted: number;
+  /** The first key that the batch hasn't reached; null if there is none. */
+  readonly next: Key | null;
+}
+
+/** Deletes the first of these keys in one revision. A null only lets a long search pause. */
 export function* deleteBatch(
-  found: readonly Key[],
-  { mvcc, keys }: Pick<StoreParts, "mvcc" | "keys">,
-): Steps<number> {
+  records: Iterable<KeyRecord | null>,
+  { mvcc, keys, limits }: BatchParts,
+  { skips, firstRevision }: BatchOptions = {},
+): Steps<Batch> {
   const revision = mvcc.revision + 1;
   // Each deleted key or index entry takes one row.
-  const endPosition = mvcc.nextPosition + LIMITS.queryDeleteBatchKeys;
+  const endPosition = mvcc.nextPosition + limits.queryDeleteBatchKeys;
+  let deleted = 0;
+  let visited = 0;
   let bytes = 0;
-  for (const [deleted, key] of found.entries()) {
-    if (
-      mvcc.nextPosition >= endPosition || bytes >= LIMITS.queryDeleteBatchBytes
-    ) return deleted;
+  for (const record of records) {
     while (!keys.pace.take()) yield;
-    const record = mvcc.find(key)!;
+    if (record === null) continue;
+    const isFull = mvcc.nextPosition >= endPosition ||
+      bytes >= limits.queryDeleteBatchBytes ||
+      ++visited > limits.deleteBatchVisitsMax;
+    if (isFull) return { deleted, next: record.key };
+    bytes += record.key.length;
+    if (skips?.(record)) continue;
     bytes += record.valueBytes;
-    keys.deleteRecord(record, revision);
+    const isExpired = keys.isExpired(record);
+    if (!isExpired) deleted++;
+    keys.deleteRecord(record, revision, { isExpired, firstRevision });
     if (keys.hasUpkeep) yield* keys.finishUpkeep();
   }
-  return found.length;
+  return { deleted, next: null };
 }

@@ -5,10 +5,9 @@
  * @module
  */
 
-import { LIMITS } from "../base/limits.ts";
 import type { Steps } from "../base/scheduler.ts";
 import { MIGRATIONS } from "../proto/formats/bookkeeping.ts";
-import { deleteBatch } from "./delete_batch.ts";
+import { type BatchParts, deleteBatch } from "./delete_batch.ts";
 import { decodeDefinition } from "./indexes/index_reader.ts";
 import { definitionsRange, prefixRange } from "./indexes/layout.ts";
 import type { StoreParts } from "./parts.ts";
@@ -44,27 +43,11 @@ export function* eraseQueues(
 }
 
 /** Deletes keys with their index entries, and then the checkpoints of named migrations. */
-export function* eraseKeys(
-  prefix: Key,
-  { mvcc, keys }: Pick<StoreParts, "mvcc" | "keys">,
-): Steps<Erased> {
-  const found: Key[] = [];
-  let bytes = 0;
-  let more = false;
-  // One visit finds all keys of the step. A search for each key would pass the keys that earlier
-  // steps have deleted again and again.
-  for (const start of [prefix, MIGRATIONS + prefix]) {
-    for (const { key, valueBytes } of mvcc.existing(prefixRange(start))) {
-      if (keys.pace.isOverdrawn) yield;
-      more = found.length >= LIMITS.queryDeleteBatchKeys ||
-        bytes >= LIMITS.queryDeleteBatchBytes;
-      if (more) break;
-      found.push(key);
-      bytes += key.length + valueBytes;
-    }
-  }
-  const deleted = yield* deleteBatch(found, { mvcc, keys });
-  return { deleted, more: more || deleted < found.length };
+export function* eraseKeys(prefix: Key, store: BatchParts): Steps<Erased> {
+  const records = [prefix, MIGRATIONS + prefix].values()
+    .flatMap((start) => store.mvcc.existing(prefixRange(start)));
+  const { deleted, next } = yield* deleteBatch(records, store);
+  return { deleted, more: next !== null };
 }
 
 /** Drops the indexes whose prefix is within the tenant. Declarations for all tenants stay. */

@@ -17,7 +17,7 @@ import { changedAfter } from "./lsm/tree_reader.ts";
 import type { Mvcc } from "./mvcc.ts";
 import type { KeyFilter } from "./ownership.ts";
 import type { Key, KeyRange, StoredEntry } from "./range.ts";
-import type { Rows, ScannedVersion } from "./rows.ts";
+import { EXPIRED, type Rows, type ScannedVersion } from "./rows.ts";
 
 /**
  * How many later versions `withLastDeadline` follows at most. Each of them takes a read from the
@@ -31,7 +31,7 @@ export interface KeyHistoryNeeds {
     KeyIndex,
     "get" | "asOf" | "visit" | "positionsSince" | "renewed"
   >;
-  readonly rows: Pick<Rows, "scanVersions">;
+  readonly rows: Pick<Rows, "scanVersions" | "readVersion">;
   readonly mvcc: Pick<Mvcc, "pointOf" | "read">;
 }
 
@@ -62,6 +62,14 @@ export class KeyHistory {
    */
   revisionAt(key: Key, revision: number): number {
     return this.#index.get(key, revision)?.modRevision ?? 0;
+  }
+
+  /** The revision with which a change of a key began: earlier for a later batch of a delete. */
+  firstRevisionOf(key: Key, revision: number): number {
+    const record = this.#index.get(key, revision);
+    if (record?.version !== 0) return revision;
+    const { createRevision } = this.#rows.readVersion(record.position);
+    return createRevision > EXPIRED ? createRevision : revision;
   }
 
   /**
@@ -98,17 +106,18 @@ export class KeyHistory {
   /**
    * Finds the revision of a range's last change after `after` and up to `through`; it is `after` if
    * there was none. One call examines at most `keysMax` keys, and `rest` is the part of the range
-   * that it hasn't examined, or null.
+   * that it hasn't examined, or null. `key` is one of the keys of that change.
    */
   lastChange(
     range: KeyRange,
     options: Search & { after: number; through: number },
-  ): { revision: number; rest: KeyRange | null } {
-    let revision = options.after;
-    const rest = this.visitChanged(range, options, (revisionAt) => {
-      revision = Math.max(revision, revisionAt(options.through));
+  ): { revision: number; key: Key; rest: KeyRange | null } {
+    let last = { revision: options.after, key: "" };
+    const rest = this.visitChanged(range, options, (revisionAt, { key }) => {
+      const revision = revisionAt(options.through);
+      if (revision > last.revision) last = { revision, key };
     });
-    return { revision, rest };
+    return { ...last, rest };
   }
 
   /**

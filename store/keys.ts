@@ -44,6 +44,8 @@ export interface KeyWrite {
 export interface DeleteOptions extends Pick<RecordEntries, "oldTuples"> {
   /** True if the key is deleted because its TTL or its lease ran out. */
   readonly isExpired?: boolean;
+  /** See `KeyChange.firstRevision`. */
+  readonly firstRevision?: number | undefined;
 }
 
 /** What {@linkcode Keys} needs from the store. */
@@ -230,6 +232,7 @@ export class Keys {
       lease: 0n,
       revision,
       isExpired: options.isExpired ?? false,
+      firstRevision: options.firstRevision,
     }));
   }
 

@@ -5,21 +5,18 @@
  * @module
  */
 
-import { KIB } from "../base/limits.ts";
 import { bookkeepingKey, MIGRATIONS } from "../proto/formats/bookkeeping.ts";
-import { deleteBatch } from "./delete_batch.ts";
+import { type BatchParts, deleteBatch } from "./delete_batch.ts";
 import { eraseIndexes, eraseKeys, eraseQueues } from "./erasing.ts";
 import type { StoreParts } from "./parts.ts";
 import { KEYS_PER_MESSAGE } from "./queues/keys.ts";
-import type { Key } from "./range.ts";
 import type { VisibleKeys } from "./reads/visible_keys.ts";
 import type { StateKind } from "./state_kind.ts";
 
-/** A step of trimming looks at this many keys or queues at most. */
+/** A step of trimming looks at this many queues at most. */
 const VISITS_MAX = 2000;
-/** A step ends when it has deleted this many keys or messages, or keys of this total size. */
+/** A step ends when it has deleted this many messages. */
 const DELETES_MAX = 500;
-const DELETED_BYTES_MAX = 256 * KIB;
 /** Where the kinds of bookkeeping begin that clients write like data, in ascending order. */
 const PLAIN_BOOKKEEPING = [bookkeepingKey("lock", ""), MIGRATIONS];
 
@@ -29,7 +26,7 @@ type IndexParts = Pick<
 >;
 type QueueParts = Pick<StoreParts, "messageIndex" | "queues" | "keys">;
 type LeaseParts = Pick<StoreParts, "leases">;
-interface KeyParts extends Pick<StoreParts, "mvcc" | "keys" | "compactor"> {
+interface KeyParts extends BatchParts, Pick<StoreParts, "compactor"> {
   readonly visible: Pick<VisibleKeys, "size" | "firstDeadlineMs">;
 }
 
@@ -97,40 +94,22 @@ function queueKind(parts: QueueParts): StateKind {
   };
 }
 
-function keyKind(
-  { mvcc, keys, visible, compactor }: KeyParts,
-): StateKind {
+function keyKind(parts: KeyParts): StateKind {
+  const { mvcc, visible, compactor } = parts;
   return {
     quotaKeys: () => visible.size,
     dueLogMs: () => Infinity,
     dueWallMs: () => visible.firstDeadlineMs,
     /** Deletes foreign keys from `start` on: first data, then locks, then migrations. */
     *trim(isOwned, start) {
-      const foreign: Key[] = [];
-      let visited = 0;
-      let bytes = 0;
       // A range without an end stops at the end of the data, or of its kind of bookkeeping.
-      let next = PLAIN_BOOKKEEPING.find((first) => first > start) ?? null;
-      for (const { key } of mvcc.existing({ start, end: null })) {
-        if (keys.pace.isOverdrawn) yield;
-        const isOver = ++visited > VISITS_MAX ||
-          foreign.length === DELETES_MAX ||
-          bytes >= DELETED_BYTES_MAX;
-        if (isOver) {
-          next = key;
-          break;
-        }
-        if (isOwned(key)) continue;
-        foreign.push(key);
-        bytes += key.length;
-      }
-      const deleted = yield* deleteBatch(foreign, { mvcc, keys });
-      return foreign[deleted] ?? next;
+      const records = mvcc.existing({ start, end: null });
+      const { next } = yield* deleteBatch(records, parts, {
+        skips: ({ key }) => isOwned(key),
+      });
+      return next ?? PLAIN_BOOKKEEPING.find((first) => first > start) ?? null;
     },
-    erase: {
-      phase: "data",
-      step: (prefix) => eraseKeys(prefix, { mvcc, keys }),
-    },
+    erase: { phase: "data", step: (prefix) => eraseKeys(prefix, parts) },
     clear(revision) {
       mvcc.clear(revision);
       compactor.clear();

@@ -147,6 +147,8 @@ export interface KeyChange {
   readonly revision: number;
   /** True if the key is deleted because its TTL or its lease ran out. */
   readonly isExpired?: boolean;
+  /** For a delete of several batches, the revision with which it began. */
+  readonly firstRevision?: number | undefined;
 }
 
 /** What {@linkcode Mvcc} needs from the store. */
@@ -320,7 +322,9 @@ export class Mvcc {
       revision,
       key,
       type,
-      createRevision: change.isExpired ? EXPIRED : createRevision,
+      createRevision: change.isExpired
+        ? EXPIRED
+        : change.firstRevision ?? createRevision,
       version,
       lease,
       value,

@@ -9,12 +9,7 @@
 import { DkvError } from "../base/errors.ts";
 import { Reader, Writer } from "../base/protobuf.ts";
 import { BLOCK_VERSIONS_MAX, VersionCursor } from "./block_meta.ts";
-import {
-  EXPIRED,
-  type PlacedBlock,
-  type VersionBlock,
-  type VersionView,
-} from "./rows.ts";
+import type { PlacedBlock, VersionBlock, VersionView } from "./rows.ts";
 
 const META = 1;
 const VALUES = 2;
@@ -91,7 +86,7 @@ function isValid(row: VersionView): boolean {
   if (keyBytes === 0 || valueBytes < 0 || version < 0) return false;
   if (version === 0) {
     return valueBytes === 0 && row.lease === 0n &&
-      (createRevision === 0 || createRevision === EXPIRED);
+      createRevision >= 0 && createRevision <= revision;
   }
   // Each put of a key needs a revision of its own, so the version number can't exceed the revision.
   return createRevision >= 1 && createRevision <= revision &&

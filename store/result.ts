@@ -139,6 +139,7 @@ export function resultBytes(result: Result | OperationResult): number {
       sumBytes(entries),
     );
   }
+  if (result.type === "delete" && result.batch) return result.batch.next.length;
   if (result.type === "error") return violationBytes(result);
   if (result.type === "createIndexes") {
     return result.indexes.reduce((sum, info) => sum + infoBytes(info), 0);

@@ -19,7 +19,7 @@ import type { DeletedSpan } from "./removed_deletes.ts";
 
 /**
  * Marks a delete that happened because a TTL or a lease ran out. The row of such a delete has this
- * number as its `createRevision`; the rows of other deletes have 0.
+ * number as its `createRevision`. Other deletes have their `KeyChange.firstRevision` there, or 0.
  */
 export const EXPIRED = 1;
 

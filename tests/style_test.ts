@@ -654,7 +654,7 @@ needs(["read"], "style: every limit is enforced somewhere", () => {
     // The table only passes these values on.
     .replace(/^ {2}(\w+):\s+CLIENT_LIMITS\.\1,$/gm, "");
   const unused = Object.keys(LIMITS).filter((name) =>
-    !code.includes(`LIMITS.${name}`)
+    !code.includes(`LIMITS.${name}`) && !code.includes(`limits.${name}`)
   );
   assertEquals(unused.filter((name) => !LIMITS_HANDED_ON.includes(name)), []);
 });

@@ -11,6 +11,7 @@ import {
   type Diff,
   type Difference,
   History,
+  type Moment,
   type RevertResult,
   type Version,
 } from "../../client/history.ts";
@@ -221,9 +222,19 @@ async function selectedDiff(
   if (last === null) return null;
   // Tell the user the revision. Repeating an interrupted revert with `--last` would undo the
   // revert itself, which is the last change by then.
-  const before = last.revision - 1;
-  note(`The moment before the last change is --revision ${before}`);
-  return await history.diff({ ...target, since: before, until: last.revision });
+  note(`The moment before the last change is ${flagOfMoment(last.since)}`);
+  return await history.diff({
+    ...target,
+    since: last.since,
+    until: last.revision,
+  });
+}
+
+/** The flag that selects the same state as the option `since` of a diff. */
+export function flagOfMoment(since: Moment): string {
+  return typeof since === "number"
+    ? `--revision ${since}`
+    : `--at ${new Date(since.getTime() - 1).toJSON()}`;
 }
 
 export const compact = command({

@@ -8,7 +8,14 @@ import { Admin, type TreeNode } from "../../client/admin.ts";
 import { format } from "@std/fmt/bytes";
 import { assert, DkvError, hasCode } from "../../base/errors.ts";
 import { formatCount, printable, shortened } from "../../base/text.ts";
-import type { Change, Client, Entry, Key } from "../../client/client.ts";
+import type {
+  Change,
+  Client,
+  DeleteResult,
+  Entry,
+  Key,
+  Keys,
+} from "../../client/client.ts";
 import { bytesField } from "../../client/result.ts";
 import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import { command, operation } from "../command.ts";
@@ -44,11 +51,12 @@ import {
   dim,
   green,
   note,
+  ProgressBar,
   red,
   StopSignals,
   terminalColumns,
 } from "../terminal.ts";
-import { stateOf } from "./history.ts";
+import { flagOfMoment, stateOf } from "./history.ts";
 
 const TAB = new Uint8Array([0x09]);
 const NEWLINE = new Uint8Array([0x0a]);
@@ -219,7 +227,10 @@ const del = command({
   usage: ["KEY", "--prefix P", "--from KEY --to KEY"],
   about: "delete a key or a range of keys",
   details: [
-    `For a range, the default of --timeout is ${BULK_TIMEOUT_MS / 1000}s.`,
+    "A range of more than 1,000 keys goes in batches, in key order. Keys that are written meanwhile stay. If the command is interrupted, repeat it. dkv revert --last takes back all batches of one run.",
+    `For a range, --timeout applies to each batch, and its default is ${
+      BULK_TIMEOUT_MS / 1000
+    }s.`,
   ],
   examples: ["dkv del greeting", "dkv del --prefix to"],
   synonyms: ["delete", "remove", "rm"],
@@ -228,12 +239,13 @@ const del = command({
     const target = selectedKeys(cli);
     const options = "key" in target ? {} : { timeoutMs: BULK_TIMEOUT_MS };
     await using client = await connect(cli, options);
-    const { revision, deleted } = await client.delete(
-      "key" in target ? target.key : target,
-    );
+    const { revision, deleted, period } = "key" in target
+      ? await client.delete(target.key)
+      : await deleteRange(client, target);
     const when = revision ? `, revision ${revision}` : "";
+    noteWayBack(period);
     await cli.print(
-      { revision, deleted },
+      { revision, deleted, period },
       `${keysText(deleted)} deleted${when}`,
     );
     if (deleted > 0) return EXIT.done;
@@ -256,6 +268,27 @@ const del = command({
     }),
   },
 });
+
+/** Deletes a range with a progress bar. After Ctrl-C, the error says how far the delete got. */
+async function deleteRange(client: Client, keys: Keys): Promise<DeleteResult> {
+  using stop = new StopSignals();
+  const bar = new ProgressBar("deleting");
+  const onProgress = (deleted: number, total: number) => {
+    if (deleted < total) bar.update(deleted, deleted / total);
+  };
+  try {
+    return await client.delete(keys, { onProgress, signal: stop.abortSignal })
+      .finally(() => bar.end());
+  } catch (error) {
+    if (error instanceof DkvError) noteWayBack(error.period);
+    throw error;
+  }
+}
+
+function noteWayBack(period: DeleteResult["period"]): void {
+  if (period === undefined) return;
+  note(`The moment before the delete is ${flagOfMoment(period.since)}`);
+}
 
 function keysText(count: number): string {
   return `${count} ${count === 1 ? "key" : "keys"}`;

@@ -4,9 +4,12 @@
  *
  * ```text
  *   THREAD/checkpoint/NAMESPACE/ID           a checkpoint without its values, and its metadata
- *   THREAD/channel/NAMESPACE/NAME/VERSION    a value, which checkpoints share until it changes
+ *   THREAD/value/NAMESPACE/CHANNEL/VERSION   a value, which checkpoints share until it changes
  *   THREAD/write/NAMESPACE/ID/TASK/INDEX     a pending write
  * ```
+ *
+ * Checkpoints sort first. A large thread is deleted in key order, and would otherwise have
+ * checkpoints without their values meanwhile.
  *
  * Each part of a key is encoded as in a URL, so that no id reaches the keys of another thread. A
  * stored value is a line of JSON, followed by the bytes of LangGraph's serializer.
@@ -181,7 +184,7 @@ export class DkvSaver extends BaseCheckpointSaver {
     values.set(keyOf(place, ["checkpoint", checkpoint.id]), saved);
     for (const [name, value] of Object.entries(checkpoint.channel_values)) {
       if (!Object.hasOwn(newVersions, name)) continue;
-      values.set(keyOf(place, ["channel", name, newVersions[name]!]), value);
+      values.set(keyOf(place, ["value", name, newVersions[name]!]), value);
     }
     const dumps = await Promise.all(
       Array.from(
@@ -226,7 +229,7 @@ export class DkvSaver extends BaseCheckpointSaver {
     );
   }
 
-  /** Deletes a thread of any size, atomically. */
+  /** Deletes a thread of any size. After an error, the checkpoints that are left are complete. */
   async deleteThread(threadId: string): Promise<void> {
     await (await this.#keys()).delete({ prefix: pathOf([threadId, ""]) });
   }
@@ -251,7 +254,7 @@ export class DkvSaver extends BaseCheckpointSaver {
     const channels = Object.entries(versions);
     const pendingWrites = await this.#writesOf(place, parts);
     for (const [name, version] of channels) {
-      const entry = parts.values.get(keyOf(place, ["channel", name, version]));
+      const entry = parts.values.get(keyOf(place, ["value", name, version]));
       if (entry) values[name] = (await this.#load(entry)).value;
     }
     const config = { configurable: place };
@@ -356,7 +359,7 @@ async function partsOf(checkpoints: readonly Saved[], tx: Tx): Promise<Parts> {
   for (const saved of checkpoints) {
     const { place, parentId, checkpoint } = saved;
     for (const pair of Object.entries(checkpoint.channel_versions)) {
-      valueKeys.add(keyOf(place, ["channel", ...pair]));
+      valueKeys.add(keyOf(place, ["value", ...pair]));
     }
     writes.set(writesPrefixOf(place), []);
     if (hasSendsInParent(saved)) {

@@ -17,6 +17,9 @@
  * All writes go through the log, and so does a read between two unsettled writes of its key. So
  * thousands of calls on one key take only a few round trips.
  *
+ * Ranges have no order, with one exception. The first batch of a range's delete is a *barrier*,
+ * which all later writes follow. Otherwise, a retry of that batch could delete what they wrote.
+ *
  * @see docs/decisions.md#the-store-keeps-the-order-of-calls-and-the-client-names-it
  * @module
  */
@@ -29,6 +32,8 @@ export interface OrderedCall<Call> {
   readonly sequence: number;
   /** Its keys, as {@linkcode namesOf} returns them. */
   readonly keys: readonly string[];
+  /** True if all later writes must follow this call, whatever their keys are. */
+  readonly isBarrier?: boolean;
   readonly settled: boolean;
   readonly isInFlight: boolean;
   /** The calls that must be settled before this call is sent. */
@@ -83,6 +88,9 @@ export class CallOrder<Call extends OrderedCall<Call>> {
    */
   #buckets = emptyBuckets<Call>(BUCKETS_MIN);
   #size = 0;
+  /** The latest barrier, while any is unsettled. Each barrier follows the barrier before it. */
+  #lastBarrier: Call | null = null;
+  #unsettledBarriers = 0;
 
   /** The reads of a key since its latest write. Some may be settled. */
   readsOn(key: string): readonly Call[] | null {
@@ -91,6 +99,13 @@ export class CallOrder<Call extends OrderedCall<Call>> {
 
   /** Adds a new call, and puts the calls that it must follow into its field `earlier`. */
   add(call: Call): void {
+    if (this.#lastBarrier !== null && call.sequence > 0) {
+      (call.earlier ??= []).push(this.#lastBarrier);
+    }
+    if (call.isBarrier) {
+      this.#lastBarrier = call;
+      this.#unsettledBarriers++;
+    }
     for (const key of call.keys) {
       const hash = hashOf(key);
       const calls = this.#find(key, hash) ?? this.#insert(key, hash);
@@ -115,6 +130,9 @@ export class CallOrder<Call extends OrderedCall<Call>> {
    * keeps them in `earlier`, so that the calls behind it wait for them instead of overtaking them.
    */
   remove(call: Call): void {
+    if (call.isBarrier && --this.#unsettledBarriers === 0) {
+      this.#lastBarrier = null;
+    }
     for (const key of call.keys) {
       const calls = this.#find(key, hashOf(key))!;
       if (--calls.unsettled === 0) this.#delete(calls);

@@ -133,6 +133,8 @@ export class OperationLifecycle {
         reject,
       });
       pending.isGet = operation.type === "get" || operation.type === "query";
+      pending.isBarrier = operation.type === "delete" &&
+        operation.range !== undefined && !operation.batch?.sinceRevision;
       pending.allowStale = "allowStale" in operation &&
         operation.allowStale;
       this.#add(pending);

@@ -101,6 +101,7 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
   parked: PendingOperation[] | null = null;
   isInFlight = false;
   isGet = false;
+  isBarrier = false;
   allowStale = false;
   readonly timeoutMs: number;
   /** Turns the node's response into the caller's result. */
@@ -189,6 +190,7 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
       encoded: encode(writeJoined, [head, request]),
       timeoutMs: Math.min(this.timeoutMs, this.deadlineMs - performance.now()),
     });
+    copy.isBarrier = this.isBarrier;
     copy.isGet = this.isGet;
     copy.allowStale = this.allowStale;
     return copy;

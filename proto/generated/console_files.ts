@@ -100,7 +100,6 @@ import client_condition_ts from "../../client/condition.ts" with { type: "text" 
 import client_contenders_ts from "../../client/contenders.ts" with { type: "text" };
 import client_databases_ts from "../../client/databases.ts" with { type: "text" };
 import client_deep_copy_ts from "../../client/deep_copy.ts" with { type: "text" };
-import client_deletes_ts from "../../client/deletes.ts" with { type: "text" };
 import client_every_shard_ts from "../../client/every_shard.ts" with { type: "text" };
 import client_history_ts from "../../client/history.ts" with { type: "text" };
 import client_history_diff_ts from "../../client/history/diff.ts" with { type: "text" };
@@ -151,6 +150,7 @@ import client_queues_shard_share_ts from "../../client/queues/shard_share.ts" wi
 import client_queues_shared_pool_ts from "../../client/queues/shared_pool.ts" with { type: "text" };
 import client_queues_suspect_gate_ts from "../../client/queues/suspect_gate.ts" with { type: "text" };
 import client_queues_turn_budget_ts from "../../client/queues/turn_budget.ts" with { type: "text" };
+import client_range_delete_ts from "../../client/range_delete.ts" with { type: "text" };
 import client_recipes_cache_ts from "../../client/recipes/cache.ts" with { type: "text" };
 import client_recipes_candidate_ts from "../../client/recipes/candidate.ts" with { type: "text" };
 import client_recipes_cluster_clock_ts from "../../client/recipes/cluster_clock.ts" with { type: "text" };
@@ -343,7 +343,6 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/contenders.ts": client_contenders_ts,
   "client/databases.ts": client_databases_ts,
   "client/deep_copy.ts": client_deep_copy_ts,
-  "client/deletes.ts": client_deletes_ts,
   "client/every_shard.ts": client_every_shard_ts,
   "client/history.ts": client_history_ts,
   "client/history/diff.ts": client_history_diff_ts,
@@ -394,6 +393,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/queues/shared_pool.ts": client_queues_shared_pool_ts,
   "client/queues/suspect_gate.ts": client_queues_suspect_gate_ts,
   "client/queues/turn_budget.ts": client_queues_turn_budget_ts,
+  "client/range_delete.ts": client_range_delete_ts,
   "client/recipes/cache.ts": client_recipes_cache_ts,
   "client/recipes/candidate.ts": client_recipes_candidate_ts,
   "client/recipes/cluster_clock.ts": client_recipes_cluster_clock_ts,

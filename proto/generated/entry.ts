@@ -4461,6 +4461,7 @@ function imported_readDeleteRequestInOneof<Tag extends string>(reader: pb.Reader
   let $range: imported.DeleteRequest["range"];
   let $returnPrevious: imported.DeleteRequest["returnPrevious"] = false;
   let $writeId: imported.DeleteRequest["writeId"];
+  let $batch: imported.DeleteRequest["batch"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -4481,10 +4482,14 @@ function imported_readDeleteRequestInOneof<Tag extends string>(reader: pb.Reader
         $writeId = reader.message(imported.readWriteId);
         break;
       }
-      default: reader.skipUnknown(tag, 4);
+      case 42: {
+        $batch = reader.message(imported.readDeleteBatch);
+        break;
+      }
+      default: reader.skipUnknown(tag, 5);
     }
   }
-  return { type, key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId };
+  return { type, key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId, batch: $batch };
 }
 
 function imported_readTransactRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
@@ -5790,6 +5795,7 @@ function imported_readDeleteResponseInOneof<Tag extends string>(reader: pb.Reade
   let $revision: imported.DeleteResponse["revision"] = 0;
   let $deleted: imported.DeleteResponse["deleted"] = 0;
   const $previous: imported.DeleteResponse["previous"][number][] = [];
+  let $batch: imported.DeleteResponse["batch"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -5809,10 +5815,14 @@ function imported_readDeleteResponseInOneof<Tag extends string>(reader: pb.Reade
         $previous.push(reader.message(imported.readEntry));
         break;
       }
-      default: reader.skipUnknown(tag, 4);
+      case 42: {
+        $batch = reader.message(imported.readDeletedBatch);
+        break;
+      }
+      default: reader.skipUnknown(tag, 5);
     }
   }
-  return { type, header: $header, revision: $revision, deleted: $deleted, previous: $previous };
+  return { type, header: $header, revision: $revision, deleted: $deleted, previous: $previous, batch: $batch };
 }
 
 function imported_readTransactResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {

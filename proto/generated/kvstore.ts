@@ -23,7 +23,7 @@ export const KEY_VALUE_GET: pb.ServerMethod<GetRequest, GetResponse, "unary"> = 
   writeResponse: writeGetResponse,
 };
 
-/** Deletes a key, or all keys of a range in one revision. */
+/** Deletes a key, all keys of a range, or one `batch` of a range, in one revision. */
 export const KEY_VALUE_DELETE: pb.ServerMethod<DeleteRequest, DeleteResponse, "unary"> = {
   path: "/kvstore.v1.KeyValue/Delete",
   kind: "unary",
@@ -1411,6 +1411,11 @@ export interface DeleteRequest {
   readonly returnPrevious: boolean;
   /** Makes retries safe. Not allowed in a transaction or a pipeline, which have their own. */
   readonly writeId?: WriteId | undefined;
+  /**
+   * Delete only the first keys of the range, which may then have any size. Not allowed in a
+   * transaction, or with `return_previous`.
+   */
+  readonly batch?: DeleteBatch | undefined;
 }
 
 export function readDeleteRequest(reader: pb.Reader): DeleteRequest {
@@ -1418,6 +1423,7 @@ export function readDeleteRequest(reader: pb.Reader): DeleteRequest {
   let $range: DeleteRequest["range"];
   let $returnPrevious: DeleteRequest["returnPrevious"] = false;
   let $writeId: DeleteRequest["writeId"];
+  let $batch: DeleteRequest["batch"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1438,10 +1444,14 @@ export function readDeleteRequest(reader: pb.Reader): DeleteRequest {
         $writeId = reader.message(readWriteId);
         break;
       }
-      default: reader.skipUnknown(tag, 4);
+      case 42: {
+        $batch = reader.message(readDeleteBatch);
+        break;
+      }
+      default: reader.skipUnknown(tag, 5);
     }
   }
-  return { key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId };
+  return { key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId, batch: $batch };
 }
 
 export function writeDeleteRequest(writer: pb.Writer, message: DeleteRequest): void {
@@ -1461,6 +1471,116 @@ export function writeDeleteRequest(writer: pb.Writer, message: DeleteRequest): v
     writeWriteId(writer, message.writeId);
     writer.close(opened);
   }
+  if (message.batch !== undefined) {
+    const opened = writer.open(5);
+    writeDeleteBatch(writer, message.batch);
+    writer.close(opened);
+  }
+}
+
+/** One of the calls that delete a range in key order. */
+export interface DeleteBatch {
+  /** 0 for the first batch, and then its `since_revision`. Keys that were written later stay. */
+  readonly sinceRevision: number;
+  /** Refuse the batch unless the caller may also read the range. */
+  readonly requiresRead: boolean;
+}
+
+export function readDeleteBatch(reader: pb.Reader): DeleteBatch {
+  let $sinceRevision: DeleteBatch["sinceRevision"] = 0;
+  let $requiresRead: DeleteBatch["requiresRead"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $sinceRevision = reader.revision("sinceRevision");
+        break;
+      }
+      case 16: {
+        $requiresRead = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 2);
+    }
+  }
+  return { sinceRevision: $sinceRevision, requiresRead: $requiresRead };
+}
+
+export function writeDeleteBatch(writer: pb.Writer, message: DeleteBatch): void {
+  if (message.sinceRevision !== 0) {
+    writer.int64(1, message.sinceRevision);
+  }
+  if (message.requiresRead !== false) {
+    writer.boolean(2, message.requiresRead);
+  }
+}
+
+/** How far a delete in batches has come. */
+export interface DeletedBatch {
+  /** The revision before the first batch. A revert to this revision takes back the whole delete. */
+  readonly sinceRevision: number;
+  /** True if another batch must follow. */
+  readonly more: boolean;
+  /**
+   * The start of the next batch's range. Empty if the caller may not read that key: the next batch
+   * then has the same range.
+   */
+  readonly next: string;
+  /** About how many keys are left for later batches. */
+  readonly remaining: number;
+  /** The Unix time of the batch. */
+  readonly timeMs: number;
+}
+
+export function readDeletedBatch(reader: pb.Reader): DeletedBatch {
+  let $sinceRevision: DeletedBatch["sinceRevision"] = 0;
+  let $more: DeletedBatch["more"] = false;
+  let $next: DeletedBatch["next"] = "";
+  let $remaining: DeletedBatch["remaining"] = 0;
+  let $timeMs: DeletedBatch["timeMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $sinceRevision = reader.revision("sinceRevision");
+        break;
+      }
+      case 16: {
+        $more = reader.bool();
+        break;
+      }
+      case 26: {
+        $next = reader.latin1();
+        break;
+      }
+      case 32: {
+        $remaining = reader.int64("remaining");
+        break;
+      }
+      case 40: {
+        $timeMs = reader.int64("timeMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, 5);
+    }
+  }
+  return { sinceRevision: $sinceRevision, more: $more, next: $next, remaining: $remaining, timeMs: $timeMs };
+}
+
+export function writeDeletedBatch(writer: pb.Writer, message: DeletedBatch): void {
+  if (message.sinceRevision !== 0) {
+    writer.int64(1, message.sinceRevision);
+  }
+  if (message.more !== false) {
+    writer.boolean(2, message.more);
+  }
+  if (message.next !== "") {
+    writer.latin1(3, message.next);
+  }
+  if (message.remaining !== 0) {
+    writer.int64(4, message.remaining);
+  }
+  if (message.timeMs !== 0) {
+    writer.int64(5, message.timeMs);
+  }
 }
 
 export interface DeleteResponse {
@@ -1471,6 +1591,8 @@ export interface DeleteResponse {
   readonly deleted: number;
   /** The deleted entries, if requested. */
   readonly previous: readonly (Entry)[];
+  /** Present if the request has `batch`. */
+  readonly batch?: DeletedBatch | undefined;
 }
 
 export function writeDeleteResponse(writer: pb.Writer, message: DeleteResponse): void {
@@ -1488,6 +1610,11 @@ export function writeDeleteResponse(writer: pb.Writer, message: DeleteResponse):
   for (const element of message.previous) {
     const opened = writer.open(4, element.key.length + 2 + element.value.length + 2);
     writeEntry(writer, element);
+    writer.close(opened);
+  }
+  if (message.batch !== undefined) {
+    const opened = writer.open(5, message.batch.next.length + 2);
+    writeDeletedBatch(writer, message.batch);
     writer.close(opened);
   }
 }
@@ -7147,6 +7274,10 @@ export interface LastChangeResponse {
   readonly revision: number;
   /** Its time; 0 if that is no longer known. */
   readonly timeMs: number;
+  /** For a batch of a delete, the revision with which that delete began. Otherwise `revision`. */
+  readonly firstRevision: number;
+  /** The time of `first_revision`; 0 if that is no longer known. */
+  readonly firstTimeMs: number;
 }
 
 export function writeLastChangeResponse(writer: pb.Writer, message: LastChangeResponse): void {
@@ -7160,6 +7291,12 @@ export function writeLastChangeResponse(writer: pb.Writer, message: LastChangeRe
   }
   if (message.timeMs !== 0) {
     writer.int64(3, message.timeMs);
+  }
+  if (message.firstRevision !== 0) {
+    writer.int64(4, message.firstRevision);
+  }
+  if (message.firstTimeMs !== 0) {
+    writer.int64(5, message.firstTimeMs);
   }
 }
 
@@ -9700,6 +9837,7 @@ function readDeleteRequestInOneof<Tag extends string>(reader: pb.Reader, type: T
   let $range: DeleteRequest["range"];
   let $returnPrevious: DeleteRequest["returnPrevious"] = false;
   let $writeId: DeleteRequest["writeId"];
+  let $batch: DeleteRequest["batch"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -9720,10 +9858,14 @@ function readDeleteRequestInOneof<Tag extends string>(reader: pb.Reader, type: T
         $writeId = reader.message(readWriteId);
         break;
       }
-      default: reader.skipUnknown(tag, 4);
+      case 42: {
+        $batch = reader.message(readDeleteBatch);
+        break;
+      }
+      default: reader.skipUnknown(tag, 5);
     }
   }
-  return { type, key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId };
+  return { type, key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId, batch: $batch };
 }
 
 function readListRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
@@ -10411,6 +10553,7 @@ function readDeleteResponseInOneof<Tag extends string>(reader: pb.Reader, type: 
   let $revision: DeleteResponse["revision"] = 0;
   let $deleted: DeleteResponse["deleted"] = 0;
   const $previous: DeleteResponse["previous"][number][] = [];
+  let $batch: DeleteResponse["batch"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -10430,10 +10573,14 @@ function readDeleteResponseInOneof<Tag extends string>(reader: pb.Reader, type: 
         $previous.push(reader.message(readEntry));
         break;
       }
-      default: reader.skipUnknown(tag, 4);
+      case 42: {
+        $batch = reader.message(readDeletedBatch);
+        break;
+      }
+      default: reader.skipUnknown(tag, 5);
     }
   }
-  return { type, header: $header, revision: $revision, deleted: $deleted, previous: $previous };
+  return { type, header: $header, revision: $revision, deleted: $deleted, previous: $previous, batch: $batch };
 }
 
 function readListResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {

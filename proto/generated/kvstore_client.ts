@@ -23,7 +23,7 @@ export const KEY_VALUE_GET: pb.ClientMethod<GetRequest, GetResponse, "unary"> = 
   readResponse: readGetResponse,
 };
 
-/** Deletes a key, or all keys of a range in one revision. */
+/** Deletes a key, all keys of a range, or one `batch` of a range, in one revision. */
 export const KEY_VALUE_DELETE: pb.ClientMethod<DeleteRequest, DeleteResponse, "unary"> = {
   path: "/kvstore.v1.KeyValue/Delete",
   kind: "unary",
@@ -1175,6 +1175,11 @@ export interface DeleteRequest {
   readonly returnPrevious: boolean;
   /** Makes retries safe. Not allowed in a transaction or a pipeline, which have their own. */
   readonly writeId?: WriteId | undefined;
+  /**
+   * Delete only the first keys of the range, which may then have any size. Not allowed in a
+   * transaction, or with `return_previous`.
+   */
+  readonly batch?: DeleteBatch | undefined;
 }
 
 export function writeDeleteRequest(writer: pb.Writer, message: DeleteRequest): void {
@@ -1194,6 +1199,79 @@ export function writeDeleteRequest(writer: pb.Writer, message: DeleteRequest): v
     writeWriteId(writer, message.writeId);
     writer.close(opened);
   }
+  if (message.batch !== undefined) {
+    const opened = writer.open(5);
+    writeDeleteBatch(writer, message.batch);
+    writer.close(opened);
+  }
+}
+
+/** One of the calls that delete a range in key order. */
+export interface DeleteBatch {
+  /** 0 for the first batch, and then its `since_revision`. Keys that were written later stay. */
+  readonly sinceRevision: number;
+  /** Refuse the batch unless the caller may also read the range. */
+  readonly requiresRead: boolean;
+}
+
+export function writeDeleteBatch(writer: pb.Writer, message: DeleteBatch): void {
+  if (message.sinceRevision !== 0) {
+    writer.int64(1, message.sinceRevision);
+  }
+  if (message.requiresRead !== false) {
+    writer.boolean(2, message.requiresRead);
+  }
+}
+
+/** How far a delete in batches has come. */
+export interface DeletedBatch {
+  /** The revision before the first batch. A revert to this revision takes back the whole delete. */
+  readonly sinceRevision: number;
+  /** True if another batch must follow. */
+  readonly more: boolean;
+  /**
+   * The start of the next batch's range. Empty if the caller may not read that key: the next batch
+   * then has the same range.
+   */
+  readonly next: Uint8Array;
+  /** About how many keys are left for later batches. */
+  readonly remaining: number;
+  /** The Unix time of the batch. */
+  readonly timeMs: number;
+}
+
+export function readDeletedBatch(reader: pb.Reader): DeletedBatch {
+  let $sinceRevision: DeletedBatch["sinceRevision"] = 0;
+  let $more: DeletedBatch["more"] = false;
+  let $next: DeletedBatch["next"] = pb.NO_BYTES;
+  let $remaining: DeletedBatch["remaining"] = 0;
+  let $timeMs: DeletedBatch["timeMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $sinceRevision = reader.int64();
+        break;
+      }
+      case 16: {
+        $more = reader.bool();
+        break;
+      }
+      case 26: {
+        $next = reader.copy();
+        break;
+      }
+      case 32: {
+        $remaining = reader.int64();
+        break;
+      }
+      case 40: {
+        $timeMs = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 5);
+    }
+  }
+  return { sinceRevision: $sinceRevision, more: $more, next: $next, remaining: $remaining, timeMs: $timeMs };
 }
 
 export interface DeleteResponse {
@@ -1204,6 +1282,8 @@ export interface DeleteResponse {
   readonly deleted: number;
   /** The deleted entries, if requested. */
   readonly previous: readonly (Entry)[];
+  /** Present if the request has `batch`. */
+  readonly batch?: DeletedBatch | undefined;
 }
 
 export function readDeleteResponse(reader: pb.Reader): DeleteResponse {
@@ -1211,6 +1291,7 @@ export function readDeleteResponse(reader: pb.Reader): DeleteResponse {
   let $revision: DeleteResponse["revision"] = 0;
   let $deleted: DeleteResponse["deleted"] = 0;
   const $previous: DeleteResponse["previous"][number][] = [];
+  let $batch: DeleteResponse["batch"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1230,10 +1311,14 @@ export function readDeleteResponse(reader: pb.Reader): DeleteResponse {
         $previous.push(reader.message(readEntry));
         break;
       }
-      default: reader.skipUnknown(tag, 4);
+      case 42: {
+        $batch = reader.message(readDeletedBatch);
+        break;
+      }
+      default: reader.skipUnknown(tag, 5);
     }
   }
-  return { header: $header, revision: $revision, deleted: $deleted, previous: $previous };
+  return { header: $header, revision: $revision, deleted: $deleted, previous: $previous, batch: $batch };
 }
 
 export interface ListRequest {
@@ -5873,12 +5958,18 @@ export interface LastChangeResponse {
   readonly revision: number;
   /** Its time; 0 if that is no longer known. */
   readonly timeMs: number;
+  /** For a batch of a delete, the revision with which that delete began. Otherwise `revision`. */
+  readonly firstRevision: number;
+  /** The time of `first_revision`; 0 if that is no longer known. */
+  readonly firstTimeMs: number;
 }
 
 export function readLastChangeResponse(reader: pb.Reader): LastChangeResponse {
   let $header: LastChangeResponse["header"] | null = null;
   let $revision: LastChangeResponse["revision"] = 0;
   let $timeMs: LastChangeResponse["timeMs"] = 0;
+  let $firstRevision: LastChangeResponse["firstRevision"] = 0;
+  let $firstTimeMs: LastChangeResponse["firstTimeMs"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -5893,10 +5984,18 @@ export function readLastChangeResponse(reader: pb.Reader): LastChangeResponse {
         $timeMs = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, 3);
+      case 32: {
+        $firstRevision = reader.int64();
+        break;
+      }
+      case 40: {
+        $firstTimeMs = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 5);
     }
   }
-  return { header: $header, revision: $revision, timeMs: $timeMs };
+  return { header: $header, revision: $revision, timeMs: $timeMs, firstRevision: $firstRevision, firstTimeMs: $firstTimeMs };
 }
 
 export interface DensityRequest {
@@ -8342,6 +8441,7 @@ function readDeleteResponseInOneof<Tag extends string>(reader: pb.Reader, type: 
   let $revision: DeleteResponse["revision"] = 0;
   let $deleted: DeleteResponse["deleted"] = 0;
   const $previous: DeleteResponse["previous"][number][] = [];
+  let $batch: DeleteResponse["batch"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8361,10 +8461,14 @@ function readDeleteResponseInOneof<Tag extends string>(reader: pb.Reader, type: 
         $previous.push(reader.message(readEntry));
         break;
       }
-      default: reader.skipUnknown(tag, 4);
+      case 42: {
+        $batch = reader.message(readDeletedBatch);
+        break;
+      }
+      default: reader.skipUnknown(tag, 5);
     }
   }
-  return { type, header: $header, revision: $revision, deleted: $deleted, previous: $previous };
+  return { type, header: $header, revision: $revision, deleted: $deleted, previous: $previous, batch: $batch };
 }
 
 function readListResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {

@@ -172,11 +172,10 @@ async function stepBack(
     ...options,
     until: firstMoment(selection),
   });
-  const { revision, timeMs } = last ?? {};
-  if (!revision && !timeMs) return false;
+  if (!last?.revision && !last?.firstTimeMs) return false;
   location.replace(hrefWith({
-    at: timeMs ? String(timeMs - 1) : undefined,
-    revision: revision ? String(revision - 1) : undefined,
+    at: last.firstTimeMs ? String(last.firstTimeMs - 1) : undefined,
+    revision: last.revision ? String(last.since) : undefined,
   }));
   return true;
 }

@@ -546,8 +546,8 @@ function deleteKeyAction(entry: ShownEntry, database: string): Action {
   };
 }
 
-/** The nodes delete a large range in steps, which can take longer than their default timeout. */
-const DELETE_TIMEOUT_MS = 600_000;
+/** For each batch of a delete, as in `dkv del`. */
+const DELETE_TIMEOUT_MS = 120_000;
 
 function deleteFolderAction(
   prefix: Bytes,
@@ -572,12 +572,14 @@ function deleteFolderAction(
         const size = counted(now, "key");
         throw new Error(`Not deleted: the folder has grown to ${size}.`);
       }
-      const { deleted, revision } = await kv.delete(folder, {
+      const { deleted, revision, period } = await kv.delete(folder, {
         timeoutMs: DELETE_TIMEOUT_MS,
       });
+      const since = revision === undefined ? period?.since : revision - 1;
       const place = {
         prefix,
-        ...revision !== undefined && { revision: String(revision - 1) },
+        ...typeof since === "number" && { revision: String(since) },
+        ...since instanceof Date && { at: String(since.getTime() - 1) },
       };
       const link = a({ href: href("history", place) }, "the history");
       const text = `${counted(deleted, "key")} deleted.`;

@@ -75,8 +75,12 @@ export const HISTORY: HandlersOf<typeof api.HISTORY_METHODS, Context> = {
       access,
       options,
       function* ({ history, timeline }) {
-        const revision = yield* history.lastChange(query);
-        return { revision, timeMs: revision && timeOf(timeline, revision) };
+        const { revision, firstRevision } = yield* history.lastChange(query);
+        const timeMs = revision && timeOf(timeline, revision);
+        const firstTimeMs = firstRevision === revision
+          ? timeMs
+          : timeOf(timeline, firstRevision);
+        return { revision, timeMs, firstRevision, firstTimeMs };
       },
     );
   },

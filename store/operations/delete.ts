@@ -5,6 +5,7 @@
  * @module
  */
 
+import { DkvError } from "../../base/errors.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import type { DeleteRequest } from "../../proto/generated/kvstore.ts";
 import type { Execution, Selected } from "../execution.ts";
@@ -23,6 +24,8 @@ export const DELETE: OperationDefinition<DeleteRequest> = {
   check(request) {
     refuseWriteId(request);
     checkTarget(request);
+    if (!request.batch) return;
+    throw new DkvError("MALFORMED", "A transaction can't delete in batches");
   },
 
   footprint(request) {

@@ -7,9 +7,9 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import { LIMITS } from "../../base/limits.ts";
 import { rangesOf } from "../../proto/formats/index_selection.ts";
 import type { DeleteMatchesRequest } from "../../proto/generated/kvstore.ts";
+import { deleteBatch } from "../delete_batch.ts";
 import { all } from "../footprint.ts";
 import {
   entriesAt,
@@ -55,7 +55,8 @@ export const DELETE_MATCHES: CommandDefinition<
     });
   },
 
-  *apply({ range }, { store: { mvcc, keys, indexReader } }) {
+  *apply({ range }, { store }) {
+    const { mvcc, keys, indexReader } = store;
     keys.pace.spend(workToEncode(range));
     let matches;
     try {
@@ -67,24 +68,8 @@ export const DELETE_MATCHES: CommandDefinition<
     } catch (error) {
       return refusalOfQuery(error);
     }
-    const revision = mvcc.revision + 1;
-    // Each deleted record or entry takes one row.
-    const endPosition = mvcc.nextPosition + LIMITS.queryDeleteBatchKeys;
-    let deleted = 0;
-    let bytes = 0;
-    let more = false;
-    for (const record of matches) {
-      if (keys.pace.isOverdrawn) yield;
-      if (record === null) continue;
-      more = mvcc.nextPosition >= endPosition ||
-        bytes >= LIMITS.queryDeleteBatchBytes;
-      if (more) break;
-      bytes += record.key.length + record.valueBytes;
-      keys.deleteRecord(record, revision);
-      yield* keys.finishUpkeep();
-      deleted++;
-      while (!keys.pace.take()) yield;
-    }
+    const { deleted, next } = yield* deleteBatch(matches, store);
+    const more = next !== null;
     return { type: "deleteMatches", revision: mvcc.revision, deleted, more };
   },
 };

@@ -29,6 +29,7 @@ import type {
   RequestLimits,
 } from "./definition.ts";
 import { DELETE } from "./delete.ts";
+import { DELETE_IN_BATCHES } from "./delete_in_batches.ts";
 import { DELETE_MATCHES } from "./delete_matches.ts";
 import { END_SESSIONS } from "./end_sessions.ts";
 import { ERASE_TENANT } from "./erase_tenant.ts";
@@ -118,8 +119,10 @@ export function operationOf(
 }
 
 export function commandOf(
-  { type }: Request,
+  request: Request,
 ): CommandDefinition<Request, Result["type"]> {
+  const { type } = request;
+  if (type === "delete" && request.batch) return DELETE_IN_BATCHES;
   // The compiler doesn't see that `type` selects the definition for this very request.
   return COMMANDS[type] as CommandDefinition<Request, Result["type"]>;
 }

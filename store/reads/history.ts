@@ -145,22 +145,20 @@ export class HistoryView {
    * The last revision up to `revision` that has changed a key of the range; 0 if the state before
    * that change is compacted. It is a binary search over the revisions. Each probe is cheap,
    * because the key index skips the keys that haven't changed since the probed revision, and the
-   * probe ends with the first change that it finds.
+   * probe ends with the first change that it finds. See also `KeyHistory.firstRevisionOf`.
    */
   *lastChange(
     { range, revision }: { range: KeyRange; revision: number },
-  ): Steps<number> {
+  ): Steps<{ revision: number; firstRevision: number }> {
     const through = this.#store().ranges.pointOf(revision).revision;
     const oldest = Math.max(1, this.#store().compactRevision);
     const filter = this.#filterSince(oldest);
     // The result is at least `low` and at most `high`. If `low` stays `oldest`, there is none.
     let [low, high] = [oldest, through];
+    let key = "";
     while (low < high) {
       const after = Math.floor((low + high) / 2);
-      let part: { revision: number; rest: KeyRange | null } = {
-        revision: after,
-        rest: range,
-      };
+      let part = { revision: after, key, rest: range as KeyRange | null };
       while (part.rest !== null && part.revision === after) {
         part = this.#store().keyHistory.lastChange(part.rest, {
           after,
@@ -171,10 +169,12 @@ export class HistoryView {
         });
         yield;
       }
-      if (part.revision > after) low = part.revision;
+      if (part.revision > after) [low, key] = [part.revision, part.key];
       else high = after;
     }
-    return low > oldest ? low : 0;
+    if (low === oldest) return { revision: 0, firstRevision: 0 };
+    const firstRevision = this.#store().keyHistory.firstRevisionOf(key, low);
+    return { revision: low, firstRevision };
   }
 
   /**

@@ -1598,8 +1598,8 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--splits --only crash --clients 3 --watches 2",
     what: "after a split, a shard deletes its own keys, too",
     file: "store/kinds.ts",
-    find: "if (isOwned(key)) continue;",
-    replace: "",
+    find: "=> isOwned(key),",
+    replace: "=> key === '',",
   },
   {
     name: "foreign-past-shown",
@@ -1652,8 +1652,8 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--splits --only transfer --clients 3 --watches 0",
     what: "after a split, a shard deletes the candidates for its own locks",
     file: "store/kinds.ts",
-    find: "if (isOwned(key)) continue;",
-    replace: "if (isOwned(key) && key < PLAIN_BOOKKEEPING[0]) continue;",
+    find: "=> isOwned(key),",
+    replace: "=> isOwned(key) && key < PLAIN_BOOKKEEPING[0],",
   },
   {
     name: "trim-keeps-locks",

@@ -20,7 +20,6 @@ import { KEYS_PER_MESSAGE } from "../../store/queues/keys.ts";
 import { rangeOf } from "../../store/range.ts";
 import { prefixRange } from "../../store/indexes/layout.ts";
 import { Watchers } from "../../store/watch.ts";
-import { smallerLimits } from "../harness/limits.ts";
 import { Random } from "../sim/random.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 import { listPage } from "./list_page.ts";
@@ -53,6 +52,7 @@ const CURRENT: Caller = { type: "anonymous", knownShards: 2 };
 const LIMITS = {
   ...TEST_LIMITS,
   responseBytesMax: 10_000,
+  queryDeleteBatchKeys: 500,
   sessionsMax: 4,
   sessionIdleMsMin: 60_000,
 };
@@ -88,6 +88,7 @@ class Shard {
   readonly rows = new FakeRows();
   store: Store;
   timeMs = 1000;
+  limits = LIMITS;
   #initial: InitialShard;
 
   constructor(initial: InitialShard = WHOLE) {
@@ -96,7 +97,7 @@ class Shard {
   }
 
   restart(state = this.store.state): Store {
-    const options = { state, limits: LIMITS, initialShard: this.#initial };
+    const options = { state, limits: this.limits, initialShard: this.#initial };
     return this.store = new Store(this.rows, options);
   }
 
@@ -547,8 +548,9 @@ Deno.test("trimming: takes several steps for the keys, for the entries of an ind
 });
 
 Deno.test("trimming: the entries of a declaration count towards the size of a step", () => {
-  using _limits = smallerLimits({ queryDeleteBatchKeys: 4 });
   const shard = new Shard();
+  shard.limits = { ...LIMITS, queryDeleteBatchKeys: 4 };
+  shard.restart();
   const keys = [`${KEPT}1`, `${MOVED}1`, `${MOVED}2`, `${MOVED}3`];
   shard.apply(
     STALE,

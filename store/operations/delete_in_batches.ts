@@ -1,0 +1,103 @@
+/**
+ * A `delete` with `batch` deletes the first keys of a range, and says where the next batch begins.
+ * The client repeats it, so the store keeps no state between two batches.
+ *
+ * @see docs/decisions.md#a-large-delete-goes-in-batches
+ * @module
+ */
+
+import { DkvError } from "../../base/errors.ts";
+import type { Steps } from "../../base/scheduler.ts";
+import { WORK } from "../../base/work.ts";
+import type { DeleteOperation } from "../command.ts";
+import { SENT_BACK } from "../command_budget.ts";
+import { type Batch, type BatchOptions, deleteBatch } from "../delete_batch.ts";
+import { reserveDelete } from "../delete_cost.ts";
+import { all } from "../footprint.ts";
+import type { KeyRecord } from "../key_index/key_index.ts";
+import type { StoreParts } from "../parts.ts";
+import { targetOf } from "../range.ts";
+import { checkRevision, refuseWriteId } from "../validate.ts";
+import type { CommandDefinition } from "./definition.ts";
+
+export const DELETE_IN_BATCHES: CommandDefinition<DeleteOperation, "delete"> = {
+  result: "delete",
+
+  check(request) {
+    refuseWriteId(request);
+    checkRevision(request.batch!.sinceRevision);
+    const { key, range, returnPrevious } = request;
+    if (range !== undefined && key === undefined && !returnPrevious) return;
+    const text = "A delete in batches needs a range, and returns no entries";
+    throw new DkvError("MALFORMED", text);
+  },
+
+  footprint(request) {
+    const range = targetOf(request);
+    const access = { type: "delete", range, inBatches: true } as const;
+    return request.batch!.requiresRead
+      ? all({ type: "read", range }, access)
+      : access;
+  },
+
+  *apply(request, { store }) {
+    const { mvcc, keys, budget, limits } = store;
+    const range = targetOf(request);
+    const given = request.batch!.sinceRevision;
+    const sinceRevision = Math.min(given || Infinity, mvcc.revision);
+    const isOwned = store.ownership.currentFilter;
+    const skips = (record: KeyRecord) =>
+      record.modRevision > sinceRevision || keys.isExpired(record) ||
+      isOwned?.(record.key) === false;
+    const options = { skips, firstRevision: sinceRevision + 1 };
+    let done = given === 0
+      ? yield* deleteIfSmall(mvcc.existing(range), store, options)
+      : null;
+    if (done === null) {
+      budget.reserve(limits.queryDeleteBatchKeys * WORK.row);
+      if (budget.refusal === SENT_BACK) return SENT_BACK;
+      done = yield* deleteBatch(mvcc.existing(range), store, options);
+    }
+    const { deleted, next } = done;
+    const batch = {
+      sinceRevision,
+      more: next !== null,
+      next: next ?? "",
+      remaining: next === null ? 0 : mvcc.count({ ...range, start: next }, 0),
+      timeMs: keys.wallTimeMs,
+    };
+    const { revision } = mvcc;
+    return { type: "delete", revision, deleted, previous: [], batch };
+  },
+};
+
+/** Deletes all of a few keys that fit into a transaction. Otherwise, it returns null. */
+function* deleteIfSmall(
+  records: Iterable<KeyRecord>,
+  store: StoreParts,
+  { skips, firstRevision }: Required<BatchOptions>,
+): Steps<Batch | null> {
+  const { keys, budget, limits } = store;
+  const found: KeyRecord[] = [];
+  let visited = 0;
+  let bytes = 0;
+  for (const record of records) {
+    if (budget.meter(WORK.visit + record.key.length * WORK.readByte)) yield;
+    if (!skips(record)) found.push(record);
+    bytes += record.key.length;
+    const isLarge = found.length > limits.singleBatchKeysMax ||
+      ++visited > limits.deleteBatchVisitsMax || bytes > limits.derivedBytesMax;
+    if (isLarge || budget.refusal !== null) return null;
+  }
+  const tuples = [];
+  for (const [at, record] of found.entries()) {
+    tuples.push(yield* reserveDelete(record, store, { isKeyFree: at === 0 }));
+    if (budget.refusal !== null) return null;
+  }
+  for (const [at, record] of found.entries()) {
+    while (!keys.pace.take()) yield;
+    keys.deleteRecord(record, firstRevision, { oldTuples: tuples[at] });
+    if (keys.hasUpkeep) yield* keys.finishUpkeep();
+  }
+  return { deleted: found.length, next: null };
+}
