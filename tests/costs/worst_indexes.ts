@@ -252,6 +252,11 @@ async function* manyRecords(user: User): AsyncGenerator<WorstRequest, void> {
     send: () => user.transact(times(user.scaled(45), () => query)),
   };
   yield {
+    name: "the first batch of a delete of many records",
+    covers: "delete",
+    send: () => user.call("KeyValue.Delete", { range: APP_RANGE, batch: {} }),
+  };
+  yield {
     name: "a delete of many records",
     covers: "delete",
     exemption: "rangeDelete",

@@ -47,6 +47,12 @@ async function* manyKeys(user: User): AsyncGenerator<WorstRequest, void> {
   yield* readsOfManyKeys(user, before);
   yield* etcdOnManyKeys(user);
   yield {
+    name: "a batch of a delete that leaves all keys alone",
+    covers: "delete KeyValue.Delete",
+    send: () =>
+      user.call("KeyValue.Delete", { range, batch: { sinceRevision: before } }),
+  };
+  yield {
     name: "the keys of a large lease",
     covers: "KeyValue.TimeToLive Lease.LeaseTimeToLive",
     exemption: "read",

@@ -109,3 +109,22 @@ Deno.test("audit: an unauthenticated client can't fill the log", async () => {
   const long = { type: "addRole", role: "r".repeat(1_000_000) } as const;
   assertEquals(describeChange(long), `addRole role "${"r".repeat(40)}"…`);
 });
+
+Deno.test("audit: small deletes can't hide a large delete", () => {
+  const sizes: unknown[] = [];
+  const audit = new Audit(
+    (_, { changed, keys }) => sizes.push(keys ?? changed),
+    () => 0,
+  );
+  const event = {
+    kind: "delete range",
+    user: "ann",
+    from: "10.0.0.7:1",
+    result: "done",
+  } as const;
+  for (let count = 0; count < 400; count++) {
+    audit.record({ ...event, changed: 1000 });
+  }
+  audit.record({ ...event, changed: 250, keys: 1001, revision: 7 });
+  assertEquals(sizes.slice(59), [1000, 1001]);
+});

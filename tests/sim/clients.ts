@@ -44,7 +44,9 @@ import { IndexWorker } from "../store/indexes/index_worker.ts";
 import { recordsAccess } from "../../store/reads/index_query.ts";
 import {
   CURRENT,
+  delBatch,
   type ModifyOperation,
+  nextBatch,
   type PutOperation,
 } from "../store/requests.ts";
 import { pieceOfJournal } from "./directory.ts";
@@ -119,6 +121,8 @@ export class Client {
   readonly #usesDenoKv: boolean;
   readonly #caller: Caller;
   #counts = 0;
+  /** The next batch of the client's delete, if one is under way. */
+  #batch: ReturnType<typeof nextBatch> = null;
   readonly #worker: QueueWorker | null;
   readonly #indexWorker: IndexWorker | null;
 
@@ -193,6 +197,8 @@ export class Client {
     if (this.#worker) {
       return this.#write(this.#worker.next(this.#readableStore));
     }
+    const { deleteBatchVisitsMax } = this.#host.cluster.plan.limits;
+    if (deleteBatchVisitsMax && random.chance(300)) return this.#useBatches();
     if (this.#indexWorker && random.chance(700)) {
       return this.#useIndexes(this.#indexWorker);
     }
@@ -241,6 +247,25 @@ export class Client {
       default:
         return random.chance(150) ? this.#compact() : this.#count();
     }
+  }
+
+  /** Fills a range, or deletes one batch of that range. */
+  #useBatches(): void {
+    const random = this.#random;
+    if (random.chance(400)) {
+      const puts = [..."01234567"].filter(() => random.chance(500)).map((
+        digit,
+      ) => this.#put(`m${digit}`));
+      return this.#transact([...puts, { ...this.#put("m3.ttl"), ttlMs: 1000 }]);
+    }
+    const range = { start: "m", end: "n" };
+    if (this.#batch !== null) {
+      this.#host.cluster.count("later batches of deletes");
+    }
+    this.#write(
+      this.#batch ?? delBatch(range),
+      (result) => this.#batch = nextBatch(range, result),
+    );
   }
 
   #useIndexes(worker: IndexWorker): void {

@@ -373,7 +373,8 @@ function isSameResult({ result: expected }: Applied, result: Result): boolean {
     return result.version === expected.version;
   }
   if (result.type === "delete" && expected.type === "delete") {
-    return result.deleted === expected.deleted;
+    return result.deleted === expected.deleted &&
+      text(result.batch) === text(expected.batch);
   }
   if (result.type === "transact" && expected.type === "transact") {
     return result.succeeded === expected.succeeded &&

@@ -45,6 +45,32 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "true",
   },
   {
+    name: "batch-deletes-later-writes",
+    seed: 2,
+    what:
+      "a later batch of a delete takes keys that were written after the first",
+    file: "store/operations/delete_in_batches.ts",
+    find: "record.modRevision > sinceRevision",
+    replace: "false",
+  },
+  {
+    name: "batch-forgets-its-period",
+    test: "tests/store/delete_batch_test.ts",
+    what: "the revert of the last change takes back only the last batch",
+    file: "store/delete_batch.ts",
+    find: "{ isExpired, firstRevision }",
+    replace: "{ isExpired }",
+  },
+  {
+    name: "write-overtakes-range-delete",
+    test: "tests/client/range_delete_slow_test.ts",
+    what:
+      "the retry of a first batch deletes what its client has written since",
+    file: "client/transport/call_order.ts",
+    find: "(call.earlier ??= []).push(this.#lastBarrier);",
+    replace: "",
+  },
+  {
     name: "undo-ignores-changes",
     test: "tests/client/undo_slow_test.ts",
     what: "an undo overwrites a key that has changed since",

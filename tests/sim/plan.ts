@@ -208,6 +208,8 @@ export function planOf(seed: number, changes: PlanChanges = {}): Plan {
   const skew = random.pick([0, 0, 50]);
   const quiet = { losses: 0, duplicates: 0, isReordering: false };
   const load = drawLoad(random, { groups, kinds });
+  // In these runs, clients also delete ranges in batches.
+  if (seed % 5 === 2) load.limits.deleteBatchVisitsMax = 2 + seed % 3;
   return withWorkload(changes, {
     ...load,
     ...drawLateCopies(seed, { load, changes }),

@@ -191,19 +191,27 @@ export class Model {
     switch (request.type) {
       case "put":
       case "delete": {
+        if (request.type === "delete" && request.batch) {
+          return this.#deleteBatch(request);
+        }
         return this.#run([request])[0] as Result;
       }
       case "transact": {
         if (pathsOf(request).some(writesTwice)) fail("DUPLICATE_KEY");
         return this.#run([request])[0] as Result;
       }
-      case "deleteMatches": { // The model has too few records to fill a batch.
+      case "deleteMatches": {
         const matches = this.#indexes!.matchesOf(request.range);
         if (typeof matches === "string") fail(matches);
-        const deleted = matches.length;
-        if (deleted > 0) this.#deleteAll(matches);
-        const { revision } = this;
-        return { type: "deleteMatches", revision, deleted, more: false };
+        const deleted = Math.min(matches.length, LIMITS.deleteBatchVisitsMax);
+        if (deleted > 0) this.#deleteAll(matches.slice(0, deleted));
+        const more = deleted < matches.length;
+        return {
+          type: "deleteMatches",
+          revision: this.revision,
+          deleted,
+          more,
+        };
       }
       case "grant": {
         const { lease, ttlMs } = request;
@@ -254,6 +262,31 @@ export class Model {
       default:
         throw new Error(`queue_model_test.ts covers ${request.type}`);
     }
+  }
+
+  /** Only `deleteBatchVisitsMax` ends a batch here: the model has too few keys for other limits. */
+  #deleteBatch(request: DeleteOperation): Result {
+    const sinceRevision = request.batch!.sinceRevision || this.revision;
+    const rest = inRange(this.now, targetOf(request));
+    const gone = rest.splice(0, LIMITS.deleteBatchVisitsMax).filter((entry) =>
+      entry.modRevision <= sinceRevision &&
+      deadlineOf(entry.lease) > this.wallTimeMs
+    );
+    this.#deleteAll(gone);
+    const { revision, wallTimeMs: timeMs } = this;
+    const left = {
+      more: rest.length > 0,
+      next: rest[0]?.key ?? "",
+      remaining: rest.length,
+    };
+    const batch = { ...left, sinceRevision, timeMs };
+    return {
+      type: "delete",
+      revision,
+      deleted: gone.length,
+      previous: [],
+      batch,
+    };
   }
 
   #atomicWrite(request: AtomicWriteRequest): Result {

@@ -244,3 +244,15 @@ export function restoreSteps(
     },
   ];
 }
+
+/** One batch of the delete of a range; by default the first. */
+export function delBatch(range: KeyRange, sinceRevision = 0) {
+  return { ...delRange(range), batch: { sinceRevision, requiresRead: false } };
+}
+
+/** The batch that follows a batch of `range` with this result; null if none does. */
+export function nextBatch(range: KeyRange, result: Result) {
+  if (result.type !== "delete" || !result.batch?.more) return null;
+  const { next: start, sinceRevision } = result.batch;
+  return delBatch({ ...range, start }, sinceRevision);
+}

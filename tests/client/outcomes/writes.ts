@@ -171,10 +171,13 @@ const QUERY_DELETE = scenarios(async ({ kv, cleanup }) => {
   await kv.indexes.create(UNIQUE);
   cleanup.defer(() => kv.indexes.drop(UNIQUE));
   // Each record is a batch of its own, because the node runs in this process.
-  cleanup.use(smallerLimits({ queryDeleteBatchKeys: 1 }));
+  cleanup.use(
+    smallerLimits({ queryDeleteBatchKeys: 1, singleBatchKeysMax: 1 }),
+  );
   for (const n of [1, 2]) await kv.put(`${n}`, `{"n":${n}}`);
   return [kv, () => keysOf(kv)];
 }, {
+  "KeyValue.delete in batches": (kv) => kv.delete({ prefix: "" }),
   "IndexQueries.delete": (kv) =>
     new LowLevel(kv).indexes.delete(UNIQUE, { range: {} }),
 });

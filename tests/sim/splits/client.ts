@@ -22,6 +22,7 @@ import type { Request } from "../../../store/command.ts";
 import { type Key, rangeOf, type StoredEntry } from "../../../store/range.ts";
 import { recordsAccess } from "../../../store/reads/index_query.ts";
 import type { Result } from "../../../store/result.ts";
+import { delBatch, nextBatch } from "../../store/requests.ts";
 import { attemptAt, type Failure } from "../attempt.ts";
 import type { Cluster } from "../cluster.ts";
 import { SPLIT_DATABASE } from "../plan.ts";
@@ -99,6 +100,8 @@ export class SplitClient {
   #layout: ShardLayout;
   /** It stays the same for some calls, so that leases are used and messages are finished. */
   #shardKey: Key;
+  /** The next batch of the client's delete, and the shard key whose owner gets it. */
+  #batch: { request: Request; shardKey: Key } | null = null;
   #isStopped = false;
 
   constructor(
@@ -146,6 +149,10 @@ export class SplitClient {
     if (random.chance(this.#locker.hasLease ? 600 : 100)) {
       return this.#useLock();
     }
+    const { deleteBatchVisitsMax } = this.#cluster.plan.limits;
+    if (deleteBatchVisitsMax && random.chance(this.#batch ? 300 : 50)) {
+      return this.#deleteBatch();
+    }
     if (random.chance(50)) return this.#revert(shardKey);
     if (random.chance(350)) {
       return this.#read(shardKey, this.#drawRead(shardKey));
@@ -164,6 +171,21 @@ export class SplitClient {
     if (random.chance(100) && !this.#cluster.isHealed) this.#misdirect(pending);
     else if (random.chance(100)) this.#abandon(pending);
     else this.#write(pending);
+  }
+
+  /** Deletes some records of a shard. After a split, the delete goes on in one of the halves. */
+  #deleteBatch(): void {
+    const { request = delBatch(RECORDS), shardKey = this.#shardKey } =
+      this.#batch ?? {};
+    const onResult = (result: Result) => {
+      const request = nextBatch(RECORDS, result);
+      this.#batch = request && { request, shardKey };
+    };
+    this.#write({
+      ...this.#model.begin(this.#name, shardKey),
+      request,
+      onResult,
+    });
   }
 
   #useLock(): void {

@@ -17,8 +17,12 @@ import type {
   WriteId,
 } from "../../../proto/generated/kvstore.ts";
 import type { Store } from "../../../store.ts";
-import type { Request, TransactRequest } from "../../../store/command.ts";
-import { isOneKey, type Key, type KeyRange } from "../../../store/range.ts";
+import type {
+  DeleteOperation,
+  Request,
+  TransactRequest,
+} from "../../../store/command.ts";
+import { isOneKey, type Key } from "../../../store/range.ts";
 import type { OperationResult, Result } from "../../../store/result.ts";
 import type { LeaseTimes } from "../checks/leases.ts";
 import { textOf } from "../checks/states.ts";
@@ -224,7 +228,7 @@ export class DatabaseModel {
         return this.#set(shard, { key, text: String(count), revision });
       }
       case "delete":
-        return this.#delete(shard, request.range!, result);
+        return this.#delete(shard, request, result);
       case "grant":
         return void this.#leases.set(request.lease, request.key!);
       case "revoke":
@@ -293,12 +297,17 @@ export class DatabaseModel {
 
   #delete(
     shard: ModelledShard,
-    range: KeyRange,
+    request: DeleteOperation,
     result: Result | OperationResult,
   ): void {
+    const batch = result.type === "delete" ? result.batch : undefined;
+    const range = { ...request.range!, ...batch?.more && { end: batch.next } };
+    const since = request.batch?.sinceRevision || Infinity;
+    if (since < Infinity) this.#count("later batches of deletes");
     if (isLockKey(range.start)) return this.#locks.release(range.start);
     const keys = [...this.#values.keys()].filter((key) =>
-      isIn(range, key) && owns(shard.range, key)
+      isIn(range, key) && owns(shard.range, key) &&
+      this.#values.get(key)!.revision <= since
     );
     for (const key of keys) {
       this.#values.delete(key);

@@ -1,0 +1,86 @@
+/** Where a batch of a delete ends, and what it records. The simulator adds faults. */
+
+import { assert, assertEquals, assertThrows } from "@std/assert";
+import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { allSteps } from "../../base/scheduler.ts";
+import { Store, type StoreLimits } from "../../store.ts";
+import type { Request } from "../../store/command.ts";
+import { prefixRange } from "../../store/indexes/layout.ts";
+import { checkRequest } from "../../store/operations/table.ts";
+import { HistoryView } from "../../store/reads/history.ts";
+import { emptyStore } from "./fake_rows.ts";
+import {
+  applyOne,
+  compact,
+  delBatch,
+  nextBatch,
+  put,
+  transact,
+} from "./requests.ts";
+
+const RANGE = prefixRange("r/");
+
+/** A store whose records take four rows each, so that a batch has two records. */
+function filled(records: number, limits: Partial<StoreLimits> = {}) {
+  const { store, rows } = emptyStore({
+    singleBatchKeysMax: 5,
+    queryDeleteBatchKeys: 8,
+    ...limits,
+  });
+  const index = { prefix: "r/", name: "n", fields: ["n"], unique: false };
+  applyOne(store, { type: "createIndexes", indexes: [index] });
+  for (let at = 0; at < records; at++) {
+    applyOne(store, put(`r/${at}`, '{"n":[1,2,3]}'));
+  }
+  return { store, rows };
+}
+
+/** Deletes the range, and returns how many keys each batch has deleted. */
+function batchesOf(store: Store, between?: () => Request): number[] {
+  const counts = [];
+  for (let request: Request | null = delBatch(RANGE); request !== null;) {
+    const result = applyOne(store, request);
+    assert(result.type === "delete");
+    counts.push(result.deleted);
+    request = nextBatch(RANGE, result);
+    if (request !== null && between) applyOne(store, between());
+  }
+  return counts;
+}
+
+Deno.test("delete in batches: a few keys are one batch, if they fit into a transaction", () => {
+  const tiny = { queryDeleteBatchBytes: 1 };
+  assertEquals(batchesOf(filled(5, tiny).store), [5]);
+  assertEquals(batchesOf(filled(6, tiny).store), [1, 1, 1, 1, 1, 1]);
+  assertEquals(batchesOf(filled(6).store), [2, 2, 2]);
+  assertEquals(batchesOf(filled(5, { derivedBytesMax: 1000 }).store), [
+    2,
+    2,
+    1,
+  ]);
+});
+
+Deno.test("delete in batches: it goes on after a compaction", () => {
+  const { store } = filled(6);
+  assertEquals(batchesOf(store, () => compact(store.revision)), [2, 2, 2]);
+});
+
+Deno.test("delete in batches: later writes stay, and the last change is the whole delete", () => {
+  const { store, rows } = filled(6);
+  const firstRevision = store.revision + 1;
+  assertEquals(batchesOf(store, () => put("r/5", "{}")), [2, 2, 1]);
+  const restarted = Store.load(rows, store.state, LIMITS);
+  const history = new HistoryView(() => restarted, () => null);
+  assertEquals(allSteps(history.lastChange({ range: RANGE, revision: 0 })), {
+    revision: store.revision,
+    firstRevision,
+  });
+});
+
+Deno.test("delete in batches: what must be atomic can't be a batch", () => {
+  const batch = delBatch(RANGE);
+  for (const request of [transact(batch), { ...batch, returnPrevious: true }]) {
+    assertThrows(() => checkRequest(request, LIMITS), DkvError, "in batches");
+  }
+});
