@@ -28,7 +28,6 @@ import { stepBefore } from "./store/eras.ts";
 import { EventHistory } from "./store/event_history.ts";
 import type { Footprint } from "./store/footprint.ts";
 import type { Contents } from "./store/key_index/key_census.ts";
-import { VERSION_OVERHEAD_BYTES } from "./store/block_meta.ts";
 import type { KeyIndex } from "./store/key_index/key_index.ts";
 import { sumSlots } from "./store/key_slots.ts";
 import { StoreLoader } from "./store/store_loader.ts";
@@ -400,12 +399,6 @@ export class Store {
     return this.#parts.messageIndex.heads.totals.bytes;
   }
 
-  /** About how many bytes a delete of all keys would write: each key to a row and to the index. */
-  get deletionBytes(): number {
-    const { keys, keyBytes } = this.#index.totals;
-    return 2 * (keyBytes + keys * VERSION_OVERHEAD_BYTES);
-  }
-
   /**
    * True between two steps of a long log entry. Reads then see the state after its last complete
    * command.
@@ -430,7 +423,7 @@ export class Store {
    * the timers of queues, then runs the commands in order, and returns one result for each. The
    * results must depend only on the state and the entry, or the replicas would diverge. An
    * exception is fatal to the node, because part of the entry may have been applied. For the same
-   * reason, only partial commits may be made between two steps.
+   * reason, the rows must not be committed between two steps.
    */
   *applyInSteps(entry: AppliedEntry): Steps<AppliedResult[]> {
     const steps = this.#entrySteps(entry);

@@ -367,7 +367,7 @@ export const ERROR_TABLE = {
     grpc: 8,
     http: 507,
     advice:
-      "free up space, or delete keys and run `dkv compact`; then writes are accepted again",
+      "free up space, or delete keys with `dkv reclaim`; then writes are accepted again",
   },
   /** The user name is empty. */
   USER_NAME_EMPTY: {

@@ -479,8 +479,17 @@ export const LIMITS = {
    * snapshot.
    */
   catchUpBytesMax: 64 * MIB,
-  /** Disk space allocated on startup, so that a node can still commit when the disk is full. */
-  commitReserveBytes: 32 * MIB,
+  /**
+   * The least disk space that a node reserves, so that it can delete and compact when the disk is
+   * full. It reserves a tenth of the size of its data if that is more.
+   */
+  commitReserveBytes: 64 * MIB,
+  /** The part of that reserve that deletes and the expiry leave for a compaction and a start. */
+  compactionReserveBytes: 24 * MIB,
+  /** The free disk space that new replicas, copies, restores and builds of indexes leave. */
+  diskHeadroomBytes: 32 * MIB,
+  /** A node applies only one log entry at a time that has written more than this. */
+  largeEntryBytes: MIB,
   /**
    * Disk space allocated on startup, so that a node can still write its journal when the disk is
    * full.

@@ -2,12 +2,14 @@
  * The disk work of a node that no client waits for: commits of the SQLite files, releasing the
  * journal, and noticing when the disk becomes full or has space again.
  *
- * As the free space shrinks, the node takes three steps:
+ * As the free space shrinks, the node takes four steps:
  *
  * 1. The disk is _tight_: the node keeps its journal short, and returns unused space at once.
  * 2. The disk is _full_: the node refuses writes that add data. Deletes and queues use the reserve.
  * 3. The _reserve is low_: jobs of queues can't fail or start over either. The rest of the reserve
  *    is for the deletes that end all this.
+ * 4. There is _no room for deletes_: the node refuses them, and the expiry pauses. The rest of the
+ *    reserve is for a compaction, which lets both go on, and for a start.
  *
  * Each commit is a background job of the scheduler. The commits of shards with equal load are all
  * due at once. Run in a row, they would block the node for so long that its groups would elect
@@ -25,8 +27,13 @@ import type { ReplicaFiles } from "./disk/data_directory.ts";
 import { translateErrors } from "./disk/errors.ts";
 import type { ReplicaStorage } from "./disk/replica_storage.ts";
 import type { ReplicaSizes } from "./dormancy.ts";
-import { FileShrinker, type ShrinkableReplica } from "./file_shrinker.ts";
+import {
+  FileShrinker,
+  RETURNED_BYTES_MIN,
+  type ShrinkableReplica,
+} from "./file_shrinker.ts";
 import { mergeInBackground } from "./group/background_merge.ts";
+import { hasCompactedRows } from "./group/compaction.ts";
 import { journalBytesMax } from "./group/log_retention.ts";
 
 /**
@@ -54,7 +61,7 @@ const ROOM_BYTES = {
    */
   tight: 64 * MIB,
   /** Below this, the node takes no new replicas, and bulk work such as a restore stops. */
-  headroom: 32 * MIB,
+  headroom: LIMITS.diskHeadroomBytes,
   /**
    * With this much, a full disk accepts writes again. That is more than comes free by itself when
    * the writes stop, so the state doesn't change back and forth while the disk fills up.
@@ -82,18 +89,16 @@ const SETTLE_TICKS = 60;
  * three times their size, in SQLite's pages and in the redo logs.
  */
 const UNCOMMITTED_PART = 1 / 64;
-/**
- * Likewise for the replicas that are in the middle of a log entry. Their share is larger, because
- * they can only make partial commits, which cost more than complete commits.
- */
-const IN_ENTRY_PART = 1 / 32;
+/** The room for deletes is divided among at most this many groups, which may delete at once. */
+const DELETING_GROUPS_MAX = 16;
 
 /** A running replica, as far as the upkeep of its file goes. */
 export interface MaintainedReplica extends ShrinkableReplica {
-  /** The disk space that a delete of all keys of the replica may take. */
-  readonly deletionBytes: number;
   /** The merges of the replica's key index. */
-  readonly merges: Pick<Store["merges"], "mergeAhead" | "reclaim">;
+  readonly merges: Pick<
+    Store["merges"],
+    "isMerging" | "mergeAhead" | "reclaim"
+  >;
   /** True once nothing more may be written. */
   readonly isHalted: boolean;
   /** Deletes some rows of compacted versions. Returns true if more such rows are left. */
@@ -128,6 +133,8 @@ export class DiskMaintenance {
   #ticks = 0;
   /** The last measurement of the space that {@linkcode ROOM_BYTES} has thresholds for. */
   #roomBytes = Infinity;
+  /** Likewise if the whole reserve were released. */
+  #lastResortBytes = Infinity;
   #isFull = false;
   /** The room that the full disk had when no more space came free by itself; at least 0. */
   #settledBytes = 0;
@@ -173,10 +180,32 @@ export class DiskMaintenance {
         this.#options.files.journal.exhausted);
   }
 
-  /** True if what is left of the reserved space is needed for a compaction and a start. */
-  get lacksDeleteRoom(): boolean {
+  /**
+   * One group's share of the space that deletes may take, which leaves the room for a compaction
+   * and a start. Infinity while the free space is ample.
+   */
+  get deleteRoomBytes(): number {
+    if (!this.#isFull && this.#roomBytes >= ROOM_BYTES.ample) return Infinity;
+    const bytes = this.#lastResortBytes - LIMITS.compactionReserveBytes;
+    const groups = Math.max(1, this.#options.replicas().length);
+    return Math.max(0, bytes) / Math.min(groups, DELETING_GROUPS_MAX);
+  }
+
+  /** True while the disk is full, and the work after a compaction may still free some space. */
+  get isFreeingSpace(): boolean {
+    const all = this.#options.replicas();
     return this.#isFull &&
-      this.#options.replicas().some(({ disk }) => disk.rows.isCommitPostponed);
+      !all.some(({ disk }) => disk.rows.isCommitPostponed) &&
+      all.some(isFreeingSpace);
+  }
+
+  /**
+   * True while followers must apply nothing. A leader accepts deletes as soon as a majority has
+   * room again, and these deletes would take the last space of a node whose compaction is slower.
+   */
+  get mustFreeSpaceFirst(): boolean {
+    return this.#lastResortBytes < LIMITS.compactionReserveBytes / 2 &&
+      this.isFreeingSpace;
   }
 
   /**
@@ -185,7 +214,8 @@ export class DiskMaintenance {
    */
   hasHeadroom(): boolean {
     return !this.#isFull &&
-      this.#measureRoomBytes(this.#options.replicas()) >= ROOM_BYTES.headroom;
+      this.#options.files.spareBytes - this.#pendingBytes >=
+        ROOM_BYTES.headroom;
   }
 
   /** True while the disk is full or may soon be, so that each tick must check its free space. */
@@ -258,13 +288,14 @@ export class DiskMaintenance {
   /** If all replicas together have too many changes, those above an equal share must commit. */
   #limitUncommitted(all: readonly MaintainedReplica[]): void {
     const { memoryBytesMax = Infinity } = this.#options;
-    const disks = all.map(({ disk }) => disk);
-    for (const disk of aboveShare(disks, UNCOMMITTED_PART * memoryBytesMax)) {
-      disk.requestCommit();
-    }
-    const inEntry = disks.filter((disk) => disk.isInEntry);
-    for (const disk of aboveShare(inEntry, IN_ENTRY_PART * memoryBytesMax)) {
-      disk.rows.requestPartialCommit();
+    const bytesMax = UNCOMMITTED_PART * memoryBytesMax;
+    const bytes = all.reduce(
+      (sum, { disk }) => sum + disk.rows.changedBytes,
+      0,
+    );
+    if (bytes <= bytesMax) return;
+    for (const { disk } of all) {
+      if (disk.rows.changedBytes > bytesMax / all.length) disk.requestCommit();
     }
   }
 
@@ -293,28 +324,30 @@ export class DiskMaintenance {
     return this.#isFull && disk.rows.freeBytes < freeBytes;
   }
 
-  #measureRoomBytes(all: readonly MaintainedReplica[]): number {
-    // The commits that are still to come need free space, too: with many groups, they need more
-    // than the disk reserve. If they failed, the journal could drop nothing, and deleting keys
-    // would free no space.
-    const pendingBytes = all.reduce(
+  /**
+   * The space for the commits that are still to come. With many groups, they need more than the
+   * reserve. If they failed, the journal could drop nothing, and deleting keys would free no space.
+   */
+  get #pendingBytes(): number {
+    return this.#options.replicas().reduce(
       (sum, { disk }) => sum + disk.rows.pendingBytes,
       this.#options.dormant?.().totals.pendingBytes ?? 0,
     );
-    return this.#options.files.spareBytes - pendingBytes;
   }
 
   #checkSpace(all: readonly MaintainedReplica[]): void {
     const { files, isReplicaOpening, isReplicaWaiting, logger } = this.#options;
-    // The keys of an opening replica aren't counted yet, but their space must stay reserved.
-    files.reserve.provideFor(
-      all.reduce(
-        (sum, { deletionBytes }) => sum + deletionBytes,
-        this.#options.dormant?.().totals.deletionBytes ?? 0,
-      ),
-      { mayShrink: () => !isReplicaOpening() },
-    );
-    this.#roomBytes = this.#measureRoomBytes(all);
+    // The file of an opening replica isn't counted yet, but its space must stay reserved.
+    let dataBytes = this.#options.dormant?.().totals.fileBytes ?? 0;
+    for (const replica of all) {
+      replica.guard(() => dataBytes += replica.disk.rows.bytes);
+    }
+    files.reserve.provideFor(dataBytes, {
+      mayShrink: () => !isReplicaOpening(),
+    });
+    const pendingBytes = this.#pendingBytes;
+    this.#roomBytes = files.spareBytes - pendingBytes;
+    this.#lastResortBytes = files.reserve.roomBytes - pendingBytes;
     if (this.#ticks - this.#filledTick <= SETTLE_TICKS) {
       this.#settledBytes = Math.max(0, this.#roomBytes);
     }
@@ -338,16 +371,10 @@ export class DiskMaintenance {
   }
 }
 
-/** The disks whose changes exceed an equal share of `bytesMax`; none if all changes fit. */
-function aboveShare(
-  disks: readonly ReplicaStorage[],
-  bytesMax: number,
-): ReplicaStorage[] {
-  const bytes = disks.reduce((sum, { rows }) => sum + rows.changedBytes, 0);
-  if (bytes <= bytesMax) return [];
-  return disks.filter(({ rows }) =>
-    rows.changedBytes > bytesMax / disks.length
-  );
+function isFreeingSpace({ disk, merges }: MaintainedReplica): boolean {
+  return hasCompactedRows(disk.storeState) || merges.isMerging ||
+    disk.full &&
+      (disk.rows.isWalPinned || disk.rows.freeBytes >= RETURNED_BYTES_MIN);
 }
 
 function* defragment(replica: MaintainedReplica): Steps<void> {
@@ -375,12 +402,12 @@ function* defragment(replica: MaintainedReplica): Steps<void> {
 
 /**
  * Runs `step` until it returns false, or the replica stops. It waits while the replica is in the
- * middle of a log entry, because no commit is possible then. It gives up if that entry waits for
- * space.
+ * middle of a log entry, because no commit is possible then. It gives up if the disk is full
+ * meanwhile, because the entry may be waiting for space.
  */
 function* repeat(replica: MaintainedReplica, step: () => boolean): Steps<void> {
   for (let hasMore = true; hasMore; yield) {
-    if (replica.disk.isEntryBlocked) return;
+    if (replica.disk.isInEntry && replica.disk.full) return;
     if (replica.disk.isInEntry && !replica.isHalted) continue;
     hasMore = false;
     replica.guard(() => hasMore = step());

@@ -37,7 +37,7 @@ const RESTS_PER_CHECK_MAX = 200;
 /** What the regular checks of a node add up over its replicas; see `hosted_replica.ts`. */
 export interface ReplicaSizes {
   readonly headBytes: number;
-  readonly deletionBytes: number;
+  readonly fileBytes: number;
   readonly pendingBytes: number;
 }
 
@@ -90,7 +90,7 @@ export class Dormancy<Replica extends IdleReplica> {
   readonly #totals = {
     count: 0,
     headBytes: 0,
-    deletionBytes: 0,
+    fileBytes: 0,
     pendingBytes: 0,
   };
   /** By node: the number of dormant groups for which it expects heartbeats. */
@@ -247,7 +247,7 @@ export class Dormancy<Replica extends IdleReplica> {
   #count(state: DormantState, sign: 1 | -1): void {
     this.#totals.count += sign;
     this.#totals.headBytes += sign * state.headBytes;
-    this.#totals.deletionBytes += sign * state.deletionBytes;
+    this.#totals.fileBytes += sign * state.fileBytes;
     this.#totals.pendingBytes += sign * state.pendingBytes;
     const led = this.#leaderNodes.get(state.leaderNode) ?? 0;
     this.#leaderNodes.set(state.leaderNode, led + sign);

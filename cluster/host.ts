@@ -229,6 +229,9 @@ export class NodeHost<N extends Network = Network> {
   get statusFacts(): StatusFacts {
     const { replicas, redundancy } = this;
     const hasAlarm = replicas.defaultGroup.catalogue.alarms().length > 0;
+    const deleting = replicas.dormancy.awake.filter((replica) =>
+      replica.isDeleting
+    );
     return {
       main: replicas.main.summary,
       readiness: this.health.readiness,
@@ -239,6 +242,13 @@ export class NodeHost<N extends Network = Network> {
       writeRefusal: this.maintenance.writeRefusal ??
         this.memory.refusal?.text ??
         (hasAlarm ? ALARM_TEXT : null),
+      space: {
+        lacksDeleteRoom: this.maintenance.deleteRoomBytes === 0,
+        isFreeingSpace: this.maintenance.isFreeingSpace,
+        deletingDatabases: [
+          ...new Set(deleting.map((replica) => replica.database)),
+        ],
+      },
       clockWarning: this.#clockWarning.text,
       diskWarning: this.#slowDisk.warning,
       copies: replicas.all.flatMap(({ group, copies }) =>
@@ -594,7 +604,8 @@ export class NodeHost<N extends Network = Network> {
         return this.maintenance.isFilling ? "its disk was full lately" : null;
       },
       isDiskTight: () => this.maintenance.isTight,
-      lacksDeleteRoom: () => this.maintenance.lacksDeleteRoom,
+      deleteRoomBytes: () => this.maintenance.deleteRoomBytes,
+      mustFreeSpaceFirst: () => this.maintenance.mustFreeSpaceFirst,
       isReserveLow: () => this.maintenance.isReserveLow,
       headroomRefusal: () => {
         if (!this.maintenance.hasHeadroom()) return "noDiskHeadroom";

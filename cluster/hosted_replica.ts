@@ -14,11 +14,11 @@ import type { Scheduler } from "../base/scheduler.ts";
 import type { TokenBucket } from "../base/token_bucket.ts";
 import type { Store } from "../store.ts";
 import type { ReplicaFigures } from "./database_metrics.ts";
+import type { ReplicaFiles } from "./disk/data_directory.ts";
 import type {
   ReplicaStorage,
   ReplicaStorageOptions,
 } from "./disk/replica_storage.ts";
-import { deletionSpaceOf } from "./disk/reserve.ts";
 import type { DormantState } from "./dormancy.ts";
 import { RETURNED_BYTES_MIN } from "./file_shrinker.ts";
 import { Group } from "./group/group.ts";
@@ -95,9 +95,11 @@ function cacheBytesAmong(groups: number): number {
   return Math.min(LIMITS.groupCacheBytes, Math.max(groupBytesMin, shareBytes));
 }
 
-export interface HostedReplicaOptions
-  extends
-    Omit<GroupOptions, "settings" | "seed" | "origin" | "outputs" | "raft"> {
+export interface HostedReplicaOptions extends
+  Omit<
+    GroupOptions,
+    "settings" | "seed" | "origin" | "outputs" | "raft" | "largeEntries"
+  > {
   readonly database: string;
   /** The members with which the group began. */
   readonly bootstrap: Configuration;
@@ -121,6 +123,7 @@ export type SnapshotOwner = Pick<
 export interface ReplicaEnvironment {
   readonly clock: Clock;
   readonly scheduler: Scheduler;
+  readonly files: Pick<ReplicaFiles, "largeEntries">;
   /** How much of a log entry is applied in one step. The simulator sets tiny limits. */
   readonly stepLimits?: StepLimits;
   /** Returns `bytes` random bytes, each as two hexadecimal digits. */
@@ -143,7 +146,8 @@ export type SharedOutputs = Required<
     | "unfitReason"
     | "isDiskTight"
     | "isReserveLow"
-    | "lacksDeleteRoom"
+    | "deleteRoomBytes"
+    | "mustFreeSpaceFirst"
     | "headroomRefusal"
     | "refusalToRemove"
     | "usersChanged"
@@ -215,6 +219,7 @@ export class HostedReplica {
       ...options,
       ...options.tuning,
       settings,
+      largeEntries: environment.files.largeEntries,
       stepLimits: environment.stepLimits,
       seed: Number.parseInt(environment.randomHex(4), 16),
       origin: Number.parseInt(environment.randomHex(6), 16),
@@ -270,7 +275,7 @@ export class HostedReplica {
     ) return null;
     return {
       headBytes: this.headBytes,
-      deletionBytes: this.deletionBytes,
+      fileBytes: rows.bytes,
       pendingBytes: rows.pendingBytes,
       dueWallMs: group.store.dueWallMs,
       leaderNode: nodeOfMember(group.core.leader!),
@@ -351,18 +356,15 @@ export class HostedReplica {
     return this.group.store.headBytes;
   }
 
-  get merges(): Store["merges"] {
-    return this.group.store.merges;
+  /** True while the replica has a backlog of keys that its leader deletes in batches. */
+  get isDeleting(): boolean {
+    const { dueWallMs, indexWork, ownership: { shard } } = this.group.store;
+    return dueWallMs < this.group.clock.wallMs || indexWork.hasDiscarded ||
+      shard !== null && shard.trimCursor !== null;
   }
 
-  /** About how many bytes a delete of all keys would write. */
-  get deletionBytes(): number {
-    let bytes = 0;
-    // The first use of the index's size reads the file, which may be damaged.
-    this.guard(() =>
-      bytes = deletionSpaceOf(this.group.store, this.disk.rows.pages)
-    );
-    return bytes;
+  get merges(): Store["merges"] {
+    return this.group.store.merges;
   }
 
   /**

@@ -24,7 +24,6 @@ import { LIMITS } from "../base/limits.ts";
 import type { Logger } from "../base/log.ts";
 import type { Envelope } from "../proto/generated/peer.ts";
 import type { Scheduler } from "../base/scheduler.ts";
-import { mapSteps } from "../store/pace.ts";
 import { DefaultGroup } from "./default_group.ts";
 import type { ReplicaFiles } from "./disk/data_directory.ts";
 import { corruptError, NodeDamageError } from "./disk/errors.ts";
@@ -145,8 +144,6 @@ export class Replicas {
   readonly #budgets = new Map<string, GroupBudgets>();
   /** Groups whose files could not be opened, because the disk was full. */
   readonly #withoutSpace = new Set<GroupId>();
-  /** Groups whose files are in use by an undo, and so must be neither opened nor deleted. */
-  readonly #undoing = new Set<GroupId>();
   #observer: ReplicaObserver | null = null;
   readonly #moves: Moves;
   /**
@@ -672,12 +669,11 @@ export class Replicas {
    */
   *#reconcile(): Generator<void> {
     const { epoch } = this.#catalogue;
-    const mustWait = (id: GroupId) =>
-      this.main.disk.isInEntry || this.#undoing.has(id);
+    const mustWait = () => this.main.disk.isInEntry;
     let isComplete = true;
     for (const [id, created] of this.list.created) {
       if (this.list.placed(id)?.id === created) continue;
-      if (mustWait(id) || !this.#remove(id)) isComplete = false;
+      if (mustWait() || !this.#remove(id)) isComplete = false;
       yield;
     }
     for (const id of this.#withoutSpace) {
@@ -693,11 +689,8 @@ export class Replicas {
       if (this.#slots.has(id) || member === undefined || isReplaced) continue;
       const isAwaited = !this.list.created.has(id) &&
         this.#options.children.isAwaited(placement);
-      if (isAwaited || mustWait(id)) isComplete = false;
-      else if (this.#files.needsUndo(id)) {
-        this.#beginUndo(id);
-        isComplete = false;
-      } else if (this.#open(placement, member)) this.#withoutSpace.delete(id);
+      if (isAwaited || mustWait()) isComplete = false;
+      else if (this.#open(placement, member)) this.#withoutSpace.delete(id);
       else this.#awaitSpace(placement);
       yield;
     }
@@ -710,15 +703,6 @@ export class Replicas {
         journal.remove(id);
       }
     }
-  }
-
-  /** An undo may take minutes. It has its own job, so that other replicas can open meanwhile. */
-  #beginUndo(id: GroupId): void {
-    this.#undoing.add(id);
-    const steps = mapSteps(this.#files.undo(id), () => {
-      this.#undoing.delete(id);
-    });
-    this.#schedule(steps, this.#slots.get(DEFAULT)!);
   }
 
   #awaitSpace({ id, database }: GroupPlacement): void {
@@ -778,7 +762,7 @@ export class Replicas {
    */
   get #hasSpace(): boolean {
     return !this.main.disk.full &&
-      this.#files.spareBytes >= LIMITS.commitReserveBytes;
+      this.#files.spareBytes >= LIMITS.diskHeadroomBytes;
   }
 
   /**

@@ -7,7 +7,7 @@
 import type { Config } from "../base/config.ts";
 import type { Readiness } from "../base/readiness.ts";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
-import type { Copy } from "../proto/generated/kvstore.ts";
+import type { Copy, StatusResponse } from "../proto/generated/kvstore.ts";
 import { membersOf, placeOf } from "../replicate/members.ts";
 import { nodeOfMember } from "./peer/identity.ts";
 import type { Shortfall, WeakestGroup } from "./placement/redundancy.ts";
@@ -23,6 +23,10 @@ export interface StatusFacts {
   readonly diskBytes: number;
   /** Why the disk or the memory has no room for writes; null if both have room. */
   readonly writeRefusal: string | null;
+  readonly space: Pick<
+    StatusResponse,
+    "lacksDeleteRoom" | "isFreeingSpace" | "deletingDatabases"
+  >;
   /** Each warning is empty if all is well. */
   readonly clockWarning: string;
   readonly diskWarning: string;
@@ -58,6 +62,7 @@ export function statusOf(node: StatusFacts, { cluster, nodes }: Config) {
       return { ...member, ...shortfall !== null && { shortfall } };
     }),
     writeRefusal: node.writeRefusal ?? "",
+    ...node.space,
     notReady: isReady ? "" : reason,
     warning: isReady ? reason : "",
     isReplicated: node.isReplicated,

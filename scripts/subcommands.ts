@@ -71,6 +71,14 @@ const TASKS: Record<string, Record<string, readonly string[]>> = {
       "takes nodes of 512 MiB with more data than memory through faults: --records 2000000 --only kill,disk,delete,split,backup --minutes 60 --seed N",
       "run tests/torture/large.ts",
     ],
+    full: [
+      "fills disks with indexed records, and frees them with dkv reclaim despite kills: --megabytes 2048 --nodes 1 --expired",
+      "run tests/torture/full_disk.ts",
+    ],
+    deletes: [
+      "checks memory and leaders during the largest atomic deletes: --shards 16 --nodes 3 --bytes 100",
+      "run tests/torture/atomic_deletes.ts",
+    ],
     scale: [
       "watches while leaders die, imports and lists: --changes 100000 --keys 1000000",
       "run tests/torture/scale.ts",

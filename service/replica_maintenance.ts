@@ -5,7 +5,10 @@
  */
 
 import { DkvError } from "../base/errors.ts";
-import type { RowRemoval } from "../cluster/group/compaction.ts";
+import {
+  hasCompactedRows,
+  type RowRemoval,
+} from "../cluster/group/compaction.ts";
 import type { ReadGate } from "../cluster/group/read_gate.ts";
 import { nodeOfMember } from "../cluster/peer/identity.ts";
 import type { CompactRequest } from "../proto/generated/kvstore.ts";
@@ -62,11 +65,7 @@ export class ReplicaMaintenance {
 
   /** Resolves when this node has deleted the rows of all compacted versions. */
   async waitForCompaction(options: CallOptions): Promise<void> {
-    const isDone = () => {
-      const { physicalRevision, physicalPosition, compactRevision } =
-        this.#group.store.state;
-      return physicalPosition === 0 && physicalRevision === compactRevision;
-    };
+    const isDone = () => !hasCompactedRows(this.#group.store.state);
     this.#group.rowRemoval.force();
     // As in etcd, only the client's deadline ends the wait: a large history can take minutes.
     const timeoutMs = options.timeoutMs ?? Infinity;

@@ -270,13 +270,20 @@ function isByListener(access: Access): boolean {
  * - `free`: it adds to the state, so a full disk refuses it.
  * - `reserved`: it adds to the state but {@linkcode hasMargin}, or it adds a little history and can
  *   recur. A full disk accepts it until the rest of the reserve is needed for deletes.
- * - `none`: it removes something or changes something in place, and is always accepted.
+ * - `delete`: it deletes keys, which takes space until a compaction. A full disk accepts it until
+ *   the rest of the reserve is needed for that compaction.
+ * - `none`: it removes messages or changes something in place, and is always accepted.
  */
-export type SpaceNeed = "free" | "reserved" | "none";
+export type SpaceNeed = "free" | "reserved" | "delete" | "none";
 
 export function spaceNeedOf(footprint: Footprint): SpaceNeed {
   if (growsStore(footprint)) return hasMargin(footprint) ? "reserved" : "free";
-  return someOf(footprint, mayRecur) ? "reserved" : "none";
+  if (someOf(footprint, mayRecur)) return "reserved";
+  return someOf(footprint, deletesKeys) ? "delete" : "none";
+}
+
+function deletesKeys({ type }: Access): boolean {
+  return type === "delete" || type === "revokeLease";
 }
 
 function mayRecur(access: Access): boolean {

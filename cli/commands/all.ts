@@ -19,6 +19,7 @@ import { bench } from "./bench.ts";
 import { certs } from "./certs.ts";
 import { database } from "./databases.ts";
 import { compact, diff, history, revert } from "./history.ts";
+import { reclaim } from "./reclaim.ts";
 import { exporting, importing } from "./import_export.ts";
 import { index } from "./indexes.ts";
 import { browse, count, KEY_COMMANDS, list, watch } from "./keys.ts";
@@ -110,6 +111,7 @@ const GROUPS: Record<string, Commands> = {
     upgrade,
     member,
     database,
+    reclaim,
   },
   "Secure": { certs, role, user, auth },
   "Tools": { shell, bench, completions, version, help },

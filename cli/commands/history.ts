@@ -240,7 +240,7 @@ export function flagOfMoment(since: Moment): string {
 export const compact = command({
   about: "delete old versions of keys",
   details: [
-    "The cluster does this itself after an hour. When a disk is full, delete keys first, and then their old versions, which frees the space. Watches and reads of earlier revisions fail afterwards.",
+    "The cluster does this itself after an hour. When a disk is full, use dkv reclaim. Watches and reads of earlier revisions fail afterwards.",
   ],
   examples: ["dkv compact"],
   flags: { ...DATABASE_FLAGS, timeout: timeoutFlag(BULK_TIMEOUT_MS) },

@@ -269,7 +269,6 @@ export function replay(
       store.pace.beginStep(STEP_LIMITS.keysPerStep);
       isApplied = steps.next().done === true;
       store.takeEvents();
-      rows.commitPartIfDue();
     }
     // Commit only the rows of the temporary copy. `storage.commit` would also release segments of
     // the journal, which is the original and must not change.

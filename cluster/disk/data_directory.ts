@@ -13,7 +13,6 @@
  * @module
  */
 
-import { DatabaseSync } from "node:sqlite";
 import { z } from "zod";
 import type { Cancel } from "../../base/clock.ts";
 import { assert, type DkvError, hasCode } from "../../base/errors.ts";
@@ -43,6 +42,7 @@ import {
 import { availableBytes, fileBytes } from "./free_space.ts";
 import { Journal } from "./journal.ts";
 import { SegmentFiles } from "./journal_segments.ts";
+import { LargeEntries } from "./large_entries.ts";
 import { ObsoleteFiles } from "./obsolete_files.ts";
 import { CopiedFile, type ReplicaCopy } from "./replica_copy.ts";
 import {
@@ -53,7 +53,6 @@ import { DiskReserve, usingReserve } from "./reserve.ts";
 import { checkFileFormat } from "./schema.ts";
 import { removeOldSnapshots, SnapshotWorkers } from "./snapshots.ts";
 import { openBriefly, type SqliteRows } from "./sqlite.ts";
-import { hasPartialCommits } from "./undo_log.ts";
 import { ValueCache } from "./value_cache.ts";
 import { cancelWork, newCancelFlag } from "./worker_pace.ts";
 
@@ -81,7 +80,11 @@ export interface ReplicaFiles {
    */
   readonly spareBytes: number;
   /** Sets aside the space for commits and deletes on a full disk. */
-  readonly reserve: Pick<DiskReserve, "provideFor" | "unclaimedBytes">;
+  readonly reserve: Pick<
+    DiskReserve,
+    "provideFor" | "unclaimedBytes" | "roomBytes"
+  >;
+  readonly largeEntries: LargeEntries;
   /**
    * Reads the list that {@linkcode saveList} has saved: the groups for which this node has created
    * a replica, each with the member id of that replica. Null if there is no list.
@@ -90,15 +93,6 @@ export interface ReplicaFiles {
   /** Replaces the list of this node's replicas durably. Returns false if the disk is full. */
   saveList(created: ReadonlyMap<GroupId, MemberId>): boolean;
   exists(id: GroupId): boolean;
-  /**
-   * True if a crash has left partial commits in a closed file, and no {@linkcode undo} has begun.
-   */
-  needsUndo(id: GroupId): boolean;
-  /**
-   * Takes back partial commits in steps, which {@linkcode open} would do all at once. It gives up
-   * on damage or a full disk, and leaves it to `open` to report them.
-   */
-  undo(id: GroupId): Steps<void>;
   /**
    * Opens the file of a replica, or creates it.
    *
@@ -155,6 +149,7 @@ export class DataDirectory implements ReplicaFiles {
   readonly path: string;
   readonly reserve: DiskReserve;
   readonly indexMemory: IndexMemory;
+  readonly largeEntries = new LargeEntries();
   readonly obsolete = new ObsoleteFiles();
   readonly workers = new SnapshotWorkers(this.obsolete);
   readonly #options: DataDirectoryOptions;
@@ -167,8 +162,6 @@ export class DataDirectory implements ReplicaFiles {
    * promise, so that workers read one file at a time.
    */
   #verified: Promise<void> = Promise.resolve();
-  /** The open file of each running {@linkcode undo}; null once the undo has ended or given up. */
-  readonly #undos = new Map<GroupId, SqliteRows | null>();
   /** Null until {@linkcode load} has read the journal. */
   #journal: Journal | null = null;
 
@@ -249,38 +242,6 @@ export class DataDirectory implements ReplicaFiles {
 
   exists(id: GroupId): boolean {
     return fileBytes(this.#pathOf(id)) > 0;
-  }
-
-  needsUndo(id: GroupId): boolean {
-    if (this.#undos.has(id) || !this.exists(id)) return false;
-    try {
-      using db = new DatabaseSync(this.#pathOf(id), { readOnly: true });
-      return hasPartialCommits(db);
-    } catch {
-      return false; // `open` will run into the error, too, and report it.
-    }
-  }
-
-  *undo(id: GroupId): Steps<void> {
-    const { reserve, indexMemory } = this;
-    const logger = this.#options.logger.with({ group: id });
-    const file = { path: this.#pathOf(id), reserve, isForUndo: true };
-    try {
-      const rows = this.#usingReserve(() => openBriefly(file, indexMemory));
-      this.#undos.set(id, rows);
-      logger.info(
-        "undoing a large write that was interrupted, to apply it again",
-      );
-      yield* rows.undoInSteps();
-      logger.info("the undo has ended");
-    } catch (error) {
-      if (!hasCode(error, "DATA_CORRUPT") && !hasCode(error, "DISK_FULL")) {
-        throw error;
-      }
-    } finally {
-      this.#undos.get(id)?.abandon();
-      this.#undos.set(id, null);
-    }
   }
 
   open(id: GroupId, options: OpenOptions): ReplicaStorage {
@@ -387,7 +348,6 @@ export class DataDirectory implements ReplicaFiles {
   }
 
   close(): void {
-    for (const rows of this.#undos.values()) rows?.abandon();
     this.workers.close();
     this.#checkpoints.end();
     this.#journal?.abandon();
@@ -399,7 +359,6 @@ export class DataDirectory implements ReplicaFiles {
    * read a journal that is being written, take it for damaged, and might write to it.
    */
   *#loadLocked(loader: StoreLoader): Steps<void> {
-    if (this.needsUndo(DEFAULT)) yield* this.undo(DEFAULT);
     const rows = this.#lockDefault();
     try {
       this.#journal = yield* this.#loadJournal();

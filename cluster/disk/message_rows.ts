@@ -37,8 +37,6 @@ export interface MessageFile {
 
 /** The messages of one replica. The object stays the same when a snapshot replaces the file. */
 export class SqliteMessageRows implements MessageRows {
-  /** The size of the bodies and notes that were removed or replaced since the last commit. */
-  removedBytes = 0;
   readonly #file: MessageFile;
   #table!: MessageTable;
   #log!: MessageLog;
@@ -67,13 +65,11 @@ export class SqliteMessageRows implements MessageRows {
 
   remove(head: MessageHead): void {
     this.#table.remove(head);
-    this.removedBytes += head.bodyBytes + head.noteBytes;
     this.#afterChange();
   }
 
   countFreed(head: MessageHead): void {
     this.#table.countFreed(head);
-    this.removedBytes += head.bodyBytes + head.noteBytes;
   }
 
   log(change: MessageChange): void {
@@ -153,7 +149,6 @@ export class SqliteMessageRows implements MessageRows {
   /** Call after each commit. */
   committed(): void {
     this.#table.committed();
-    this.removedBytes = 0;
   }
 
   /** The size of the messages that wait in the buffer. */

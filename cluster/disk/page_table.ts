@@ -140,7 +140,7 @@ export class PageTable implements PageRows {
 }
 
 /**
- * Verifies that no page is missing. The last commit must be complete (`undo_log.ts`).
+ * Verifies that no page is missing.
  *
  * @throws {DkvError} DATA_CORRUPT
  */

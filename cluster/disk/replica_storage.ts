@@ -114,7 +114,7 @@ export class ReplicaStorage implements LogStorage {
   /** The SQLite file. */
   readonly path: string;
   /**
-   * True while the store has applied only a part of a log entry. Only partial commits are made
+   * True while the store has applied only a part of a log entry. No commit is made
    * meanwhile, so that after a crash, the file has either all changes of the entry or none.
    */
   isInEntry = false;
@@ -352,8 +352,7 @@ export class ReplicaStorage implements LogStorage {
     if (this.#failure !== null) throw this.#failure;
     this.sync();
     if (this.isInEntry) return;
-    const hasWork = this.rows.dirty || this.rows.hasObsoleteUndo;
-    if (!hasWork && (inBackground || !this.#isSyncingRows)) return;
+    if (!this.rows.dirty && (inBackground || !this.#isSyncingRows)) return;
     this.#markFrame();
     const beganMs = runningMs();
     if (inBackground && !this.#isSyncingRows) {
@@ -363,16 +362,6 @@ export class ReplicaStorage implements LogStorage {
     } else this.rows.commit();
     this.#options.commitTimes?.observe((runningMs() - beganMs) / 1000);
     this.#afterCommit();
-  }
-
-  /** Call after each step that leaves a log entry unfinished. */
-  afterEntryStep(): void {
-    this.rows.commitPartIfDue();
-  }
-
-  /** True while the paused entry must wait until {@linkcode makeSpace} has succeeded. */
-  get isEntryBlocked(): boolean {
-    return this.isInEntry && this.rows.awaitsSpace;
   }
 
   /**
@@ -411,9 +400,9 @@ export class ReplicaStorage implements LogStorage {
   get isCommitDue(): boolean {
     if (this.#failure !== null) return true;
     if (this.isInEntry) return false;
-    return this.rows.hasObsoleteUndo || this.rows.dirty &&
-        (this.#isCommitWanted || this.#uncommittedBytes >= this.#commitBytes ||
-          this.rows.isCommitOverdue);
+    return this.rows.dirty &&
+      (this.#isCommitWanted || this.#uncommittedBytes >= this.#commitBytes ||
+        this.rows.isCommitOverdue);
   }
 
   /** Commits and closes the SQLite file. */
@@ -449,7 +438,6 @@ export class ReplicaStorage implements LogStorage {
   makeSpace(): void {
     if (this.#failure !== null) throw this.#failure;
     this.sync();
-    if (this.isEntryBlocked) this.rows.commitPart();
     if (this.isInEntry) return;
     // Save the mark only together with other changes. Saving it changes a page, so each call on a
     // full disk would use up more of the reserve.

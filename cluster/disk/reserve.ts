@@ -1,9 +1,11 @@
 /**
  * Disk space that a node sets aside, so that its groups can still commit when the disk is full. The
- * reserve is a file of zeros, which shrinks when a group needs space.
+ * reserve is a file that shrinks when a group needs space. Its bytes are random, because a file
+ * system that compresses or deduplicates would store any other bytes in almost no space.
  *
- * A delete writes each key once more before a compaction frees anything. So the reserve also grows
- * with the keys of the node, and a full disk always has room to delete all of them.
+ * A delete writes each key once more before a compaction frees anything, and a compaction may
+ * rewrite the whole file. So the reserve grows with the data, and a few rounds of both free a disk
+ * of any size.
  *
  * Another program can take the released space first. So a group must be able to postpone its
  * commit; see `redo_log.ts`.
@@ -14,30 +16,23 @@
  * @module
  */
 
+import { randomFillSync } from "node:crypto";
 import { dirname } from "node:path";
 import { hasCode } from "../../base/errors.ts";
 import { unlessFull } from "../../base/files.ts";
 import { availableBytes, fileBytes } from "./free_space.ts";
 
-const ZEROS = new Uint8Array(1024 * 1024);
+/** The reserve has this part of the size of the data, unless its least size is more. */
+const DATA_PART = 1 / 10;
+const PIECE = new Uint8Array(1024 * 1024);
 /**
  * The least space that the reserve releases at a time: enough for a usual commit and its
  * checkpoint.
  */
 const RELEASE_BYTES = 4 * 1024 * 1024;
-/**
- * The most disk space that a byte of a delete takes. A delete drives merges only in proportion to
- * its own size, so it copies just a part of an index that consists mostly of history.
- */
-const DELETION_FACTOR_MAX = 4;
-/**
- * While the disk has this much more free space than the deletes need, the file holds no space for
- * them. Otherwise, every node would write zeros for each new key, however empty its disk is.
- */
+/** With this much free space, a new reserve begins small, so that it doesn't delay the start. */
 const AMPLE_BYTES = 1024 * 1024 * 1024;
-/**
- * The reserve grows by at most this much at a time, so that writing zeros doesn't block the node.
- */
+/** The reserve grows by at most this much at a time, so that writing it doesn't block the node. */
 const GROWTH_BYTES_MAX = 8 * 1024 * 1024;
 /** The node refills a used reserve in larger steps, because it refuses writes meanwhile. */
 const REFILL_BYTES_MAX = 64 * 1024 * 1024;
@@ -46,25 +41,6 @@ const REFILL_BYTES_MAX = 64 * 1024 * 1024;
  * blocked while the file system frees the space.
  */
 const SHRINK_BYTES_MAX = 32 * 1024 * 1024;
-
-/**
- * How much a replica's file may grow while all its keys are deleted. The deletes count twice,
- * because SQLite's pages can be half empty. The undo log keeps each old page of the key index that
- * a merge frees meanwhile. Partial commits keep the write-ahead log within the fixed part of the
- * reserve.
- *
- * A closer estimate would do harm: the delete of a few keys would take more space than the reserve
- * gives up for them, and leave a full disk full.
- */
-export function deletionSpaceOf(
-  { deletionBytes }: { readonly deletionBytes: number },
-  index: { readonly bytes: number },
-): number {
-  return Math.min(
-    2 * deletionBytes + index.bytes,
-    DELETION_FACTOR_MAX * deletionBytes,
-  );
-}
 
 /** Calls `write`, and tries again while the disk is full and `release` frees some space. */
 export function usingReserve<T>(write: () => T, release: () => boolean): T {
@@ -79,20 +55,27 @@ export function usingReserve<T>(write: () => T, release: () => boolean): T {
 
 export class DiskReserve {
   readonly #path: string;
-  /** The size of the reserve without the space for deletes. */
-  readonly #baseBytes: number;
-  /** The size that the file should have now. */
+  readonly #bytesMin: number;
+  /** The size that the data calls for. */
+  #wantedBytes: number;
+  /** The size that the file should have now, on its way to `#wantedBytes`. */
   #fullBytes: number;
   #bytes: number;
-  /** The space that deletes need. */
-  #neededBytes = 0;
+  /** True if the disk had no space for the last change of the file's size. */
+  #isDiskFull = false;
 
   /** The first {@linkcode refill} creates the file. */
-  constructor(path: string, bytes: number) {
+  constructor(path: string, bytesMin: number) {
     this.#path = path;
-    this.#baseBytes = bytes;
+    this.#bytesMin = this.#wantedBytes = bytesMin;
     this.#bytes = fileBytes(path);
-    this.#fullBytes = Math.max(bytes, this.#bytes);
+    const freeBytes = availableBytes(dirname(path));
+    const isAmple = freeBytes >= AMPLE_BYTES && freeBytes < Infinity;
+    const firstBytes = Math.min(
+      bytesMin,
+      isAmple ? GROWTH_BYTES_MAX : Infinity,
+    );
+    this.#fullBytes = Math.max(firstBytes, this.#bytes);
   }
 
   /**
@@ -105,7 +88,16 @@ export class DiskReserve {
 
   /** The free space that the reserve will take before the disk is full. */
   get unclaimedBytes(): number {
-    return Math.max(0, this.#baseBytes + this.#neededBytes - this.#bytes);
+    return Math.max(0, this.#wantedBytes - this.#bytes);
+  }
+
+  /**
+   * The reserve and the free space together. A failed write counts for more than the report of the
+   * file system, which knows no disk quotas, and which the process may not be allowed to ask.
+   */
+  get roomBytes(): number {
+    if (this.#isDiskFull) return this.#bytes;
+    return this.#bytes + availableBytes(dirname(this.#path));
   }
 
   /** True if the reserve and the free space together have room for `bytes`. */
@@ -114,20 +106,17 @@ export class DiskReserve {
   }
 
   /**
-   * Moves the size of the reserve towards the `deletionBytes` that deletes need. Call it regularly,
+   * Moves the size of the reserve towards its part of `dataBytes`. Call it regularly,
    * because it changes in steps. With `mayShrink` false, the reserve keeps the space that it has.
    */
   provideFor(
-    deletionBytes: number,
+    dataBytes: number,
     { mayShrink }: { mayShrink: () => boolean },
   ): void {
-    const steps = Math.floor(deletionBytes / ZEROS.length);
-    const neededBytes = this.#neededBytes = steps * ZEROS.length;
-    const isAmple = neededBytes === 0 ||
-      this.hasRoomFor(2 * neededBytes + AMPLE_BYTES);
-    const wantedBytes = this.#baseBytes + (isAmple ? 0 : neededBytes);
+    const pieces = Math.floor(DATA_PART * dataBytes / PIECE.length);
+    this.#wantedBytes = Math.max(this.#bytesMin, pieces * PIECE.length);
     const fullBytes = Math.min(
-      Math.max(wantedBytes, this.#bytes - SHRINK_BYTES_MAX),
+      Math.max(this.#wantedBytes, this.#bytes - SHRINK_BYTES_MAX),
       this.#fullBytes + GROWTH_BYTES_MAX,
     );
     if (fullBytes === this.#fullBytes) return;
@@ -152,12 +141,12 @@ export class DiskReserve {
   }
 
   /**
-   * Truncates the file, or extends it with zeros by one step towards `bytes`. It opens
+   * Truncates the file, or extends it by one step towards `bytes`. It opens
    * the file each time, because an operator may have deleted the file to free space.
    */
   #resize(bytes: number): void {
     this.#bytes = 0;
-    unlessFull(() => {
+    this.#isDiskFull = !unlessFull(() => {
       const options = { write: true, create: true, mode: 0o600 };
       using file = Deno.openSync(this.#path, options);
       this.#bytes = Math.min(bytes, file.statSync().size);
@@ -165,7 +154,8 @@ export class DiskReserve {
       file.seekSync(0, Deno.SeekMode.End);
       const end = Math.min(bytes, this.#bytes + REFILL_BYTES_MAX);
       while (this.#bytes < end) {
-        this.#bytes += file.writeSync(ZEROS.subarray(0, end - this.#bytes));
+        const piece = randomFillSync(PIECE.subarray(0, end - this.#bytes));
+        this.#bytes += file.writeSync(piece);
       }
     });
   }

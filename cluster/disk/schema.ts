@@ -19,7 +19,6 @@ import { corruptError } from "./errors.ts";
 import { fileBytes } from "./free_space.ts";
 import type { RedoLog, WriteStatement } from "./redo_log.ts";
 import type * as row from "./row_codec.ts";
-import { UNDO_SCHEMA } from "./undo_log.ts";
 import type { BlockColumns, BlockMetaColumns } from "./version_block.ts";
 
 /** The format of a SQLite file is the cluster version of its store plus this offset. */
@@ -87,7 +86,6 @@ CREATE TABLE message_log (
   last_index INTEGER PRIMARY KEY, time_ms INTEGER NOT NULL, bytes INTEGER NOT NULL,
   crc INTEGER NOT NULL, data BLOB NOT NULL
 ) STRICT;
-${UNDO_SCHEMA}
 `;
 
 /**

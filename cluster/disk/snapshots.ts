@@ -69,7 +69,7 @@ export class SnapshotWorkers {
    */
   async copy(source: string, bootstrap: Configuration) {
     // A copy that fills the disk would make the node refuse writes.
-    const wantedBytes = fileBytes(source) + LIMITS.commitReserveBytes;
+    const wantedBytes = fileBytes(source) + LIMITS.diskHeadroomBytes;
     const freeBytes = availableBytes(dirname(source));
     if (freeBytes < wantedBytes) {
       throw new DkvError(

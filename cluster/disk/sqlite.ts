@@ -20,10 +20,9 @@ import {
   type RecordTable,
   TABLE_OF_KIND,
 } from "./row_codec.ts";
-import { assert, DkvError, hasCode } from "../../base/errors.ts";
+import { assert, type DkvError, hasCode } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { CLUSTER_VERSION_MIN } from "../../base/version.ts";
-import { rowSpaceOf } from "./row_space.ts";
 import {
   type Boundary,
   type TimelineBlock,
@@ -31,7 +30,6 @@ import {
   TimelineTable,
 } from "./timeline_table.ts";
 import type { Point, SettingRow } from "./timeline_block.ts";
-import { hasPartialCommits, UndoLog } from "./undo_log.ts";
 import {
   type BlockPage,
   type BlockRange,
@@ -73,7 +71,7 @@ import type { ValueCache } from "./value_cache.ts";
 import { scannedOf } from "./version_block.ts";
 import { type Checkpointer, type ShrinkOutcome, WriteAheadLog } from "./wal.ts";
 import { verifySteps } from "./verify.ts";
-import { allSteps, type Steps } from "../../base/scheduler.ts";
+import { allSteps } from "../../base/scheduler.ts";
 
 export interface SqliteFile {
   /** The file, or ":memory:". */
@@ -103,8 +101,6 @@ export interface SqliteRowsOptions extends SqliteFile {
   readonly checkpointer?: Checkpointer | undefined;
   /** Frees the file after its replacement, and its write-ahead log after closing. */
   readonly obsolete?: ObsoleteFiles | undefined;
-  /** True if the file is opened only for {@linkcode SqliteRows.undoInSteps}. */
-  readonly isForUndo?: boolean;
 }
 
 /**
@@ -112,18 +108,6 @@ export interface SqliteRowsOptions extends SqliteFile {
  * four times as many bytes of pages, and these pages must fit into the reserve.
  */
 const FULL_COMMIT_BYTES = 1024 * 1024;
-
-/**
- * A transaction of this size doesn't wait for the end of its log entry, but is committed in parts
- * (`undo_log.ts`). Ordinary entries don't reach it, because a commit is overdue at half this size.
- */
-const PARTIAL_COMMIT_BYTES = 16 * 1024 * 1024;
-
-/**
- * A commit is overdue once rows of this size are removed. If a long entry followed, its first
- * partial commit would have to save all these rows at once.
- */
-const REMOVED_BYTES_MAX = 32 * 1024 * 1024;
 
 /**
  * By how much one commit shrinks a file. SQLite may have to move as many used pages from the end of
@@ -138,12 +122,13 @@ export class SqliteRows implements Rows {
   readonly pages: PageTable;
   /** The size of all values of keys that were read since the file was opened. */
   readBytes = 0;
+  /** Is called once, when the open transaction has been committed or discarded. */
+  onTransactionEnd: (() => void) | null = null;
   readonly #options: SqliteRowsOptions;
   readonly #path: string;
   #db!: DatabaseSync;
   #sql!: Statements;
   #wal!: WriteAheadLog;
-  #undo!: UndoLog;
   #versions!: VersionTable;
   #timeline!: TimelineTable;
   /** Values to write before the next commit. */
@@ -153,16 +138,11 @@ export class SqliteRows implements Rows {
   #damage: DkvError | null = null;
   #failure: Error | null = null;
   #isCommitPostponed = false;
-  #isPartialCommitWanted = false;
-  /** The size of the rows that the open transaction has added to the undo log. */
-  #savedBytes = 0;
-  /** The size of the pages that the open transaction has freed by removing versions. */
-  #removedBytes = 0;
-  /** True if the open transaction has removed all keys. */
-  #hasCleared = false;
+  /** {@linkcode changedBytes} when the current log entry began. */
+  #bytesBeforeEntry = 0;
 
   /**
-   * Opens or creates the file, and undoes the partial commits of an unfinished entry.
+   * Opens or creates the file.
    *
    * @throws {DkvError} DATA_CORRUPT if the file is damaged, DISK_FULL, or CONFIG_INVALID if
    * another process has it open.
@@ -222,12 +202,7 @@ export class SqliteRows implements Rows {
   ): number {
     if (positions.length === 0) return 0;
     this.#dirty = true;
-    return this.#run(() => {
-      const { freeBytes } = this;
-      const count = this.#versions.remove(positions, onRemoved);
-      this.#removedBytes += this.freeBytes - freeBytes;
-      return count;
-    });
+    return this.#run(() => this.#versions.remove(positions, onRemoved));
   }
 
   scanVersions(from: number, limit: number): ScannedVersion[] {
@@ -241,10 +216,6 @@ export class SqliteRows implements Rows {
   clearKeys(): void {
     this.#versions = new VersionTable(this.#sql, this.#options);
     this.#write(() => {
-      // The undo log would copy the whole file. Without keys, the rest of the entry is short, and
-      // needs no partial commit.
-      this.#redo.recording({ run: () => this.#undo.stopSaving() }).run();
-      this.#hasCleared = true;
       this.#sql.eventClear.run();
       this.#sql.leaseClear.run();
       this.pages.clear();
@@ -381,7 +352,17 @@ export class SqliteRows implements Rows {
 
   /** About how many bytes of pages the open transaction changes. */
   get changedBytes(): number {
-    return this.#writtenBytes + this.messages.pendingBytes;
+    return this.#redo.bytes + this.messages.pendingBytes;
+  }
+
+  /** Call before each log entry. */
+  beginEntry(): void {
+    this.#bytesBeforeEntry = this.changedBytes;
+  }
+
+  /** The part of {@linkcode changedBytes} since {@linkcode beginEntry}. */
+  get entryBytes(): number {
+    return this.changedBytes - this.#bytesBeforeEntry;
   }
 
   /** The first damage that any operation has found. Later damage gets the same error. */
@@ -413,8 +394,7 @@ export class SqliteRows implements Rows {
 
   /** True if the open transaction takes too much memory, or too much space for a full disk. */
   get isCommitOverdue(): boolean {
-    return this.#redo.isFull || this.#hasCleared ||
-      this.#removedBytes + this.messages.removedBytes >= REMOVED_BYTES_MAX ||
+    return this.#redo.isFull ||
       this.changedBytes >= FULL_COMMIT_BYTES && this.full;
   }
 
@@ -426,51 +406,15 @@ export class SqliteRows implements Rows {
    * in the background and calls `onDurable` at once or later, but never for a postponed commit.
    */
   commit(onDurable?: OnDurable): void {
-    this.#commitAndContinue(() => this.#end(onDurable));
-  }
-
-  /** Makes a partial commit due, however small the open transaction is. */
-  requestPartialCommit(): void {
-    this.#isPartialCommitWanted = true;
-  }
-
-  /** Call between two steps of a log entry. Makes a partial commit if the transaction is large. */
-  commitPartIfDue(): void {
-    this.#savedBytes += this.#run(() => this.#undo.takeSavedBytes());
-    const isDue = this.#needsPartialCommit ||
-      this.#undo.hasBegun && this.isCommitOverdue;
-    if (isDue && !this.#isCommitPostponed) this.commitPart();
-  }
-
-  /**
-   * Moves the changes so far from memory to the disk, in the middle of a log entry. A crash before
-   * the next {@linkcode commit} still discards them. On a full disk, it may be postponed, too.
-   */
-  commitPart(): void {
-    if (!this.#dirty || this.#hasCleared) return;
-    this.#commitAndContinue(() => {
-      if (this.#isCommitHopeless) return false;
-      // The undo log must also see the changes that the transaction has made so far.
-      if (!this.#undo.hasBegun) this.#restart(() => this.#undo.begin());
-      this.#flushVersions();
-      // A verification reads partial commits, too, and must find each message whole.
-      this.messages.flush();
-      return this.#commitUsingReserve(() => this.#undo.markPartial());
+    this.#run(() => {
+      const largeBytes = this.#redo.isFull ? this.#redo.bytes : 0;
+      if (this.#end(onDurable)) {
+        if (this.full) this.#wal.truncateUsingReserve(this.bytes);
+        else this.#wal.checkpointIfDue(largeBytes);
+        this.#sql.begin.run();
+      }
+      this.#options.reserve?.refill();
     });
-    this.#dirty = true;
-  }
-
-  /**
-   * True if a log entry must not go on until {@linkcode commitPart} has found space, because the
-   * entry's changes would fill the memory.
-   */
-  get awaitsSpace(): boolean {
-    return this.#isCommitPostponed && this.#needsPartialCommit;
-  }
-
-  /** True while each commit frees some of the space that partial commits have taken. */
-  get hasObsoleteUndo(): boolean {
-    return this.#undo.hasObsoleteRows;
   }
 
   /**
@@ -517,28 +461,24 @@ export class SqliteRows implements Rows {
     return this.#wal.hasBacklog || this.changedBytes >= this.#wal.roomBytes;
   }
 
-  /** Discards everything written since the last complete commit. */
+  /** True while a reader holds up the checkpoints, so that each commit takes more disk space. */
+  get isWalPinned(): boolean {
+    return this.#wal.isPinned;
+  }
+
+  /** Discards everything written since the last commit. */
   rollback(): void {
     this.#run(() => {
       if (this.#db.isTransaction) this.#sql.rollback.run();
-      this.#undo.end();
       this.#sql.begin.run();
+      this.#forget();
     });
-    allSteps(this.undoInSteps());
-  }
-
-  /**
-   * Returns to the last complete commit, after the file was opened or rolled back. Each step
-   * commits, so the file may be closed between two steps.
-   */
-  *undoInSteps(): Steps<void> {
-    while (this.#run(() => this.#undoBatch())) yield;
-    this.#run(() => this.#undo.end());
   }
 
   /** Closes the file. Uncommitted changes are lost. */
   close(): void {
     this.pages.share.release();
+    this.#reportTransactionEnd();
     this.#run(() => {
       this.#options.checkpointer?.close();
       this.#sql.rollback.run();
@@ -549,6 +489,7 @@ export class SqliteRows implements Rows {
   /** Closes the file after an error, ignoring further errors. */
   abandon(): void {
     this.pages.share.release();
+    this.#reportTransactionEnd();
     try {
       this.#options.checkpointer?.close();
       this.#wal.close(this.#db);
@@ -563,13 +504,13 @@ export class SqliteRows implements Rows {
   }
 
   /**
-   * Size of the data, including what waits in buffers, but not the key index, sessions, the undo
-   * log and logs for backups.
+   * Size of the data, including what waits in buffers, but not the key index, sessions and logs
+   * for backups.
    */
   get usedBytes(): number {
     return this.bytes - this.freeBytes + this.#versions.bufferBytes +
       this.messages.bufferBytes - this.messages.logBytes - this.sessions.bytes -
-      this.pages.bytes - this.#undo.bytes -
+      this.pages.bytes -
       this.#run(() => this.#timeline.bytes);
   }
 
@@ -596,7 +537,7 @@ export class SqliteRows implements Rows {
    * open transaction has reached its limit in memory.
    */
   get exhausted(): boolean {
-    return this.#isCommitPostponed && this.#redo.isFull || this.awaitsSpace;
+    return this.#isCommitPostponed && this.#redo.isFull;
   }
 
   /** Reads the whole file and verifies its checksums: see {@linkcode verifySteps}. */
@@ -645,56 +586,30 @@ export class SqliteRows implements Rows {
 
   // ---------------------------------------------------------------- private
 
-  /** The size of the rows that the open transaction has written. */
-  get #writtenBytes(): number {
-    return this.#redo.bytes + this.#savedBytes;
-  }
-
-  get #needsPartialCommit(): boolean {
-    if (this.#hasCleared) return false;
-    return this.#isPartialCommitWanted ||
-      this.#writtenBytes >= PARTIAL_COMMIT_BYTES;
-  }
-
   /**
    * True while the disk has no room to retry a postponed commit. Each attempt would write the whole
-   * transaction, and block the node meanwhile.
+   * transaction, and block the node meanwhile. But only an attempt frees a write-ahead log that a
+   * reader has held up.
    */
   get #isCommitHopeless(): boolean {
-    return this.#isCommitPostponed &&
-      this.#options.reserve?.hasRoomFor(2 * this.#writtenBytes) === false;
+    return this.#isCommitPostponed && !this.#wal.isPinned &&
+      this.#options.reserve?.hasRoomFor(2 * this.#redo.bytes) === false;
   }
 
   #open(image: Uint8Array | undefined): void {
     this.#run(() => {
       this.#db = openDatabase(this.#path, { ...this.#options, image });
       this.#sql = prepareStatements(this.#db, this.#redo, this.#options);
-      this.#undo = new UndoLog(this.#db, rowSpaceOf);
       this.#wal = new WriteAheadLog(this.#sql, this.#options);
       // A killed process may have left its last commit in the cache of the operating system.
       this.#wal.sync();
     });
-    if (this.#options.isForUndo) return;
     try {
-      allSteps(this.undoInSteps());
+      this.#run(() => this.#forget());
     } catch (error) {
       this.abandon();
       throw error;
     }
-  }
-
-  /** Takes back a part of the partial commits. Returns false if there are none. */
-  #undoBatch(): boolean {
-    this.#forget();
-    if (!hasPartialCommits(this.#db)) return false;
-    this.#commitAndContinue(() =>
-      this.#commitUsingReserve(() => this.#undo.undoBatch())
-    );
-    if (!this.#isCommitPostponed) return true;
-    throw new DkvError(
-      "DISK_FULL",
-      `No space left to open ${this.#path}: free some space on its disk`,
-    );
   }
 
   /** Discards all buffers and caches. */
@@ -712,9 +627,13 @@ export class SqliteRows implements Rows {
   #clean(): void {
     this.#redo.clear();
     this.messages.committed();
-    this.#isCommitPostponed = this.#hasCleared = this.#dirty = false;
-    this.#isPartialCommitWanted = false;
-    this.#savedBytes = this.#removedBytes = 0;
+    this.#isCommitPostponed = this.#dirty = false;
+    this.#reportTransactionEnd();
+  }
+
+  #reportTransactionEnd(): void {
+    this.onTransactionEnd?.();
+    this.onTransactionEnd = null;
   }
 
   /**
@@ -729,46 +648,13 @@ export class SqliteRows implements Rows {
     this.pages.flush();
     writeSaved(this.#sql, this.#unsaved);
     this.#unsaved.clear();
-    if (!this.#commitUsingReserve(() => this.#undo.markComplete())) {
-      return false;
-    }
-    this.#undo.end();
-    this.#wal.sync(onDurable);
-    return true;
-  }
-
-  /**
-   * Calls `commit`. Unless that returns false, it starts or makes a checkpoint if one is due, and
-   * begins the next transaction.
-   */
-  #commitAndContinue(commit: () => boolean): void {
-    this.#run(() => {
-      const isLarge = this.#redo.isFull || this.#undo.hasBegun;
-      const largeBytes = isLarge ? this.#writtenBytes : 0;
-      if (commit()) {
-        if (this.full) this.#wal.truncateUsingReserve(this.bytes);
-        else this.#wal.checkpointIfDue(largeBytes);
-        this.#sql.begin.run();
-      }
-      this.#options.reserve?.refill();
-    });
-  }
-
-  /**
-   * Commits, or postpones the commit and returns false. `finish` makes the last changes before each
-   * attempt. The redo log doesn't record those, so a postponed transaction doesn't have them.
-   */
-  #commitUsingReserve(finish: () => void): boolean {
-    const attempt = () => {
-      finish();
-      this.#sql.commit.run();
-    };
-    while (!this.#tryWriting(attempt)) {
+    while (!this.#tryWriting(() => this.#sql.commit.run())) {
       if (this.#options.reserve?.release(this.changedBytes)) continue;
       this.#isCommitPostponed = true;
       return false;
     }
     this.#clean();
+    this.#wal.sync(onDurable);
     return true;
   }
 
@@ -783,19 +669,12 @@ export class SqliteRows implements Rows {
       return true;
     } catch (error) {
       if (!isFull(this.#path, error)) throw error;
-      this.#restart(() => this.#wal.truncate());
+      if (this.#db.isTransaction) this.#sql.rollback.run();
+      this.#wal.truncate();
+      this.#sql.begin.run();
+      this.#redo.replay();
       return false;
     }
-  }
-
-  /**
-   * Rolls the transaction back, calls `between`, and rebuilds the transaction from the redo log.
-   */
-  #restart(between: () => void): void {
-    if (this.#db.isTransaction) this.#sql.rollback.run();
-    between();
-    this.#sql.begin.run();
-    this.#redo.replay();
   }
 
   #flushVersions(): void {
@@ -844,7 +723,7 @@ export class SqliteRows implements Rows {
 export function openBriefly(
   file:
     & SqliteFile
-    & Pick<SqliteRowsOptions, "walBytes" | "timer" | "reserve" | "isForUndo">,
+    & Pick<SqliteRowsOptions, "walBytes" | "timer">,
   indexMemory: IndexMemory,
 ): SqliteRows {
   const cacheBytes = LIMITS.groupCacheBytes;

@@ -15,7 +15,6 @@ import { leaseOf, RECORD_TABLES, recordOf, sessionOf } from "./row_codec.ts";
 import { readSaved, SAVED_NAMES } from "./saved_values.ts";
 import { integrityProblem, prepareStatements } from "./schema.ts";
 import { TimelineTable } from "./timeline_table.ts";
-import { hasPartialCommits } from "./undo_log.ts";
 import { VersionTable } from "./version_table.ts";
 
 /** How many leases or sessions one step reads. */
@@ -60,7 +59,7 @@ export function* verifySteps(db: DatabaseSync, path: string): Steps<void> {
   const sql = prepareStatements(db, new RedoLog());
   for (const name of SAVED_NAMES) readSaved(sql, { name, path });
   yield* new VersionTable(sql, { path }).verify();
-  if (!hasPartialCommits(db)) verifyPageCount(sql, path);
+  verifyPageCount(sql, path);
   yield* verifyPages(sql, path);
   yield* new MessageTable(sql, path).verify();
   yield* new MessageLog(sql, path).verify();

@@ -4,8 +4,8 @@
  *
  * An entry that deletes or compares many keys takes several steps, and is _paused_ between them.
  * The rows then have only a part of the entry, so they must not be committed or copied into a
- * snapshot: after a crash, the entry would be applied on top of its own first part. The disk only
- * makes partial commits, which a crash undoes (`../disk/undo_log.ts`).
+ * snapshot: after a crash, the entry would be applied on top of its own first part. Large entries
+ * therefore take turns (`../disk/large_entries.ts`).
  *
  * @module
  */
@@ -17,12 +17,14 @@ import type { GroupBudgets } from "../../base/resources.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import type { Input } from "../../replicate/effect.ts";
 import type { Entry, SnapshotMeta, Term } from "../../replicate/message.ts";
+import type { ReplicaStatus } from "../../replicate/status.ts";
 import { type AppliedResult, Store } from "../../store.ts";
 import type { StoreLoader } from "../../store/store_loader.ts";
 import type { InitialShard } from "../../store/ownership.ts";
 import { STEP_LIMITS, type StepLimits } from "../../store/pace.ts";
 import { Watchers } from "../../store/watch.ts";
 import { toAppliedEntry } from "../disk/applied_entry.ts";
+import type { LargeEntries } from "../disk/large_entries.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import type { GroupOutputs } from "./group_options.ts";
 import type { Job, Jobs } from "./jobs.ts";
@@ -34,6 +36,8 @@ import { QueueSignals } from "./queue_signals.ts";
 
 /** A step applies entries until their size reaches this, unless an entry pauses before. */
 const APPLY_STEP_BYTES = 64 * 1024;
+/** No entry begins while the disk has no space to commit changes of this size. */
+const POSTPONED_BYTES_MAX = 32 * 1024 * 1024;
 
 export interface ApplierOptions {
   /** Identifies this process. A command with this origin came from one of `proposals`. */
@@ -47,8 +51,6 @@ export interface ApplierOptions {
     | "rows"
     | "storeState"
     | "isInEntry"
-    | "isEntryBlocked"
-    | "afterEntryStep"
     | "isCommitDue"
     | "commit"
     | "saveStoreState"
@@ -62,7 +64,10 @@ export interface ApplierOptions {
     | "usersChanged"
     | "catalogueChanged"
     | "hasChild"
+    | "mustFreeSpaceFirst"
   >;
+  readonly core: Pick<ReplicaStatus, "role">;
+  readonly largeEntries: LargeEntries;
   readonly jobs: Pick<Jobs, "run" | "isScheduled">;
   readonly logClock: Pick<LogClock, "set">;
   readonly pacing: Pick<Pacing, "flush" | "clientsWait">;
@@ -144,7 +149,7 @@ export class Applier {
   /** True if committed entries are waiting, and no job will apply them before the next cycle. */
   get needsCycle(): boolean {
     return this.#committed.length > 0 && !this.isStoppedAtSplit &&
-      !this.#options.disk.isEntryBlocked &&
+      !this.#mustWait &&
       !this.#options.jobs.isScheduled(this.#job);
   }
 
@@ -156,7 +161,7 @@ export class Applier {
   /** Applies the queued entries: at once if the time slice allows it, and the rest in a job. */
   apply(): void {
     // The cycle of a later tick continues an entry that waits for disk space.
-    if (this.#committed.length === 0 || this.#options.disk.isEntryBlocked) {
+    if (this.#committed.length === 0 || this.#mustWait) {
       return;
     }
     const job = this.#job;
@@ -221,9 +226,17 @@ export class Applier {
     return this.#paused === null ? "apply" : "resume";
   }
 
+  /** True while the paused entry waits for its turn, or the next entry for disk space. */
+  get #mustWait(): boolean {
+    const { core, disk: { rows }, largeEntries, outputs } = this.#options;
+    if (this.isPaused) return largeEntries.mustWait(rows);
+    return rows.isCommitPostponed && rows.changedBytes >= POSTPONED_BYTES_MAX ||
+      core.role !== "leader" && outputs.mustFreeSpaceFirst();
+  }
+
   /** One step of a job. Returns true if the same job has more to do. */
   #applyStep(job: Job): boolean {
-    const { disk, jobs, outputs, pacing, step } = this.#options;
+    const { disk, jobs, largeEntries, outputs, pacing, step } = this.#options;
     // A step that the scheduler runs is outside any Ready cycle. Request a cycle, which serves the
     // reads that have waited for these entries, and starts the next job.
     if (jobs.isScheduled(job)) outputs.wake();
@@ -244,8 +257,8 @@ export class Applier {
       pacing.flush();
       if (job === "resume") this.#afterPause();
     }
-    if (this.isPaused) disk.afterEntryStep();
-    if (this.isStoppedAtSplit || disk.isEntryBlocked) return false;
+    if (this.isPaused) largeEntries.notePause(disk.rows, outputs.wake);
+    if (this.isStoppedAtSplit || this.#mustWait) return false;
     return this.#committed.length > 0 && job === this.#job;
   }
 
@@ -254,8 +267,10 @@ export class Applier {
    * happen now: the next entry may pause, too, and they would then wait again.
    */
   #afterPause(): void {
-    const { disk } = this.#options;
-    if (disk.isCommitDue) disk.commit({ inBackground: true });
+    const { disk, largeEntries } = this.#options;
+    if (disk.isCommitDue || largeEntries.has(disk.rows)) {
+      disk.commit({ inBackground: true });
+    }
     for (const run of this.#postponed.splice(0)) run();
   }
 
@@ -270,6 +285,7 @@ export class Applier {
     }
     const { revision } = store.users;
     const { epoch } = store.catalogue;
+    if (this.#paused === null) disk.rows.beginEntry();
     const steps = this.#paused ?? store.applyInSteps(toAppliedEntry(entry));
     const { done, value: results } = steps.next();
     this.#paused = done ? null : steps;

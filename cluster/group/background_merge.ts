@@ -15,7 +15,7 @@ export function mergeInBackground(
   disk: ReplicaStorage,
 ): boolean {
   const { rows } = disk;
-  // During a long entry, the undo log would keep a copy of each page that the merge frees.
+  // During a long entry, no commit could take the written pages out of the memory.
   if (disk.isInEntry || rows.isCommitOverdue || rows.isCommitPostponed) {
     return false;
   }

@@ -43,7 +43,11 @@ export interface BatcherOptions {
   readonly syncs: Pick<Syncs, "isBrieflyBusy">;
   readonly leadership: Pick<
     Leadership,
-    "lacksSpace" | "lacksReserve" | "headroomRefusal" | "isHandingOver"
+    | "lacksSpace"
+    | "lacksReserve"
+    | "lacksDeleteRoom"
+    | "headroomRefusal"
+    | "isHandingOver"
   >;
   readonly outputs: Pick<GroupOutputs, "send" | "log" | "wake">;
   /** The cluster version for the next entry. */
@@ -171,7 +175,7 @@ export class Batcher {
     return data;
   }
 
-  /** Refuses this node's proposals for which the nodes have no room. Deletes still pass. */
+  /** Refuses this node's proposals for which the nodes have no room. */
   #refuseGrowth(): void {
     const { leadership, proposals } = this.#options;
     if (proposals.queued === 0) return;
@@ -185,6 +189,10 @@ export class Batcher {
 
   readonly #spaceRefusalOf = (footprint: Footprint): RefusalCode | null => {
     if (this.#lacksSpaceFor(footprint)) return "diskFull";
+    if (
+      this.#options.leadership.lacksDeleteRoom &&
+      spaceNeedOf(footprint) !== "none"
+    ) return "noDeleteRoom";
     if (footprint.type !== "administer" || !footprint.needsHeadroom) {
       return null;
     }

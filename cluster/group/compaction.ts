@@ -56,6 +56,12 @@ export function hasHistory(
   return revision > Math.max(compactRevision, EMPTY_STATE.revision);
 }
 
+/** True until the rows of all compacted versions are removed. */
+export function hasCompactedRows(state: StoreState): boolean {
+  return state.physicalPosition > 0 ||
+    state.physicalRevision < state.compactRevision;
+}
+
 /**
  * Chooses the revision up to which a leader compacts, so that the history is neither older nor
  * longer than the settings allow. The ages of revisions come from the timeline on disk, so they

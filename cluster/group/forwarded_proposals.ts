@@ -146,7 +146,13 @@ export function refusalError(code: RefusalCode): DkvError {
       return new DkvError(
         "DISK_FULL",
         `The leader's disk or the disks of most nodes are nearly full. ${NOTHING_CHANGED}. Deletes ` +
-          "are still accepted, other writes once there is free space",
+          "are accepted while the reserve lasts, other writes once there is free space",
+      );
+    case "noDeleteRoom":
+      return new DkvError(
+        "DISK_FULL",
+        "The leader's disk or the disks of most nodes have no room for more deletes before a " +
+          "compaction (compactionReserveBytes). `dkv reclaim` deletes and compacts in turns",
       );
     case "noDiskHeadroom":
       return new DkvError(

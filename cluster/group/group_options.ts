@@ -9,6 +9,7 @@ import type { GroupBudgets } from "../../base/resources.ts";
 import type { Priority, Step } from "../../base/scheduler.ts";
 import type { Settings } from "../../base/config.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
+import type { LargeEntries } from "../disk/large_entries.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { TimeZones } from "../../base/time_zone.ts";
@@ -96,8 +97,10 @@ export interface GroupOutputs {
   isDiskTight(): boolean;
   /** True if the disk is full, and what is left of its reserved space is needed for deletes. */
   isReserveLow(): boolean;
-  /** True if what is left of the reserved space is needed for a compaction and a start. */
-  lacksDeleteRoom(): boolean;
+  /** The disk space that this group's deletes may take; 0 for none, Infinity on an ample disk. */
+  deleteRoomBytes(): number;
+  /** True while further entries would take the space that a running compaction needs. */
+  mustFreeSpaceFirst(): boolean;
   /** Why a restore would soon make this node refuse the writes of other databases; else null. */
   headroomRefusal(): RefusalCode | null;
   /** True if the disk is so full that this replica cannot even accept entries from a leader. */
@@ -146,6 +149,8 @@ export interface GroupOptions {
   initialShard?: InitialShard | undefined;
   /** How much one step of applying an entry may do. Default: `STEP_LIMITS`. */
   stepLimits?: StepLimits | undefined;
+  /** The line that the groups of a node share. Default: a line for this group alone. */
+  largeEntries?: LargeEntries;
   /** Overrides the limits of the Raft core. */
   raft?: Partial<ReplicaOptions>;
   /** The limits for pending requests and watches, shared with the database's other shards. */

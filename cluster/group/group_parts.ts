@@ -36,6 +36,7 @@ import type { Effect, Input } from "../../replicate/effect.ts";
 import type { Message } from "../../replicate/message.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { Store } from "../../store.ts";
+import { LargeEntries } from "../disk/large_entries.ts";
 import { Applier } from "./applier.ts";
 import { BackgroundLag } from "./background_lag.ts";
 import { Batcher, type BatcherOptions } from "./batcher.ts";
@@ -119,6 +120,7 @@ export function createParts(
   const commandBytesMax = commandBytesMaxOf(settings);
   const basics = {
     budgets,
+    largeEntries: options.largeEntries ?? new LargeEntries(),
     jobs: new Jobs(outputs),
     proposals: new Proposals({
       origin,

@@ -6,6 +6,7 @@
  */
 
 import type { Settings } from "../../base/config.ts";
+import { LIMITS } from "../../base/limits.ts";
 import type { KeepLog } from "../../proto/generated/peer.ts";
 import type { Input } from "../../replicate/effect.ts";
 import { membersOf } from "../../replicate/members.ts";
@@ -14,7 +15,11 @@ import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { Store } from "../../store.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import { mergeInBackground } from "./background_merge.ts";
-import { type CompactableStore, RowRemoval } from "./compaction.ts";
+import {
+  type CompactableStore,
+  hasCompactedRows,
+  RowRemoval,
+} from "./compaction.ts";
 import type { GroupClock } from "./group_clock.ts";
 import type { GroupOutputs } from "./group_options.ts";
 import type { Jobs } from "./jobs.ts";
@@ -43,7 +48,12 @@ export interface HousekeepingOptions {
   readonly jobs: Pick<Jobs, "run">;
   readonly outputs: Pick<
     GroupOutputs,
-    "send" | "writeRefusal" | "isDiskTight" | "isSplitFinished" | "standbyIndex"
+    | "send"
+    | "writeRefusal"
+    | "isDiskTight"
+    | "deleteRoomBytes"
+    | "isSplitFinished"
+    | "standbyIndex"
   >;
   /** Gives an input to the Raft core, and performs its effects. */
   readonly step: (input: Input) => void;
@@ -127,14 +137,23 @@ export class Housekeeping {
     const { rowRemoval } = this;
     rowRemoval.timeMs = logClock.timeMs;
     this.#pruneBackupLogs();
+    if (hasCompactedRows(disk.storeState) && this.#isSpaceAwaited) {
+      rowRemoval.force();
+    }
     if (!rowRemoval.isDue(store())) return;
     let stepsLeft = rowRemoval.stepsInTick(store());
     jobs.run("removeRows", () => {
+      const isDiskFull = outputs.writeRefusal() !== null;
+      if (isDiskFull && disk.rows.isWalPinned) return false;
+      if (isDiskFull && disk.isCommitOverdue) disk.makeSpace();
       // Too many changes of the rows are uncommitted. A later tick continues after the commit.
       if (disk.rows.isCommitOverdue) return false;
-      const isDiskFull = outputs.writeRefusal() !== null;
+      if (
+        disk.isInEntry && disk.rows.entryBytes >= LIMITS.largeEntryBytes / 2
+      ) return false;
       const hasMore = rowRemoval.step(store(), { isDiskFull });
       disk.saveStoreState(store().state);
+      if (!hasMore && this.#isSpaceAwaited) this.#reclaim();
       return hasMore && (--stepsLeft > 0 || isDiskFull);
     });
   }
@@ -143,12 +162,28 @@ export class Housekeeping {
   merge(): void {
     const { disk, jobs, outputs, store } = this.#options;
     const { merges } = store();
-    // A full disk gets no writes, whose merges would drop the removed versions in passing.
-    if (outputs.writeRefusal() !== null) merges.reclaim();
+    if (outputs.writeRefusal() !== null) this.#reclaim();
     else if (this.#endsQuietPeriod()) merges.consolidate();
     if (merges.isMerging || merges.mergeAhead()) {
       jobs.run("merge", () => mergeInBackground(store().merges, disk));
     }
+  }
+
+  /** True if the disk is full, or if its space is scarce and an operator has compacted. */
+  get #isSpaceAwaited(): boolean {
+    const { disk: { storeState }, outputs } = this.#options;
+    const isManual = storeState.watchableRevision >= storeState.compactRevision;
+    return outputs.writeRefusal() !== null ||
+      isManual && outputs.deleteRoomBytes() < Infinity;
+  }
+
+  /**
+   * Has the key index drop the removed versions, which otherwise only the merges of later writes
+   * do. During a removal, that would merge the whole index again and again.
+   */
+  #reclaim(): void {
+    const { disk, store } = this.#options;
+    if (disk.storeState.physicalPosition === 0) store().merges.reclaim();
   }
 
   #endsQuietPeriod(): boolean {

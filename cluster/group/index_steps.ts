@@ -3,7 +3,7 @@
  * delete the entries of a dropped index (`store/indexes/lifecycle.ts`).
  *
  * A build must leave each disk its headroom, or the node would refuse the writes of all its
- * databases. Without headroom, it pauses. A drop always goes on, like any delete.
+ * databases. Without headroom, it pauses. A drop goes on as long as any delete does.
  *
  * @see docs/decisions.md#bulk-work-stops-at-the-headroom
  * @module
@@ -20,7 +20,7 @@ const BRIEF_PAUSE_TICKS = 100;
 
 export interface IndexStepsOptions extends StepSeriesOptions {
   readonly store: () => Pick<Store, "indexWork">;
-  readonly leadership: Pick<Leadership, "headroomRefusal">;
+  readonly leadership: Pick<Leadership, "headroomRefusal" | "lacksDeleteRoom">;
   /** True while the quota or the disks have no room for more entries. */
   readonly isFull: () => boolean;
 }
@@ -54,6 +54,7 @@ export class IndexSteps {
     const { store, leadership, isFull } = this.#options;
     const { indexWork } = store();
     if (!indexWork.isUnfinished) return null;
+    if (indexWork.hasDiscarded && leadership.lacksDeleteRoom) return null;
     const isTight = leadership.headroomRefusal === "noDiskHeadroom";
     this.#tightTicks = isTight ? this.#tightTicks + 1 : 0;
     const hasEffect = isTight

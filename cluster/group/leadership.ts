@@ -79,7 +79,7 @@ export interface LeadershipOptions {
     GroupOutputs,
     | "writeRefusal"
     | "isReserveLow"
-    | "lacksDeleteRoom"
+    | "deleteRoomBytes"
     | "headroomRefusal"
     | "unfitReason"
   >;
@@ -172,7 +172,7 @@ export class Leadership {
    * other disks, only have the room for a compaction and a start.
    */
   get lacksDeleteRoom(): boolean {
-    return this.#options.outputs.lacksDeleteRoom() ||
+    return this.#space === "noDeleteRoom" ||
       this.#hasNoQuorumWithout(this.#withoutDeleteRoom);
   }
 
@@ -223,7 +223,7 @@ export class Leadership {
   get #space(): Space {
     const { outputs } = this.#options;
     if (outputs.writeRefusal() === null) return "enough";
-    if (outputs.lacksDeleteRoom()) return "noDeleteRoom";
+    if (outputs.deleteRoomBytes() === 0) return "noDeleteRoom";
     return outputs.isReserveLow() ? "reserveLow" : "full";
   }
 
@@ -262,7 +262,7 @@ export class Leadership {
       ...isFull && { diskFull: true },
       ...canStandIn && { canStandIn },
       ...outputs.isReserveLow() && { reserveLow: true },
-      ...outputs.lacksDeleteRoom() && { noDeleteRoom: true },
+      ...outputs.deleteRoomBytes() === 0 && { noDeleteRoom: true },
       unfit: true,
     };
   }

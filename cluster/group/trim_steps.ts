@@ -8,6 +8,7 @@
 import type { Settings } from "../../base/config.ts";
 import type { Store } from "../../store.ts";
 import type { GroupOutputs } from "./group_options.ts";
+import type { Leadership } from "./leadership.ts";
 import type { LogClock } from "./log_clock.ts";
 import {
   type StepPace,
@@ -23,6 +24,7 @@ const PAUSE_MS_MAX = 1000;
 export interface TrimStepsOptions extends StepSeriesOptions {
   readonly store: () => Pick<Store, "ownership" | "isRestoring">;
   readonly outputs: Pick<GroupOutputs, "isSplitFinished">;
+  readonly leadership: Pick<Leadership, "lacksDeleteRoom">;
   readonly settings: Pick<Settings, "tickMs">;
   readonly logClock: Pick<LogClock, "nextEntryMs">;
 }
@@ -32,6 +34,7 @@ export function trimSteps(options: TrimStepsOptions): StepSeries {
   return new StepSeries(options, () => {
     const { ownership: { shard }, isRestoring } = options.store();
     if (shard === null || shard.trimCursor === null || isRestoring) return null;
+    if (options.leadership.lacksDeleteRoom) return null;
     // Until a majority has the new shard, the parent may have the only copies of its data.
     const { handover, shardsMin } = shard;
     const mustWait = handover !== null &&

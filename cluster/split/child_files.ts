@@ -53,7 +53,10 @@ export interface ChildFilesOptions {
     readonly ticks: number;
   };
   readonly replicas: NodeReplicas;
-  readonly files: Pick<ReplicaFiles, "copy" | "journal" | "exists">;
+  readonly files: Pick<
+    ReplicaFiles,
+    "copy" | "journal" | "exists" | "largeEntries"
+  >;
   readonly scheduler: Pick<Scheduler, "schedule">;
   readonly stepLimits: StepLimits | undefined;
   readonly logger: Logger;

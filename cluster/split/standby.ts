@@ -44,7 +44,7 @@ export interface StandbyOptions {
   >;
   /** The group of the new shard. */
   readonly child: GroupId;
-  readonly files: Pick<ReplicaFiles, "copy" | "journal">;
+  readonly files: Pick<ReplicaFiles, "copy" | "journal" | "largeEntries">;
   readonly scheduler: Pick<Scheduler, "schedule">;
   readonly stepLimits: StepLimits | undefined;
   readonly logger: Pick<Logger, "info" | "warn">;
@@ -65,6 +65,8 @@ export class Standby {
   #uncommittedBytes = 0;
   /** True while a job applies entries. */
   #isApplying = false;
+  /** The rest of that job, while it waits for the large entry of another file. */
+  #waiting: Steps<void> | null = null;
   #hasCaughtUp = false;
   #hasEnded = false;
   #failure: DkvError | null = null;
@@ -121,9 +123,24 @@ export class Standby {
     const store = this.#store;
     if (store === null || this.#isApplying) return;
     this.#isApplying = true;
-    const steps = this.#catchUp(store);
-    this.#schedule(() => !steps.next().done, "apply");
+    this.#continue(this.#catchUp(store));
   }
+
+  /** Runs the steps until they end, or until a large entry must wait for its turn. */
+  #continue(steps: Steps<void>): void {
+    const { largeEntries } = this.#options.files;
+    this.#schedule(() => {
+      if (steps.next().done) return false;
+      if (largeEntries.mustWait(this.#copy!.rows)) this.#waiting = steps;
+      return this.#waiting === null;
+    }, "apply");
+  }
+
+  readonly #onTurn = (): void => {
+    const steps = this.#waiting;
+    this.#waiting = null;
+    if (steps !== null) this.#continue(steps);
+  };
 
   /**
    * Makes the copy the child's file, and ends the standby. Returns the loader of that file, or
@@ -201,10 +218,7 @@ export class Standby {
       for (const entry of disk.entries(this.#index + 1, end, STEP_BYTES)) {
         if (!this.isAtSplit) yield* this.#apply(store, { entry, keysPerStep });
       }
-      const copy = this.#copy!;
-      if (this.#uncommittedBytes >= COMMIT_BYTES || copy.rows.isCommitOverdue) {
-        this.#commit(copy);
-      }
+      if (this.#uncommittedBytes >= COMMIT_BYTES) this.#commit(this.#copy!);
       // Under load, the parent is always ahead again after a pause. So don't pause at the end.
       if (this.#index < end - 1) yield;
     }
@@ -220,11 +234,12 @@ export class Standby {
     { entry, keysPerStep }: { entry: Entry; keysPerStep: number },
   ): Steps<void> {
     const { rows } = this.#copy!;
+    const { largeEntries } = this.#options.files;
+    rows.beginEntry();
     const steps = store.applyInSteps(toAppliedEntry(entry));
     while (!steps.next().done) {
       store.takeEvents();
-      rows.commitPartIfDue();
-      if (rows.isCommitPostponed) throw this.#noSpace();
+      largeEntries.notePause(rows, this.#onTurn);
       yield;
       store.pace.beginStep(keysPerStep);
     }
@@ -233,6 +248,9 @@ export class Standby {
     rows.endEntry(store.state);
     this.#index = entry.index;
     this.#uncommittedBytes += entryBytes(entry);
+    if (largeEntries.has(rows) || rows.isCommitOverdue) {
+      this.#commit(this.#copy!);
+    }
   }
 
   #commit({ rows }: ReplicaCopy): void {

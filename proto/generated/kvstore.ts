@@ -8244,6 +8244,15 @@ export interface StatusResponse {
    * database its majority, or because no other replica has passed its check.
    */
   readonly damagedFiles: readonly (string)[];
+  /** True if the disk has no room for deletes and the expiry until a compaction. */
+  readonly lacksDeleteRoom?: boolean | undefined;
+  /** True if the disk is full, and the node is still removing what a compaction has given up. */
+  readonly isFreeingSpace?: boolean | undefined;
+  /**
+   * The databases in which the node has a backlog of keys that dkv deletes by itself: expired keys,
+   * and what ended leases, dropped indexes and splits have left.
+   */
+  readonly deletingDatabases: readonly (string)[];
 }
 
 export function readStatusResponse(reader: pb.Reader): StatusResponse {
@@ -8291,6 +8300,9 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
   let $verifiedAtMs: StatusResponse["verifiedAtMs"] = 0;
   let $isVerificationOverdue: StatusResponse["isVerificationOverdue"] = false;
   const $damagedFiles: StatusResponse["damagedFiles"][number][] = [];
+  let $lacksDeleteRoom: StatusResponse["lacksDeleteRoom"];
+  let $isFreeingSpace: StatusResponse["isFreeingSpace"];
+  const $deletingDatabases: StatusResponse["deletingDatabases"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8376,6 +8388,19 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
       }
       case 138: {
         $writeRefusal = reader.string();
+        break;
+      }
+      case 1200: {
+        $lacksDeleteRoom = reader.bool();
+        break;
+      }
+      case 1208: {
+        $isFreeingSpace = reader.bool();
+        break;
+      }
+      case 1218: {
+        reader.countElement($deletingDatabases);
+        $deletingDatabases.push(reader.string());
         break;
       }
       case 146: {
@@ -8482,10 +8507,10 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 90, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 120, 140, 141, 142, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54, 100]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 90, 13, 14, 40, 41, 15, 16, 17, 150, 151, 152, 18, 19, 20, 21, 22, 23, 30, 31, 120, 140, 141, 142, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54, 100]);
     }
   }
-  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes, cuts: $cuts, copies: $copies, verifiedAtMs: $verifiedAtMs, isVerificationOverdue: $isVerificationOverdue, damagedFiles: $damagedFiles };
+  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes, cuts: $cuts, copies: $copies, verifiedAtMs: $verifiedAtMs, isVerificationOverdue: $isVerificationOverdue, damagedFiles: $damagedFiles, lacksDeleteRoom: $lacksDeleteRoom, isFreeingSpace: $isFreeingSpace, deletingDatabases: $deletingDatabases };
 }
 
 export function writeStatusResponse(writer: pb.Writer, message: StatusResponse): void {
@@ -8634,6 +8659,15 @@ export function writeStatusResponse(writer: pb.Writer, message: StatusResponse):
   }
   for (const element of message.damagedFiles) {
     writer.string(142, element);
+  }
+  if (message.lacksDeleteRoom !== undefined) {
+    writer.boolean(150, message.lacksDeleteRoom);
+  }
+  if (message.isFreeingSpace !== undefined) {
+    writer.boolean(151, message.isFreeingSpace);
+  }
+  for (const element of message.deletingDatabases) {
+    writer.string(152, element);
   }
 }
 

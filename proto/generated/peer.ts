@@ -1370,7 +1370,7 @@ export function writeForwardRefused(writer: pb.Writer, message: ForwardRefused):
 }
 
 /** Why a leader refuses a proposal. */
-export type RefusalCode = "overloaded" | "diskFull" | "malformed" | "noDiskHeadroom" | "noMemoryHeadroom";
+export type RefusalCode = "overloaded" | "diskFull" | "malformed" | "noDiskHeadroom" | "noMemoryHeadroom" | "noDeleteRoom";
 
 export function readRefusalCode(reader: pb.Reader): RefusalCode {
   const number = reader.int64();
@@ -1379,6 +1379,7 @@ export function readRefusalCode(reader: pb.Reader): RefusalCode {
   if (number === 2) return "malformed";
   if (number === 3) return "noDiskHeadroom";
   if (number === 4) return "noMemoryHeadroom";
+  if (number === 5) return "noDeleteRoom";
   throw reader.malformed(`unknown refusalcode ${number}`);
 }
 
@@ -1388,6 +1389,7 @@ export function numberOfRefusalCode(name: RefusalCode): number {
   if (name === "malformed") return 2;
   if (name === "noDiskHeadroom") return 3;
   if (name === "noMemoryHeadroom") return 4;
+  if (name === "noDeleteRoom") return 5;
   throw new RangeError(`Unknown refusalcode: ${name}`);
 }
 

@@ -68,6 +68,7 @@ export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
       return {
         ...all,
         header: { ...header(), revision: all.revision },
+        deletingDatabases: all.deletingDatabases.filter((name) => mayUse(name)),
         copies: all.copies.filter(({ database }) => mayUse(database)),
         ...!admin.mayCount(caller, name ?? DEFAULT) &&
           { keys: 0, messages: 0, indexes: undefined, stateHash: "" },

@@ -62,7 +62,6 @@ export interface KeyTotals {
   readonly keys: number;
   /** The keys that aren't bookkeeping keys. */
   readonly dataKeys: number;
-  readonly keyBytes: number;
 }
 
 /** Everything that a start needs to find the pages of the index. */
@@ -84,7 +83,7 @@ const EMPTY_MANIFEST: Manifest = {
   derived: emptyTree(2),
   obsoleteRows: { ...emptyLog(3), removedRevision: 0 },
   horizon: { revision: 0, deletePosition: 0 },
-  totals: { keys: 0, dataKeys: 0, keyBytes: 0 },
+  totals: { keys: 0, dataKeys: 0 },
   sums: { keys: 0, derived: 0 },
   fault: null,
 };
@@ -400,17 +399,12 @@ export class KeyIndex {
       );
     const keysWith = (test: (lease: bigint) => boolean) =>
       records.filter(({ lease }) => test(lease)).map(({ key }) => key);
-    const { keys, dataKeys, keyBytes } = this.#totals;
+    const { keys, dataKeys } = this.#totals;
     assertSame("keys", keys, records.length);
     assertSame(
       "counts",
       [dataKeys, keys - dataKeys],
       ranges.map((range) => this.count(range)),
-    );
-    assertSame(
-      "bytes",
-      keyBytes,
-      records.reduce((sum, { key }) => sum + key.length, 0),
     );
     const expiring = [this.#deadlines, this.#timers].flatMap((order) =>
       order.due(Infinity, Infinity)
@@ -497,7 +491,6 @@ export class KeyIndex {
   /** Counts a key that has come to exist (`change` is 1), or that was deleted (-1). */
   #count(key: Key, change: number): void {
     this.#totals.keys += change;
-    this.#totals.keyBytes += change * key.length;
     if (isBookkeeping(key)) return;
     this.#totals.dataKeys += change;
     this.#census.count(key, change);

@@ -28,7 +28,9 @@ const ENDLESS: readonly string[] = ["dkv elect team/lead worker-7"];
 const SEVERAL_NODES: readonly string[] = ["dkv transfer-leader"];
 
 /** Examples that delete what others need. */
-const LAST = ["del", "compact"].flatMap((name) => COMMANDS[name]!.examples!);
+const LAST = ["del", "compact", "reclaim"].flatMap((name) =>
+  COMMANDS[name]!.examples!
+);
 
 /** Exit codes other than 0. */
 const CODES: Readonly<Record<string, number>> = {

@@ -1,7 +1,7 @@
 /** When a node counts its disk as full, for scripted amounts of free space. */
 
 import { assertEquals } from "@std/assert";
-import { MIB } from "../../base/limits.ts";
+import { LIMITS, MIB } from "../../base/limits.ts";
 import type { LogFields } from "../../base/log.ts";
 import { Scheduler } from "../../base/scheduler.ts";
 import { ReplicaStorage } from "../../cluster/disk/replica_storage.ts";
@@ -21,7 +21,7 @@ function node(replicas: MaintainedReplica[] = []) {
   const files = {
     journal: journalInMemory(),
     spareBytes: Infinity,
-    reserve: { provideFor() {}, unclaimedBytes: 0 },
+    reserve: { provideFor() {}, unclaimedBytes: 0, roomBytes: Infinity },
   };
   const maintenance = new DiskMaintenance({
     directory: "data",
@@ -43,6 +43,7 @@ function node(replicas: MaintainedReplica[] = []) {
   /** Lets ticks pass with this much free space. */
   const run = (spareMib: number, ticks: number) => {
     files.spareBytes = spareMib * MIB;
+    files.reserve.roomBytes = files.spareBytes + LIMITS.commitReserveBytes;
     for (let tick = 0; tick < ticks; tick++) maintenance.tick();
   };
   return { maintenance, files, log, warnings, run };
@@ -58,8 +59,7 @@ function replicaWithChanges(mib: number): MaintainedReplica {
   disk.rows.appendVersion(versionAt(1, new Uint8Array(mib * MIB)));
   return {
     disk,
-    merges: { mergeAhead: () => false, reclaim() {} },
-    deletionBytes: 0,
+    merges: { isMerging: false, mergeAhead: () => false, reclaim() {} },
     isHalted: false,
     guard: (run) => run(),
     removeCompactedRows: () => false,
@@ -123,19 +123,28 @@ Deno.test("disk maintenance: many replicas together keep only a share of the mem
   for (const { disk } of replicas) disk.close();
 });
 
-Deno.test("disk maintenance: the long entries of many replicas share the memory, too", () => {
-  const replicas = [1, 6, 6, 6].map(replicaWithChanges);
-  const disks = replicas.map(({ disk }) => disk);
-  const { run } = node(replicas);
-  const mibAfterStep = (paused: readonly ReplicaStorage[]) => {
-    for (const disk of paused) disk.isInEntry = true;
-    run(5000, 1);
-    for (const disk of paused) disk.afterEntryStep();
-    return paused.map(({ rows }) => Math.round(rows.changedBytes / MIB));
-  };
-  assertEquals(mibAfterStep(disks.slice(0, 3)), [1, 6, 6]);
-  assertEquals(mibAfterStep(disks), [1, 0, 0, 0]);
-  disks[1]!.rows.appendVersion(versionAt(2, new Uint8Array(MIB)));
-  assertEquals(mibAfterStep(disks), [1, 1, 0, 0]);
-  for (const disk of disks) disk.close();
+Deno.test("disk maintenance: groups share the room for deletes, which leaves out pending commits and a compaction", () => {
+  const replicas = [1, 2].map(replicaWithChanges);
+  const { maintenance, run } = node(replicas);
+  const shares = [5000, 100, 0, -30, -35].map((spareMib) => {
+    run(spareMib, 10);
+    return Math.ceil(maintenance.deleteRoomBytes / MIB);
+  });
+  assertEquals(shares, [Infinity, 67, 17, 2, 0]);
+  for (const { disk } of replicas) disk.close();
+});
+
+Deno.test("disk maintenance: followers wait only for a compaction that is about to lose its room", () => {
+  const replica = replicaWithChanges(0);
+  const { disk } = replica;
+  const { maintenance, run } = node([replica]);
+  const waits = () =>
+    [-45, -55].map((spareMib) => {
+      run(spareMib, 10);
+      return maintenance.mustFreeSpaceFirst;
+    });
+  assertEquals(waits(), [false, false]);
+  disk.saveStoreState({ ...disk.storeState, compactRevision: 1 });
+  assertEquals(waits(), [false, true]);
+  disk.close();
 });

@@ -31,8 +31,11 @@ function halfEmpty(directory: string, count: number) {
   disk.commit();
   const replica = {
     disk,
-    deletionBytes: 0,
-    merges: { isMerging: false, mergeAhead: () => false, reclaim() {} },
+    merges: {
+      isMerging: false,
+      mergeAhead: () => false,
+      reclaim() {},
+    },
     isHalted: false,
     guard: (run: () => void) => run(),
     removeCompactedRows: () => false,
@@ -41,7 +44,7 @@ function halfEmpty(directory: string, count: number) {
   const files = {
     journal,
     spareBytes: Infinity,
-    reserve: { provideFor() {}, unclaimedBytes: 0 },
+    reserve: { provideFor() {}, unclaimedBytes: 0, roomBytes: Infinity },
   };
   const maintenance = new DiskMaintenance({
     directory,

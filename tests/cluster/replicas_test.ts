@@ -309,38 +309,6 @@ Deno.test("replicas: a restored file never runs without its part of the journal"
   assertEquals(a.host!.replicas.unavailable.damaged, ["g1"]);
 });
 
-/** Restarts a node whose undo of g1 doesn't end until the result is called. */
-function restartWithUndo(machine: Machine): () => void {
-  machine.crash("it is killed", NEVER_MS);
-  machine.start();
-  const files = machine.process!.files!;
-  let hasBegun = false;
-  let mayEnd = false;
-  files.needsUndo = (id) => id === "g1" && !hasBegun;
-  files.undo = function* () {
-    hasBegun = true;
-    while (!mayEnd) yield;
-  };
-  return () => mayEnd = true;
-}
-
-Deno.test("replicas: a file opens after its undo, and neither old nor new databases wait", () => {
-  const { cluster, a, until } = clusterOf(3);
-  const hosts = cluster.machines.map(({ name }) => name);
-  cluster.operator.change(creation("events", hosts));
-  until(() => a.host!.replicas.votesIn("g2"));
-  const endUndo = restartWithUndo(a);
-  until(() => a.host?.replicas.votesIn("g2"));
-  until(() => {
-    cluster.operator.change(creation("later", hosts));
-    return a.host!.replicas.votesIn("g3");
-  });
-  assertEquals([...a.process!.files!.disks.keys()], ["default", "g2", "g3"]);
-  assertEquals(a.isReady, false);
-  endUndo();
-  until(() => a.isReady && a.host!.replicas.votesIn("g1"));
-});
-
 /** Restarts nodes whose verifications don't end until the result is called. */
 function restartWithLargeFiles(
   machines: readonly Machine[],

@@ -426,7 +426,7 @@ programTest(["promtool"], "alerts: fire if a node is slow", async () => {
 if (missingProgram("promtool") === null) {
   smallDisksTest("alerts: fire if a disk fills up", {
     nodes: 1,
-    diskBytes: 160 * MIB,
+    diskBytes: 192 * MIB,
   }, async (cluster, disks) => {
     const load = { id: "node1", count: 20, valueBytes: MIB };
     await write(cluster, load);
@@ -450,7 +450,7 @@ if (missingProgram("promtool") === null) {
 
   smallDisksTest("alerts: fire if a node has no room for a copy", {
     inProcess: true,
-    diskBytes: 256 * MIB,
+    diskBytes: 288 * MIB,
     settings: { catchUpEntries: 10 },
   }, async (cluster, disks) => {
     await createDatabase(cluster, { name: "orders" });

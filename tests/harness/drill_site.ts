@@ -34,7 +34,7 @@ export interface Ending {
   readonly output: string;
 }
 
-const NODE_DISK_BYTES = 200 * MIB;
+const NODE_DISK_BYTES = 232 * MIB;
 const OPERATOR_DISK_BYTES = 16 * MIB;
 /** Such a line needs no shell, so it can run in the process of the test. */
 const PLAIN_DKV = /^dkv [^|&<>$]*$/;

@@ -11,7 +11,8 @@ import type {
   OpenOptions,
   ReplicaFiles,
 } from "../../cluster/disk/data_directory.ts";
-import { allSteps, type Steps } from "../../base/scheduler.ts";
+import { allSteps } from "../../base/scheduler.ts";
+import { LargeEntries } from "../../cluster/disk/large_entries.ts";
 import { Journal } from "../../cluster/disk/journal.ts";
 import type { Segment } from "../../cluster/disk/journal_segments.ts";
 import type { ReplicaCopy } from "../../cluster/disk/replica_copy.ts";
@@ -66,7 +67,8 @@ export function pieceOfJournal(
 /** A directory while a process uses it. */
 export class SimFiles implements ReplicaFiles {
   readonly journal: Journal;
-  readonly reserve = { provideFor() {}, unclaimedBytes: 0 };
+  /** No simulated entry is large, so on some machines, all paused entries take turns. */
+  readonly largeEntries: LargeEntries;
   readonly process: Process;
   readonly directory: Directory;
   readonly indexMemory: IndexMemory;
@@ -85,6 +87,7 @@ export class SimFiles implements ReplicaFiles {
     const { machines, plan } = process.machine.cluster;
     const turn = plan.seed + machines.indexOf(process.machine);
     this.indexMemory = tinyMemory(INDEX_BYTES[turn % INDEX_BYTES.length]);
+    this.largeEntries = new LargeEntries(turn % 2 === 0 ? 0 : 1024);
     const { segments } = directory;
     this.journal = allSteps(Journal.load({
       path,
@@ -154,16 +157,14 @@ export class SimFiles implements ReplicaFiles {
     return true;
   }
 
+  get reserve(): ReplicaFiles["reserve"] {
+    const roomBytes = this.process.machine.space === "exhausted" ? 0 : Infinity;
+    return { provideFor() {}, unclaimedBytes: 0, roomBytes };
+  }
+
   exists(id: GroupId): boolean {
     return this.disks.has(id) || this.directory.files.has(id);
   }
-
-  /** A simulated crash has undone the partial commits already. */
-  needsUndo(_id: GroupId): boolean {
-    return false;
-  }
-
-  *undo(): Steps<void> {}
 
   open(id: GroupId, options: OpenOptions): SimDisk {
     const open = () =>

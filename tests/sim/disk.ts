@@ -109,11 +109,6 @@ export class SimDisk extends ReplicaStorage {
     return this.#files.process.machine.space === "exhausted";
   }
 
-  /** No simulated entry is large, so some entries get partial commits whatever their size. */
-  override afterEntryStep(): void {
-    if (this.storeState.appliedIndex % 4 === 0) this.rows.commitPart();
-  }
-
   override makeSpace(): void {
     this.commit();
   }

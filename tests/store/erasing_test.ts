@@ -144,7 +144,7 @@ Deno.test("erase: a running job can't commit, ids are free again, and the listen
 });
 
 Deno.test("erase: needs no room, and refuses what isn't one tenant", () => {
-  assertEquals(spaceNeedOf(checkRequest(erase("*"), LIMITS)), "none");
+  assertEquals(spaceNeedOf(checkRequest(erase("*"), LIMITS)), "delete");
   for (
     const tenant of [
       "",

@@ -697,8 +697,11 @@ Deno.test("footprints: every request writes within its footprint, also without r
       const footprint = footprintOf(request);
       if (footprint === null || isFull && growsStore(footprint)) continue;
       weighed.check(request, footprint, isFull);
-      if (spaceNeedOf(footprint) !== "none" || isCompound(request)) continue;
-      // No disk is too full for this request, so repeating it must not add to the history.
+      const need = spaceNeedOf(footprint);
+      if (need === "free" || need === "reserved" || isCompound(request)) {
+        continue;
+      }
+      // A full disk accepts this request, so repeating it must not add to the history.
       assertEquals(weighed.apply([request], true).versions, []);
     }
     for (const kind of weighed.kinds) kinds.add(kind);
@@ -764,11 +767,9 @@ Deno.test("footprints: records, builds and drops write within their footprints, 
       if (footprint === null || isFull && growsStore(footprint)) continue;
       weighed.check(request, footprint, isFull);
     }
-    const { deletionBytes } = weighed.store;
     const all = delRange({ start: "", end: "z" });
-    const { versions, outcomes } = weighed.apply([all], true);
+    const { outcomes } = weighed.apply([all], true);
     assertEquals(outcomes, ["ok"]);
-    assertLessOrEqual(bytesOf(versions), deletionBytes);
   });
   fc.assert(property, runs(60));
 });

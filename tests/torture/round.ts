@@ -96,7 +96,7 @@ export interface RoundResult extends CheckResult {
 }
 
 const WORKERS = 3;
-const DISK_BYTES = 256 * 1024 * 1024;
+const DISK_BYTES = 288 * 1024 * 1024;
 /** The time limit for each client to be served after all faults have ended. */
 const SERVED_MS_MAX = 20_000;
 const WATCHED_MS_MAX = 20_000;

@@ -74,6 +74,7 @@ Deno.test("status: lag is counted from the highest index", () => {
     verifiedAtMs: 1000 * appliedIndex,
     isVerificationOverdue: nodeId === "node2",
     damagedFiles: [],
+    deletingDatabases: [],
     writeRefusal: appliedIndex === 9 ? "" : "full",
     notReady: appliedIndex === 9 ? "" : "full",
     warning: "",

@@ -18,7 +18,7 @@ import { type Client, connect, Users } from "../../../mod.ts";
 
 const MIB = 1024 * 1024;
 /** Enough for the reserve of the write-ahead log and a little more. */
-const DISK_BYTES = 160 * MIB;
+const DISK_BYTES = 192 * MIB;
 /** Free space beside the ballast. */
 const FREE_BYTES = 8 * MIB;
 
@@ -368,7 +368,7 @@ smallDisksTest(
 
 smallDisksTest(
   "full disk: 64 shards share one reserve, and deleting their data makes space for others",
-  { nodes: 1, diskBytes: 200 * MIB },
+  { nodes: 1, diskBytes: 232 * MIB },
   async (cluster, disks) => {
     const options = { timeoutMs: 30_000 };
     await using admin = await connect(cluster.addresses, options);

@@ -3,11 +3,8 @@ import { DatabaseSync } from "node:sqlite";
 import { DkvError } from "../../../base/errors.ts";
 import { MIB } from "../../../base/limits.ts";
 import { StepTimer } from "../../../base/step_timer.ts";
-import { deletionSpaceOf } from "../../../cluster/disk/reserve.ts";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
-import { verifyLiveFile } from "../../../cluster/disk/verify.ts";
 import { Store } from "../../../store.ts";
-import { ANONYMOUS } from "../../../store/caller.ts";
 import { IndexMemory } from "../../../store/lsm/memory.ts";
 import { directoryTest } from "../../harness/needs.ts";
 import { Random } from "../../sim/random.ts";
@@ -65,20 +62,6 @@ directoryTest(
   },
 );
 
-directoryTest(
-  "page table: a verification accepts the pages that a partial commit has freed",
-  (directory) => {
-    const path = `${directory}/file.db`;
-    using keys = new StoredKeys({ path });
-    keys.add(300);
-    keys.disk.rows.pages.remove([1]);
-    keys.disk.rows.pages.defer(() => undefined);
-    keys.disk.rows.commitPart();
-    using db = new DatabaseSync(path, { readOnly: true });
-    verifyLiveFile(db, path);
-  },
-);
-
 Deno.test("page table: after a snapshot, no read gets a cached page of the old file", () => {
   using old = new StoredKeys();
   using leader = new StoredKeys();
@@ -94,31 +77,12 @@ Deno.test("page table: after a snapshot, no read gets a cached page of the old f
   assertEquals(sizesIn(store), sizesIn(leader.store));
 });
 
-/** Deletes all keys in one entry, with a partial commit after each step. */
 function deleteAll({ store, disk }: StoredKeys): void {
-  const command = {
-    origin: 1,
-    id: 0,
-    caller: ANONYMOUS,
-    writeId: null,
-    request: delRange(ALL),
-  };
-  const batch = { timeMs: 1, wallTimeMs: 1, commands: [command] };
-  store.pace.beginStep(200);
-  for (
-    const _ of store.applyInSteps({
-      index: store.appliedIndex + 1,
-      term: 1,
-      batch,
-    })
-  ) {
-    store.pace.beginStep(200);
-    disk.rows.commitPart();
-  }
+  applyEntry(store, [delRange(ALL)], 1);
   disk.commit();
 }
 
-Deno.test("page table: records take the space that docs/limits.md states, and the reserve covers their delete", () => {
+Deno.test("page table: records take the space that docs/limits.md states", () => {
   using keys = new StoredKeys();
   const { store, disk: { rows } } = keys;
   const indexes = ["email", "team", "at"].map((name) => ({
@@ -136,25 +100,12 @@ Deno.test("page table: records take the space that docs/limits.md states, and th
     applyEntry(store, [put(`user/${id()}`, value)], 1);
   }
   keys.disk.commit();
-  const { bytes } = rows;
-  const reservedBytes = deletionSpaceOf(store, rows.pages);
-  assertLess(bytes / count, 1350);
-  assertLess(reservedBytes / count, 1900);
-  // A sixteenth of the records.
-  applyEntry(store, [delRange({ start: "user/0", end: "user/1" })], 1);
-  keys.disk.commit();
-  assertLess(
-    rows.bytes + deletionSpaceOf(store, rows.pages),
-    bytes + reservedBytes,
-  );
-  deleteAll(keys);
-  assertLess(rows.bytes, bytes + reservedBytes);
-  assertLess(deletionSpaceOf(store, rows.pages), reservedBytes / 100);
+  assertLess(rows.bytes / count, 1350);
 });
 
 // The longer keys leave a quarter, and half, of SQLite's pages unused.
 for (const keyBytes of [300, 2100, 4090]) {
-  Deno.test(`page table: quotas ignore merges, and the reserve covers them: keys of ${keyBytes} bytes`, () => {
+  Deno.test(`page table: quotas ignore merges: keys of ${keyBytes} bytes`, () => {
     using merged = new StoredKeys();
     using unmerged = new StoredKeys({
       indexMemory: new IndexMemory(1024 * MIB),
@@ -169,9 +120,7 @@ for (const keyBytes of [300, 2100, 4090]) {
       keys.add(MIB / keyBytes, { keyBytes, ttlMs: 1000 });
     }
     assertSameUse();
-    const bytesMax = rows.bytes + deletionSpaceOf(merged.store, rows.pages);
     for (const keys of [merged, unmerged]) deleteAll(keys);
     assertSameUse();
-    assertLess(rows.bytes, bytesMax);
   });
 }

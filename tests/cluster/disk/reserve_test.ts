@@ -1,6 +1,7 @@
 /** Commits on a real, full file system. */
 
 import { assert, assertEquals, assertRejects } from "@std/assert";
+import { gzipSync } from "node:zlib";
 import { allSteps } from "../../../base/scheduler.ts";
 import { Journal } from "../../../cluster/disk/journal.ts";
 import { mergeInBackground } from "../../../cluster/group/background_merge.ts";
@@ -21,7 +22,6 @@ import {
   assertCommits,
   commitRow,
   countOf,
-  versionAt,
 } from "./sqlite_rows.ts";
 import { StoredKeys } from "./stored_keys.ts";
 
@@ -114,37 +114,6 @@ smallDiskTest(
     assertCommits(path, count);
   },
   48 * MIB,
-);
-
-smallDiskTest(
-  "full disk: a long entry is blocked before it fills the memory, and goes on with more space",
-  ({ path, reserve, disks }) => {
-    const journal = journalInMemory();
-    const disk = new ReplicaStorage({ path, bootstrap, reserve, journal });
-    disks.addBallast("a", 36 * MIB);
-    disk.isInEntry = true;
-    let count = 0;
-    while (!disk.isEntryBlocked) {
-      disk.rows.appendVersion(versionAt(++count, new Uint8Array(MIB)));
-      disk.afterEntryStep();
-      assert(count < 64);
-    }
-    disk.makeSpace();
-    assertEquals([disk.isEntryBlocked, disk.exhausted], [true, true]);
-    disks.dropBallast("a");
-    disk.makeSpace();
-    assertEquals(disk.isEntryBlocked, false);
-    disk.rows.verify();
-    assertEquals(disk.rows.scanVersions(1, 99).length, count);
-
-    // After a crash, the reserve has the space to undo the entry.
-    disk.abandon();
-    disks.addBallast("a", 64 * 1024);
-    const rows = new SqliteRows({ path, reserve });
-    assertEquals(rows.scanVersions(1, 99), []);
-    rows.close();
-  },
-  128 * MIB,
 );
 
 smallDiskTest(
@@ -283,17 +252,17 @@ smallDiskTest(
 );
 
 smallDiskTest(
-  "reserve: holds the space for deleting all keys, and keeps it while keys are uncounted",
+  "reserve: is a tenth of the data, and keeps its size while files are uncounted",
   ({ path, reserve }) => {
-    const sizeFor = (deletionBytes: number, mayShrink: boolean) => {
+    const sizeFor = (dataBytes: number, mayShrink: boolean) => {
       for (let step = 0; step < 3; step++) {
-        reserve.provideFor(deletionBytes, { mayShrink: () => mayShrink });
+        reserve.provideFor(dataBytes, { mayShrink: () => mayShrink });
       }
-      return fileBytes(`${path}.reserve`) - RESERVE_BYTES;
+      return fileBytes(`${path}.reserve`);
     };
     assertEquals(
-      [sizeFor(20 * MIB, true), sizeFor(0, false), sizeFor(0, true)],
-      [20 * MIB, 20 * MIB, 0],
+      [sizeFor(200 * MIB, true), sizeFor(0, false), sizeFor(0, true)],
+      [20 * MIB, 20 * MIB, RESERVE_BYTES],
     );
   },
 );
@@ -304,8 +273,23 @@ directoryTest(
     const path = `${directory}/groups.reserve`;
     const reserve = new DiskReserve(path, MIB);
     reserve.refill();
-    reserve.provideFor(20 * MIB, { mayShrink: () => true });
+    reserve.provideFor(210 * MIB, { mayShrink: () => true });
     assertEquals(fileBytes(path) + reserve.unclaimedBytes, 21 * MIB);
+  },
+);
+
+directoryTest(
+  "reserve: neither compression nor deduplication makes it smaller",
+  (directory) => {
+    const path = `${directory}/groups.reserve`;
+    new DiskReserve(path, 2 * MIB).refill();
+    const bytes = Deno.readFileSync(path);
+    assert(gzipSync(bytes, { level: 1 }).length >= 2 * MIB);
+    const blocks = Array.from(
+      { length: 512 },
+      (_, at) => bytes.subarray(4096 * at, 4096 * at + 16).toHex(),
+    );
+    assertEquals(new Set(blocks).size, blocks.length);
   },
 );
 

@@ -36,12 +36,11 @@ export function commitRow(rows: SqliteRows, bytes: number): void {
   rows.commit();
 }
 
-/** Adds rows without a complete commit, as a log entry does that deletes `count` keys. */
+/** Adds rows without a commit, as a log entry does that deletes `count` keys. */
 export function appendRows(rows: SqliteRows, count: number): void {
   const last = countOf(rows) + count;
   for (let position = last - count + 1; position <= last; position++) {
     rows.appendVersion(versionAt(position, new Uint8Array(200).fill(position)));
-    if (position % 500 === 0) rows.commitPartIfDue();
   }
   rows.save("store", last);
 }

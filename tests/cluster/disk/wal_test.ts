@@ -211,15 +211,13 @@ directoryTest(
 );
 
 directoryTest(
-  "SqliteRows: the commit of a long entry writes only a part of its pages, and leaves their copy to the checkpointer",
+  "SqliteRows: the commit of a long entry leaves the copy of its pages to the checkpointer",
   (directory) => {
     const checkpointer = new FakeCheckpointer("working");
     using file = new TestFile(`${directory}/file.db`, checkpointer);
     appendRows(file.rows, LONG_ENTRY_ROWS);
-    const { fileBytes, walBytes: writtenBytes } = file;
+    const { fileBytes } = file;
     file.rows.commit();
-    const { walBytes } = file;
-    assert(writtenBytes > 0.7 * walBytes, `${writtenBytes} of ${walBytes}`);
     file.commit();
     assertEquals([checkpointer.begun, checkpointer.settled], [1, 0]);
     assertEquals(file.fileBytes, fileBytes);
@@ -234,22 +232,6 @@ directoryTest(
     assert(commits * 2000 < LIMIT_BYTES, `${commits} commits`);
     file.rows.close();
     assertCommits(file.path, LONG_ENTRY_ROWS + commits);
-  },
-);
-
-directoryTest(
-  "SqliteRows: a crash discards the pages that a long entry has written before its commit",
-  (directory) => {
-    const checkpointer = new FakeCheckpointer("absent");
-    using file = new TestFile(`${directory}/file.db`, checkpointer);
-    file.commit();
-    appendRows(file.rows, LONG_ENTRY_ROWS);
-    assert(file.walBytes > LIMIT_BYTES, `${file.walBytes} bytes`);
-    const copy = `${directory}/crashed.db`;
-    for (const end of ["", "-wal"]) {
-      Deno.copyFileSync(file.path + end, copy + end);
-    }
-    assertCommits(copy, 1);
   },
 );
 

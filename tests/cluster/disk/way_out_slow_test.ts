@@ -31,8 +31,8 @@ function timesFull(cluster: TestCluster): number {
 }
 
 smallDisksTest(
-  "full disk: one delete of more keys than the usual reserve holds frees it, also after a restart",
-  { nodes: 1, diskBytes: 250 * MIB },
+  "full disk: deletes stop before the reserve is gone, and dkv reclaim ends them, also after a restart",
+  { nodes: 1, diskBytes: 200 * MIB },
   async (cluster, disks) => {
     const options = { timeoutMs: TIMEOUT_MS };
     await using admin = await connect(cluster.addresses, options);
@@ -46,33 +46,36 @@ smallDisksTest(
     const count = await fill((at) =>
       kv.put(`logs/${at}`.padEnd(keyBytes, "."), "")
     );
-    assertGreater(count * keyBytes, LIMITS.commitReserveBytes / 2);
+    assertGreater(count * keyBytes, LIMITS.commitReserveBytes / 4);
     assertEquals(timesFull(cluster), 1);
     disks.addBallast("node1", 0);
     const created = await runOn(cluster, "database", "create", "more");
     assertStringIncludes(created.err, "DISK_FULL");
+    const range = ["--prefix=logs/", "--database=events"];
+    const stopped = await runOn(cluster, "del", ...range);
+    assertStringIncludes(stopped.err, "dkv reclaim");
+    const left = await kv.count();
+    assertGreater(count, left);
+    assertEquals((await kv.status()).compactRevision, 0);
+    disks.addBallast("node1", 0);
     await cluster.kill("node1");
     await cluster.restart("node1");
 
     // The client waits longer than the command line would, while the node opens the database.
-    assertEquals(await kv.count(), count);
-    const deleted = await runOn(
-      cluster,
-      "del",
-      "--prefix=logs/",
-      "--database=events",
-    );
-    assertEquals(deleted.code, 0, deleted.err);
-    assertEquals(await kv.count(), 0);
-    const compacted = await runOn(cluster, "compact", "--database", "events");
-    assertEquals(compacted.code, 0, compacted.err);
+    assertEquals(await kv.count(), left);
+    const reclaimed = await runOn(cluster, "reclaim", ...range, "--json");
+    assertEquals(reclaimed.code, 0, reclaimed.err);
+    assertEquals([JSON.parse(reclaimed.out).deleted, await kv.count()], [
+      left,
+      0,
+    ]);
     await eventually("writes succeed", () => kv.put("a", ""), TIMEOUT_MS);
   },
 );
 
 smallDisksTest(
   "full disk: jobs that fail with long errors leave room to remove them",
-  { nodes: 1, diskBytes: 110 * MIB },
+  { nodes: 1, diskBytes: 142 * MIB },
   async (cluster) => {
     await using kv = await connect(cluster.addresses, {
       timeoutMs: TIMEOUT_MS,
@@ -99,7 +102,7 @@ smallDisksTest(
 
 smallDisksTest(
   "full disk: a restore that doesn't fit fills the disk once, and succeeds with more space",
-  { nodes: 1, diskBytes: 300 * MIB },
+  { nodes: 1, diskBytes: 332 * MIB },
   async (cluster, disks) => {
     await using dir = await tempDir();
     const file = `${dir.path}/backup.dkv`;
@@ -130,7 +133,7 @@ smallDisksTest(
 
 smallDisksTest(
   "full disk: writes go on when the leader's disk fills, and deletes free that node",
-  { nodes: 3, diskBytes: 300 * MIB },
+  { nodes: 3, diskBytes: 332 * MIB },
   async (cluster, disks) => {
     await using kv = await connect(cluster.addresses, {
       timeoutMs: TIMEOUT_MS,
@@ -158,7 +161,7 @@ smallDisksTest(
 
 smallDisksTest(
   "full disk: a restore next to a live database is undone before it fills the disk",
-  { nodes: 1, diskBytes: 300 * MIB },
+  { nodes: 1, diskBytes: 332 * MIB },
   async (cluster, disks) => {
     await using kv = await connect(cluster.addresses, {
       timeoutMs: TIMEOUT_MS,

@@ -104,13 +104,12 @@ Deno.test("background merge: a defragmentation frees the index's space of delete
     files: {
       journal,
       spareBytes: Infinity,
-      reserve: { provideFor() {}, unclaimedBytes: 0 },
+      reserve: { provideFor() {}, unclaimedBytes: 0, roomBytes: Infinity },
     },
     scheduler: new Scheduler(clock),
     replicas: () => [{
       disk,
       merges: store.merges,
-      deletionBytes: 0,
       isHalted: false,
       guard: (run) => run(),
       removeCompactedRows: () => store.compactor.removeCompacted(1000),

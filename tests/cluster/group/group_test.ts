@@ -15,6 +15,9 @@ import type { WriteId } from "../../../proto/generated/kvstore.ts";
 import type { Settings } from "../../../base/config.ts";
 import { defaultSettings } from "../../harness/settings.ts";
 import { LIMITS } from "../../../base/limits.ts";
+import { LargeEntries } from "../../../cluster/disk/large_entries.ts";
+import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
+import { versionAt } from "../disk/sqlite_rows.ts";
 import type { ReplicaStorage } from "../../../cluster/disk/replica_storage.ts";
 import { DkvError } from "../../../base/errors.ts";
 import { Group } from "../../../cluster/group/group.ts";
@@ -76,6 +79,8 @@ class World {
   readonly #tickMs: number;
   #inFlight: Message[] = [];
 
+  /** The space that the deletes of a member may take. Default: any. */
+  readonly deleteRoom = new Map<MemberId, number>();
   /** The requested snapshots. */
   readonly snapshots: { from: MemberId; to: MemberId }[] = [];
   /** Why messages were refused. */
@@ -91,6 +96,7 @@ class World {
     first: readonly string[] = [],
     {
       mayQuiesce = false,
+      largeEntries = new LargeEntries(Infinity),
       disks = MEMBERS.map((_, at) => diskWith(first[at])),
     } = {},
   ) {
@@ -103,6 +109,7 @@ class World {
         member,
         disk: disks[at]!,
         settings: { ...defaultSettings(), ...settings },
+        largeEntries,
         seed: at + 1,
         origin: at + 1,
         clusterId: "c",
@@ -129,6 +136,7 @@ class World {
             this.causes.push(`${member} ${text}: ${cause}`);
           },
           isDiskTight: () => this.full.has(member),
+          deleteRoomBytes: () => this.deleteRoom.get(member) ?? Infinity,
           isReserveLow: () => this.lowOnReserve.has(member),
           headroomRefusal: () => {
             if (this.withoutHeadroom.has(member)) return "noDiskHeadroom";
@@ -1728,23 +1736,59 @@ Deno.test("group: a backlog is applied in steps, between which Raft goes on and 
   assertEquals(seen, [5, 5, 5]);
 });
 
-Deno.test("group: a long entry waits for disk space without a busy loop, while Raft goes on", () => {
-  const world = new World();
+Deno.test("group: a large entry waits until the one before it is committed or closed, while small entries and Raft go on", () => {
+  const largeEntries = new LargeEntries(10_000);
+  const [first, second] = [1, 2].map(() => {
+    const rows = new SqliteRows({ path: ":memory:" });
+    rows.appendVersion(versionAt(1, new Uint8Array(10_000)));
+    rows.endBlocks();
+    largeEntries.notePause(rows, () => {});
+    return rows;
+  });
+  const world = new World({}, [], { largeEntries });
   const leader = world.elect();
   const { term } = leader.core;
   for (let at = 0; at < 2000; at++) {
     world.put(leader, `k${at}`);
     if (at % 100 === 99) world.run();
   }
-  const { rows } = world.disks.get(leader.member)!;
-  let [steps, isFull] = [0, true];
-  rows.commitPartIfDue = () => void steps++;
-  Object.defineProperty(rows, "awaitsSpace", { get: () => isFull });
   const call = world.propose(leader, delRange({ start: "k", end: "l" }));
-  world.tick(50);
-  assertEquals([steps, call.outcome, world.leader.core.term], [1, null, term]);
-  isFull = false;
-  assertEquals(world.finish(call), "done");
+  world.tick(25);
+  first!.commit();
+  world.tick(25);
+  assertEquals([call.outcome, world.leader.core.term], [null, term]);
+  second!.abandon();
+  world.run();
+  assertEquals(call.outcome, "done");
+  // The three replicas share the line, so each has waited for the commit of another.
+  assertEquals(world.followers.map(({ store }) => store.has("k1")), [
+    false,
+    false,
+  ]);
+  first!.close();
+});
+
+Deno.test("group: when most disks only have room for a compaction, deletes stay out of the log", () => {
+  const { world, leader, follower, other } = elected();
+  world.write(leader, "a");
+  const outcomes = () =>
+    [leader, follower].map((node) =>
+      world.finish(world.propose(node, delRange({ start: "a", end: "b" })))
+    );
+  for (const { member } of [follower, other]) world.full.add(member);
+  world.deleteRoom.set(follower.member, 0);
+  world.tick(10);
+  assertEquals(outcomes(), ["done", "done"]);
+  world.deleteRoom.set(other.member, 0);
+  world.tick(10);
+  const { commandsApplied } = leader;
+  assertEquals(outcomes(), ["DISK_FULL", "DISK_FULL"]);
+  assertEquals(leader.commandsApplied, commandsApplied);
+  const compaction = world.propose(follower, compact(leader.store.revision));
+  assertEquals(world.finish(compaction), "done");
+  world.deleteRoom.clear();
+  world.tick(10);
+  assertEquals(outcomes(), ["done", "done"]);
 });
 
 Deno.test("group: only a replica with a full disk merges its key index for a few deleted keys", () => {

@@ -20,7 +20,7 @@ Deno.test("index steps: one is in flight at a time, and a tick resumes them afte
   const inFlight: [Request, (outcome: Result | Error) => void][] = [];
   let isFull = true;
   const steps = new IndexSteps({
-    leadership: { headroomRefusal: null },
+    leadership: { headroomRefusal: null, lacksDeleteRoom: false },
     core: { canPropose: true },
     store: () => store,
     isFull: () => isFull,

@@ -32,6 +32,7 @@ function trim({ keys, stepMs }: { keys: number; stepMs: number }) {
   const logClock = { nextEntryMs: 0 };
   const inFlight: [Request, (outcome: Result | Error) => void][] = [];
   const steps = trimSteps({
+    leadership: { lacksDeleteRoom: false },
     core: { canPropose: true },
     store: () => store,
     outputs: { isSplitFinished: () => true },

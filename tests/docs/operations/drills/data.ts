@@ -64,6 +64,11 @@ const KEYS: Drill[] = [
     after: [eventsLeft(2)],
   },
   {
+    line: inEvents("reclaim --prefix ann/"),
+    before: EVENTS,
+    after: [eventsLeft(2)],
+  },
+  {
     line: inEvents("compact"),
     before: [...EVENTS, ...EVENTS.slice(1)],
     after: ["ann", "bob", "eve"].map((
