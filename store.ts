@@ -21,21 +21,28 @@ import {
 import type { Caller } from "./store/caller.ts";
 import { Catalogue, type CatalogueReader, DEFAULT } from "./store/catalogue.ts";
 import type { Command, CommandBatch } from "./proto/generated/entry.ts";
-import { CommandBudget, SENT_BACK } from "./store/command_budget.ts";
+import {
+  CommandBudget,
+  isProvisional,
+  POSTPONED,
+} from "./store/command_budget.ts";
 import { Compactor } from "./store/compactor.ts";
 import { Digest } from "./store/digest.ts";
 import { stepBefore } from "./store/eras.ts";
 import { EventHistory } from "./store/event_history.ts";
+import { ExpiredKeys } from "./store/expired_keys.ts";
+import { Expiry } from "./store/expiry.ts";
 import type { Footprint } from "./store/footprint.ts";
 import type { Contents } from "./store/key_index/key_census.ts";
 import type { KeyIndex } from "./store/key_index/key_index.ts";
-import { sumSlots } from "./store/key_slots.ts";
+import { fillSlots, sumSlots } from "./store/key_slots.ts";
 import { StoreLoader } from "./store/store_loader.ts";
 import { KeyHistory } from "./store/key_history.ts";
 import { Keys } from "./store/keys.ts";
 import { kindsOf } from "./store/kinds.ts";
 import { Leases } from "./store/leases.ts";
 import { Mvcc, type WatchEvent } from "./store/mvcc.ts";
+import type { CommandContext } from "./store/operations/definition.ts";
 import { commandOf } from "./store/operations/table.ts";
 import { advanceCensus, contentsOf } from "./store/own_contents.ts";
 import { type InitialShard, Ownership } from "./store/ownership.ts";
@@ -73,7 +80,7 @@ import {
 } from "./store/shard_key_sizes.ts";
 import { Splitting } from "./store/splitting.ts";
 import { Trimming } from "./store/trimming.ts";
-import type { LogPosition } from "./store/command.ts";
+import type { LogPosition, Request } from "./store/command.ts";
 import {
   type DatabaseUsers,
   type UserDirectory,
@@ -88,11 +95,6 @@ export type { OperationResult, Result } from "./store/result.ts";
 export { EMPTY_STATE } from "./store/rows.ts";
 export type { Rows, StoreState } from "./store/rows.ts";
 
-/**
- * How many leases can expire with one log entry, which bounds the time to apply it. Further leases
- * expire with the next entries.
- */
-const LEASE_EXPIRIES_PER_ENTRY_MAX = 2000;
 /**
  * How many expired keys `hasExpired` examines at most, so that it stays cheap during a mass expiry.
  */
@@ -171,7 +173,12 @@ export class Store {
   >;
   /** Tells the leader whether indexes need more steps. */
   readonly indexWork: IndexWork;
-  readonly leases: Pick<Leases, "rows" | "keys">;
+  readonly leases: Pick<
+    Leases,
+    "rows" | "keys" | "next" | "ending" | "causeOfEnd"
+  >;
+  /** Tells reads which keys to hide, and the leader whether expired keys await their delete. */
+  readonly expiry: Pick<Expiry, "untilMs" | "isBehind">;
   readonly renewals: Pick<Renewals, "rowsAfter">;
   readonly schedules: Pick<Queues["schedules"], "overdueRevision">;
   readonly compactor: Pick<Compactor, "removeCompacted">;
@@ -200,6 +207,8 @@ export class Store {
   readonly #recentHashes: RecentHashes;
   readonly #shardKeySizes: ShardKeySizes;
   #isCounted = true;
+  /** The totals of work and written bytes at which the current log entry runs no more commands. */
+  readonly #entryEnd = { work: 0, bytes: 0 };
 
   /** Loads the store from its rows and the state that was committed with them. */
   static load(rows: Rows, state: StoreState, limits: StoreLimits): Store {
@@ -236,14 +245,13 @@ export class Store {
     this.queues = new QueueReader(queueSources);
     const users = this.users = new Users(base);
     const catalogue = this.catalogue = new Catalogue(base);
-
+    const expired = new ExpiredKeys({ mvcc, state });
+    const core = { ...base, mvcc, budget, expired };
     const parts = {
-      ...base,
-      ...loadIndexes({ ...base, mvcc, budget }),
-      budget,
+      ...core,
+      ...loadIndexes(core),
       leases,
       renewals,
-      mvcc,
       compactor: new Compactor({ ...versions, ownership }),
       users,
       catalogue,
@@ -261,6 +269,7 @@ export class Store {
       sessions: new Sessions(parts),
       queues,
       kinds,
+      expiry: this.expiry = new Expiry({ ...parts, keys, queues, visible }),
       restore: new Restore({ ...parts, kinds }),
       splitting: new Splitting(parts),
       trimming: new Trimming({ ...parts, kinds }),
@@ -470,40 +479,40 @@ export class Store {
     );
     this.#parts.digest.number(index);
     this.#parts.digest.number(term);
-    const { keys, queues, sessions, budget } = this.#parts;
+    const { keys, queues, sessions, budget, expiry, limits } = this.#parts;
+    const lastTimeMs = this.#state.timeMs;
+    this.#entryEnd.work = this.#state.work + limits.transactionWorkMax;
+    this.#entryEnd.bytes = this.#writtenBytes + limits.entryWrittenBytesMax;
     if (members !== undefined) this.#state.hosts = members;
     queues.writer.isFull = sessions.isFull = batch?.isFull ?? false;
+    expiry.isPaused = batch?.isExpiryPaused ?? false;
     if (batch !== null) this.#advance(batch);
     this.#parts.digest.number(this.#state.timeMs);
-    for (let count = 0; count < LEASE_EXPIRIES_PER_ENTRY_MAX; count++) {
-      if ((this.nextLeaseDeadlineMs ?? Infinity) > this.#state.timeMs) break;
-      const { lease } = this.#leases.next!;
-      yield* this.#expire(keys.endLease(lease, { isExpired: true }));
-    }
+    if (batch !== null) yield* expiry.beginEntry(lastTimeMs);
     sessions.expire(this.#state.timeMs);
     if (batch !== null && !this.isRestoring && queues.isTimerDue) {
       this.#visible.markComplete();
       yield* queues.runTimers();
     }
-    if (batch?.commands.length === 0 && this.#isExpiryDue) {
-      yield* this.#expire(keys.expire());
-    }
+    if (batch !== null && expiry.isBatchDue) yield* expiry.deleteOldest();
     const results: AppliedResult[] = [];
     for (const command of batch?.commands ?? []) {
-      // Deletes expired keys before each command, so that no command sees an expired key.
-      if (this.#isExpiryDue) yield* this.#expire(keys.expire());
+      // The previous command may have put a key whose deadline has passed.
+      if (expiry.isBatchDue) yield* expiry.deleteOldest();
       this.#visible.markComplete();
       while (keys.pace.isOverdrawn) yield;
       const { origin, id, writeId } = command;
       const at = { index, offset: results.length, timeMs: this.#state.timeMs };
       budget.begin(command);
       // A retry with a write id gets the result of the first attempt.
-      const earlier = writeId && this.#earlierResult(writeId, at);
+      const earlier = this.#mustPostpone(command.request)
+        ? POSTPONED
+        : writeId && this.#earlierResult(writeId, at);
       const work = earlier ?? this.#applyRequest(command, at);
       const result = isSteps(work) ? yield* work : work;
       if (keys.hasUpkeep) yield* keys.finishUpkeep();
       budget.end();
-      if (writeId !== null && earlier === null && result !== SENT_BACK) {
+      if (writeId !== null && earlier === null && !isProvisional(result)) {
         sessions.remember(writeId, { result, at });
       }
       if (keys.hasEndedBookkeeping) yield* queues.followExpiries();
@@ -520,8 +529,6 @@ export class Store {
     this.#parts.digest.number(this.#state.work);
     this.#state.hash = this.#parts.digest.seal();
     this.#recentHashes.add(this.#state.hash);
-    // Otherwise, each idle replica would keep the TTLs that its last command has replaced.
-    this.#visible.markComplete();
     return results;
   }
 
@@ -550,18 +557,19 @@ export class Store {
     this.#parts.digest.number(clusterVersion);
   }
 
-  get #isExpiryDue(): boolean {
-    return this.#parts.keys.isExpiryDue && !this.isRestoring;
+  /**
+   * True if the current log entry must run no further command. The changes of an entry stay in
+   * memory until it ends, and thousands of commands could each use a whole budget.
+   */
+  #mustPostpone({ type }: Request): boolean {
+    // A renewal is cheap, and its lease might end before a later entry.
+    if (type === "keepAlive") return false;
+    return this.#state.work >= this.#entryEnd.work ||
+      this.#writtenBytes >= this.#entryEnd.bytes;
   }
 
-  /**
-   * Runs the steps that end a lease or delete expired keys, and then lets the queues react to the
-   * deleted keys. Reads see both at once. Otherwise they could find a job without its listener.
-   */
-  *#expire(steps: Steps<unknown>): Steps<void> {
-    this.#visible.markComplete();
-    yield* steps;
-    yield* this.#parts.queues.followExpiries();
+  get #writtenBytes(): number {
+    return this.#parts.mvcc.writtenBytes + this.#parts.budget.copiedBytes;
   }
 
   /**
@@ -627,8 +635,7 @@ export class Store {
 
   #applyRequest(command: Command, at: LogPosition): Work<Result> {
     const { request, caller, deferReads = false } = command;
-    const definition = commandOf(request);
-    const footprint = definition.footprint(request);
+    const footprint = commandOf(request).footprint(request);
     const { users } = this;
     const access = { users, database: DEFAULT, isApplying: true };
     // A node that is behind, perhaps because it was frozen, doesn't know of a restore, and still
@@ -642,12 +649,40 @@ export class Store {
     if (hasManyLookups(footprint)) {
       return continued(
         this.refusalInSteps(footprint, caller, access),
-        (refusal) => refusal ?? definition.apply(request, context),
+        (refusal) => refusal ?? this.#run(request, context),
         null,
       );
     }
     return this.refusalOf(footprint, caller, access) ??
-      definition.apply(request, context);
+      this.#run(request, context);
+  }
+
+  #run(request: Request, context: CommandContext): Work<Result> {
+    return this.#parts.expired.exist
+      ? this.#runAmongExpired(request, context)
+      : commandOf(request).apply(request, context);
+  }
+
+  /** Runs a command during a backlog of the expiry, as if all expired keys were deleted already. */
+  *#runAmongExpired(request: Request, context: CommandContext): Steps<Result> {
+    const { expiry, keys, mvcc, budget } = this.#parts;
+    const delay = yield* expiry.clear(context.footprint);
+    if (delay !== null || this.#mustPostpone(request)) {
+      return delay ?? POSTPONED;
+    }
+    const [ttlPuts, bytes] = [keys.ttlPuts, mvcc.writtenBytes];
+    const work = commandOf(request).apply(request, context);
+    const result = isSteps(work) ? yield* work : work;
+    if (keys.ttlPuts > ttlPuts) {
+      expiry.addDebt(
+        budget.work + (mvcc.writtenBytes - bytes) * WORK.writtenByte,
+      );
+    }
+    yield* expiry.clearTheWay();
+    const isSnapshot = request.type === "transact" && request.isSnapshot;
+    return isSnapshot && result.type === "transact"
+      ? { ...result, hiddenUntilMs: expiry.untilMs }
+      : result;
   }
 
   /**
@@ -740,24 +775,35 @@ export class Store {
 
   /**
    * True if one of these keys, or a key in one of these ranges, has expired by the Unix time
-   * `wallMs` and isn't deleted yet. If very many keys have expired, it returns true for any range
-   * without searching them all.
+   * `wallMs`, but not yet by the log's time. If that would take a long search, it returns true.
    */
   hasExpired(targets: readonly (Key | KeyRange)[], wallMs: number): boolean {
+    const period = { afterMs: this.expiry.untilMs, untilMs: wallMs };
     let due: Key[] | undefined;
     return targets.some((target) => {
       if (typeof target === "string") {
-        return deadlineOf(this.leaseOfKey(target) ?? 0n) <= wallMs;
+        const deadlineMs = deadlineOf(this.leaseOfKey(target) ?? 0n);
+        return deadlineMs > period.afterMs && deadlineMs <= wallMs;
       }
-      due ??= this.#visible.keysDue(wallMs, EXPIRED_KEYS_SEARCHED_MAX);
+      // The paused command may have replaced such a key, which reads still see.
+      if (this.isPaused) return true;
+      due ??= fillSlots(
+        this.#visible.deadlines.due(period),
+        EXPIRED_KEYS_SEARCHED_MAX,
+      );
       return sumSlots(due) >= EXPIRED_KEYS_SEARCHED_MAX ||
         due.some((key) => isWithin(target, key));
     });
   }
 
-  /** The log time at which the next lease expires; null if there are no leases. */
+  /** The log time at which the next lease expires, apart from a backlog; null if none does. */
   get nextLeaseDeadlineMs(): number | null {
-    return this.isRestoring ? null : this.#leases.next?.deadlineMs ?? null;
+    if (this.isRestoring) return null;
+    // A paused entry may be about to end the leases of its time.
+    const next = this.isPaused
+      ? this.#leases.next
+      : this.#leases.firstAfter(this.timeMs);
+    return next?.deadlineMs ?? null;
   }
 
   /** Throws if an invariant of the key index is violated. For tests: it checks every version. */

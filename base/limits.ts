@@ -81,9 +81,8 @@ export const LIMITS = {
    */
   responseBytesMax: COMMAND_BYTES,
   /**
-   * How many expired keys a stale read of a range may skip before the read fails. Only a leader
-   * deletes expired keys, so they pile up during an outage. A key counts once more for each 512
-   * bytes.
+   * How many keys may expire without a leader before a stale read of a range fails. Until a log
+   * entry has confirmed the time, each such read must remember the keys that it has hidden.
    */
   expiredKeysSkippedMax: 20_000,
   /** The id that a client sends so that its retried writes are recognized. */
@@ -427,6 +426,16 @@ export const LIMITS = {
   uncheckedWorkMax: 100_000,
   /** A write with no more work than this never goes back, so it passes the writes that do. */
   smallWriteWorkMax: 32,
+  /**
+   * The rows that a log entry writes, each with 64 bytes more, before its remaining commands move
+   * to a later entry. They also move once the entry has done `transactionWorkMax`.
+   */
+  entryWrittenBytesMax: 8 * MIB,
+  /**
+   * The work of one batch of expired keys. A write whose ranges have more expired keys waits until
+   * these keys are deleted.
+   */
+  expiryBatchWork: 4000,
   /** How much a watch that is behind reads from disk at a time. */
   watchSliceBytes: 256 * KIB,
 

@@ -12,7 +12,12 @@ import { shardKeyOf } from "../proto/formats/shard_key.ts";
 import { checkBytes } from "./arguments.ts";
 import { deepCopy } from "./deep_copy.ts";
 import { type Key, nameOf, toBytes } from "./keys.ts";
-import type { DeleteOptions, DeleteResult, GetOptions } from "./operation.ts";
+import type {
+  DeleteOptions,
+  DeleteResult,
+  GetOptions,
+  SnapshotOptions,
+} from "./operation.ts";
 import type { Prefix } from "./prefix.ts";
 import type { Requests } from "./requests.ts";
 import type { Entry } from "./result.ts";
@@ -43,22 +48,27 @@ export async function getMany(
   const entries = new Map<Key, Entry | null>();
   const deadline = requests.deadline(options);
   await Promise.all(groups.map(async (group) => {
-    let read = options;
+    let read: SnapshotOptions = options;
     if (!options.allowStale && !options.revision && group.length > 1) {
       // Finds a revision at which to read all keys. Each transaction names its keys in comparisons
       // whose results don't matter: that puts it behind this client's earlier writes of the keys,
       // so that the revision includes these writes.
       const keysMax = CLIENT_LIMITS.transactionOperationsSettingMin;
-      const revisions = await Promise.all(
+      const snapshots = await Promise.all(
         partsOf(group, { prefix: requests.prefix, keysMax }).map(
-          async (part) => {
+          (part) => {
             const compares = part.map((key) => ({ key, version: 0 }));
-            return (await requests.transact({ compares }, options))
-              .storeRevision;
+            return requests.transact({ compares, isSnapshot: true }, options);
           },
         ),
       );
-      read = { revision: Math.max(...revisions), ...deadline.left() };
+      read = {
+        revision: Math.max(...snapshots.map((state) => state.storeRevision)),
+        hiddenUntilMs: Math.max(
+          ...snapshots.map((state) => state.hiddenUntilMs ?? 0),
+        ),
+        ...deadline.left(),
+      };
     }
     await Promise.all(
       group.map(async (key) => entries.set(key, await requests.get(key, read))),

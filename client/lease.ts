@@ -126,8 +126,9 @@ export class Lease implements AsyncDisposable {
   }
 
   /**
-   * Ends the lease and deletes its keys, in one revision. Does nothing if the lease is already
-   * revoked or lost. If the call fails, you can repeat it, or let the lease expire.
+   * Ends the lease and deletes its keys, in one revision if they fit into a transaction. Does
+   * nothing if the lease is already revoked or lost. If the call fails, you can repeat it, or let
+   * the lease expire.
    */
   async revoke(options: CallOptions = {}): Promise<void> {
     checkOptions(options, CALL_OPTIONS);

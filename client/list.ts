@@ -86,6 +86,8 @@ export interface ScanOptions extends ListOptions {
    * caller that skips entries, and so can't pass a `limit`.
    */
   readonly expected?: number;
+  /** See `ListRequest` in `proto/kvstore.proto`. */
+  readonly hiddenUntilMs?: number | undefined;
 }
 
 /** @internal */
@@ -105,7 +107,7 @@ export async function* list(
   let { range, revision = 0, limit: left = Infinity } = options;
   const expected = Math.ceil(options.expected || Infinity);
   let entriesMax = Math.min(expected, FIRST_ENTRIES);
-  let hiddenUntilMs: number | undefined;
+  let { hiddenUntilMs } = options;
   for (let { instead } = options; left > 0; instead = undefined) {
     const limit = toInteger(Math.min(left, entriesMax));
     const request = encode(writeListRequest, {

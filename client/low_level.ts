@@ -174,7 +174,7 @@ export class LowLevel {
   }
 
   /**
-   * Ends a lease and deletes its keys, in one revision.
+   * Ends a lease and deletes its keys, in one revision if they fit into a transaction.
    *
    * @throws {DkvError} LEASE_NOT_FOUND if it has already ended.
    */

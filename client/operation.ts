@@ -421,11 +421,12 @@ const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
     check: ({ key }) => checkBytes("key", key),
     writes: false,
     // Only a get outside of a transaction has options.
-    request: (get: GetOperation & GetOptions, prefix) => ({
+    request: (get: GetOperation & SnapshotOptions, prefix) => ({
       type: "get",
       key: prefix.key(get.key),
       revision: get.revision ?? 0,
       allowStale: get.allowStale === true,
+      hiddenUntilMs: get.hiddenUntilMs,
     }),
     targets: ({ key }) => [key],
     result: ({ entry }, prefix) => ({ entry: entry && prefix.entry(entry) }),
@@ -579,6 +580,16 @@ const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
   },
 };
 
+/** The options of a read that continues an earlier read: see `GetRequest`. @internal */
+export type SnapshotOptions =
+  & GetOptions
+  & Pick<api.GetRequest, "hiddenUntilMs">;
+
+/** The result of a transaction with `isSnapshot`. @internal */
+export type SnapshotResult =
+  & TransactResult
+  & Pick<api.TransactResponse, "hiddenUntilMs">;
+
 /** The options that only a query outside of a transaction has: see `QueryRequest`. @internal */
 export type QueryReadOptions =
   & Pick<GetOptions, "revision" | "allowStale">
@@ -726,7 +737,10 @@ export interface Transaction {
 export interface TransactResult {
   /** The revision of the transaction; undefined if it has put or deleted no key. */
   readonly revision: number | undefined;
-  /** The revision of the store after the transaction, at which further reads see the same state. */
+  /**
+   * The revision of the store after the transaction. Further reads at this revision see the same
+   * state, and also the expired keys that weren't deleted yet.
+   */
   readonly storeRevision: number;
   /** True if all comparisons held, so that `then` ran; false if `else` ran. */
   readonly succeeded: boolean;
@@ -809,9 +823,9 @@ function compareRequest(
 }
 
 export function transactResult(
-  { revision, succeeded, results }: api.TransactResponse,
+  { revision, succeeded, results, hiddenUntilMs }: api.TransactResponse,
   prefix: Prefix,
-): TransactResult {
+): SnapshotResult {
   const resultOf = (result: api.OperationResult) =>
     ({
       type: result.type,
@@ -822,6 +836,7 @@ export function transactResult(
     storeRevision: revision,
     succeeded,
     results: results.map(resultOf),
+    ...hiddenUntilMs !== undefined && { hiddenUntilMs },
   };
 }
 

@@ -40,6 +40,7 @@ import {
   type QueryReadOptions,
   recordsOf,
   type ResultOf,
+  type SnapshotResult,
   transactRequest,
   type TransactResult,
   transactResult,
@@ -354,7 +355,7 @@ export class Requests {
   transact(
     transaction: CheckedTransaction,
     { timeoutMs, signal }: CallOptions,
-  ): Promise<TransactResult> {
+  ): Promise<SnapshotResult> {
     const request = transactRequest(transaction, this.prefix);
     const { targets, write } = footprintOf(request);
     this.checkTogether(targets);
@@ -369,19 +370,6 @@ export class Requests {
       timeoutMs,
       signal,
     });
-  }
-
-  /**
-   * Returns `{ revision }` with the current revision of a range. Reads that pass this option all
-   * see the same state. The result is empty if `options` already has a revision, or allows stale
-   * reads.
-   */
-  async pin(options: ScanOptions): Promise<GetOptions> {
-    if (options.revision || options.allowStale) return {};
-    const keys = listedKeys(options);
-    const then = [{ type: "list", ...keys, limit: 1, keysOnly: true }] as const;
-    const request = { then, isSnapshot: true };
-    return { revision: (await this.transact(request, options)).storeRevision };
   }
 
   /**
@@ -483,9 +471,9 @@ export class Requests {
   }
 
   async count(options: ScanOptions): Promise<number> {
-    const { revision = 0, allowStale = false } = options;
+    const { revision = 0, allowStale = false, hiddenUntilMs } = options;
     const range = this.prefix.range(listedKeys(options));
-    const request = { range, revision, allowStale };
+    const request = { range, revision, allowStale, hiddenUntilMs };
     const read = { allowStale };
     const responses = await this.across(
       range,

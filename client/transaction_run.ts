@@ -208,6 +208,8 @@ export class TransactionRun {
   #first: FullTarget | null = null;
   #pinning: Promise<unknown> | null = null;
   #revision = 0;
+  /** Set if that revision has expired keys, which all reads of the run must leave out. */
+  #hiddenUntilMs: number | undefined;
   /** By the name of a key: the last step that `inOrder` got for it, until that step has ended. */
   readonly #steps = new Map<string, Promise<unknown>>();
   /** The writes of collections that are still running, or have failed. */
@@ -687,23 +689,37 @@ export class TransactionRun {
       return send(inShard, []).catch(() => Promise.reject(error));
     };
     const pin = async () => {
-      const { storeRevision, results } = await send(this.requests, [read])
+      const { storeRevision, hiddenUntilMs, results } = await send(
+        this.requests,
+        [read],
+      )
         .catch(
           sendEmpty,
         );
       this.#revision = storeRevision;
+      this.#hiddenUntilMs = hiddenUntilMs;
       return results[0];
     };
     const pinning = this.#pinning = this.#observe(pin());
     return await pinning;
   }
 
+  /** The options with which a read sees the state that `#pin` has chosen. */
+  get #pinned() {
+    return {
+      revision: this.#revision,
+      hiddenUntilMs: this.#hiddenUntilMs,
+      ...this.deadline.left(),
+    };
+  }
+
   /** Makes a request at the revision of the run. Await `#pin` first. */
   #readPinned<Result>(
     read: (at: CallOptions & { revision: number }) => Promise<Result>,
   ): Promise<Result> {
-    const at = { revision: this.#revision, ...this.deadline.left() };
-    return this.#observe(read(at)).catch((error) => this.#fail(error));
+    return this.#observe(read(this.#pinned)).catch((error) =>
+      this.#fail(error)
+    );
   }
 
   /**
@@ -714,8 +730,7 @@ export class TransactionRun {
     await this.#pin({ type: "list", range, limit: 1, keysOnly: true });
     const span = spanOf(range);
     const seen = { ...span, count: 0 };
-    const at = { revision: this.#revision, ...this.deadline.left() };
-    const entries = this.requests.list({ ...options, ...at, range });
+    const entries = this.requests.list({ ...options, ...this.#pinned, range });
     try {
       while (true) {
         const { value: entry } = await this.#observe(entries.next());
@@ -773,7 +788,6 @@ export class TransactionRun {
       if (!page.more) break;
       page = await this.#queryPage(
         { ...query, after: seen.last, limit: nextLimit },
-        page.hiddenUntilMs,
       );
       nextLimit = undefined;
     }
@@ -783,12 +797,11 @@ export class TransactionRun {
   /** Reads one page of a query at the revision of the run. */
   async #queryPage(
     query: QueryOperation,
-    hiddenUntilMs?: number,
   ): Promise<QueryResult> {
     const result = await this.#pin(query);
     if (result?.type === "query") return result;
     return await this.#readPinned((at) =>
-      this.requests.query({ ...query, hiddenUntilMs, ...at })
+      this.requests.query({ ...query, ...at })
     );
   }
 

@@ -5,10 +5,8 @@
  * @module
  */
 
-import { Budget } from "../base/budget.ts";
 import type { DkvError } from "../base/errors.ts";
 import type { GroupBudgets } from "../base/resources.ts";
-import { allSteps } from "../base/scheduler.ts";
 import {
   confirmingStatements,
   type ParallelReader,
@@ -23,7 +21,6 @@ import { layoutOf, rangeOfShard } from "../proto/formats/shard_layout.ts";
 import type { Database } from "../proto/generated/entry.ts";
 import { TRUSTED } from "../store/caller.ts";
 import type { Footprint } from "../store/footprint.ts";
-import type { ReadQueue } from "./read_queue.ts";
 
 /** Clients wait a second for the status of a node. */
 const SHARED_WAIT_MS = 800;
@@ -39,8 +36,6 @@ type ListedShards = Pick<Database, "groups" | "cuts">;
 export function gateOf(
   group: ReadableReplica,
   options: Pick<ReadGateOptions, "database" | "admission" | "countRead"> & {
-    /** Without a queue, the gate searches for expired keys without a pause. */
-    readonly readQueue?: ReadQueue;
     /** May be absent for a database without shards. */
     readonly catalogue?: () => {
       database(name: string): ListedShards | null;
@@ -52,7 +47,6 @@ export function gateOf(
     ...options,
     isBehindSplit: splitCheckOf(group, () => catalogue?.().database(database)),
     unverified: group.budgets.unverified,
-    runSteps: stepsIn(options.readQueue),
     hasLeader: () => group.core.leader !== null,
     confirmingStatements: () => confirmingStatements(group),
   });
@@ -81,17 +75,6 @@ function splitCheckOf(
         : rangeOfShard(layoutOf(groups.length, cuts), number).end;
     }
     return listedEnd < shard.range.end;
-  };
-}
-
-/**
- * Makes the gate's `runSteps`. The reads of one gate take turns, since they need the same pages.
- */
-function stepsIn(queue: ReadQueue | undefined): ReadGateOptions["runSteps"] {
-  const slot = new Budget(1);
-  return (steps, { timeoutMs, onResult, onError }) => {
-    if (queue === undefined) return onResult(allSteps(steps));
-    queue.runSteps(() => steps, { timeoutMs, slot }).then(onResult, onError);
   };
 }
 

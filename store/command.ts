@@ -36,7 +36,7 @@ export interface LogPosition {
 /** The fields that a leader adds to each log entry besides its commands and its log time. */
 export type BatchStamp = Pick<
   CommandBatch,
-  "clusterVersion" | "wallTimeMs" | "clockStepMs" | "isFull"
+  "clusterVersion" | "wallTimeMs" | "clockStepMs" | "isFull" | "isExpiryPaused"
 >;
 
 /** The most bytes that the protobuf tag and length before a command take in a batch. */
@@ -69,8 +69,13 @@ export function decodeCommand(data: Uint8Array): Command {
 export function encodeCommandBatch(
   timeMs: number,
   commands: readonly Uint8Array[],
-  { clusterVersion = 0, wallTimeMs = 0, clockStepMs = 0, isFull }: BatchStamp =
-    {},
+  {
+    clusterVersion = 0,
+    wallTimeMs = 0,
+    clockStepMs = 0,
+    isFull,
+    isExpiryPaused,
+  }: BatchStamp = {},
 ): Uint8Array {
   assert(timeMs >= 0, () => `Log time is negative: ${timeMs}`);
   writer.reset(
@@ -82,6 +87,7 @@ export function encodeCommandBatch(
   writer.nonzero(4, wallTimeMs);
   if (clockStepMs !== 0) writer.int64(5, clockStepMs);
   if (isFull) writer.nonzero(6, 1);
+  if (isExpiryPaused) writer.nonzero(7, 1);
   return writer.finish();
 }
 

@@ -25,11 +25,29 @@ import type { Pace } from "./pace.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
 import type { StoreState } from "./rows.ts";
 
-/** The result of a command that its node must check again. No session keeps this result. */
+/** The result of a command that its node must check again. */
 export const SENT_BACK: ErrorResult = errorResult(
   "OVERLOADED",
   "Other writes have done too much work since the node has checked this write (uncheckedWorkMax)",
 );
+
+/** The result of a command that must run in a later log entry. Its node proposes it again. */
+export const POSTPONED: ErrorResult = errorResult(
+  "OVERLOADED",
+  "The write was postponed to a later log entry",
+);
+
+/** The result of a command that its node must hold until the expired keys are deleted. */
+export const AWAITS_EXPIRY: ErrorResult = errorResult(
+  "OVERLOADED",
+  "The write waits for the delete of more expired keys than one batch has (expiryBatchWork)",
+);
+
+/** True if a command had no effect, and will be repeated. No session keeps such a result. */
+export function isProvisional(result: object): boolean {
+  return result === SENT_BACK || result === POSTPONED ||
+    result === AWAITS_EXPIRY;
+}
 
 /** What {@linkcode CommandBudget} needs from the store. */
 export interface CommandBudgetNeeds {
@@ -50,11 +68,14 @@ export interface CommandBudgetNeeds {
  */
 const COPY_WEIGHT = 3;
 
-const DELETE_ADVICE =
+/** The end of each error for a command beyond its budget. */
+export const DELETE_ADVICE =
   "dkv del, and the client's delete outside of a transaction, delete any range in batches";
 
 /** The budget of the command that the store is applying. */
 export class CommandBudget {
+  /** The sum of all calls of {@linkcode reserveCopy}. Differences are equal on all replicas. */
+  copiedBytes = 0;
   readonly #store: CommandBudgetNeeds;
   #work = 0;
   #derivedBytes = 0;
@@ -130,6 +151,12 @@ export class CommandBudget {
   /** Counts bytes of stored messages that the command will write again. */
   reserveCopy(bytes: number): void {
     this.reserveBytes(COPY_WEIGHT * bytes);
+    if (this.#refusal === null) this.copiedBytes += bytes;
+  }
+
+  /** Stops a command that has changed nothing, unless it is stopped already. */
+  stop(result: ErrorResult): void {
+    this.#refusal ??= result;
   }
 
   /** Runs steps that change nothing, and abandons them as soon as the command must stop. */

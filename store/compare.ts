@@ -70,7 +70,7 @@ export function compareAccess(compare: Compare): Access {
   const { value, queried } = compare;
   if (queried !== undefined) {
     const { range } = recordsAccess(queried.range.index);
-    return { type: "compare", range, value };
+    return { type: "compare", range, value, isQuery: true };
   }
   return { type: "compare", range: comparedRange(compare), value };
 }

@@ -11,7 +11,10 @@ import type { KeyRecord } from "./key_index/key_index.ts";
 import type { StoreParts } from "./parts.ts";
 import type { Key } from "./range.ts";
 
-export type BatchParts = Pick<StoreParts, "mvcc" | "keys" | "limits">;
+export type BatchParts = Pick<
+  StoreParts,
+  "mvcc" | "keys" | "expired" | "limits"
+>;
 
 export interface BatchOptions {
   /** True for a key that the batch leaves alone. */
@@ -30,7 +33,7 @@ export interface Batch {
 /** Deletes the first of these keys in one revision. A null only lets a long search pause. */
 export function* deleteBatch(
   records: Iterable<KeyRecord | null>,
-  { mvcc, keys, limits }: BatchParts,
+  { mvcc, keys, expired, limits }: BatchParts,
   { skips, firstRevision }: BatchOptions = {},
 ): Steps<Batch> {
   const revision = mvcc.revision + 1;
@@ -49,7 +52,7 @@ export function* deleteBatch(
     bytes += record.key.length;
     if (skips?.(record)) continue;
     bytes += record.valueBytes;
-    const isExpired = keys.isExpired(record);
+    const isExpired = expired.has(record);
     if (!isExpired) deleted++;
     keys.deleteRecord(record, revision, { isExpired, firstRevision });
     if (keys.hasUpkeep) yield* keys.finishUpkeep();

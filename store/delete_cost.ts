@@ -7,12 +7,13 @@
  */
 
 import type { Steps } from "../base/scheduler.ts";
-import { WORK, workToWrite } from "../base/work.ts";
+import { type Meter, WORK, workToWrite } from "../base/work.ts";
 import { isUnindexable, type Tuples } from "../proto/formats/index_entry.ts";
 import type { CommandBudget } from "./command_budget.ts";
 import { entriesBytes, ENTRY_OVERHEAD_BYTES } from "./indexes/entries.ts";
 import type { IndexUpkeep } from "./indexes/upkeep.ts";
 import type { KeyRecord } from "./key_index/key_index.ts";
+import type { Pace } from "./pace.ts";
 
 /** A deleted key is also an event for watchers, and may leave a lease or the order of expiry. */
 const KEY_WEIGHT = 2;
@@ -48,4 +49,38 @@ export function* reserveDelete(
     budget.reserve(tuples.length * WORK.row + bytes * WORK.writtenByte);
   }
   return stored;
+}
+
+/** A budget for deletes that stop at its limits, and go on in a later batch. */
+export class DeleteAllowance {
+  work = 0;
+  #bytes = 0;
+  readonly #pace: Pick<Pace, "meter">;
+  readonly #limits: { workMax: number; bytesMax: number };
+
+  constructor(
+    pace: Pick<Pace, "meter">,
+    limits: { workMax: number; bytesMax: number },
+  ) {
+    this.#pace = pace;
+    this.#limits = limits;
+  }
+
+  get isExceeded(): boolean {
+    return this.work > this.#limits.workMax ||
+      this.#bytes > this.#limits.bytesMax;
+  }
+
+  readonly meter: Meter = (work) => {
+    this.reserve(work);
+    return this.#pace.meter(work);
+  };
+
+  reserve(work: number): void {
+    this.work += work;
+  }
+
+  reserveBytes(bytes: number): void {
+    this.#bytes += bytes;
+  }
 }

@@ -21,9 +21,10 @@ import type { Steps } from "../base/scheduler.ts";
 import { WORK, workToCount, workToRead } from "../base/work.ts";
 import type { Tuples } from "../proto/formats/index_entry.ts";
 import type { Index } from "../proto/generated/kvstore.ts";
-import type { CommandBudget } from "./command_budget.ts";
+import { AWAITS_EXPIRY, type CommandBudget } from "./command_budget.ts";
 import { reserveDelete } from "./delete_cost.ts";
 import { findDuplicateWrite } from "./duplicate_writes.ts";
+import type { ExpiredKeys } from "./expired_keys.ts";
 import {
   type Footprint,
   type Scan,
@@ -110,6 +111,7 @@ export interface ExecutionNeeds {
   readonly mvcc: Mvcc;
   /** Changes keys. */
   readonly keys: Keys;
+  readonly expired: ExpiredKeys;
   readonly queues: Queues;
   readonly indexReader: IndexReader;
   readonly limits: StoreLimits;
@@ -144,6 +146,8 @@ export class Execution {
   #bytesLeft: number;
   /** The number of comparisons, checks and changes so far. */
   #actions = 0;
+  /** The entries and records that queries have met while keys have expired. */
+  #queriedKeys = 0;
 
   /** The announced writes that matter for indexes; undefined as long as there are none. */
   #indexCheck: WriteCheck | undefined;
@@ -188,17 +192,30 @@ export class Execution {
 
   /** What a read of an index needs. Such a read is only valid in the first phase. */
   indexSource(): IndexSource {
-    const { mvcc, indexReader } = this.#store;
+    const { mvcc, indexReader, expired } = this.#store;
     const point = mvcc.pointOf(0);
     return {
       point,
-      hiddenUntilMs: undefined,
+      hiddenUntilMs: expired.exist ? expired.untilMs : undefined,
       timer: mvcc.timer,
       readyIndex: (index) => indexReader.findReady(index, point.revision),
-      scan: (range, options) => mvcc.scan(range, options),
+      scan: (range, options) => this.#withoutExpired(mvcc.scan(range, options)),
       countIfCurrent: (range, at) => mvcc.countIfCurrent(range, at),
       values: (metas, at) => mvcc.values(metas, at),
     };
+  }
+
+  /**
+   * Hides expired records from a query. Even a count must then look at each record, so a command
+   * whose queries meet more than one batch of keys waits for the expiry.
+   */
+  #withoutExpired(part: ScanPart): ScanPart {
+    const { expired, budget, limits } = this.#store;
+    if (!expired.exist) return part;
+    this.#queriedKeys += part.count;
+    if (this.#queriedKeys > limits.expiryBatchWork) budget.stop(AWAITS_EXPIRY);
+    const metas = part.metas.filter((meta) => !expired.has(meta));
+    return { ...part, metas, count: metas.length };
   }
 
   /** Reads the value of a key in the first phase, unless the budget has no room for that. */
@@ -374,7 +391,7 @@ export class Execution {
   /**
    * Postpones a change of queues until {@linkcode Execution.finishQueues}, which copies what
    * `change` returns into `result`. Readers of queues wait while messages change, so these changes
-   * come last, and together. `work` is the most that the change does, apart from removals.
+   * come last, and together. `work` is the most that the change does.
    */
   changeQueues<Result extends OperationResult>(
     result: Result,

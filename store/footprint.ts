@@ -34,10 +34,17 @@ export type Access =
   /** Read, count or watch the keys of a range. */
   | { readonly type: "read"; readonly range: KeyRange }
   /** Read entries, and put them into the result. */
-  | { readonly type: "return"; readonly selection: Selection }
+  | {
+    readonly type: "return";
+    readonly selection: Selection;
+    /** True if an index selects some records of the range. */
+    readonly isQuery?: boolean;
+  }
   | {
     readonly type: "compare";
     readonly range: KeyRange;
+    /** True if an index selects some records of the range. */
+    readonly isQuery?: boolean;
     /** Undefined if the values of the keys aren't compared. */
     readonly value: Uint8Array | undefined;
   }

@@ -145,6 +145,17 @@ export class KeyHistory {
   }
 
   /**
+   * True if the only change of a key after a revision is the delete at the end of its TTL. That
+   * delete can come long after the deadline, so a revert doesn't take it for somebody's write.
+   */
+  hasOnlyExpired(key: Key, revision: number): boolean {
+    const [next, later] = this.#index.positionsSince(key, revision + 1);
+    if (next === undefined || later !== undefined) return false;
+    const [row] = this.#rows.scanVersions(next, 1);
+    return row?.type === "delete" && row.createRevision === EXPIRED;
+  }
+
+  /**
    * Gives an entry with a TTL the deadline at which it would expire if it hadn't been replaced. A
    * revert needs it, so that it doesn't bring back a key whose time is over. The deadline includes
    * the renewals of the entry, and the renewals of later versions that kept its deadline, as after

@@ -13,12 +13,13 @@ import type { Steps } from "../base/scheduler.ts";
 import { WORK } from "../base/work.ts";
 import { QUEUE_KEYS } from "../proto/formats/bookkeeping.ts";
 import {
-  deadlineOf,
   isDeadline,
   isLease,
   leaseOfDeadline,
 } from "../proto/formats/deadline.ts";
 import { mayBeRecord } from "../proto/formats/record_fields.ts";
+import { AWAITS_EXPIRY } from "./command_budget.ts";
+import type { ExpiredKeys } from "./expired_keys.ts";
 import type { KeyRecord } from "./key_index/key_index.ts";
 import type { Leases } from "./leases.ts";
 import type { Mvcc, WatchEvent } from "./mvcc.ts";
@@ -50,20 +51,9 @@ export interface DeleteOptions extends Pick<RecordEntries, "oldTuples"> {
 
 /** What {@linkcode Keys} needs from the store. */
 export interface KeysNeeds {
-  readonly mvcc: Pick<
-    Mvcc,
-    | "revision"
-    | "record"
-    | "find"
-    | "existing"
-    | "deadlines"
-    | "nextToExpire"
-    | "change"
-  >;
-  readonly leases: Pick<
-    Leases,
-    "checkPut" | "keys" | "bind" | "end"
-  >;
+  readonly mvcc: Pick<Mvcc, "record" | "find" | "existing" | "change">;
+  readonly expired: Pick<ExpiredKeys, "wouldEndEarly">;
+  readonly leases: Pick<Leases, "checkPut" | "bind">;
   readonly renewals: Pick<Renewals, "add">;
   readonly indexUpkeep: IndexUpkeep;
   readonly ownership: Pick<Ownership, "currentFilter">;
@@ -75,9 +65,12 @@ export interface KeysNeeds {
 export class Keys {
   /** Limits how many keys the current step of a log entry may delete or compare. */
   readonly pace: Pace;
+  /** How many keys this object has put with a TTL. */
+  ttlPuts = 0;
   #events: WatchEvent[] = [];
   readonly #endedBookkeeping: KeyRecord[] = [];
   readonly #mvcc: KeysNeeds["mvcc"];
+  readonly #expired: KeysNeeds["expired"];
   readonly #leases: KeysNeeds["leases"];
   readonly #renewals: KeysNeeds["renewals"];
   readonly #indexes: IndexUpkeep;
@@ -87,6 +80,7 @@ export class Keys {
 
   constructor(parts: KeysNeeds) {
     this.#mvcc = parts.mvcc;
+    this.#expired = parts.expired;
     this.#leases = parts.leases;
     this.#renewals = parts.renewals;
     this.#indexes = parts.indexUpkeep;
@@ -144,8 +138,13 @@ export class Keys {
         `The key and its value are too large: ${bytes} bytes, at most ${LIMITS.entryBytesMax} (entryBytesMax)`,
       );
     }
-    if (isDeadline(write.lease)) return null;
-    return this.#leases.checkPut(write, this.#state.timeMs);
+    const error = isDeadline(write.lease)
+      ? null
+      : this.#leases.checkPut(write, this.#state.timeMs);
+    if (error !== null) return error;
+    return this.#expired.wouldEndEarly(this.#leaseAfter(write))
+      ? AWAITS_EXPIRY
+      : null;
   }
 
   /**
@@ -167,6 +166,7 @@ export class Keys {
     }
     const lease = this.#leaseAfter(write);
     if (isLease(lease)) this.#leases.bind(lease, key);
+    else if (lease !== 0n) this.ttlPuts++;
     const event = this.#mvcc.change({
       type: "put",
       key,
@@ -236,51 +236,14 @@ export class Keys {
     }));
   }
 
-  /**
-   * Deletes a lease and, in one revision, its keys. Returns the number of keys, not counting the
-   * keys that belong to another shard.
-   */
-  *endLease(lease: bigint, { isExpired = false } = {}): Steps<number> {
-    const revision = this.#mvcc.revision + 1;
-    const isOwned = this.#ownership.currentFilter;
-    let deleted = 0;
-    for (const key of this.#leases.keys(lease)) {
-      while (!this.pace.take()) yield;
-      const record = this.#mvcc.find(key);
-      assert(
-        record?.lease === lease,
-        "A lease has a key that isn't attached to it",
-      );
-      this.deleteRecord(record, revision, { isExpired });
-      if (this.hasUpkeep) yield* this.finishUpkeep();
-      if (key.startsWith(QUEUE_KEYS)) this.#endedBookkeeping.push(record);
-      if (isOwned === null || isOwned(key)) deleted++;
-    }
-    this.#leases.end(lease);
-    return deleted;
-  }
-
-  /** True if the TTL of a key has ended, although the key may not be deleted yet. */
-  isExpired({ lease }: KeyRecord): boolean {
-    return deadlineOf(lease) <= this.wallTimeMs;
-  }
-
-  get isExpiryDue(): boolean {
-    return this.#mvcc.deadlines.firstDeadlineMs <= this.wallTimeMs;
-  }
-
-  /** Deletes all expired keys in the order of their deadlines, in one revision. */
-  *expire(): Steps<void> {
-    const revision = this.#mvcc.revision + 1;
-    while (this.isExpiryDue) {
-      while (!this.pace.take()) yield;
-      const record = this.#mvcc.nextToExpire;
-      this.deleteRecord(record, revision, { isExpired: true });
-      if (this.hasUpkeep) yield* this.finishUpkeep();
-      if (record.key.startsWith(QUEUE_KEYS)) {
-        this.#endedBookkeeping.push(record);
-      }
-    }
+  /** Like {@linkcode deleteRecord}, for a key whose TTL or lease has ended. */
+  deleteEnded(
+    record: KeyRecord,
+    revision: number,
+    options: DeleteOptions,
+  ): void {
+    this.deleteRecord(record, revision, options);
+    if (record.key.startsWith(QUEUE_KEYS)) this.#endedBookkeeping.push(record);
   }
 
   /**

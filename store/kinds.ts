@@ -25,9 +25,9 @@ type IndexParts = Pick<
   "indexDefinitions" | "indexLifecycle" | "mvcc"
 >;
 type QueueParts = Pick<StoreParts, "messageIndex" | "queues" | "keys">;
-type LeaseParts = Pick<StoreParts, "leases">;
+type LeaseParts = Pick<StoreParts, "leases" | "state">;
 interface KeyParts extends BatchParts, Pick<StoreParts, "compactor"> {
-  readonly visible: Pick<VisibleKeys, "size" | "firstDeadlineMs">;
+  readonly visible: Pick<VisibleKeys, "size" | "nextDeadlineMs">;
 }
 
 /** The order matters: no entry of an index may outlive its record. */
@@ -95,11 +95,11 @@ function queueKind(parts: QueueParts): StateKind {
 }
 
 function keyKind(parts: KeyParts): StateKind {
-  const { mvcc, visible, compactor } = parts;
+  const { mvcc, visible, compactor, expired } = parts;
   return {
     quotaKeys: () => visible.size,
     dueLogMs: () => Infinity,
-    dueWallMs: () => visible.firstDeadlineMs,
+    dueWallMs: () => visible.nextDeadlineMs(expired.untilMs),
     /** Deletes foreign keys from `start` on: first data, then locks, then migrations. */
     *trim(isOwned, start) {
       // A range without an end stops at the end of the data, or of its kind of bookkeeping.
@@ -118,10 +118,10 @@ function keyKind(parts: KeyParts): StateKind {
   };
 }
 
-function leaseKind({ leases }: LeaseParts): StateKind {
+function leaseKind({ leases, state }: LeaseParts): StateKind {
   return {
     quotaKeys: () => 0,
-    dueLogMs: () => leases.next?.deadlineMs ?? Infinity,
+    dueLogMs: () => leases.firstAfter(state.timeMs)?.deadlineMs ?? Infinity,
     dueWallMs: () => Infinity,
     // Foreign leases expire, because nobody can renew them.
     trim: null,

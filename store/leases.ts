@@ -1,7 +1,7 @@
 /**
  * Leases. A lease ends unless its client keeps it alive, and the keys that are attached to it are
  * then deleted. This module keeps the deadlines, in log time. The key index has the keys of each
- * lease, and `keys.ts` deletes them.
+ * lease, and `expiry.ts` deletes them. From its deadline on, a lease takes no renewal and no key.
  *
  * In a sharded database, a lease is bound to one shard key, so that no split separates its keys:
  * to the shard key that its grant names, or else to the shard key of its first key.
@@ -54,6 +54,12 @@ const ID_BITS = 53;
  * apart (Fibonacci hashing).
  */
 const MULTIPLIER = 0x9e3779b97f4a7c15n;
+
+/**
+ * The deadline of a lease that has lost only some of its keys so far, by the cause of its end. Rows
+ * and backups thus carry that state, and these leases sort before all others.
+ */
+const ENDING_MS = { revoked: -2, expired: -1 } as const;
 
 export function unknownLease(lease: bigint): ErrorResult {
   return errorResult("LEASE_NOT_FOUND", `Lease not found: ${lease}`);
@@ -121,9 +127,39 @@ export class Leases {
     return true;
   }
 
-  /** The lease that expires next. */
+  /** The lease that expires next, among the leases that haven't begun to end. */
   get next(): LeaseRow | undefined {
-    return this.#index.byDeadline.minKey();
+    return this.firstAfter(ENDING_MS.expired);
+  }
+
+  /** The first lease whose deadline is after a log time. */
+  firstAfter(timeMs: number): LeaseRow | undefined {
+    const { byDeadline } = this.#index;
+    const first = byDeadline.minKey();
+    if (first === undefined || first.deadlineMs > timeMs) return first;
+    return byDeadline.nextHigherKey({
+      ...first,
+      deadlineMs: timeMs,
+      lease: 2n ** 63n,
+    });
+  }
+
+  /** A lease that has begun to end. */
+  get ending(): LeaseRow | undefined {
+    const first = this.#index.byDeadline.minKey();
+    return first && first.deadlineMs <= ENDING_MS.expired ? first : undefined;
+  }
+
+  /** Why a lease has begun to end; null if it hasn't, or if it is gone. */
+  causeOfEnd(lease: bigint): keyof typeof ENDING_MS | null {
+    const deadlineMs = this.get(lease)?.deadlineMs;
+    if (deadlineMs === ENDING_MS.revoked) return "revoked";
+    return deadlineMs === ENDING_MS.expired ? "expired" : null;
+  }
+
+  /** Notes that the remaining keys of a lease go in later revisions. */
+  markEnding(lease: bigint, cause: keyof typeof ENDING_MS): void {
+    this.#renew(this.get(lease)!, ENDING_MS[cause]);
   }
 
   /** The current leases. Later changes don't affect the result: the tree is copied on write. */
@@ -192,13 +228,13 @@ export class Leases {
     timeMs: number,
   ): ErrorResult | null {
     if (ttlMs !== undefined) return checkTtl(ttlMs, timeMs);
-    const isKnown = lease === 0n || this.#index.byId.has(lease);
+    const isKnown = lease === 0n || this.#alive(lease, timeMs) !== undefined;
     return isKnown ? null : unknownLease(lease);
   }
 
   /** Renews a lease for its full TTL. */
   keepAlive(lease: bigint, timeMs: number): Result {
-    const old = this.#index.byId.get(lease);
+    const old = this.#alive(lease, timeMs);
     if (old === undefined) return unknownLease(lease);
     const { ttlMs } = old;
     this.#renew(old, timeMs + ttlMs);
@@ -266,6 +302,11 @@ export class Leases {
       if (this.#positionOf(key) !== position) return undefined;
     }
     return position;
+  }
+
+  #alive(lease: bigint, timeMs: number): LeaseRow | undefined {
+    const row = this.get(lease);
+    return row && row.deadlineMs > timeMs ? row : undefined;
   }
 
   #add(row: LeaseRow): void {

@@ -31,7 +31,6 @@ import {
   type ReadPoint,
   type StoredEntry,
 } from "./range.ts";
-import { ReplacedTtls } from "./replaced_ttls.ts";
 import { ENTRY_OVERHEAD_BYTES } from "./result.ts";
 import {
   EXPIRED,
@@ -61,6 +60,8 @@ export interface WatchEvent extends StoredEntry {
 
 /** A pinned page ends after it has left out this many keys, so that reading it stays short. */
 const SKIPPED_KEYS_MAX = 4000;
+/** About what a version takes in its row and in the key index, besides its key and its value. */
+const ROW_OVERHEAD_BYTES = 64;
 
 export interface ListOptions {
   /** The revision at which to read; 0 for the current revision. */
@@ -166,8 +167,8 @@ export interface MvccNeeds {
 }
 
 export class Mvcc {
-  /** `VisibleKeys` reads this list, and clears it after each command. */
-  readonly replacedTtls: ReplacedTtls = new ReplacedTtls();
+  /** The size of the rows that this object has changed. Differences are equal on all replicas. */
+  writtenBytes = 0;
   readonly timer: StepTimer;
   readonly #rows: MvccNeeds["rows"];
   readonly #state: MvccNeeds["state"];
@@ -244,18 +245,8 @@ export class Mvcc {
   }
 
   /** The keys with a TTL. */
-  get deadlines(): Pick<KeyIndex["deadlines"], "firstDeadlineMs" | "eachDue"> {
+  get deadlines(): KeyIndex["deadlines"] {
     return this.#index.deadlines;
-  }
-
-  /** Fills `slots` (`key_slots.ts`) with keys that have expired at the Unix time `wallMs`. */
-  keysDue(wallMs: number, slots: number): Key[] {
-    return this.#index.deadlines.due(wallMs, slots);
-  }
-
-  /** The key that expires next. There must be one. */
-  get nextToExpire(): KeyRecord {
-    return this.#index.get(this.#index.deadlines.firstKey)!;
   }
 
   /** The Unix time at which the next timer of a schedule is due; Infinity if never. */
@@ -329,7 +320,7 @@ export class Mvcc {
       lease,
       value,
     };
-    if (old !== undefined) this.replacedTtls.add(old);
+    this.writtenBytes += ROW_OVERHEAD_BYTES + key.length + value.length;
     this.#rows.appendVersion(row);
     this.#index.append(recordOf(row, value.length), record);
     this.#state.position = position;

@@ -9,6 +9,8 @@ import type { Catalogue } from "./catalogue.ts";
 import type { CommandBudget } from "./command_budget.ts";
 import type { Compactor } from "./compactor.ts";
 import type { Digest } from "./digest.ts";
+import type { ExpiredKeys } from "./expired_keys.ts";
+import type { Expiry } from "./expiry.ts";
 import type { KeyHistory } from "./key_history.ts";
 import type { Keys } from "./keys.ts";
 import type { Leases } from "./leases.ts";
@@ -47,6 +49,8 @@ export interface StoreParts extends StoreBase {
   /** Changes keys. */
   readonly keys: Keys;
   readonly budget: CommandBudget;
+  readonly expired: ExpiredKeys;
+  readonly expiry: Expiry;
   readonly keyHistory: KeyHistory;
   readonly compactor: Compactor;
   readonly leases: Leases;

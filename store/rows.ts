@@ -283,6 +283,16 @@ export interface StoreState extends TimeOfDay, SessionsState {
    * never goes back. Leases and sessions expire by it.
    */
   readonly timeMs: number;
+  /**
+   * The Unix time up to which keys have expired. It is `wallTimeMs`, except that it doesn't go back
+   * while expired keys await their delete: reads have hidden these keys, so they must not return.
+   */
+  readonly expiredUntilMs: number;
+  /**
+   * Null unless a batch has left expired keys behind (`expiry.ts`). Then it is the work by which
+   * the next log entry makes up for new keys with TTLs.
+   */
+  readonly expiryDebt: number | null;
   /** The highest cluster version in the applied entries; see `base/version.ts`. */
   readonly clusterVersion: number;
   /** The digest of all changes. Equal on all replicas with the same `appliedIndex`. */
@@ -414,6 +424,8 @@ export const EMPTY_STATE: StoreState = {
   timeMs: 0,
   clusterVersion: 0,
   wallTimeMs: 0,
+  expiredUntilMs: 0,
+  expiryDebt: null,
   era: 0,
   shiftMs: 0,
   hash: 0,

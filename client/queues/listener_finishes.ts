@@ -84,9 +84,15 @@ export class Finishes {
         break;
       } catch (error) {
         // A single message that is no longer held fails the whole transaction. So do two tenants,
-        // if the client is connected to one shard by its name, and so computes no hashes.
+        // if the client is connected to one shard by its name, and so computes no hashes, and
+        // messages that together exceed the budget of a transaction.
         if (
-          hasCode(error, "MESSAGE_NOT_HELD", "CROSS_SHARD") &&
+          hasCode(
+            error,
+            "MESSAGE_NOT_HELD",
+            "CROSS_SHARD",
+            "REQUEST_TOO_LARGE",
+          ) &&
           finishes.length > 1
         ) {
           for (const finish of finishes) void this.#send([finish]);

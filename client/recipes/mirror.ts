@@ -292,6 +292,11 @@ export class Mirror implements Disposable {
       if (entry?.modRevision === modRevision) {
         this.#set(name, { ...item, entry });
       }
+      // The key can't be renewed any more, but the event of its expiry may take a while.
+      if (entry === null) {
+        this.#expiring.delete(name);
+        this.#unverified.delete(name);
+      }
       if (entry !== undefined) return;
       this.#unverified.add(name);
       this.#scheduleRenewal();

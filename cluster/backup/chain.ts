@@ -270,7 +270,10 @@ export class Chain {
         const { lease } = event.row;
         const isNew = isLease(lease) && !leases.has(lease);
         if (isDivided && isNew) uncertain.add(lease);
-        leases.set(lease, event.row);
+        // A negative deadline marks the end of a large lease, which may come after the stop.
+        if (!isDivided || event.row.deadlineMs >= 0) {
+          leases.set(lease, event.row);
+        }
       } else if (event.type === "removeLease") {
         // If the replay stops inside this entry, a removed renewal can simply stay: it has no
         // effect once its version is replaced.

@@ -18,7 +18,9 @@ import type { LogClock } from "./log_clock.ts";
 export interface BackgroundLagOptions {
   readonly store: () => Pick<
     Store,
-    | "dueLogMs"
+    | "leases"
+    | "ranges"
+    | "isRestoring"
     | "dueWallMs"
     | "unplannedSchedules"
     | "sessions"
@@ -68,10 +70,13 @@ export class BackgroundLag {
     const { clock: { wallMs }, logClock: { timeMs } } = this.#options;
     const store = this.#options.store();
     const [unplanned] = store.unplannedSchedules();
+    const lagOf = (nowMs: number, dueMs = Infinity) =>
+      store.isRestoring ? 0 : Math.max(0, nowMs - dueMs);
     const lagsMs: Record<string, number> = {
-      leases: Math.max(0, timeMs - store.dueLogMs),
-      timers: Math.max(0, wallMs - store.dueWallMs),
-      schedule_planning: Math.max(0, wallMs - (unplanned?.afterMs ?? wallMs)),
+      leases: lagOf(timeMs, store.leases.next?.deadlineMs),
+      expiry: lagOf(wallMs, store.ranges.firstDeadlineMs),
+      timers: lagOf(wallMs, store.dueWallMs),
+      schedule_planning: lagOf(wallMs, unplanned?.afterMs),
       sessions: store.sessions.expiryLagMs,
     };
     const { nowMs } = this.#options.outputs.now();
@@ -85,6 +90,7 @@ export class BackgroundLag {
     const { store, disk, rowRemoval, isReviewingSchedules } = this.#options;
     const { indexWork, ownership: { shard }, queues, isCounted } = store();
     return {
+      lease_keys: store().leases.ending !== undefined,
       schedule_review: isReviewingSchedules(),
       queue_sweep: queues.isSweeping,
       index_build: indexWork.hasBuilds,

@@ -161,7 +161,14 @@ export class Batcher {
     // `isFull` keeps queues from storing what no request was refused for, such as the message of a
     // schedule or the stack of an error.
     const { isFull } = this;
-    const stamp = { clusterVersion, wallTimeMs, clockStepMs, isFull };
+    const isExpiryPaused = this.#options.leadership.lacksDeleteRoom;
+    const stamp = {
+      clusterVersion,
+      wallTimeMs,
+      clockStepMs,
+      isFull,
+      isExpiryPaused,
+    };
     const data = encodeCommandBatch(timeMs, commands, stamp);
     const effects = step({ type: "propose", data });
     if (effects.some(({ type }) => type === "refused")) return null;

@@ -77,7 +77,7 @@ export class Group {
     | "propose"
     | "proposeOwn"
     | "read"
-    | "deleteExpired"
+    | "advanceTime"
     | "endSession"
     | "lacksLeader"
   >;

@@ -160,7 +160,7 @@ export class GroupClock {
   }
 
   /**
-   * True if the TTL of a key has run out, and no entry has deleted the key yet. With `keys`, only
+   * True if the TTL of a key has run out, and no entry has reached that time yet. With `keys`, only
    * those keys and ranges count.
    */
   hasExpired(keys?: readonly (Key | KeyRange)[]): boolean {

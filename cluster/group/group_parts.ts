@@ -127,6 +127,8 @@ export function createParts(
       budgets,
       commandBytesMax,
       msUntil: (tick): number => clock.msUntil(tick),
+      wake: () => outputs.wake(),
+      store: (): Store => applier.store,
     }),
     reads: new PendingReads({ budget: budgets.reads, firstId }),
     stateCheck: new StateCheck(hooks.onVerdict, disk),

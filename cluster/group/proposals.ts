@@ -31,10 +31,16 @@ import type { WriteId } from "../../proto/generated/kvstore.ts";
 import { assert, DkvError, NOTHING_CHANGED } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Term } from "../../replicate/message.ts";
-import { SENT_BACK } from "../../store/command_budget.ts";
-import type { Result } from "../../store/result.ts";
+import type { Store } from "../../store.ts";
+import {
+  AWAITS_EXPIRY,
+  isProvisional,
+  POSTPONED,
+} from "../../store/command_budget.ts";
+import type { Result, ResultOf } from "../../store/result.ts";
 import { SlidingMap } from "../../base/sliding_map.ts";
 import type { CallHandle } from "../../base/call.ts";
+import { HeldWrites } from "./held_writes.ts";
 
 /**
  * A forwarded proposal is overdue one tick later for this many of its bytes. Otherwise, copies of a
@@ -93,6 +99,9 @@ export interface ProposalsOptions {
   commandBytesMax: number;
   /** The time from now until a tick. */
   msUntil: (tick: number) => number;
+  /** Requests a Ready cycle, which submits the queued proposals. */
+  wake: () => void;
+  store: () => Pick<Store, "expiry" | "leases" | "ranges" | "revision">;
 }
 
 /** The writes of this node's clients that have no result yet. */
@@ -100,6 +109,7 @@ export class Proposals {
   readonly #options: ProposalsOptions;
   /** All proposals by id. Ids increase, so the first is the oldest. */
   readonly #all = new SlidingMap<Proposal>();
+  readonly #held: HeldWrites;
   /** The queued proposals, in the order of submission. */
   #queue: Proposal[] = [];
   /** No proposal has an earlier deadline, so {@linkcode expire} needn't search before this tick. */
@@ -113,10 +123,11 @@ export class Proposals {
 
   constructor(options: ProposalsOptions) {
     this.#options = options;
+    this.#held = new HeldWrites(options.budgets);
   }
 
   get size(): number {
-    return this.#all.size;
+    return this.#all.size + this.#held.size;
   }
 
   /** The total size of the commands of all proposals. */
@@ -247,14 +258,70 @@ export class Proposals {
     if (proposal === undefined) return;
     this.#forget(proposal);
     if (proposal.term === null) this.#pruneQueue();
-    if (outcome instanceof DkvError) this.failed++;
-    const { waiter, recheck, data, deadlineTick } = proposal;
-    if (outcome !== SENT_BACK || recheck === undefined) {
-      return waiter.settle(outcome);
-    }
-    const timeoutMs = this.#options.msUntil(deadlineTick);
+    if (outcome instanceof DkvError) {
+      this.failed++;
+      proposal.waiter.settle(outcome);
+    } else if (isProvisional(outcome)) this.#repeat(proposal, outcome);
+    else if (outcome.type === "revoked") this.#settleRevoke(proposal, outcome);
+    else proposal.waiter.settle(outcome);
+  }
+
+  /** Proposes a write again that the store hasn't run (`store/command_budget.ts`). */
+  #repeat(
+    { waiter, recheck, data, deadlineTick }: Proposal,
+    result: Result,
+  ): void {
+    const { store, msUntil } = this.#options;
     // The copy keeps a waiting write from holding its whole log entry in memory.
-    recheck(decodeCommand(new Uint8Array(data)).request, { waiter, timeoutMs });
+    const { request, checkedAtWork } = decodeCommand(new Uint8Array(data));
+    const resume = () => {
+      if (recheck !== undefined && result !== POSTPONED) {
+        return recheck(request, { waiter, timeoutMs: msUntil(deadlineTick) });
+      }
+      try {
+        this.add(request, { waiter, deadlineTick, recheck, checkedAtWork });
+        this.#options.wake();
+      } catch (error) {
+        if (!(error instanceof DkvError)) throw error;
+        waiter.settle(error);
+      }
+    };
+    if (result !== AWAITS_EXPIRY) return resume();
+    // The write waits only for the keys that have expired so far. Further keys may never stop
+    // coming.
+    const { untilMs } = store().expiry;
+    this.#held.add({
+      deadlineTick,
+      bytes: data.length,
+      isReady: () =>
+        store().ranges.firstDeadlineMs >
+          Math.min(untilMs, store().expiry.untilMs),
+      resume,
+      giveUp: ({ code, message } = AWAITS_EXPIRY) =>
+        waiter.settle(new DkvError(code, `${message}. ${NOTHING_CHANGED}`)),
+    });
+  }
+
+  /** A read that follows a revoke must find none of the lease's keys. */
+  #settleRevoke(
+    { waiter, data, deadlineTick }: Proposal,
+    result: ResultOf<"revoked">,
+  ): void {
+    const { store } = this.#options;
+    const { request } = decodeCommand(data);
+    // A client that uses a write id twice gets the result of another request.
+    const lease = request.type === "revoke" ? request.lease : 0n;
+    const isGone = () => store().leases.causeOfEnd(lease) === null;
+    if (isGone()) return waiter.settle(result);
+    const text =
+      `Lease ${lease} is revoked, but some of its keys may not be deleted yet`;
+    this.#held.add({
+      deadlineTick,
+      bytes: 0,
+      isReady: isGone,
+      resume: () => waiter.settle({ ...result, revision: store().revision }),
+      giveUp: () => waiter.settle(new DkvError("OUTCOME_UNKNOWN", text)),
+    });
   }
 
   /**
@@ -285,13 +352,14 @@ export class Proposals {
     if (lost.length > 0) this.#queue = [...lost, ...this.#queue];
   }
 
-  /** No proposal times out before this tick. */
+  /** No proposal times out or resumes before this tick. */
   get dueTick(): number {
-    return this.#dueTick;
+    return this.#held.size > 0 ? 0 : this.#dueTick;
   }
 
   /** Ends the proposals whose deadline has passed. */
   expire(tick: number): void {
+    this.#held.tick(tick);
     if (tick < this.#dueTick) return;
     const expired: Proposal[] = [];
     this.#dueTick = Infinity;
@@ -332,6 +400,7 @@ export class Proposals {
   close(
     { code, message } = new DkvError("SHUTTING_DOWN", "The node is stopping"),
   ): void {
+    this.#held.close({ code, message });
     this.#settleAll(
       this.#all.values(),
       ({ term }) =>

@@ -2,15 +2,15 @@
  * The one way to read a replica, for all APIs and for the simulator. A read names what it wants to
  * see, and passes the gate in two calls, because it may have to queue for memory in between:
  *
- * 1. `wait` waits until the replica is current, and has deleted the expired keys. If the caller
+ * 1. `wait` waits until the replica is current, and knows which keys have expired. If the caller
  *    seems to lack permission, the node first refreshes its users, since the permission may be new.
  * 2. `get` and `open` check the permission, the shard and the quota, and hide expired keys and the
  *    keys of other shards. `get` returns one entry. `open` returns views (`views.ts`), which keep
  *    their rows until they are closed.
  *
- * No read sees a key after its TTL. A linearizable read waits until the log has deleted the key, so
- * the key can't come back for a later read. A stale read must work without a majority, so
- * the gate hides the key instead.
+ * No read of the present sees a key after its TTL. A linearizable read hides keys by the time in
+ * the log, and first has that time updated if necessary. So a hidden key can't come back for a
+ * later read. A stale read must work without a majority, so it also hides keys by the node's clock.
  *
  * @module
  */
@@ -18,7 +18,6 @@
 import type { Budget } from "../../base/budget.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import type { Steps } from "../../base/scheduler.ts";
 import { usesData } from "../../store/authorization.ts";
 import type { Caller } from "../../store/caller.ts";
 import {
@@ -26,7 +25,7 @@ import {
   type Footprint,
   rangeOfAccess,
 } from "../../store/footprint.ts";
-import { slotsOf, sumSlots } from "../../store/key_slots.ts";
+import { expiryOf } from "../../store/key_index/deadline_order.ts";
 import type { KeyFilter } from "../../store/ownership.ts";
 import {
   isOneKey,
@@ -51,7 +50,7 @@ export interface GatedReplica extends ViewedReplica, BackupViewSource {
   readonly rowRemoval: BackupViewSource["rowRemoval"];
   readonly isFilled: boolean;
   readonly quiescence: { noteUse(): void };
-  readonly requests: Pick<Requests, "read" | "deleteExpired">;
+  readonly requests: Pick<Requests, "read" | "advanceTime">;
   readonly clock:
     & ViewedReplica["clock"]
     & Pick<GroupClock, "hasExpired" | "hasExpiredLease">;
@@ -75,12 +74,6 @@ export interface ReadGateOptions {
   readonly unverified: Budget;
   /** Counts one read against the quota of the database. @throws {DkvError} QUOTA_EXCEEDED */
   readonly countRead: () => void;
-  /** Runs the remaining steps of a search in later time slices. */
-  readonly runSteps: <T>(steps: Steps<T>, call: {
-    readonly timeoutMs: number | null;
-    readonly onResult: (result: T) => void;
-    readonly onError: (error: DkvError) => void;
-  }) => void;
   readonly hasLeader: () => boolean;
   /** True if the catalogue lists a split of this shard that the replica hasn't applied yet. */
   readonly isBehindSplit: () => boolean;
@@ -93,14 +86,14 @@ export interface Consistency {
   /** Read what this node has applied, which may be stale, and needs no majority. */
   readonly allowStale?: boolean | undefined;
   /**
-   * Wait for the deletion of all expired keys, not only of the keys that the read names. The client
-   * sets it if it will read other keys at the same revision.
+   * Wait until the log knows of all expired keys, not only of the keys that the read names. The
+   * client sets it if it will read other keys at the same revision.
    */
   readonly isSnapshot?: boolean | undefined;
   /** Read this revision as it was, with the keys that have expired since. 0 for the newest. */
   readonly revision?: number | undefined;
   /**
-   * For a call that continues a list at its `revision`: hide the keys that the first call has
+   * For a call that continues a read at its `revision`: hide the keys that the first call has
    * hidden. See {@linkcode Expired.untilMs}.
    */
   readonly hiddenUntilMs?: number | undefined;
@@ -187,7 +180,7 @@ export class ReadGate {
       const mayBeUnfit = allowStale &&
         (!this.#replica.isFilled || this.#options.isBehindSplit() ||
           this.#lacksRevision(revision) ||
-          typeof target !== "string" && this.#replica.clock.hasExpired());
+          this.#hasTooManyExpired(access));
       if (mayBeUnfit || !this.#admission.isAllowed(access, caller)) {
         const reader = { caller, timeoutMs, allowStale, revision };
         this.wait(access, reader, (error) => done([batched], error));
@@ -252,7 +245,7 @@ export class ReadGate {
    * A stale read waits for a leader in only four cases. A new replica would report that the
    * database is empty. A replica that has missed a split would show keys that the new shard shows,
    * too. A follower would refuse the revision of a write that the leader has just acknowledged. And
-   * if more keys have expired than the gate can hide, a leader can delete them.
+   * if more keys have expired than the gate can hide, a leader can confirm their expiry.
    */
   #waitIfUnfit(
     access: Footprint,
@@ -265,37 +258,20 @@ export class ReadGate {
         done(error?.code === "NO_LEADER" ? this.#notFilled(error) : error);
       return this.#catchUp(undefined, reader, explain);
     }
-    const onResult = (isFit: boolean) => {
-      if (isFit || !this.#options.hasLeader()) return done(null);
-      this.#catchUp(undefined, reader, done);
-    };
-    const { revision, timeoutMs } = reader;
-    if (revision) return onResult(!this.#lacksRevision(revision));
-    if (!this.#replica.clock.hasExpired()) return done(null);
-    const steps = this.#canHideExpired(targetsOf(access));
-    const first = steps.next();
-    if (first.done) return onResult(first.value);
-    this.#options.runSteps(steps, { timeoutMs, onResult, onError: done });
+    const isUnfit = reader.revision
+      ? this.#lacksRevision(reader.revision)
+      : this.#hasTooManyExpired(access);
+    if (!isUnfit || !this.#options.hasLeader()) return done(null);
+    this.#catchUp(undefined, reader, done);
   }
 
-  /**
-   * Returns false if more keys have expired than a view can hide. The search also loads the pages
-   * that `#expiredFor` will read, because `#expiredFor` can't pause for the disk: its list must
-   * belong to one revision.
-   */
-  *#canHideExpired(targets: Targets): Steps<boolean> {
-    const replica = this.#replica;
-    const { store, clock } = replica;
-    const isNamed = areKeys(targets);
-    let slots = 0;
-    for (const key of isNamed ? targets : store.ranges.eachDue(clock.wallMs)) {
-      if (slots > 0 && store.timer.isUp) yield;
-      if (replica.isClosed || replica.store !== store) break;
-      slots += slotsOf(key);
-      if (isNamed) store.leaseOfKey(key);
-      else if (slots > LIMITS.expiredKeysSkippedMax) return false;
-    }
-    return true;
+  /** True if more keys have expired since the last log entry than a stale view may remember. */
+  #hasTooManyExpired(access: Footprint): boolean {
+    const { clock, store } = this.#replica;
+    if (!clock.hasExpired() || areKeys(targetsOf(access))) return false;
+    const period = { afterMs: store.expiry.untilMs, untilMs: clock.wallMs };
+    return store.ranges.deadlines.countDue(period) >
+      LIMITS.expiredKeysSkippedMax;
   }
 
   #lacksRevision(revision = 0): boolean {
@@ -309,8 +285,8 @@ export class ReadGate {
   }
 
   /**
-   * Waits until the replica has applied every write that was acknowledged before this call, and has
-   * deleted the expired keys among `targets`.
+   * Waits until the replica has applied every write that was acknowledged before this call, and
+   * until the log's time has passed the deadlines that the clocks have passed among `targets`.
    */
   #catchUp(
     targets: Targets,
@@ -321,7 +297,7 @@ export class ReadGate {
     const onCurrent: ReadCallback = (error) => {
       if (error !== null || !this.#hasExpired(targets)) return done(error);
       try {
-        this.#replica.requests.deleteExpired(done, timeoutMs);
+        this.#replica.requests.advanceTime(done, timeoutMs);
       } catch (error) {
         done(asRefusal(error));
       }
@@ -378,7 +354,9 @@ export class ReadGate {
     const expired = this.#enter(access, reader);
     const key = access.range.start;
     const entry = this.#replica.store.get(key, reader.revision ?? 0);
-    return expired?.keys?.has(key) ? null : entry;
+    return entry && expired && expiryOf(entry) <= expired.untilMs
+      ? null
+      : entry;
   }
 
   /**
@@ -410,11 +388,7 @@ export class ReadGate {
     // The node's own reads are exempt: it must be able to clean up after a client that has used up
     // the quota.
     if (reader.caller.type !== "trusted") this.#options.countRead();
-    const expired = this.#expiredFor(access, reader);
-    if (expired !== "tooMany") return expired;
-    const text =
-      `More than ${LIMITS.expiredKeysSkippedMax} expired keys wait for a leader to delete them`;
-    throw new DkvError("NO_LEADER", text);
+    return this.#expiredFor(access, reader);
   }
 
   /** See `Ownership.filterFor`. @throws {DkvError} WRONG_SHARD */
@@ -427,22 +401,27 @@ export class ReadGate {
   }
 
   /** The expired keys that a read could meet in the store; null if there are none. */
-  #expiredFor(access: Footprint, reader: Reader): Expired | "tooMany" | null {
+  #expiredFor(access: Footprint, reader: Reader): Expired | null {
     const { allowStale, revision, hiddenUntilMs } = reader;
     if (revision) {
-      return hiddenUntilMs ? { untilMs: hiddenUntilMs, keys: null } : null;
+      return hiddenUntilMs
+        ? { untilMs: hiddenUntilMs, finalUntilMs: hiddenUntilMs }
+        : null;
     }
-    const replica = this.#replica;
-    if (!allowStale || !replica.clock.hasExpired()) return null;
-    const untilMs = Math.floor(replica.clock.wallMs);
-    const targets = targetsOf(access);
-    if (areKeys(targets)) {
-      const keys = targets.filter((key) => replica.clock.hasExpired([key]));
-      return { untilMs, keys: new Set(keys) };
+    const { clock, store: { expiry, ranges: { firstDeadlineMs } } } =
+      this.#replica;
+    if (firstDeadlineMs === Infinity) return null;
+    const untilMs = Math.max(
+      expiry.untilMs,
+      allowStale ? Math.floor(clock.wallMs) : 0,
+    );
+    if (firstDeadlineMs > untilMs) return null;
+    if (allowStale && this.#hasTooManyExpired(access)) {
+      const text =
+        `More than ${LIMITS.expiredKeysSkippedMax} keys have expired without a leader (expiredKeysSkippedMax)`;
+      throw new DkvError("NO_LEADER", text);
     }
-    const max = LIMITS.expiredKeysSkippedMax;
-    const keys = replica.store.ranges.keysDue(untilMs, max + 1);
-    return sumSlots(keys) > max ? "tooMany" : { untilMs, keys: new Set(keys) };
+    return { untilMs, finalUntilMs: expiry.untilMs };
   }
 }
 

@@ -153,21 +153,19 @@ export class Requests {
   }
 
   /**
-   * Calls `done(null)` when this replica has deleted the keys that have expired by now. The
-   * deletion goes through the log, so a key that one read found expired is gone for every later
-   * read, even on a node whose clock is behind.
+   * Calls `done(null)` when this replica has applied a log entry with the current time. A key that
+   * has expired by that time is gone for every later read, even on a node whose clock is behind.
    *
    * @throws {DkvError} OVERLOADED, SHUTTING_DOWN; NO_LEADER with wrong data
    */
-  deleteExpired(done: ReadCallback, timeoutMs: number): void {
+  advanceTime(done: ReadCallback, timeoutMs: number): void {
     const settle = (outcome: Result | Error) => {
       if (!(outcome instanceof DkvError)) return done(null);
       const text =
-        "The read has waited in vain for the deletion of expired keys";
+        "The read has waited in vain for the leader to confirm that keys have expired";
       done(new DkvError("NO_LEADER", text, { cause: outcome }));
     };
-    // The store deletes expired keys before any command, so propose a command that has no effect of
-    // its own.
+    // Each entry has the time, so the command needs no effect of its own.
     const options = { caller: TRUSTED, writeId: null, timeoutMs, settle };
     this.propose({ type: "endSessions", clients: [] }, options);
   }

@@ -23,8 +23,8 @@ export interface StepSeriesOptions {
 export interface StepPace {
   /** True while the next step must wait. The series asks again on each tick. */
   readonly isPausing: boolean;
-  stepBegan(): void;
-  stepEnded(): void;
+  stepBegan?(): void;
+  stepEnded?(): void;
 }
 
 /** Proposes the steps of one kind of work during one term of leadership. */
@@ -60,10 +60,10 @@ export class StepSeries {
     const step = this.#nextStep();
     if (step === null) return;
     this.#isInFlight = true;
-    this.#pace?.stepBegan();
+    this.#pace?.stepBegan?.();
     propose(step, (outcome) => {
       this.#isInFlight = false;
-      this.#pace?.stepEnded();
+      this.#pace?.stepEnded?.();
       if (!(outcome instanceof Error) && outcome.type === "done") this.tick();
     });
   }

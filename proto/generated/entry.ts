@@ -29,6 +29,11 @@ export interface CommandBatch {
    * beginning of their errors, and a write of Deno KV that changes nothing gets no new revision.
    */
   readonly isFull?: boolean | undefined;
+  /**
+   * True if the disks have no room for deletes. Expired keys then stay hidden instead of being
+   * deleted, and leases keep their keys.
+   */
+  readonly isExpiryPaused?: boolean | undefined;
 }
 
 export function readCommandBatch(reader: pb.Reader): CommandBatch {
@@ -38,6 +43,7 @@ export function readCommandBatch(reader: pb.Reader): CommandBatch {
   let $wallTimeMs: CommandBatch["wallTimeMs"];
   let $clockStepMs: CommandBatch["clockStepMs"];
   let $isFull: CommandBatch["isFull"];
+  let $isExpiryPaused: CommandBatch["isExpiryPaused"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -65,10 +71,14 @@ export function readCommandBatch(reader: pb.Reader): CommandBatch {
         $isFull = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, 6);
+      case 56: {
+        $isExpiryPaused = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 7);
     }
   }
-  return { timeMs: $timeMs, commands: $commands, clusterVersion: $clusterVersion, wallTimeMs: $wallTimeMs, clockStepMs: $clockStepMs, isFull: $isFull };
+  return { timeMs: $timeMs, commands: $commands, clusterVersion: $clusterVersion, wallTimeMs: $wallTimeMs, clockStepMs: $clockStepMs, isFull: $isFull, isExpiryPaused: $isExpiryPaused };
 }
 
 /** A change requested by a client. */
@@ -90,7 +100,7 @@ export interface Command {
    */
   readonly deferReads?: boolean | undefined;
   /** The change to make. store/operations/ has a module for each. */
-  readonly request: { readonly type: "put" } & imported.PutRequest | { readonly type: "delete" } & imported.DeleteRequest | { readonly type: "transact" } & imported.TransactRequest | { readonly type: "grant" } & imported.GrantRequest | { readonly type: "revoke" } & Revoke | { readonly type: "keepAlive" } & imported.KeepAliveRequest | { readonly type: "compact" } & imported.CompactRequest | { readonly type: "identify" } & Identify | { readonly type: "enqueue" } & imported.EnqueueRequest | { readonly type: "changeCatalogue" } & ChangeCatalogue | { readonly type: "restore" } & Restore | { readonly type: "atomicWrite" } & AtomicWrite | { readonly type: "changeUsers" } & ChangeUsers | { readonly type: "endSessions" } & EndSessions | { readonly type: "listen" } & Listen | { readonly type: "pauseListener" } & PauseListener | { readonly type: "planSchedules" } & PlanSchedules | { readonly type: "createIndexes" } & imported.CreateIndexesRequest | { readonly type: "dropIndex" } & imported.DropIndexRequest | { readonly type: "advanceIndexes" } & AdvanceIndexes | { readonly type: "deleteMatches" } & imported.DeleteMatchesRequest | { readonly type: "split" } & Split | { readonly type: "trimShard" } & TrimShard | { readonly type: "revert" } & Revert | { readonly type: "eraseTenant" } & imported.EraseTenantRequest | { readonly type: "undo" } & Undo;
+  readonly request: { readonly type: "put" } & imported.PutRequest | { readonly type: "delete" } & imported.DeleteRequest | { readonly type: "transact" } & imported.TransactRequest | { readonly type: "grant" } & imported.GrantRequest | { readonly type: "revoke" } & Revoke | { readonly type: "keepAlive" } & imported.KeepAliveRequest | { readonly type: "compact" } & imported.CompactRequest | { readonly type: "identify" } & Identify | { readonly type: "enqueue" } & imported.EnqueueRequest | { readonly type: "changeCatalogue" } & ChangeCatalogue | { readonly type: "restore" } & Restore | { readonly type: "atomicWrite" } & AtomicWrite | { readonly type: "changeUsers" } & ChangeUsers | { readonly type: "endSessions" } & EndSessions | { readonly type: "expire" } & Expire | { readonly type: "listen" } & Listen | { readonly type: "pauseListener" } & PauseListener | { readonly type: "planSchedules" } & PlanSchedules | { readonly type: "createIndexes" } & imported.CreateIndexesRequest | { readonly type: "dropIndex" } & imported.DropIndexRequest | { readonly type: "advanceIndexes" } & AdvanceIndexes | { readonly type: "deleteMatches" } & imported.DeleteMatchesRequest | { readonly type: "split" } & Split | { readonly type: "trimShard" } & TrimShard | { readonly type: "revert" } & Revert | { readonly type: "eraseTenant" } & imported.EraseTenantRequest | { readonly type: "undo" } & Undo;
   /**
    * The total work of the store when the client's node checked the quota and the memory for this
    * command. If absent, the store never sends the command back: see store/command_budget.ts.
@@ -188,6 +198,10 @@ export function readCommand(reader: pb.Reader): Command {
         $request = reader.member(readEndSessionsInOneof, "endSessions");
         break;
       }
+      case 186: {
+        $request = reader.member(readExpireInOneof, "expire");
+        break;
+      }
       case 242: {
         $request = reader.member(readListenInOneof, "listen");
         break;
@@ -236,7 +250,7 @@ export function readCommand(reader: pb.Reader): Command {
         $request = reader.member(readUndoInOneof, "undo");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 14, 6, 7, 8, 9, 10, 11, 12, 13, 29, 16, 17, 20, 21, 22, 30, 31, 32, 40, 41, 42, 43, 50, 51, 52, 60, 61]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 14, 6, 7, 8, 9, 10, 11, 12, 13, 29, 16, 17, 20, 21, 22, 23, 30, 31, 32, 40, 41, 42, 43, 50, 51, 52, 60, 61]);
     }
   }
   $caller ??= reader.absent(readCaller);
@@ -346,6 +360,12 @@ export function writeCommand(writer: pb.Writer, message: Command): void {
     case "endSessions": {
       const opened = writer.open(22);
       writeEndSessions(writer, message.request);
+      writer.close(opened);
+      break;
+    }
+    case "expire": {
+      const opened = writer.open(23);
+      writeExpire(writer, message.request);
       writer.close(opened);
       break;
     }
@@ -591,6 +611,13 @@ export function writeTrimShard(writer: pb.Writer, message: TrimShard): void {
   if (message.shardsMin !== 0) {
     writer.int64(1, message.shardsMin);
   }
+}
+
+/** One batch of deleting the keys whose TTL or lease has ended. */
+export interface Expire {
+}
+
+export function writeExpire(_writer: pb.Writer, _message: Expire): void {
 }
 
 /** Who sent a request. */
@@ -4796,6 +4823,15 @@ function readEndSessionsInOneof<Tag extends string>(reader: pb.Reader, type: Tag
   return { type, clients: $clients };
 }
 
+function readExpireInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      default: reader.skipUnknown(tag, 0);
+    }
+  }
+  return { type,  };
+}
+
 function readListenInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
   let $request: Listen["request"] | null = null;
   let $stream: Listen["stream"] = 0;
@@ -5830,6 +5866,7 @@ function imported_readTransactResponseInOneof<Tag extends string>(reader: pb.Rea
   let $revision: imported.TransactResponse["revision"] = 0;
   let $succeeded: imported.TransactResponse["succeeded"] = false;
   const $results: imported.TransactResponse["results"][number][] = [];
+  let $hiddenUntilMs: imported.TransactResponse["hiddenUntilMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -5849,10 +5886,14 @@ function imported_readTransactResponseInOneof<Tag extends string>(reader: pb.Rea
         $results.push(reader.message(imported.readOperationResult));
         break;
       }
-      default: reader.skipUnknown(tag, 4);
+      case 40: {
+        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, 5);
     }
   }
-  return { type, header: $header, revision: $revision, succeeded: $succeeded, results: $results };
+  return { type, header: $header, revision: $revision, succeeded: $succeeded, results: $results, hiddenUntilMs: $hiddenUntilMs };
 }
 
 function imported_readGrantResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {

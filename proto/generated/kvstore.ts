@@ -98,7 +98,7 @@ export const KEY_VALUE_GRANT: pb.ServerMethod<GrantRequest, GrantResponse, "unar
   writeResponse: writeGrantResponse,
 };
 
-/** Ends a lease and deletes its keys in one revision. */
+/** Ends a lease and deletes its keys, in one revision if they fit into a transaction. */
 export const KEY_VALUE_REVOKE: pb.ServerMethod<RevokeRequest, RevokeResponse, "unary"> = {
   path: "/kvstore.v1.KeyValue/Revoke",
   kind: "unary",
@@ -1347,12 +1347,15 @@ export interface GetRequest {
   readonly revision: number;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
   readonly allowStale: boolean;
+  /** With `revision`: the `hidden_until_ms` of the read that has returned this revision. */
+  readonly hiddenUntilMs?: number | undefined;
 }
 
 export function readGetRequest(reader: pb.Reader): GetRequest {
   let $key: GetRequest["key"] = "";
   let $revision: GetRequest["revision"] = 0;
   let $allowStale: GetRequest["allowStale"] = false;
+  let $hiddenUntilMs: GetRequest["hiddenUntilMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1367,10 +1370,14 @@ export function readGetRequest(reader: pb.Reader): GetRequest {
         $allowStale = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, 3);
+      case 32: {
+        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
     }
   }
-  return { key: $key, revision: $revision, allowStale: $allowStale };
+  return { key: $key, revision: $revision, allowStale: $allowStale, hiddenUntilMs: $hiddenUntilMs };
 }
 
 export function writeGetRequest(writer: pb.Writer, message: GetRequest): void {
@@ -1382,6 +1389,9 @@ export function writeGetRequest(writer: pb.Writer, message: GetRequest): void {
   }
   if (message.allowStale !== false) {
     writer.boolean(3, message.allowStale);
+  }
+  if (message.hiddenUntilMs !== undefined) {
+    writer.int64(4, message.hiddenUntilMs);
   }
 }
 
@@ -1717,8 +1727,8 @@ export interface ListResponse {
   /** Only on the last page: true if keys were left out because of `limit`. */
   readonly more: boolean;
   /**
-   * Set if a stale list leaves out keys that `revision` still has, because their TTL had ended by
-   * this Unix time. A call that continues the list must pass it on, or it returns them.
+   * Set if a list may leave out keys that `revision` still has, because their TTL had ended by this
+   * Unix time. A call that continues the list must pass it on, or it returns them.
    */
   readonly hiddenUntilMs?: number | undefined;
 }
@@ -1751,12 +1761,15 @@ export interface CountRequest {
   readonly revision: number;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
   readonly allowStale: boolean;
+  /** With `revision`: the `hidden_until_ms` of the read that has returned this revision. */
+  readonly hiddenUntilMs?: number | undefined;
 }
 
 export function readCountRequest(reader: pb.Reader): CountRequest {
   let $range: CountRequest["range"] | null = null;
   let $revision: CountRequest["revision"] = 0;
   let $allowStale: CountRequest["allowStale"] = false;
+  let $hiddenUntilMs: CountRequest["hiddenUntilMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1771,11 +1784,15 @@ export function readCountRequest(reader: pb.Reader): CountRequest {
         $allowStale = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, 3);
+      case 32: {
+        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
     }
   }
   $range ??= reader.absent(readRange);
-  return { range: $range, revision: $revision, allowStale: $allowStale };
+  return { range: $range, revision: $revision, allowStale: $allowStale, hiddenUntilMs: $hiddenUntilMs };
 }
 
 export interface CountResponse {
@@ -2707,9 +2724,8 @@ export interface TransactRequest {
   /** Makes retries safe. Not allowed in a pipeline, which has its own. */
   readonly writeId?: WriteId | undefined;
   /**
-   * For a read-only transaction whose revision the client will use for further reads. The node
-   * first waits until all expired keys are deleted, not only the keys that the transaction names.
-   * Otherwise, those further reads could see expired keys.
+   * For a read-only transaction whose revision the client will use for further reads. With the
+   * `hidden_until_ms` of the response, those reads see no key that had expired before this call.
    */
   readonly isSnapshot?: boolean | undefined;
   /**
@@ -2798,6 +2814,8 @@ export interface TransactResponse {
   readonly succeeded: boolean;
   /** One for each operation that ran, in order. */
   readonly results: readonly (OperationResult)[];
+  /** Only for `is_snapshot`: as in `ListResponse`. Further reads at `revision` must pass it on. */
+  readonly hiddenUntilMs?: number | undefined;
 }
 
 export function writeTransactResponse(writer: pb.Writer, message: TransactResponse): void {
@@ -2816,6 +2834,9 @@ export function writeTransactResponse(writer: pb.Writer, message: TransactRespon
     const opened = writer.open(4);
     writeOperationResult(writer, element);
     writer.close(opened);
+  }
+  if (message.hiddenUntilMs !== undefined) {
+    writer.int64(5, message.hiddenUntilMs);
   }
 }
 
@@ -9846,6 +9867,7 @@ function readGetRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag)
   let $key: GetRequest["key"] = "";
   let $revision: GetRequest["revision"] = 0;
   let $allowStale: GetRequest["allowStale"] = false;
+  let $hiddenUntilMs: GetRequest["hiddenUntilMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -9860,10 +9882,14 @@ function readGetRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag)
         $allowStale = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, 3);
+      case 32: {
+        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
     }
   }
-  return { type, key: $key, revision: $revision, allowStale: $allowStale };
+  return { type, key: $key, revision: $revision, allowStale: $allowStale, hiddenUntilMs: $hiddenUntilMs };
 }
 
 function readDeleteRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
@@ -10726,6 +10752,7 @@ function readTransactResponseInOneof<Tag extends string>(reader: pb.Reader, type
   let $revision: TransactResponse["revision"] = 0;
   let $succeeded: TransactResponse["succeeded"] = false;
   const $results: TransactResponse["results"][number][] = [];
+  let $hiddenUntilMs: TransactResponse["hiddenUntilMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -10745,10 +10772,14 @@ function readTransactResponseInOneof<Tag extends string>(reader: pb.Reader, type
         $results.push(reader.message(readOperationResult));
         break;
       }
-      default: reader.skipUnknown(tag, 4);
+      case 40: {
+        $hiddenUntilMs = reader.int64("hiddenUntilMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, 5);
     }
   }
-  return { type, header: $header, revision: $revision, succeeded: $succeeded, results: $results };
+  return { type, header: $header, revision: $revision, succeeded: $succeeded, results: $results, hiddenUntilMs: $hiddenUntilMs };
 }
 
 function readRenameResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {

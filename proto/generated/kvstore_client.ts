@@ -98,7 +98,7 @@ export const KEY_VALUE_GRANT: pb.ClientMethod<GrantRequest, GrantResponse, "unar
   readResponse: readGrantResponse,
 };
 
-/** Ends a lease and deletes its keys in one revision. */
+/** Ends a lease and deletes its keys, in one revision if they fit into a transaction. */
 export const KEY_VALUE_REVOKE: pb.ClientMethod<RevokeRequest, RevokeResponse, "unary"> = {
   path: "/kvstore.v1.KeyValue/Revoke",
   kind: "unary",
@@ -1129,6 +1129,8 @@ export interface GetRequest {
   readonly revision: number;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
   readonly allowStale: boolean;
+  /** With `revision`: the `hidden_until_ms` of the read that has returned this revision. */
+  readonly hiddenUntilMs?: number | undefined;
 }
 
 export function writeGetRequest(writer: pb.Writer, message: GetRequest): void {
@@ -1140,6 +1142,9 @@ export function writeGetRequest(writer: pb.Writer, message: GetRequest): void {
   }
   if (message.allowStale !== false) {
     writer.boolean(3, message.allowStale);
+  }
+  if (message.hiddenUntilMs !== undefined) {
+    writer.int64(4, message.hiddenUntilMs);
   }
 }
 
@@ -1374,8 +1379,8 @@ export interface ListResponse {
   /** Only on the last page: true if keys were left out because of `limit`. */
   readonly more: boolean;
   /**
-   * Set if a stale list leaves out keys that `revision` still has, because their TTL had ended by
-   * this Unix time. A call that continues the list must pass it on, or it returns them.
+   * Set if a list may leave out keys that `revision` still has, because their TTL had ended by this
+   * Unix time. A call that continues the list must pass it on, or it returns them.
    */
   readonly hiddenUntilMs?: number | undefined;
 }
@@ -1421,6 +1426,8 @@ export interface CountRequest {
   readonly revision: number;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
   readonly allowStale: boolean;
+  /** With `revision`: the `hidden_until_ms` of the read that has returned this revision. */
+  readonly hiddenUntilMs?: number | undefined;
 }
 
 export function writeCountRequest(writer: pb.Writer, message: CountRequest): void {
@@ -1434,6 +1441,9 @@ export function writeCountRequest(writer: pb.Writer, message: CountRequest): voi
   }
   if (message.allowStale !== false) {
     writer.boolean(3, message.allowStale);
+  }
+  if (message.hiddenUntilMs !== undefined) {
+    writer.int64(4, message.hiddenUntilMs);
   }
 }
 
@@ -1971,9 +1981,8 @@ export interface TransactRequest {
   /** Makes retries safe. Not allowed in a pipeline, which has its own. */
   readonly writeId?: WriteId | undefined;
   /**
-   * For a read-only transaction whose revision the client will use for further reads. The node
-   * first waits until all expired keys are deleted, not only the keys that the transaction names.
-   * Otherwise, those further reads could see expired keys.
+   * For a read-only transaction whose revision the client will use for further reads. With the
+   * `hidden_until_ms` of the response, those reads see no key that had expired before this call.
    */
   readonly isSnapshot?: boolean | undefined;
   /**
@@ -2020,6 +2029,8 @@ export interface TransactResponse {
   readonly succeeded: boolean;
   /** One for each operation that ran, in order. */
   readonly results: readonly (OperationResult)[];
+  /** Only for `is_snapshot`: as in `ListResponse`. Further reads at `revision` must pass it on. */
+  readonly hiddenUntilMs?: number | undefined;
 }
 
 export function readTransactResponse(reader: pb.Reader): TransactResponse {
@@ -2027,6 +2038,7 @@ export function readTransactResponse(reader: pb.Reader): TransactResponse {
   let $revision: TransactResponse["revision"] = 0;
   let $succeeded: TransactResponse["succeeded"] = false;
   const $results: TransactResponse["results"][number][] = [];
+  let $hiddenUntilMs: TransactResponse["hiddenUntilMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2046,10 +2058,14 @@ export function readTransactResponse(reader: pb.Reader): TransactResponse {
         $results.push(reader.message(readOperationResult));
         break;
       }
-      default: reader.skipUnknown(tag, 4);
+      case 40: {
+        $hiddenUntilMs = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 5);
     }
   }
-  return { header: $header, revision: $revision, succeeded: $succeeded, results: $results };
+  return { header: $header, revision: $revision, succeeded: $succeeded, results: $results, hiddenUntilMs: $hiddenUntilMs };
 }
 
 export type WatchRequest = { readonly type: "create" } & CreateWatch | { readonly type: "cancel" } & CancelWatch | { readonly type: "confirm" } & ConfirmWatch;
@@ -8605,6 +8621,7 @@ function readTransactResponseInOneof<Tag extends string>(reader: pb.Reader, type
   let $revision: TransactResponse["revision"] = 0;
   let $succeeded: TransactResponse["succeeded"] = false;
   const $results: TransactResponse["results"][number][] = [];
+  let $hiddenUntilMs: TransactResponse["hiddenUntilMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8624,10 +8641,14 @@ function readTransactResponseInOneof<Tag extends string>(reader: pb.Reader, type
         $results.push(reader.message(readOperationResult));
         break;
       }
-      default: reader.skipUnknown(tag, 4);
+      case 40: {
+        $hiddenUntilMs = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 5);
     }
   }
-  return { type, header: $header, revision: $revision, succeeded: $succeeded, results: $results };
+  return { type, header: $header, revision: $revision, succeeded: $succeeded, results: $results, hiddenUntilMs: $hiddenUntilMs };
 }
 
 function readRenameResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {

@@ -8,6 +8,7 @@
 import * as grpc from "@grpc/grpc-js";
 import type { DkvError, ErrorCode } from "../../base/errors.ts";
 import { grpcStatus, toStatus } from "../server/call.ts";
+import { DELETE_ADVICE } from "../../store/command_budget.ts";
 
 const {
   CANCELLED,
@@ -166,7 +167,11 @@ export function etcdStatus(error: DkvError | EtcdError): grpc.ServiceError {
   const { code, cause } = error;
   if (cause instanceof EtcdError) return grpcStatus(cause, code);
   if (!(code in ROWS)) return toStatus(error);
-  return grpcStatus(new EtcdError(code as keyof typeof ROWS), code);
+  // etcd has no budget for a request, so its text alone would send the user the wrong way.
+  const suffix = error.message.endsWith(DELETE_ADVICE)
+    ? `: ${error.message}`
+    : "";
+  return grpcStatus(new EtcdError(code as keyof typeof ROWS, suffix), code);
 }
 
 /**

@@ -539,6 +539,7 @@ class PipelineStream {
     const entry = this.#context.service.reads.getAfterWait(request.key, {
       revision: request.revision,
       allowStale: request.allowStale,
+      hiddenUntilMs: request.hiddenUntilMs,
       caller: this.caller,
       reader: this.reader,
       arrivedMs: read.startedMs,

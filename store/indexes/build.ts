@@ -17,6 +17,7 @@ import {
 } from "../../proto/formats/index_entry.ts";
 import type { StoredIndex } from "../../proto/generated/entry.ts";
 import type { CommandBudget } from "../command_budget.ts";
+import type { ExpiredKeys } from "../expired_keys.ts";
 import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Pace } from "../pace.ts";
@@ -59,6 +60,7 @@ const REFUSALS_MAX = 10;
 /** What a step of a build needs from the store. */
 export interface BuildNeeds {
   readonly mvcc: Pick<Mvcc, "visit" | "existing" | "values" | "timer">;
+  readonly expired: ExpiredKeys;
   readonly writer: Pick<IndexWriter, "add" | "put">;
   readonly pace: Pick<Pace, "take" | "spend">;
   readonly budget: Pick<
@@ -75,10 +77,15 @@ export function* buildStep(
   revision: number,
   store: BuildNeeds,
 ): Steps<StoredIndex> {
-  const { mvcc, pace, budget } = store;
+  const { mvcc, pace, budget, expired } = store;
   if (budget.work >= STEP.work) return stored;
   const index = activeIndexOf(stored);
   const { records, next } = yield* nextRecords(stored, mvcc);
+  // An expired record must not make the build fail, so the store deletes such records first.
+  const obstacles = records.filter((record) =>
+    expired.has(record) && expired.isInTheWay(record.key)
+  );
+  if (obstacles.length > 0) return stored;
   const values = yield* readValues(records, { source: mvcc, at: { revision } });
   const refusals: ErrorResult[] = [];
   let cursor = next;
@@ -94,6 +101,10 @@ export function* buildStep(
     if (budget.meter(workToRead(value.length))) yield;
     const [tuples = []] = yield* tuplesIn([own], { key, value }, budget.meter);
     const added = yield* addEntries(own, { key, tuples, revision }, store);
+    if (added === null) {
+      cursor = key;
+      break;
+    }
     if ("code" in added) refusals.push(added);
     else {
       entryBytes += entriesBytes(key, added);
@@ -137,13 +148,13 @@ export function* nextRecords(
 
 /**
  * Adds the entries of a record. Returns their tuples, or the error with which the index refuses it.
- * An inherited index notes a flaw instead of an error.
+ * An inherited index notes a flaw instead of an error. Null if an expired record is in the way.
  */
 function* addEntries(
   index: ActiveIndex,
   { key, tuples, revision }: { key: Key; tuples: Tuples; revision: number },
-  { mvcc, writer }: BuildNeeds,
-): Steps<readonly Tuple[] | ErrorResult> {
+  { mvcc, writer, expired }: BuildNeeds,
+): Steps<readonly Tuple[] | ErrorResult | null> {
   if (isUnindexable(tuples)) {
     if (!index.tenantPrefix) return unindexableError(index, key, tuples);
     const reason = new TextEncoder().encode(tuples.reason);
@@ -156,6 +167,7 @@ function* addEntries(
       ? ownerOf(mvcc, index, { tuple, isIgnored: (owner) => owner === key })
       : null;
     if (otherKey !== null) {
+      if (expired.isInTheWay(otherKey)) return null;
       if (!index.tenantPrefix) return duplicateError(index, { key, otherKey });
       writer.add(duplicateFlawKey(index, tuple), revision);
     }

@@ -18,6 +18,7 @@
 
 import type { CommandBudget } from "../command_budget.ts";
 import type { Digest } from "../digest.ts";
+import type { ExpiredKeys } from "../expired_keys.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Pace } from "../pace.ts";
 import type { StoreState } from "../rows.ts";
@@ -28,7 +29,8 @@ import { IndexUpkeep } from "./upkeep.ts";
 
 /** Loads the indexes of a store from its keys. */
 export function loadIndexes(
-  { mvcc, digest, pace, budget, state }: {
+  { mvcc, digest, pace, budget, state, expired }: {
+    readonly expired: ExpiredKeys;
     readonly mvcc: Mvcc;
     readonly digest: Digest;
     readonly pace: Pace;
@@ -42,7 +44,7 @@ export function loadIndexes(
 } {
   const writer = new IndexWriter({ mvcc, digest, pace, state });
   const definitions = new Definitions({ mvcc, writer });
-  const parts = { mvcc, pace, budget, writer, definitions };
+  const parts = { mvcc, pace, budget, writer, definitions, expired };
   const indexLifecycle = new IndexLifecycle(parts);
   indexLifecycle.load({ isRestoring: state.restore?.isLoading ?? false });
   return {

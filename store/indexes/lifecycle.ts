@@ -280,7 +280,7 @@ export class IndexLifecycle implements IndexWork {
     const stored = this.#definitions.get(index);
     if (stored === undefined) return !this.#definitions.inherited(index);
     return stored.culprits.some((key) =>
-      (this.#store.mvcc.find(key)?.modRevision ?? Infinity) >
+      (this.#store.expired.findAlive(key)?.modRevision ?? Infinity) >
         stored.builtRevision
     );
   }

@@ -11,7 +11,8 @@
 import type { Steps } from "../../base/scheduler.ts";
 import { WORK } from "../../base/work.ts";
 import { isUnindexable, type Tuple } from "../../proto/formats/index_entry.ts";
-import type { CommandBudget } from "../command_budget.ts";
+import { type CommandBudget, POSTPONED } from "../command_budget.ts";
+import type { ExpiredKeys } from "../expired_keys.ts";
 import type { Mvcc } from "../mvcc.ts";
 import { isOneKey, type Key, type KeyRange } from "../range.ts";
 import { RangeIndex } from "../range_index.ts";
@@ -32,6 +33,7 @@ import type { IndexUpkeep, RecordEntries } from "./upkeep.ts";
 /** What {@linkcode WriteCheck} needs from the store. */
 export interface WriteCheckNeeds {
   readonly mvcc: Pick<Mvcc, "find" | "visit" | "existing" | "timer">;
+  readonly expired: Pick<ExpiredKeys, "isInTheWay">;
   readonly indexUpkeep: Pick<IndexUpkeep, "storedTuples">;
   readonly budget: Pick<CommandBudget, "meter" | "reserve" | "reserveBytes">;
 }
@@ -112,9 +114,13 @@ export class WriteCheck {
     }
   }
 
-  /** The error if two records would have the same unique values after the command, or null. */
+  /**
+   * The error if two records would have the same unique values after the command, or null. If
+   * expired records have such values, the command is postponed until the store has deleted them.
+   */
   *findDuplicate(): Steps<ErrorResult | null> {
-    const { mvcc, budget } = this.#store;
+    const { mvcc, budget, expired } = this.#store;
+    let result: ErrorResult | null = null;
     /** Which of the command's records takes each unique tuple. A single put needs no such map. */
     const claims = this.#puts.size > 1 ? new Map<string, Key>() : null;
     const isIgnored = (key: Key) => this.#changes(key);
@@ -127,7 +133,8 @@ export class WriteCheck {
           const owner = this.#deletedRanges === undefined
             ? ownerOf(mvcc, index, { tuple, isIgnored })
             : yield* this.#remainingOwner(index, tuple);
-          if (owner !== null) {
+          if (owner !== null && expired.isInTheWay(owner)) result = POSTPONED;
+          else if (owner !== null) {
             return duplicateError(index, { key, otherKey: owner });
           }
           const rival = claims?.getOrInsert(index.entryPrefix + tuple, key);
@@ -139,7 +146,7 @@ export class WriteCheck {
         }
       }
     }
-    return null;
+    return result;
   }
 
   /**

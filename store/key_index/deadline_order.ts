@@ -5,10 +5,9 @@
  * @module
  */
 
+import { QUEUE_KEYS } from "../../proto/formats/bookkeeping.ts";
 import { deadlineOf } from "../../proto/formats/deadline.ts";
-import { slotsOf } from "../key_slots.ts";
 import type { Span } from "../lsm/layer.ts";
-import { PRESENT, type Visitor } from "../lsm/tree_reader.ts";
 import type { Version } from "../lsm/version.ts";
 import type { Key } from "../range.ts";
 import {
@@ -21,62 +20,87 @@ import {
 
 /** The bytes before the key itself: the kind, the deadline and the position. */
 const HEAD_BYTES = 1 + 2 * NUMBER_BYTES;
+const NUMBER_MAX = 256 ** NUMBER_BYTES - 1;
+
+/** The deadlines after the Unix time `afterMs`, by default from the first, and up to `untilMs`. */
+export interface DuePeriod {
+  readonly afterMs?: number;
+  readonly untilMs: number;
+}
+
+/** The Unix time at which a key expires; Infinity if never. A schedule's timer is never deleted. */
+export function expiryOf(
+  { key, lease }: Pick<Version, "key" | "lease">,
+): number {
+  return lease === 0n || key.startsWith(QUEUE_KEYS)
+    ? Infinity
+    : deadlineOf(lease);
+}
 
 export class DeadlineOrder {
-  /** The Unix time of the first deadline; Infinity if there is none. It needs no read. */
-  firstDeadlineMs = Infinity;
   readonly #derived: DerivedKeys;
   readonly #span: Span;
   /**
-   * The derived key of the first deadline; the end of the span if there is none. Searches begin
-   * here, and so pass none of the many deleted keys before it.
+   * No derived key exists before this key. Searches begin here, and so pass none of the many
+   * deleted keys before it.
    */
-  #first!: Key;
+  #start: Key;
+  /**
+   * The deadline at `#start`; null if that key was deleted. A search after each delete would take a
+   * third of the time of a mass expiry.
+   */
+  #firstDeadlineMs: number | null = null;
 
   constructor(derived: DerivedKeys, kind: string) {
     this.#derived = derived;
     this.#span = spanBelow(kind);
-    this.#findFirst(this.#span.start);
+    this.#start = this.#span.start;
+    this.#findFirst();
+  }
+
+  /** The Unix time of the first deadline; Infinity if there is none. */
+  get firstDeadlineMs(): number {
+    return this.#firstDeadlineMs ?? this.#findFirst();
   }
 
   /** The key with the first deadline. There must be one. */
   get firstKey(): Key {
-    return this.#first.slice(HEAD_BYTES);
+    if (this.#firstDeadlineMs === null) this.#findFirst();
+    return this.#start.slice(HEAD_BYTES);
   }
 
-  /** Fills `slots` (`../key_slots.ts`) with keys that are due at the Unix time `wallMs`. */
-  due(wallMs: number, slots: number): Key[] {
-    const keys: Key[] = [];
-    if (this.firstDeadlineMs > wallMs) return keys;
-    this.#visitFrom(this.#first, (derived) => {
-      if (slots <= 0 || firstNumberOf(derived.key) > wallMs) return false;
-      const key = derived.key.slice(HEAD_BYTES);
-      keys.push(key);
-      slots -= slotsOf(key);
-      return true;
-    });
-    return keys;
+  /** The first deadline after a Unix time; Infinity if there is none. */
+  nextDeadlineMs(afterMs: number): number {
+    if (this.firstDeadlineMs > afterMs) return this.firstDeadlineMs;
+    const [next] = this.#derived.reader.existing(
+      this.#spanOf({ afterMs, untilMs: Infinity }),
+    );
+    return next === undefined ? Infinity : firstNumberOf(next.key);
   }
 
-  /** Like {@linkcode due}, for a caller that pauses. It may miss the changes during a pause. */
-  *eachDue(wallMs: number): Generator<Key> {
-    const span = { start: this.#first, end: this.#span.end };
-    for (const { key } of this.#derived.reader.existing(span)) {
-      if (firstNumberOf(key) > wallMs) return;
-      yield key.slice(HEAD_BYTES);
-    }
+  /** The keys of a period. The caller may pause and change keys, but may then miss the changes. */
+  due(period: DuePeriod): IteratorObject<Key, undefined> {
+    return this.#derived.reader.existing(this.#spanOf(period))
+      .map(({ key }) => key.slice(HEAD_BYTES));
+  }
+
+  /** Counts the keys of a period. Its work doesn't depend on their number. */
+  countDue(period: DuePeriod): number {
+    return this.#derived.reader.count(this.#spanOf(period));
   }
 
   add(version: Version): void {
     const key = this.#derivedKeyOf(version);
     this.#derived.add(key);
-    if (key < this.#first) this.#setFirst(key);
+    if (key > this.#start) return;
+    this.#start = key;
+    this.#firstDeadlineMs = firstNumberOf(key);
   }
 
   delete(version: Version): void {
     const key = this.#derivedKeyOf(version);
     this.#derived.delete(key);
-    if (key === this.#first) this.#findFirst(key);
+    if (key === this.#start) this.#firstDeadlineMs = null;
   }
 
   #derivedKeyOf({ lease, position, key }: Version): Key {
@@ -84,20 +108,21 @@ export class DeadlineOrder {
       encodeNumber(position) + key;
   }
 
-  #visitFrom(start: Key, visit: Visitor): void {
-    this.#derived.reader.visit({ start, end: this.#span.end }, PRESENT, visit);
+  #spanOf({ afterMs = 0, untilMs }: DuePeriod): Span {
+    const keyAfter = (ms: number) =>
+      this.#span.start +
+      encodeNumber(Math.max(0, Math.min(Math.floor(ms) + 1, NUMBER_MAX)));
+    const start = keyAfter(afterMs);
+    return {
+      start: start > this.#start ? start : this.#start,
+      end: keyAfter(untilMs),
+    };
   }
 
-  #findFirst(start: Key): void {
-    this.#setFirst(undefined);
-    this.#visitFrom(start, ({ key }) => {
-      this.#setFirst(key);
-      return false;
-    });
-  }
-
-  #setFirst(key: Key | undefined): void {
-    this.#first = key ?? this.#span.end;
-    this.firstDeadlineMs = key === undefined ? Infinity : firstNumberOf(key);
+  #findFirst(): number {
+    const { end } = this.#span;
+    const [first] = this.#derived.reader.existing({ start: this.#start, end });
+    this.#start = first?.key ?? end;
+    return this.#firstDeadlineMs = first ? firstNumberOf(first.key) : Infinity;
   }
 }

@@ -152,8 +152,8 @@ export class KeyIndex {
   }
 
   /**
-   * The timers of schedules, by their deadlines. They aren't among the `deadlines`, because all
-   * expired keys must be gone before the next command, while a due timer can wait for its turn.
+   * The timers of schedules, by their deadlines. They aren't among the `deadlines`, because a due
+   * timer is neither hidden nor deleted.
    */
   get timers(): Omit<DeadlineOrder, "add" | "delete"> {
     return this.#timers;
@@ -407,7 +407,7 @@ export class KeyIndex {
       ranges.map((range) => this.count(range)),
     );
     const expiring = [this.#deadlines, this.#timers].flatMap((order) =>
-      order.due(Infinity, Infinity)
+      order.due({ untilMs: Infinity }).toArray()
     );
     assertSame("deadlines", expiring.sort(), keysWith(isDeadline));
     const leased = this.#leased.all().map(({ key }) => key).toArray();

@@ -33,6 +33,7 @@ import {
 import { DkvError } from "../../base/errors.ts";
 import { NO_BYTES } from "../../base/protobuf.ts";
 import type { AtomicWrite, Mutation } from "../../proto/generated/entry.ts";
+import { AWAITS_EXPIRY } from "../command_budget.ts";
 import { reserveDelete } from "../delete_cost.ts";
 import type { Access } from "../footprint.ts";
 import type { StoreParts } from "../parts.ts";
@@ -130,7 +131,7 @@ export const ATOMIC_WRITE: CommandDefinition<AtomicWrite, "atomicWrite"> = {
       if (store.keys.pace.isOverdrawn) yield;
       const key = entryKey(database, check.key);
       overlay.set(key, null);
-      const record = store.mvcc.find(key);
+      const record = store.expired.findAlive(key);
       const current = record ? toVersionstamp(record.modRevision) : "";
       if (current !== check.versionstamp) failedChecks.push(at);
     }
@@ -201,10 +202,10 @@ function workToCompute(
 
 function mutate(
   mutation: Mutation,
-  { database, overlay, store: { mvcc, limits } }: {
+  { database, overlay, store: { mvcc, limits, expired } }: {
     database: string;
     overlay: Overlay;
-    store: Pick<StoreParts, "mvcc" | "limits">;
+    store: Pick<StoreParts, "mvcc" | "limits" | "expired">;
   },
 ): ErrorResult | null {
   let key = entryKey(database, mutation.key);
@@ -212,6 +213,7 @@ function mutate(
   if (mutation.type === "delete") {
     overlay.set(key, { value: null, expireAtMs: 0 });
   } else if (mutation.type === "set" || mutation.type === "setSuffixed") {
+    if (expired.wouldEndEarly(leaseOf(mutation))) return AWAITS_EXPIRY;
     overlay.set(key, mutation);
   } else {
     // The bytes that are read here need no limit of their own. Only sum, min and max read a stored
@@ -256,8 +258,8 @@ function* commit(
   for (const [key, pending] of overlay) {
     if (pending === null) continue;
     if (keys.pace.meter(WORK.row)) yield;
-    const { value, expireAtMs } = pending;
-    const lease = expireAtMs === 0 ? 0n : leaseOfDeadline(expireAtMs);
+    const { value } = pending;
+    const lease = leaseOf(pending);
     if (value === null) keys.delete(key, revision);
     else keys.put({ key, value: encodeStoredValue(value), lease }, revision);
   }
@@ -278,6 +280,10 @@ function* commit(
   }
   keys.put({ key: commitKey(database), value: NO_BYTES, lease: 0n }, revision);
   return state.stampCount = 0;
+}
+
+function leaseOf({ expireAtMs }: PendingValue): bigint {
+  return expireAtMs === 0 ? 0n : leaseOfDeadline(expireAtMs);
 }
 
 /** The versionstamp in hexadecimal, encoded as a string part of a Deno KV key. */

@@ -47,7 +47,7 @@ export const DELETE_IN_BATCHES: CommandDefinition<DeleteOperation, "delete"> = {
     const sinceRevision = Math.min(given || Infinity, mvcc.revision);
     const isOwned = store.ownership.currentFilter;
     const skips = (record: KeyRecord) =>
-      record.modRevision > sinceRevision || keys.isExpired(record) ||
+      record.modRevision > sinceRevision || store.expired.has(record) ||
       isOwned?.(record.key) === false;
     const options = { skips, firstRevision: sinceRevision + 1 };
     let done = given === 0

@@ -35,7 +35,11 @@ export const QUERY: OperationDefinition<QueryRequest> = {
 
   footprint({ range: { index }, limit, reverse, countOnly: keysOnly }) {
     const { range } = recordsAccess(index);
-    return { type: "return", selection: { range, limit, reverse, keysOnly } };
+    return {
+      type: "return",
+      selection: { range, limit, reverse, keysOnly },
+      isQuery: true,
+    };
   },
 
   /**

@@ -327,12 +327,12 @@ export const FINISH: OperationDefinition<api.FinishRequest> = {
   apply(request, execution) {
     const head = execution.queues.listeners.held(request);
     if (!head || head.hasSucceeded && request.goesOn) return notHeld(request);
-    let work: number = WORK.message;
+    let work = workOn(head);
     if (request.errors.length > 0) {
       // A failure reads the message for its backoff, and may copy it to keys of Deno KV.
       const { keys, bytes } = execution.queues.messages.undeliveredSize(head);
       execution.budget.reserveCopy(bytes);
-      work = workOn(head) + keys * WORK.row + bytes * WORK.writtenByte;
+      work += keys * WORK.row + bytes * WORK.writtenByte;
     }
     return execution.changeQueues(
       { type: "finish", count: 0 },
@@ -471,16 +471,17 @@ export const CHANGE_MESSAGES: OperationDefinition<api.ChangeMessagesRequest> = {
 
 /** Reserves the bytes that the run of a schedule copies. Returns the work of any action. */
 function reserveForChange(
-  { queue, action, id }: api.ChangeMessagesRequest,
-  { mvcc, budget }: Execution,
+  request: api.ChangeMessagesRequest,
+  { mvcc, budget, queues }: Execution,
 ): number {
+  const { queue, action, id } = request;
   if (action === "retry") {
     const count = id === "" ? PAGE_MESSAGES : 1;
     // The row of each message repeats the name of its queue.
     budget.reserveCopy(count * queue.length);
     return count * (WORK.message + queue.length * WORK.writtenByte);
   }
-  if (action !== "runSchedule") return 0;
+  if (action !== "runSchedule") return queues.workToRemove(request);
   const bytes = mvcc.valueBytesOf(scheduleKey(queue, id));
   budget.reserveCopy(bytes);
   return WORK.message + workToRead(bytes) + workToWrite(bytes);

@@ -46,7 +46,11 @@ export function* query(
 ): Steps<ResultOf<"transact">> {
   const snapshot = new SnapshotQuery(options);
   const result = yield* operationOf(request).query!(request, snapshot);
-  return result as ResultOf<"transact">;
+  const { hiddenUntilMs } = options.view;
+  const isNeeded = request.isSnapshot && hiddenUntilMs !== undefined;
+  return (isNeeded ? { ...result, hiddenUntilMs } : result) as ResultOf<
+    "transact"
+  >;
 }
 
 /** Evaluates the comparisons and the reads of one transaction against a view. */
@@ -177,8 +181,9 @@ class SnapshotQuery implements Query {
     const share = Math.max(keys / KEYS_PER_STEP, bytes / BYTES_PER_STEP);
     this.#used += share;
     this.#work += share * KEYS_PER_STEP;
-    const { workMax = Infinity } = this.#options;
-    if (this.#work <= workMax) return;
+    const { workMax = Infinity, view } = this.#options;
+    // Expired keys add work that the client can't avoid.
+    if (this.#work <= workMax || view.hiddenUntilMs !== undefined) return;
     throw new DkvError(
       "REQUEST_TOO_LARGE",
       `The transaction reads too much: ${

@@ -10,7 +10,6 @@ import { WORK } from "../../base/work.ts";
 import type { Revert } from "../../proto/generated/entry.ts";
 import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
 import { isSteps, type Pace } from "../pace.ts";
-import type { Key } from "../range.ts";
 import { errorResult } from "../result.ts";
 import type { CommandDefinition } from "./definition.ts";
 
@@ -32,12 +31,16 @@ export function defineRevert(
           `Cannot revert revision ${toRevision}: compacted to revision ${mvcc.compactRevision}`,
         );
       }
-      const hasChanged = (key: Key) =>
-        keyHistory.revisionAt(key, mvcc.revision) > toRevision;
-      const spared = yield* sparing(transactionOf(revert), {
-        hasChanged,
-        pace,
-      });
+      const adapt = (compare: Compare): Compare => {
+        const { key } = compare;
+        if (keyHistory.revisionAt(key, mvcc.revision) <= toRevision) {
+          return compare;
+        }
+        // No key has a version below 0, and an expired key has the version 0.
+        const isSpared = !keyHistory.hasOnlyExpired(key, toRevision);
+        return { key, relation: isSpared ? "less" : "equal", version: 0 };
+      };
+      const spared = yield* sparing(transactionOf(revert), { adapt, pace });
       const work = transact.apply(spared, context);
       return isSteps(work) ? yield* work : work;
     },
@@ -55,20 +58,15 @@ function transactionOf({ transaction }: Revert): Operation {
  */
 function* sparing(
   operation: Operation,
-  keys: { hasChanged: (key: Key) => boolean; pace: Pace },
+  keys: { adapt: (compare: Compare) => Compare; pace: Pace },
 ): Steps<Operation> {
   if (operation.type !== "transact") return operation;
   const compares: Compare[] = [];
   for (const compare of operation.compares) {
     if (keys.pace.meter(WORK.lookup)) yield;
-    const { key } = compare;
-    compares.push(keys.hasChanged(key) ? alwaysFalse(key) : compare);
+    compares.push(keys.adapt(compare));
   }
   const then: Operation[] = [];
   for (const inner of operation.then) then.push(yield* sparing(inner, keys));
   return { ...operation, compares, then };
-}
-
-function alwaysFalse(key: Key): Compare {
-  return { key, relation: "less", version: 0 };
 }

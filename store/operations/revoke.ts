@@ -1,5 +1,7 @@
 /**
- * `revoke` ends a lease, and deletes its keys in one revision.
+ * `revoke` ends a lease, and deletes its keys: in one revision if they fit into a transaction.
+ * Otherwise, the client's node holds the result until the last key is gone
+ * (`cluster/group/held_writes.ts`).
  *
  * @module
  */
@@ -16,7 +18,7 @@ export const REVOKE: CommandDefinition<Revoke, "revoked"> = {
 
   footprint: ({ lease }) => ({ type: "revokeLease", lease }),
 
-  *apply({ lease, writable }, { store: { leases, keys, mvcc } }) {
+  *apply({ lease, writable }, { store: { leases, expiry, mvcc, state } }) {
     if (leases.get(lease) === undefined) return unknownLease(lease);
     // Only the group `default` stores users and roles. For other groups, the client's node puts the
     // ranges that the user may write into the request.
@@ -25,7 +27,11 @@ export const REVOKE: CommandDefinition<Revoke, "revoked"> = {
         `The user has no permission to write all keys of lease ${lease}`;
       return errorResult("PERMISSION_DENIED", text);
     }
-    const deleted = yield* keys.endLease(lease);
+    const deleted = leases.countKeys(lease);
+    if (leases.causeOfEnd(lease) === null) {
+      const work = yield* expiry.endLease(lease, "revoked");
+      state.work += Math.floor(work);
+    }
     return { type: "revoked", revision: mvcc.revision, deleted };
   },
 };

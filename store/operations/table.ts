@@ -33,6 +33,7 @@ import { DELETE_IN_BATCHES } from "./delete_in_batches.ts";
 import { DELETE_MATCHES } from "./delete_matches.ts";
 import { END_SESSIONS } from "./end_sessions.ts";
 import { ERASE_TENANT } from "./erase_tenant.ts";
+import { EXPIRE } from "./expire.ts";
 import { GET } from "./get.ts";
 import { GRANT } from "./grant.ts";
 import { IDENTIFY } from "./identify.ts";
@@ -89,6 +90,7 @@ export const COMMANDS = {
   endSessions: END_SESSIONS,
   enqueue: asCommand("enqueue"),
   eraseTenant: ERASE_TENANT,
+  expire: EXPIRE,
   grant: GRANT,
   identify: IDENTIFY,
   keepAlive: KEEP_ALIVE,

@@ -6,6 +6,7 @@
  */
 
 import { MIB } from "../../base/limits.ts";
+import { WORK } from "../../base/work.ts";
 import type {
   ChangeMessagesRequest,
   QueueChangeResponse,
@@ -17,6 +18,9 @@ import { isWaiting, type Messages } from "./messages.ts";
 export const PAGE_MESSAGES = 256;
 /** A page also ends at this size, because the disk reads a message to free its space. */
 const PAGE_BYTES = 8 * MIB;
+/** About the work of removing a full page. */
+export const PAGE_WORK = PAGE_MESSAGES * WORK.message +
+  PAGE_BYTES * WORK.readByte;
 /**
  * The states that a cancel searches, in this order. A waiting message only moves to a later state
  * of this list, so a message that moves between two pages isn't missed.

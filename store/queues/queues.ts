@@ -26,7 +26,7 @@ import { isSteps, type Work } from "../pace.ts";
 import type { Key } from "../range.ts";
 import type { StoreState } from "../rows.ts";
 import { Capacities } from "./capacities.ts";
-import { changeMessages, PAGE_MESSAGES } from "./change_messages.ts";
+import { changeMessages, PAGE_MESSAGES, PAGE_WORK } from "./change_messages.ts";
 import { type MessageObserver, QueueChanges } from "./changes.ts";
 import { Declarations } from "./declarations.ts";
 import { type Assignment, type HandOutInput, planHandOut } from "./hand_out.ts";
@@ -42,7 +42,7 @@ import {
   rangeWith,
 } from "./keys.ts";
 import { Listeners } from "./listeners.ts";
-import { type MessageIndex, QueueIndex } from "./message_index.ts";
+import { type MessageIndex, QueueIndex, workOn } from "./message_index.ts";
 import { Messages } from "./messages.ts";
 import { clearWindow, emptiesAtMs } from "./rate_window.ts";
 import { Schedules } from "./schedules.ts";
@@ -143,6 +143,14 @@ export class Queues {
   /** The work of adding a message, a schedule or a setting to a queue. */
   workToChange(queue: Key): number {
     return this.#index.heads.queue(queue) ? WORK.message : NEW_QUEUE_WORK;
+  }
+
+  /** The most work of a request that cancels, drops or clears messages. */
+  workToRemove({ queue, id }: ChangeMessagesRequest): number {
+    if (id === "") return PAGE_WORK;
+    const heads = this.#index.heads.queue(queue);
+    const head = heads?.successorOf(id) ?? heads?.find(id);
+    return head === undefined ? WORK.lookup : workOn(head);
   }
 
   /** True if a full disk or quota must refuse a request for {@linkcode configure}. */

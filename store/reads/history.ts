@@ -138,7 +138,8 @@ export class HistoryView {
   hasChanged({ key, revision }: { key: Key; revision: number }): boolean {
     const { ranges, keyHistory } = this.#store();
     return keyHistory.revisionAt(key, ranges.pointOf(0).revision) >
-      ranges.pointOf(revision).revision;
+        ranges.pointOf(revision).revision &&
+      !keyHistory.hasOnlyExpired(key, revision);
   }
 
   /**

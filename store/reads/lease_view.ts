@@ -21,6 +21,7 @@ import { KEYS_PER_STEP } from "./range_read.ts";
 export type LeaseSource = Pick<
   Store,
   | "isPaused"
+  | "expiry"
   | "leaseInfo"
   | "leaseOfKey"
   | "leases"
@@ -89,8 +90,9 @@ export class LeaseView {
    * @throws {DkvError} KEY_NOT_FOUND
    */
   ofKey(key: Key): LeaseInfo {
-    const lease = this.#source().leaseOfKey(key);
-    if (lease === null) {
+    const store = this.#source();
+    const lease = store.leaseOfKey(key);
+    if (lease === null || deadlineOf(lease) <= store.expiry.untilMs) {
       throw new DkvError("KEY_NOT_FOUND", `Key not found: ${printable(key)}`);
     }
     return this.find(lease) ?? { lease, ttlMs: 0, remainingMs: 0 };

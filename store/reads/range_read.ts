@@ -24,6 +24,7 @@ import {
   needsAll,
   passes,
   type RangeQuery,
+  type ReadPoint,
   type StoredEntry,
 } from "../range.ts";
 import { ENTRY_OVERHEAD_BYTES } from "../result.ts";
@@ -38,10 +39,14 @@ export const PAGE_BYTES = 256 * 1024;
 const STRING_BYTES = 24;
 
 /** What ranges are read from: a view, or the store itself inside a command. */
-export type RangeSource = Pick<
-  Mvcc,
-  "pointOf" | "scan" | "metaAt" | "countIfCurrent" | "values" | "timer"
->;
+export interface RangeSource extends
+  Pick<
+    Mvcc,
+    "pointOf" | "scan" | "metaAt" | "countIfCurrent" | "values" | "timer"
+  > {
+  /** The steps of a count, if the source hides expired keys. They spare a scan of a large range. */
+  countIfHiding?(range: KeyRange, at: ReadPoint): Steps<number> | null;
+}
 
 /** The entries that a query has selected. */
 export interface Selection {
@@ -156,6 +161,13 @@ export class RangeReader {
       if (this.#isStepOver()) yield;
       this.#visited += Math.floor(workToCount(known));
       return known;
+    }
+    const steps = this.#source().countIfHiding?.(range, at);
+    if (steps) {
+      const shown = yield* steps;
+      this.#visited += this.#keysPerStep;
+      if (this.#isStepOver()) yield;
+      return shown;
     }
     let count = 0;
     const keysMax = this.#keysPerStep;

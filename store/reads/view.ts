@@ -11,6 +11,9 @@
 
 import type { Steps } from "../../base/scheduler.ts";
 import type { StepTimer } from "../../base/step_timer.ts";
+import { stepsOf } from "../../base/work.ts";
+import { expiryOf } from "../key_index/deadline_order.ts";
+import { slotsOf } from "../key_slots.ts";
 import type { KeyHistory } from "../key_history.ts";
 import type { LeasedKey } from "../key_index/leased_keys.ts";
 import {
@@ -24,6 +27,7 @@ import { hasOneShardKey, type KeyFilter } from "../ownership.ts";
 import {
   type EntryMeta,
   entryWith,
+  isOneKey,
   isWithin,
   type Key,
   type KeyRange,
@@ -40,10 +44,12 @@ import { readEntries } from "../values.ts";
 import type { IndexSource } from "./index_query.ts";
 import { KEYS_PER_STEP, RangeReader, type RangeSource } from "./range_read.ts";
 import type { VisibleKeys } from "./visible_keys.ts";
-import { assert, DkvError } from "../../base/errors.ts";
-import { LIMITS } from "../../base/limits.ts";
-import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import type { Index, IndexInfo } from "../../proto/generated/kvstore.ts";
+
+/** A count remembers this many expired keys of its range. With more, it scans the range. */
+const HIDDEN_COUNTED_MAX = 20_000;
+/** A count holds few keys at a time, because a key may have megabytes. */
+const CHANGED_KEYS_AT_ONCE = 16;
 
 /** What a view reads from the store. */
 export interface ViewSource {
@@ -51,7 +57,7 @@ export interface ViewSource {
     & RangeSource
     & Pick<
       VisibleKeys,
-      "findPage" | "countAt" | "leasedAfter"
+      "findPage" | "countAt" | "leasedAfter" | "deadlines"
     >;
   readonly keyHistory: Pick<KeyHistory, "visitChanged">;
   readonly indexes: Pick<IndexReader, "findReady" | "infoOf">;
@@ -71,12 +77,10 @@ export interface Expired {
   /** A Unix time. */
   readonly untilMs: number;
   /**
-   * These keys, listed in advance. A large response visits its keys twice, and must find the same
-   * keys both times, even if a TTL is renewed in between. Null for a past revision, whose expired
-   * keys the store can't list. The view then looks at the deadline of each key that it meets, and
-   * can't count. Only a call that continues a list gets such a view.
+   * The keys that had expired by this Unix time can't be renewed. The view remembers the other keys
+   * that it hides, because a large response visits its keys twice, and must find the same keys.
    */
-  readonly keys: ReadonlySet<Key> | null;
+  readonly finalUntilMs: number;
 }
 
 export type PageOptions = Pick<
@@ -94,6 +98,8 @@ export class View implements RangeSource, IndexSource {
   readonly #source: () => ViewSource;
   readonly #expired: Expired | null;
   readonly #filter: KeyFilter | null;
+  /** The row positions of the hidden keys that may still be renewed. */
+  #renewable: Set<number> | undefined;
 
   /**
    * `source` returns the current store: a snapshot may replace the store between two steps.
@@ -180,7 +186,6 @@ export class View implements RangeSource, IndexSource {
   *#fromFirstShown(range: KeyRange, reverse: boolean): Steps<KeyRange | null> {
     const filter = this.#filterIn(range);
     let keysMax = 1;
-    let skipped = 0;
     for (let rest: KeyRange | null = range; rest !== null;) {
       if (keysMax === KEYS_PER_STEP || this.timer.isUp) yield;
       const options = { at: this.point, keysMax, reverse, filter };
@@ -190,9 +195,6 @@ export class View implements RangeSource, IndexSource {
         const { start, end } = rangeOf(first.key);
         return reverse ? { start: rest.start, end } : { start, end: rest.end };
       }
-      // Only a client that makes up `untilMs` can exceed this limit.
-      skipped += part.count;
-      if (skipped > LIMITS.expiredKeysSkippedMax) throw tooManyHidden();
       rest = part.rest;
       keysMax = Math.min(4 * keysMax, KEYS_PER_STEP);
     }
@@ -208,13 +210,53 @@ export class View implements RangeSource, IndexSource {
     if (this.#mayHaveForeignKeys(range)) return yield* this.#countByScan(range);
     const known = this.countIfCurrent(range, this.point);
     if (known !== null) return known;
-    let count = yield* this.#countStored(range);
-    // The list may have keys that a paused command has created after the view's revision.
-    for (const key of this.#listedIn(range)) {
-      if (this.timer.isUp) yield;
-      count -= this.#source().ranges.countAt(rangeOf(key), this.point);
+    const stored = yield* this.#countStored(range);
+    if (this.#expired === null) return stored;
+    const { deadlines } = this.#source().ranges;
+    const hidden = deadlines.countDue(this.#expired) < stored
+      ? yield* this.#countHidden(range)
+      : null;
+    return hidden === null ? yield* this.#countByScan(range) : stored - hidden;
+  }
+
+  /** Counts the expired keys of a range without a scan. Null if they are too many to remember. */
+  *#countHidden(range: KeyRange): Steps<number | null> {
+    const source = this.#source();
+    const positions = new Set<number>();
+    const isStepOver = stepsOf(KEYS_PER_STEP, this.timer);
+    const options = { at: this.point, keysMax: 1 };
+    for (const key of this.#mayBeHidden(range)) {
+      const [meta] = isWithin(range, key)
+        ? source.ranges.scan(rangeOf(key), options).metas
+        : [];
+      if (meta && this.#isHidden(meta)) positions.add(meta.position);
+      if (isStepOver(slotsOf(key))) yield;
+      // After a snapshot, the iteration would go on in the pages of the replaced store.
+      if (positions.size > HIDDEN_COUNTED_MAX || this.#source() !== source) {
+        return null;
+      }
     }
-    return count;
+    return positions.size;
+  }
+
+  /** The keys that are due, and then the changed keys, which may have left the order of expiry. */
+  *#mayBeHidden(range: KeyRange): Generator<Key> {
+    const { ranges, keyHistory } = this.#source();
+    yield* ranges.deadlines.due(this.#expired!);
+    const search = {
+      after: this.revision,
+      keysMax: CHANGED_KEYS_AT_ONCE,
+      timer: this.timer,
+    };
+    for (let rest: KeyRange | null = range; rest !== null;) {
+      const keys: Key[] = [];
+      rest = keyHistory.visitChanged(
+        rest,
+        search,
+        (_, { key }) => keys.push(key),
+      );
+      yield* keys;
+    }
   }
 
   /** Counts the keys of a range at the view's revision, including expired and foreign keys. */
@@ -241,14 +283,6 @@ export class View implements RangeSource, IndexSource {
       if (part.rest === null) return count;
       rest = part.rest;
     }
-  }
-
-  /** The listed expired keys of a range. */
-  #listedIn(range: KeyRange): Key[] {
-    if (this.#expired === null) return [];
-    const { keys } = this.#expired;
-    assert(keys !== null, "A view can't count without a list of expired keys");
-    return [...keys].filter((key) => isWithin(range, key));
   }
 
   /**
@@ -318,10 +352,12 @@ export class View implements RangeSource, IndexSource {
   }
 
   countIfCurrent(range: KeyRange, at: ReadPoint): number | null {
-    if (this.#mayHaveForeignKeys(range)) return null;
-    const count = this.#source().ranges.countIfCurrent(range, at);
-    if (count === null || !this.#hidesKeysAt(at)) return count;
-    return count - this.#listedIn(range).length;
+    if (this.#mayHaveForeignKeys(range) || this.#hidesKeysAt(at)) return null;
+    return this.#source().ranges.countIfCurrent(range, at);
+  }
+
+  countIfHiding(range: KeyRange, at: ReadPoint): Steps<number> | null {
+    return this.#hidesKeysAt(at) && !isOneKey(range) ? this.count(range) : null;
   }
 
   metaAt(key: Key, at: ReadPoint): EntryMeta {
@@ -348,18 +384,13 @@ export class View implements RangeSource, IndexSource {
   }
 
   /** True for an expired key. Call only for an entry of the view's revision. */
-  #isHidden({ key, lease }: Pick<StoredEntry, "key" | "lease">): boolean {
+  #isHidden(meta: EntryMeta): boolean {
     if (this.#expired === null) return false;
-    const { keys, untilMs } = this.#expired;
-    if (keys !== null) return keys.has(key);
-    if (!isDeadline(lease)) return false;
-    const { ranges } = this.#source();
-    return deadlineOf(ranges.metaAt(key, this.point).lease) <= untilMs;
+    const deadlineMs = expiryOf(meta);
+    if (deadlineMs <= this.#expired.finalUntilMs) return true;
+    if (deadlineMs <= this.#expired.untilMs) {
+      (this.#renewable ??= new Set()).add(meta.position);
+    }
+    return this.#renewable?.has(meta.position) ?? false;
   }
-}
-
-function tooManyHidden(): DkvError {
-  const text =
-    `hidden_until_ms hides more than ${LIMITS.expiredKeysSkippedMax} keys in a row`;
-  return new DkvError("MALFORMED", text);
 }

@@ -1,7 +1,7 @@
 /**
  * The keys as everything outside a command may see them: after the last complete command.
  *
- * A long command, such as the delete of a million keys, pauses between its steps, so that the node
+ * A long command, such as the delete of 100,000 keys, pauses between its steps, so that the node
  * can serve reads. `Mvcc` then has a part of the command's changes. This module is the only one
  * that knows about that part, and leaves it out by reading the revision before the command.
  *
@@ -15,7 +15,6 @@ import type {
   LeasedPage,
   LeasedQuery,
 } from "../key_index/leased_keys.ts";
-import { sumSlots } from "../key_slots.ts";
 import {
   type FoundPage,
   futureError,
@@ -40,7 +39,12 @@ export class VisibleKeys {
   readonly timer: StepTimer;
   readonly #mvcc: Mvcc;
   /** The state at the last call of {@linkcode markComplete}. */
-  readonly #complete = { revision: 0, nextPosition: 0, size: 0 };
+  readonly #complete = {
+    revision: 0,
+    nextPosition: 0,
+    size: 0,
+    firstDeadlineMs: Infinity,
+  };
   #isPaused = false;
 
   constructor(mvcc: Mvcc) {
@@ -55,7 +59,7 @@ export class VisibleKeys {
     this.#complete.revision = this.#mvcc.revision;
     this.#complete.nextPosition = this.#mvcc.nextPosition;
     this.#complete.size = this.#mvcc.size;
-    this.#mvcc.replacedTtls.clear();
+    this.#complete.firstDeadlineMs = this.#mvcc.deadlines.firstDeadlineMs;
   }
 
   /** Hides the changes since {@linkcode markComplete}. Nothing may change until `resume`. */
@@ -87,25 +91,21 @@ export class VisibleKeys {
     return this.#isPaused ? this.#complete.size : this.#mvcc.size;
   }
 
-  /** The Unix time at which the next key expires; Infinity if none does. */
+  /** The Unix time of the first deadline, which may have passed; Infinity if no key has a TTL. */
   get firstDeadlineMs(): number {
-    const { deadlines, replacedTtls } = this.#mvcc;
-    if (!this.#isPaused) return deadlines.firstDeadlineMs;
-    return Math.min(deadlines.firstDeadlineMs, replacedTtls.firstDeadlineMs);
+    return (this.#isPaused ? this.#complete : this.#mvcc.deadlines)
+      .firstDeadlineMs;
   }
 
-  keysDue(wallMs: number, slots: number): Key[] {
-    if (!this.#isPaused) return this.#mvcc.keysDue(wallMs, slots);
-    const replaced = this.#mvcc.replacedTtls.keysDue(wallMs, slots);
-    const others = this.#mvcc.keysDue(wallMs, slots - sumSlots(replaced));
-    return replaced.concat(others);
+  /** The first deadline after a Unix time. During a pause, the result may be too early. */
+  nextDeadlineMs(afterMs: number): number {
+    if (!this.#isPaused) return this.#mvcc.deadlines.nextDeadlineMs(afterMs);
+    return Math.max(this.#complete.firstDeadlineMs, afterMs + 1);
   }
 
-  /** Like {@linkcode keysDue}, for a caller that pauses. It may miss the changes during a pause. */
-  *eachDue(wallMs: number): Generator<Key> {
-    const { deadlines, replacedTtls } = this.#mvcc;
-    if (this.#isPaused) yield* replacedTtls.keysDue(wallMs, Infinity);
-    yield* deadlines.eachDue(wallMs);
+  /** Only the newest versions are listed by deadline, so it includes a paused command's changes. */
+  get deadlines(): Pick<Mvcc["deadlines"], "due" | "countDue"> {
+    return this.#mvcc.deadlines;
   }
 
   pointOf(revision: number): ReadPoint {

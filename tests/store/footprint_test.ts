@@ -267,6 +267,7 @@ const COMMANDS: Kinds<Request> = {
     group: "g2",
     founders: [],
   }),
+  expire: constant({ type: "expire" }),
   trimShard: constant({ type: "trimShard", shardsMin: 2 }),
   revert: record({
     type: constant("revert"),

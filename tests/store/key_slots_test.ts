@@ -7,8 +7,6 @@ import { EMPTY_STATE, Store } from "../../store.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import { IndexMemory } from "../../store/lsm/memory.ts";
 import { NO_END } from "../../store/range.ts";
-import { ReplacedTtls } from "../../store/replaced_ttls.ts";
-import { smallerLimits } from "../harness/limits.ts";
 import { FakeRows } from "./fake_rows.ts";
 import { ALL, applyEntry, applyOne, delRange, grant, put } from "./requests.ts";
 import { watchersOf } from "./watchers.ts";
@@ -68,16 +66,7 @@ Deno.test("key slots: the changes of a paused command go to the history", () => 
 
 Deno.test("key slots: expired keys", () => {
   const store = storeWith(leaseOfDeadline(5000));
-  assertEquals(store.ranges.keysDue(5000, 50).length, 5);
   assert(store.hasExpired([{ start: KEYS.at(-1)!, end: null }], 5000));
-});
-
-Deno.test("key slots: the TTLs that a command has replaced", () => {
-  using _limits = smallerLimits({ expiredKeysSkippedMax: 99 });
-  const replaced = new ReplacedTtls();
-  for (const key of KEYS) replaced.add({ key, lease: leaseOfDeadline(5000) });
-  assertLess(replaced.keysDue(5000, Infinity).length, 20);
-  assertEquals(replaced.keysDue(5000, 100).length, 10);
 });
 
 Deno.test("key slots: the keys of a lease, now and in the past", () => {

@@ -242,6 +242,7 @@ export class Model {
         this.compactRevision = request.revision;
         while (this.revision < request.revision) this.revisions.push(this.now);
         return { type: "done" };
+      case "expire":
       case "identify":
       case "endSessions": // `tests/sim/oracle.ts` models sessions.
         return { type: "done" };

@@ -7,6 +7,8 @@ import { ANONYMOUS } from "../../store/caller.ts";
 import type { Request } from "../../store/command.ts";
 import type { KeyRange } from "../../store/range.ts";
 import { Watchers } from "../../store/watch.ts";
+import { allSteps } from "../../base/scheduler.ts";
+import { View } from "../../store/reads/view.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 import { listPage } from "./list_page.ts";
 import {
@@ -38,7 +40,7 @@ function readAll(store: Store) {
   const { ranges } = store;
   const visited: string[] = [];
   ranges.visit(ALL, ({ key }) => visited.push(key) > 0);
-  const expired = store.ranges.keysDue(LATE_MS, 100).sort();
+  const expired = { untilMs: LATE_MS, finalUntilMs: 0 };
   return {
     page: listPage(store, ALL, LIST),
     scan: ranges.scan(ALL, { at: ranges.pointOf(0), keysMax: 5000 }).metas,
@@ -47,8 +49,8 @@ function readAll(store: Store) {
       key,
     ) => [store.get(key, 0), store.has(key), store.leaseOfKey(key)]),
     visited,
-    expired,
-    nextDeadlineMs: store.dueWallMs,
+    aliveLater: allSteps(new View(() => store, { expired }).count(ALL)),
+    firstDeadlineMs: ranges.firstDeadlineMs,
   };
 }
 

@@ -568,9 +568,15 @@ Deno.test("backup/section: has nothing of a delete that pauses meanwhile", async
     writeId: null,
     request,
   }];
-  store.pace.beginStep(2);
-  store.applyInSteps({ index: 2, term: 1, batch: { timeMs: 0, commands } })
-    .next();
+  const steps = store.applyInSteps({
+    index: 2,
+    term: 1,
+    batch: { timeMs: 0, commands },
+  });
+  do {
+    store.pace.beginStep(2);
+    steps.next();
+  } while (store.takeEvents().length === 0);
   assertEquals(store.isPaused, true);
   // A scan writes the hidden rows to the table from which the section reads.
   assertEquals(rows.scanVersions(1, 100).length, KEYS.length + 2);

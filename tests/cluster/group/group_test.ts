@@ -706,7 +706,12 @@ Deno.test("group: the lag shows leases, keys and schedules that wait for their t
     Object.keys(leader.lagsMs).filter((work) => leader.lagsMs[work]! > 1000);
   world.lost = ({ type }) => type === "append";
   world.tick(80);
-  assertEquals(behind().slice(0, 3), ["leases", "timers", "schedule_planning"]);
+  assertEquals(behind().slice(0, 4), [
+    "leases",
+    "expiry",
+    "timers",
+    "schedule_planning",
+  ]);
   world.lost = () => false;
   world.tickUntil(() => behind().length === 0);
 });

@@ -18,6 +18,7 @@ import { commandOf } from "../../../store/operations/table.ts";
 import { put } from "../../harness/put_entry.ts";
 import type { Result } from "../../../store/result.ts";
 import { changeUsers, del, transact } from "../../store/requests.ts";
+import { emptyStore } from "../../store/fake_rows.ts";
 
 const DONE: Result = { type: "done" };
 
@@ -28,6 +29,8 @@ class Fixture {
 
   constructor(options: Partial<ProposalsOptions> = {}) {
     this.proposals = new Proposals({
+      wake() {},
+      store: () => emptyStore().store,
       msUntil: () => 0,
       origin: 7,
       ...limited({}),

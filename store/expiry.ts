@@ -1,0 +1,333 @@
+/**
+ * Deletes the keys whose TTL or lease has ended, in bounded batches. Reads hide an expired key
+ * until its batch comes (`reads/view.ts`), and commands first delete the expired keys that they
+ * use.
+ *
+ * | When                    | What is deleted                                                  |
+ * | ----------------------- | ---------------------------------------------------------------- |
+ * | in each log entry       | one batch, unless an earlier entry has left a _backlog_          |
+ * | the command `expire`    | one batch of the backlog. The leader proposes one at a time      |
+ * | before another command  | the expired keys of its footprint                                |
+ * | after writes with a TTL | twice their work, so that these writes can't enlarge the backlog |
+ *
+ * If each entry took a batch of the backlog, a write would wait for as many batches as there are
+ * entries in flight.
+ *
+ * @see docs/decisions.md#keys-expire-in-batches
+ * @module
+ */
+
+import { assert } from "../base/errors.ts";
+import type { Mutable } from "../base/protobuf.ts";
+import type { Steps } from "../base/scheduler.ts";
+import { WORK, workToCount } from "../base/work.ts";
+import { AWAITS_EXPIRY, POSTPONED } from "./command_budget.ts";
+import {
+  DeleteAllowance,
+  type DeleteCostNeeds,
+  reserveDelete,
+} from "./delete_cost.ts";
+import type { ExpiredKeys } from "./expired_keys.ts";
+import { type Access, accessesOf, type Footprint } from "./footprint.ts";
+import type { KeyRecord } from "./key_index/key_index.ts";
+import { slotsOf } from "./key_slots.ts";
+import type { Keys } from "./keys.ts";
+import type { Leases } from "./leases.ts";
+import type { StoreLimits } from "./limits.ts";
+import type { Mvcc } from "./mvcc.ts";
+import type { Queues } from "./queues/queues.ts";
+import {
+  isOneKey,
+  isWithin,
+  type Key,
+  type KeyRange,
+  rangeOf,
+} from "./range.ts";
+import type { VisibleKeys } from "./reads/visible_keys.ts";
+import { type ErrorResult, errorResult } from "./result.ts";
+import type { StoreState } from "./rows.ts";
+
+/** During a backlog, a write with a TTL makes the expiry do this many times the write's work. */
+const DEBT_FACTOR = 2;
+
+const NO_ROOM = errorResult(
+  "DISK_FULL",
+  "The request uses expired keys, and the disk has no room to delete them. Compact the history",
+);
+
+/** What {@linkcode Expiry} needs from the store. */
+export interface ExpiryNeeds extends Pick<DeleteCostNeeds, "indexUpkeep"> {
+  readonly mvcc: Mvcc;
+  readonly keys: Keys;
+  readonly expired: ExpiredKeys;
+  readonly leases: Leases;
+  readonly queues: Pick<Queues, "followExpiries">;
+  readonly visible: Pick<VisibleKeys, "markComplete" | "firstDeadlineMs">;
+  readonly limits: StoreLimits;
+  readonly state: Mutable<StoreState>;
+}
+
+/** The keys to delete, with null for each key that a search has passed. */
+type Found = Iterable<KeyRecord | null>;
+
+export class Expiry {
+  /** True if the current log entry says that the disks have no room for deletes. */
+  isPaused = false;
+  readonly #store: ExpiryNeeds;
+  /** The work that the current log entry may still spend on the oldest expired keys. */
+  #workLeft = 0;
+
+  constructor(store: ExpiryNeeds) {
+    this.#store = store;
+  }
+
+  /** See {@linkcode StoreState.expiredUntilMs}. */
+  get untilMs(): number {
+    return this.#store.state.expiredUntilMs;
+  }
+
+  /** True if there is a backlog of keys or leases, for which the leader must propose `expire`. */
+  get isBehind(): boolean {
+    const { visible, leases, state } = this.#store;
+    if (state.restore?.isLoading) return false;
+    return visible.firstDeadlineMs <= this.untilMs ||
+      leases.ending !== undefined || this.#dueLease !== undefined;
+  }
+
+  /** Call when a log entry has set the clocks. `lastTimeMs` is the previous entry's log time. */
+  *beginEntry(lastTimeMs: number): Steps<void> {
+    const { expired, state, limits } = this.#store;
+    const hasExpired = expired.exist;
+    const debt = hasExpired ? state.expiryDebt : null;
+    state.expiryDebt = debt === null ? null : 0;
+    state.expiredUntilMs = Math.max(
+      state.wallTimeMs,
+      hasExpired ? this.untilMs : 0,
+    );
+    this.#workLeft = debt ?? limits.expiryBatchWork;
+    if (this.isPaused || state.restore?.isLoading) return;
+    if ((this.#dueLease?.deadlineMs ?? 0) > lastTimeMs) {
+      yield* this.#endDueLeases();
+    }
+  }
+
+  /** True if {@linkcode deleteOldest} has keys to delete, and the current entry has work left. */
+  get isBatchDue(): boolean {
+    return this.#workLeft > 0 && this.#store.expired.exist;
+  }
+
+  /**
+   * Deletes expired keys in the order of their deadlines, with the work that the entry has left.
+   */
+  *deleteOldest(): Steps<void> {
+    const { mvcc, state } = this.#store;
+    const allowance = this.#allow(this.#workLeft);
+    const records = mvcc.deadlines.due(this).map((key) => mvcc.find(key)!);
+    const isComplete = yield* this.#delete(records, { allowance });
+    this.#workLeft = isComplete ? this.#workLeft - allowance.work : 0;
+    if (!isComplete) state.expiryDebt ??= 0;
+  }
+
+  /** Deletes one batch of each backlog. */
+  *advance(): Steps<void> {
+    const { leases, limits: { expiryBatchWork }, state } = this.#store;
+    if (this.isPaused || state.restore?.isLoading) return;
+    const { ending } = leases;
+    if (ending !== undefined) {
+      yield* this.#continueLease(ending.lease, this.#allow(expiryBatchWork));
+    }
+    yield* this.#endDueLeases();
+    this.#workLeft = expiryBatchWork;
+    yield* this.deleteOldest();
+  }
+
+  /** Call with the work of a command that has given keys a TTL. */
+  addDebt(work: number): void {
+    const { state, limits } = this.#store;
+    const debt = (state.expiryDebt ?? 0) + Math.ceil(DEBT_FACTOR * work);
+    state.expiryDebt = Math.min(debt, limits.transactionWorkMax);
+  }
+
+  /** Deletes the expired keys that a command uses. Returns its result if it must not run now. */
+  *clear(footprint: Footprint): Steps<ErrorResult | null> {
+    const { keys = [], ranges = [] } = Object.groupBy(
+      accessesOf(footprint).flatMap(rangesUsedBy),
+      (range) => isOneKey(range) ? "keys" : "ranges",
+    );
+    const batch = this.#allow(this.#store.limits.expiryBatchWork);
+    const isClear = yield* this.#deleteForCommand(
+      this.#expiredIn(ranges, batch),
+      batch,
+    );
+    if (!isClear) return this.isPaused ? NO_ROOM : AWAITS_EXPIRY;
+    return yield* this.#clearKeys(keys.map(({ start }) => start));
+  }
+
+  /** Deletes the keys that were in the way of the last command: see `ExpiredKeys.isInTheWay`. */
+  *clearTheWay(): Steps<void> {
+    const { inTheWay } = this.#store.expired;
+    if (inTheWay.size > 0) yield* this.#clearKeys(inTheWay);
+    inTheWay.clear();
+  }
+
+  /**
+   * Ends a lease, and deletes its keys in one revision if they fit into a transaction. Otherwise,
+   * the remaining keys join the backlog. Returns the work.
+   */
+  *endLease(lease: bigint, cause: "expired" | "revoked"): Steps<number> {
+    const allowance = this.#allow(this.#store.limits.transactionWorkMax);
+    const isExpired = cause === "expired";
+    const hasEnded = yield* this.#deleteLeased(lease, { allowance, isExpired });
+    if (!hasEnded) this.#store.leases.markEnding(lease, cause);
+    return WORK.row + allowance.work;
+  }
+
+  // ---------------------------------------------------------------- leases
+
+  /** The first lease that has run out, and still has all its keys. */
+  get #dueLease() {
+    const { leases: { next }, state } = this.#store;
+    return next !== undefined && next.deadlineMs <= state.timeMs
+      ? next
+      : undefined;
+  }
+
+  /** No further lease begins to end after the work of one batch. */
+  *#endDueLeases(): Steps<void> {
+    const { limits, queues } = this.#store;
+    for (let work = 0; work < limits.expiryBatchWork && this.#dueLease;) {
+      work += yield* this.endLease(this.#dueLease.lease, "expired");
+      // Reads see both changes at once. Otherwise, they could find a job without its listener.
+      yield* queues.followExpiries();
+    }
+  }
+
+  *#continueLease(lease: bigint, allowance: DeleteAllowance): Steps<void> {
+    const { leases, queues } = this.#store;
+    const isExpired = leases.causeOfEnd(lease) === "expired";
+    yield* this.#deleteLeased(lease, { allowance, isExpired });
+    yield* queues.followExpiries();
+  }
+
+  /**
+   * Returns true if the lease is gone. Its keys go in ascending order, and locks sort after all
+   * data, so the next holder of a lock finds none of the last holder's keys.
+   */
+  *#deleteLeased(
+    lease: bigint,
+    options: { allowance: DeleteAllowance; isExpired: boolean },
+  ): Steps<boolean> {
+    const { mvcc, leases } = this.#store;
+    const records = leases.keys(lease).map((key) => {
+      const record = mvcc.find(key);
+      assert(
+        record?.lease === lease,
+        "A lease has a key that isn't attached to it",
+      );
+      return record;
+    });
+    const isEmpty = yield* this.#delete(records, options);
+    if (isEmpty) leases.end(lease);
+    return isEmpty;
+  }
+
+  // ---------------------------------------------------------------- keys with a TTL
+
+  /** Single keys never wait for the backlog: each attempt deletes a transaction's worth of them. */
+  *#clearKeys(keys: Iterable<Key>): Steps<ErrorResult | null> {
+    const { mvcc, expired, limits } = this.#store;
+    const allowance = this.#allow(limits.transactionWorkMax);
+    const found = Iterator.from(keys).map((key) => {
+      const record = mvcc.find(key);
+      return record && expired.has(record) ? record : null;
+    });
+    if (yield* this.#deleteForCommand(found, allowance)) return null;
+    return this.isPaused ? NO_ROOM : POSTPONED;
+  }
+
+  /** Searches each range, or the backlog if that has fewer keys. */
+  *#expiredIn(ranges: readonly KeyRange[], allowance: DeleteAllowance): Found {
+    const { mvcc, expired } = this.#store;
+    for (const range of ranges) {
+      const count = mvcc.count(range, 0);
+      allowance.meter(workToCount(count));
+      if (count <= mvcc.deadlines.countDue(this)) {
+        for (const record of mvcc.existing(range)) {
+          allowance.meter(WORK.visit * slotsOf(record));
+          yield expired.has(record) ? record : null;
+        }
+      } else {
+        for (const key of mvcc.deadlines.due(this)) {
+          allowance.meter(WORK.visit * slotsOf(key));
+          yield isWithin(range, key) ? mvcc.find(key)! : null;
+        }
+      }
+      yield null;
+    }
+  }
+
+  /** The work counts for the log entry, but can't get the command refused. */
+  *#deleteForCommand(found: Found, allowance: DeleteAllowance): Steps<boolean> {
+    const isComplete = yield* this.#delete(found, { allowance });
+    this.#store.state.work += Math.floor(allowance.work);
+    this.#store.visible.markComplete();
+    return isComplete;
+  }
+
+  #allow(workMax: number): DeleteAllowance {
+    const { keys: { pace }, limits } = this.#store;
+    return new DeleteAllowance(pace, {
+      workMax,
+      bytesMax: limits.derivedBytesMax,
+    });
+  }
+
+  /** Deletes keys in one revision, at least the first one. Returns false if keys may be left. */
+  *#delete(
+    found: Found,
+    { allowance, isExpired = true }: {
+      allowance: DeleteAllowance;
+      isExpired?: boolean;
+    },
+  ): Steps<boolean> {
+    const { mvcc, keys, indexUpkeep, visible } = this.#store;
+    const costs = { indexUpkeep, budget: allowance };
+    const revision = mvcc.revision + 1;
+    visible.markComplete();
+    for (const record of found) {
+      while (!keys.pace.take(WORK.visit)) yield;
+      if (allowance.isExceeded) return false;
+      if (record === null) continue;
+      if (this.isPaused) return false;
+      const isFirst = mvcc.revision < revision;
+      const oldTuples = yield* reserveDelete(record, costs, {
+        isKeyFree: isFirst,
+      });
+      if (allowance.isExceeded && !isFirst) return false;
+      keys.deleteEnded(record, revision, { isExpired, oldTuples });
+      if (keys.hasUpkeep) yield* keys.finishUpkeep();
+    }
+    return true;
+  }
+}
+
+/**
+ * The keys whose present state an access uses. Batches and queries skip expired keys themselves.
+ */
+function rangesUsedBy(access: Access): KeyRange[] {
+  switch (access.type) {
+    case "store":
+      return [access.key, access.from ?? []].flat().map(rangeOf);
+    case "delete":
+      return access.inBatches ? [] : [access.range];
+    case "compare":
+      return access.isQuery ? [] : [access.range];
+    case "return": {
+      const { selection, isQuery } = access;
+      const isPast = "revision" in selection && selection.revision !== 0;
+      return isQuery || isPast ? [] : [selection.range];
+    }
+    default:
+      return [];
+  }
+}
