@@ -28,6 +28,7 @@ import { clearDatabase } from "./clear.ts";
 import type { Client } from "./client.ts";
 import { requestsOf } from "./key_reader.ts";
 import { type Key, toRange } from "./keys.ts";
+import type { DeleteOptions } from "./operation.ts";
 import type { Requests } from "./requests.ts";
 import type { Endpoints } from "./transport/endpoints.ts";
 
@@ -101,8 +102,10 @@ export class Admin extends ClusterAdmin {
    *   all keys.
    * @throws {OutcomeUnknownError} if it fails after a part has been removed. Call it again then.
    */
-  async clear(options: CallOptions = {}): Promise<void> {
-    checkOptions(options, CALL_OPTIONS);
+  async clear(
+    options: Omit<DeleteOptions, "returnPrevious"> = {},
+  ): Promise<void> {
+    checkOptions(options, { ...CALL_OPTIONS, onProgress: "callback" });
     await clearDatabase(this.#requests, options);
   }
 

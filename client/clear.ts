@@ -19,6 +19,7 @@ import {
 import type { CallOptions } from "./arguments.ts";
 import { Indexes } from "./indexes.ts";
 import { keyOf } from "./keys.ts";
+import type { DeleteOptions } from "./operation.ts";
 import { queuesOf } from "./queues/queue_list.ts";
 import type { Requests } from "./requests.ts";
 import { Tenants } from "./tenants/tenants.ts";
@@ -31,13 +32,12 @@ const ALL = { start: NO_BYTES, end: NO_BYTES };
 /** Empties all shards, as `Admin.clear` describes. `requests` has no prefix. */
 export async function clearDatabase(
   requests: Requests,
-  options: CallOptions,
+  { onProgress, ...options }: Omit<DeleteOptions, "returnPrevious">,
 ): Promise<void> {
   const { keyWrites } = requests.shards;
   // This step comes first, so that a user who may not read and write all keys changes nothing.
-  const deleteKeys = () =>
-    requests.deleteRange({ ...options, prefix: "", requiresRead: true });
-  const deleting = deleteKeys();
+  const allKeys = { ...options, prefix: "", requiresRead: true };
+  const deleting = requests.deleteRange({ ...allKeys, onProgress });
   // A later list would have the leases that the client gets during a long delete.
   const listing = listLeases(requests, options);
   listing.catch(() => {});
@@ -69,7 +69,9 @@ export async function clearDatabase(
     );
     // Until now, handlers of messages and holders of locks could still write keys. But another pass
     // would also delete what the program has written since its call.
-    if (requests.shards.keyWrites === keyWrites) await deleteKeys();
+    if (requests.shards.keyWrites === keyWrites) {
+      await requests.deleteRange(allKeys);
+    }
     await requests.deleteRange({ ...options, prefix: keyOf(MIGRATIONS) });
   };
   await afterChange(rest(), "A part of the database was cleared");

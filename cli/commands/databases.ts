@@ -17,6 +17,7 @@ import type {
 } from "../../client/client.ts";
 import { command } from "../command.ts";
 import { CLIENT_FLAGS, connect, timeoutFlag } from "../connection.ts";
+import { withDeleteProgress } from "../delete_progress.ts";
 import { UsageError } from "../exit.ts";
 import { defined, number, text, toggle } from "../flags.ts";
 import { type Actions, formsOf, type Invocation } from "../invocation.ts";
@@ -85,7 +86,7 @@ const ACTIONS: Actions<Action> = {
       shard: name,
       timeoutMs: TIMEOUT_MS,
     });
-    await new Admin(client).clear();
+    await withDeleteProgress((options) => new Admin(client).clear(options));
   },
   "del NAME --yes": ({ databases }, name, { flags }) => {
     if (flags.yes) return databases.delete(name);

@@ -20,6 +20,7 @@ import { bytesField } from "../../client/result.ts";
 import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import { command, operation } from "../command.ts";
 import { BULK_TIMEOUT_MS, connect, DATABASE_FLAGS } from "../connection.ts";
+import { withDeleteProgress } from "../delete_progress.ts";
 import { denoKvText, shownKey } from "../denokv_text.ts";
 import { EXIT, notFound, UsageError } from "../exit.ts";
 import {
@@ -51,7 +52,6 @@ import {
   dim,
   green,
   note,
-  ProgressBar,
   red,
   StopSignals,
   terminalColumns,
@@ -269,16 +269,9 @@ const del = command({
   },
 });
 
-/** Deletes a range with a progress bar. After Ctrl-C, the error says how far the delete got. */
 async function deleteRange(client: Client, keys: Keys): Promise<DeleteResult> {
-  using stop = new StopSignals();
-  const bar = new ProgressBar("deleting");
-  const onProgress = (deleted: number, total: number) => {
-    if (deleted < total) bar.update(deleted, deleted / total);
-  };
   try {
-    return await client.delete(keys, { onProgress, signal: stop.abortSignal })
-      .finally(() => bar.end());
+    return await withDeleteProgress((options) => client.delete(keys, options));
   } catch (error) {
     if (error instanceof DkvError) noteWayBack(error.period);
     throw error;

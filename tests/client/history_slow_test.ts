@@ -78,7 +78,7 @@ clientSteps("history", {
     const write = kv.atomic();
     for (let n = 0; n < 3000; n++) write.put(`k/${n}`, "");
     const since = (await write.commit()).revision!;
-    const revision = (await kv.delete({ prefix: "k/" })).revision!;
+    const revision = Number((await kv.delete({ prefix: "k/" })).period!.until);
     let reverted = 0;
     let compacting: Promise<unknown> | undefined;
     // After its first page, the revert waits in the proxy until the compaction is done.

@@ -148,7 +148,7 @@ clientSteps("undo", {
     ] as const;
     let deleted = 0;
     for (const [prefix, code] of refusals) {
-      deleted = (await kv.delete({ prefix })).revision!;
+      deleted = (await kv.atomic().delete({ prefix }).commit()).revision!;
       const undo = history.undo({ prefix, revision: deleted });
       assertMatch((await rejectsWith(code, undo)).message, /revert/);
       assertEquals(await kv.count({ prefix }), 0);

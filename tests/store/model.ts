@@ -200,19 +200,8 @@ export class Model {
         if (pathsOf(request).some(writesTwice)) fail("DUPLICATE_KEY");
         return this.#run([request])[0] as Result;
       }
-      case "deleteMatches": {
-        const matches = this.#indexes!.matchesOf(request.range);
-        if (typeof matches === "string") fail(matches);
-        const deleted = Math.min(matches.length, LIMITS.deleteBatchVisitsMax);
-        if (deleted > 0) this.#deleteAll(matches.slice(0, deleted));
-        const more = deleted < matches.length;
-        return {
-          type: "deleteMatches",
-          revision: this.revision,
-          deleted,
-          more,
-        };
-      }
+      case "deleteMatches":
+        return this.#deleteMatches(request.range);
       case "grant": {
         const { lease, ttlMs } = request;
         if (ttlMs <= 0) fail("LEASE_INVALID");
@@ -263,6 +252,15 @@ export class Model {
       default:
         throw new Error(`queue_model_test.ts covers ${request.type}`);
     }
+  }
+
+  #deleteMatches(range: IndexRange): Result {
+    const matches = this.#indexes!.matchesOf(range);
+    if (typeof matches === "string") fail(matches);
+    const deleted = Math.min(matches.length, LIMITS.deleteBatchVisitsMax);
+    if (deleted > 0) this.#deleteAll(matches.slice(0, deleted));
+    const more = deleted < matches.length;
+    return { type: "deleteMatches", revision: this.revision, deleted, more };
   }
 
   /** Only `deleteBatchVisitsMax` ends a batch here: the model has too few keys for other limits. */

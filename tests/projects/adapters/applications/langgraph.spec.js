@@ -201,3 +201,12 @@ test("a thread of more than 10,000 keys is deleted", async () => {
   await checkpointer.deleteThread("ann");
   expect(await client.count({ prefix: "langgraph:" })).toBe(0);
 });
+
+test("checkpoints sort first, so that a delete in batches leaves none without its values", async () => {
+  await chat.invoke({ messages: ["hello"] }, thread);
+  const kinds = new Set();
+  for await (const { key } of client.list({ prefix: "langgraph:" })) {
+    kinds.add(key.split("/")[1]);
+  }
+  expect([...kinds]).toEqual(["checkpoint", "value", "write"]);
+});

@@ -1,0 +1,22 @@
+/**
+ * The progress bar of the commands that delete keys in batches.
+ *
+ * @module
+ */
+
+import type { DeleteOptions } from "../client/client.ts";
+import { ProgressBar, StopSignals } from "./terminal.ts";
+
+/** Runs a delete with a progress bar. After Ctrl-C, the error says how far the delete got. */
+export async function withDeleteProgress<Result>(
+  run: (options: DeleteOptions) => Promise<Result>,
+): Promise<Result> {
+  using stop = new StopSignals();
+  const bar = new ProgressBar("deleting");
+  const onProgress = (deleted: number, total: number) => {
+    if (deleted < total) bar.update(deleted, deleted / total);
+  };
+  return await run({ onProgress, signal: stop.abortSignal }).finally(() =>
+    bar.end()
+  );
+}
