@@ -482,7 +482,9 @@ export class Store {
     const { keys, queues, sessions, budget, expiry, limits } = this.#parts;
     const lastTimeMs = this.#state.timeMs;
     this.#entryEnd.work = this.#state.work + limits.transactionWorkMax;
-    this.#entryEnd.bytes = this.#writtenBytes + limits.entryWrittenBytesMax;
+    budget.deleteBytesMax = batch?.deleteBytesMax || Infinity;
+    this.#entryEnd.bytes = this.#writtenBytes +
+      Math.min(limits.entryWrittenBytesMax, budget.deleteBytesMax);
     if (members !== undefined) this.#state.hosts = members;
     queues.writer.isFull = sessions.isFull = batch?.isFull ?? false;
     expiry.isPaused = batch?.isExpiryPaused ?? false;

@@ -91,6 +91,11 @@ const SETTLE_TICKS = 60;
 const UNCOMMITTED_PART = 1 / 64;
 /** The room for deletes is divided among at most this many groups, which may delete at once. */
 const DELETING_GROUPS_MAX = 16;
+/**
+ * The disk space for each byte that a delete counts as. Each group's file grows, but only the one
+ * large entry and its merges are in a write-ahead log.
+ */
+const DELETE_FACTORS = { file: 2, wal: 4 } as const;
 
 /** A running replica, as far as the upkeep of its file goes. */
 export interface MaintainedReplica extends ShrinkableReplica {
@@ -181,14 +186,18 @@ export class DiskMaintenance {
   }
 
   /**
-   * One group's share of the space that deletes may take, which leaves the room for a compaction
+   * How much each group may delete at once, so that all groups leave the room for a compaction
    * and a start. Infinity while the free space is ample.
    */
   get deleteRoomBytes(): number {
     if (!this.#isFull && this.#roomBytes >= ROOM_BYTES.ample) return Infinity;
     const bytes = this.#lastResortBytes - LIMITS.compactionReserveBytes;
-    const groups = Math.max(1, this.#options.replicas().length);
-    return Math.max(0, bytes) / Math.min(groups, DELETING_GROUPS_MAX);
+    const groups = Math.min(
+      this.#options.replicas().length,
+      DELETING_GROUPS_MAX,
+    );
+    return Math.max(0, bytes) /
+      (groups * DELETE_FACTORS.file + DELETE_FACTORS.wal);
   }
 
   /** True while the disk is full, and the work after a compaction may still free some space. */

@@ -358,8 +358,8 @@ export class HostedReplica {
 
   /** True while the replica has a backlog of keys that its leader deletes in batches. */
   get isDeleting(): boolean {
-    const { dueWallMs, indexWork, ownership: { shard } } = this.group.store;
-    return dueWallMs < this.group.clock.wallMs || indexWork.hasDiscarded ||
+    const { expiry, indexWork, ownership: { shard } } = this.group.store;
+    return expiry.isBehind || indexWork.hasDiscarded ||
       shard !== null && shard.trimCursor !== null;
   }
 

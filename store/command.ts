@@ -36,7 +36,12 @@ export interface LogPosition {
 /** The fields that a leader adds to each log entry besides its commands and its log time. */
 export type BatchStamp = Pick<
   CommandBatch,
-  "clusterVersion" | "wallTimeMs" | "clockStepMs" | "isFull" | "isExpiryPaused"
+  | "clusterVersion"
+  | "wallTimeMs"
+  | "clockStepMs"
+  | "isFull"
+  | "isExpiryPaused"
+  | "deleteBytesMax"
 >;
 
 /** The most bytes that the protobuf tag and length before a command take in a batch. */
@@ -75,6 +80,7 @@ export function encodeCommandBatch(
     clockStepMs = 0,
     isFull,
     isExpiryPaused,
+    deleteBytesMax = 0,
   }: BatchStamp = {},
 ): Uint8Array {
   assert(timeMs >= 0, () => `Log time is negative: ${timeMs}`);
@@ -88,6 +94,7 @@ export function encodeCommandBatch(
   if (clockStepMs !== 0) writer.int64(5, clockStepMs);
   if (isFull) writer.nonzero(6, 1);
   if (isExpiryPaused) writer.nonzero(7, 1);
+  writer.nonzero(8, deleteBytesMax);
   return writer.finish();
 }
 

@@ -76,9 +76,12 @@ export const DELETE_ADVICE =
 export class CommandBudget {
   /** The sum of all calls of {@linkcode reserveCopy}. Differences are equal on all replicas. */
   copiedBytes = 0;
+  /** The most that one revision of the current log entry may delete, for lack of disk space. */
+  deleteBytesMax = Infinity;
   readonly #store: CommandBudgetNeeds;
   #work = 0;
   #derivedBytes = 0;
+  #deletedBytes = 0;
   #isCheckOutdated = false;
   /** Counting ends once this is set, because replicas notice it at different pauses. */
   #refusal: ErrorResult | null = null;
@@ -89,7 +92,7 @@ export class CommandBudget {
 
   begin({ checkedAtWork }: Command): void {
     const { state, limits } = this.#store;
-    this.#work = this.#derivedBytes = 0;
+    this.#work = this.#derivedBytes = this.#deletedBytes = 0;
     this.#refusal = null;
     this.#isCheckOutdated = checkedAtWork !== undefined &&
       state.work - checkedAtWork > limits.uncheckedWorkMax;
@@ -145,6 +148,17 @@ export class CommandBudget {
       "REQUEST_TOO_LARGE",
       "The deleted keys, index entries and copied messages of the write count as " +
         `${this.#derivedBytes} bytes or more, at most ${max} (derivedBytesMax). ${DELETE_ADVICE}`,
+    );
+  }
+
+  /** Counts bytes of deleted keys and index entries, which take disk space until a compaction. */
+  reserveDeleteRoom(bytes: number): void {
+    this.#deletedBytes += bytes;
+    if (this.#deletedBytes <= this.deleteBytesMax) return;
+    this.#refusal ??= errorResult(
+      "DISK_FULL",
+      `The deleted keys and index entries count as ${this.#deletedBytes} bytes or more, and the ` +
+        `disks have room for ${this.deleteBytesMax} at once. ${DELETE_ADVICE}`,
     );
   }
 

@@ -7,13 +7,14 @@
  */
 
 import type { Steps } from "../base/scheduler.ts";
+import { deletedBytesOf } from "./delete_cost.ts";
 import type { KeyRecord } from "./key_index/key_index.ts";
 import type { StoreParts } from "./parts.ts";
 import type { Key } from "./range.ts";
 
 export type BatchParts = Pick<
   StoreParts,
-  "mvcc" | "keys" | "expired" | "limits"
+  "mvcc" | "keys" | "expired" | "limits" | "budget"
 >;
 
 export interface BatchOptions {
@@ -33,7 +34,7 @@ export interface Batch {
 /** Deletes the first of these keys in one revision. A null only lets a long search pause. */
 export function* deleteBatch(
   records: Iterable<KeyRecord | null>,
-  { mvcc, keys, expired, limits }: BatchParts,
+  { mvcc, keys, expired, limits, budget }: BatchParts,
   { skips, firstRevision }: BatchOptions = {},
 ): Steps<Batch> {
   const revision = mvcc.revision + 1;
@@ -42,16 +43,18 @@ export function* deleteBatch(
   let deleted = 0;
   let visited = 0;
   let bytes = 0;
+  let roomBytes = budget.deleteBytesMax;
   for (const record of records) {
     while (!keys.pace.take()) yield;
     if (record === null) continue;
     const isFull = mvcc.nextPosition >= endPosition ||
-      bytes >= limits.queryDeleteBatchBytes ||
+      bytes >= limits.queryDeleteBatchBytes || roomBytes <= 0 ||
       ++visited > limits.deleteBatchVisitsMax;
     if (isFull) return { deleted, next: record.key };
     bytes += record.key.length;
     if (skips?.(record)) continue;
     bytes += record.valueBytes;
+    roomBytes -= deletedBytesOf(record.key);
     const isExpired = expired.has(record);
     if (!isExpired) deleted++;
     keys.deleteRecord(record, revision, { isExpired, firstRevision });

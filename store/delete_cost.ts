@@ -14,13 +14,22 @@ import { entriesBytes, ENTRY_OVERHEAD_BYTES } from "./indexes/entries.ts";
 import type { IndexUpkeep } from "./indexes/upkeep.ts";
 import type { KeyRecord } from "./key_index/key_index.ts";
 import type { Pace } from "./pace.ts";
+import type { Key } from "./range.ts";
 
 /** A deleted key is also an event for watchers, and may leave a lease or the order of expiry. */
 const KEY_WEIGHT = 2;
 
+/** What the delete of a key counts as, without its index entries. */
+export function deletedBytesOf(key: Key): number {
+  return KEY_WEIGHT * (key.length + ENTRY_OVERHEAD_BYTES);
+}
+
 export interface DeleteCostNeeds {
   readonly indexUpkeep: Pick<IndexUpkeep, "covering" | "storedTuples">;
-  readonly budget: Pick<CommandBudget, "meter" | "reserve" | "reserveBytes">;
+  readonly budget: Pick<
+    CommandBudget,
+    "meter" | "reserve" | "reserveBytes" | "reserveDeleteRoom"
+  >;
 }
 
 /**
@@ -35,9 +44,8 @@ export function* reserveDelete(
 ): Steps<Tuples[] | undefined> {
   const { key } = record;
   const { meter } = budget;
-  if (!isKeyFree) {
-    budget.reserveBytes(KEY_WEIGHT * (key.length + ENTRY_OVERHEAD_BYTES));
-  }
+  if (!isKeyFree) budget.reserveBytes(deletedBytesOf(key));
+  budget.reserveDeleteRoom(deletedBytesOf(key));
   if (meter(workToWrite(key.length))) yield;
   const indexes = indexUpkeep.covering(key);
   if (indexes === null) return undefined;
@@ -46,6 +54,7 @@ export function* reserveDelete(
     if (isUnindexable(tuples)) continue;
     const bytes = entriesBytes(key, tuples);
     budget.reserveBytes(bytes);
+    budget.reserveDeleteRoom(bytes);
     budget.reserve(tuples.length * WORK.row + bytes * WORK.writtenByte);
   }
   return stored;
@@ -83,4 +92,7 @@ export class DeleteAllowance {
   reserveBytes(bytes: number): void {
     this.#bytes += bytes;
   }
+
+  /** The limit of bytes already takes the disk space into account. */
+  reserveDeleteRoom(): void {}
 }

@@ -22,7 +22,7 @@ import { WORK, workToCount, workToRead } from "../base/work.ts";
 import type { Tuples } from "../proto/formats/index_entry.ts";
 import type { Index } from "../proto/generated/kvstore.ts";
 import { AWAITS_EXPIRY, type CommandBudget } from "./command_budget.ts";
-import { reserveDelete } from "./delete_cost.ts";
+import { deletedBytesOf, reserveDelete } from "./delete_cost.ts";
 import { findDuplicateWrite } from "./duplicate_writes.ts";
 import type { ExpiredKeys } from "./expired_keys.ts";
 import {
@@ -275,6 +275,7 @@ export class Execution {
       isOneKey(range) && this.#store.indexUpkeep.covering(range.start) === null
     ) {
       this.budget.reserve(WORK.row);
+      this.budget.reserveDeleteRoom(deletedBytesOf(range.start));
     } else (this.#deletes ??= []).push(range);
     if (this.#announced === null) return;
     const count = isOneKey(range) ? 1 : this.mvcc.count(range, 0);

@@ -21,7 +21,11 @@ import { assert } from "../base/errors.ts";
 import type { Mutable } from "../base/protobuf.ts";
 import type { Steps } from "../base/scheduler.ts";
 import { WORK, workToCount } from "../base/work.ts";
-import { AWAITS_EXPIRY, POSTPONED } from "./command_budget.ts";
+import {
+  AWAITS_EXPIRY,
+  type CommandBudget,
+  POSTPONED,
+} from "./command_budget.ts";
 import {
   DeleteAllowance,
   type DeleteCostNeeds,
@@ -59,6 +63,7 @@ const NO_ROOM = errorResult(
 export interface ExpiryNeeds extends Pick<DeleteCostNeeds, "indexUpkeep"> {
   readonly mvcc: Mvcc;
   readonly keys: Keys;
+  readonly budget: Pick<CommandBudget, "deleteBytesMax">;
   readonly expired: ExpiredKeys;
   readonly leases: Leases;
   readonly queues: Pick<Queues, "followExpiries">;
@@ -275,10 +280,10 @@ export class Expiry {
   }
 
   #allow(workMax: number): DeleteAllowance {
-    const { keys: { pace }, limits } = this.#store;
+    const { keys: { pace }, budget, limits } = this.#store;
     return new DeleteAllowance(pace, {
       workMax,
-      bytesMax: limits.derivedBytesMax,
+      bytesMax: Math.min(limits.derivedBytesMax, budget.deleteBytesMax),
     });
   }
 

@@ -30,7 +30,10 @@ export interface BatcherOptions {
   readonly id: string;
   readonly member: MemberId;
   readonly budgets: Pick<GroupBudgets, "forwardedBytes">;
-  readonly core: Pick<ReplicaStatus, "term" | "canPropose">;
+  readonly core: Pick<
+    ReplicaStatus,
+    "term" | "canPropose" | "applied" | "lastIndex"
+  >;
   readonly store: () => Pick<Store, "clusterVersion" | "isRestoring">;
   readonly clock: Pick<
     GroupClock,
@@ -46,6 +49,7 @@ export interface BatcherOptions {
     | "lacksSpace"
     | "lacksReserve"
     | "lacksDeleteRoom"
+    | "deleteBytesMax"
     | "headroomRefusal"
     | "isHandingOver"
   >;
@@ -73,6 +77,16 @@ export class Batcher {
   /** True if proposals of this node or of followers wait for the next entry. */
   get hasProposals(): boolean {
     return this.#options.proposals.queued + this.#forwarded.size > 0;
+  }
+
+  /**
+   * True while proposals wait until the log is applied. Only then does a full disk show how much
+   * room the deletes so far have left.
+   */
+  get awaitsApply(): boolean {
+    const { core, leadership } = this.#options;
+    return this.hasProposals && leadership.lacksSpace &&
+      core.applied < core.lastIndex;
   }
 
   /** True if the cluster version has risen, and no entry in the log has the new version yet. */
@@ -117,7 +131,7 @@ export class Batcher {
     const wallMs = clock.majorityWallMs;
     if (wallMs === null) return;
     let bytes = 0;
-    while (this.hasProposals) {
+    while (this.hasProposals && !this.awaitsApply) {
       // Copying and writing many large entries at once would hold up the heartbeats.
       if (bytes >= LIMITS.cycleAppendBytesMax) return outputs.wake();
       const { own, forwarded } = this.#forwarded.nextWith(proposals);
@@ -168,6 +182,7 @@ export class Batcher {
       clockStepMs,
       isFull,
       isExpiryPaused,
+      deleteBytesMax: this.#options.leadership.deleteBytesMax,
     };
     const data = encodeCommandBatch(timeMs, commands, stamp);
     const effects = step({ type: "propose", data });

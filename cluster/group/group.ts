@@ -454,7 +454,10 @@ export class Group {
     const { applier, reads, requests, syncs } = this.#parts;
     syncs.begin();
     if (this.#disk.isCommitOverdue) this.#disk.commit({ inBackground: true });
+    const batcher = this.#leading?.batcher;
+    const hasWaited = batcher?.awaitsApply;
     applier.apply();
+    if (hasWaited && !batcher.awaitsApply) this.#out.wake();
     reads.applied(this.store.appliedIndex);
     if (applier.isPaused) this.#passLongCommand();
     applier.deliverHistory();

@@ -97,7 +97,7 @@ export interface GroupOutputs {
   isDiskTight(): boolean;
   /** True if the disk is full, and what is left of its reserved space is needed for deletes. */
   isReserveLow(): boolean;
-  /** The disk space that this group's deletes may take; 0 for none, Infinity on an ample disk. */
+  /** How much this group may delete at once: 0 without any room, Infinity on an ample disk. */
   deleteRoomBytes(): number;
   /** True while further entries would take the space that a running compaction needs. */
   mustFreeSpaceFirst(): boolean;

@@ -21,6 +21,7 @@
  * @module
  */
 
+import { LIMITS } from "../../base/limits.ts";
 import type { RefusalCode } from "../../proto/generated/peer.ts";
 import type { Input } from "../../replicate/effect.ts";
 import { PROMOTION_LAG_MAX } from "../../replicate/leader.ts";
@@ -48,6 +49,8 @@ const RESIGN_TICKS = 10;
  * follower that can take over. Deletes and renewals of leases wait, too, so the time is short.
  */
 const HOLD_TICKS_MAX = 20;
+/** As long as deletes are accepted at all, a record with the most index entries fits. */
+const DELETE_BYTES_MIN = 2 * LIMITS.indexBytesPerRecordMax;
 
 // Reasons for a transfer. In the log, each follows the words "NODE handed over, because".
 export const STOPPING = "it is stopping";
@@ -174,6 +177,18 @@ export class Leadership {
   get lacksDeleteRoom(): boolean {
     return this.#space === "noDeleteRoom" ||
       this.#hasNoQuorumWithout(this.#withoutDeleteRoom);
+  }
+
+  /**
+   * The most that one revision may delete; undefined if the disks have room for any transaction.
+   * Followers don't report their exact room, so full followers count as nearly out of room.
+   */
+  get deleteBytesMax(): number | undefined {
+    const isUnknown = this.#hasNoQuorumWithout(this.#lowOnReserve) ||
+      this.lacksSpace && this.#space === "enough";
+    const bytes = isUnknown ? 0 : this.#options.outputs.deleteRoomBytes();
+    if (bytes >= LIMITS.derivedBytesMax) return undefined;
+    return Math.max(DELETE_BYTES_MIN, Math.floor(bytes));
   }
 
   /**

@@ -34,6 +34,11 @@ export interface CommandBatch {
    * deleted, and leases keep their keys.
    */
   readonly isExpiryPaused?: boolean | undefined;
+  /**
+   * Set if disk space is scarce: the most that one revision may delete, counted as for the limit
+   * `derivedBytesMax`. Every replica must be able to commit the entry.
+   */
+  readonly deleteBytesMax?: number | undefined;
 }
 
 export function readCommandBatch(reader: pb.Reader): CommandBatch {
@@ -44,6 +49,7 @@ export function readCommandBatch(reader: pb.Reader): CommandBatch {
   let $clockStepMs: CommandBatch["clockStepMs"];
   let $isFull: CommandBatch["isFull"];
   let $isExpiryPaused: CommandBatch["isExpiryPaused"];
+  let $deleteBytesMax: CommandBatch["deleteBytesMax"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -75,10 +81,14 @@ export function readCommandBatch(reader: pb.Reader): CommandBatch {
         $isExpiryPaused = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, 7);
+      case 64: {
+        $deleteBytesMax = reader.uint64("deleteBytesMax");
+        break;
+      }
+      default: reader.skipUnknown(tag, 8);
     }
   }
-  return { timeMs: $timeMs, commands: $commands, clusterVersion: $clusterVersion, wallTimeMs: $wallTimeMs, clockStepMs: $clockStepMs, isFull: $isFull, isExpiryPaused: $isExpiryPaused };
+  return { timeMs: $timeMs, commands: $commands, clusterVersion: $clusterVersion, wallTimeMs: $wallTimeMs, clockStepMs: $clockStepMs, isFull: $isFull, isExpiryPaused: $isExpiryPaused, deleteBytesMax: $deleteBytesMax };
 }
 
 /** A change requested by a client. */

@@ -130,7 +130,7 @@ Deno.test("disk maintenance: groups share the room for deletes, which leaves out
     run(spareMib, 10);
     return Math.ceil(maintenance.deleteRoomBytes / MIB);
   });
-  assertEquals(shares, [Infinity, 67, 17, 2, 0]);
+  assertEquals(shares, [Infinity, 17, 5, 1, 0]);
   for (const { disk } of replicas) disk.close();
 });
 

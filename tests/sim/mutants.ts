@@ -483,6 +483,22 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "false",
   },
   {
+    name: "delete-exceeds-disk",
+    test: "tests/cluster/group/group_test.ts",
+    what: "an atomic delete is applied although no disk could commit it",
+    file: "store.ts",
+    find: "batch?.deleteBytesMax || Infinity",
+    replace: "Infinity",
+  },
+  {
+    name: "deletes-pile-up-in-log",
+    test: "tests/cluster/group/group_test.ts",
+    what: "many deletes pass the same check of a full disk's room",
+    file: "cluster/group/batcher.ts",
+    find: "core.applied < core.lastIndex",
+    replace: "false",
+  },
+  {
     name: "deletes-spend-last-reserve",
     test: "tests/cluster/group/group_test.ts",
     what: "deletes use up the reserved space that a compaction needs",

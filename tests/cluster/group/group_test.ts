@@ -15,6 +15,7 @@ import type { WriteId } from "../../../proto/generated/kvstore.ts";
 import type { Settings } from "../../../base/config.ts";
 import { defaultSettings } from "../../harness/settings.ts";
 import { LIMITS } from "../../../base/limits.ts";
+import { rangeOf } from "../../../store/range.ts";
 import { LargeEntries } from "../../../cluster/disk/large_entries.ts";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
 import { versionAt } from "../disk/sqlite_rows.ts";
@@ -1794,6 +1795,53 @@ Deno.test("group: when most disks only have room for a compaction, deletes stay 
   world.deleteRoom.clear();
   world.tick(10);
   assertEquals(outcomes(), ["done", "done"]);
+});
+
+/** A leader with 100 keys of 20 KB on lease 1, and with just enough room to accept deletes. */
+function nearlyWithoutDeleteRoom() {
+  const { world, leader } = elected();
+  world.finish(
+    world.propose(leader, { type: "grant", lease: 1n, ttlMs: 600_000 }),
+  );
+  const keys = Array.from({ length: 100 }, (_, at) => `k${at}`.padEnd(20_000));
+  for (const key of keys) {
+    world.finish(world.propose(leader, { ...put(key), lease: 1n }));
+  }
+  for (const member of MEMBERS) {
+    world.full.add(member);
+    world.deleteRoom.set(member, 1);
+  }
+  world.tick(30);
+  return { world, leader, keys, left: () => leader.store.metrics.keys };
+}
+
+Deno.test("group: with little room, an atomic delete is refused, and batches and leases take smaller steps", () => {
+  const { world, leader, keys, left } = nearlyWithoutDeleteRoom();
+  const run = (request: Request) =>
+    world.finish(world.propose(leader, request));
+  const all = delRange({ start: "k", end: "l" });
+  run(all);
+  run(transact(...keys.map((key) => delRange(rangeOf(key)))));
+  assertEquals(left(), 100);
+  run({ ...all, batch: { sinceRevision: 0, requiresRead: false } });
+  assertEquals(left(), 73);
+  const { revision } = leader.store;
+  run({ type: "revoke", lease: 1n });
+  assertEquals([left(), leader.store.revision - revision >= 3], [0, true]);
+});
+
+Deno.test("group: on full disks, a delete enters the log only when the room after the last one is known", () => {
+  const { world, leader, keys, left } = nearlyWithoutDeleteRoom();
+  world.lost = ({ type }) => type === "append";
+  const calls = keys.slice(0, 2).map((key) => {
+    const call = world.propose(leader, delRange(rangeOf(key)));
+    world.run();
+    return call;
+  });
+  world.deleteRoom.set(leader.member, 0);
+  world.lost = () => false;
+  assertEquals(calls.map((call) => world.finish(call)), ["done", "DISK_FULL"]);
+  assertEquals(left(), 99);
 });
 
 Deno.test("group: only a replica with a full disk merges its key index for a few deleted keys", () => {
