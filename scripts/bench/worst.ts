@@ -180,8 +180,7 @@ if (import.meta.main) {
     at++
   ) {
     for await (const request of scenarios[at % scenarios.length]!(user)) {
-      const name = request.name +
-        (request.exemption === "rangeDelete" ? " (range)" : "");
+      const { name } = request;
       spans.push({ name, ...await spanOf(() => sendChecked(request)) });
     }
     await user.clear();

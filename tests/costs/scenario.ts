@@ -20,11 +20,8 @@ export interface WorstRequest {
   readonly send: () => Promise<unknown>;
   /** The limit that refuses the request. Default: the request succeeds. */
   readonly refusedBy?: keyof typeof LIMITS;
-  /**
-   * Why the request may do more work than one transaction: it only reads, only removes, is valid in
-   * etcd, or consists of several commands.
-   */
-  readonly exemption?: "read" | "removal" | "rangeDelete" | "etcd" | "series";
+  /** Why the request may do more work than one transaction: it only reads, or has many commands. */
+  readonly exemption?: "read" | "series";
 }
 
 /** Builds an expensive state, and yields requests. Each is sent before the scenario goes on. */

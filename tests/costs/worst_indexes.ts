@@ -145,7 +145,7 @@ async function* largeRecords(user: User): AsyncGenerator<WorstRequest, void> {
   yield {
     name: "deletes of large records",
     covers: "delete",
-    exemption: "removal",
+    refusedBy: "transactionWorkMax",
     send: () => user.transact(keys.map(del)),
   };
 }
@@ -187,7 +187,6 @@ async function* manyEntries(user: User): AsyncGenerator<WorstRequest, void> {
   yield {
     name: "a revert of the most entries",
     covers: "revert History.Revert",
-    exemption: "removal",
     send: () => user.call("History.Revert", { range: APP_RANGE, fromRevision }),
   };
   const revision = await user.revision();
@@ -215,7 +214,6 @@ async function* manyEntries(user: User): AsyncGenerator<WorstRequest, void> {
   yield {
     name: "the erase of a tenant with many entries",
     covers: "eraseTenant KeyValue.EraseTenant",
-    exemption: "removal",
     send: () => user.kv.tenants.erase("app"),
   };
 }
@@ -259,7 +257,7 @@ async function* manyRecords(user: User): AsyncGenerator<WorstRequest, void> {
   yield {
     name: "a delete of many records",
     covers: "delete",
-    exemption: "rangeDelete",
+    refusedBy: "derivedBytesMax",
     send: () => user.transact(repeated(delRange(APP))),
   };
 }

@@ -72,9 +72,14 @@ async function* manyKeys(user: User): AsyncGenerator<WorstRequest, void> {
     send: () => user.call("KeyValue.KeepAliveOnce", { lease: `${lease}` }),
   };
   yield {
+    name: "a delete of all keys in etcd",
+    covers: "KV.DeleteRange",
+    refusedBy: "derivedBytesMax",
+    send: () => user.callEtcd("KV.DeleteRange", APP_IN_ETCD),
+  };
+  yield {
     name: "the end of a large lease",
     covers: "revoke KeyValue.Revoke Lease.LeaseRevoke",
-    exemption: "removal",
     send: () => user.call("KeyValue.Revoke", { lease: `${lease}` }),
   };
 }
@@ -209,7 +214,7 @@ function* etcdOnManyKeys(user: User): Generator<WorstRequest> {
   yield {
     name: "comparisons of all keys in etcd",
     covers: "KV.Txn",
-    exemption: "etcd",
+    refusedBy: "transactionWorkMax",
     send: () =>
       user.callEtcd("KV.Txn", {
         compare,
@@ -263,7 +268,6 @@ async function* largeValues(user: User): AsyncGenerator<WorstRequest, void> {
   yield {
     name: "a delete that returns large values",
     covers: "KV.DeleteRange",
-    exemption: "rangeDelete",
     send: () =>
       user.callEtcd("KV.DeleteRange", { ...APP_IN_ETCD, prev_kv: true }),
   };
@@ -315,10 +319,7 @@ function* refusalsOnLargeValues(
   };
 }
 
-/**
- * etcd accepts thousands of such comparisons, and their shard waits for all of them. So this is
- * not the most expensive request, but one that exceeds the budget of dkv's own transactions.
- */
+/** Nesting lets a transaction of etcd have thousands of comparisons. */
 function nestedComparisons(user: User, key: string): WorstRequest {
   const compare = times(60, () => ({
     key: Buffer.from(key),
@@ -326,11 +327,11 @@ function nestedComparisons(user: User, key: string): WorstRequest {
     target: "VALUE",
     value: Buffer.from("a"),
   }));
-  const nested = times(3, () => ({ request_txn: { compare } }));
+  const nested = times(60, () => ({ request_txn: { compare } }));
   return {
     name: "nested comparisons of large values in etcd",
     covers: "KV.Txn",
-    exemption: "etcd",
+    refusedBy: "transactionWorkMax",
     send: () => user.callEtcd("KV.Txn", { success: [...nested, ETCD_WRITE] }),
   };
 }
@@ -341,7 +342,7 @@ async function* longKeys(user: User): AsyncGenerator<WorstRequest, void> {
   yield {
     name: "a delete of long keys",
     covers: "delete KeyValue.Delete",
-    exemption: "rangeDelete",
+    refusedBy: "derivedBytesMax",
     send: () => user.call("KeyValue.Delete", { range }),
   };
 }

@@ -161,7 +161,6 @@ async function* largeMessages(user: User): AsyncGenerator<WorstRequest, void> {
   yield {
     name: "results of large messages",
     covers: "finish",
-    exemption: "removal",
     send: () =>
       user.transact(
         held.splice(count / 2).map((message) => ({
@@ -183,7 +182,7 @@ async function* largeMessages(user: User): AsyncGenerator<WorstRequest, void> {
   yield {
     name: "a clear of large messages",
     covers: "changeMessages",
-    exemption: "removal",
+    refusedBy: "transactionWorkMax",
     send: () => user.transact(repeated(changeAll("clear"))),
   };
 }
@@ -229,7 +228,7 @@ async function* manyMessages(user: User): AsyncGenerator<WorstRequest, void> {
   yield {
     name: "a cancel of many messages",
     covers: "changeMessages",
-    exemption: "removal",
+    refusedBy: "transactionWorkMax",
     send: () => user.transact(repeated(changeAll("cancel"))),
   };
 }

@@ -32,6 +32,7 @@ import { damageIn } from "./disk.ts";
 import { History } from "./history.ts";
 import type { Machine } from "./machine.ts";
 import { Oracle } from "./oracle.ts";
+import { hasBacklogs } from "./plan.ts";
 import { Random } from "./random.ts";
 import { SimReplica } from "./replica.ts";
 import { must, Violation } from "./violation.ts";
@@ -126,7 +127,9 @@ export class SimGroup {
       }
     };
     const names = (prefix: string, length: number) =>
-      shard ? [] : Array.from({ length }, (_, i) => `${prefix}${i + 1}`);
+      shard || hasBacklogs(plan)
+        ? []
+        : Array.from({ length }, (_, i) => `${prefix}${i + 1}`);
     this.clients = [
       ...names("c", plan.clients),
       ...names("d", plan.denoKvClients),

@@ -315,12 +315,28 @@ function withSplits(plan: Plan, random: Random): Plan {
   if (last === undefined) return plan;
   const shards = random.pick([1, 1, 2]);
   const database = { ...last, name: SPLIT_DATABASE, shards };
+  // A batch of the expiry has a few keys, a lease ends at once with up to 14, and an entry is
+  // full after a few rows.
+  const backlogs = plan.seed % 4 === 3 && {
+    expiryBatchWork: random.pick([1, 4]),
+    derivedBytesMax: 2000,
+    entryWrittenBytesMax: random.pick([1, 500]),
+  };
   // The clients of that database are no users, so authentication would lock them out.
   return {
     ...plan,
     databases: plan.databases.with(-1, database),
     hasAdministrator: false,
+    limits: { ...plan.limits, ...backlogs },
   };
+}
+
+/**
+ * True if keys expire, and leases end, in tiny batches. Only the database that splits then has
+ * clients, because the model of the other groups predicts each revision.
+ */
+export function hasBacklogs({ limits }: Plan): boolean {
+  return limits.expiryBatchWork !== undefined;
 }
 
 interface Outline {

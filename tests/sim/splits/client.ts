@@ -26,6 +26,7 @@ import { delBatch, nextBatch } from "../../store/requests.ts";
 import { attemptAt, type Failure } from "../attempt.ts";
 import type { Cluster } from "../cluster.ts";
 import { SPLIT_DATABASE } from "../plan.ts";
+import { hasBacklogs } from "../plan.ts";
 import { Random } from "../random.ts";
 import { must } from "../violation.ts";
 import type { DatabaseModel, Write } from "./database_model.ts";
@@ -113,7 +114,9 @@ export class SplitClient {
     this.#quotas = quotas;
     this.#name = `s${number}`;
     this.#random = new Random(cluster.plan.seed, this.#name);
-    this.#requests = new Requests(this.#random, number);
+    this.#requests = new Requests(this.#random, number, {
+      hasBacklogs: hasBacklogs(this.#cluster.plan),
+    });
     this.#locker = new Locker(this.#random);
     this.#layout = directory.layout;
     this.#shardKey = this.#random.pick(SHARD_KEYS);

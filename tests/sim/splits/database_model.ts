@@ -22,6 +22,7 @@ import type {
   Request,
   TransactRequest,
 } from "../../../store/command.ts";
+import { AWAITS_EXPIRY, POSTPONED } from "../../../store/command_budget.ts";
 import { isOneKey, type Key } from "../../../store/range.ts";
 import type { OperationResult, Result } from "../../../store/result.ts";
 import type { LeaseTimes } from "../checks/leases.ts";
@@ -81,6 +82,8 @@ export class DatabaseModel {
   /** In the order of their commits. A restore must bring back the state after any of them. */
   readonly changes: StampedChange[] = [];
   readonly #locks = new LockModel();
+  /** The deletes of locks in the current entry. */
+  #lockDeletes: readonly Change[] = [];
   /** The keys that don't expire. */
   readonly #values = new Map<
     Key,
@@ -122,11 +125,22 @@ export class DatabaseModel {
    * Ends the leases that a log entry has let expire, which happens before its commands. The shard
    * has applied the whole entry, and `revoked` are the leases that its commands have ended.
    */
-  beginEntry(shard: ModelledShard, revoked: readonly bigint[]): void {
+  beginEntry(
+    shard: ModelledShard,
+    { revoked, changes }: {
+      revoked: readonly bigint[];
+      changes: readonly Change[];
+    },
+  ): void {
+    this.#lockDeletes = changes.filter(({ type, key }) =>
+      type === "delete" && isLockKey(key)
+    );
     for (const [lease, key] of this.#leases) {
-      if (!owns(shard.range, key) || shard.store.leaseInfo(lease)) continue;
+      if (
+        !owns(shard.range, key) || shard.store.leaseInfo(lease)?.remainingMs
+      ) continue;
       if (revoked.includes(lease)) continue;
-      this.#endLease(lease);
+      this.#leases.delete(lease);
       this.#leaseTimes().expired({ lease, revisionBefore: 0 });
       this.#count("leases expired");
     }
@@ -146,6 +160,8 @@ export class DatabaseModel {
         () => `${where} is refused, but was applied before`,
       );
       if (result.code === "WRONG_SHARD") this.#count("writes refused");
+      if (result === POSTPONED) this.#count("writes postponed");
+      if (result === AWAITS_EXPIRY) this.#count("writes held");
       return;
     }
     if (write.effect !== null) {
@@ -200,7 +216,19 @@ export class DatabaseModel {
     result: Result | OperationResult,
   ): void {
     const revision = "revision" in result ? result.revision : 0;
+    this.#releaseLocks(revision);
     switch (request.type) {
+      case "range":
+        return must(
+          result.type === "range" &&
+            result.entries.every(({ lease }) =>
+              deadlineOf(lease) > shard.store.wallTimeMs
+            ),
+          "no command sees an expired key",
+          () => `at index ${shard.index}`,
+        );
+      case "keepAlive":
+        return this.#checkAlive(request.lease);
       case "revert":
         this.#count("reverts");
         this.#revertedRevision = request.toRevision!;
@@ -212,6 +240,7 @@ export class DatabaseModel {
       case "put": {
         const { key, lease } = request;
         const text = textOf(request.value);
+        if (lease !== 0n) this.#checkAlive(lease);
         if (isExpiring(key)) return;
         if (isLockKey(key)) {
           return this.#locks.enter(key, { lease, token: revision });
@@ -232,7 +261,7 @@ export class DatabaseModel {
       case "grant":
         return void this.#leases.set(request.lease, request.key!);
       case "revoke":
-        return this.#endLease(request.lease);
+        return void this.#leases.delete(request.lease);
       case "createIndexes":
         return this.#createIndex(shard, request.indexes[0]!.prefix);
       case "schedule":
@@ -246,6 +275,14 @@ export class DatabaseModel {
         this.#stamp(shard, request.queue + request.id, null);
         return this.queues.finish(request.id);
     }
+  }
+
+  #checkAlive(lease: bigint): void {
+    must(
+      this.#leases.has(lease),
+      "an ended lease takes no renewal and no key",
+      () => `${lease}`,
+    );
   }
 
   /** A declaration serves the tenants that its shard owns, wherever later splits take them. */
@@ -323,9 +360,16 @@ export class DatabaseModel {
     );
   }
 
-  #endLease(lease: bigint): void {
-    this.#leases.delete(lease);
-    this.#locks.endLease(lease);
+  /**
+   * An ended lease keeps its lock until its batch comes. Follows these batches up to a revision.
+   */
+  #releaseLocks(throughRevision: number): void {
+    for (const { revision, previous } of this.#lockDeletes) {
+      if (revision > throughRevision || this.#leases.has(previous!.lease)) {
+        continue;
+      }
+      this.#locks.endLease(previous!.lease);
+    }
   }
 
   #stamp({ store }: ModelledShard, name: string, text: string | null): void {
@@ -334,6 +378,8 @@ export class DatabaseModel {
 
   /** Checks a shard after an entry. `changes` are the entry's changes of the shard's own keys. */
   endEntry(shard: ModelledShard, changes: readonly Change[]): void {
+    if (shard.store.leases.ending) this.#count("leases ending");
+    this.#releaseLocks(Infinity);
     this.#locks.compare(shard);
     this.queues.compare(shard);
     for (const change of changes) {
@@ -363,7 +409,7 @@ export class DatabaseModel {
     const { lease } = previous!;
     must(
       isDeadline(lease)
-        ? deadlineOf(lease) <= store.wallTimeMs
+        ? deadlineOf(lease) <= store.expiry.untilMs
         : !this.#leases.has(lease),
       "keys don't expire early",
       () => `${key} with the lease ${lease} is deleted at ${store.wallTimeMs}`,
@@ -384,7 +430,8 @@ export class DatabaseModel {
       () => `${key} is ${found} at index ${index}, expected ${expected}`,
     );
     must(
-      !value || isDeadline(value.lease) || this.#leases.has(value.lease),
+      !value || isDeadline(value.lease) || this.#leases.has(value.lease) ||
+        store.expiry.isBehind && store.leaseInfo(value.lease) !== null,
       "keys end with their lease",
       () => `${key} outlives the lease ${value?.lease} at index ${index}`,
     );

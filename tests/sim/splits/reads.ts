@@ -16,7 +16,7 @@ import {
   rangeAfter,
   type StoredEntry,
 } from "../../../store/range.ts";
-import { isDeadline } from "../../../proto/formats/deadline.ts";
+import { deadlineOf, isDeadline } from "../../../proto/formats/deadline.ts";
 import { indexQuery } from "../../store/requests.ts";
 import { answerOf } from "../../store/indexes/index_model.ts";
 import { isSameEntry, show, textOf } from "../checks/states.ts";
@@ -36,6 +36,8 @@ export interface Read {
 export interface ReadReply {
   readonly type: "read";
   readonly revision: number;
+  /** The Unix time in the replica's log, by which a read of the present must hide keys. */
+  readonly expiredUntilMs: number;
   /** The code of the error if the index can't be queried. */
   readonly entries: readonly StoredEntry[] | string;
 }
@@ -61,7 +63,12 @@ export function readAt(gate: ReadGate, read: Read, reader: Reader): ReadReply {
   const { range, index } = read;
   const access = { type: "read", range } as const;
   using views = gate.open(access, reader);
-  const reply = { type: "read", revision: views.keys.revision } as const;
+  const { expiredUntilMs } = views.timeline.state;
+  const reply = {
+    type: "read",
+    revision: views.keys.revision,
+    expiredUntilMs,
+  } as const;
   if (isOneKey(range)) {
     const entry = gate.get(access, reader);
     return { ...reply, entries: entry === null ? [] : [entry] };
@@ -101,6 +108,9 @@ export function checkRead(
     read.allowStale && isDeadline(lease) &&
     !entries.some((entry) => entry.key === key);
   const expected = history.entriesAt(revision, isWanted)
+    .filter(({ lease }) =>
+      read.revision !== 0 || deadlineOf(lease) > reply.expiredUntilMs
+    )
     .filter((entry) => !mayBeHidden(entry));
   if (read.index) {
     expected.sort((left, right) => fieldOf(left) - fieldOf(right));

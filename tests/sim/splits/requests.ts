@@ -7,7 +7,8 @@
 
 import type { Store } from "../../../store.ts";
 import type { Request } from "../../../store/command.ts";
-import type { Key } from "../../../store/range.ts";
+import { prefixRange } from "../../../store/indexes/layout.ts";
+import { type Key, readOf } from "../../../store/range.ts";
 import { messagesIn } from "../../store/queues/queue_model.ts";
 import {
   atomic,
@@ -42,10 +43,13 @@ export class Requests {
    * The number of the client, which makes its listeners differ from the listeners of other clients.
    */
   readonly #number: number;
+  readonly #hasBacklogs: boolean;
   /** The lease that the client has asked for last, by shard key. It may have ended since. */
   readonly #leases = new Map<Key, bigint>();
 
-  constructor(random: Random, number: number) {
+  /** With `hasBacklogs`, many keys end together. */
+  constructor(random: Random, number: number, { hasBacklogs = false } = {}) {
+    this.#hasBacklogs = hasBacklogs;
     this.#random = random;
     this.#number = number;
   }
@@ -60,6 +64,9 @@ export class Requests {
     const value = JSON.stringify({ a: random.below(5), sequence });
     const count = atomic(counterOf(shardKey), "1");
     const kind = random.below(40);
+    if (this.#hasBacklogs && random.chance(400)) {
+      return this.#useLease(shardKey, sequence);
+    }
     if (kind < 8) return put(record, value);
     if (kind < 14) return transact(count, put(record, value));
     if (kind < 15) return del(record);
@@ -92,6 +99,17 @@ export class Requests {
     const ttlMs = random.pick(TTL_MS);
     const lease = this.#leases.get(shardKey);
     const kind = random.below(10);
+    if (this.#hasBacklogs && random.chance(400)) {
+      const prefix = expiringOf(shardKey);
+      const expiry = kind < 5 || lease === undefined
+        ? { ttlMs: 200 }
+        : { lease };
+      const puts = Array.from(
+        { length: 20 },
+        (_, at) => ({ ...put(prefix + at, `${sequence}`), ...expiry }),
+      );
+      return transact(readOf(prefixRange(prefix), {}), ...puts);
+    }
     if (kind < 2) return { ...put(key, `${sequence}`), ttlMs };
     if (lease === undefined || kind < 4) {
       this.#leases.set(shardKey, BigInt(sequence));

@@ -117,7 +117,7 @@ export class ShardOracle extends Oracle {
         ? request.lease
         : []
     );
-    this.#model.beginEntry(this, revoked);
+    this.#model.beginEntry(this, { revoked, changes });
     for (const [at, command] of commands.entries()) {
       this.#model.apply(this, command, results[at]!.result);
     }
