@@ -82,7 +82,9 @@ function runsOnNode(args: readonly string[]): boolean {
   const mayAsk = DKV_PASSWORD === undefined &&
     (DKV_USER !== undefined || has(/^-+user|dkv:.*@/i));
   const mayUseDefaultCas = has(/^-+certs|dkvs:/i) || DKV_CERT && !DKV_CA;
-  return Object.hasOwn(KEY_COMMANDS, args[0] ?? "") && !mayAsk &&
+  // The delete of a range can take long, and catches Ctrl-C.
+  const deletesRange = args[0] === "del" && has(/^-+(prefix|from|to)\b/);
+  return Object.hasOwn(KEY_COMMANDS, args[0] ?? "") && !mayAsk && !deletesRange &&
     !mayUseDefaultCas && !has(/^-$|^-+file|denokv\//) && canReadCertificates();
 }
 

@@ -46,7 +46,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "batch-deletes-later-writes",
-    seed: 2,
+    seed: 12,
     what:
       "a later batch of a delete takes keys that were written after the first",
     file: "store/operations/delete_in_batches.ts",
