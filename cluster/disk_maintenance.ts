@@ -113,7 +113,10 @@ export interface MaintainedReplica extends ShrinkableReplica {
 export interface DiskMaintenanceOptions {
   /** The path of the data directory, for messages. */
   readonly directory: string;
-  readonly files: Pick<ReplicaFiles, "journal" | "spareBytes" | "reserve">;
+  readonly files: Pick<
+    ReplicaFiles,
+    "journal" | "spareBytes" | "reserve" | "indexMemory"
+  >;
   readonly scheduler: Scheduler;
   /** The memory of the process. Default: no limit. */
   readonly memoryBytesMax?: number | undefined;
@@ -357,6 +360,7 @@ export class DiskMaintenance {
     const pendingBytes = this.#pendingBytes;
     this.#roomBytes = files.spareBytes - pendingBytes;
     this.#lastResortBytes = files.reserve.roomBytes - pendingBytes;
+    files.indexMemory.diskRoomBytes = this.#lastResortBytes;
     if (this.#ticks - this.#filledTick <= SETTLE_TICKS) {
       this.#settledBytes = Math.max(0, this.#roomBytes);
     }

@@ -34,6 +34,11 @@ const DEFAULT_BYTES = 32 * MIB;
 const MEMTABLES_PART = 1 / 5;
 /** No memtable grows beyond this size, which a start replays in a few tenths of a second. */
 const MEMTABLE_BYTES_MAX = 32 * MIB;
+/**
+ * The memtables also stay within this part of the disk's room. While a memtable is merged, it is on
+ * the disk twice, as a log and as a run, which could take the room that a compaction needs.
+ */
+const DISK_ROOM = { part: 1 / 6, bytesMin: 4 * MIB } as const;
 const TREES_PER_REPLICA = 2;
 /** The share of its room that the cache keeps while the process is short of memory. */
 const TIGHT_CACHE_PART = 1 / 8;
@@ -44,6 +49,8 @@ export class IndexMemory {
   readonly cache: PageCache = new PageCache();
   /** The node sets this flag while its process is short of memory. */
   isTight = false;
+  /** The node sets this to the free space of its disk, including the reserve. */
+  diskRoomBytes = Infinity;
   /** The size of the memtables of each share that has reported one. */
   readonly #memtables = new Map<MemoryShare, number>();
   #memtableBytes = 0;
@@ -63,7 +70,10 @@ export class IndexMemory {
    * one busy replica may take all of that room. Otherwise, each tree may keep an equal part.
    */
   get memtableBytesMax(): number {
-    const allBytesMax = MEMTABLES_PART * this.bytesMax;
+    const allBytesMax = Math.min(
+      MEMTABLES_PART * this.bytesMax,
+      Math.max(DISK_ROOM.bytesMin, DISK_ROOM.part * this.diskRoomBytes),
+    );
     if (this.#memtableBytes < allBytesMax) return MEMTABLE_BYTES_MAX;
     const trees = TREES_PER_REPLICA * this.#memtables.size;
     return Math.min(MEMTABLE_BYTES_MAX, allBytesMax / trees);

@@ -10,6 +10,7 @@ import {
   type MaintainedReplica,
 } from "../../cluster/disk_maintenance.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
+import { IndexMemory, MemoryShare } from "../../store/lsm/memory.ts";
 import { ManualClock } from "../harness/manual_clock.ts";
 import { journalInMemory } from "./disk/segments_in_memory.ts";
 import { versionAt } from "./disk/sqlite_rows.ts";
@@ -21,6 +22,7 @@ function node(replicas: MaintainedReplica[] = []) {
   const files = {
     journal: journalInMemory(),
     spareBytes: Infinity,
+    indexMemory: new IndexMemory(512 * MIB),
     reserve: { provideFor() {}, unclaimedBytes: 0, roomBytes: Infinity },
   };
   const maintenance = new DiskMaintenance({
@@ -147,4 +149,14 @@ Deno.test("disk maintenance: followers wait only for a compaction that is about 
   disk.saveStoreState({ ...disk.storeState, compactRevision: 1 });
   assertEquals(waits(), [false, true]);
   disk.close();
+});
+
+Deno.test("disk maintenance: the memtables shrink with the room, so that their merges fit", () => {
+  const { files: { indexMemory }, run } = node();
+  indexMemory.report(new MemoryShare(indexMemory), 30 * MIB);
+  const sizes = [5000, 56, -40, -64].map((spareMib) => {
+    run(spareMib, 10);
+    return indexMemory.memtableBytesMax / MIB;
+  });
+  assertEquals(sizes, [32, 10, 2, 2]);
 });

@@ -8,6 +8,7 @@ import { fileBytes } from "../../cluster/disk/free_space.ts";
 import { ReplicaStorage } from "../../cluster/disk/replica_storage.ts";
 import { DiskMaintenance } from "../../cluster/disk_maintenance.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
+import { IndexMemory } from "../../store/lsm/memory.ts";
 import { ManualClock } from "../harness/manual_clock.ts";
 import { directoryTest } from "../harness/needs.ts";
 import { journalInMemory } from "./disk/segments_in_memory.ts";
@@ -44,6 +45,7 @@ function halfEmpty(directory: string, count: number) {
   const files = {
     journal,
     spareBytes: Infinity,
+    indexMemory: new IndexMemory(512 * MIB),
     reserve: { provideFor() {}, unclaimedBytes: 0, roomBytes: Infinity },
   };
   const maintenance = new DiskMaintenance({

@@ -10,6 +10,7 @@ import { PAGE_BYTES } from "../../../cluster/disk/schema.ts";
 import type { Checkpointer } from "../../../cluster/disk/wal.ts";
 import { DiskMaintenance } from "../../../cluster/disk_maintenance.ts";
 import { mergeInBackground } from "../../../cluster/group/background_merge.ts";
+import { IndexMemory } from "../../../store/lsm/memory.ts";
 import { ManualClock } from "../../harness/manual_clock.ts";
 import { directoryTest } from "../../harness/needs.ts";
 import { applyOne, compact, delRange, put } from "../../store/requests.ts";
@@ -104,6 +105,7 @@ Deno.test("background merge: a defragmentation frees the index's space of delete
     files: {
       journal,
       spareBytes: Infinity,
+      indexMemory: new IndexMemory(512 * MIB),
       reserve: { provideFor() {}, unclaimedBytes: 0, roomBytes: Infinity },
     },
     scheduler: new Scheduler(clock),
