@@ -18,12 +18,14 @@
  * thousands of calls on one key take only a few round trips.
  *
  * Ranges have no order, with one exception. The first batch of a range's delete is a *barrier*,
- * which all later writes follow. Otherwise, a retry of that batch could delete what they wrote.
+ * which the later writes that may be in its range follow. Otherwise, a retry of that batch could
+ * delete what they wrote.
  *
  * @see docs/decisions.md#the-store-keeps-the-order-of-calls-and-the-client-names-it
  * @module
  */
 
+import type { Range } from "../../proto/generated/kvstore_client.ts";
 import { type FullTarget, isKey } from "../keys.ts";
 
 /** What the order needs to know of a call. */
@@ -32,8 +34,8 @@ export interface OrderedCall<Call> {
   readonly sequence: number;
   /** Its keys, as {@linkcode namesOf} returns them. */
   readonly keys: readonly string[];
-  /** True if all later writes must follow this call, whatever their keys are. */
-  readonly isBarrier?: boolean;
+  /** Set for a barrier: the result of {@linkcode commonPrefixOf} for its range. */
+  readonly barrierPrefix?: string | undefined;
   readonly settled: boolean;
   readonly isInFlight: boolean;
   /** The calls that must be settled before this call is sent. */
@@ -76,6 +78,13 @@ export function namesOf(targets: readonly FullTarget[]): readonly string[] {
   );
 }
 
+/** The ASCII text with which the names of all keys of a range begin; it may be empty. */
+export function commonPrefixOf({ start, end }: Range): string {
+  let length = 0;
+  while (start[length]! < 0x80 && start[length] === end[length]) length++;
+  return decoder.decode(start.subarray(0, length));
+}
+
 function isText(target: FullTarget): target is string {
   return typeof target === "string";
 }
@@ -91,6 +100,10 @@ export class CallOrder<Call extends OrderedCall<Call>> {
   /** The latest barrier, while any is unsettled. Each barrier follows the barrier before it. */
   #lastBarrier: Call | null = null;
   #unsettledBarriers = 0;
+  /**
+   * The prefix of the only unsettled barrier. With several, it is empty, and so covers all keys.
+   */
+  #barrierPrefix = "";
 
   /** The reads of a key since its latest write. Some may be settled. */
   readsOn(key: string): readonly Call[] | null {
@@ -99,10 +112,11 @@ export class CallOrder<Call extends OrderedCall<Call>> {
 
   /** Adds a new call, and puts the calls that it must follow into its field `earlier`. */
   add(call: Call): void {
-    if (this.#lastBarrier !== null && call.sequence > 0) {
+    if (this.#lastBarrier !== null && this.#followsBarrier(call)) {
       (call.earlier ??= []).push(this.#lastBarrier);
     }
-    if (call.isBarrier) {
+    if (call.barrierPrefix !== undefined) {
+      this.#barrierPrefix = this.#lastBarrier ? "" : call.barrierPrefix;
       this.#lastBarrier = call;
       this.#unsettledBarriers++;
     }
@@ -130,7 +144,7 @@ export class CallOrder<Call extends OrderedCall<Call>> {
    * keeps them in `earlier`, so that the calls behind it wait for them instead of overtaking them.
    */
   remove(call: Call): void {
-    if (call.isBarrier && --this.#unsettledBarriers === 0) {
+    if (call.barrierPrefix !== undefined && --this.#unsettledBarriers === 0) {
       this.#lastBarrier = null;
     }
     for (const key of call.keys) {
@@ -143,6 +157,13 @@ export class CallOrder<Call extends OrderedCall<Call>> {
     );
     call.earlier = left?.length ? left : null;
     call.follows = null;
+  }
+
+  /** A barrier may wait for the expiry of its range, and must not hold up writes of other keys. */
+  #followsBarrier({ sequence, keys }: Call): boolean {
+    return sequence > 0 &&
+      (keys.length === 0 ||
+        keys.some((key) => key.startsWith(this.#barrierPrefix)));
   }
 
   #find(key: string, hash: number): KeyCalls<Call> | null {

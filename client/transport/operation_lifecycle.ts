@@ -11,7 +11,7 @@ import { assert, DkvError } from "../../base/errors.ts";
 import { performance } from "../../base/timer.ts";
 import type { CallOptions } from "../arguments.ts";
 import type { FullTarget } from "../keys.ts";
-import { CallOrder, namesOf } from "./call_order.ts";
+import { CallOrder, commonPrefixOf, namesOf } from "./call_order.ts";
 import { rejected } from "./caller.ts";
 import {
   encodeOperation,
@@ -133,8 +133,10 @@ export class OperationLifecycle {
         reject,
       });
       pending.isGet = operation.type === "get" || operation.type === "query";
-      pending.isBarrier = operation.type === "delete" &&
-        operation.range !== undefined && !operation.batch?.sinceRevision;
+      if (operation.type === "delete" && !operation.batch?.sinceRevision) {
+        pending.barrierPrefix = operation.range &&
+          commonPrefixOf(operation.range);
+      }
       pending.allowStale = "allowStale" in operation &&
         operation.allowStale;
       this.#add(pending);

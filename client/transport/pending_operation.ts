@@ -101,7 +101,7 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
   parked: PendingOperation[] | null = null;
   isInFlight = false;
   isGet = false;
-  isBarrier = false;
+  barrierPrefix: string | undefined = undefined;
   allowStale = false;
   readonly timeoutMs: number;
   /** Turns the node's response into the caller's result. */
@@ -190,7 +190,7 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
       encoded: encode(writeJoined, [head, request]),
       timeoutMs: Math.min(this.timeoutMs, this.deadlineMs - performance.now()),
     });
-    copy.isBarrier = this.isBarrier;
+    copy.barrierPrefix = this.barrierPrefix;
     copy.isGet = this.isGet;
     copy.allowStale = this.allowStale;
     return copy;

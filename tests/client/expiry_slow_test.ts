@@ -68,8 +68,7 @@ clusterTest(
     );
 
     const waiting = kv.delete(all, { returnPrevious: true });
-    await using other = await connect(cluster.addresses);
-    await other.put("other", "1");
+    await kv.put("other", "1");
     assertEquals(await kv.count({ ...all, allowStale: true }), 3);
     stalled[Symbol.dispose]();
     assertEquals((await waiting).deleted, 3);
