@@ -77,8 +77,13 @@ export async function clearDatabase(
   await afterChange(rest(), "A part of the database was cleared");
 }
 
-/** The leases of all shards, except for the leases of listeners, which go on listening. */
+/**
+ * The leases of all shards, except for the leases of listeners, which go on listening, and for the
+ * leases that the client asks for after this call.
+ */
 async function listLeases(requests: Requests, options: CallOptions) {
+  const later = new Set<bigint>();
+  requests.shards.laterLeases.add(later);
   const lists = await requests.across(ALL, options, async (shard, left) => {
     const { leases } = await shard.endpoints.call(
       KEY_VALUE_LIST_LEASES,
@@ -86,8 +91,8 @@ async function listLeases(requests: Requests, options: CallOptions) {
       left,
     );
     return leases.map(({ lease }) => ({ shard, lease }));
-  });
-  return lists.flat();
+  }).finally(() => requests.shards.laterLeases.delete(later));
+  return lists.flat().filter(({ lease }) => !later.has(lease));
 }
 
 /** Calls `remove` for each item. Ignores leases and indexes that were already removed. */

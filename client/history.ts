@@ -242,7 +242,8 @@ export class History {
 
   /**
    * Finds the last write to some keys, up to `until`; null if the history has none. Its revision is
-   * 0 if the keys can be in different shards.
+   * 0 if the keys can be in different shards. The parts of a delete in these shards then count as
+   * one change only if their times overlap; the delete's own `period` is exact.
    */
   async lastChange(
     options: Target & CallOptions & Pick<DiffOptions, "until">,

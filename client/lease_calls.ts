@@ -36,6 +36,7 @@ export class LeaseCalls {
     const { shards, home } = this.#requests;
     const key = shards.isSharded && home !== null ? toBytes(home) : undefined;
     const request = { lease, ttlMs: toInteger(ttlMs), key };
+    for (const leases of shards.laterLeases) leases.add(lease);
     await this.owner.write(KEY_VALUE_GRANT, request, call);
     return { lease, ttlMs };
   }
