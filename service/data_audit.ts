@@ -59,8 +59,8 @@ export class DataAudit {
   readonly #audit: Pick<Audit, "record">;
   readonly #database: string;
   readonly #store: () => AuditedStore;
-  /** The start of the range of each recent delete in batches that has got its line. */
-  readonly #logged = new Map<string, Key>();
+  /** The first key and the size of each recent delete in batches that has got its line. */
+  readonly #logged = new Map<string, { start: Key; keys: number }>();
 
   constructor(
     audit: Pick<Audit, "record">,
@@ -158,12 +158,14 @@ export class DataAudit {
       range.end && beginningOf(range.end),
     ]);
     const start = beginningOf(range.start);
-    if (this.#logged.has(id) && this.#logged.get(id)! <= start) return null;
-    this.#logged.set(id, start);
+    const keys = ended.deleted + remaining;
+    const logged = this.#logged.get(id);
+    if (logged && logged.start <= start && keys <= logged.keys) return null;
+    this.#logged.set(id, { start, keys });
     if (this.#logged.size > REMEMBERED_DELETES_MAX) {
       this.#logged.delete(this.#logged.keys().next().value!);
     }
-    return { keys: ended.deleted + remaining, revision };
+    return { keys, revision };
   }
 
   /** For a first batch that may still be applied, when nobody waits for its result any more. */
