@@ -680,7 +680,8 @@ export class Store {
         budget.work + (mvcc.writtenBytes - bytes) * WORK.writtenByte,
       );
     }
-    yield* expiry.clearTheWay();
+    const obstacle = yield* expiry.clearTheWay();
+    if (result === POSTPONED) return obstacle ?? result;
     const isSnapshot = request.type === "transact" && request.isSnapshot;
     return isSnapshot && result.type === "transact"
       ? { ...result, hiddenUntilMs: expiry.untilMs }

@@ -168,11 +168,16 @@ export class Expiry {
     return yield* this.#clearKeys(keys.map(({ start }) => start));
   }
 
-  /** Deletes the keys that were in the way of the last command: see `ExpiredKeys.isInTheWay`. */
-  *clearTheWay(): Steps<void> {
+  /**
+   * Like {@linkcode clear}, for the keys in the way of the last command: see
+   * `ExpiredKeys.isInTheWay`.
+   */
+  *clearTheWay(): Steps<ErrorResult | null> {
     const { inTheWay } = this.#store.expired;
-    if (inTheWay.size > 0) yield* this.#clearKeys(inTheWay);
+    if (inTheWay.size === 0) return null;
+    const delay = yield* this.#clearKeys(inTheWay);
     inTheWay.clear();
+    return delay;
   }
 
   /**

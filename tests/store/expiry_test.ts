@@ -267,6 +267,9 @@ Deno.test("expiry: expired records neither keep a unique value nor make a build 
   );
   site.entry(CREATE, { type: "advanceIndexes" });
   site.nowMs = 200;
+  site.isExpiryPaused = true;
+  assertEquals(site.entry(put("r/d", '{"n":2}')).map(outcome), ["DISK_FULL"]);
+  site.isExpiryPaused = false;
   assertEquals(
     outcome(site.write({ ...put("r/d", '{"n":2}'), requiredIndexes: [INDEX] })),
     "ok",
