@@ -91,10 +91,13 @@ export class DkvError extends Error {
   declare readonly otherKey?: string;
   /** For the delete of a range that has stopped midway: how many keys are known to be deleted. */
   declare readonly deleted?: number;
-  /** With `deleted`: the moments between which `History.revert` brings these keys back. */
+  /**
+   * With `deleted`: the moments between which `History.revert` brings the keys back. `until` is
+   * absent if one more batch may have been applied, so that the revert reaches up to now.
+   */
   declare readonly period?: {
     readonly since: number | Date;
-    readonly until: number | Date;
+    readonly until?: number | Date;
   };
   readonly #violation: IndexViolation | undefined;
   readonly #isStored: boolean;

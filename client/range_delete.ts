@@ -152,10 +152,10 @@ export class RangeDelete {
 
   /** An error that claims to have had no effect only if no batch can have had one. */
   #failure(): unknown {
-    const cause =
-      this.#errors.find((error) =>
-        error instanceof DkvError && !error.noEffect
-      ) ?? this.#errors[0];
+    const unknown = this.#errors.find((error) =>
+      error instanceof DkvError && !error.noEffect
+    );
+    const cause = unknown ?? this.#errors[0];
     const deleted = this.#deleted;
     if (deleted === 0) return cause;
     const known = `The delete has stopped after at least ${
@@ -165,7 +165,12 @@ export class RangeDelete {
     const error = hasCode(cause, "DISK_FULL")
       ? new LeftoverError(cause, known)
       : new OutcomeUnknownError(cause, known);
-    return Object.assign(error, { deleted }, this.#period());
+    const { period } = this.#period();
+    return Object.assign(
+      error,
+      { deleted },
+      period && { period: unknown ? { since: period.since } : period },
+    );
   }
 }
 

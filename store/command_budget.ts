@@ -70,7 +70,7 @@ const COPY_WEIGHT = 3;
 
 /** The end of each error for a command beyond its budget. */
 export const DELETE_ADVICE =
-  "dkv del, and the client's delete outside of a transaction, delete any range in batches";
+  "dkv del deletes any range in batches, and so does kv.delete without returnPrevious";
 
 /** The budget of the command that the store is applying. */
 export class CommandBudget {

@@ -278,7 +278,7 @@ async function deleteRange(client: Client, keys: Keys): Promise<DeleteResult> {
   }
 }
 
-function noteWayBack(period: DeleteResult["period"]): void {
+function noteWayBack(period: DkvError["period"]): void {
   if (period === undefined) return;
   note(`The moment before the delete is ${flagOfMoment(period.since)}`);
 }

@@ -10,6 +10,8 @@ import { createKinds, type TestDatabase } from "../harness/kinds.ts";
 import { smallerLimits } from "../harness/limits.ts";
 import { Proxy } from "../harness/proxy.ts";
 import { rejectsWith } from "./helpers.ts";
+import { DELETE_IN_BATCHES } from "../../store/operations/delete_in_batches.ts";
+import { observe } from "../costs/counters.ts";
 
 const ANN = { prefix: "ann/" };
 const KEYS = 40;
@@ -23,6 +25,7 @@ clusterTest(
       await using kv = await database.connect();
       await keepsLaterWrites(kv);
       await stopsMidway(kv);
+      await stopsInBatch(kv);
       await endsBeforeClose(kv, database);
       if (database.parts.length > 1) await followsSplit(cluster, database);
     }
@@ -78,6 +81,20 @@ async function stopsMidway(kv: Client): Promise<void> {
   for (const moments of [period!, error.period!]) {
     await new History(kv).revert({ ...ANN, ...moments });
   }
+  assertEquals(await kv.count(ANN), KEYS);
+}
+
+/** The period of the error must cover a batch whose result the client never got. */
+async function stopsInBatch(kv: Client): Promise<void> {
+  const stop = new AbortController();
+  using _ = observe(DELETE_IN_BATCHES, "apply", ([{ batch }]) => {
+    if (batch!.sinceRevision > 0) stop.abort();
+  });
+  const { period } = await assertRejects(
+    () => kv.delete(ANN, { signal: stop.signal }),
+    DkvError,
+  );
+  await new History(kv).revert({ ...ANN, ...period! });
   assertEquals(await kv.count(ANN), KEYS);
 }
 
