@@ -157,13 +157,16 @@ export class RangeDelete {
     );
     const cause = unknown ?? this.#errors[0];
     const deleted = this.#deleted;
-    if (deleted === 0) return cause;
+    // A full disk may also refuse the retry of a batch whose first attempt got no response.
+    const last = cause instanceof OutcomeUnknownError ? cause.cause : cause;
+    const isFull = hasCode(last, "DISK_FULL");
+    if (deleted === 0 && !(isFull && unknown)) return cause;
     const known = `The delete has stopped after at least ${
       counted(deleted, "key")
     }`;
     // By this code, a program knows that it must compact before it calls again.
-    const error = hasCode(cause, "DISK_FULL")
-      ? new LeftoverError(cause, known)
+    const error = isFull
+      ? new LeftoverError(last, known)
       : new OutcomeUnknownError(cause, known);
     const { period } = this.#period();
     return Object.assign(

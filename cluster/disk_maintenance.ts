@@ -89,8 +89,6 @@ const SETTLE_TICKS = 60;
  * three times their size, in SQLite's pages and in the redo logs.
  */
 const UNCOMMITTED_PART = 1 / 64;
-/** The room for deletes is divided among at most this many groups, which may delete at once. */
-const DELETING_GROUPS_MAX = 16;
 /**
  * The disk space for each byte that a delete counts as. Each group's file grows, but only the one
  * large entry and its merges are in a write-ahead log.
@@ -195,10 +193,7 @@ export class DiskMaintenance {
   get deleteRoomBytes(): number {
     if (!this.#isFull && this.#roomBytes >= ROOM_BYTES.ample) return Infinity;
     const bytes = this.#lastResortBytes - LIMITS.compactionReserveBytes;
-    const groups = Math.min(
-      this.#options.replicas().length,
-      DELETING_GROUPS_MAX,
-    );
+    const groups = this.#options.replicas().length;
     return Math.max(0, bytes) /
       (groups * DELETE_FACTORS.file + DELETE_FACTORS.wal);
   }

@@ -9,6 +9,7 @@
 import { LIMITS } from "../../base/limits.ts";
 import type { GroupBudgets } from "../../base/resources.ts";
 import { offsetText } from "../../base/text.ts";
+import type { Command } from "../../proto/generated/entry.ts";
 import type { RefusalCode } from "../../proto/generated/peer.ts";
 import type { Effect, Input } from "../../replicate/effect.ts";
 import type { MemberId, Message } from "../../replicate/message.ts";
@@ -32,9 +33,12 @@ export interface BatcherOptions {
   readonly budgets: Pick<GroupBudgets, "forwardedBytes">;
   readonly core: Pick<
     ReplicaStatus,
-    "term" | "canPropose" | "applied" | "lastIndex"
+    "term" | "canPropose" | "applied" | "commit" | "lastIndex"
   >;
-  readonly store: () => Pick<Store, "clusterVersion" | "isRestoring">;
+  readonly store: () => Pick<
+    Store,
+    "clusterVersion" | "isRestoring" | "sessions"
+  >;
   readonly clock: Pick<
     GroupClock,
     "ticks" | "majorityWallMs" | "entryTimes" | "wrote"
@@ -124,6 +128,8 @@ export class Batcher {
     // until the next tick. If this disk hangs, the followers can commit entries without it.
     if (!core.canPropose || syncs.isBrieflyBusy) return;
     if (this.#options.leadership.isHandingOver) return;
+    // A waiting proposal may be the retry of a write that is about to get its result.
+    if (this.awaitsApply && core.applied < core.commit) return;
     this.#refuseGrowth();
     if (!this.hasProposals) return;
     // Wait until the time of day is known. With a wrong time, a write could see an expired key, or
@@ -203,13 +209,27 @@ export class Batcher {
     if (proposals.queued === 0) return;
     if (!leadership.lacksSpace && this.#restoreRefusal === null) return;
     for (const { id, data } of proposals.next(Infinity)) {
-      const { request } = decodeCommand(data);
-      const code = this.#spaceRefusalOf(commandOf(request).footprint(request));
+      const command = decodeCommand(data);
+      const { request } = command;
+      const code = this.#spaceRefusalOf(
+        commandOf(request).footprint(request),
+        command,
+      );
       if (code !== null) proposals.settle(id, refusalError(code));
     }
   }
 
-  readonly #spaceRefusalOf = (footprint: Footprint): RefusalCode | null => {
+  /** The retry of an applied write passes: it changes nothing, and must get the write's result. */
+  readonly #spaceRefusalOf = (
+    footprint: Footprint,
+    { writeId }: Command,
+  ): RefusalCode | null => {
+    const code = this.#lackFor(footprint);
+    if (code === null || writeId === null) return code;
+    return this.#options.store().sessions.resultOf(writeId) ? null : code;
+  };
+
+  #lackFor(footprint: Footprint): RefusalCode | null {
     if (this.#lacksSpaceFor(footprint)) return "diskFull";
     if (
       this.#options.leadership.lacksDeleteRoom &&
@@ -222,7 +242,7 @@ export class Batcher {
     return refusal === "noMemoryHeadroom" && !footprint.loadsMessages
       ? null
       : refusal;
-  };
+  }
 
   /** Why the steps of a restore that need headroom are refused; null if they aren't. */
   get #restoreRefusal(): RefusalCode | null {

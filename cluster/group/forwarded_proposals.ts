@@ -32,7 +32,7 @@ export interface Refusal {
 }
 
 /** Returns why the nodes have no room for a write with this footprint; null if they have. */
-type SpaceTest = (footprint: Footprint) => RefusalCode | null;
+type SpaceTest = (footprint: Footprint, command: Command) => RefusalCode | null;
 
 /** The forwarded proposals of one term as leader. */
 export class ForwardedProposals {
@@ -104,7 +104,7 @@ export class ForwardedProposals {
       throw error;
     }
     if (command.origin !== origin || command.id !== id) return "malformed";
-    const refusal = spaceRefusalOf(footprint);
+    const refusal = spaceRefusalOf(footprint, command);
     if (refusal !== null) return refusal;
     return this.#bytes.lacking(data.length) === null ? null : "overloaded";
   }

@@ -21,7 +21,7 @@
  * @module
  */
 
-import { LIMITS } from "../../base/limits.ts";
+import { KIB, LIMITS, MIB } from "../../base/limits.ts";
 import type { RefusalCode } from "../../proto/generated/peer.ts";
 import type { Input } from "../../replicate/effect.ts";
 import { PROMOTION_LAG_MAX } from "../../replicate/leader.ts";
@@ -49,8 +49,11 @@ const RESIGN_TICKS = 10;
  * follower that can take over. Deletes and renewals of leases wait, too, so the time is short.
  */
 const HOLD_TICKS_MAX = 20;
-/** As long as deletes are accepted at all, a record with the most index entries fits. */
-const DELETE_BYTES_MIN = 2 * LIMITS.indexBytesPerRecordMax;
+/**
+ * How much one revision may delete: at least `min` as long as deletes are accepted at all, and at
+ * most `unknown` if the room of the followers decides.
+ */
+const DELETE_BYTES = { min: 64 * KIB, unknown: MIB } as const;
 
 // Reasons for a transfer. In the log, each follows the words "NODE handed over, because".
 export const STOPPING = "it is stopping";
@@ -186,9 +189,12 @@ export class Leadership {
   get deleteBytesMax(): number | undefined {
     const isUnknown = this.#hasNoQuorumWithout(this.#lowOnReserve) ||
       this.lacksSpace && this.#space === "enough";
-    const bytes = isUnknown ? 0 : this.#options.outputs.deleteRoomBytes();
+    const bytes = Math.min(
+      this.#options.outputs.deleteRoomBytes(),
+      isUnknown ? DELETE_BYTES.unknown : Infinity,
+    );
     if (bytes >= LIMITS.derivedBytesMax) return undefined;
-    return Math.max(DELETE_BYTES_MIN, Math.floor(bytes));
+    return Math.max(DELETE_BYTES.min, Math.floor(bytes));
   }
 
   /**

@@ -539,6 +539,14 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "false",
   },
   {
+    name: "full-disk-refuses-retry",
+    test: "tests/cluster/group/group_test.ts",
+    what: "the retry of an applied delete gets DISK_FULL instead of its result",
+    file: "cluster/group/batcher.ts",
+    find: "sessions.resultOf(writeId) ? null : code",
+    replace: "sessions && code",
+  },
+  {
     name: "deletes-spend-last-reserve",
     test: "tests/cluster/group/group_test.ts",
     what: "deletes use up the reserved space that a compaction needs",

@@ -1809,7 +1809,7 @@ function nearlyWithoutDeleteRoom() {
   }
   for (const member of MEMBERS) {
     world.full.add(member);
-    world.deleteRoom.set(member, 1);
+    world.deleteRoom.set(member, 1024 * 1024);
   }
   world.tick(30);
   return { world, leader, keys, left: () => leader.store.metrics.keys };
@@ -1842,6 +1842,25 @@ Deno.test("group: on full disks, a delete enters the log only when the room afte
   world.lost = () => false;
   assertEquals(calls.map((call) => world.finish(call)), ["done", "DISK_FULL"]);
   assertEquals(left(), 99);
+});
+
+Deno.test("group: the retry of the delete that has taken the last room gets its result", () => {
+  const { world, leader, follower } = elected();
+  const send = (node: Group, sequence: number) => {
+    const writeId = { client: "c", sequence, doneBelow: 1 };
+    return world.finish(
+      world.propose(node, delRange(rangeOf("a")), { writeId }),
+    );
+  };
+  send(leader, 1);
+  for (const member of MEMBERS) world.full.add(member);
+  world.deleteRoom.set(leader.member, 0);
+  world.tick(30);
+  assertEquals([send(leader, 1), send(follower, 1), send(leader, 2)], [
+    "done",
+    "done",
+    "DISK_FULL",
+  ]);
 });
 
 Deno.test("group: only a replica with a full disk merges its key index for a few deleted keys", () => {
