@@ -69,7 +69,7 @@ export interface Settings {
   /** Applied entries kept in the log, so that followers that were down need no snapshot. */
   readonly catchUpEntries: number;
   /**
-   * The memory that a node may use, unless its container has a lower limit. The node sizes its
+   * The memory that a node may use, unless its container or machine has less. The node sizes its
    * caches, its budgets and its heap by this amount.
    */
   readonly memoryBytesMax: number;

@@ -1,6 +1,6 @@
 /**
- * Finds out how much memory a node may use. Above the limit of its container, the kernel would kill
- * the node.
+ * Finds out how much memory a node may use. Above the limit of its container or its machine, the
+ * kernel would kill the node.
  *
  * @module
  */
@@ -14,12 +14,22 @@ const V1_LIMIT_PATH = "/sys/fs/cgroup/memory/memory.limit_in_bytes";
 let containerBytes: number | undefined;
 
 /**
- * The lower of the setting `memoryBytesMax` and the limit of the container. The first call must
- * come before the process gives up its permission to run programs.
+ * The lowest of the setting `memoryBytesMax`, the limit of the container and the memory of the
+ * machine. The first call must come before the process gives up its permission to run programs.
  */
 export function memoryLimitOf({ memoryBytesMax }: Settings): number {
   containerBytes ??= readLimit() || readV1Limit() || Infinity;
-  return Math.min(memoryBytesMax, containerBytes);
+  return Math.min(memoryBytesMax, containerBytes, machineBytes());
+}
+
+/** The memory of the machine, without swap; Infinity if the process may not ask for it. */
+function machineBytes(): number {
+  const { state } = Deno.permissions.querySync({
+    name: "sys",
+    kind: "systemMemoryInfo",
+  });
+  if (state !== "granted") return Infinity;
+  return Deno.systemMemoryInfo().total || Infinity;
 }
 
 /**

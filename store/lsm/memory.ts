@@ -35,6 +35,11 @@ const MEMTABLES_PART = 1 / 5;
 /** No memtable grows beyond this size, which a start replays in a few tenths of a second. */
 const MEMTABLE_BYTES_MAX = 32 * MIB;
 /**
+ * However large the budget is, the memtables of a node are written to the disk at this total size.
+ * A start replays them all, and the node may have far less memory by then.
+ */
+const ALL_MEMTABLES_BYTES_MAX = 64 * MIB;
+/**
  * The memtables also stay within this part of the disk's room. While a memtable is merged, it is on
  * the disk twice, as a log and as a run, which could take the room that a compaction needs.
  */
@@ -71,6 +76,7 @@ export class IndexMemory {
    */
   get memtableBytesMax(): number {
     const allBytesMax = Math.min(
+      ALL_MEMTABLES_BYTES_MAX,
       MEMTABLES_PART * this.bytesMax,
       Math.max(DISK_ROOM.bytesMin, DISK_ROOM.part * this.diskRoomBytes),
     );

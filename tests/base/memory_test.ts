@@ -1,6 +1,6 @@
 /** The limit of a container, with stand-ins for its files in a private mount namespace. */
 
-import { assertEquals } from "@std/assert";
+import { assertEquals, assertLessOrEqual } from "@std/assert";
 import { MIB } from "../../base/limits.ts";
 import { needs, ROOT, tempDir } from "../harness/needs.ts";
 import { outcomeOf, outputOf } from "../harness/outcome.ts";
@@ -53,5 +53,24 @@ needs(
         },
       });
     }
+  },
+);
+
+needs(
+  ["read", "write", "run"],
+  "memory: no node has more than its machine",
+  async () => {
+    await using dir = await tempDir();
+    const path = `${dir.path}/program.js`;
+    const printTotal = "console.log(String(Deno.systemMemoryInfo().total));";
+    await Deno.writeTextFile(path, PROGRAM + printTotal);
+    const output = await outputOf([
+      "run",
+      "--no-config",
+      "--allow-sys=systemMemoryInfo",
+      path,
+    ]);
+    const [limit, _lowered, total] = output.split(/[,\n]/).map(Number);
+    assertLessOrEqual(limit!, total!);
   },
 );

@@ -4,6 +4,7 @@ import {
   assertGreater,
   assertLessOrEqual,
 } from "@std/assert";
+import { MIB } from "../../../base/limits.ts";
 import { IndexMemory, MemoryShare } from "../../../store/lsm/memory.ts";
 import { Random } from "../../sim/random.ts";
 
@@ -67,4 +68,13 @@ Deno.test("index memory: memtables get equal parts once they have filled their r
   assert(partBytes > 100 && partBytes < BYTES_MAX / 4, `${partBytes} bytes`);
   idle.release();
   assertEquals(memory.memtableBytesMax, 2 * partBytes);
+});
+
+Deno.test("index memory: a large node keeps no more in its memtables than a small node can replay", () => {
+  const memory = new IndexMemory(4096 * MIB);
+  const shares = Array.from({ length: 16 }, () => new MemoryShare(memory));
+  for (let bytes = MIB; bytes < memory.memtableBytesMax; bytes += MIB) {
+    for (const share of shares) memory.report(share, bytes);
+  }
+  assertLessOrEqual(memory.bytes, 64 * MIB);
 });
