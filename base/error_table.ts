@@ -576,7 +576,8 @@ export const ERROR_TABLE = {
     class: "unavailable",
     grpc: 9,
     http: 421,
-    advice: "check the addresses with dkv status, which names each cluster",
+    advice:
+      "restart the program if the data directory was wiped; otherwise check the addresses with dkv status, which names each cluster",
   },
   /** The membership change isn't possible, or not at the moment. */
   MEMBERSHIP_REFUSED: {

@@ -129,6 +129,9 @@ export class ClusterChoice {
       "Start the nodes, correct the addresses, or pass a cluster id";
     return this.id === ""
       ? new DkvError("NO_LEADER", `No majority: ${seen}. ${advice}`)
-      : new DkvError("WRONG_CLUSTER", `Expected cluster ${this.id}: ${seen}`);
+      : new DkvError(
+        "WRONG_CLUSTER",
+        `Expected cluster ${this.id}: ${seen}. If the data was wiped, restart this program`,
+      );
   }
 }

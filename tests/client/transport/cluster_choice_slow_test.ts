@@ -165,7 +165,12 @@ clusterTest(
 
     await swapDisk({ keep: "restored", use: "old" });
     await rejectsWith("IDENTITY_MISMATCH", kv.put("a", "lost"));
-    await rejectsWith("WRONG_CLUSTER", moved.put("a", "lost"));
+    const refused = moved.put("a", "lost");
+    await rejectsWith("WRONG_CLUSTER", refused);
+    assertMatch(
+      await refused.then(String, ({ advice }) => advice),
+      /restart the program/,
+    );
 
     await swapDisk({ keep: "old", use: "restored" });
     await eventually("the client is back", () => moved.put("a", "new"));
