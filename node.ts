@@ -15,6 +15,7 @@ import { RequestSampler } from "./service/top.ts";
 import { ReadQueue } from "./service/read_queue.ts";
 import { NodeResources } from "./base/resources.ts";
 import { memoryLimitOf } from "./base/memory.ts";
+import { checkPlatform } from "./base/platform.ts";
 import { SYSTEM_CLOCK } from "./base/clock.ts";
 import { allSteps, Scheduler, type Steps } from "./base/scheduler.ts";
 import {
@@ -184,6 +185,7 @@ export class Node {
    * RUNTIME_UNSUPPORTED
    */
   static async start(options: NodeOptions): Promise<Node> {
+    checkPlatform();
     checkRuntime();
     quietGrpc();
     const waiting = Promise.withResolvers<void>();

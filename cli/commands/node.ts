@@ -6,6 +6,7 @@
 
 import { withoutSecrets } from "../../base/text.ts";
 import { Logger } from "../../base/log.ts";
+import { checkPlatform } from "../../base/platform.ts";
 import { command } from "../command.ts";
 import { UsageError } from "../exit.ts";
 import { number, text, toggle, type ValuesOf, variableOf } from "../flags.ts";
@@ -52,6 +53,7 @@ export const node = command({
   flags: FLAGS,
   variables: NODE_FLAGS,
   async run(cli) {
+    checkPlatform();
     const { id, data = `data/${id}` } = cli.flags;
     if (id === undefined) throw new UsageError("node needs --id ID");
     cli.expect();
@@ -173,6 +175,7 @@ export const cluster = command({
   variables: CLUSTER_VARIABLES,
   async run(cli) {
     cli.expect();
+    checkPlatform();
     refuseOtherVariables();
     const { runCluster } = await import("../launch/cluster.ts").catch(
       explainImport,
@@ -219,7 +222,7 @@ export const demo = command({
     const { endpoints, private: isPrivate } = cli.flags;
     if (endpoints) {
       cli.refuse(["private"], "cannot be combined with --endpoints");
-    }
+    } else checkPlatform();
     const { runDemo } = await import("../demo/demo.ts").catch(explainImport);
     return await runDemo({ endpoints, isPrivate }, cli.flagWords());
   },

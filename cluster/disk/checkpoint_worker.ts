@@ -55,7 +55,7 @@ scope.onmessage = ({ data: { path, state } }) => {
 function copyLog(path: string): void {
   using db = new DatabaseSync(path);
   db.exec(
-    "PRAGMA cache_size=10; PRAGMA synchronous=FULL; PRAGMA wal_autocheckpoint=0",
+    "PRAGMA cache_size=10; PRAGMA synchronous=FULL; PRAGMA fullfsync=ON; PRAGMA wal_autocheckpoint=0",
   );
   const pass = db.prepare("PRAGMA wal_checkpoint(PASSIVE)");
   const look = db.prepare("PRAGMA wal_checkpoint(NOOP)");

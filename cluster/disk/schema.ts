@@ -166,6 +166,8 @@ export function openDatabase(
   const db = new DatabaseSync(path);
   try {
     if (image !== undefined) (db as unknown as Serializable).deserialize(image);
+    // On macOS, an ordinary fsync leaves the data in the cache of the drive.
+    db.exec("PRAGMA fullfsync=ON");
     db.exec(`PRAGMA page_size=${PAGE_BYTES}`);
     const format = pragmaOf(db, "user_version") >>> 0;
     checkFormat(path, format);
@@ -212,13 +214,17 @@ export function pragmaOf(db: DatabaseSync, name: string): number {
 }
 
 /**
- * Reads every page. Returns the first fault in the structure, the order of rows or an index; null
- * if there is none.
+ * Reads every page of the file, or of one table. Returns the first fault in the structure, the
+ * order of rows or an index; null if there is none.
  */
-export function integrityProblem(db: DatabaseSync): string | null {
-  const report = db.prepare("PRAGMA integrity_check(1)").get()
+export function integrityProblem(
+  db: DatabaseSync,
+  table?: string,
+): string | null {
+  const report = db.prepare(`PRAGMA integrity_check(${table ?? 1})`).get()
     ?.["integrity_check"];
-  return report === "ok" ? null : String(report).replaceAll("\n", " ");
+  // The report begins with a heading. For a table, up to a hundred faults follow, one in each line.
+  return report === "ok" ? null : String(report).split("\n", 2).join(" ");
 }
 
 /**

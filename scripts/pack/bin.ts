@@ -19,6 +19,7 @@ import { createRequire } from "node:module";
 import { constants } from "node:os";
 import { delimiter, dirname } from "node:path";
 import process from "node:process";
+import { NEEDS_WSL } from "../../base/platform.ts";
 import { KEY_COMMANDS } from "../../cli/commands/keys.ts";
 import { EXEC_CODE, EXEC_VARIABLE, execScript } from "../../cli/launch/exec.ts";
 import {
@@ -116,6 +117,11 @@ async function runOnDeno(args: readonly string[]): Promise<void> {
     console.error(
       "dkv: The package @dkv/client is missing. Install its file, dkv-client-*.tgz, too",
     );
+    process.exit(1);
+  }
+  // Windows lacks the shell that starts a node, so the node couldn't say this itself.
+  if (args[0] === "node" && process.platform === "win32") {
+    console.error(`dkv: ${NEEDS_WSL}`);
     process.exit(1);
   }
   const launcher = LAUNCHERS.get(args[0] ?? "");
