@@ -107,13 +107,17 @@ export async function saveDirectories(
       yield chunk;
     }
   }
-  const { missing } = await save(chunks(), { cli, path });
+  const { missing, sections } = await save(chunks(), { cli, path });
   if (missing.length === 0) return;
-  const names = missing.map(({ name }) => name)
-    .sort((a, b) => a.localeCompare(b, "en", { numeric: true })).join(", ");
+  const hasKeys = (name: string) =>
+    sections.some((section) => section.name === name && section.keys > 0);
+  const names = [...new Set(missing.map(({ name }) => name))]
+    .sort((a, b) => a.localeCompare(b, "en", { numeric: true }))
+    .map((name) => hasKeys(name) ? `a part of ${name}` : name).join(", ");
   throw new DkvError(
     "BACKUP_INCOMPLETE",
     `The backup lacks ${names}. Everything else in it can be restored`,
+    { advice: "read the warnings, and add any other data directories" },
   );
 }
 

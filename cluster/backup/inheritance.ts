@@ -43,7 +43,7 @@ export function findInheritance(
   for (let heir = shard; parents.has(heir) && !best?.isComplete;) {
     const ancestor = parents.get(heir)!;
     for (const node of nodes) {
-      const copy = node.open(ancestor.group);
+      const copy = node.rescue(ancestor.group);
       if (copy === null) continue;
       const { storeState: state } = copy.storage;
       const isComplete = !hasSplitOff(state, heir) ||

@@ -50,11 +50,13 @@ interface Newest extends ReplicaCopy {
 }
 
 /**
- * Yields the bytes of the backup. A shard without an intact copy gets its keys from a shard that
- * had them before a split. Any other group without an intact copy is saved as empty, and listed as
- * missing. It needs as much memory as a node with `default` and the largest other group.
+ * Yields the bytes of the backup. A damaged key index is rebuilt from the rows. A shard without an
+ * intact copy gets its keys from a shard that had them before a split. Any other group without an
+ * intact copy is saved as empty, and listed as missing. It needs as much memory as a node with
+ * `default` and the largest other group.
  *
- * @param scratch An empty directory with space for those two groups, the larger one twice.
+ * @param scratch An empty directory with space for those two groups, the larger one twice, or three
+ *   times if its key index is damaged.
  * @throws {DkvError} CONFIG_INVALID if a directory doesn't belong to a stopped node;
  *   IDENTITY_MISMATCH if they are from different clusters; BACKUP_INCOMPLETE if they have no data;
  *   FORMAT_UNSUPPORTED
@@ -172,12 +174,15 @@ class Salvage {
       const reason = newest === null ? NO_COPY : "its restore had not finished";
       return yield* this.#lost({ ...name, reason }, settings);
     }
-    const { store, storage } = newest;
-    const { voters, votersOutgoing } = storage.configuration.configuration;
-    const hosts = name.group === DEFAULT
-      ? [voters, votersOutgoing]
-      : hostsOf(this.#placements.get(name.group));
-    this.#checkWitnesses(newest, { ...name, hosts });
+    const { store, storage, node } = newest;
+    const absent = this.#absentMajority(newest, name.group);
+    if (absent !== null) {
+      this.#warnings.add(
+        `${mayLackWrites(name.name, store)}: ${node.path} ends there, ` +
+          `and the logs of ${absent} are not available`,
+      );
+    }
+    yield* this.#reportRebuild(newest, name);
     yield* framesOf(
       { ...name, store, rows: storage.rows },
       settings?.rows ?? [],
@@ -214,16 +219,38 @@ class Salvage {
         }: ${NO_COPY}, so its keys come from ${origin}`,
       );
     }
+    yield* this.#reportRebuild(copy, name);
     const { rows } = copy.storage;
     yield* framesOf({ ...name, store: withoutSplits(store), rows }, []);
     return true;
   }
 
+  /** Turns to the damaged files only if the intact copies may lack an acknowledged write. */
   #newest(group: GroupId): Newest | null {
+    const intact = this.#newestOf(group, (node) => node.open(group));
+    const damaged = this.#nodes.filter((node) => node.isDamaged(group));
+    if (damaged.length === 0) return intact;
+    // An intact directory of a damaged host may be an older copy, so it proves nothing.
+    const witnesses =
+      intact?.witnesses.filter((host) =>
+        damaged.every((node) => node.host !== host)
+      ) ?? [];
+    const isEnough = intact !== null &&
+      this.#absentMajority({ storage: intact.storage, witnesses }, group) ===
+        null;
+    if (isEnough) return intact;
+    intact?.[Symbol.dispose]();
+    return this.#newestOf(group, (node) => node.rescue(group));
+  }
+
+  #newestOf(
+    group: GroupId,
+    open: (node: StoppedNode) => ReplicaCopy | null,
+  ): Newest | null {
     let best = null as ReplicaCopy | null;
     const witnesses: string[] = [];
     for (const node of this.#nodes) {
-      const copy = node.open(group);
+      const copy = open(node);
       if (copy === null) continue;
       if (copy.hasLog && !this.#outdated.has(node)) witnesses.push(node.host);
       const isBest = best === null || isNewer(copy, best);
@@ -296,22 +323,43 @@ class Salvage {
     yield describe("sectionEnd", null);
   }
 
+  /** Says that a copy comes from the rows alone, and lists its group as missing if data may be. */
+  *#reportRebuild(
+    { rebuilt, node, storage, last }: ReplicaCopy,
+    name: GroupName,
+  ): Generator<Frame> {
+    if (rebuilt === undefined) return;
+    const origin =
+      `The keys of ${name.name} come from the rows in ${node.path}`;
+    if (rebuilt.loss === null) {
+      this.#warnings.add(`${origin}, with all renewals of their TTLs`);
+      return;
+    }
+    // The replay of the log has begun with another state than the node had.
+    const { appliedIndex, revision } = storage.storeState;
+    const reason = last.index > appliedIndex
+      ? `${rebuilt.loss}, so writes after revision ${revision} may be missing or different`
+      : rebuilt.loss;
+    this.#warnings.add(`${origin}: ${reason}`);
+    yield describe("missing", { ...name, isDeleted: false, reason });
+  }
+
   /**
-   * Adds a warning if the replicas whose logs aren't available were a majority of the group. They
-   * may have acknowledged writes that none of the available copies has.
+   * Names the replicas whose logs aren't available, if they were a majority of the group; otherwise
+   * null. They may have acknowledged writes that none of the available copies has.
    */
-  #checkWitnesses(
-    { store, node, witnesses }: Newest,
-    { name, hosts }: GroupName & { hosts: readonly (readonly string[])[] },
-  ): void {
+  #absentMajority(
+    { storage, witnesses }: Pick<Newest, "storage" | "witnesses">,
+    group: GroupId,
+  ): string | null {
+    const { configuration } = storage.configuration;
+    const hosts = group === DEFAULT
+      ? [configuration.voters, configuration.votersOutgoing]
+      : hostsOf(this.#placements.get(group));
     const absent = new Set(hosts.flat()).difference(new Set(witnesses));
     const [voters = []] = hosts;
-    if (voters.length > 0 && 2 * absent.size <= voters.length) return;
-    const others = [...absent].sort().join(", ") || "other nodes";
-    this.#warnings.add(
-      `${mayLackWrites(name, store)}: ${node.path} ends there, ` +
-        `and the logs of ${others} are not available`,
-    );
+    if (voters.length > 0 && 2 * absent.size <= voters.length) return null;
+    return [...absent].sort().join(", ") || "other nodes";
   }
 }
 

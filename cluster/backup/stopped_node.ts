@@ -11,7 +11,7 @@ import { readJson } from "../../base/files.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { checkDirectoryFormat } from "../../base/version.ts";
 import { STEP_LIMITS } from "../../store/pace.ts";
-import { NodeDamageError } from "../disk/errors.ts";
+import { corruptError, NodeDamageError } from "../disk/errors.ts";
 import { allSteps } from "../../base/scheduler.ts";
 import { Journal } from "../disk/journal.ts";
 import { SegmentFiles } from "../disk/journal_segments.ts";
@@ -25,6 +25,12 @@ import { EMPTY_STATE, Store, type StoreState } from "../../store.ts";
 import { DEFAULT, type GroupId } from "../../store/catalogue.ts";
 import type { InitialShard } from "../../store/ownership.ts";
 import { toAppliedEntry } from "../disk/applied_entry.ts";
+import { copyWithoutKeyIndex } from "../disk/row_copy.ts";
+import { KeyIndex } from "../../store/key_index/key_index.ts";
+import { rebuildKeyIndex } from "./index_rebuild.ts";
+
+/** Ends the name of a temporary copy with a new key index. */
+const REBUILT_SUFFIX = "-rebuilt";
 
 /** Users, roles and the catalogue. */
 export interface Settings {
@@ -50,6 +56,8 @@ export interface ReplicaCopy extends Disposable {
    * highest index, is the newest: Raft compares logs in the same way in an election.
    */
   readonly last: { readonly term: number; readonly index: number };
+  /** Set if the key index was rebuilt. `loss` says what may be missing; null if nothing is. */
+  readonly rebuilt?: { readonly loss: string | null };
 }
 
 export class StoppedNode implements Disposable {
@@ -63,6 +71,7 @@ export class StoppedNode implements Disposable {
   readonly #listing: string;
   /** Null if it is damaged or missing. */
   readonly #journal: Journal | null;
+  readonly #damagedGroups = new Set<GroupId>();
 
   /** @throws {DkvError} CONFIG_INVALID if this is not a data directory; FORMAT_UNSUPPORTED */
   constructor(path: string, options: StoppedNodeOptions) {
@@ -108,9 +117,52 @@ export class StoppedNode implements Disposable {
    */
   open(group: GroupId): ReplicaCopy | null {
     using cleanup = new DisposableStack();
-    const path = this.#copy(group, cleanup);
+    const path = this.isDamaged(group) ? null : this.#copy(group, cleanup);
     const isIntact = path !== null &&
-      this.#readRows(path, (rows) => (rows.verify(), true));
+      this.#readRows(path, (rows) => (verify(rows, path), true));
+    if (path !== null && !isIntact) this.#damagedGroups.add(group);
+    return this.#openStorage(group, { path: isIntact ? path : null, cleanup });
+  }
+
+  /** True if {@linkcode open} has found damage in the SQLite file of a group. */
+  isDamaged(group: GroupId): boolean {
+    return this.#damagedGroups.has(group);
+  }
+
+  /**
+   * Like {@linkcode open}, but also takes a damaged file whose rows are intact, and rebuilds its
+   * key index. That takes about as long as a restore.
+   */
+  rescue(group: GroupId): ReplicaCopy | null {
+    const intact = this.open(group);
+    if (intact !== null || !this.isDamaged(group)) return intact;
+    using cleanup = new DisposableStack();
+    const damaged = this.#copy(group, cleanup)!;
+    const path = damaged + REBUILT_SUFFIX;
+    const rebuilt = this.#unlessDamaged(() => {
+      copyWithoutKeyIndex(damaged, path);
+      using files = new DisposableStack();
+      const rows = openRows(path, files);
+      rows.verify();
+      return rebuildKeyIndex(rows, openRows(damaged, files).pages);
+    });
+    if (rebuilt === null) return null;
+    Deno.removeSync(damaged);
+    const copy = this.#openStorage(group, { path, cleanup });
+    if (copy === null) return null;
+    let { loss } = rebuilt;
+    if (rebuilt.isHistoryDoubtful && replaysUndo(copy)) {
+      loss ??= "the keys of the last undo may lack renewals of TTLs";
+    }
+    return Object.assign(copy, { rebuilt: { loss } });
+  }
+
+  /** Opens a verified file with its log, or only the log. The result takes over `cleanup`. */
+  #openStorage(
+    group: GroupId,
+    { path, cleanup }: { path: string | null; cleanup: DisposableStack },
+  ): ReplicaCopy | null {
+    const isIntact = path !== null;
     const options = {
       group,
       bootstrap: this.#bootstrap,
@@ -213,12 +265,8 @@ export class StoppedNode implements Disposable {
 
   #readRows<T>(path: string, read: (rows: SqliteRows) => T): T | null {
     return this.#unlessDamaged(() => {
-      const rows = new SqliteRows({ path });
-      try {
-        return read(rows);
-      } finally {
-        rows.abandon();
-      }
+      using cleanup = new DisposableStack();
+      return read(openRows(path, cleanup));
     });
   }
 
@@ -233,15 +281,47 @@ export class StoppedNode implements Disposable {
       const { message } = error instanceof NodeDamageError
         ? error.cause as Error
         : error;
-      if (!isQuiet) warn(message.replace(scratch, this.path));
+      const text = message.replace(`.db${REBUILT_SUFFIX}`, ".db");
+      if (!isQuiet) warn(text.replace(scratch, this.path));
       return null;
     }
   }
 }
 
-/** True if a copy has a later last entry than another copy of the same group. */
-export function isNewer({ last }: ReplicaCopy, other: ReplicaCopy): boolean {
-  return (last.term - other.last.term || last.index - other.last.index) > 0;
+/** True if the replay of a copy's log will apply an undo, which reads replaced versions. */
+function replaysUndo({ storage, last }: ReplicaCopy): boolean {
+  const { appliedIndex } = storage.storeState;
+  for (let index = appliedIndex + 1; index <= last.index; index++) {
+    const [entry] = storage.entries(index, index + 1, Infinity);
+    for (const { request } of toAppliedEntry(entry!).batch?.commands ?? []) {
+      if (request.type === "undo") return true;
+    }
+  }
+  return false;
+}
+
+function openRows(path: string, cleanup: DisposableStack): SqliteRows {
+  return cleanup.adopt(new SqliteRows({ path }), (rows) => rows.abandon());
+}
+
+/** @throws {DkvError} DATA_CORRUPT, also if the node has found that its key index is wrong */
+function verify(rows: SqliteRows, path: string): void {
+  rows.verify();
+  const { fault } = allSteps(KeyIndex.open(rows.pages));
+  if (fault !== null) throw corruptError(path, `its key index ${fault}`);
+}
+
+/**
+ * True if a copy has a later last entry than another copy of the same group. With the same last
+ * entry, a copy that lacks nothing counts as newer than a copy that may.
+ */
+export function isNewer(
+  { last, rebuilt }: ReplicaCopy,
+  other: ReplicaCopy,
+): boolean {
+  const lead = last.term - other.last.term || last.index - other.last.index;
+  if (lead !== 0) return lead > 0;
+  return !rebuilt?.loss && Boolean(other.rebuilt?.loss);
 }
 
 /**

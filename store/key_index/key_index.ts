@@ -112,7 +112,7 @@ export class KeyIndex {
   /** Opens the index of a file. The steps replay its memtables, whatever the number of keys. */
   static *open(rows: PageRows): Steps<KeyIndex> {
     const index = new KeyIndex();
-    yield* index.#open(rows, rows.manifest() as Manifest ?? EMPTY_MANIFEST);
+    yield* index.#open(rows, manifestOf(rows));
     return index;
   }
 
@@ -306,6 +306,14 @@ export class KeyIndex {
     this.#renewed.set(renewed);
     this.#sums.keys.subtract(record);
     this.#sums.keys.add(renewed);
+  }
+
+  /**
+   * Stores a renewal before its version, while an index is rebuilt. After the {@linkcode append} of
+   * that version, the caller must {@linkcode renew} it.
+   */
+  loadRenewal(position: number, lease: bigint): void {
+    this.#renewed.set({ position, lease });
   }
 
   // ---------------------------------------------------------------- compaction
@@ -513,6 +521,26 @@ export class KeyIndex {
     tree?.mergeStep();
     return tree !== undefined;
   }
+}
+
+/** The number and the sum (`key_sum.ts`) of the existing keys. It reads only the manifest. */
+export function savedSummary(rows: PageRows): { keys: number; sum: number } {
+  const { totals, sums } = manifestOf(rows);
+  return { keys: totals.keys, sum: sums.keys };
+}
+
+/** Opens only the renewals of an index, for reading. The tree of keys may be damaged. */
+export function savedRenewals(rows: PageRows): KeyIndex["renewed"] {
+  const manifest = manifestOf(rows);
+  const { lastId, horizon, derived, sums } = manifest;
+  const file = new PageFile(rows, { lastId, save: () => manifest });
+  const tree = new Tree({ file, horizon, stemRule: () => 0 }, derived);
+  allSteps(tree.replay());
+  return new RenewedDeadlines(new DerivedKeys(tree, sums.derived));
+}
+
+function manifestOf(rows: PageRows): Manifest {
+  return rows.manifest() as Manifest ?? EMPTY_MANIFEST;
 }
 
 function spanOf(range: KeyRange): Span {

@@ -35,6 +35,11 @@ export class RenewedDeadlines {
     return this.#find(position) || lease;
   }
 
+  /** True if the version at a position was renewed. */
+  has(position: number): boolean {
+    return this.#count > 0 && this.#find(position) !== 0n;
+  }
+
   /** The renewals of the versions after a position, in the order of their positions. */
   after(position: number): IteratorObject<Expiring, undefined> {
     const { end } = spanBelow(KINDS.renewal);
@@ -53,7 +58,7 @@ export class RenewedDeadlines {
 
   /** Forgets the renewal of a version, if there is one. */
   delete(position: number): void {
-    if (this.#count === 0 || this.#find(position) === 0n) return;
+    if (!this.has(position)) return;
     this.#derived.delete(derivedKeyOf(position));
     this.#count--;
   }

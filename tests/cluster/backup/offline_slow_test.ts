@@ -1,4 +1,5 @@
-import { assertEquals, assertMatch } from "@std/assert";
+import { assertEquals, assertMatch, assertRejects } from "@std/assert";
+import { DatabaseSync } from "node:sqlite";
 import { crc32 } from "node:zlib";
 import { encode } from "../../../base/protobuf.ts";
 import { offlineBackup } from "../../../cluster/backup/offline.ts";
@@ -17,9 +18,11 @@ import {
   ONE_NODE,
   type TestCluster,
 } from "../../harness/cluster.ts";
-import { createKinds } from "../../harness/kinds.ts";
+import { createDatabase, createKinds } from "../../harness/kinds.ts";
 import { rawCalls } from "../../harness/raw_calls.ts";
 import { ownedValues, savedKeys } from "./contents.ts";
+import { readingOf } from "./damage.ts";
+import { runHere } from "../../harness/dkv.ts";
 
 const PATIENT = { timeoutMs: 30_000 };
 
@@ -194,5 +197,71 @@ clusterTest(
     const stalled = await save(old, data);
     assertEquals(stalled.missing, []);
     assertEquals(await ownedValues(stalled.databases[1]!), allWith("new"));
+  },
+);
+
+/** Runs SQL on all replicas in a data directory. */
+function changeReplicas(directory: string, sql: string): void {
+  for (const { name } of Deno.readDirSync(directory)) {
+    if (!name.endsWith(".db")) continue;
+    using db = new DatabaseSync(`${directory}/${name}`);
+    db.exec(sql);
+  }
+}
+
+clusterTest(
+  "backup/offline: the rows and the journal suffice without any key index",
+  { nodes: 1, settings: { tickMs: 10 } },
+  async (cluster) => {
+    const [data, old] = [cluster.dataDir("node1"), cluster.path("old")];
+    const database = await createDatabase(cluster, {
+      name: "events",
+      shards: 1,
+    });
+    await using kv = await database.connect();
+    // The log of a new shard doesn't begin with the first entry, so it can't replace the file.
+    await kv.databases.split("events", { shard: 0 });
+    const tenants = [..."abcdefgh"];
+    for (const tenant of tenants) {
+      await kv.indexes.create({
+        prefix: `${tenant}/user/`,
+        name: "mail",
+        unique: true,
+      });
+      await kv.put(`${tenant}/user/1`, '{"mail":"first"}');
+      await kv.put(`${tenant}/session`, "", { ttlMs: 600_000 });
+      await kv.expire(`${tenant}/session`, 900_000);
+      await kv.queue(tenant).enqueue("work");
+    }
+    await cluster.stop("node1");
+    await cluster.copyData("node1", old);
+    await cluster.restart("node1");
+    for (const tenant of tenants) {
+      await assertRejects(() => kv.put(`${tenant}/user/2`, '{"mail":"first"}'));
+      await kv.put(`${tenant}/user/1`, '{"mail":"second"}');
+    }
+    await kv.close();
+    await cluster.kill("node1", "SIGKILL");
+    const path = cluster.path("file");
+    const save = async (...directories: string[]) => {
+      const { code } = await runHere([
+        "backup",
+        path,
+        "--data",
+        ...directories,
+      ]);
+      return { code, ...await readingOf(await openBackup(path)) };
+    };
+    const intact = await save(data);
+    changeReplicas(data, "DELETE FROM page");
+    const rescued = await save(data);
+    assertEquals([rescued.code, rescued.data], [0, intact.data]);
+    assertMatch(rescued.notes.join(), /events#1 come from the rows/);
+    assertEquals((await save(old, data)).data, intact.data);
+
+    changeReplicas(data, "DELETE FROM timeline");
+    const { code, notes } = await save(data);
+    assertEquals(code, 4);
+    assertMatch(notes.join(), /may lack renewals of TTLs/);
   },
 );

@@ -1,0 +1,200 @@
+/**
+ * Builds the key index of a damaged replica anew, from its rows, so that a backup of stopped nodes
+ * can replay the log and save the keys.
+ *
+ * The rows have everything but the renewals of TTLs. A renewal comes from the old index if its page
+ * is intact, and otherwise from the timeline, which reaches back as far as the history. The old
+ * manifest has a sum of all keys with their deadlines, which can prove that nothing is missing.
+ *
+ * @module
+ */
+
+import { DkvError, hasCode } from "../../base/errors.ts";
+import { Reader } from "../../base/protobuf.ts";
+import { allSteps } from "../../base/scheduler.ts";
+import { counted } from "../../base/text.ts";
+import {
+  isDeadline,
+  leaseOfDeadline,
+  renewedPosition,
+} from "../../proto/formats/deadline.ts";
+import {
+  KeyIndex,
+  type KeyRecord,
+  savedRenewals,
+  savedSummary,
+} from "../../store/key_index/key_index.ts";
+import type { PageRows } from "../../store/lsm/page_file.ts";
+import { recordOf } from "../../store/mvcc.ts";
+import { EMPTY_STATE, type StoreState } from "../../store/rows.ts";
+import type { SqliteRows } from "../disk/sqlite.ts";
+import { decodeEvents } from "../disk/timeline_block.ts";
+
+/** How many versions one scan reads. They are few, because a key can have megabytes. */
+const SCAN_VERSIONS = 64;
+
+export interface RebuildOutcome {
+  /** What the existing keys may lack, as a part of a sentence; null if they lack nothing. */
+  readonly loss: string | null;
+  /** True if replaced versions may lack renewals. That only matters if an undo brings them back. */
+  readonly isHistoryDoubtful: boolean;
+}
+
+/**
+ * Fills the empty key index of `rows`, and commits. The memory doesn't grow with the keys.
+ *
+ * @param damaged The pages of the old index.
+ * @throws {DkvError} DATA_CORRUPT if `rows` is damaged; DISK_FULL
+ */
+export function rebuildKeyIndex(
+  rows: SqliteRows,
+  damaged: PageRows,
+): RebuildOutcome {
+  const { existing, replaced } = new Rebuild(rows, damaged).run();
+  const loss = lossOf(rows, { damaged, doubtfulKeys: existing });
+  return { loss, isHistoryDoubtful: replaced > 0 };
+}
+
+function lossOf(
+  rows: SqliteRows,
+  { damaged, doubtfulKeys }: { damaged: PageRows; doubtfulKeys: number },
+): string | null {
+  const written = unlessDamaged(() => savedSummary(damaged));
+  const found = savedSummary(rows.pages);
+  if (written !== null) {
+    if (written.keys !== found.keys) {
+      return `its rows have ${
+        counted(found.keys, "key")
+      } instead of ${written.keys}`;
+    }
+    if (written.sum === found.sum) return null;
+    if (doubtfulKeys === 0) {
+      return "some keys or TTLs aren't as they were written";
+    }
+  }
+  if (doubtfulKeys === 0) return null;
+  return `up to ${
+    counted(doubtfulKeys, "key")
+  } may lack renewals of TTLs, and expire too early`;
+}
+
+class Rebuild {
+  readonly #rows: SqliteRows;
+  readonly #index: KeyIndex;
+  /** Null if the manifest or the log of the old renewals is damaged. */
+  readonly #oldRenewals: KeyIndex["renewed"] | null;
+  /** The timeline has all renewals of the versions after this position. */
+  #coveredPosition = 0;
+  /** True if the timeline lacks entries after a renewal, which may then not be the last renewal. */
+  #hasGap = false;
+
+  constructor(rows: SqliteRows, damaged: PageRows) {
+    this.#rows = rows;
+    this.#index = allSteps(KeyIndex.open(rows.pages));
+    this.#oldRenewals = unlessDamaged(() => savedRenewals(damaged));
+  }
+
+  /** Returns the numbers of versions whose last renewal is unknown. */
+  run(): { existing: number; replaced: number } {
+    const index = this.#index;
+    this.#readTimeline();
+    const doubtful = { existing: 0, replaced: 0 };
+    for (const record of this.#versions()) {
+      const old = index.get(record.key);
+      if (old !== undefined && this.#isDoubtful(old)) {
+        doubtful.existing--;
+        doubtful.replaced++;
+      }
+      if (this.#isDoubtful(record)) doubtful.existing++;
+      const recent = index.renewed.leaseOf(record);
+      const lease = this.#oldLeaseOf(record) ?? recent;
+      index.append(record, old);
+      if (lease !== record.lease || lease !== recent) {
+        index.renew(record, lease);
+      }
+      this.#limitMemory();
+    }
+    this.#commit();
+    return doubtful;
+  }
+
+  /**
+   * All versions, oldest first. An unfinished compaction brings no key back, because it removes a
+   * delete only after the older versions of its key.
+   */
+  *#versions(): Generator<KeyRecord> {
+    for (let from = 1;;) {
+      const page = this.#rows.scanVersions(from, SCAN_VERSIONS);
+      if (page.length === 0) return;
+      for (const row of page) yield recordOf(row, row.valueBytes);
+      from = page.at(-1)!.position + 1;
+    }
+  }
+
+  /** Gives the new index the renewals in the timeline, and finds out what the timeline covers. */
+  #readTimeline(): void {
+    const rows = this.#rows;
+    const state = rows.saved<StoreState>("store") ?? EMPTY_STATE;
+    let hasRenewals = false;
+    for (let after = 0; after < state.appliedIndex;) {
+      const block = rows.timelineAfter(after);
+      if (block?.afterIndex !== after) {
+        this.#coveredPosition = Infinity;
+        this.#hasGap = hasRenewals;
+      }
+      if (block === null) return;
+      const reader = new Reader(block.data, "The timeline", "DATA_CORRUPT");
+      for (const event of decodeEvents(reader)) {
+        if (event.type === "entry" && this.#coveredPosition === Infinity) {
+          this.#coveredPosition = event.point.position;
+        }
+        if (event.type !== "putLease") continue;
+        const position = renewedPosition(event.row.lease);
+        if (position === null) continue;
+        hasRenewals = true;
+        this.#index.loadRenewal(
+          position,
+          leaseOfDeadline(event.row.deadlineMs),
+        );
+        this.#limitMemory();
+      }
+      after = block.lastIndex;
+    }
+  }
+
+  /** The lease or last deadline of a version; null if the old index can't tell. */
+  #oldLeaseOf(record: KeyRecord): bigint | null {
+    return unlessDamaged(() => this.#oldRenewals?.leaseOf(record) ?? null);
+  }
+
+  /** True if a version may have a renewal that neither the old index nor the timeline shows. */
+  #isDoubtful(record: KeyRecord): boolean {
+    const { lease, position } = record;
+    if (!isDeadline(lease) || position > this.#coveredPosition) return false;
+    if (this.#oldLeaseOf(record) !== null) return false;
+    return this.#hasGap || !this.#index.renewed.has(position);
+  }
+
+  /** Keeps the memtables and the open transaction small. */
+  #limitMemory(): void {
+    do {
+      if (this.#rows.isCommitOverdue) this.#commit();
+    } while (this.#index.mergeIfBehind());
+  }
+
+  #commit(): void {
+    this.#rows.commit();
+    if (!this.#rows.isCommitPostponed) return;
+    const text = "No space left next to the backup to rebuild a key index";
+    throw new DkvError("DISK_FULL", text);
+  }
+}
+
+function unlessDamaged<T>(read: () => T): T | null {
+  try {
+    return read();
+  } catch (error) {
+    if (hasCode(error, "DATA_CORRUPT")) return null;
+    throw error;
+  }
+}
