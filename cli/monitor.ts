@@ -72,7 +72,7 @@ export async function pollMembers(cli: Invocation): Promise<Row[]> {
 }
 
 /**
- * Explains that too few voters are running. Returns null if there is a leader or a majority, or if
+ * Explains that too few voters respond. Returns null if there is a leader or a majority, or if
  * nodes are running that wait for something else.
  */
 export function majorityText(rows: readonly Row[]): string | null {
@@ -83,12 +83,12 @@ export function majorityText(rows: readonly Row[]): string | null {
   if (statuses.some(({ leader }) => leader !== "")) return null;
   const voters = newest.members.filter(({ suffrage }) => suffrage === "voter");
   const ids = statuses.map(({ nodeId }) => nodeId);
-  const running = voters.filter(({ nodeId }) => ids.includes(nodeId)).length;
+  const reached = voters.filter(({ nodeId }) => ids.includes(nodeId)).length;
   const majority = Math.floor(voters.length / 2) + 1;
-  if (running >= majority) return null;
-  const verb = running === 1 ? "is" : "are";
-  return `Only ${running} of ${voters.length} nodes ${verb} running, and ${majority} are needed to read and ` +
-    "write. Start another one; until then, only reads with --allow-stale work";
+  if (reached >= majority) return null;
+  // From this side of a broken network, running nodes look like stopped nodes.
+  return `Only ${reached} of ${voters.length} nodes can be reached, and ${majority} are needed to read and ` +
+    "write. Check the network, or start another one; until then, only reads with --allow-stale work";
 }
 
 /**

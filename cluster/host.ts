@@ -21,6 +21,7 @@ import type { MemberData } from "./bootstrap.ts";
 import { ClockWarning } from "./clock_warning.ts";
 import { ClusterVersion } from "./cluster_version.ts";
 import { DiskMaintenance } from "./disk_maintenance.ts";
+import { type DiskSpace, diskSpaceOf } from "./disk_space.ts";
 import type { Environment, Network } from "./environment.ts";
 import { STOPPING } from "./group/leadership.ts";
 import { NodeHealth } from "./health.ts";
@@ -243,6 +244,7 @@ export class NodeHost<N extends Network = Network> {
         this.memory.refusal?.text ??
         (hasAlarm ? ALARM_TEXT : null),
       space: {
+        ...this.#diskSpace,
         lacksDeleteRoom: this.maintenance.deleteRoomBytes === 0,
         isFreeingSpace: this.maintenance.isFreeingSpace,
         deletingDatabases: [
@@ -284,9 +286,8 @@ export class NodeHost<N extends Network = Network> {
       lagsMs: all.map(({ group }) => group.lagsMs),
       ledKeys: all.flatMap(({ ledKeys }) => ledKeys ?? []),
       disk: {
-        directory: this.#options.directory,
+        ...this.#diskSpace,
         isFull: this.maintenance.writeRefusal !== null,
-        unclaimedBytes: this.#environment.files.reserve.unclaimedBytes,
         isSlow: this.#slowDisk.isSlow,
         bytes: main.disk.rows.bytes,
         freeBytes: main.disk.rows.freeBytes,
@@ -298,6 +299,13 @@ export class NodeHost<N extends Network = Network> {
       failuresTolerated: this.redundancy.failuresTolerated,
       notVoting: this.redundancy.ownReport.notVoting,
     };
+  }
+
+  get #diskSpace(): DiskSpace {
+    return diskSpaceOf(this.replicas.all, {
+      files: this.#environment.files,
+      isFull: this.maintenance.writeRefusal !== null,
+    });
   }
 
   /** Connects to the other nodes and starts the timers. */

@@ -17,6 +17,7 @@ import type {
 } from "../replicate/message.ts";
 import type { ReplicaStatus } from "../replicate/status.ts";
 import type { StoreLoader } from "../store/store_loader.ts";
+import { NO_ROOM } from "./disk/free_space.ts";
 import type { Group } from "./group/group.ts";
 import {
   ABANDON_TICKS,
@@ -192,7 +193,7 @@ export class IncomingSnapshots {
     }
     const freeBytes = Math.max(0, roomBytes());
     if (freeBytes < bytes) {
-      const reason = `${node} has no room for the copy: it needs ${bytes} ` +
+      const reason = `${node} ${NO_ROOM}: it needs ${bytes} ` +
         `bytes of free disk space, and has ${freeBytes}`;
       return { verdict: "refused", reason };
     }

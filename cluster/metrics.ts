@@ -10,7 +10,7 @@ import {
   type MetricsReader,
   writeDatabaseMetrics,
 } from "./database_metrics.ts";
-import { availableBytes } from "./disk/free_space.ts";
+import type { DiskSpace } from "./disk_space.ts";
 import process from "node:process";
 import {
   DISK_BOUNDS_S,
@@ -32,13 +32,9 @@ const READY_HELP = "Whether the node is ready.";
 const LEADER_HELP = "Whether the node knows a leader.";
 
 /** The disk of a node. The sizes are about `default`. */
-export interface DiskFigures {
-  /** The path of the data directory. */
-  readonly directory: string;
+export interface DiskFigures extends DiskSpace {
   /** True if the node refuses writes for lack of space. */
   readonly isFull: boolean;
-  /** The free space that the reserve will take before the disk is full. */
-  readonly unclaimedBytes: number;
   readonly isSlow: boolean;
   /** The size of the SQLite file, and of the free pages in it. */
   readonly bytes: number;
@@ -234,10 +230,7 @@ export class NodeMetrics {
     text: MetricsText,
     { main, disk }: NodeFigures,
   ): void {
-    const { bytes, freeBytes } = disk;
-    const spaceBytes = disk.isFull
-      ? 0
-      : Math.max(0, availableBytes(disk.directory) - disk.unclaimedBytes);
+    const { bytes, freeBytes, availableBytes } = disk;
     text.add({
       etcd_disk_wal_fsync_duration_seconds: [
         "The time to write log entries and sync them.",
@@ -254,7 +247,7 @@ export class NodeMetrics {
       ],
       etcd_server_quota_backend_bytes: [
         "The size that the database can reach before the disk is full.",
-        bytes + spaceBytes,
+        bytes + (availableBytes ?? Infinity),
       ],
       dkv_disk_full: [
         "Whether the node refuses writes for lack of space.",
@@ -271,7 +264,15 @@ export class NodeMetrics {
       ],
       dkv_disk_available_bytes: [
         "Free space on the disk of the data directory, without the reserve for deletes.",
-        spaceBytes === Infinity ? [] : spaceBytes,
+        availableBytes ?? [],
+      ],
+      dkv_disk_copy_lacks_bytes: [
+        "How much more free space the node needs to copy its largest replica; 0 if it has the room.",
+        disk.copyLacksBytes,
+      ],
+      dkv_disk_set_aside_bytes: [
+        "The size of the damaged files that the node has set aside for a repair.",
+        disk.setAsideBytes,
       ],
     });
   }

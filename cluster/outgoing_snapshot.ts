@@ -24,6 +24,7 @@ import type { SnapshotAnswer } from "../proto/generated/peer.ts";
 import { membersOf } from "../replicate/members.ts";
 import type { Index, MemberId, Message } from "../replicate/message.ts";
 import type { ReplicaStatus } from "../replicate/status.ts";
+import { NO_ROOM } from "./disk/free_space.ts";
 import type { SnapshotRequests } from "./group/snapshot_requests.ts";
 import type { OutgoingFile, SnapshotFiles } from "./snapshot_files.ts";
 
@@ -78,7 +79,7 @@ export interface OutgoingSnapshotOptions {
 
 /** How far a snapshot has come; see `Copy` in kvstore.proto. */
 export interface CopyProgress {
-  readonly state: Attempt["state"] | "loading";
+  readonly state: Attempt["state"] | "waiting for room" | "loading";
   readonly bytes: number;
   readonly receivedBytes: number;
   readonly lastError: string;
@@ -124,11 +125,10 @@ export class OutgoingSnapshot {
   /** Null while another replica sends the snapshot, and reports the progress. */
   get progress(): CopyProgress | null {
     if (this.#hasOtherSender) return null;
-    const { state, file, receivedBytes } = this.#attempt;
     return {
-      state: receivedBytes === file?.bytes ? "loading" : state,
+      state: this.#shownState,
       bytes: this.#bytes,
-      receivedBytes,
+      receivedBytes: this.#attempt.receivedBytes,
       lastError: this.#lastError,
     };
   }
@@ -168,6 +168,14 @@ export class OutgoingSnapshot {
   /** Frees everything, because the replica has halted. */
   close(): void {
     this.#attempt.resources.dispose();
+  }
+
+  get #shownState(): CopyProgress["state"] {
+    const { state, file, receivedBytes } = this.#attempt;
+    if (state === "waiting" && this.#lastError.includes(NO_ROOM)) {
+      return "waiting for room";
+    }
+    return receivedBytes === file?.bytes ? "loading" : state;
   }
 
   get #bytes(): number {

@@ -17,6 +17,7 @@ import {
 } from "../proto/formats/tenant.ts";
 import type { QueueStatus } from "../proto/generated/kvstore.ts";
 import type { Contents } from "../store/key_index/key_census.ts";
+import type { MessageCounts } from "../store/queues/queue_groups.ts";
 import type { QueueReader } from "../store/queues/reader.ts";
 
 /** Clients choose the names of queues, so the number of series needs a limit. */
@@ -25,13 +26,26 @@ const QUEUES_MAX = 200;
 const DATABASE_QUEUES_MIN = 10;
 /** Declarations have their own limit, so that no tenant can crowd them out. Each shard counts. */
 const DECLARATIONS_MAX = 1000;
+/** The label `queue` of the series for all queues of a group that are beyond these limits. */
+const OTHERS = "(others)";
+
+/** A queue or a declaration with series of its own. */
+interface ListedQueue {
+  readonly group: string;
+  readonly labels: Labels;
+  readonly status: QueueStatus;
+}
+
+type Gauges =
+  & MessageCounts
+  & Pick<QueueStatus, "ageMs" | "listeners" | "isPaused" | "tenants">;
 
 /** What a group holds that this node leads. */
 export interface LedKeys {
   readonly database: string;
   /** The id of the group. */
   readonly group: string;
-  readonly queues: Pick<QueueReader, "ungroupedNames" | "status">;
+  readonly queues: Pick<QueueReader, "ungroupedNames" | "status" | "others">;
   /** The numbers of keys and indexes, as users count them. */
   readonly contents: Contents;
   /** The Unix time by which the group decides which messages are due. */
@@ -42,17 +56,21 @@ export function writeQueueMetrics(
   text: MetricsText,
   groups: readonly LedKeys[],
 ): void {
-  const queues = [
+  const listed = [
     ...queuesIn(groups, EVERY_TENANT).take(DECLARATIONS_MAX),
     ...ordinaryQueuesIn(groups),
   ];
+  const queues = [...listed, ...othersIn(groups, listed)];
   const messages = queues.flatMap(({ labels, status }) =>
     ALL_MESSAGE_STATES.map((
       state,
     ): Series => [{ ...labels, state }, status[state]])
   );
-  const seriesOf = (valueOf: (status: QueueStatus) => number) =>
+  const seriesOf = (valueOf: (status: Gauges) => number) =>
     queues.map(({ labels, status }): Series => [labels, valueOf(status)]);
+  // The other queues have no totals: a sum would fall when a queue leaves it, which no counter may.
+  const totalsOf = (valueOf: (status: QueueStatus) => number) =>
+    listed.map(({ labels, status }): Series => [labels, valueOf(status)]);
   text.add({
     dkv_queue_messages: [
       "On the leader: the messages of a queue that are ready, blocked, delayed, running, dead, or completed and kept.",
@@ -78,21 +96,21 @@ export function writeQueueMetrics(
     ],
     dkv_queue_enqueued_total: [
       "On the leader: the messages that were added to a queue.",
-      seriesOf(({ enqueuedTotal }) => enqueuedTotal),
+      totalsOf(({ enqueuedTotal }) => enqueuedTotal),
     ],
     dkv_queue_completed_total: [
       "On the leader: the messages of a queue that listeners have completed.",
-      seriesOf(({ completedTotal }) => completedTotal),
+      totalsOf(({ completedTotal }) => completedTotal),
     ],
     dkv_queue_failed_total: [
       "On the leader: the deliveries of a queue that have failed.",
-      seriesOf(({ failedTotal }) => failedTotal),
+      totalsOf(({ failedTotal }) => failedTotal),
     ],
   });
 }
 
 function ordinaryQueuesIn(groups: readonly LedKeys[]) {
-  const queues: { labels: Labels; status: QueueStatus }[] = [];
+  const queues: ListedQueue[] = [];
   for (
     const shards of Map.groupBy(groups, ({ database }) => database).values()
   ) {
@@ -105,11 +123,46 @@ function ordinaryQueuesIn(groups: readonly LedKeys[]) {
   return queues;
 }
 
+/**
+ * Yields the gauges for the queues of each group that aren't listed. The gauges raise the alerts
+ * that these queues would raise: the messages are added up, the age is the highest, and the
+ * listeners are the fewest among the queues that have waited longest and aren't paused.
+ */
+function* othersIn(
+  groups: readonly LedKeys[],
+  listed: readonly ListedQueue[],
+): Generator<{ labels: Labels; status: Gauges }> {
+  const byGroup = Map.groupBy(listed, ({ group }) => group);
+  const waitingMax = Math.max(
+    DATABASE_QUEUES_MIN,
+    Math.floor(QUEUES_MAX / groups.length),
+  );
+  for (const { database, group, queues, wallMs } of groups) {
+    const names = byGroup.get(group)?.map(({ status }) => status.queue) ?? [];
+    const others = queues.others(names, waitingMax);
+    if (others === null) continue;
+    const waiting = others.waiting.map((name) => queues.status(name, wallMs));
+    const [worst] = waiting.toSorted((a, b) =>
+      Number(a.isPaused) - Number(b.isPaused) || a.listeners - b.listeners
+    );
+    yield {
+      labels: { database, queue: OTHERS, group },
+      status: {
+        ...others.counts,
+        tenants: others.tenants || undefined,
+        ageMs: Math.max(0, ...waiting.map(({ ageMs }) => ageMs)),
+        listeners: worst?.listeners ?? 0,
+        isPaused: worst?.isPaused ?? false,
+      },
+    };
+  }
+}
+
 /** Yields the queues with a prefix. It lists a declaration instead of its tenants' queues. */
 function* queuesIn(
   groups: readonly LedKeys[],
   prefix: string,
-): Generator<{ labels: Labels; status: QueueStatus }> {
+): Generator<ListedQueue> {
   for (const { database, group, queues, wallMs } of groups) {
     for (const queue of queues.ungroupedNames({ prefix })) {
       // Each shard of a database has the declaration, and needs its own series.
@@ -118,7 +171,7 @@ function* queuesIn(
         queue: labelOf(shownPath(queue)),
         ...isDeclaration(queue) && { group },
       };
-      yield { labels, status: queues.status(queue, wallMs) };
+      yield { group, labels, status: queues.status(queue, wallMs) };
     }
   }
 }

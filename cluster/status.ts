@@ -9,6 +9,7 @@ import type { Readiness } from "../base/readiness.ts";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
 import type { Copy, StatusResponse } from "../proto/generated/kvstore.ts";
 import { membersOf, placeOf } from "../replicate/members.ts";
+import type { DiskSpace } from "./disk_space.ts";
 import { nodeOfMember } from "./peer/identity.ts";
 import type { Shortfall, WeakestGroup } from "./placement/redundancy.ts";
 import type { ReplicaSummary } from "./replica_summary.ts";
@@ -23,10 +24,12 @@ export interface StatusFacts {
   readonly diskBytes: number;
   /** Why the disk or the memory has no room for writes; null if both have room. */
   readonly writeRefusal: string | null;
-  readonly space: Pick<
-    StatusResponse,
-    "lacksDeleteRoom" | "isFreeingSpace" | "deletingDatabases"
-  >;
+  readonly space:
+    & DiskSpace
+    & Pick<
+      StatusResponse,
+      "lacksDeleteRoom" | "isFreeingSpace" | "deletingDatabases"
+    >;
   /** Each warning is empty if all is well. */
   readonly clockWarning: string;
   readonly diskWarning: string;

@@ -6,6 +6,14 @@ groups:
       - record: dkv:node_ready
         expr: dkv_ready{job=~".*dkv.*"} or 0 * up{job=~".*dkv.*"}
 
+      # 1 for a minute after a node has become ready again, unless that node keeps failing. In a rolling
+      # restart, some node is always missing, so the time of the alerts about that starts anew with each node.
+      - record: dkv:node_returned
+        expr: >
+          group by (job) (
+            dkv:node_ready == 1 and dkv:node_ready offset 1m == 0 and changes(dkv:node_ready[15m]) <= 2
+          )
+
       - alert: DkvNoMajority
         expr: sum by (job) (dkv:node_ready) <= count by (job) (dkv:node_ready) / 2
         for: 1m
@@ -17,6 +25,7 @@ groups:
         expr: >
           sum by (job) (dkv:node_ready) <= floor(count by (job) (dkv:node_ready) / 2) + 1
           and count by (job) (dkv:node_ready) > 2
+          unless on (job) dkv:node_returned
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -34,6 +43,7 @@ groups:
         expr: >
           min by (job) (dkv_failures_tolerated and dkv_ready == 1) == 0
           and count by (job) (dkv:node_ready) > 2
+          unless on (job) dkv:node_returned
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -126,7 +136,9 @@ groups:
           summary: "{{ $labels.member }} is {{ $value }} log entries behind in {{ $labels.database }}"
 
       - alert: DkvReplicasMissing
-        expr: max by (job, database) (max_over_time(dkv_database_replicas_missing[2m])) > 0
+        expr: >
+          max by (job, database) (max_over_time(dkv_database_replicas_missing[2m])) > 0
+          unless on (job) dkv:node_returned
         for: 15m
         labels: { severity: warning }
         annotations:
@@ -279,6 +291,21 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full in less than 4 hours"
 
+      - alert: DkvDiskFillsUpSlowly
+        expr: predict_linear(dkv_disk_available_bytes[6h], 4 * 86400) < 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will be full in less than 4 days"
+
+      # The journal grows and shrinks, so a disk at the limit has room for moments.
+      - alert: DkvNoRoomForCopy
+        expr: max_over_time(dkv_disk_copy_lacks_bytes[2m]) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has no room for a copy, so a lost disk couldn't be replaced. It needs at least {{ $value | humanize1024 }}B more"
+
       - alert: DkvMessagesFillMemory
         expr: dkv_message_memory_bytes > 0.8 * dkv_message_memory_limit_bytes
         for: 10m
@@ -306,6 +333,23 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has a damaged file, and the other nodes can't repair it: see its log, and don't restart it"
+
+      - alert: DkvDamageSetAside
+        expr: dkv_disk_set_aside_bytes > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has set aside damaged files for a repair. Check its disk, and delete *.damaged* once no replica is missing"
+
+      # `increase` would overlook the lines that a node has dropped before its first scrape.
+      - alert: DkvLogLinesDropped
+        expr: >
+          dkv_log_lines_dropped_total > 0
+          unless dkv_log_lines_dropped_total == dkv_log_lines_dropped_total offset 1h
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has dropped lines of its log, and maybe of the audit log. Check the disk or the reader of the log"
 
       - alert: DkvVerificationOverdue
         expr: dkv_verification_overdue == 1
@@ -367,9 +411,11 @@ groups:
 
       - alert: DkvQueueNoListeners
         expr: >
-          max by (job, database, queue) (dkv_queue_messages{state="ready"}) > 0
-          and max by (job, database, queue) (dkv_queue_listeners) == 0
-          and max by (job, database, queue) (dkv_queue_paused) == 0
+          max by (job, database, queue) (
+            dkv_queue_messages{state="ready"} > 0
+            and ignoring (state) dkv_queue_listeners == 0
+            and ignoring (state) dkv_queue_paused == 0
+          )
         for: 5m
         labels: { severity: warning }
         annotations:

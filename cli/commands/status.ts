@@ -78,6 +78,7 @@ export const status = command({
   details: [
     "The first line says how many nodes the cluster can lose. If it doesn't accept writes, the exit code is 5.",
     "LAG is the number of log entries that a node is behind. --json prints more, such as a hash of each node's data.",
+    "SIZE is what all databases take on a node, and FREE is the space left on its disk.",
     "TZDATA is the release of the time zone rules with which the node computes schedules.",
     "KEYS and MESSAGES count the database default. A second table has all databases, if there are others. A line names each database with an index that has failed or is being built.",
   ],
@@ -222,11 +223,11 @@ export function statusTable(rows: readonly Row[]): string[] {
   const statuses = rows.flatMap(({ status }) => status ?? []);
   // Other members know the id of an unreachable node.
   const members = statuses.flatMap(({ members }) => members);
-  // Without MESSAGES, the columns fit in a terminal of 80 characters. `--json` prints everything.
+  // The table is wide enough without a column of zeros. `--json` prints everything.
   const hasMessages = statuses.some(({ messages }) => messages > 0);
   const counts = hasMessages ? "KEYS MESSAGES" : "KEYS";
   const headings =
-    `NODE ADDRESS ROLE LAG REVISION ${counts} SIZE VERSION TZDATA`;
+    `NODE ADDRESS ROLE LAG REVISION ${counts} SIZE FREE VERSION TZDATA`;
   const cells = rows.map((row) => {
     const { address, status } = row;
     if (status === undefined) {
@@ -237,13 +238,15 @@ export function statusTable(rows: readonly Row[]): string[] {
     if (isLimited(status)) return [nodeId, address, role];
     const numbers = [newest - appliedIndex, revision, keys].map(String);
     if (hasMessages) numbers.push(String(status.messages));
-    const size = format(status.diskBytes, { binary: true });
+    const sizes = [status.diskBytes, status.availableBytes].map((bytes) =>
+      bytes === undefined ? "?" : format(bytes, { binary: true })
+    );
     return [
       nodeId,
       address,
       role,
       ...numbers,
-      size,
+      ...sizes,
       version,
       status.timeZoneVersion,
     ];

@@ -64,7 +64,7 @@ export interface ClusterSummary {
    * design.
    */
   readonly mayStopNode?: true;
-  /** True if every database still accepts writes after the loss of any one node. */
+  /** True if any one node can be lost and replaced, while every database accepts writes. */
   readonly survivesLoss?: true;
   /** True if `text` is the warning of one node, and begins with the id of that node. */
   readonly isWarning?: true;
@@ -155,6 +155,13 @@ function survivalOf(
     return { acceptsWrites, text, ...isFinal && { mayStopNode: true } };
   }
   const more = problems === "" ? "" : `; ${problems}`;
+  // A lost disk couldn't be replaced, and even a node that only restarts may need a copy.
+  const cramped = statuses.filter(({ copyLacksBytes }) => copyLacksBytes)
+    .map(({ nodeId }) => nodeId);
+  if (cramped.length > 0) {
+    const lack = `no room for a copy on ${listed(cramped)}`;
+    return { acceptsWrites, text: `cannot lose another node: ${lack}${more}` };
+  }
   if (weakestShard !== "" && spareReplicas === 0) {
     const lack = isReplicated
       ? "was created with fewer than 3 replicas"

@@ -8,7 +8,7 @@
  * @module
  */
 
-import { counted } from "../../base/text.ts";
+import { counted, formatCount } from "../../base/text.ts";
 import {
   type Row,
   summaryOf,
@@ -66,6 +66,24 @@ export const NODE_WARNINGS: readonly Warning<readonly Row[]>[] = [
   {
     alerts: [["DkvDiskSlow", "dkv_disk_slow"]],
     lines: ofEachNode(({ diskWarning }) => diskWarning),
+  },
+  {
+    alerts: [["DkvNoRoomForCopy", "dkv_disk_copy_lacks_bytes"]],
+    lines: ofEachNode(({ copyLacksBytes }) => {
+      if (!copyLacksBytes) return "";
+      return "no room for a copy of its largest database or shard: " +
+        `its disk needs at least ${mebibytesText(copyLacksBytes)} more`;
+    }),
+  },
+  {
+    alerts: [["DkvDamageSetAside", "dkv_disk_set_aside_bytes"]],
+    lines: ofEachNode(({ setAsideBytes }) => {
+      if (!setAsideBytes) return "";
+      return `has set aside ${
+        mebibytesText(setAsideBytes)
+      } of damaged files. ` +
+        "Check its disk, and delete *.damaged* once no replica is missing";
+    }),
   },
   {
     alerts: [["DkvFileDamaged", "dkv_damaged_files"]],
@@ -180,6 +198,10 @@ export function firstWarningsOf(
 
 function statusesOf(rows: readonly Row[]): NodeStatus[] {
   return rows.flatMap(({ status }) => status ?? []);
+}
+
+function mebibytesText(bytes: number): string {
+  return `${formatCount(Math.ceil(bytes / 2 ** 20))} MiB`;
 }
 
 function linesOf(text: string | null): string[] {

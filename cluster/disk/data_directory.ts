@@ -51,6 +51,7 @@ import {
 } from "./replica_storage.ts";
 import { DiskReserve, usingReserve } from "./reserve.ts";
 import { checkFileFormat } from "./schema.ts";
+import { SetAsideFiles } from "./set_aside_files.ts";
 import { removeOldSnapshots, SnapshotWorkers } from "./snapshots.ts";
 import { openBriefly, type SqliteRows } from "./sqlite.ts";
 import { ValueCache } from "./value_cache.ts";
@@ -79,6 +80,10 @@ export interface ReplicaFiles {
    * (`reserve.ts`) still lacks. Negative if the disk is too full to complete the reserve.
    */
   readonly spareBytes: number;
+  /** The free space that is left once the reserve has grown with the data; Infinity if unknown. */
+  readonly availableBytes: number;
+  /** The size of the files from {@linkcode setAside} that no operator has deleted yet. */
+  readonly setAsideBytes: number;
   /** Sets aside the space for commits and deletes on a full disk. */
   readonly reserve: Pick<
     DiskReserve,
@@ -154,6 +159,7 @@ export class DataDirectory implements ReplicaFiles {
   readonly workers = new SnapshotWorkers(this.obsolete);
   readonly #options: DataDirectoryOptions;
   readonly #checkpoints: CheckpointThread;
+  readonly #setAside: SetAsideFiles;
   readonly #valueCache = new ValueCache(LIMITS.valueCacheBytes);
   /** For the path of each SQLite file, the callback that gets the errors of its checkpoints. */
   readonly #onFailure = new Map<string, OpenOptions["onFailure"]>();
@@ -175,6 +181,7 @@ export class DataDirectory implements ReplicaFiles {
     this.path = path;
     this.indexMemory = options.indexMemory ?? new IndexMemory();
     this.#options = options;
+    this.#setAside = new SetAsideFiles(path);
     for (const { name } of Deno.readDirSync(path)) {
       if (!REPLICA_REGEXP.test(name)) continue;
       const file = `${path}/${name}`;
@@ -222,6 +229,14 @@ export class DataDirectory implements ReplicaFiles {
 
   get spareBytes(): number {
     return availableBytes(this.path) - this.reserve.missingBytes;
+  }
+
+  get availableBytes(): number {
+    return Math.max(0, availableBytes(this.path) - this.reserve.unclaimedBytes);
+  }
+
+  get setAsideBytes(): number {
+    return this.#setAside.bytes;
   }
 
   loadList(): Map<GroupId, MemberId> | null {

@@ -7,6 +7,9 @@
 import { rmSync, statfsSync, statSync } from "node:fs";
 import { isNoSpace } from "../../base/files.ts";
 
+/** The words with which either end refuses a copy, and by which its sender knows why it waits. */
+export const NO_ROOM = "has no room for the copy";
+
 /**
  * The size of the test file of {@linkcode lacksSpace}. It is more than SQLite writes at a time, so
  * the test fails whenever a write of SQLite would fail for lack of space.

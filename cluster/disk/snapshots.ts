@@ -11,7 +11,7 @@ import { DkvError } from "../../base/errors.ts";
 import { dirname } from "node:path";
 import { LIMITS, MIB } from "../../base/limits.ts";
 import { VERIFY_PERCENT } from "../../base/scheduler.ts";
-import { availableBytes, fileBytes } from "./free_space.ts";
+import { availableBytes, fileBytes, NO_ROOM } from "./free_space.ts";
 import type { ObsoleteFiles } from "./obsolete_files.ts";
 import { randomHex } from "../../base/random.ts";
 import type { Configuration, SnapshotMeta } from "../../replicate/message.ts";
@@ -74,7 +74,7 @@ export class SnapshotWorkers {
     if (freeBytes < wantedBytes) {
       throw new DkvError(
         "DISK_FULL",
-        `A snapshot of ${source} needs ${wantedBytes} free bytes, but its disk has ${freeBytes}`,
+        `The disk of ${source} ${NO_ROOM}: it needs ${wantedBytes} free bytes, and has ${freeBytes}`,
       );
     }
     const path = `${dirname(source)}/outgoing-${randomHex(8)}.db`;

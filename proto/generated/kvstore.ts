@@ -8274,6 +8274,20 @@ export interface StatusResponse {
    * and what ended leases, dropped indexes and splits have left.
    */
   readonly deletingDatabases: readonly (string)[];
+  /**
+   * The free space on the node's disk, in bytes, without the reserve for deletes. Absent if the
+   * node may not ask for it.
+   */
+  readonly availableBytes?: number | undefined;
+  /**
+   * How many more free bytes the node needs to copy its largest replica, as the replacement of
+   * another node's disk requires. 0 if the node has the room.
+   */
+  readonly copyLacksBytes?: number | undefined;
+  /**
+   * The size of the damaged files that the node has set aside, in bytes. An operator deletes them.
+   */
+  readonly setAsideBytes?: number | undefined;
 }
 
 export function readStatusResponse(reader: pb.Reader): StatusResponse {
@@ -8324,6 +8338,9 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
   let $lacksDeleteRoom: StatusResponse["lacksDeleteRoom"];
   let $isFreeingSpace: StatusResponse["isFreeingSpace"];
   const $deletingDatabases: StatusResponse["deletingDatabases"][number][] = [];
+  let $availableBytes: StatusResponse["availableBytes"];
+  let $copyLacksBytes: StatusResponse["copyLacksBytes"];
+  let $setAsideBytes: StatusResponse["setAsideBytes"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8384,6 +8401,18 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
       }
       case 104: {
         $diskBytes = reader.int64("diskBytes");
+        break;
+      }
+      case 1360: {
+        $availableBytes = reader.int64("availableBytes");
+        break;
+      }
+      case 1368: {
+        $copyLacksBytes = reader.int64("copyLacksBytes");
+        break;
+      }
+      case 1376: {
+        $setAsideBytes = reader.int64("setAsideBytes");
         break;
       }
       case 114: {
@@ -8528,10 +8557,10 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 90, 13, 14, 40, 41, 15, 16, 17, 150, 151, 152, 18, 19, 20, 21, 22, 23, 30, 31, 120, 140, 141, 142, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54, 100]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 90, 13, 170, 171, 172, 14, 40, 41, 15, 16, 17, 150, 151, 152, 18, 19, 20, 21, 22, 23, 30, 31, 120, 140, 141, 142, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54, 100]);
     }
   }
-  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes, cuts: $cuts, copies: $copies, verifiedAtMs: $verifiedAtMs, isVerificationOverdue: $isVerificationOverdue, damagedFiles: $damagedFiles, lacksDeleteRoom: $lacksDeleteRoom, isFreeingSpace: $isFreeingSpace, deletingDatabases: $deletingDatabases };
+  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes, cuts: $cuts, copies: $copies, verifiedAtMs: $verifiedAtMs, isVerificationOverdue: $isVerificationOverdue, damagedFiles: $damagedFiles, lacksDeleteRoom: $lacksDeleteRoom, isFreeingSpace: $isFreeingSpace, deletingDatabases: $deletingDatabases, availableBytes: $availableBytes, copyLacksBytes: $copyLacksBytes, setAsideBytes: $setAsideBytes };
 }
 
 export function writeStatusResponse(writer: pb.Writer, message: StatusResponse): void {
@@ -8690,6 +8719,15 @@ export function writeStatusResponse(writer: pb.Writer, message: StatusResponse):
   for (const element of message.deletingDatabases) {
     writer.string(152, element);
   }
+  if (message.availableBytes !== undefined) {
+    writer.int64(170, message.availableBytes);
+  }
+  if (message.copyLacksBytes !== undefined) {
+    writer.int64(171, message.copyLacksBytes);
+  }
+  if (message.setAsideBytes !== undefined) {
+    writer.int64(172, message.setAsideBytes);
+  }
 }
 
 /** A copy of a replica, for a node that is new or far behind. */
@@ -8699,8 +8737,8 @@ export interface Copy {
   /** The node that gets the copy. */
   readonly nodeId: string;
   /**
-   * waiting (for room, or after a failure), queued (behind another copy), preparing, sending or
-   * loading.
+   * waiting (for an answer, or after a failure), waiting for room, queued (behind another copy),
+   * preparing, sending or loading.
    */
   readonly state: string;
   /** The size of the copy; an estimate until the state is sending. */

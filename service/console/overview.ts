@@ -257,11 +257,14 @@ export function nodeTable(
       [state, detail && note(detail)],
       typeof lag === "number" ? formatCount(lag) : "–",
       status ? sizeText(status.diskBytes) : "–",
+      status?.availableBytes === undefined
+        ? "–"
+        : sizeText(status.availableBytes),
       status ? durationText(status.uptimeMs) : "–",
       ...actionsOf ? [actionsOf(member)] : [],
     ];
   });
-  const headings = ["Node", "State", "#Lag", "#Size", "#Up for"];
+  const headings = ["Node", "State", "#Lag", "#Size", "#Free", "#Up for"];
   const none = "Only users of the database default may see the nodes.";
   return grid(actionsOf ? [...headings, "_Actions"] : headings, cells, {
     none,

@@ -47,7 +47,16 @@ interface Share {
   readonly readySinceMs: number;
 }
 
-/** The queues that one declaration covers in this shard. */
+/** The sums over the queues and declarations that a reader doesn't list by name. */
+export interface OtherQueues {
+  readonly counts: MessageCounts;
+  /** As in {@linkcode QueueGroup}, for the declarations. */
+  readonly tenants: number;
+  /** The queues and declarations whose ready messages have waited longest. */
+  readonly waiting: readonly Key[];
+}
+
+/** The queues in this shard that one declaration covers, or that no declaration covers. */
 export class QueueGroup {
   readonly counts: MessageCounts = countsOf(undefined);
   /** The number of tenants with messages that haven't completed. */
@@ -70,6 +79,11 @@ export class QueueGroup {
       Iterator.from<Share>(sorted.keys()).take(count);
     const shares = [...firstOf(this.#byDeadLetters), ...firstOf(this.#byWait)];
     return Array.from(new Set(shares), ({ queue }) => queue);
+  }
+
+  /** The queues with ready messages, the longest wait first. */
+  waiting(): IteratorObject<Share> {
+    return Iterator.from<Share>(this.#byWait.keys());
   }
 
   add(share: Share): void {
@@ -101,6 +115,7 @@ export class QueueGroups {
   readonly #shares = new Map<QueueIndex, Share | null>();
   /** The declarations, and the owned queues that no declaration covers. */
   readonly #ungrouped = newSortedSet<Key>(compareTexts);
+  #ungroupedSums = new QueueGroup();
   /** The owned queues with dead letters, by the declaration that would cover them, and by name. */
   readonly #withDead = newSortedSet<Pick<QueueIndex, "declaration" | "queue">>((
     a,
@@ -132,6 +147,41 @@ export class QueueGroups {
     return found?.declaration === declaration ? found.queue : undefined;
   }
 
+  /**
+   * Adds up all but the `listed` results of {@linkcode firstUngrouped}, without a visit to each
+   * queue. Returns null if nothing else exists.
+   */
+  others(
+    listed: readonly QueueIndex[],
+    waitingMax: number,
+  ): OtherQueues | null {
+    if (listed.length === this.#ungrouped.size) return null;
+    const names = new Set(listed.map(({ queue }) => queue));
+    const counts = { ...this.#ungroupedSums.counts };
+    for (const queue of listed) {
+      const share = this.#shares.get(queue)!;
+      for (const state of ALL_MESSAGE_STATES) {
+        counts[state] -= share.counts[state];
+      }
+    }
+    const waits: Pick<Share, "queue" | "readySinceMs">[] = this.#ungroupedSums
+      .waiting().filter(({ queue }) => !names.has(queue)).take(waitingMax)
+      .toArray();
+    let tenants = 0;
+    for (const [queue, group] of this.#groups) {
+      if (names.has(queue)) continue;
+      for (const state of ALL_MESSAGE_STATES) {
+        counts[state] += group.counts[state];
+      }
+      tenants += group.tenants;
+      const { readySinceMs } = group;
+      if (group.counts.ready > 0) waits.push({ queue, readySinceMs });
+    }
+    waits.sort((a, b) => a.readySinceMs - b.readySinceMs);
+    const waiting = waits.slice(0, waitingMax).map(({ queue }) => queue);
+    return { counts, tenants, waiting };
+  }
+
   /** Call after a queue was added or has changed. */
   markChanged(queue: QueueIndex): void {
     this.#changed.add(queue);
@@ -152,6 +202,7 @@ export class QueueGroups {
     this.#groups.clear();
     this.#shares.clear();
     this.#ungrouped.clear();
+    this.#ungroupedSums = new QueueGroup();
     this.#withDead.clear();
     this.#changed.clear();
   }
@@ -192,8 +243,8 @@ export class QueueGroups {
     };
     this.unfinished += share.unfinished;
     if (share.counts.dead > 0) this.#withDead.set(index, undefined);
-    if (group) group.add(share);
-    else this.#ungrouped.set(queue, undefined);
+    (group ?? this.#ungroupedSums).add(share);
+    if (!group) this.#ungrouped.set(queue, undefined);
     return share;
   }
 
@@ -202,7 +253,7 @@ export class QueueGroups {
     if (!share) return;
     this.unfinished -= share.unfinished;
     if (share.counts.dead > 0) this.#withDead.delete(queue);
-    if (share.group) share.group.remove(share);
-    else this.#ungrouped.delete(queue.queue);
+    (share.group ?? this.#ungroupedSums).remove(share);
+    if (!share.group) this.#ungrouped.delete(queue.queue);
   }
 }

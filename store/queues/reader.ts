@@ -41,7 +41,11 @@ import {
   scheduleKey,
 } from "./keys.ts";
 import type { MessageIndex } from "./message_index.ts";
-import { countsOf, type QueueGroups } from "./queue_groups.ts";
+import {
+  countsOf,
+  type OtherQueues,
+  type QueueGroups,
+} from "./queue_groups.ts";
 import { readSchedule } from "./schedules.ts";
 import { inherit, readOwnSettings, readSettings } from "./settings.ts";
 import { type NumberedMessage, readMessage } from "./whole_message.ts";
@@ -130,6 +134,14 @@ export class QueueReader {
   }
 
   /**
+   * Adds up all of {@linkcode ungroupedNames} but the `listed` names; null if there are no more.
+   */
+  others(listed: readonly Key[], waitingMax: number): OtherQueues | null {
+    const queues = listed.map((name) => this.#index.heads.queue(name)!);
+    return this.#groups.others(queues, waitingMax);
+  }
+
+  /**
    * Like {@linkcode names}, for the owned queues with dead letters that a declaration would cover.
    */
   *namesWithDead(
@@ -148,8 +160,8 @@ export class QueueReader {
 
   /**
    * Makes one step of adding up the queues of declarations, and returns true after the last step.
-   * Until then, `ungroupedNames`, `namesWithDead`, `backlogs` and the status of a declaration lag
-   * behind.
+   * Until then, `ungroupedNames`, `others`, `namesWithDead`, `backlogs` and the status of a
+   * declaration lag behind.
    */
   advanceGroups(): boolean {
     return this.#index.heads.groups.advance(this.#ownership);

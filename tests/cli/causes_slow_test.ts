@@ -45,7 +45,7 @@ clusterTest(
     await prints("member list", /^node1 .*no majority.*\nnode2 .*unreachable/m);
     for (const command of ["database", "user", "member remove node3"]) {
       const line = `${command} --timeout 1600ms`;
-      await prints(line, /Only 1 of 3 nodes is running/);
+      await prints(line, /Only 1 of 3 nodes can be reached/);
     }
     // `dkv export` waits 30 seconds for a leader, so it must print the reason earlier.
     await using patient = start(["export"], { env: endpoints(cluster) });

@@ -11,8 +11,8 @@ function masked(output: string): string {
     .replace(/127\.0\.0\.1:\d+/g, "ADDRESS")
     .replace(/\b(leader|follower) +\d+\b/g, "ROLE  LAG")
     .replace(
-      /\b[\d.]+ (?:ki)?B +\d+\.\d+\.\d+ +\d{4}[a-z]\S*$/gm,
-      "SIZE  VERSION  TZDATA",
+      /\b[\d.]+ (?:ki)?B +[\d.]+ \w+B +\d+\.\d+\.\d+ +\d{4}[a-z]\S*$/gm,
+      "SIZE  FREE  VERSION  TZDATA",
     )
     .replace(/\b\d+ % +[\d.]+ (?:ki)?B/g, "LOAD  SIZE")
     .replace(/\b[0-9a-f]{11,}\b/g, "ID")

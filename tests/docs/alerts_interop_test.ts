@@ -69,6 +69,10 @@ const EXPECTED = {
   "a slow disk": ["DkvDiskSlow", "DkvRequestsSlow"],
   "too little CPU time": ["DkvOverloaded"],
   "a disk that fills up": ["DkvDiskFillsUp"],
+  "slow growth": ["DkvDiskFillsUpSlowly"],
+  "no room for a copy": ["DkvNoRoomForCopy"],
+  "repaired damage": ["DkvDamageSetAside"],
+  "a broken log": ["DkvLogLinesDropped"],
   "many messages": ["DkvMemoryFull", "DkvMessagesFillMemory"],
   "a full disk": ["DkvDiskFull"],
   "dead letters": ["DkvQueueDeadLetters"],
@@ -97,6 +101,7 @@ const SLOWNESS: readonly string[] = [
   ...EXPECTED["too little CPU time"],
   // Other programs write to the same disk.
   ...EXPECTED["a disk that fills up"],
+  ...EXPECTED["slow growth"],
 ];
 
 /** Makes writes on a node, one after the other. They may fail. */
@@ -403,6 +408,110 @@ programTest(
   },
 );
 
+programTest(
+  ["promtool"],
+  "alerts: fire for queues without series of their own",
+  async () => {
+    await using cluster = await TestCluster.start({
+      nodes: 1,
+      settings: { clockHoldMs: 0 },
+      program: `${ROOT}tests/events/jumping_clock_node.ts`,
+    });
+    await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    const alerts = async () =>
+      (await alertsOf(cluster, () => {})).filter((alert) =>
+        alert.startsWith("DkvQueue")
+      );
+    await Promise.all(
+      Array.from({ length: 210 }, (_, at) => kv.queue(`a${at}`).pause()),
+    );
+    // Neither a paused queue nor a queue with a listener may hide the queue `mail`.
+    await kv.queue("a99").enqueue("waits");
+    const fail = () => Promise.reject(new Error("As planned"));
+    const failing = kv.queue("failing");
+    const listener = await failing.listen(fail, { onError() {} });
+    assertEquals(await alerts(), []);
+
+    await kv.queue("mail").enqueue("hello");
+    await failing.enqueue("hello", { backoffMs: [] });
+    await eventually(
+      "a dead letter",
+      async () => (await failing.status()).dead > 0,
+    );
+    assertEquals(await alerts(), [
+      ...EXPECTED["dead letters"],
+      ...EXPECTED["no listeners"],
+    ]);
+
+    await listener.stop();
+    cluster.node("node1").kill("SIGUSR2"); // An hour passes.
+    const isOld = (values: Values) =>
+      values("dkv_queue_age_seconds")[200]! > 900;
+    assertFired(await alertsWhen(cluster, isOld), "an old backlog");
+  },
+);
+
+programTest(
+  ["promtool"],
+  "alerts: fire after a repair, until the damaged file is deleted",
+  async () => {
+    await using cluster = await TestCluster.start({ inProcess: true });
+    await createDatabase(cluster, { name: "orders" });
+    await dkv(cluster, "status --wait");
+    await cluster.stop("node3");
+    const path = `${cluster.dataDir("node3")}/g1.db`;
+    Deno.truncateSync(path, 20_000);
+    await cluster.restart("node3");
+    await dkv(cluster, "status --wait");
+    const metric = "dkv_disk_set_aside_bytes";
+    await assertFiresWith(cluster, metric, "repaired damage");
+    Deno.removeSync(`${path}.damaged`);
+    await eventually(
+      "the alert ends",
+      async () => await cluster.metric("node3", metric) === 0,
+    );
+  },
+);
+
+programTest(
+  ["promtool"],
+  "alerts: fire for an hour after dropped log lines",
+  async () => {
+    // The reader of the log ends when the node is ready.
+    await using cluster = await TestCluster.start({
+      nodes: 1,
+      wrapper: ["bash", "-c", `exec "$@" 2> >(sed -u '/ ready/q' >&2)`, "bash"],
+    });
+    await cluster.ready("node1");
+    await createDatabase(cluster, { name: "orders" });
+    const scraped = await eventually("a line is dropped", async () => {
+      const scraped = await scrape(cluster);
+      return valuesOf(scraped, "dkv_log_lines_dropped_total")[0]! > 0 &&
+        scraped;
+    });
+    assertFired(
+      await firingDuring(RULES, Array(3).fill(scraped)),
+      "a broken log",
+    );
+    const later = await firing(RULES, { before: scraped, after: scraped });
+    assert(!later.includes("DkvLogLinesDropped"));
+  },
+);
+
+programTest(
+  ["promtool"],
+  "alerts: a node that keeps failing is no rolling restart",
+  async () => {
+    const series = {
+      'dkv_ready{job="dkv",instance="a"}': "1+0x40",
+      'dkv_ready{job="dkv",instance="b"}': "0+0x40",
+      'dkv_ready{job="dkv",instance="c"}': "1 1 1 0 0 ".repeat(8) + "1",
+    };
+    const fired = await firingAt(RULES, { series, minutes: [40] });
+    assert(fired.includes("DkvCannotLoseNode"));
+  },
+);
+
 programTest(["promtool"], "alerts: fire if a node is slow", async () => {
   await using cluster = await TestCluster.start({
     nodes: 1,
@@ -440,6 +549,18 @@ if (missingProgram("promtool") === null) {
       });
     };
     assertFired(await alertsOf(cluster, fill), "a disk that fills up");
+
+    // 100 MB a day are 70 KB a minute.
+    disks.addBallast("node1", 30 * MIB);
+    const after = await scrape(cluster);
+    const before = new Map(after);
+    for (const [series, bytes] of after) {
+      if (series.startsWith("dkv_disk_available_bytes")) {
+        before.set(series, bytes + 70_000);
+      }
+    }
+    assertFired(await firing(RULES, { before, after }), "slow growth");
+
     const fired = await alertsWhen(cluster, (values) => {
       // The node makes space by dropping its log, so the ballast must keep growing.
       disks.addBallast("node1", 0);
@@ -480,6 +601,30 @@ if (missingProgram("promtool") === null) {
       return values("dkv_copies_failing").includes(1);
     });
     assertFired(fired, "a failing copy");
+
+    // Now only the senders lack the room.
+    const senders = ["node1", "node2"];
+    const fillSenders = () =>
+      senders.forEach((id) => disks.addBallast(id, 20 * MIB));
+    await eventually("the senders lack room", async () => {
+      fillSenders();
+      return valuesOf(await scrape(cluster), "dkv_disk_copy_lacks_bytes").every(
+        Boolean,
+      );
+    });
+    disks.dropBallast("node3");
+    await eventually("the copy waits for its sender", async () => {
+      fillSenders();
+      const { out } = await runOn(cluster, "status");
+      return /waiting for room[^]*g1.db has no room for the copy/.test(out);
+    });
+    await assertFiresWith(
+      cluster,
+      "dkv_disk_copy_lacks_bytes",
+      "no room for a copy",
+    );
+    disks.resize(512 * MIB);
+    await dkv(cluster, "status --wait 2m");
   });
 }
 
@@ -510,8 +655,17 @@ programTest(
     for (let at = 0; at < 6; at++) await minute();
     for (const id of cluster.ids) {
       await minute(cluster.stop(id));
-      await minute(cluster.restart(id));
-      await minute(dkv(cluster, "status --wait"));
+      await eventually(
+        "the others miss the node",
+        async () =>
+          valuesOf(await scrape(cluster), "dkv_database_replicas_missing").some(
+            Boolean,
+          ),
+      );
+      for (let at = 0; at < 6; at++) await minute();
+      // The next node stops before any scrape has seen all nodes ready.
+      await Promise.all([cluster.restart(id), load()]);
+      await dkv(cluster, "status --wait");
     }
     for (let at = 0; at < 16; at++) await minute();
     const fired = await firingDuring(RULES, scrapes);

@@ -95,7 +95,7 @@ export async function fill({ addresses, tls }: TestCluster): Promise<void> {
 export function matchesShown(output: string, shown: string): boolean {
   const masked = (text: string) =>
     text.replace(/\b[0-9a-f]{11,}\b/g, "0")
-      .replace(/\b\d+([.,:T-]\d+)*( ([kKMG]i?)?B\b| m?s\b)?/g, "0")
+      .replace(/\b\d+([.,:T-]\d+)*( ([kKMGT]i?)?B\b| m?s\b)?/g, "0")
       .replace(/\bfollower\b/g, "leader").replace(/\s+/g, " ").trim();
   const parts = masked(shown).split(/ ?… ?/).map(RegExp.escape);
   return new RegExp(`^${parts.join(".*")}$`).test(masked(output));

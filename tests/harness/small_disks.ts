@@ -123,6 +123,13 @@ export class SmallDisks implements Disposable {
     }
   }
 
+  /** Gives all disks another size, while the nodes run. */
+  resize(bytes: number): void {
+    for (const id of this.#ids) {
+      assert(run("mount", ["-o", `remount,size=${bytes}`, this.#path(id)]), id);
+    }
+  }
+
   /** Undoes {@linkcode addBallast}. */
   dropBallast(id: string): void {
     rmSync(this.#ballast(id), { force: true });

@@ -107,6 +107,14 @@ export class SimFiles implements ReplicaFiles {
     return this.process.machine.spareBytes;
   }
 
+  get availableBytes(): number {
+    return this.spareBytes;
+  }
+
+  get setAsideBytes(): number {
+    return 0;
+  }
+
   /**
    * The same file with syncs that take time and can fail. The node goes on during syncs in the
    * background.

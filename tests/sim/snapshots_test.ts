@@ -163,6 +163,7 @@ Deno.test("snapshots: no file is made for a node without room", () => {
   scene.runFor(5000);
   assertEquals(scene.count("snapshots made"), 0);
   assertStringIncludes(scene.copies[0]!.lastError, "no room");
+  assertEquals(scene.copies[0]!.state, "waiting for room");
   scene.receiver.space = "enough";
   assertEquals(scene.finish(), { files: 1, pieces: PIECES });
 });
@@ -176,6 +177,17 @@ Deno.test("snapshots: a sender that refuses writes for lack of space removes its
   scene.leader.spareBytes = 1_000_000;
   scene.runFor(1000);
   assertEquals(scene.count("snapshots removed"), 1);
+});
+
+Deno.test("snapshots: the file of a running copy counts as room for a copy", () => {
+  using scene = new Scene();
+  const { leader } = scene;
+  const lacksBytes = () => leader.host!.statusFacts.space.copyLacksBytes;
+  scene.awaitPieces(1);
+  leader.spareBytes = 64 * MIB + scene.copies[0]!.bytes / 2;
+  assertEquals(lacksBytes(), 0);
+  scene.finish();
+  assertGreater(lacksBytes(), 0);
 });
 
 Deno.test("snapshots: the pauses after failures grow", () => {

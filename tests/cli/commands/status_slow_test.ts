@@ -68,6 +68,8 @@ Deno.test("status: lag is counted from the highest index", () => {
     stateHash: "abc",
     keys: 2,
     diskBytes: 1024,
+    ...nodeId === "node1" &&
+      { availableBytes: 2048, copyLacksBytes: 1, setAsideBytes: 3e6 },
     version: "1.2.3",
     timeZoneVersion: nodeId === "node1" ? "2027a" : "2026f",
     uptimeMs: 5,
@@ -90,13 +92,15 @@ Deno.test("status: lag is counted from the highest index", () => {
     ]),
     [
       "no majority: node3 is not serving",
-      "NODE   ADDRESS  ROLE      LAG  REVISION  KEYS  SIZE   VERSION  TZDATA",
-      "node1  a:1      leader    1    3         2     1 kiB  1.2.3    2027a",
-      "node2  b:1      follower  6    3         2     1 kiB  1.2.3    2026f",
+      "NODE   ADDRESS  ROLE      LAG  REVISION  KEYS  SIZE   FREE   VERSION  TZDATA",
+      "node1  a:1      leader    1    3         2     1 kiB  2 kiB  1.2.3    2027a",
+      "node2  b:1      follower  6    3         2     1 kiB  ?      1.2.3    2026f",
       "node3  c:1      waiting for another node",
       "?      d:1      unreachable",
       "Last verification of the files: 1970-01-01T00:00:04.000Z",
       "Copy of a#1 from node1 to node3: sending, 1 kiB of 4 kiB (25 %)",
+      "node1: no room for a copy of its largest database or shard: its disk needs at least 1 MiB more",
+      "node1: has set aside 3 MiB of damaged files. Check its disk, and delete *.damaged* once no replica is missing",
       "node2: the verification of its files is overdue",
       "node1: last error of the copy of a#1 to node3: reset",
       "Schedules may run at wrong times: update tzdata to 2027a on node2",
@@ -270,7 +274,7 @@ clusterTest(
 
     await cluster.kill(await cluster.leader());
     const explained =
-      /^(dkv: )?Only 1 of 3 nodes is running, and 2 are needed/m;
+      /^(dkv: )?Only 1 of 3 nodes can be reached, and 2 are needed/m;
     await dkv.exits("get key --timeout 3s", 4, explained);
     assertMatch((await dkv.run("status")).out, explained);
     assertEquals(await cluster.stop(cluster.running()[0]!), clean);

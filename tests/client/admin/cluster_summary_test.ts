@@ -18,6 +18,7 @@ interface Node {
   readonly appliedIndex?: number;
   readonly suffrage?: string;
   readonly writeRefusal?: string;
+  readonly copyLacksBytes?: number;
   readonly warning?: string;
   readonly damagedFiles?: readonly string[];
   /** True if the other nodes reach it, even if the command doesn't. */
@@ -63,6 +64,7 @@ function rowsOf(nodes: readonly Node[]): Row[] {
       lastIndex: LAST_INDEX,
       writeRefusal: node.writeRefusal ?? "",
       notReady: node.notReady,
+      copyLacksBytes: node.copyLacksBytes,
       warning: node.warning ?? "",
       damagedFiles: node.damagedFiles ?? [],
       weakestShard: node.weakestShard ?? "",
@@ -155,6 +157,11 @@ const CASES: readonly [readonly Node[], boolean, string][] = [
     [UP, UP, UP, { ...LEARNER, shortfall: "not voting" }],
     true,
     "survives the loss of 1 node",
+  ],
+  [
+    [UP, UP, { ...UP, copyLacksBytes: 1 }],
+    true,
+    "cannot lose another node: no room for a copy on node3",
   ],
   [[UP], true, "cannot lose another node: only 1 node can vote"],
   [

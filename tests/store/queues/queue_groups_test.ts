@@ -115,6 +115,29 @@ function checkSums({ queues, ownership }: Store): string[] {
   );
 }
 
+/** Lists some queues by name, and compares the sums of the rest with their statuses. */
+function checkOthers({ queues }: Store, random: Random): void {
+  const { listed = [], rest = [] } = Object.groupBy(
+    queues.ungroupedNames(),
+    () => random.pick(["listed", "rest"]),
+  );
+  const others = queues.others(listed, 2);
+  assertEquals(others === null, rest.length === 0);
+  if (others === null) return;
+  const parts = rest.map((name) => queues.status(name, NOW_MS));
+  for (const state of ALL_MESSAGE_STATES) {
+    assertEquals(
+      others.counts[state],
+      parts.reduce((sum, part) => sum + part[state], 0),
+    );
+  }
+  const ages = parts.filter(({ ready }) => ready > 0).map(({ ageMs }) => ageMs);
+  assertEquals(
+    others.waiting.map((name) => queues.status(name, NOW_MS).ageMs),
+    ages.sort((a, b) => b - a).slice(0, 2),
+  );
+}
+
 Deno.test("queue groups: sums are exact through jobs, erases, restarts and a split", () => {
   for (let seed = 1; seed <= 10; seed++) {
     const random = new Random(seed);
@@ -151,6 +174,7 @@ Deno.test("queue groups: sums are exact through jobs, erases, restarts and a spl
         queue
       );
       assertEquals(backlogs.sort(), checkSums(store));
+      checkOthers(store, random);
     }
   }
 });
