@@ -1,0 +1,102 @@
+/** The checklist's rule for the size of a disk, on disks that are as small as the rule allows. */
+
+import { assert, assertEquals, assertLess } from "@std/assert";
+import { MIB } from "../../base/limits.ts";
+import { connect } from "../../client/client.ts";
+import { PATIENT, type TestCluster } from "../harness/cluster.ts";
+import { runOn } from "../harness/dkv.ts";
+import { ROOT } from "../harness/needs.ts";
+import { smallDisksTest } from "../harness/small_disks.ts";
+
+const TENANTS = 10;
+/** The part of the data that a node reserves. */
+const RESERVE_PART = 0.1;
+/** Large values need the most room for copies, and small records the most for their deletes. */
+const SHAPES = {
+  "large values": { records: 2000, valueBytes: 100_000, indexes: [] },
+  "small indexed records": { records: 30_000, valueBytes: 1, indexes: ["id"] },
+};
+
+function readRule(): { factor: number; extraBytes: number } {
+  const page = Deno.readTextFileSync(`${ROOT}docs/checklist.md`);
+  const rule = page.match(/\*\*(\d+) times the size[^*]+plus\s+(\d+)\s+MiB/);
+  assert(rule, "The checklist has no rule");
+  return { factor: Number(rule[1]), extraBytes: Number(rule[2]) * MIB };
+}
+
+async function dkv(cluster: TestCluster, line: string): Promise<void> {
+  const { code, err } = await runOn(
+    cluster,
+    ...line.split(" "),
+    "--timeout=5m",
+  );
+  assertEquals(code, 0, `${line}: ${err}`);
+}
+
+async function replaceDisk(cluster: TestCluster): Promise<void> {
+  await dkv(cluster, "status --wait");
+  await cluster.stop("node3");
+  Deno.removeSync(cluster.dataDir("node3"), { recursive: true });
+  await cluster.restart("node3");
+  await dkv(cluster, "status --wait");
+}
+
+async function restoreTenant(cluster: TestCluster): Promise<void> {
+  const backup = cluster.path("all.backup");
+  const file = cluster.path("t0.jsonl");
+  await dkv(cluster, `backup ${backup}`);
+  await dkv(cluster, `restore ${backup} --database shop --as old`);
+  await dkv(cluster, `export t0/ --database old --file ${file}`);
+  await dkv(cluster, "database del old --yes");
+  await dkv(cluster, "del --prefix t0/ --database shop");
+  await dkv(cluster, `import ${file} --database shop`);
+}
+
+for (const [name, { records, valueBytes, indexes }] of Object.entries(SHAPES)) {
+  smallDisksTest(
+    `checklist: a disk by the rule has room for each way back, with ${name}`,
+    {
+      diskBytes: 2048 * MIB,
+      settings: { ...PATIENT, catchUpEntries: 10 },
+    },
+    async (cluster, disks) => {
+      await dkv(cluster, "database create shop");
+      for (const field of indexes) {
+        await dkv(cluster, `index create ${field} --prefix t --database shop`);
+      }
+      await using kv = await connect(cluster.addresses, {
+        database: "shop",
+        timeoutMs: 120_000,
+      });
+      const text = "x".repeat(valueBytes);
+      const put = (id: number) =>
+        kv.put(
+          `t${id % TENANTS}/${crypto.randomUUID()}`,
+          JSON.stringify({ id, text }),
+        );
+      const length = records / 100;
+      for (let first = 0; first < records; first += length) {
+        await Promise.all(Array.from({ length }, (_, at) => put(first + at)));
+      }
+      const { factor, extraBytes } = readRule();
+      const { diskBytes: sizeBytes } = await kv.status();
+      disks.resize(factor * sizeBytes + extraBytes);
+
+      await replaceDisk(cluster);
+      await restoreTenant(cluster);
+      await dkv(cluster, "del --prefix t --database shop");
+      assertEquals(await kv.count({ prefix: "t" }), 0);
+      await dkv(cluster, "revert --prefix t --last --database shop");
+      assertEquals(await kv.count({ prefix: "t" }), records);
+
+      // With a thousand times the data, the fixed part of the rule wouldn't help.
+      const { diskBytes } = await kv.status();
+      console.log(
+        sizeBytes,
+        diskBytes,
+        (await kv.status()).availableBytes,
+      );
+      assertLess((1 + RESERVE_PART) * diskBytes, factor * sizeBytes);
+    },
+  );
+}
