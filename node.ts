@@ -822,6 +822,10 @@ function adminOf(
       host.replicas.votesIn(id)
         ? host.replicas.get(id)!.group.store.quotaKeys
         : host.balancing.quotaKeysOf(id),
+    historyOf: (id) =>
+      host.replicas.votesIn(id)
+        ? host.replicas.get(id)!.counts.history
+        : host.balancing.historyOf(id),
     defaultBytes: () => host.replicas.main.quotaBytes,
     state: () => host.balancing.state,
     hasDiskHeadroom: () => host.maintenance.hasHeadroom(),

@@ -403,6 +403,11 @@ export class Store {
     return this.#parts.messageIndex.heads.exemptResults.bytes;
   }
 
+  /** About how much disk space the replaced and deleted versions take. Differs between replicas. */
+  get historyBytes(): number {
+    return this.#mvcc.historyBytes;
+  }
+
   /** About how much memory the heads of messages take. */
   get headBytes(): number {
     return this.#parts.messageIndex.heads.totals.bytes;

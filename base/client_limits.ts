@@ -31,4 +31,5 @@ export const CLIENT_LIMITS = {
   indexQueryAlternativesMax: 1000,
   indexQueryBytesMax: 1 * MIB,
   shardsMax: 1024,
+  historyHoldMsMax: 86_400_000,
 } as const;

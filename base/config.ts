@@ -57,7 +57,9 @@ export interface Settings {
   readonly etcdOperationsMax: number;
   /** How long replaced and deleted versions are kept. */
   readonly historyMs: number;
-  /** Older revisions are compacted even before `historyMs` has passed. */
+  /**
+   * Older revisions are compacted even before `historyMs` has passed. The default is out of reach.
+   */
   readonly historyRevisionsMax: number;
   /** How often an etcd watch with `progress_notify` and without events is told the revision. */
   readonly watchProgressMs: number;
@@ -110,7 +112,7 @@ export const SETTINGS: {
   etcdRequestBytesMax: { ...REQUEST_BYTES, default: REQUEST_BYTES.min },
   etcdOperationsMax: { ...OPERATIONS, default: OPERATIONS.min },
   historyMs: { default: 1 * HOUR_MS, min: 1000, max: 365 * DAY_MS },
-  historyRevisionsMax: { default: 1_000_000, min: 100, max: 1_000_000_000 },
+  historyRevisionsMax: { default: 1e12, min: 100, max: 1e12 },
   watchProgressMs: { default: 10 * MINUTE_MS, min: 100, max: DAY_MS },
   clockHoldMs: { default: 15 * MINUTE_MS, min: 0, max: 365 * DAY_MS },
   catchUpEntries: { default: 5000, min: 10, max: 1_000_000 },

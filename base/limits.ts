@@ -446,6 +446,8 @@ export const LIMITS = {
    * response still needs.
    */
   pinnedHistoryMsMax: 10 * 60_000,
+  /** How long a revert or an open iterator can delay the automatic compaction of its revision. */
+  historyHoldMsMax: CLIENT_LIMITS.historyHoldMsMax,
   /**
    * How long a session must be idle before a new client may replace it. Until then, its client may
    * still retry its last write.
@@ -527,9 +529,15 @@ export const LIMITS = {
   groupInflightMessagesMax: 16,
   /**
    * The size of a replica's timeline: the record of each log entry's time and effects, from which
-   * `dkv backup --follow` resumes. Lease renewals fill it fastest.
+   * `dkv backup --follow` resumes. Renewals of leases and TTLs fill it fastest. Each revision in
+   * the timeline adds 8 bytes to this limit.
    */
   timelineBytesMax: 64 * MIB,
+  /**
+   * The holds on its history that a replica tells apart. Further holds work too, but end up to two
+   * minutes after their work.
+   */
+  historyHoldsMax: 1000,
   /**
    * The size of a replica's log of the changes of queued messages, from which `dkv backup --follow`
    * resumes. It is on disk, and doesn't count against quotas.

@@ -109,6 +109,13 @@ export interface DatabaseInfo {
   readonly quotaKeys?: number | undefined;
   /** What a quota of bytes counts in `default`. */
   readonly quotaBytes?: number | undefined;
+  /**
+   * How far back all shards can be read and reverted, and about how much of their size is old
+   * versions. Undefined until all shards have reported, and unless the user may read all keys.
+   */
+  readonly history?:
+    | { readonly reachMs: number; readonly bytes: number }
+    | undefined;
 }
 
 /** All databases. */

@@ -157,7 +157,7 @@ export class KeyReader {
   /**
    * Iterates over the entries in a `prefix` or `range`, or over all entries, in key order. All of
    * them are from the same revision; in a sharded database, each shard is read at a revision of its
-   * own. Memory use stays constant, no matter how many there are.
+   * own. Memory use stays constant, no matter how many there are. The loop may take up to a day.
    *
    * ```ts
    * import { connect } from "@dkv/client";
@@ -166,8 +166,9 @@ export class KeyReader {
    * for await (const entry of kv.list({ prefix: "user/" })) console.log(entry.key);
    * ```
    *
-   * @throws {DkvError} REVISION_COMPACTED if the history is deleted before the last entry is read;
-   * RANGE_INVERTED; CROSS_SHARD for a `revision` of several shards.
+   * @throws {DkvError} REVISION_COMPACTED if a compaction by hand, or a full disk or quota, deletes
+   * the revision before the last entry is read; RANGE_INVERTED; CROSS_SHARD for a `revision` of
+   * several shards.
    */
   list(options: ListOptions = {}): AsyncGenerator<Entry, void, undefined> {
     checkKeys(options, LIST_OPTIONS);

@@ -1,6 +1,6 @@
 /**
  * Reads a range of keys of any size as an async iterator: one `List` call after the other, all at
- * the revision of the first call.
+ * the revision of the first call. A hold keeps that revision until the last call.
  *
  * Each call returns about 1 MiB, and the next call starts when the program has consumed that. This
  * bounds memory, keeps a slow program from blocking the HTTP/2 connection that all calls share, and
@@ -20,6 +20,7 @@ import {
 import type { OptionKinds } from "./arguments.ts";
 import { type CallLimits, cannotReach } from "./transport/channel.ts";
 import type { Endpoint, Endpoints } from "./transport/endpoints.ts";
+import { HistoryHold } from "./history_hold.ts";
 import {
   foreignCursor,
   fromBase64Url,
@@ -90,76 +91,99 @@ export interface ScanOptions extends ListOptions {
   readonly hiddenUntilMs?: number | undefined;
 }
 
+interface ShardScan extends Omit<ScanOptions, "prefix" | "range"> {
+  readonly prefix: Prefix;
+  readonly range: api.Range;
+  /**
+   * Gets the error if the first call fails, and may return the entries from elsewhere. Later
+   * calls need no such help: they name a revision, which a shard still shows after a split.
+   */
+  instead?(error: unknown): Promise<AsyncIterable<Entry>>;
+}
+
 /** @internal */
 export async function* list(
   endpoints: Endpoints,
-  options: Omit<ScanOptions, "prefix" | "range"> & {
-    prefix: Prefix;
-    range: api.Range;
-    /**
-     * Gets the error if the first call fails, and may return the entries from elsewhere. Later
-     * calls need no such help: they name a revision, which a shard still shows after a split.
-     */
-    instead?(error: unknown): Promise<AsyncIterable<Entry>>;
-  },
+  options: ShardScan,
 ): AsyncGenerator<Entry, void, undefined> {
   const { reverse = false, keysOnly = false, allowStale = false } = options;
-  let { range, revision = 0, limit: left = Infinity } = options;
+  let { range, revision = 0, limit: left = Infinity, hiddenUntilMs } = options;
+  const { signal } = options, isPast = revision > 0;
   const expected = Math.ceil(options.expected || Infinity);
   let entriesMax = Math.min(expected, FIRST_ENTRIES);
-  let { hiddenUntilMs } = options;
-  for (let { instead } = options; left > 0; instead = undefined) {
-    const limit = toInteger(Math.min(left, entriesMax));
-    const request = encode(writeListRequest, {
-      range,
-      revision,
-      limit,
-      keysOnly,
-      reverse,
-      allowStale,
-      hiddenUntilMs,
-    });
-    const fetched = await endpoints.traced(
-      KEY_VALUE_LIST,
-      () =>
-        endpoints.retry(
-          (endpoint, attempt) => fetch(endpoint, { request, ...attempt }),
-          // All calls of a stale list go to the same node, because another node may not have
-          // reached the revision of the first page.
-          { ...options, read: { allowStale } },
-        ),
-    ).catch(instead);
-    if (!("pages" in fetched)) return yield* fetched;
-    const { pages, isCutOff } = fetched;
-    let last: Uint8Array | undefined;
-    let more = isCutOff;
-    let bytes = 0;
-    let entries = 0;
-    for (const encoded of pages) {
-      // Decodes one page at a time. The entries then become garbage while they are still in V8's
-      // young generation, where collecting them is cheap.
-      const page = readListResponse(responseReader(encoded));
-      for (const entry of page.entries) {
-        options.signal?.throwIfAborted();
-        yield options.prefix.entry(entry);
-        last = entry.key;
+  let hold: HistoryHold | undefined;
+  try {
+    for (let { instead } = options; left > 0; instead = undefined) {
+      const limit = toInteger(Math.min(left, entriesMax));
+      const state = { revision, allowStale, hiddenUntilMs };
+      const request = { ...state, range, limit, keysOnly, reverse };
+      const fetched = await fetchWithRetries(endpoints, request, options)
+        .catch(instead);
+      if (!("pages" in fetched)) return yield* fetched;
+      const { pages, isCutOff } = fetched;
+      const lastPage = decodePage(pages.at(-1)!);
+      ({ revision, hiddenUntilMs } = lastPage);
+      const more = isCutOff || lastPage.more && limit < left;
+      if (more) {
+        hold ??= new HistoryHold(endpoints, {
+          range,
+          revision,
+          isPast,
+          signal,
+        });
+      } else hold?.release();
+      let last: Uint8Array | undefined;
+      let bytes = 0;
+      let entries = 0;
+      for (const encoded of pages) {
+        // Decodes one page at a time. The entries then become garbage while they are still in V8's
+        // young generation, where collecting them is cheap.
+        const page = encoded === pages.at(-1) ? lastPage : decodePage(encoded);
+        for (const entry of page.entries) {
+          signal?.throwIfAborted();
+          yield options.prefix.entry(entry);
+          last = entry.key;
+        }
+        bytes += encoded.length;
+        entries += page.entries.length;
       }
-      bytes += encoded.length;
-      entries += page.entries.length;
-      more ||= page.more;
-      ({ revision, hiddenUntilMs } = page);
+      if (!more || last === undefined) return;
+      left -= entries;
+      range = reverse
+        ? { ...range, end: last }
+        : { ...range, start: keyAfter(last) };
+      // A call that was cut off may have had the last possible key, and a node refuses an empty
+      // range.
+      if (compareBytes(range.start, range.end) === 0) return;
+      const fitting = Math.floor(CALL_BYTES * 0.75 * entries / bytes);
+      entriesMax = Math.max(1, Math.min(fitting, ENTRIES_MAX));
     }
-    if (!more || last === undefined) return;
-    left -= entries;
-    range = reverse
-      ? { ...range, end: last }
-      : { ...range, start: keyAfter(last) };
-    // A call that was cut off may have had the last possible key, and a node refuses an empty
-    // range.
-    if (compareBytes(range.start, range.end) === 0) return;
-    const fitting = Math.floor(CALL_BYTES * 0.75 * entries / bytes);
-    entriesMax = Math.max(1, Math.min(fitting, ENTRIES_MAX));
+  } finally {
+    hold?.release();
   }
+}
+
+function decodePage(encoded: Uint8Array): api.ListResponse {
+  return readListResponse(responseReader(encoded));
+}
+
+function fetchWithRetries(
+  endpoints: Endpoints,
+  query: api.ListRequest,
+  options: GetOptions,
+): ReturnType<typeof fetch> {
+  const request = encode(writeListRequest, query);
+  // All calls of a stale list go to the same node, because another node may not have reached the
+  // revision of the first page.
+  const read = { allowStale: options.allowStale ?? false };
+  return endpoints.traced(
+    KEY_VALUE_LIST,
+    () =>
+      endpoints.retry(
+        (endpoint, attempt) => fetch(endpoint, { request, ...attempt }),
+        { ...options, read },
+      ),
+  );
 }
 
 /**

@@ -51,6 +51,7 @@ import type { Request } from "./transport/pending_operation.ts";
 import type { PipelineResponse } from "./transport/pipeline.ts";
 import type { Owner } from "./owner.ts";
 import { Prefix } from "./prefix.ts";
+import { HistoryHold } from "./history_hold.ts";
 import { RangeDelete, type RangeDeleteOptions } from "./range_delete.ts";
 import type { Entry } from "./result.ts";
 import type { Shard, ShardCall, Shards } from "./shards.ts";
@@ -304,20 +305,40 @@ export class Requests {
     expected = Infinity,
   ): AsyncGenerator<QueryResult, void, undefined> {
     let left = query.limit ?? Infinity;
-    for (let rest = query; left > 0; expected = Infinity) {
-      const limit = toInteger(Math.max(1, Math.min(left, expected)));
-      const page = await (query.allowStale
-        ? this.#queryCurrentNode({ ...rest, limit })
-        : this.query({ ...rest, limit }));
-      yield page;
-      if (!page.more) {
-        return;
+    let hold: HistoryHold | undefined;
+    try {
+      for (let rest = query; left > 0; expected = Infinity) {
+        const limit = toInteger(Math.max(1, Math.min(left, expected)));
+        const page = await (query.allowStale
+          ? this.#queryCurrentNode({ ...rest, limit })
+          : this.query({ ...rest, limit }));
+        left = page.more ? left - page.entries.length : 0;
+        if (left > 0) {
+          hold ??= this.#holdForQuery(query, page.revision);
+        } else hold?.release();
+        yield page;
+        const { revision, hiddenUntilMs, positions } = page;
+        const after = positions.at(-1);
+        rest = { ...query, revision, hiddenUntilMs, after, offset: undefined };
       }
-      left -= page.entries.length;
-      const { revision, hiddenUntilMs, positions } = page;
-      const after = positions.at(-1);
-      rest = { ...query, revision, hiddenUntilMs, after, offset: undefined };
+    } finally {
+      hold?.release();
     }
+  }
+
+  #holdForQuery(
+    query: QueryOperation & QueryReadOptions & CallOptions,
+    revision: number,
+  ): HistoryHold {
+    const { index } = definitionOf(query).request(query, this.prefix).range;
+    const { shards } = this, shard = shards.at(this.#shardHashOfIndex(index));
+    return new HistoryHold(shard.endpoints, {
+      follows: { shards, shard },
+      range: recordsOf(index),
+      revision,
+      isPast: Boolean(query.revision),
+      signal: query.signal,
+    });
   }
 
   /**

@@ -303,6 +303,11 @@ export class Balancing {
     return this.#reports.get(group)?.quotaKeys ?? 0;
   }
 
+  /** The history of a group, by its leader's last report; undefined without a report. */
+  historyOf(group: string): GroupLoad["history"] {
+    return this.#reports.get(group)?.history;
+  }
+
   /** Whether a shard should be split. Only the leader of `default` knows that. */
   splitAdviceOn(group: string): SplitAdvice | null {
     return this.#advisor?.adviceOn(group) ?? null;

@@ -22,6 +22,8 @@ import {
 } from "../store/catalogue.ts";
 import { recentSplitError } from "../store/catalogue_splits.ts";
 import { nodeOfMember } from "./peer/identity.ts";
+import type { GroupHistory } from "../proto/generated/peer.ts";
+import { extentOf } from "./replica_counts.ts";
 import type { ReplicaSummary } from "./replica_summary.ts";
 
 /** A running replica on this node. */
@@ -29,6 +31,7 @@ export interface ReplicaFigures extends ReplicaSummary {
   readonly database: string;
   /** The size that a quota of bytes counts. */
   readonly quotaBytes: number;
+  readonly history: GroupHistory;
   /** The copies that this replica sends, and that were refused or interrupted. */
   readonly failingCopies: number;
 }
@@ -111,6 +114,7 @@ export function writeDatabaseMetrics(
   writeReplicas(text, hosted);
   if (main.role === "leader") writeCatalogue(text, { node, reader });
   writeQuotas(text, counted);
+  writeHistory(text, counted);
   writeLimits(text, {
     databases: counted,
     shared: {
@@ -208,6 +212,26 @@ function writeCatalogue(
     dkv_database_split_refused: [
       "On the leader: whether the last split of a database was refused, within an hour.",
       seriesOf((database) => !!recentSplitError(database, logTimeMs)),
+    ],
+  });
+}
+
+function writeHistory(
+  text: MetricsText,
+  databases: readonly HostedDatabase[],
+): void {
+  const extents = databases.map(({ labels, replicas }) => ({
+    labels,
+    ...extentOf(replicas.map(({ history }) => history), replicas[0]!.wallMs),
+  }));
+  text.add({
+    dkv_history_seconds: [
+      "How far back all shards of a database on this node can be read and reverted.",
+      extents.map(({ labels, reachMs }) => [labels, reachMs / 1000]),
+    ],
+    dkv_history_bytes: [
+      "About how much the replaced and deleted versions of a database take on this node.",
+      extents.map(({ labels, bytes }) => [labels, bytes]),
     ],
   });
 }

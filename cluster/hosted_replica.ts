@@ -233,6 +233,7 @@ export class HostedReplica {
       bootstrap,
     });
     this.counts = new ReplicaCounts({
+      quotaBytes: () => this.quotaBytes,
       store: () => this.group.store,
       rows: disk.rows,
       isHalted: () => this.isHalted,
@@ -335,7 +336,8 @@ export class HostedReplica {
   get figures(): ReplicaFigures {
     const { summary, database, quotaBytes, copies } = this;
     const failingCopies = copies.filter(({ lastError }) => lastError).length;
-    return { ...summary, database, quotaBytes, failingCopies };
+    const { history } = this.counts;
+    return { ...summary, database, history, quotaBytes, failingCopies };
   }
 
   /** The keys of the group; null unless this replica leads, and while a restore loads the keys. */

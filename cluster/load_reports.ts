@@ -61,6 +61,8 @@ export interface ReplicaWork extends Traffic {
   hotShardKey?(): HotShardKey | undefined;
   /** Samples the keys and queues. Undefined if unsharded, or if the samples can't tell. */
   largestShardKey?(): LargestShardKey | undefined;
+  /** Searches the timeline for the start of the history. */
+  history?(): GroupLoad["history"];
   readonly contents: Contents;
   /** What a quota of keys counts. */
   readonly quotaKeys: number;
@@ -227,6 +229,7 @@ export class LoadReports {
         ...isNearlyBusy && work.hotShardKey?.(),
         ...bytes > largeShardBytes && work.largestShardKey?.(),
         ...work.contents,
+        ...work.history && { history: work.history() },
         quotaKeys: work.quotaKeys,
         voters: [...voters, ...votersOutgoing],
       });

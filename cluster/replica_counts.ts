@@ -5,17 +5,27 @@
  * @module
  */
 
+import type { GroupHistory } from "../proto/generated/peer.ts";
+import type { HistoryExtent } from "../proto/generated/kvstore.ts";
+import { startOfHistory } from "./group/compaction.ts";
 import type { Store } from "../store.ts";
 import type { Contents } from "../store/key_index/key_census.ts";
 import type { LargestShardKey } from "../store/shard_key_sizes.ts";
 import type { SqliteRows } from "./disk/sqlite.ts";
 
 export interface ReplicaCountsOptions {
+  /** The size of the data, including the history. */
+  readonly quotaBytes: () => number;
   readonly store: () => Pick<
     Store,
-    "contents" | "largestShardKey" | "appliedIndex" | "isPaused"
+    | "contents"
+    | "largestShardKey"
+    | "appliedIndex"
+    | "isPaused"
+    | "state"
+    | "historyBytes"
   >;
-  readonly rows: Pick<SqliteRows, "damage" | "failure">;
+  readonly rows: Pick<SqliteRows, "damage" | "failure" | "searchTimeline">;
   /** True once the file may be closed. */
   readonly isHalted: () => boolean;
   /** Gives a dormant replica its ticks again. */
@@ -27,6 +37,8 @@ export class ReplicaCounts {
   #contents: Contents = { keys: 0, messages: 0 };
   /** The applied index at which `#contents` was counted. */
   #index = -1;
+  /** The first time in the history, and the applied index at which it was searched. */
+  #oldest = { timeMs: 0, index: -1 };
 
   constructor(options: ReplicaCountsOptions) {
     this.#options = options;
@@ -41,6 +53,27 @@ export class ReplicaCounts {
       this.#index = store.appliedIndex;
     }
     return this.#contents;
+  }
+
+  /** The extent of the history. */
+  get history(): GroupHistory {
+    const { rows, store, quotaBytes } = this.#options;
+    const { state, historyBytes } = store();
+    if (state.appliedIndex !== this.#oldest.index) {
+      const start = this.#read(() =>
+        startOfHistory((isReached) => rows.searchTimeline(isReached), state)
+      );
+      this.#oldest = {
+        timeMs: start?.oldestMs ?? 0,
+        index: state.appliedIndex,
+      };
+    }
+    // Blocks store similar keys in less space than the estimate assumes.
+    const bytes = Math.min(historyBytes, this.#read(quotaBytes) ?? 0);
+    return {
+      oldestMs: Math.max(0, this.#oldest.timeMs),
+      bytes: Math.max(0, bytes),
+    };
   }
 
   largestShardKey(): LargestShardKey | undefined {
@@ -59,4 +92,16 @@ export class ReplicaCounts {
       return undefined;
     }
   }
+}
+
+/** The history of some shards together, at a Unix time. It reaches as far as the shortest. */
+export function extentOf(
+  shards: readonly GroupHistory[],
+  nowMs: number,
+): HistoryExtent {
+  const oldestMs = Math.max(...shards.map((shard) => shard.oldestMs || nowMs));
+  return {
+    reachMs: Math.max(0, Math.round(nowMs - oldestMs)),
+    bytes: shards.reduce((sum, { bytes }) => sum + bytes, 0),
+  };
 }

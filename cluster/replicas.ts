@@ -392,6 +392,7 @@ export class Replicas {
         bytes: () => replica.quotaBytes,
         hotShardKey: () => this.#observer?.hotShardKeyOf?.(replica),
         largestShardKey: () => replica.counts.largestShardKey(),
+        history: () => replica.counts.history,
         contents: replica.counts.contents,
         quotaKeys: group.store.quotaKeys,
         configuration: group.configuration,

@@ -45,6 +45,8 @@ export type CoreMessage = Exclude<
       | "snapshotOffer"
       | "snapshotAnswer"
       | "keepLog"
+      | "holdHistory"
+      | "overrideHolds"
       | "load"
       | "alive";
   }

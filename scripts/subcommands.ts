@@ -71,6 +71,10 @@ const TASKS: Record<string, Record<string, readonly string[]>> = {
       "takes nodes of 512 MiB with more data than memory through faults: --records 2000000 --only kill,disk,delete,split,backup --minutes 60 --seed N",
       "run tests/torture/large.ts",
     ],
+    history: [
+      "reverts a delete after many revisions, and in the last seconds of its history: --revisions 10000000 --records 1000000 --seconds 120 --only long,late",
+      "run tests/torture/history.ts",
+    ],
     full: [
       "fills disks with indexed records, and frees them with dkv reclaim despite kills: --megabytes 2048 --nodes 1 --expired",
       "run tests/torture/full_disk.ts",

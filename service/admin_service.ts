@@ -61,6 +61,8 @@ import type { Request } from "../store/command.ts";
 import type { Access, Footprint } from "../store/footprint.ts";
 import { commandOf } from "../store/operations/table.ts";
 import { Authentication, type Credentials } from "./authentication.ts";
+import { extentOf } from "../cluster/replica_counts.ts";
+import type { GroupHistory } from "../proto/generated/peer.ts";
 import { refusalError } from "../cluster/group/forwarded_proposals.ts";
 import type { WriteWaiter } from "../cluster/group/proposals.ts";
 import type { Configuration, MemberId } from "../replicate/message.ts";
@@ -105,6 +107,8 @@ export interface AdminServiceOptions
     GroupFacts {
   /** The `quotaKeys` of a group's store, which the quota checks. The number may be a little old. */
   readonly quotaKeysOf: (group: string) => number;
+  /** The history of a group, if it is known. Absent in tests without a node. */
+  readonly historyOf?: (group: string) => GroupHistory | undefined;
   /** What a quota of bytes counts in this node's replica of `default`. */
   readonly defaultBytes: () => number;
   /** Whether a shard should be split. Absent in tests without a node. */
@@ -499,6 +503,7 @@ export class AdminService {
     const databases = visible.map((database) => ({
       ...database,
       ...this.#contentsOf(database, options.caller),
+      history: this.#historyOf(database, options.caller),
       ...database.name === DEFAULT && this.mayCount(options.caller, DEFAULT) &&
         {
           ...database.quota.keys > 0 &&
@@ -534,6 +539,14 @@ export class AdminService {
       )
       .map(({ nodeId }) => nodeId);
     return { databases, drainingNodes, restoring };
+  }
+
+  #historyOf({ name, groups }: Database, caller: Caller) {
+    if (!this.mayCount(caller, name)) return undefined;
+    const ids = name === DEFAULT ? [DEFAULT] : groups;
+    const known = ids.flatMap((id) => this.#options.historyOf?.(id) ?? []);
+    if (known.length < ids.length) return undefined;
+    return extentOf(known, this.#group.clock.wallMs);
   }
 
   /**

@@ -48,6 +48,8 @@ import {
   ownStatement,
   type ParallelReader,
 } from "../cluster/group/parallel_read.ts";
+import type { HistoryHolds } from "../cluster/group/history_holds.ts";
+import type { Requests } from "../cluster/group/requests.ts";
 import type { MessageWaiters } from "../cluster/group/message_waiters.ts";
 import type { QueueSignals } from "../cluster/group/queue_signals.ts";
 import type { ReadGate, WaitingReader } from "../cluster/group/read_gate.ts";
@@ -77,7 +79,8 @@ export interface ReplicaHandle {
   readonly messageWaiters: Pick<MessageWaiters, "add" | "endFor">;
   /** `wallMs` is the Unix time by which keys expire; 0 if the group has no time of day. */
   readonly clock: { readonly wallMs: number };
-  readonly requests: {
+  readonly holds: Pick<HistoryHolds, "set" | "override" | "renewalMs">;
+  readonly requests: Pick<Requests, "advanceTime"> & {
     /** True if the replica has had no leader for so long that it isn't just a failover. */
     readonly lacksLeader: boolean;
     /** Ends the session of a client that has closed, so that the store forgets its results. */
@@ -101,7 +104,7 @@ interface ServedReplica extends ParallelReader {
   readonly watchers: Pick<Watchers, "add">;
   readonly divergence: DkvError | null;
   readonly detours: { readonly members: readonly string[] };
-  useQuota(quota: Pick<QuotaCheck, "isUsedUp">): void;
+  useQuota(quota: Pick<QuotaCheck, "isUsedUp" | "isOutOfBytes">): void;
 }
 
 export interface KeyValueServiceOptions
@@ -181,7 +184,11 @@ export class KeyValueService {
     this.#sample = options.sample;
     this.#timeZones = options.timeZones;
     this.admission = new Admission(group, options);
-    this.quota = new QuotaCheck({ ...options, store: () => group.store });
+    this.quota = new QuotaCheck({
+      ...options,
+      store: () => group.store,
+      onOutOfBytes: () => group.holds.override(),
+    });
     group.useQuota(this.quota);
     this.#group = group;
     this.replica = group;

@@ -53,6 +53,8 @@ export interface QuotaCheckOptions {
     & { readonly queues: Pick<Store["queues"], "settingsBytes"> };
   /** The size of the data on disk. */
   readonly bytes: () => number;
+  /** Called when a write is refused for the quota of bytes. */
+  readonly onOutOfBytes?: () => void;
   /** Whether the node has memory for more data. Default: it always has. */
   readonly memory?: Pick<NodeMemory, "refusal" | "messageRefusal">;
   /** Shared by all groups of the node. Default: buckets that only this check uses. */
@@ -133,9 +135,15 @@ export class QuotaCheck {
     if (this.#hasAlarm || memory?.refusal || memory?.messageRefusal) {
       return true;
     }
-    const { bytes, keys } = this.#limits;
-    return bytes > 0 && this.#measuredBytes() >= bytes ||
+    const { keys } = this.#limits;
+    return this.isOutOfBytes ||
       keys > 0 && this.#options.store().quotaKeys + KEYS_PER_MESSAGE > keys;
+  }
+
+  /** True if the data has reached a quota of bytes. */
+  get isOutOfBytes(): boolean {
+    const { bytesMax } = this;
+    return bytesMax > 0 && this.#measuredBytes() >= bytesMax;
   }
 
   /**
@@ -311,6 +319,7 @@ export class QuotaCheck {
     const bytes = this.#measuredBytes() + this.#pendingBytes;
     const margin = hasMargin(footprint) ? LIMITS.listenerMarginBytes : 0;
     if (bytes + added < limit + margin) return added;
+    this.#options.onOutOfBytes?.();
     // A write without keys, such as the grant of a lease, needs room although `added` is 0.
     const more = added === 0 ? "more bytes" : counted(added, "more byte");
     throw this.#noRoom(more, limit);

@@ -195,6 +195,11 @@ export class Mvcc {
     return this.#state.position + 1;
   }
 
+  /** See `KeyIndex.historyBytes`. */
+  get historyBytes(): number {
+    return this.#index.historyBytes;
+  }
+
   /** The number of keys that exist now. */
   get size(): number {
     return this.#index.totals.keys;

@@ -233,7 +233,9 @@ function drainingText(node: string, list: DatabaseList): string {
 
 function databaseTable(databases: readonly DatabaseInfo[]): string[] {
   const hasMessages = databases.some(({ messages }) => messages > 0);
-  const rows = databases.map(({ name, shards, quota, keys, messages }) => [
+  const rows = databases.map((
+    { name, shards, quota, keys, messages, history },
+  ) => [
     name,
     shardsText(shards),
     shards.length === 0 ? "all" : nodesText(shards),
@@ -243,12 +245,25 @@ function databaseTable(databases: readonly DatabaseInfo[]): string[] {
       `${sum(shards.map(({ loadPercent }) => loadPercent))} %`,
       format(sum(shards.map(({ bytes }) => bytes)), { binary: true }),
     ],
+    history ? historyText(history) : "",
     String(shards.filter(({ isMoving }) => isMoving).length),
     quotaText(quota),
   ]);
   const counts = hasMessages ? "KEYS MESSAGES" : "KEYS";
-  const headings = `DATABASE SHARDS NODES ${counts} LOAD SIZE MOVING QUOTA`;
+  const headings =
+    `DATABASE SHARDS NODES ${counts} LOAD SIZE HISTORY MOVING QUOTA`;
   return table(headings.split(" "), rows);
+}
+
+/** How far back a history reaches, and its size. */
+export function historyText(
+  { reachMs, bytes }: NonNullable<DatabaseInfo["history"]>,
+): string {
+  const seconds = Math.floor(reachMs / 1000);
+  const reach = seconds < 120
+    ? `${seconds} s`
+    : `${Math.floor(seconds / 60)} min`;
+  return `${reach}, ${format(bytes, { binary: true })}`;
 }
 
 function shardsText(shards: DatabaseInfo["shards"]): string {

@@ -52,7 +52,7 @@ import {
   SUMMARY_WARNING,
   warningsOf,
 } from "../../client/admin/warnings.ts";
-import { overviewOf } from "./databases.ts";
+import { historyText, overviewOf } from "./databases.ts";
 
 const INTERVAL_MS = 1000;
 const WAIT_INTERVAL_MS = 250;
@@ -79,6 +79,7 @@ export const status = command({
     "The first line says how many nodes the cluster can lose. If it doesn't accept writes, the exit code is 5.",
     "LAG is the number of log entries that a node is behind. --json prints more, such as a hash of each node's data.",
     "SIZE is what all databases take on a node, and FREE is the space left on its disk.",
+    "History is how far back a database can be read and reverted, and how much of its size is old versions.",
     "TZDATA is the release of the time zone rules with which the node computes schedules.",
     "KEYS and MESSAGES count the database default. A second table has all databases, if there are others. A line names each database with an index that has failed or is being built.",
   ],
@@ -170,11 +171,14 @@ async function printJson(
   const list = await monitor.databases(rows).catch((error) => {
     if (!(error instanceof DkvError)) throw error;
   });
-  const counts = list?.databases.map(({ name, keys, messages, indexes }) => ({
+  const counts = list?.databases.map((
+    { name, keys, messages, indexes, history },
+  ) => ({
     name,
     keys,
     messages,
     indexes,
+    history,
   }));
   for (const { address: endpoint, status, cause, ...row } of rows) {
     const error = row.isStalled ? STALLED : row.error;
@@ -204,6 +208,9 @@ async function show(
   if (databases !== null) return await out.line(`\n${databases.join("\n")}`);
   const database = await monitor.defaultDatabase(rows);
   if (database === undefined) return;
+  if (database.history) {
+    await out.line(`History: ${historyText(database.history)}`);
+  }
   const list = { databases: [database], drainingNodes: [] };
   const warnings = warningsOf(DATABASE_WARNINGS, list);
   for (const line of warnings) await out.line(yellow(line));

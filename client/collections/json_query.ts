@@ -131,8 +131,13 @@ export class ClientIndexSource implements IndexSource {
       return { pages, first: await pages.next() };
     };
     const { pages, first } = await this.#whenReady(query, open);
-    if (!first.done) yield first.value;
-    yield* pages;
+    try {
+      if (!first.done) yield first.value;
+      yield* pages;
+    } finally {
+      // A loop that ends within the first page must end the hold of the query, too.
+      await pages.return();
+    }
   }
 
   async *matches(query: Query, expected: number): AsyncGenerator<Match> {

@@ -6,6 +6,7 @@
 
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { CALL_OPTIONS, type CallOptions, checkOptions } from "../arguments.ts";
+import { HistoryHold } from "../history_hold.ts";
 import { type LeftOut, leftOutOfRevert } from "../left_out.ts";
 import { list, type ListOptions, merge } from "../list.ts";
 import type { Requests } from "../requests.ts";
@@ -52,7 +53,8 @@ export interface DiffPlan {
 /**
  * The differences between two fixed moments. Later writes don't change them, so `revert` undoes no
  * more than `list` has shown. Each method reads one page at a time, with the timeout for each page,
- * and throws REVISION_COMPACTED once the history no longer has the first moment.
+ * and keeps the first moment in the history until it ends. A method throws REVISION_COMPACTED if
+ * the history has lost that moment before.
  */
 export class Diff {
   readonly #requests: Requests;
@@ -120,13 +122,24 @@ export class Diff {
   async revert(options: RevertOptions = {}): Promise<RevertResult> {
     checkOptions(options, REVERT_OPTIONS);
     const { range, visits } = this.#plan;
-    // This comes first, so that nothing can fail after the last write.
-    const leftOut = await leftOutOfRevert(this.#requests, {
-      ...options,
-      range,
-    });
-    const reverter = new Reverter(this.#requests, { ...options, range });
-    return { ...await reverter.run(visits), leftOut };
+    const holds = this.#hold(options);
+    try {
+      if (!options.dryRun) {
+        await Promise.all(holds.map((hold) => hold.confirm(options)));
+      }
+      // This precedes the writes, so that nothing can fail after the last write.
+      const leftOut = await leftOutOfRevert(this.#requests, {
+        ...options,
+        range,
+      });
+      const reverter = new Reverter(this.#requests, { ...options, range });
+      const counts = await reverter.run(visits);
+      for (const hold of holds) hold.release();
+      return { ...counts, leftOut };
+    } finally {
+      // After a failure, the holds only lapse, which leaves some time to repeat the revert.
+      for (const hold of holds) hold.stop();
+    }
   }
 
   /** Lists all the selected keys as they were at the first moment. @internal */
@@ -142,16 +155,32 @@ export class Diff {
     return merge(lists, options);
   }
 
-  #pages(
+  /** Holds both moments in all shards, also in the shards whose turn comes much later. */
+  #hold({ signal }: CallOptions): HistoryHold[] {
+    const { range, visits } = this.#plan;
+    return visits.map(({ shard, progress }) => {
+      const revision = Math.min(progress.fromRevision, progress.toRevision);
+      const follows = { shards: this.#requests.shards, shard };
+      const state = { follows, range, revision, isPast: true, signal };
+      return new HistoryHold(shard.endpoints, state);
+    });
+  }
+
+  async *#pages(
     options: CallOptions & { countOnly?: boolean },
   ): AsyncIterable<api.DiffResponse> {
     const walk = new ShardWalk(this.#requests.shards, this.#plan);
-    return walk.inTurn(options, async function* (visit) {
-      while (visit.progress.rest !== null) {
-        const page = await readPage(visit, options);
-        turnPage(visit.progress, page.next);
-        yield page;
-      }
-    });
+    const holds = this.#hold(options);
+    try {
+      yield* walk.inTurn(options, async function* (visit) {
+        while (visit.progress.rest !== null) {
+          const page = await readPage(visit, options);
+          turnPage(visit.progress, page.next);
+          yield page;
+        }
+      });
+    } finally {
+      for (const hold of holds) hold.release();
+    }
   }
 }

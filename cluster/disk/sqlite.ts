@@ -302,7 +302,7 @@ export class SqliteRows implements Rows {
 
   /** True if the timeline or the message log is beyond its size limit, and awaits pruning. */
   get areBackupLogsTooLong(): boolean {
-    return this.#run(() => this.#timeline.bytes) > LIMITS.timelineBytesMax ||
+    return this.#run(() => this.#timeline.bytes > this.#timeline.bytesMax) ||
       this.messages.logBytes > LIMITS.messageLogBytesMax;
   }
 

@@ -37,7 +37,11 @@ export interface TimelineBlock {
 }
 
 /** Blocks before this revision or this log time are no longer needed. */
-export type TimelineHorizon = Pick<TimelineBlock, "revision" | "timeMs">;
+export interface TimelineHorizon
+  extends Pick<TimelineBlock, "revision" | "timeMs"> {
+  /** Blocks with later revisions are needed, however old they are. */
+  readonly keptAfterRevision?: number;
+}
 
 /**
  * The result of a search of the timeline: the last entry for which a condition is false, and the
@@ -51,6 +55,8 @@ export interface Boundary {
 const BLOCK_EVENTS = 256;
 /** The approximate size of a row without its data. */
 const ROW_BYTES = 40;
+/** The room that each revision adds to the size limit. The time of a log entry takes less. */
+const REVISION_BYTES = 8;
 /** The most blocks that one call of `prune` removes, so that it takes only a few milliseconds. */
 const PRUNE_BLOCKS_MAX = 512;
 /**
@@ -172,22 +178,34 @@ export class TimelineTable {
   }
 
   /**
+   * The size limit. With a fixed limit, a group with thousands of log entries per second would
+   * lose the times of revisions that its history still has.
+   */
+  get bytesMax(): number {
+    if (this.bytes <= LIMITS.timelineBytesMax) return LIMITS.timelineBytesMax;
+    const last = this.#decode(this.#sql.timelineLast.get())!;
+    const revisions = Math.max(0, last.revision - this.#first!.revision);
+    return LIMITS.timelineBytesMax + REVISION_BYTES * revisions;
+  }
+
+  /**
    * Removes some of the oldest blocks, if they are before the horizon or the table exceeds its size
    * limit. The last block before the horizon stays, because it says which revision was current at
    * the horizon. On a full disk, the limit is only a little above the size that the table had.
    * Returns true if the table has changed.
    */
   prune(
-    { revision, timeMs }: TimelineHorizon,
+    { revision, timeMs, keptAfterRevision = Infinity }: TimelineHorizon,
     { isDiskFull }: { isDiskFull: boolean },
   ): boolean {
     this.#bytesWhenFull = isDiskFull ? this.#bytesWhenFull ?? this.bytes : null;
     const bytesMax = Math.min(
-      LIMITS.timelineBytesMax,
+      this.bytesMax,
       (this.#bytesWhenFull ?? Infinity) + FULL_GROWTH_BYTES_MAX,
     );
     const isNeeded = (block: TimelineBlock) =>
-      block.revision >= revision && block.timeMs >= timeMs;
+      block.revision >= revision && block.timeMs >= timeMs ||
+      block.revision > keptAfterRevision;
     let lastIndex = 0;
     for (let count = 0; count < PRUNE_BLOCKS_MAX; count++) {
       const first = this.#first;

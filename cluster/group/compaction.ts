@@ -17,6 +17,7 @@ import type { Point } from "../disk/timeline_block.ts";
 import type { Boundary } from "../disk/timeline_table.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { StoreMetrics } from "../../store.ts";
+import { steadyMs } from "../../store/eras.ts";
 import {
   EMPTY_STATE,
   type ShardState,
@@ -56,6 +57,18 @@ export function hasHistory(
   return revision > Math.max(compactRevision, EMPTY_STATE.revision);
 }
 
+/** The first entry whose time can be read, and its Unix time; 0 if the history has no times. */
+export function startOfHistory(
+  timeline: Timeline,
+  state: StoreState,
+): { first: Point; oldestMs: number } {
+  const isKept = ({ revision, wallTimeMs }: Point) =>
+    revision >= state.compactRevision && wallTimeMs > 0;
+  const first = timeline(isKept).after ?? state;
+  const oldestMs = first.wallTimeMs && steadyMs(first) + state.shiftMs;
+  return { first, oldestMs };
+}
+
 /** True until the rows of all compacted versions are removed. */
 export function hasCompactedRows(state: StoreState): boolean {
   return state.physicalPosition > 0 ||
@@ -93,19 +106,27 @@ export class CompactionPolicy {
       revision: number;
       compactRevision: number;
       shard?: ShardState | undefined;
+      /** The oldest revision that a hold keeps readable (`history_holds.ts`). */
+      heldRevision?: number;
     },
   ): number | null {
     const { historyMs, historyRevisionsMax } = this.#settings;
-    const { timeMs, revision, compactRevision } = now;
+    const { timeMs, revision, compactRevision, heldRevision = Infinity } = now;
     const done = Math.max(compactRevision, this.#last.revision);
     if (!hasHistory({ revision, compactRevision: done })) return null;
     const step = Math.min(STEP_REVISIONS, historyRevisionsMax / 10);
     const byCount = withoutTrimming(revision - historyRevisionsMax, now.shard);
     const isAgeDue = timeMs - this.#last.timeMs >= historyMs / AGE_STEPS;
-    const target = Math.max(
+    const byAge = (ageMs: number) =>
+      isAgeDue ? this.#revisionAt(timeMs - ageMs, done) : 0;
+    const due = Math.max(
       byCount >= done + step ? byCount : 0,
-      isAgeDue ? this.#revisionAt(timeMs - historyMs, done) : 0,
+      byAge(historyMs),
     );
+    // Without this bound, one hold after another, or one new leader after another, could delay the
+    // compaction for ever.
+    const overdue = byAge(historyMs + LIMITS.historyHoldMsMax);
+    const target = Math.max(Math.min(due, heldRevision), overdue);
     if (target <= done) return null;
     this.#last = { revision: target, timeMs };
     return target;

@@ -65,6 +65,13 @@ const LOOKAHEAD_TICKS = 4;
 const HOUSEKEEPING_TICKS = 10;
 const DIVERGED = "The replica on this node has other data than the others";
 
+interface QuotaState {
+  /** True while the quota has no room for another message in a queue. */
+  readonly isUsedUp: boolean;
+  /** True while the data has reached a quota of bytes. */
+  readonly isOutOfBytes?: boolean;
+}
+
 /** This node's part in one Raft group. Each member has one such object. */
 export class Group {
   readonly id: string;
@@ -91,6 +98,7 @@ export class Group {
   /** Holds the ends of messages for the streams that wait for them. */
   readonly messageWaiters: MessageWaiters;
   readonly rowRemoval: RowRemoval;
+  readonly holds: GroupParts["holds"];
   readonly stateCheck: StateCheck;
   readonly leadership: Leadership;
   readonly detours: GroupParts["detours"];
@@ -109,7 +117,7 @@ export class Group {
   #inbox: GroupInput[] = [];
   /** True if this cycle has sent messages that a commit waits for; see {@linkcode beginCycle}. */
   #hasUrgentMessages = false;
-  #quota: { readonly isUsedUp: boolean } | null = null;
+  #quota: QuotaState | null = null;
   #isFilled = false;
   #isClosed = false;
 
@@ -140,6 +148,7 @@ export class Group {
     this.queueSignals = parts.applier.queueSignals;
     this.messageWaiters = parts.applier.messageWaiters;
     this.rowRemoval = parts.housekeeping.rowRemoval;
+    this.holds = parts.holds;
     this.stateCheck = parts.stateCheck;
     this.leadership = parts.leadership;
     this.detours = parts.detours;
@@ -263,11 +272,8 @@ export class Group {
 
   // ---------------------------------------------------------------- inputs
 
-  /**
-   * Sets the quota of the database. `isUsedUp` is true while the quota has no room for another
-   * message in a queue. Until this call, the group has no quota.
-   */
-  useQuota(quota: { readonly isUsedUp: boolean }): void {
+  /** Sets the quota of the database. Until this call, the group has no quota. */
+  useQuota(quota: QuotaState): void {
     this.#quota = quota;
   }
 
@@ -308,6 +314,10 @@ export class Group {
     if (message.to !== this.member || isForNode) return;
     if (message.type === "keepLog") {
       return this.#parts.housekeeping.keepLog(message);
+    }
+    if (message.type === "holdHistory" || message.type === "overrideHolds") {
+      this.quiescence.noteUse();
+      return this.holds.receive(message);
     }
     this.quiescence.received(message);
     this.leadership.received(message);
@@ -620,6 +630,7 @@ export class Group {
     if (this.#leading !== null) this.leadership.tick();
     const isDue = clock.ticks % HOUSEKEEPING_TICKS === 0;
     if (isDue) housekeeping.dropLog();
+    if (isDue) this.#reviewHolds();
     if (isDue && this.#leading !== null) {
       this.leadership.stepDownIfUnfit();
       changes.promoteLearners();
@@ -628,6 +639,13 @@ export class Group {
     if (isDue || this.rowRemoval.isRunning) housekeeping.removeRows();
     if (isDue || this.store.merges.isMerging) housekeeping.merge();
     if (isDue) this.#parts.lag.sample();
+  }
+
+  #reviewHolds(): void {
+    this.holds.prune();
+    if (this.#out.writeRefusal() !== null || this.#quota?.isOutOfBytes) {
+      this.holds.override();
+    }
   }
 
   /**
@@ -653,6 +671,7 @@ export class Group {
     this.#parts.housekeeping.removeRows();
     this.#parts.lag.sample();
     this.#disk.commitSoon();
+    this.#reviewHolds();
     if (duties === undefined) return;
     if (this.#parts.clock.detectStep()) quiescence.disturb();
     duties.compactHistory();

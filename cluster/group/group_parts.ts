@@ -20,6 +20,7 @@
  * | `early_campaign.ts`     | lets a new group or a single voter skip the election timeout      |
  * | `leader_changes.ts`     | logs each change of the leader, with its cause                    |
  * | `housekeeping.ts`       | drops old log entries and compacted rows                          |
+ * | `history_holds.ts`      | delays the compaction for reverts and long lists                  |
  * | `snapshot_requests.ts`  | on the leader, starts snapshots for members that are far behind   |
  * | `state_check.ts`        | compares the data of the replicas                                 |
  * | `background_lag.ts`     | measures how far the background work is behind                    |
@@ -44,6 +45,7 @@ import { Detours } from "./detours.ts";
 import { EarlyCampaign } from "./early_campaign.ts";
 import { GroupClock } from "./group_clock.ts";
 import type { GroupOptions } from "./group_options.ts";
+import { HistoryHolds } from "./history_holds.ts";
 import { Housekeeping } from "./housekeeping.ts";
 import { Jobs } from "./jobs.ts";
 import { LeaderChanges } from "./leader_changes.ts";
@@ -142,9 +144,10 @@ export function createParts(
   const store = (): Store => applier.store;
   const given = { ...options, ...hooks, ...basics, store };
   const clock = new GroupClock(given);
-  const pacing = new Pacing(given);
+  const holds = new HistoryHolds(given);
+  const early = { clock, holds, pacing: new Pacing(given) };
   const startRevision = disk.storeState.revision;
-  const shared = { ...given, clock, pacing, startRevision };
+  const shared = { ...given, ...early, startRevision };
   const applier = new Applier(shared, loader);
   const requests = new Requests(shared);
   const syncs = new Syncs(shared);
@@ -152,8 +155,7 @@ export function createParts(
   const housekeeping = new Housekeeping(shared);
   return {
     ...basics,
-    clock,
-    pacing,
+    ...early,
     applier,
     requests,
     syncs,

@@ -13,6 +13,7 @@ import { membersOf } from "../../replicate/members.ts";
 import type { Index, MemberId } from "../../replicate/message.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { Store } from "../../store.ts";
+import { EMPTY_STATE } from "../../store/rows.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import { mergeInBackground } from "./background_merge.ts";
 import {
@@ -202,8 +203,12 @@ export class Housekeeping {
     const isDiskFull = outputs.writeRefusal() !== null;
     // A full backup needs all changes of messages and TTLs since it began, however many they are.
     if (this.rowRemoval.areAllRowsPinned && !isDiskFull) return;
-    const revision = store().state.physicalRevision;
-    disk.rows.pruneTimeline({ revision, timeMs }, { isDiskFull });
+    const { physicalRevision: revision, compactRevision } = store().state;
+    // A hold keeps revisions beyond `historyMs`, and their times must stay with them.
+    const keptAfterRevision = Math.max(compactRevision, EMPTY_STATE.revision);
+    disk.rows.pruneTimeline({ revision, timeMs, keptAfterRevision }, {
+      isDiskFull,
+    });
     disk.rows.messages.pruneLog({
       timeMs,
       isDiskTight: isDiskFull || outputs.isDiskTight(),

@@ -20,6 +20,7 @@ import {
   type Timeline,
 } from "./compaction.ts";
 import type { GroupClock } from "./group_clock.ts";
+import type { HistoryHolds } from "./history_holds.ts";
 import type { LogClock } from "./log_clock.ts";
 import type { Proposals } from "./proposals.ts";
 import type { SchedulePlanner } from "./schedule_planner.ts";
@@ -33,7 +34,7 @@ export interface LeaderDutiesOptions {
   readonly settings: HistorySettings;
   readonly core: Pick<
     ReplicaStatus,
-    "canPropose" | "hasCommittedInTerm" | "applied" | "lastIndex"
+    "term" | "canPropose" | "hasCommittedInTerm" | "applied" | "lastIndex"
   >;
   readonly store: () => Pick<
     Store,
@@ -44,6 +45,10 @@ export interface LeaderDutiesOptions {
     | "dueLogMs"
   >;
   readonly timeline: Timeline;
+  readonly holds: Pick<
+    HistoryHolds,
+    "oldestRevision" | "areOverridden" | "learningMs"
+  >;
   /** The revision of the store when this replica started. */
   readonly startRevision: number;
   readonly clock: Pick<
@@ -72,10 +77,16 @@ export class LeaderDuties {
   readonly #compaction: CompactionPolicy;
   /** True once this leader has proposed the id of the cluster. */
   #hasIdentified = false;
+  /**
+   * The log time from which this leader knows all holds; null until it can serve their renewals.
+   */
+  #knowsHoldsAtMs: number | null;
 
   constructor(options: LeaderDutiesOptions) {
     this.#options = options;
     this.#compaction = new CompactionPolicy(options.settings, options.timeline);
+    // Log time begins with the first leader of a group, before which nobody can have taken a hold.
+    this.#knowsHoldsAtMs = options.logClock.timeMs === 0 ? 0 : null;
   }
 
   /**
@@ -132,6 +143,7 @@ export class LeaderDuties {
       revision,
       compactRevision,
       shard,
+      heldRevision: this.#heldRevision(),
     });
     if (next === null) return;
     propose({
@@ -140,6 +152,18 @@ export class LeaderDuties {
       raise: false,
       isAutomatic: true,
     });
+  }
+
+  /** The oldest revision that may be held. Until each client has had to renew, that is any. */
+  #heldRevision(): number {
+    const { core, holds, logClock: { timeMs }, store } = this.#options;
+    if (store().state.appliedTerm === core.term) {
+      this.#knowsHoldsAtMs ??= timeMs + holds.learningMs;
+    }
+    if (holds.areOverridden) return Infinity;
+    return timeMs >= (this.#knowsHoldsAtMs ?? Infinity)
+      ? holds.oldestRevision
+      : 0;
   }
 
   /** True if leases or the history need an entry with the current log time; see `log_clock.ts`. */

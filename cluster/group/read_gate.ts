@@ -380,6 +380,11 @@ export class ReadGate {
     return this.#replica.store.isPaused ? null : new BackupView(this.#replica);
   }
 
+  /** @throws {DkvError} WRONG_SHARD if the caller has missed a split of this shard */
+  checkShard(caller: Caller): void {
+    this.#filterFor({ type: "inspectData" }, caller, 0);
+  }
+
   /** Checks the permission, the shard and the quota, and returns the expired keys to hide. */
   #enter(access: Footprint, reader: Reader): Expired | null {
     this.#replica.quiescence.noteUse();

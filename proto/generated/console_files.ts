@@ -105,6 +105,7 @@ import client_history_ts from "../../client/history.ts" with { type: "text" };
 import client_history_diff_ts from "../../client/history/diff.ts" with { type: "text" };
 import client_history_period_ts from "../../client/history/period.ts" with { type: "text" };
 import client_history_reverter_ts from "../../client/history/reverter.ts" with { type: "text" };
+import client_history_hold_ts from "../../client/history_hold.ts" with { type: "text" };
 import client_index_query_ts from "../../client/index_query.ts" with { type: "text" };
 import client_index_totals_ts from "../../client/index_totals.ts" with { type: "text" };
 import client_indexes_ts from "../../client/indexes.ts" with { type: "text" };
@@ -348,6 +349,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/history/diff.ts": client_history_diff_ts,
   "client/history/period.ts": client_history_period_ts,
   "client/history/reverter.ts": client_history_reverter_ts,
+  "client/history_hold.ts": client_history_hold_ts,
   "client/index_query.ts": client_index_query_ts,
   "client/index_totals.ts": client_index_totals_ts,
   "client/indexes.ts": client_indexes_ts,

@@ -513,6 +513,17 @@ export const HISTORY_UNDO: pb.ServerMethod<UndoRequest, UndoResponse, "unary"> =
 };
 
 /**
+ * Takes, renews or ends a hold, which delays the automatic compaction of a revision by up to a day.
+ * A compaction by hand overrides all holds, and so does a full disk or quota of bytes.
+ */
+export const HISTORY_HOLD: pb.ServerMethod<HoldRequest, HoldResponse, "unary"> = {
+  path: "/kvstore.v1.History/Hold",
+  kind: "unary",
+  readRequest: readHoldRequest,
+  writeResponse: writeHoldResponse,
+};
+
+/**
  * The retained history of a database or shard. Times are in Unix milliseconds, by the clocks of the
  * nodes.
  */
@@ -524,6 +535,7 @@ export const HISTORY_METHODS: {
   readonly Diff: typeof HISTORY_DIFF;
   readonly Revert: typeof HISTORY_REVERT;
   readonly Undo: typeof HISTORY_UNDO;
+  readonly Hold: typeof HISTORY_HOLD;
 } = {
   Locate: HISTORY_LOCATE,
   LastChange: HISTORY_LAST_CHANGE,
@@ -532,6 +544,7 @@ export const HISTORY_METHODS: {
   Diff: HISTORY_DIFF,
   Revert: HISTORY_REVERT,
   Undo: HISTORY_UNDO,
+  Hold: HISTORY_HOLD,
 };
 
 /**
@@ -7260,6 +7273,79 @@ export function writeLocateResponse(writer: pb.Writer, message: LocateResponse):
   }
 }
 
+/** Asks a database or shard to keep a revision readable. */
+export interface HoldRequest {
+  /** A random number from 0 to 2^53 - 1, the same in all calls for one hold. */
+  readonly holdId: number;
+  /** The revision; 0 ends the hold. */
+  readonly revision: number;
+  /** The keys that the work reads. The user must be allowed to read them. */
+  readonly range: Range;
+  /**
+   * Wait for a compaction that is under way, and fail with REVISION_COMPACTED if the revision is
+   * gone. That takes a log entry.
+   */
+  readonly confirm?: boolean | undefined;
+  /**
+   * Fail with WRONG_SHARD if the shard has split, for work that goes on in its successors. The
+   * shard itself has the hold even then.
+   */
+  readonly followsSplits?: boolean | undefined;
+}
+
+export function readHoldRequest(reader: pb.Reader): HoldRequest {
+  let $holdId: HoldRequest["holdId"] = 0;
+  let $revision: HoldRequest["revision"] = 0;
+  let $range: HoldRequest["range"] | null = null;
+  let $confirm: HoldRequest["confirm"];
+  let $followsSplits: HoldRequest["followsSplits"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $holdId = reader.int64("holdId");
+        break;
+      }
+      case 16: {
+        $revision = reader.revision("revision");
+        break;
+      }
+      case 26: {
+        $range = reader.message(readRange);
+        break;
+      }
+      case 32: {
+        $confirm = reader.bool();
+        break;
+      }
+      case 40: {
+        $followsSplits = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 5);
+    }
+  }
+  $range ??= reader.absent(readRange);
+  return { holdId: $holdId, revision: $revision, range: $range, confirm: $confirm, followsSplits: $followsSplits };
+}
+
+/** Says when to renew a hold. */
+export interface HoldResponse {
+  readonly header?: Header | undefined;
+  /** Repeat the call after this many milliseconds. Otherwise, the hold lapses. */
+  readonly renewalMs: number;
+}
+
+export function writeHoldResponse(writer: pb.Writer, message: HoldResponse): void {
+  if (message.header !== undefined) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  if (message.renewalMs !== 0) {
+    writer.int64(2, message.renewalMs);
+  }
+}
+
 export interface LastChangeRequest {
   /** Absent for all keys. */
   readonly range: Range;
@@ -9555,6 +9641,8 @@ export interface Database {
   readonly quotaKeys?: number | undefined;
   /** The same for the quota of bytes. */
   readonly quotaBytes?: number | undefined;
+  /** Absent until all shards have reported, and unless the user may read all keys. */
+  readonly history?: HistoryExtent | undefined;
 }
 
 export function writeDatabase(writer: pb.Writer, message: Database): void {
@@ -9613,6 +9701,28 @@ export function writeDatabase(writer: pb.Writer, message: Database): void {
   }
   if (message.quotaBytes !== undefined) {
     writer.int64(25, message.quotaBytes);
+  }
+  if (message.history !== undefined) {
+    const opened = writer.open(30);
+    writeHistoryExtent(writer, message.history);
+    writer.close(opened);
+  }
+}
+
+/** How much history a database has. */
+export interface HistoryExtent {
+  /** How far back all shards can be read and reverted, in milliseconds. */
+  readonly reachMs: number;
+  /** About how much of the size of all shards is replaced and deleted versions. */
+  readonly bytes: number;
+}
+
+export function writeHistoryExtent(writer: pb.Writer, message: HistoryExtent): void {
+  if (message.reachMs !== 0) {
+    writer.int64(1, message.reachMs);
+  }
+  if (message.bytes !== 0) {
+    writer.int64(2, message.bytes);
   }
 }
 

@@ -513,6 +513,17 @@ export const HISTORY_UNDO: pb.ClientMethod<UndoRequest, UndoResponse, "unary"> =
 };
 
 /**
+ * Takes, renews or ends a hold, which delays the automatic compaction of a revision by up to a day.
+ * A compaction by hand overrides all holds, and so does a full disk or quota of bytes.
+ */
+export const HISTORY_HOLD: pb.ClientMethod<HoldRequest, HoldResponse, "unary"> = {
+  path: "/kvstore.v1.History/Hold",
+  kind: "unary",
+  writeRequest: writeHoldRequest,
+  readResponse: readHoldResponse,
+};
+
+/**
  * The retained history of a database or shard. Times are in Unix milliseconds, by the clocks of the
  * nodes.
  */
@@ -524,6 +535,7 @@ export const HISTORY_METHODS: {
   readonly Diff: typeof HISTORY_DIFF;
   readonly Revert: typeof HISTORY_REVERT;
   readonly Undo: typeof HISTORY_UNDO;
+  readonly Hold: typeof HISTORY_HOLD;
 } = {
   Locate: HISTORY_LOCATE,
   LastChange: HISTORY_LAST_CHANGE,
@@ -532,6 +544,7 @@ export const HISTORY_METHODS: {
   Diff: HISTORY_DIFF,
   Revert: HISTORY_REVERT,
   Undo: HISTORY_UNDO,
+  Hold: HISTORY_HOLD,
 };
 
 /**
@@ -5948,6 +5961,72 @@ export function readLocateResponse(reader: pb.Reader): LocateResponse {
   return { header: $header, revision: $revision, oldestMs: $oldestMs, nowMs: $nowMs };
 }
 
+/** Asks a database or shard to keep a revision readable. */
+export interface HoldRequest {
+  /** A random number from 0 to 2^53 - 1, the same in all calls for one hold. */
+  readonly holdId: number;
+  /** The revision; 0 ends the hold. */
+  readonly revision: number;
+  /** The keys that the work reads. The user must be allowed to read them. */
+  readonly range: Range | null;
+  /**
+   * Wait for a compaction that is under way, and fail with REVISION_COMPACTED if the revision is
+   * gone. That takes a log entry.
+   */
+  readonly confirm?: boolean | undefined;
+  /**
+   * Fail with WRONG_SHARD if the shard has split, for work that goes on in its successors. The
+   * shard itself has the hold even then.
+   */
+  readonly followsSplits?: boolean | undefined;
+}
+
+export function writeHoldRequest(writer: pb.Writer, message: HoldRequest): void {
+  if (message.holdId !== 0) {
+    writer.int64(1, message.holdId);
+  }
+  if (message.revision !== 0) {
+    writer.int64(2, message.revision);
+  }
+  if (message.range !== null) {
+    const opened = writer.open(3, message.range.start.length + 2 + message.range.end.length + 2);
+    writeRange(writer, message.range);
+    writer.close(opened);
+  }
+  if (message.confirm !== undefined) {
+    writer.boolean(4, message.confirm);
+  }
+  if (message.followsSplits !== undefined) {
+    writer.boolean(5, message.followsSplits);
+  }
+}
+
+/** Says when to renew a hold. */
+export interface HoldResponse {
+  readonly header: Header | null;
+  /** Repeat the call after this many milliseconds. Otherwise, the hold lapses. */
+  readonly renewalMs: number;
+}
+
+export function readHoldResponse(reader: pb.Reader): HoldResponse {
+  let $header: HoldResponse["header"] | null = null;
+  let $renewalMs: HoldResponse["renewalMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $header = reader.message(readHeader);
+        break;
+      }
+      case 16: {
+        $renewalMs = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 2);
+    }
+  }
+  return { header: $header, renewalMs: $renewalMs };
+}
+
 export interface LastChangeRequest {
   /** Absent for all keys. */
   readonly range: Range | null;
@@ -8068,6 +8147,8 @@ export interface Database {
   readonly quotaKeys?: number | undefined;
   /** The same for the quota of bytes. */
   readonly quotaBytes?: number | undefined;
+  /** Absent until all shards have reported, and unless the user may read all keys. */
+  readonly history?: HistoryExtent | undefined;
 }
 
 export function readDatabase(reader: pb.Reader): Database {
@@ -8085,6 +8166,7 @@ export function readDatabase(reader: pb.Reader): Database {
   let $shardsMax: Database["shardsMax"];
   let $quotaKeys: Database["quotaKeys"];
   let $quotaBytes: Database["quotaBytes"];
+  let $history: Database["history"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8154,11 +8236,42 @@ export function readDatabase(reader: pb.Reader): Database {
         $quotaBytes = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 11, 12, 13, 20, 21, 22, 23, 24, 25]);
+      case 242: {
+        $history = reader.message(readHistoryExtent);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 11, 12, 13, 20, 21, 22, 23, 24, 25, 30]);
     }
   }
   $quota ??= reader.absent(readQuota);
-  return { name: $name, isSharded: $isSharded, quota: $quota, shards: $shards, leaderPlace: $leaderPlace, keys: $keys, messages: $messages, indexes: $indexes, cuts: $cuts, splittingShard: $splittingShard, splitError: $splitError, shardsMax: $shardsMax, quotaKeys: $quotaKeys, quotaBytes: $quotaBytes };
+  return { name: $name, isSharded: $isSharded, quota: $quota, shards: $shards, leaderPlace: $leaderPlace, keys: $keys, messages: $messages, indexes: $indexes, cuts: $cuts, splittingShard: $splittingShard, splitError: $splitError, shardsMax: $shardsMax, quotaKeys: $quotaKeys, quotaBytes: $quotaBytes, history: $history };
+}
+
+/** How much history a database has. */
+export interface HistoryExtent {
+  /** How far back all shards can be read and reverted, in milliseconds. */
+  readonly reachMs: number;
+  /** About how much of the size of all shards is replaced and deleted versions. */
+  readonly bytes: number;
+}
+
+export function readHistoryExtent(reader: pb.Reader): HistoryExtent {
+  let $reachMs: HistoryExtent["reachMs"] = 0;
+  let $bytes: HistoryExtent["bytes"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $reachMs = reader.int64();
+        break;
+      }
+      case 16: {
+        $bytes = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 2);
+    }
+  }
+  return { reachMs: $reachMs, bytes: $bytes };
 }
 
 /** A shard of a database, or all of a database that isn't sharded. */

@@ -607,7 +607,7 @@ export function writeAcknowledgement(writer: pb.Writer, message: Acknowledgement
  * A message between two replicas. The Raft core handles the bodies from `append` to `snapshot`, and
  * `transfer_leadership`. The node handles `load` and `alive`, and the replica handles the rest.
  */
-export type Message = { readonly from: string; readonly to: string; readonly term: number } & ({ readonly type: "append" } & Append | { readonly type: "appendReply" } & AppendReply | { readonly type: "appendReject" } & AppendReject | { readonly type: "heartbeat" } & Heartbeat | { readonly type: "heartbeatReply" } & HeartbeatReply | { readonly type: "vote" } & Vote | { readonly type: "voteReply" } & VoteReply | { readonly type: "timeoutNow" } & TimeoutNow | { readonly type: "readIndex" } & ReadIndex | { readonly type: "readIndexReply" } & ReadIndexReply | { readonly type: "snapshot" } & Snapshot | { readonly type: "forward" } & Forward | { readonly type: "forwardRefused" } & ForwardRefused | { readonly type: "transferLeadership" } & TransferLeadership | { readonly type: "configure" } & Configure | { readonly type: "configureRefused" } & ConfigureRefused | { readonly type: "stateHash" } & StateHash | { readonly type: "sleep" } & Sleep | { readonly type: "load" } & Load | { readonly type: "alive" } & Empty | { readonly type: "snapshotOffer" } & SnapshotOffer | { readonly type: "snapshotAnswer" } & SnapshotAnswer | { readonly type: "keepLog" } & KeepLog);
+export type Message = { readonly from: string; readonly to: string; readonly term: number } & ({ readonly type: "append" } & Append | { readonly type: "appendReply" } & AppendReply | { readonly type: "appendReject" } & AppendReject | { readonly type: "heartbeat" } & Heartbeat | { readonly type: "heartbeatReply" } & HeartbeatReply | { readonly type: "vote" } & Vote | { readonly type: "voteReply" } & VoteReply | { readonly type: "timeoutNow" } & TimeoutNow | { readonly type: "readIndex" } & ReadIndex | { readonly type: "readIndexReply" } & ReadIndexReply | { readonly type: "snapshot" } & Snapshot | { readonly type: "forward" } & Forward | { readonly type: "forwardRefused" } & ForwardRefused | { readonly type: "transferLeadership" } & TransferLeadership | { readonly type: "configure" } & Configure | { readonly type: "configureRefused" } & ConfigureRefused | { readonly type: "stateHash" } & StateHash | { readonly type: "sleep" } & Sleep | { readonly type: "load" } & Load | { readonly type: "alive" } & Empty | { readonly type: "snapshotOffer" } & SnapshotOffer | { readonly type: "snapshotAnswer" } & SnapshotAnswer | { readonly type: "keepLog" } & KeepLog | { readonly type: "holdHistory" } & HoldHistory | { readonly type: "overrideHolds" } & Empty);
 
 export function readMessage(reader: pb.Reader): Message {
   let $from: Message["from"] = "";
@@ -720,7 +720,15 @@ export function readMessage(reader: pb.Reader): Message {
         $body = reader.member(readKeepLogInMessage, "keepLog");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 29, 40, 41, 42]);
+      case 402: {
+        $body = reader.member(readHoldHistoryInMessage, "holdHistory");
+        break;
+      }
+      case 410: {
+        $body = reader.member(readEmptyInMessage, "overrideHolds");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 29, 40, 41, 42, 50, 51]);
     }
   }
   if ($body === null) throw reader.malformed("Message is empty, or has an unknown body");
@@ -876,6 +884,18 @@ export function writeMessage(writer: pb.Writer, message: Message): void {
     case "keepLog": {
       const opened = writer.open(42);
       writeKeepLog(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "holdHistory": {
+      const opened = writer.open(50);
+      writeHoldHistory(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "overrideHolds": {
+      const opened = writer.open(51);
+      writeEmpty(writer, message);
       writer.close(opened);
       break;
     }
@@ -1212,6 +1232,23 @@ export function writeKeepLog(writer: pb.Writer, message: KeepLog): void {
   }
   if (message.index !== 0) {
     writer.uint64(2, message.index);
+  }
+}
+
+/** Any member to the other members: a client has taken, renewed or ended a hold. */
+export interface HoldHistory {
+  /** The `hold_id` of `HoldRequest` in kvstore.proto. */
+  readonly id: number;
+  /** The revision that must stay readable; 0 ends the hold. */
+  readonly revision: number;
+}
+
+export function writeHoldHistory(writer: pb.Writer, message: HoldHistory): void {
+  if (message.id !== 0) {
+    writer.uint64(1, message.id);
+  }
+  if (message.revision !== 0) {
+    writer.uint64(2, message.revision);
   }
 }
 
@@ -1733,6 +1770,8 @@ export interface GroupLoad {
   readonly largestShardKey?: string | undefined;
   /** The share of `largest_shard_key` in the shard's keys and messages. */
   readonly largestPercent?: number | undefined;
+  /** The history of the leader's replica. */
+  readonly history?: GroupHistory | undefined;
 }
 
 export function readGroupLoad(reader: pb.Reader): GroupLoad {
@@ -1753,6 +1792,7 @@ export function readGroupLoad(reader: pb.Reader): GroupLoad {
   let $hotPercent: GroupLoad["hotPercent"];
   let $largestShardKey: GroupLoad["largestShardKey"];
   let $largestPercent: GroupLoad["largestPercent"];
+  let $history: GroupLoad["history"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1824,10 +1864,14 @@ export function readGroupLoad(reader: pb.Reader): GroupLoad {
         $largestPercent = reader.uint64("largestPercent");
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 11, 12, 13, 14, 15, 16, 20, 21, 22, 23]);
+      case 242: {
+        $history = reader.message(readGroupHistory);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 11, 12, 13, 14, 15, 16, 20, 21, 22, 23, 30]);
     }
   }
-  return { group: $group, writes: $writes, bytes: $bytes, voters: $voters, reads: $reads, writtenBytes: $writtenBytes, readBytes: $readBytes, keys: $keys, messages: $messages, indexes: $indexes, countedWidth: $countedWidth, quotaKeys: $quotaKeys, isDormant: $isDormant, hotShardKey: $hotShardKey, hotPercent: $hotPercent, largestShardKey: $largestShardKey, largestPercent: $largestPercent };
+  return { group: $group, writes: $writes, bytes: $bytes, voters: $voters, reads: $reads, writtenBytes: $writtenBytes, readBytes: $readBytes, keys: $keys, messages: $messages, indexes: $indexes, countedWidth: $countedWidth, quotaKeys: $quotaKeys, isDormant: $isDormant, hotShardKey: $hotShardKey, hotPercent: $hotPercent, largestShardKey: $largestShardKey, largestPercent: $largestPercent, history: $history };
 }
 
 export function writeGroupLoad(writer: pb.Writer, message: GroupLoad): void {
@@ -1883,6 +1927,47 @@ export function writeGroupLoad(writer: pb.Writer, message: GroupLoad): void {
   }
   if (message.largestPercent !== undefined) {
     writer.uint64(23, message.largestPercent);
+  }
+  if (message.history !== undefined) {
+    const opened = writer.open(30);
+    writeGroupHistory(writer, message.history);
+    writer.close(opened);
+  }
+}
+
+/** The extent of a replica's history. */
+export interface GroupHistory {
+  /** The first Unix time that can be read; 0 if the history has no times. */
+  readonly oldestMs: number;
+  /** About how much the replaced and deleted versions take. */
+  readonly bytes: number;
+}
+
+export function readGroupHistory(reader: pb.Reader): GroupHistory {
+  let $oldestMs: GroupHistory["oldestMs"] = 0;
+  let $bytes: GroupHistory["bytes"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $oldestMs = reader.uint64("oldestMs");
+        break;
+      }
+      case 16: {
+        $bytes = reader.uint64("bytes");
+        break;
+      }
+      default: reader.skipUnknown(tag, 2);
+    }
+  }
+  return { oldestMs: $oldestMs, bytes: $bytes };
+}
+
+export function writeGroupHistory(writer: pb.Writer, message: GroupHistory): void {
+  if (message.oldestMs !== 0) {
+    writer.uint64(1, message.oldestMs);
+  }
+  if (message.bytes !== 0) {
+    writer.uint64(2, message.bytes);
   }
 }
 
@@ -3067,6 +3152,25 @@ function readKeepLogInMessage<Tag extends string>(reader: pb.Reader, type: Tag) 
     }
   }
   return { type, from: "", to: "", term: 0, member: $member, index: $index };
+}
+
+function readHoldHistoryInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $id: HoldHistory["id"] = 0;
+  let $revision: HoldHistory["revision"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $id = reader.uint64("id");
+        break;
+      }
+      case 16: {
+        $revision = reader.uint64("revision");
+        break;
+      }
+      default: reader.skipUnknown(tag, 2);
+    }
+  }
+  return { type, from: "", to: "", term: 0, id: $id, revision: $revision };
 }
 
 function readEmptyInEntry<Tag extends string>(reader: pb.Reader, type: Tag) {

@@ -30,8 +30,6 @@ const WARM_STEP_MS = 5000;
 /** The load grows with the nodes and their shards, so that batches keep their size. */
 const IN_FLIGHT_PER_THREE_NODES = 1024;
 const SPLIT_SHARDS = 8;
-/** Without compaction, which would only run in groups with many revisions. */
-const LONG_HISTORY = { historyRevisionsMax: 1_000_000_000 };
 
 interface Context {
   start(options?: TestClusterOptions): Promise<TestCluster>;
@@ -171,8 +169,8 @@ async function idle({ start }: Context) {
 
 /** `default` on one cluster and shards on another take turns; each ratio is from one round. */
 async function rate({ start, measureMs, warmMs, rounds }: Context) {
-  const one = await start({ settings: LONG_HISTORY });
-  const many = await start({ settings: LONG_HISTORY });
+  const one = await start({});
+  const many = await start({});
   await using main = await connectTo(one, "default");
   await using events = await eventsOn(many, SHARDS);
   const both = async (inFlight: number, forMs: number) =>
@@ -253,7 +251,7 @@ async function startLoad(
   { start, own }: Context,
   { nodes, shards }: { nodes: number; shards: number | undefined },
 ) {
-  const cluster = await start({ nodes, settings: LONG_HISTORY });
+  const cluster = await start({ nodes });
   const kv = await own(() => eventsOn(cluster, shards));
   const inFlight = IN_FLIGHT_PER_THREE_NODES * nodes / 3;
   return { cluster, clients: [kv] as const, inFlight };

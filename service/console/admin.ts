@@ -19,7 +19,7 @@ import { BUILT_IN_ROLES } from "../../proto/formats/roles.ts";
 import { type Action, actionButton, commandLine } from "./action.ts";
 import { keysIn, node } from "./api.ts";
 import { bytesOf, commandText, lineOf, quoted } from "./display.ts";
-import { capitalized, sizeText } from "./units.ts";
+import { capitalized, durationText, sizeText } from "./units.ts";
 import { href } from "./location.ts";
 import { leaderOf, nodeTable, POLL, pollMembers } from "./overview.ts";
 import {
@@ -179,7 +179,7 @@ function splitAdviceOf(database: DatabaseInfo): VNode[] {
 
 function databaseTable(databases: readonly DatabaseInfo[]): VNode {
   const rows = databases.map((database) => {
-    const { name, shards, quota } = database;
+    const { name, shards, quota, history } = database;
     const size = sizeText(shards.reduce((sum, { bytes }) => sum + bytes, 0));
     const limits = [
       quota.bytes && sizeText(quota.bytes),
@@ -207,6 +207,9 @@ function databaseTable(databases: readonly DatabaseInfo[]): VNode {
       formatCount(database.keys),
       formatCount(database.messages),
       shards.length > 0 ? size : "–",
+      history
+        ? `${durationText(history.reachMs)}, ${sizeText(history.bytes)}`
+        : "–",
       limits.filter(Boolean).join(", ") || "none",
       [
         actionButton("Quota", quotaAction(database)),
@@ -222,6 +225,7 @@ function databaseTable(databases: readonly DatabaseInfo[]): VNode {
     "#Keys",
     "#Messages",
     "#Size",
+    "#History",
     "Quota",
   ];
   return grid([...headings, "_Actions"], rows);

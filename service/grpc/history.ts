@@ -1,6 +1,6 @@
 /**
  * The service `History` of `proto/kvstore.proto`: finds the revision for a time, compares two
- * revisions, reverts changes, and undoes one write.
+ * revisions, reverts changes, undoes one write, and holds a revision.
  *
  * ```text
  *   time ──locate──▶ revision ──diff──▶ keys ──revert──▶ one transaction per page
@@ -18,7 +18,8 @@ import { DkvError, hasCode } from "../../base/errors.ts";
 import { afterChange } from "../../base/outcome.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { findMoment } from "../../cluster/backup/moment.ts";
-import { checkRevision, printable } from "../../store/validate.ts";
+import { startOfHistory } from "../../cluster/group/compaction.ts";
+import { checkCount, checkRevision, printable } from "../../store/validate.ts";
 import {
   encodeCommand,
   type Request,
@@ -26,6 +27,7 @@ import {
 } from "../../store/command.ts";
 import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
 import { checkRequest } from "../../store/operations/table.ts";
+import { compactedError } from "../../store/mvcc.ts";
 import { steadyMs } from "../../store/eras.ts";
 import {
   adviceToRevert,
@@ -121,7 +123,53 @@ export const HISTORY: HandlersOf<typeof api.HISTORY_METHODS, Context> = {
     const run = () => undoWrite(service, { range, revision }, options);
     return service.audit.revert(period, options, run);
   },
+
+  Hold: (request, { service }, options) => hold(service, request, options),
 };
+
+/** A hold doesn't count for the quota of requests, where it could take the place of a read. */
+async function hold(
+  service: KeyValueService,
+  { holdId: id, revision, range, confirm, followsSplits }: api.HoldRequest,
+  options: CallOptions,
+): Promise<Omit<api.HoldResponse, "header">> {
+  const access = { type: "read", range: checkRange(range) } as const;
+  checkCount("id of a hold", id);
+  checkRevision(revision);
+  const { holds } = service.replica;
+  await service.admit(access, { ...options, allowStale: true });
+  holds.set({ id, revision });
+  // A node that is cut off from the leader fails here, so that the client tries another node.
+  await service.admit(access, options);
+  if (followsSplits) service.gate.checkShard(options.caller);
+  if (confirm) await confirmHold(service, revision, options);
+  return { renewalMs: holds.renewalMs };
+}
+
+/**
+ * Waits for a new log entry, which follows any compaction that the leader has proposed before the
+ * hold. Such a compaction would stop a revert after its first keys.
+ *
+ * @throws {DkvError} REVISION_COMPACTED, NO_LEADER
+ */
+async function confirmHold(
+  service: KeyValueService,
+  revision: number,
+  options: CallOptions,
+): Promise<void> {
+  const timeoutMs = service.admission.timeoutOf(options);
+  const cause = await new Promise((resolve) =>
+    service.replica.requests.advanceTime(resolve, timeoutMs)
+  );
+  if (cause !== null) {
+    const text = `No leader has confirmed the hold on revision ${revision}`;
+    throw new DkvError("NO_LEADER", text, { cause });
+  }
+  const { compactRevision } = service.status;
+  if (revision < compactRevision) {
+    throw compactedError(revision, compactRevision);
+  }
+}
 
 /** Reads the values that a write has replaced. The store decides whether they come back. */
 async function undoWrite(
@@ -205,11 +253,7 @@ export function* locateSteps(
   { timeMs, database }: { timeMs: number; database: string },
 ): Steps<api.LocateResponse> {
   const { state, wallMs: nowMs, logTimeMs } = timeline;
-  const first =
-    timeline.search(({ revision, wallTimeMs }) =>
-      revision >= state.compactRevision && wallTimeMs > 0
-    ).after ?? state;
-  const oldestMs = first.wallTimeMs && steadyMs(first) + state.shiftMs;
+  const { first, oldestMs } = startOfHistory(timeline.search, state);
   if (timeMs === 0) return { revision: state.revision, oldestMs, nowMs };
   if (timeline.isClockHeld) {
     const text =

@@ -72,6 +72,7 @@ interface Manifest {
   readonly obsoleteRows: ObsoleteRowsState;
   readonly horizon: Horizon;
   readonly totals: KeyTotals;
+  readonly historyBytes: number;
   /** The totals of the two trees' sums (`key_sum.ts`). */
   readonly sums: { readonly keys: number; readonly derived: number };
   readonly fault: string | null;
@@ -84,12 +85,16 @@ const EMPTY_MANIFEST: Manifest = {
   obsoleteRows: { ...emptyLog(3), removedRevision: 0 },
   horizon: { revision: 0, deletePosition: 0 },
   totals: { keys: 0, dataKeys: 0 },
+  historyBytes: 0,
   sums: { keys: 0, derived: 0 },
   fault: null,
 };
 
 /** The length of an index entry's key before its values: its kind, and the id of its index. */
 const ENTRY_HEAD_BYTES = bookkeepingKey("indexEntry", "").length + 2;
+
+/** About how many bytes a row takes besides its key and its value. */
+const ROW_BYTES = 8;
 
 export class KeyIndex {
   #file!: PageFile;
@@ -106,6 +111,7 @@ export class KeyIndex {
   #sums!: { readonly keys: KeySum; readonly derived: KeySum };
   #fault: string | null = null;
   #failedChecks = 0;
+  #historyBytes = 0;
 
   private constructor() {}
 
@@ -139,6 +145,11 @@ export class KeyIndex {
 
   get totals(): KeyTotals {
     return this.#totals;
+  }
+
+  /** About how much the rows of replaced versions and of deletes take, until their removal. */
+  get historyBytes(): number {
+    return this.#historyBytes;
   }
 
   /** Counts the keys of programs that this shard owns. */
@@ -287,10 +298,10 @@ export class KeyIndex {
     this.#keys.add(record, existed);
     if (existed) this.#sums.keys.subtract(old);
     if (isPut(record)) this.#sums.keys.add(record);
-    if (existed) this.#addObsolete(old.position, record.modRevision);
+    if (existed) this.#addObsolete(old, record.modRevision);
     // A compaction keeps the deletes of its own revision, because a watch may start there.
     if (!isPut(record)) {
-      this.#addObsolete(record.position, record.modRevision + 1);
+      this.#addObsolete(record, record.modRevision + 1);
     }
     if (existed !== isPut(record)) this.#count(record.key, existed ? -1 : 1);
     if (existed && old.lease === record.lease && !isDeadline(old.lease)) return;
@@ -329,7 +340,10 @@ export class KeyIndex {
   }
 
   /** Call for each removed row, in ascending order. A delete is forgotten only with its row. */
-  rowRemoved({ position, version, lease, keyBytes }: VersionView): void {
+  rowRemoved(
+    { position, version, lease, keyBytes, valueBytes }: VersionView,
+  ): void {
+    this.#historyBytes -= ROW_BYTES + keyBytes + valueBytes;
     if (version === 0) this.#horizon.deletePosition = position;
     if (isDeadline(lease)) this.#renewed.delete(position);
     this.#keys.release(keyBytes);
@@ -435,6 +449,7 @@ export class KeyIndex {
     });
     const horizon = this.#horizon = { ...manifest.horizon };
     this.#totals = { ...manifest.totals };
+    this.#historyBytes = manifest.historyBytes ?? 0;
     this.#obsoleteRows = new ObsoleteRows(file, manifest.obsoleteRows);
     this.#keys = new Tree(
       { file, horizon, stemRule: firstValueEnd },
@@ -468,6 +483,7 @@ export class KeyIndex {
       obsoleteRows: this.#obsoleteRows.save(),
       horizon: this.#horizon,
       totals: this.#totals,
+      historyBytes: this.#historyBytes,
       sums: { keys: this.#sums.keys.total, derived: this.#sums.derived.total },
       fault: this.#fault,
     };
@@ -488,7 +504,11 @@ export class KeyIndex {
     return isLease(lease) ? this.#leased : null;
   }
 
-  #addObsolete(position: number, revision: number): void {
+  #addObsolete(
+    { key, valueBytes, position }: KeyRecord,
+    revision: number,
+  ): void {
+    this.#historyBytes += ROW_BYTES + key.length + valueBytes;
     // A restore may load more versions of a revision whose removal has begun.
     this.#obsoleteRows.add(
       position,

@@ -1,21 +1,26 @@
 import { assertEquals, assertThrows } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { ReplicaCounts } from "../../cluster/replica_counts.ts";
+import { EMPTY_STATE } from "../../store/rows.ts";
 
 /** A store that has one more key whenever it is counted. */
 class FakeReplica {
   appliedIndex = 1;
   isPaused = false;
+  state = EMPTY_STATE;
+  historyBytes = 0;
   isHalted = false;
   isRoused = false;
   error: Error | null = null;
   readonly rows = {
     damage: new DkvError("DATA_CORRUPT", "A page"),
     failure: null,
+    searchTimeline: () => ({ before: null, after: null }),
   };
   readonly counts: ReplicaCounts = new ReplicaCounts({
     store: () => this,
     rows: this.rows,
+    quotaBytes: () => 0,
     isHalted: () => this.isHalted,
     rouse: () => this.isRoused = true,
   });

@@ -24,7 +24,7 @@ export const WITHOUT_SCENARIO: Readonly<Record<string, string>> = {
     `changeCatalogue changeUsers compact restore
     KeyValue.Compact KeyValue.Restore KV.Compact Auth Cluster Databases Maintenance Users`,
   "it reads or writes a few rows":
-    "grant KeyValue.Grant Lease.LeaseGrant History.Locate",
+    "grant KeyValue.Grant Lease.LeaseGrant History.Locate History.Hold",
   "it consists of transactions, ranges and watches":
     "KeyValue.Lock Lock Election",
 };

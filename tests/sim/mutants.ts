@@ -1166,6 +1166,14 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "return;",
   },
   {
+    name: "new-leader-ignores-holds",
+    test: "tests/cluster/group/group_test.ts",
+    what: "a new leader compacts before clients have renewed their holds",
+    file: "cluster/group/leader_duties.ts",
+    find: "timeMs + holds.learningMs",
+    replace: "timeMs",
+  },
+  {
     name: "sleep-through-requests",
     options: "--groups 3 --only drain",
     seed: 38,

@@ -65,7 +65,6 @@ await using cluster = await TestCluster.start({
     clockHoldMs: 0,
     memoryBytesMax: 512 * MIB,
     historyMs: DAY_MS,
-    historyRevisionsMax: 10_000_000,
   },
 });
 await using kv = await connect(cluster.addresses, { timeoutMs: TIMEOUT_MS });

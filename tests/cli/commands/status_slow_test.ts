@@ -2,6 +2,7 @@
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { setColorEnabled } from "@std/fmt/colors";
+import type { DatabaseInfo } from "../../../client/databases.ts";
 import { overviewOf } from "../../../cli/commands/databases.ts";
 import { statusTable } from "../../../cli/commands/status.ts";
 import { noResponseText } from "../../../cli/connection.ts";
@@ -251,7 +252,7 @@ clusterTest(
     await dkv.exits(`transfer-leader ${dead}`, 4, new RegExp(refusal));
     const table = await dkv.prints(
       `status ${one}`,
-      /^(.*\n){5}Last verification.*\n$/,
+      /^(.*\n){5}Last verification.*\nHistory: .*\n$/,
     );
     assert(
       table.startsWith(`cannot lose another node: ${dead} is unreachable\n`),
@@ -307,7 +308,10 @@ clusterTest(
     );
     const [line = ""] = (await status("--json")).split("\n");
     assertEquals(
-      JSON.parse(line).databases,
+      JSON.parse(line).databases.map(({ history, ...counts }: DatabaseInfo) => {
+        assertEquals(Object.keys(history ?? {}), ["reachMs", "bytes"]);
+        return counts;
+      }),
       layouts.map(({ name }) => ({ name, keys: 4, messages: 3 })),
     );
 

@@ -33,6 +33,7 @@ import {
 } from "../../../cluster/backup/section.ts";
 import { joinBytes, toBuffer } from "../../../base/bytes.ts";
 import { DkvError } from "../../../base/errors.ts";
+import { smallerLimits } from "../../harness/limits.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import { ALL_ROWS, RowRemoval } from "../../../cluster/group/compaction.ts";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
@@ -344,6 +345,22 @@ Deno.test("backup/section: changes are void if the timeline has a gap or was pru
   assertEquals(await sections(), [0, 0, 1, 1]);
   replica.rows.pruneTimeline({ revision: 0, timeMs: 5 * ENTRY_MS });
   assertEquals(await sections(), [0, 0, 0, 1]);
+});
+
+Deno.test("backup/timeline: keeps the times of all revisions in the history, however many and old", () => {
+  using _ = smallerLimits({ timelineBytesMax: 4000 });
+  using replica = new Replica();
+  for (let count = 0; count < 2000; count++) replica.apply([put("a", "")]);
+  const firstIndexAfter = (keptAfterRevision: number) => {
+    replica.rows.pruneTimeline({
+      revision: 0,
+      timeMs: Infinity,
+      keptAfterRevision,
+    });
+    return replica.rows.timelineAfter(0)!.afterIndex;
+  };
+  assertEquals(firstIndexAfter(1), 0);
+  assertGreater(firstIndexAfter(1000), 0);
 });
 
 Deno.test("backup/timeline: on a full disk, renewals of leases replace the oldest entries", () => {

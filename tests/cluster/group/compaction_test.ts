@@ -63,6 +63,15 @@ Deno.test("compaction policy: keeps at most historyRevisionsMax revisions", () =
   assertEquals(next(1200, 100), 200);
 });
 
+Deno.test("compaction policy: a hold delays the compaction by age and by count, for at most a day", () => {
+  const settings = { historyMs: 1000, historyRevisionsMax: 100 };
+  const timeline = timelineOf([[0, 50], [5000, 900]]);
+  const state = { revision: 900, compactRevision: 0, heldRevision: 7 };
+  const next = (timeMs: number) =>
+    new CompactionPolicy(settings, timeline).next({ ...state, timeMs });
+  assertEquals([1, 86_400_999, 86_401_000].map(next), [7, 7, 50]);
+});
+
 /** A store with 100 keys that records how many rows it was asked to remove. */
 class FakeStore {
   readonly compactor = this;

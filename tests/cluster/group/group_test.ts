@@ -1718,6 +1718,66 @@ Deno.test("group: the history of an idle group ages although all replicas keep r
   assertEquals(removedIn(world), [3, 3, 3]);
 });
 
+/** 80 ticks. A hold is renewed every 20 ticks, and lapses after 140. */
+const HELD_HISTORY = { historyMs: 4000 };
+const HOLD = { id: 7, revision: 3 };
+
+/** Renews the hold through a follower for 200 ticks, and returns the compact revision. */
+function renewHold(world: World): number {
+  for (let count = 0; count < 10; count++) {
+    world.followers[0]!.holds.set(HOLD);
+    world.tick(20);
+  }
+  return world.leader.store.compactRevision;
+}
+
+/** A group at revision 6, in which only the hold keeps the history. */
+function held(): World {
+  const { world, leader } = mayQuiesce(HELD_HISTORY);
+  for (const key of "aaaaa") world.write(leader, key);
+  assertEquals(renewHold(world), HOLD.revision);
+  return world;
+}
+
+Deno.test("group: a hold outlasts its leader, and a restart of all replicas", () => {
+  let world = held();
+  world.dead.add(world.leader.member);
+  world.elect();
+  assertEquals(renewHold(world), HOLD.revision);
+  for (const group of world.groups.values()) group.close();
+  world = new World(HELD_HISTORY, [], { disks: [...world.disks.values()] });
+  world.elect();
+  world.tick(40);
+  assertEquals(renewHold(world), HOLD.revision);
+});
+
+Deno.test("group: a hold ends with its work, its client, any full disk or quota, and a compaction by hand", () => {
+  const ends: Record<string, (world: World, follower: Group) => unknown> = {
+    work: (_, { holds }) => holds.set({ ...HOLD, revision: 0 }),
+    client: (world) => world.tick(120),
+    disk: (world, { member }) => world.full.add(member),
+    quota: (_, follower) =>
+      follower.useQuota({ isUsedUp: true, isOutOfBytes: true }),
+    hand: (world, follower) => world.propose(follower, compact(4)),
+  };
+  for (const [name, end] of Object.entries(ends)) {
+    const world = held();
+    end(world, world.followers[1]!);
+    world.tick(50);
+    assertEquals(world.leader.store.compactRevision, 6, name);
+  }
+});
+
+Deno.test("group: a hold beyond the limit of holds counts, and ends although others go on", () => {
+  using _ = smallerLimits({ historyHoldsMax: 0 });
+  const world = held();
+  for (let id = 0; id < 16; id++) {
+    world.leader.holds.set({ id, revision: 5 });
+    world.tick(20);
+  }
+  assertEquals(world.leader.store.compactRevision, 5);
+});
+
 Deno.test("group: a backlog is applied in steps, between which Raft goes on and reads wait", () => {
   const world = new World();
   const leader = world.elect();

@@ -1,0 +1,119 @@
+import {
+  assert,
+  assertEquals,
+  assertGreater,
+  assertRejects,
+} from "@std/assert";
+import { DkvError, hasCode } from "../../base/errors.ts";
+import { History } from "../../client/history.ts";
+import { connect, type Keyspace } from "../../mod.ts";
+import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
+
+const SHORT = { ...ONE_NODE, settings: { historyMs: 1000 } };
+/** More than the first call of a list or a query returns. */
+const RECORDS = 1100;
+
+function fill(kv: Keyspace, prefix: string): Promise<unknown> {
+  return Promise.all(
+    Array.from(
+      { length: RECORDS },
+      (_, n) => kv.put(prefix + n, '{"plan":"free"}'),
+    ),
+  );
+}
+
+/** Waits until the shard of a key has compacted all writes so far. */
+async function untilCompacted(kv: Keyspace, key: string): Promise<void> {
+  const { revision } = await kv.put(key, "");
+  await kv.put(key, "");
+  await eventually(
+    "the compaction",
+    () =>
+      kv.get(key, { revision }).then(
+        () => false,
+        (error) => hasCode(error, "REVISION_COMPACTED"),
+      ),
+  );
+}
+
+clusterTest(
+  "history hold: slow iterators keep their revisions through a split, until they end",
+  SHORT,
+  async (cluster) => {
+    await using admin = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    const indexes = { plan: {} };
+    const kinds = {
+      list: (kv: Keyspace) => kv.list({ prefix: "user/" }),
+      query: (kv: Keyspace) =>
+        kv.collection("user/", undefined, { indexes }).by("plan").list({
+          equals: "free",
+        }),
+      async *diff(kv: Keyspace) {
+        const { revision: since } = await kv.put("mark", "");
+        await kv.delete({ prefix: "user/" });
+        yield* (await new History(kv).diff({ prefix: "user/", since })).list();
+      },
+    };
+    // Each kind has its own database, where no other hold can help. The split parts the two
+    // tenants.
+    await Promise.all(
+      Object.entries(kinds).map(async ([database, open]) => {
+        await admin.databases.create(database, { shards: 1 });
+        await using kv = await connect(cluster.addresses, {
+          database,
+          timeoutMs: 30_000,
+        });
+        const ann = kv.prefix("ann/");
+        await fill(ann, "user/");
+        const slow: AsyncIterableIterator<unknown> = open(ann);
+        await slow.next();
+        await admin.databases.split(database, { shards: 2 });
+        await ann.put("mark", "");
+        // `default` is the clock: after these rounds, a hold without renewals has lapsed.
+        for (let round = 0; round < 5; round++) {
+          await untilCompacted(admin, "mark");
+        }
+        assertEquals(
+          (await Array.fromAsync(slow)).length,
+          RECORDS - 1,
+          database,
+        );
+        await fill(ann, "user/");
+        const broken = open(ann);
+        for await (const _ of broken) break;
+        await untilCompacted(ann, "mark");
+        assert((await broken.next()).done);
+      }),
+    );
+  },
+);
+
+clusterTest(
+  "history hold: the held history is reported, and gives way to a full quota",
+  SHORT,
+  async (cluster) => {
+    await using admin = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    await admin.databases.create("small", { quota: { bytes: 2_000_000 } });
+    await using kv = await connect(cluster.addresses, { database: "small" });
+    const history = async () =>
+      (await admin.databases.list()).databases.at(-1)!.history!;
+    await fill(kv, "user/");
+    assertEquals((await history()).bytes, 0);
+    const entries = kv.list({ prefix: "user/" });
+    await entries.next();
+    const write = () => kv.put("large", new Uint8Array(500_000));
+    for (let count = 0; count < 3; count++) await write();
+    await eventually(
+      "a longer history",
+      async () => (await history()).reachMs > 3000,
+    );
+    assertEquals(Math.round((await history()).bytes / 1000), 1000);
+    assertGreater(
+      await cluster.metric("node1", 'dkv_history_seconds{database="small"}'),
+      3,
+    );
+    await assertRejects(write, DkvError, "quota");
+    await eventually("no history", async () => (await history()).bytes === 0);
+    await assertRejects(() => Array.fromAsync(entries), DkvError, "compacted");
+  },
+);
