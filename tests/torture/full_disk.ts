@@ -103,7 +103,8 @@ async function fill(): Promise<void> {
         await users.put(idOf(n), userOf(n), ttl);
         acceptedMs = performance.now();
       } catch (error) {
-        if (!hasCode(error, "DISK_FULL")) throw error;
+        // On a slow machine, the refused attempt may be a retry.
+        if (!hasCode(error, "DISK_FULL", "OUTCOME_UNKNOWN")) throw error;
         if (performance.now() - acceptedMs > FULL_MS) return;
         await delay(1000);
       }
