@@ -156,7 +156,8 @@ async function databases(dkv: CommandLine): Promise<void> {
   });
   assertMatch(shards, /^SHARD +LEADER +NODES +LOAD +SIZE +STATE\n/);
   assertMatch(shards, /^2 +node1 +node1 +\d+ % +[\d.]+ (?:ki)?B$/m);
-  const events = /^events +3 +node1 +0 +\d+ % +[\d.]+ (?:ki)?B +0$/m;
+  const events =
+    /^events +3 +node1 +0 +\d+ % +[\d.]+ (?:ki)?B +\d+ s, 0 B +0$/m;
   await dkv.prints("status", events);
   const all = await dkv.prints("database", events);
   assertMatch(

@@ -670,8 +670,8 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--groups 1 --only partition --watches 16 --clients 6",
     what: "compaction drops a delete that a watch can start at",
     file: "store/key_index/key_index.ts",
-    find: "record.position, record.modRevision + 1",
-    replace: "record.position, record.modRevision",
+    find: "record, record.modRevision + 1",
+    replace: "record, record.modRevision",
   },
   {
     name: "merge-drops-needed-delete",
