@@ -35,8 +35,8 @@ const prefix = "order/";
 const IN_FLIGHT = 2000;
 const COUNTERS = 10_000;
 const ORDERS_OF_LONG = 10_000;
-/** The late revert begins this long before its history ends. */
-const LEFT_MS = 3000;
+/** The late revert begins at most this long before its history ends: about two compactions. */
+const LEFT_MS = 2000 + 1000 * seconds / 32;
 const WRITER_PAUSE_MS = 20;
 
 const keyOf = (n: number) => prefix + String(n).padStart(9, "0");
@@ -100,28 +100,32 @@ async function long(cluster: TestCluster, nodes: ObservedNodes): Promise<void> {
 async function late(cluster: TestCluster, nodes: ObservedNodes): Promise<void> {
   await using kv = await connect(cluster.addresses, { timeoutMs });
   const { since, revision } = await storeAndDelete(kv, records);
-  const endMs = since.getTime() + 1000 * seconds;
+  const compacted = async () => (await kv.status()).compactRevision;
+  // The history ages by log time, which falls behind the clocks during a large delete.
+  const leftMs = async () =>
+    since.getTime() - (await new History(kv).bounds({ prefix })).oldestMs;
+  while (await compacted() === 0 || await leftMs() > LEFT_MS) await delay(200);
   assert(
-    Date.now() < endMs - LEFT_MS,
+    await compacted() <= revision,
     "The delete took too long: raise --seconds",
   );
-  await delay(endMs - LEFT_MS - Date.now());
-  const compacted = async () => (await kv.status()).compactRevision;
   const ended = new AbortController();
   let reverted = 0;
   const killLeader = async () => {
-    await delay(endMs + LEFT_MS - Date.now());
     await eventually(
       "the hold stops the compaction",
       async () => await compacted() >= revision,
+      timeoutMs,
     );
+    await delay(LEFT_MS);
+    assertEquals(await compacted(), revision);
     await nodes.kill([await cluster.leader()]);
     assert(reverted < records, "The revert was too quick: raise --records");
     report(`killed the leader after ${reverted} records`);
     nodes.launchKilled();
   };
   const write = () => kv.increment("views").then(() => delay(WRITER_PAUSE_MS));
-  report("the revert begins");
+  report(`the revert begins, ${await leftMs()} ms from the end of the history`);
   const [{ count }] = await Promise.all([
     closedLoop(write, { inFlight: 4, signal: ended.signal }),
     new History(kv).revert({
