@@ -6,8 +6,10 @@
  * @module
  */
 
+import type { Steps } from "../../base/scheduler.ts";
 import type { Revoke } from "../../proto/generated/entry.ts";
 import { unknownLease } from "../leases.ts";
+import type { StoreParts } from "../parts.ts";
 import { errorResult } from "../result.ts";
 import type { CommandDefinition } from "./definition.ts";
 import { checkLease } from "../validate.ts";
@@ -18,7 +20,8 @@ export const REVOKE: CommandDefinition<Revoke, "revoked"> = {
 
   footprint: ({ lease }) => ({ type: "revokeLease", lease }),
 
-  *apply({ lease, writable }, { store: { leases, expiry, mvcc, state } }) {
+  *apply({ lease, writable }, { store }) {
+    const { leases, expiry, mvcc, state } = store;
     if (leases.get(lease) === undefined) return unknownLease(lease);
     // Only the group `default` stores users and roles. For other groups, the client's node puts the
     // ranges that the user may write into the request.
@@ -27,7 +30,8 @@ export const REVOKE: CommandDefinition<Revoke, "revoked"> = {
         `The user has no permission to write all keys of lease ${lease}`;
       return errorResult("PERMISSION_DENIED", text);
     }
-    const deleted = leases.countKeys(lease);
+    const deleted = leases.countKeys(lease) -
+      (yield* countForeign(lease, store));
     if (leases.causeOfEnd(lease) === null) {
       const work = yield* expiry.endLease(lease, "revoked");
       state.work += Math.floor(work);
@@ -35,3 +39,15 @@ export const REVOKE: CommandDefinition<Revoke, "revoked"> = {
     return { type: "revoked", revision: mvcc.revision, deleted };
   },
 };
+
+/** Only a lease from the backup of an old release can have keys that belong to another shard. */
+function* countForeign(lease: bigint, store: StoreParts): Steps<number> {
+  const { leases, ownership: { currentFilter: isOwned }, keys, limits } = store;
+  if (isOwned === null || leases.get(lease)?.position !== undefined) return 0;
+  let count = 0;
+  for (const key of leases.keys(lease).take(limits.transactionWorkMax)) {
+    while (!keys.pace.take()) yield;
+    if (!isOwned(key)) count++;
+  }
+  return count;
+}
