@@ -1,10 +1,7 @@
 /** The checks before a read or a write pause on a slow disk, and come to the same result. */
 
 import { assertEquals, assertLessOrEqual } from "@std/assert";
-import { waitAt } from "../../service/gate.ts";
 import { type Caller, TRUSTED } from "../../store/caller.ts";
-import { all } from "../../store/footprint.ts";
-import { readAccess } from "../../cluster/group/read_gate.ts";
 import { countDuring, observe } from "../costs/counters.ts";
 import {
   ALL,
@@ -99,7 +96,7 @@ Deno.test("slow disk: the check of a user's permissions pauses between leases", 
   assertEquals(outcome(results[0]!.result), "PERMISSION_DENIED");
 });
 
-Deno.test("slow disk: a stale read first finds the expired keys in steps", async () => {
+Deno.test("slow disk: a stale read passes the expired keys in steps", async () => {
   let wallMs = 1_000_000;
   const services = startSingle({}, undefined, () => wallMs);
   const { service } = services;
@@ -107,13 +104,10 @@ Deno.test("slow disk: a stale read first finds the expired keys in steps", async
   const { revision } = await service.write(transact(...puts), CALL);
   wallMs += 50;
   const stale = { ...CALL, allowStale: true };
-  for (const access of [readAccess(ALL), all(...KEYS.map(readAccess))]) {
-    const reads = await onSlowDisk(
-      services,
-      () => waitAt(service.gate, access, stale),
-    );
-    assertLessOrEqual(KEYS.length, reads);
-  }
-  assertEquals(await service.reads.count(ALL, stale), 0);
+  const reads = await onSlowDisk(
+    services,
+    async () => assertEquals(await service.reads.count(ALL, stale), 0),
+  );
+  assertLessOrEqual(KEYS.length, reads);
   assertEquals(service.replica.store.revision, revision);
 });

@@ -50,11 +50,12 @@ function filledStore(): Store {
     derivedBytesMax: 750_000,
     uncheckedWorkMax: 500,
   });
-  applyEntry(store, [
+  const requests: Request[] = [
     { type: "createIndexes", indexes: [INDEX] },
     ...KEYS.map((key) => put(key, RECORD)),
     transact(SCHEDULE),
-  ]);
+  ];
+  for (const request of requests) applyEntry(store, [request]);
   return store;
 }
 

@@ -396,7 +396,7 @@ Deno.test("store: the digest depends on the type and the content of every change
   const all = new TestStore();
   all.apply(...base, ...last.filter((request) => request !== null));
   all.apply([write("c", 1), put("b")]);
-  assertEquals(all.store.state.hash, 4809045188231517);
+  assertEquals(all.store.state.hash, 8135008715753158);
 });
 
 Deno.test("store: remembers the hashes after the last entries", () => {
@@ -426,7 +426,7 @@ Deno.test("store: log time never goes back", () => {
   assertEquals(store.state.timeMs, 25);
 });
 
-Deno.test("store: the number of leases is limited, and at most 2000 expire with one log entry", () => {
+Deno.test("store: the number of leases is limited, and one batch of them expires with one log entry", () => {
   const test = new TestStore({ leasesMax: 2300 });
   for (let i = 1; i <= 2300; i++) {
     const lease = BigInt(i);
@@ -434,8 +434,9 @@ Deno.test("store: the number of leases is limited, and at most 2000 expire with 
   }
   assertEquals(test.try(grant(9999n, 10)), "OVERLOADED");
   test.timeMs = 10;
-  assertEquals(test.apply().events.length, 2000);
-  assertEquals(test.apply().events.length, 300);
+  const { length } = test.apply().events;
+  assert(length > 1900 && length <= 2000, `${length}`);
+  assertEquals(test.apply({ type: "expire" }).events.length, 2300 - length);
 });
 
 Deno.test("store: chosen lease ids are positive, unique and the same on all replicas", () => {

@@ -58,7 +58,7 @@ function trim({ keys, stepMs }: { keys: number; stepMs: number }) {
 
 Deno.test("trim steps: they take a fifth of the time", () => {
   for (const stepMs of [7, 120]) {
-    const { workMs, pauseMs } = trim({ keys: 10_000, stepMs });
+    const { workMs, pauseMs } = trim({ keys: 20_000, stepMs });
     assertEquals(Math.round(pauseMs / workMs), 4);
   }
 });
