@@ -26,6 +26,7 @@ import {
 import { deepCopy } from "./deep_copy.ts";
 import { Diff, type DiffPlan, type RevertResult } from "./history/diff.ts";
 import { REVERT_OPTIONS, type RevertOptions } from "./history/reverter.ts";
+import { HistoryHold } from "./history_hold.ts";
 import { type KeyReader, requestsOf } from "./key_reader.ts";
 import { checkTarget, type Key, rangeOf, TARGET, type Target } from "./keys.ts";
 import type { Requests } from "./requests.ts";
@@ -133,19 +134,39 @@ export class History {
       revision: options.revision ?? 0,
     };
     const owner = this.#requests.ownerOf(request.key);
-    for (let more = true; more;) {
-      const page = await owner.call(HISTORY_VERSIONS, request, options);
-      for (const { revision, timeMs, entry } of page.versions) {
-        options.signal?.throwIfAborted();
-        yield {
-          revision,
-          timeMs: timeMs || null,
-          entry: entry && prefix.entry(entry),
-        };
-        request.revision = revision - 1;
+    let hold: HistoryHold | undefined;
+    try {
+      for (let more = true; more;) {
+        const page = await owner.call(HISTORY_VERSIONS, request, options);
+        if (page.more) hold ??= this.#holdVersions(request.key, options);
+        for (const { revision, timeMs, entry } of page.versions) {
+          options.signal?.throwIfAborted();
+          yield {
+            revision,
+            timeMs: timeMs || null,
+            entry: entry && prefix.entry(entry),
+          };
+          request.revision = revision - 1;
+        }
+        ({ more } = page);
       }
-      ({ more } = page);
+    } finally {
+      hold?.release();
     }
+  }
+
+  /** Holds the whole history, because the oldest version of the key comes last. */
+  #holdVersions(key: Key, { signal }: CallOptions): HistoryHold {
+    const { shards } = this.#requests;
+    const shard = shards.at(this.#requests.shardHashOf(key));
+    return new HistoryHold(shard.endpoints, {
+      follows: { shards, shard },
+      range: rangeOf(key),
+      revision: 1,
+      orOldest: true,
+      isPast: true,
+      signal,
+    });
   }
 
   /**

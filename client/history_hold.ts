@@ -33,8 +33,17 @@ export interface HeldState {
   /** Keys that the user may read. */
   readonly range: api.Range;
   readonly revision: number;
+  /** True for work that needs all that is left of the history after the revision. */
+  readonly orOldest?: boolean;
   /** True if the program has chosen the revision, whose history may thus end at any moment. */
   readonly isPast: boolean;
+  /**
+   * True for a stale read. Its hold must not look for a leader, or the read would follow to another
+   * node, which may not have reached the revision.
+   */
+  readonly allowStale?: boolean | undefined;
+  /** The run of a transaction, whose end also ends the lists that its function has left open. */
+  readonly run?: { readonly isOver: boolean } | undefined;
   /** Ends the work, which may notice that only much later. */
   readonly signal?: AbortSignal | undefined;
 }
@@ -73,10 +82,9 @@ export class HistoryHold {
 
   /** Never rejects: without its hold, the work still has the rest of `historyMs`. */
   async renew(): Promise<void> {
-    const { revision } = this.#state, { signal } = this.#stopped;
-    if (this.#state.signal?.aborted || performance.now() >= this.#endMs) {
-      return this.release();
-    }
+    const { revision, run } = this.#state, { signal } = this.#stopped;
+    const isOver = run?.isOver || this.#state.signal?.aborted;
+    if (isOver || performance.now() >= this.#endMs) return this.release();
     const delayMs = await this.#send({ revision }, { signal })
       .catch(() => RETRY_MS);
     if (!signal.aborted) this.#renewAfter(delayMs);
@@ -112,10 +120,12 @@ export class HistoryHold {
     request: Pick<api.HoldRequest, "revision" | "confirm">,
     limits: CallOptions,
   ): Promise<number> {
-    const { follows, range } = this.#state;
+    const { follows, range, allowStale, orOldest } = this.#state;
     const call = callOf(HISTORY_HOLD, {
       ...request,
       range,
+      allowStale,
+      orOldest,
       holdId: this.#id,
       followsSplits: follows !== undefined,
     });

@@ -20,7 +20,7 @@ import {
 import type { OptionKinds } from "./arguments.ts";
 import { type CallLimits, cannotReach } from "./transport/channel.ts";
 import type { Endpoint, Endpoints } from "./transport/endpoints.ts";
-import { HistoryHold } from "./history_hold.ts";
+import { type HeldState, HistoryHold } from "./history_hold.ts";
 import {
   foreignCursor,
   fromBase64Url,
@@ -81,7 +81,7 @@ export function listedKeys(
 }
 
 /** @internal */
-export interface ScanOptions extends ListOptions {
+export interface ScanOptions extends ListOptions, Pick<HeldState, "run"> {
   /**
    * How many entries the caller will probably consume, which sizes the first request. It is for a
    * caller that skips entries, and so can't pass a `limit`.
@@ -108,7 +108,8 @@ export async function* list(
 ): AsyncGenerator<Entry, void, undefined> {
   const { reverse = false, keysOnly = false, allowStale = false } = options;
   let { range, revision = 0, limit: left = Infinity, hiddenUntilMs } = options;
-  const { signal } = options, isPast = revision > 0;
+  const { signal, run } = options;
+  const work = { signal, run, allowStale, isPast: revision > 0 && !run };
   const expected = Math.ceil(options.expected || Infinity);
   let entriesMax = Math.min(expected, FIRST_ENTRIES);
   let hold: HistoryHold | undefined;
@@ -125,12 +126,7 @@ export async function* list(
       ({ revision, hiddenUntilMs } = lastPage);
       const more = isCutOff || lastPage.more && limit < left;
       if (more) {
-        hold ??= new HistoryHold(endpoints, {
-          range,
-          revision,
-          isPast,
-          signal,
-        });
+        hold ??= new HistoryHold(endpoints, { ...work, range, revision });
       } else hold?.release();
       let last: Uint8Array | undefined;
       let bytes = 0;

@@ -337,6 +337,7 @@ export class Requests {
       range: recordsOf(index),
       revision,
       isPast: Boolean(query.revision),
+      allowStale: query.allowStale,
       signal: query.signal,
     });
   }

@@ -730,7 +730,8 @@ export class TransactionRun {
     await this.#pin({ type: "list", range, limit: 1, keysOnly: true });
     const span = spanOf(range);
     const seen = { ...span, count: 0 };
-    const entries = this.requests.list({ ...options, ...this.#pinned, range });
+    const scan = { ...options, ...this.#pinned, range, run: this };
+    const entries = this.requests.list(scan);
     try {
       while (true) {
         const { value: entry } = await this.#observe(entries.next());

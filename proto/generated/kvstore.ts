@@ -7291,6 +7291,10 @@ export interface HoldRequest {
    * shard itself has the hold even then.
    */
   readonly followsSplits?: boolean | undefined;
+  /** Succeed even if the node has no leader, for a stale read, which must stay at its node. */
+  readonly allowStale?: boolean | undefined;
+  /** If the revision is gone, hold the oldest revision that is left. */
+  readonly orOldest?: boolean | undefined;
 }
 
 export function readHoldRequest(reader: pb.Reader): HoldRequest {
@@ -7299,6 +7303,8 @@ export function readHoldRequest(reader: pb.Reader): HoldRequest {
   let $range: HoldRequest["range"] | null = null;
   let $confirm: HoldRequest["confirm"];
   let $followsSplits: HoldRequest["followsSplits"];
+  let $allowStale: HoldRequest["allowStale"];
+  let $orOldest: HoldRequest["orOldest"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -7321,11 +7327,19 @@ export function readHoldRequest(reader: pb.Reader): HoldRequest {
         $followsSplits = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, 5);
+      case 48: {
+        $allowStale = reader.bool();
+        break;
+      }
+      case 56: {
+        $orOldest = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 7);
     }
   }
   $range ??= reader.absent(readRange);
-  return { holdId: $holdId, revision: $revision, range: $range, confirm: $confirm, followsSplits: $followsSplits };
+  return { holdId: $holdId, revision: $revision, range: $range, confirm: $confirm, followsSplits: $followsSplits, allowStale: $allowStale, orOldest: $orOldest };
 }
 
 /** Says when to renew a hold. */

@@ -5979,6 +5979,10 @@ export interface HoldRequest {
    * shard itself has the hold even then.
    */
   readonly followsSplits?: boolean | undefined;
+  /** Succeed even if the node has no leader, for a stale read, which must stay at its node. */
+  readonly allowStale?: boolean | undefined;
+  /** If the revision is gone, hold the oldest revision that is left. */
+  readonly orOldest?: boolean | undefined;
 }
 
 export function writeHoldRequest(writer: pb.Writer, message: HoldRequest): void {
@@ -5998,6 +6002,12 @@ export function writeHoldRequest(writer: pb.Writer, message: HoldRequest): void 
   }
   if (message.followsSplits !== undefined) {
     writer.boolean(5, message.followsSplits);
+  }
+  if (message.allowStale !== undefined) {
+    writer.boolean(6, message.allowStale);
+  }
+  if (message.orOldest !== undefined) {
+    writer.boolean(7, message.orOldest);
   }
 }
 

@@ -130,17 +130,21 @@ export const HISTORY: HandlersOf<typeof api.HISTORY_METHODS, Context> = {
 /** A hold doesn't count for the quota of requests, where it could take the place of a read. */
 async function hold(
   service: KeyValueService,
-  { holdId: id, revision, range, confirm, followsSplits }: api.HoldRequest,
+  request: api.HoldRequest,
   options: CallOptions,
 ): Promise<Omit<api.HoldResponse, "header">> {
+  const { holdId: id, revision, range, confirm, followsSplits } = request;
   const access = { type: "read", range: checkRange(range) } as const;
   checkCount("id of a hold", id);
   checkRevision(revision);
   const { holds } = service.replica;
   await service.admit(access, { ...options, allowStale: true });
-  holds.set({ id, revision });
+  const oldest = request.orOldest && revision > 0
+    ? service.status.compactRevision
+    : 0;
+  holds.set({ id, revision: Math.max(revision, oldest) });
   // A node that is cut off from the leader fails here, so that the client tries another node.
-  await service.admit(access, options);
+  if (!request.allowStale) await service.admit(access, options);
   if (followsSplits) service.gate.checkShard(options.caller);
   if (confirm) await confirmHold(service, revision, options);
   return { renewalMs: holds.renewalMs };

@@ -5,7 +5,10 @@ import {
   assertRejects,
 } from "@std/assert";
 import { DkvError, hasCode } from "../../base/errors.ts";
+import { ALL_KEYS } from "../../client/every_shard.ts";
 import { History } from "../../client/history.ts";
+import { HistoryHold } from "../../client/history_hold.ts";
+import { requestsOf } from "../../client/key_reader.ts";
 import { connect, type Keyspace } from "../../mod.ts";
 import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
 
@@ -48,6 +51,24 @@ clusterTest(
         kv.collection("user/", undefined, { indexes }).by("plan").list({
           equals: "free",
         }),
+      async *versions(kv: Keyspace) {
+        // This list keeps the first versions while the others are written.
+        const guard = kv.list({ prefix: "user/" });
+        await guard.next();
+        await Promise.all(
+          Array.from({ length: RECORDS }, () => kv.put("hot", "")),
+        );
+        const versions = new History(kv).versions("hot");
+        try {
+          const first = await versions.next();
+          await untilCompacted(admin, "mark");
+          await guard.return();
+          yield first.value;
+          yield* versions;
+        } finally {
+          await versions.return();
+        }
+      },
       async *diff(kv: Keyspace) {
         const { revision: since } = await kv.put("mark", "");
         await kv.delete({ prefix: "user/" });
@@ -115,5 +136,39 @@ clusterTest(
     await assertRejects(write, DkvError, "quota");
     await eventually("no history", async () => (await history()).bytes === 0);
     await assertRejects(() => Array.fromAsync(entries), DkvError, "compacted");
+  },
+);
+
+clusterTest(
+  "history hold: a list that a transaction has left open ends its hold",
+  SHORT,
+  async (cluster) => {
+    await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    await fill(kv, "user/");
+    const open = await kv.transaction(async (tx) => {
+      const entries = tx.list({ prefix: "user/", limit: 1 });
+      await entries.next();
+      return entries;
+    });
+    await untilCompacted(kv, "mark");
+    // Until here, no garbage collection could end the hold.
+    await open.return();
+  },
+);
+
+clusterTest(
+  "history hold: a node without a majority accepts the hold of a stale read",
+  { nodes: 2, inProcess: true },
+  async (cluster) => {
+    await using kv = await cluster.connectTo("node1");
+    await cluster.stop("node2");
+    const { endpoints } = requestsOf(kv).shards.all[0]!;
+    const state = { range: ALL_KEYS, revision: 1, isPast: false };
+    const hold = new HistoryHold(endpoints, { ...state, allowStale: true });
+    const node = await endpoints.find(), { avoidedMs } = node;
+    await hold.renew();
+    hold.stop();
+    // Otherwise, the list would go on at another node, which may lack its revision.
+    assertEquals(node.avoidedMs, avoidedMs);
   },
 );
