@@ -200,6 +200,13 @@ export async function verify(cli: Invocation, name: string): Promise<void> {
   ];
   const json = { clusterId, time, users, roles, groups, warnings };
   await cli.print(json, text);
+  // In a directory, a later file may have a group that an earlier file lacks.
+  if (isFollowed || !archive?.hasMissing) return;
+  throw new DkvError(
+    "BACKUP_INCOMPLETE",
+    `${path} isn't damaged, but was saved without some data`,
+    { advice: "read the warnings" },
+  );
 }
 
 interface Fetch {

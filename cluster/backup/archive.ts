@@ -86,6 +86,8 @@ export class Archive {
    */
   readonly heads = new Map<GroupId, ArchivedSection>();
   readonly warnings: string[] = [];
+  /** True if a file says that it lacks some or all of a group. */
+  hasMissing = false;
   /** The header of the last backup that was read; null if there is none. */
   header: Header | null = null;
   /** The last append of the newest file, if that append is unfinished or torn. */
@@ -151,6 +153,7 @@ export class Archive {
       if (movesHeads) this.#moveHead(own.at(-1)!);
     }
     if (!header.isIncremental) return;
+    this.hasMissing ||= missing.length > 0;
     for (const absent of missing) {
       if (absent.isDeleted) this.heads.delete(absent.group);
     }

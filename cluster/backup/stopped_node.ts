@@ -29,6 +29,8 @@ import { copyWithoutKeyIndex } from "../disk/row_copy.ts";
 import { KeyIndex } from "../../store/key_index/key_index.ts";
 import { rebuildKeyIndex } from "./index_rebuild.ts";
 
+/** Few, because each key may have megabytes. */
+const ROWS_AT_ONCE = 32;
 /** Ends the name of a temporary copy with a new key index. */
 const REBUILT_SUFFIX = "-rebuilt";
 
@@ -307,8 +309,27 @@ function openRows(path: string, cleanup: DisposableStack): SqliteRows {
 /** @throws {DkvError} DATA_CORRUPT, also if the node has found that its key index is wrong */
 function verify(rows: SqliteRows, path: string): void {
   rows.verify();
-  const { fault } = allSteps(KeyIndex.open(rows.pages));
+  const index = allSteps(KeyIndex.open(rows.pages));
+  const { fault, totals } = index;
   if (fault !== null) throw corruptError(path, `its key index ${fault}`);
+  // No checksum shows that a whole block of rows is gone, and a backup reads only the rows.
+  const lost = totals.keys - countCurrentRows(rows, index);
+  if (lost > 0) {
+    throw corruptError(path, `the rows of ${lost} of its keys are missing`);
+  }
+}
+
+/** Counts the rows that the key index names as the newest version of an existing key. */
+function countCurrentRows(rows: SqliteRows, index: KeyIndex): number {
+  let count = 0;
+  for (let from = 1;;) {
+    const page = rows.scanVersions(from, ROWS_AT_ONCE);
+    if (page.length === 0) return count;
+    for (const { type, key, position } of page) {
+      if (type === "put" && index.get(key)?.position === position) count++;
+      from = position + 1;
+    }
+  }
 }
 
 /**

@@ -263,5 +263,9 @@ clusterTest(
     const { code, notes } = await save(data);
     assertEquals(code, 4);
     assertMatch(notes.join(), /may lack renewals of TTLs/);
+    assertEquals((await runHere(["backup", "--verify", path])).code, 4);
+
+    changeReplicas(old, "DELETE FROM event");
+    assertEquals((await save(old)).code, 4);
   },
 );
