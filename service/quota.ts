@@ -319,7 +319,8 @@ export class QuotaCheck {
     const bytes = this.#measuredBytes() + this.#pendingBytes;
     const margin = hasMargin(footprint) ? LIMITS.listenerMarginBytes : 0;
     if (bytes + added < limit + margin) return added;
-    this.#options.onOutOfBytes?.();
+    // No compaction would make room for a write that exceeds the quota by itself.
+    if (added < limit) this.#options.onOutOfBytes?.();
     // A write without keys, such as the grant of a lease, needs room although `added` is 0.
     const more = added === 0 ? "more bytes" : counted(added, "more byte");
     throw this.#noRoom(more, limit);

@@ -180,7 +180,8 @@ export class Diff {
         }
       });
     } finally {
-      for (const hold of holds) hold.release();
+      // The holds last for about another minute, in which a revert may follow this preview.
+      for (const hold of holds) hold.stop();
     }
   }
 }

@@ -449,7 +449,7 @@ export class KeyIndex {
     });
     const horizon = this.#horizon = { ...manifest.horizon };
     this.#totals = { ...manifest.totals };
-    this.#historyBytes = manifest.historyBytes ?? 0;
+    this.#historyBytes = manifest.historyBytes;
     this.#obsoleteRows = new ObsoleteRows(file, manifest.obsoleteRows);
     this.#keys = new Tree(
       { file, horizon, stemRule: firstValueEnd },
