@@ -152,8 +152,8 @@ export class Archive {
       append(own, section);
       if (movesHeads) this.#moveHead(own.at(-1)!);
     }
+    this.hasMissing ||= missing.some(({ isDeleted }) => !isDeleted);
     if (!header.isIncremental) return;
-    this.hasMissing ||= missing.length > 0;
     for (const absent of missing) {
       if (absent.isDeleted) this.heads.delete(absent.group);
     }
