@@ -15,7 +15,7 @@ import { declarationOf, EVERY_TENANT } from "../proto/formats/tenant.ts";
 import type { Mvcc } from "./mvcc.ts";
 import type { Key, KeyRange, StoredEntry } from "./range.ts";
 
-/** Serves one command, before its first change: it remembers what it has found. */
+/** Serves one command, before its first change: it caches the checkpoints. */
 export class Checkpoints {
   readonly #mvcc: Pick<Mvcc, "count" | "existing" | "read">;
   readonly #meter: Meter;

@@ -150,7 +150,7 @@ export class DemoCluster {
   /**
    * Polls until `poll` returns something other than false. A DkvError counts as false.
    *
-   * @param condition what it waits for, for the error message.
+   * @param condition describes the awaited state, for the error message.
    * @throws {DkvError} DEADLINE_EXCEEDED after `timeoutMs`.
    */
   async until<T>(

@@ -29,7 +29,7 @@ export function quotedNameOf(checkpointKey: Key): Key {
 
 /**
  * True if the migration with this checkpoint has finished a record that it covers. Any program can
- * write a checkpoint, so an unreadable value is no error, and counts as the start.
+ * write a checkpoint, so an unreadable value counts as the start, not as an error.
  */
 export function hasPassed(
   checkpoint: { readonly key: Key; readonly value: Uint8Array },

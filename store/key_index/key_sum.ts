@@ -75,7 +75,7 @@ export class KeySum {
   }
 
   /**
-   * Reads all keys by lists, lookups and counts. Returns what is wrong, or null. The text names no
+   * Reads all keys by lists, lookups and counts. Returns the fault, or null. The text names no
    * key, because it goes into the log. Call `return` on steps that are given up.
    */
   *check(): Steps<string | null> {

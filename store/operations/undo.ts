@@ -119,7 +119,7 @@ function* obstaclesTo(
     const before = value === undefined ? null : { value, lease };
     const written = yield* entryAt(store, { key, revision: undo.revision });
     const now = yield* entryAt(store, { key, revision: store.mvcc.revision });
-    // A renewal is no change, unless the write itself has only moved the deadline.
+    // A renewal doesn't count as a change, unless the write itself has only moved the deadline.
     const isTtlOnly = isSameOrRenewed(before, written) ||
       isSameOrRenewed(written, before);
     const matches = isTtlOnly ? isSame : isSameOrRenewed;

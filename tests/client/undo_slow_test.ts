@@ -319,7 +319,7 @@ interface Account {
   readonly unit: number;
 }
 
-/** Makes a transfer, an empty write or an undo of a recent write. Returns what has happened. */
+/** Makes a transfer, an empty write or an undo of a recent write. Returns the outcome. */
 async function bankStep(
   kv: Client,
   { random, revisions }: { random: Random; revisions: Map<string, number[]> },

@@ -1,4 +1,4 @@
-/** `deno task release` runs what it ships. */
+/** `deno task release` runs the packages and the binary that it builds. */
 
 import { assertEquals, assertMatch } from "@std/assert";
 import { RELEASE } from "../../base/version.ts";

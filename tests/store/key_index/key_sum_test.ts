@@ -84,7 +84,7 @@ Deno.test("key sum: a sound index passes, while writes, merges and other checks 
   }
 });
 
-Deno.test("key sum: a restore that removes all keys during a check is no fault", () => {
+Deno.test("key sum: a restore that removes all keys during a check doesn't fail the check", () => {
   const scene = new Scene();
   scene.write(300);
   const steps = scene.index.check();
