@@ -17,7 +17,7 @@ import { buildStage, SIZES, type Stage } from "./stage.ts";
 const timeoutMs = 120_000;
 /** The fields of answers that depend on the time, on chance, or on the number of earlier writes. */
 const INCIDENTAL =
-  /revision$|Revision$|Ms$|^(version|versionstamp|lease|cursor|token)$/;
+  /revision$|Revision$|Ms$|^(version|versionstamp|lease|cursor|token|since)$/;
 
 async function answerOf(read: Read, stage: Stage): Promise<string> {
   const answer = await read.call(stage);
