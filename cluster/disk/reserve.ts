@@ -121,8 +121,15 @@ export class DiskReserve {
     );
     if (fullBytes === this.#fullBytes) return;
     if (fullBytes < this.#fullBytes && !mayShrink()) return;
-    this.#fullBytes = fullBytes;
-    this.#resize(fullBytes);
+    try {
+      this.#resize(fullBytes);
+      this.#fullBytes = fullBytes;
+    } catch (error) {
+      // Clients can take all file descriptors, which must not stop the node. The next call tries
+      // again.
+      if ((error as { code?: string }).code !== "EMFILE") throw error;
+      this.#bytes = fileBytes(this.#path);
+    }
   }
 
   /**

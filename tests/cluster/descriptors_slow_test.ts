@@ -56,3 +56,21 @@ clusterTest(
     await eventually("node1 serves clients again", putOnNewConnection);
   },
 );
+
+clusterTest(
+  "descriptors: the reserve changes its size later if no file can be opened",
+  {
+    nodes: 1,
+  },
+  async (cluster) => {
+    await cluster.stop("node1");
+    Deno.truncateSync(`${cluster.dataDir("node1")}/groups.reserve`, 2 ** 34);
+    await cluster.restart("node1");
+    await using kv = await cluster.connectTo("node1");
+    await kv.put("a", "1", { ttlMs: 1200 });
+    // The oversized reserve shrinks twice a second, which the TTL outlasts.
+    await limitFiles(cluster.node("node1").pid, 3);
+    await eventually("the key expires", async () => await kv.get("a") === null);
+    assertEquals(cluster.running(), ["node1"]);
+  },
+);
