@@ -177,11 +177,12 @@ clusterTest(
       "--endpoints",
       cluster.address("node1"),
     ];
-    /** Waits until `dkv status` ends with a line. */
+    /** Waits until `dkv status` has a text in its last line about the nodes, above the history. */
     const reported = (text: string) =>
       eventually(`the status reports ${text}`, async () => {
         const { code, out } = await runHere(["status", ...admin]);
-        return code === 0 && out.trimEnd().split("\n").at(-1)?.includes(text);
+        const [aboutNodes = ""] = out.split("\nHistory: ");
+        return code === 0 && aboutNodes.split("\n").at(-1)?.includes(text);
       });
     const use = async (id: string, days: number) => {
       const owner = { type: "node", id, hosts: ["127.0.0.1"] } as const;
