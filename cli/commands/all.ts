@@ -99,7 +99,7 @@ const shell = command({
 const GROUPS: Record<string, Commands> = {
   "One key": KEY_COMMANDS,
   "Many keys": { list, count, browse, watch, txn, index, migrations, tenant },
-  "Look back": { history, diff, revert, compact },
+  "Look back": { history, diff, revert, compact, reclaim },
   "Coordinate": { lease, lock, elect, locks, queue },
   "Save and load": { restore, backup, export: exporting, import: importing },
   "Run nodes": { node, cluster, demo, verify },
@@ -111,7 +111,6 @@ const GROUPS: Record<string, Commands> = {
     upgrade,
     member,
     database,
-    reclaim,
   },
   "Secure": { certs, role, user, auth },
   "Tools": { shell, bench, completions, version, help },
