@@ -238,10 +238,13 @@ export class DiskMaintenance {
     const all = this.#options.replicas();
     this.#ticks++;
     const isCheckDue = this.#ticks % SPACE_RETRY_TICKS === 0;
+    const wasTight = this.isTight;
     if (isCheckDue || this.mayFill) {
       this.#checkSpace(all);
     }
-    if (this.#ticks % RELEASE_TICKS === 0 || isCheckDue && this.isTight) {
+    // Large values can fill a tight disk before the next check is due.
+    const isUrgent = this.isTight && (isCheckDue || !wasTight);
+    if (this.#ticks % RELEASE_TICKS === 0 || isUrgent) {
       // All groups share the journal, so one old record of an idle group would keep a whole
       // segment, with the entries of all other groups, on the disk.
       const { journal } = this.#options.files;

@@ -456,8 +456,7 @@ export class Replicas {
   releaseJournal(holders: Iterable<GroupId>): void {
     for (const id of holders) {
       const replica = this.get(id);
-      // A quiescent group never drops its old entries.
-      replica?.group.quiescence.disturb();
+      replica?.group.dropLogSoon();
       replica?.disk.releaseJournal();
       const slot = this.#slots.get(id);
       if (!slot?.damage) continue;

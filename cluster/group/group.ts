@@ -113,6 +113,7 @@ export class Group {
   readonly #parts: GroupParts;
   /** Null while this replica doesn't lead. Each term of leadership gets new parts. */
   #leading: LeaderParts | null = null;
+  #isLogDropWanted = false;
   /** The inputs of the next cycle. */
   #inbox: GroupInput[] = [];
   /** True if this cycle has sent messages that a commit waits for; see {@linkcode beginCycle}. */
@@ -612,6 +613,13 @@ export class Group {
 
   // ---------------------------------------------------------------- ticks
 
+  /** Has the next tick drop old entries, because the journal needs their space. */
+  dropLogSoon(): void {
+    // A quiescent group never drops its old entries.
+    this.quiescence.disturb();
+    this.#isLogDropWanted = true;
+  }
+
   #onTick(): void {
     const { applier, changes, clock, housekeeping, logClock, requests } =
       this.#parts;
@@ -629,7 +637,8 @@ export class Group {
     this.#leading?.duties.tick();
     if (this.#leading !== null) this.leadership.tick();
     const isDue = clock.ticks % HOUSEKEEPING_TICKS === 0;
-    if (isDue) housekeeping.dropLog();
+    if (isDue || this.#isLogDropWanted) housekeeping.dropLog();
+    this.#isLogDropWanted = false;
     if (isDue) this.#reviewHolds();
     if (isDue && this.#leading !== null) {
       this.leadership.stepDownIfUnfit();

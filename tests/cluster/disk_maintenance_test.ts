@@ -19,6 +19,7 @@ import { versionAt } from "./disk/sqlite_rows.ts";
 function node(replicas: MaintainedReplica[] = []) {
   const log: string[] = [];
   const warnings: LogFields[] = [];
+  const releases = { count: 0 };
   const files = {
     journal: journalInMemory(),
     spareBytes: Infinity,
@@ -33,7 +34,7 @@ function node(replicas: MaintainedReplica[] = []) {
     replicas: () => replicas,
     isReplicaWaiting: () => false,
     isReplicaOpening: () => false,
-    releaseJournal() {},
+    releaseJournal: () => releases.count++,
     logger: {
       info: () => log.push("space"),
       warn(_text, fields = {}) {
@@ -48,7 +49,7 @@ function node(replicas: MaintainedReplica[] = []) {
     files.reserve.roomBytes = files.spareBytes + LIMITS.commitReserveBytes;
     for (let tick = 0; tick < ticks; tick++) maintenance.tick();
   };
-  return { maintenance, files, log, warnings, run };
+  return { maintenance, files, log, warnings, releases, run };
 }
 
 /** A replica whose open transaction has this size. */
@@ -107,6 +108,17 @@ Deno.test("disk maintenance: a node saves space first, then refuses data, then p
       .length;
   });
   assertEquals(steps, [0, 1, 2, 3, 2]);
+});
+
+Deno.test("disk maintenance: the journal is released in the tick in which the disk becomes tight", () => {
+  const replica = replicaWithChanges(1);
+  const { releases, run } = node([replica]);
+  const counts = [500, 100, 50, 40].map((spareMib) => {
+    run(spareMib, 1);
+    return releases.count;
+  });
+  assertEquals(counts, [0, 0, 1, 1]);
+  replica.disk.close();
 });
 
 Deno.test("disk maintenance: many replicas together keep only a share of the memory uncommitted", () => {
