@@ -24,6 +24,7 @@ const KEYS: Drill[] = [
   { line: "dkv database", before: EVENTS, prints: /^events +2/m },
   { line: inEvents("get ann/1"), before: EVENTS, prints: /old/ },
   { line: inEvents("count"), before: EVENTS, prints: /^3/ },
+  { line: inEvents("browse"), before: EVENTS, prints: /ann\// },
   {
     line: ORDERS,
     again: /DATABASE_EXISTS/,
