@@ -12,7 +12,7 @@ import { attemptText, DkvError, OutcomeUnknownError } from "./errors.ts";
  * index whose build has failed. It has the code of its cause, and `noEffect` is false.
  */
 export class LeftoverError extends DkvError {
-  /** `known` says what was left behind, unless the message of the cause does. */
+  /** `known` describes the partial result. Omit `known` if the cause describes that result. */
   constructor(cause: DkvError, known?: string) {
     const text = attemptText(cause);
     super(cause.code, known === undefined ? text : `${known}: ${text}`, {

@@ -2,7 +2,7 @@
  * Deletes a range: one batch after the other in each shard, and in all shards at the same time.
  *
  * The client's later writes follow the first batch (`transport/call_order.ts`), and later batches
- * leave alone what was written since. So these writes stay, without waiting for the whole delete.
+ * skip newer keys. So these writes survive the delete, and need not wait for its end.
  *
  * @see docs/decisions.md#a-large-delete-goes-in-batches
  * @module
@@ -32,7 +32,7 @@ interface Sender {
   readonly hasTurn: boolean;
 }
 
-/** What is still to be deleted in one shard. It also holds for the shard's successors. */
+/** The remaining range of a delete in one shard, or in the shard's successors after a split. */
 interface Rest {
   readonly shard: Shard;
   readonly range: api.Range;
@@ -177,7 +177,7 @@ export class RangeDelete {
   }
 }
 
-/** What is left after a batch; null if nothing is. */
+/** Returns the remaining range after a batch, or null after the last batch. */
 function restAfter(
   { deleted, batch }: api.DeleteResponse,
   rest: Rest,

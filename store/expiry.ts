@@ -3,7 +3,7 @@
  * until its batch comes (`reads/view.ts`), and commands first delete the expired keys that they
  * use.
  *
- * | When                    | What is deleted                                                  |
+ * | When                    | The store deletes                                                |
  * | ----------------------- | ---------------------------------------------------------------- |
  * | in each log entry       | one batch, unless an earlier entry has left a _backlog_          |
  * | the command `expire`    | one batch of the backlog. The leader proposes one at a time      |

@@ -45,7 +45,7 @@ export interface HistoryHoldsOptions {
 export class HistoryHolds {
   /** The time after which a client must renew its hold. */
   readonly renewalMs: number;
-  /** The time within which a new leader hears of every hold. */
+  /** A new leader waits this long before it compacts, so that clients can renew their holds. */
   readonly learningMs: number;
   readonly #lapseMs: number;
   readonly #options: HistoryHoldsOptions;

@@ -1,4 +1,4 @@
-/** Where a batch of a delete ends, and what it records. The simulator adds faults. */
+/** Tests the limits and the records of delete batches. The simulator tests them under faults. */
 
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
