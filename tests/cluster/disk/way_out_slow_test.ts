@@ -32,7 +32,7 @@ function timesFull(cluster: TestCluster): number {
 
 smallDisksTest(
   "full disk: deletes stop before the reserve is gone, and dkv reclaim ends them, also after a restart",
-  { nodes: 1, diskBytes: 200 * MIB },
+  { nodes: 1, diskBytes: 264 * MIB },
   async (cluster, disks) => {
     const options = { timeoutMs: TIMEOUT_MS };
     await using admin = await connect(cluster.addresses, options);
@@ -46,7 +46,11 @@ smallDisksTest(
     const count = await fill((at) =>
       kv.put(`logs/${at}`.padEnd(keyBytes, "."), "")
     );
-    assertGreater(count * keyBytes, LIMITS.commitReserveBytes / 4);
+    // A delete writes each key again. With fewer keys, it could fit into its part of the reserve.
+    assertGreater(
+      count * keyBytes,
+      LIMITS.commitReserveBytes - LIMITS.compactionReserveBytes,
+    );
     assertEquals(timesFull(cluster), 1);
     disks.addBallast("node1", 0);
     const created = await runOn(cluster, "database", "create", "more");
