@@ -9,8 +9,6 @@ import { isDate } from "../base/realms.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import {
   HISTORY_DENSITY,
-  HISTORY_LAST_CHANGE,
-  HISTORY_LOCATE,
   HISTORY_UNDO,
   HISTORY_VERSIONS,
 } from "../proto/generated/kvstore_client.ts";
@@ -25,6 +23,8 @@ import {
 } from "./arguments.ts";
 import { deepCopy } from "./deep_copy.ts";
 import { Diff, type DiffPlan, type RevertResult } from "./history/diff.ts";
+import { findLastChange } from "./history/last_change.ts";
+import { justBefore, locate } from "./history/period.ts";
 import { REVERT_OPTIONS, type RevertOptions } from "./history/reverter.ts";
 import { HistoryHold } from "./history_hold.ts";
 import { type KeyReader, requestsOf } from "./key_reader.ts";
@@ -262,44 +262,39 @@ export class History {
   }
 
   /**
-   * Finds the last write to some keys, up to `until`; null if the history has none. Its revision is
-   * 0 if the keys can be in different shards. The parts of a delete in these shards then count as
-   * one change only if their times overlap; the delete's own `period` is exact.
+   * Finds the last write to some keys, up to `until`; null if the history has none. All batches of
+   * a delete are one change, in all shards. Its revision is 0 if the keys can be in different
+   * shards. The times of the writes then decide which is the last, and a delete that had begun by
+   * `until` is found as a whole.
+   *
+   * For a delete in several shards, and for a clear, the cost grows with the selected keys that
+   * have changed within the history.
+   *
+   * @throws {DkvError} CROSS_SHARD if the times don't tell which change is the last;
+   *   REVISION_COMPACTED if the history of a shard begins after the change has begun.
    */
   async lastChange(
     options: Target & CallOptions & Pick<DiffOptions, "until">,
   ): Promise<LastChange | null> {
+    return (await this.lastDiff(options))?.change ?? null;
+  }
+
+  /**
+   * Like {@linkcode lastChange}, with the differences between the revisions before and after that
+   * change. Unlike a period of time, these revisions are exact in each shard.
+   *
+   * @internal
+   */
+  async lastDiff(
+    options: Target & CallOptions & Pick<DiffOptions, "until">,
+  ): Promise<{ change: LastChange; diff: Diff } | null> {
     const range = this.#checkedRange(options, { until: "any" });
-    const { until } = options;
+    const { until, timeoutMs, signal } = options;
     if (until !== undefined) this.#checkMoment(until, range);
-    const changes = await this.#requests.across(
-      range,
-      options,
-      async (shard, left) => {
-        const { revision } = await locate(shard, { ...left, moment: until });
-        return await shard.endpoints.call(HISTORY_LAST_CHANGE, {
-          range,
-          revision,
-        }, left);
-      },
-    );
-    const found = changes.filter(({ revision }) => revision > 0)
-      .sort((a, b) => b.timeMs - a.timeMs);
-    const [last] = found;
-    if (last === undefined) return null;
-    // A delete works in all shards at once, so periods that overlap count as one change.
-    let { firstTimeMs } = last;
-    for (const other of found) {
-      if (other.timeMs < firstTimeMs) break;
-      firstTimeMs = Math.min(firstTimeMs, other.firstTimeMs);
-    }
-    const times = {
-      timeMs: last.timeMs || null,
-      firstTimeMs: firstTimeMs || null,
-    };
-    return this.#hasOneRevision(range)
-      ? { revision: last.revision, since: last.firstRevision - 1, ...times }
-      : { revision: 0, since: new Date(firstTimeMs), ...times };
+    const search = { range, until, timeoutMs, signal };
+    const found = await findLastChange(this.#requests, search);
+    return found &&
+      { change: found.change, diff: new Diff(this.#requests, found.plan) };
   }
 
   /** Returns the revision at which `get` and `list` show some keys as they were at a time. */
@@ -420,25 +415,4 @@ export class History {
   #hasOneRevision(range: api.Range): boolean {
     return this.#requests.shards.hashOf(range) !== null;
   }
-}
-
-/** The state at a time includes the writes of that millisecond, which may have begun later. */
-function justBefore(time: Date): Date {
-  return new Date(time.getTime() - 1);
-}
-
-/**
- * Finds the revision of a moment in a shard, by default of the present. Even a revision takes a
- * call, which a shard refuses if it has split: the revision may be from one of its successors.
- */
-async function locate(
-  { endpoints }: Shard,
-  { moment, ...limits }: CallOptions & { moment?: Moment | undefined },
-): Promise<api.LocateResponse> {
-  // For the node, the time 0 means now.
-  const timeMs = isDate(moment) ? Math.max(1, moment.getTime()) : 0;
-  const located = await endpoints.call(HISTORY_LOCATE, { timeMs }, limits);
-  return typeof moment === "number"
-    ? { ...located, revision: moment }
-    : located;
 }

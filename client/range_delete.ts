@@ -23,6 +23,14 @@ import type { Shard, Shards } from "./shards.ts";
 export interface RangeDeleteOptions extends DeleteOptions {
   /** Delete nothing unless the user may also read the range. */
   readonly requiresRead?: boolean;
+  /** Deletes with the same id are one change in the history. */
+  readonly deleteId?: number | undefined;
+}
+
+/** A random id of 48 bits, which is never 0. Each deleted key's row stores it. @internal */
+export function newDeleteId(): number {
+  const [bits = 0n] = crypto.getRandomValues(new BigUint64Array(1));
+  return Number(bits >> 16n) || 1;
 }
 
 /** What a delete needs from `Requests`. */
@@ -59,7 +67,12 @@ export class RangeDelete {
 
   constructor(sender: Sender, options: Options) {
     this.#sender = sender;
-    this.#options = options;
+    // In one shard, the revision that each batch names already connects the batches.
+    const {
+      shardHash,
+      deleteId = shardHash === null ? newDeleteId() : undefined,
+    } = options;
+    this.#options = { ...options, deleteId };
   }
 
   async run(keys: api.Range): Promise<DeleteResult> {
@@ -104,11 +117,12 @@ export class RangeDelete {
 
   #send({ shard, range, sinceRevision }: Rest): Promise<Outcome> {
     const { shards, hasTurn } = this.#sender;
-    const { shardHash, timeoutMs, signal } = this.#options;
+    const { shardHash, deleteId, timeoutMs, signal } = this.#options;
     const { returnPrevious = false, requiresRead = false } = this.#options;
     const batch = returnPrevious ? undefined : { sinceRevision, requiresRead };
     const { pipeline } = shardHash === null ? shard : shards.at(shardHash);
-    return pipeline.submit({ type: "delete", range, returnPrevious, batch }, {
+    const request = { range, returnPrevious, batch, deleteId };
+    return pipeline.submit({ type: "delete", ...request }, {
       write: true,
       shardHash,
       targets: [range],

@@ -22,6 +22,8 @@ export interface BatchOptions {
   readonly skips?: (record: KeyRecord) => boolean;
   /** See `KeyChange.firstRevision`. */
   readonly firstRevision?: number;
+  /** See `KeyChange.deleteId`. */
+  readonly deleteId?: number | undefined;
 }
 
 export interface Batch {
@@ -35,7 +37,7 @@ export interface Batch {
 export function* deleteBatch(
   records: Iterable<KeyRecord | null>,
   { mvcc, keys, expired, limits, budget }: BatchParts,
-  { skips, firstRevision }: BatchOptions = {},
+  { skips, firstRevision, deleteId }: BatchOptions = {},
 ): Steps<Batch> {
   const revision = mvcc.revision + 1;
   // Each deleted key or index entry takes one row.
@@ -57,7 +59,7 @@ export function* deleteBatch(
     roomBytes -= deletedBytesOf(record.key);
     const isExpired = expired.has(record);
     if (!isExpired) deleted++;
-    keys.deleteRecord(record, revision, { isExpired, firstRevision });
+    keys.deleteRecord(record, revision, { isExpired, firstRevision, deleteId });
     if (keys.hasUpkeep) yield* keys.finishUpkeep();
   }
   return { deleted, next: null };

@@ -35,6 +35,15 @@ export interface KeyHistoryNeeds {
   readonly mvcc: Pick<Mvcc, "pointOf" | "read">;
 }
 
+/** One write, or the batches of a delete up to one of them. */
+export interface Change {
+  readonly revision: number;
+  /** The revision with which the change began: earlier for a later batch of a delete. */
+  readonly firstRevision: number;
+  /** See `KeyChange.deleteId`; 0 for none. */
+  readonly deleteId: number;
+}
+
 /** The bounds of one search for changed keys. */
 interface Search {
   /** How many keys the search examines at most. */
@@ -64,12 +73,26 @@ export class KeyHistory {
     return this.#index.get(key, revision)?.modRevision ?? 0;
   }
 
-  /** The revision with which a change of a key began: earlier for a later batch of a delete. */
-  firstRevisionOf(key: Key, revision: number): number {
+  /** The revision of a key's last delete up to `revision`; 0 if the index has no such version. */
+  deletedAt(key: Key, revision: number): number {
     const record = this.#index.get(key, revision);
-    if (record?.version !== 0) return revision;
-    const { createRevision } = this.#rows.readVersion(record.position);
-    return createRevision > EXPIRED ? createRevision : revision;
+    if (record === undefined || record.version === 0) {
+      return record?.modRevision ?? 0;
+    }
+    return this.revisionAt(key, record.createRevision - 1);
+  }
+
+  /** The whole change to which a key's version of this revision belongs. */
+  changeOf(key: Key, revision: number): Change {
+    const record = this.#index.get(key, revision);
+    if (record?.version !== 0) {
+      return { revision, firstRevision: revision, deleteId: 0 };
+    }
+    const { createRevision, deleteId = 0 } = this.#rows.readVersion(
+      record.position,
+    );
+    const firstRevision = createRevision > EXPIRED ? createRevision : revision;
+    return { revision, firstRevision, deleteId };
   }
 
   /**

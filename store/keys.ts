@@ -47,6 +47,8 @@ export interface DeleteOptions extends Pick<RecordEntries, "oldTuples"> {
   readonly isExpired?: boolean;
   /** See `KeyChange.firstRevision`. */
   readonly firstRevision?: number | undefined;
+  /** See `KeyChange.deleteId`. */
+  readonly deleteId?: number | undefined;
 }
 
 /** What {@linkcode Keys} needs from the store. */
@@ -200,7 +202,11 @@ export class Keys {
    * Deletes all keys of a range at `revision`, in steps, except for the keys that belong to another
    * shard. Returns the number of deleted keys.
    */
-  *deleteRange(range: KeyRange, revision: number): Steps<number> {
+  *deleteRange(
+    range: KeyRange,
+    revision: number,
+    options?: DeleteOptions,
+  ): Steps<number> {
     if (this.hasUpkeep) yield* this.finishUpkeep();
     const isOwned = this.#ownership.currentFilter;
     let deleted = 0;
@@ -208,7 +214,7 @@ export class Keys {
       while (!this.pace.take()) yield;
       if (isOwned !== null && !isOwned(record.key)) continue;
       deleted++;
-      this.deleteRecord(record, revision);
+      this.deleteRecord(record, revision, options);
       if (this.hasUpkeep) yield* this.finishUpkeep();
     }
     return deleted;
@@ -233,6 +239,7 @@ export class Keys {
       revision,
       isExpired: options.isExpired ?? false,
       firstRevision: options.firstRevision,
+      deleteId: options.deleteId,
     }));
   }
 

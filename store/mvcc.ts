@@ -150,6 +150,8 @@ export interface KeyChange {
   readonly isExpired?: boolean;
   /** For a delete of several batches, the revision with which it began. */
   readonly firstRevision?: number | undefined;
+  /** For a delete of a range, the number that its parts in all shards share. */
+  readonly deleteId?: number | undefined;
 }
 
 /** What {@linkcode Mvcc} needs from the store. */
@@ -326,7 +328,8 @@ export class Mvcc {
       value,
     };
     this.writtenBytes += ROW_OVERHEAD_BYTES + key.length + value.length;
-    this.#rows.appendVersion(row);
+    const { deleteId } = change;
+    this.#rows.appendVersion(deleteId ? { ...row, deleteId } : row);
     this.#index.append(recordOf(row, value.length), record);
     this.#state.position = position;
     this.#state.revision = revision;

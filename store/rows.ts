@@ -33,6 +33,8 @@ export interface VersionMeta {
   readonly createRevision: number;
   readonly version: number;
   readonly lease: bigint;
+  /** Only in a delete whose request had a `deleteId`. */
+  readonly deleteId?: number | undefined;
 }
 
 /** A version of a key. */

@@ -206,28 +206,38 @@ async function selectedDiff(
   const { timeMs: nowMs } = await client.status();
   const toDate = (momentMs: number) => new Date(unixMsOf(momentMs, nowMs));
   const isWide = !history.hasOneRevision(target);
+  const given = flags.until === undefined ? undefined : toDate(flags.until);
+  if (flags.last) return await lastDiff(history, { ...target, until: given });
   if (isWide && flags.at === undefined) throw new UsageError(NEEDS_ONE_SHARD);
   // Reaching all shards can take seconds, so their newest revisions may be later than the start of
   // the command. A single group needs no clock.
-  const untilMs = flags.until ?? (isWide ? nowMs : undefined);
-  const until = untilMs === undefined ? undefined : toDate(untilMs);
+  const until = given ?? (isWide ? new Date(nowMs) : undefined);
   // `--at` means the state after that millisecond, so that it takes the time of a version.
   const since = flags.at === undefined
-    ? flags.revision
+    ? flags.revision!
     : new Date(unixMsOf(flags.at, nowMs) + 1);
-  if (since !== undefined) {
-    return await history.diff({ ...target, since, until });
-  }
-  const last = await history.lastChange({ ...target, until });
+  return await history.diff({ ...target, since, until });
+}
+
+/**
+ * Tells the user how to select the same change again. Repeating an interrupted revert with only
+ * `--last` would undo the revert itself, which is the last change by then.
+ */
+async function lastDiff(
+  history: History,
+  options: Target & { until: Date | undefined },
+): Promise<Diff | null> {
+  const last = await history.lastDiff(options);
   if (last === null) return null;
-  // Tell the user the revision. Repeating an interrupted revert with `--last` would undo the
-  // revert itself, which is the last change by then.
-  note(`The moment before the last change is ${flagOfMoment(last.since)}`);
-  return await history.diff({
-    ...target,
-    since: last.since,
-    until: last.revision,
-  });
+  const { revision, since, timeMs } = last.change;
+  note(
+    revision > 0
+      ? `The moment before the last change is ${flagOfMoment(since)}`
+      : `To select this change again, add --until ${
+        new Date(timeMs!).toJSON()
+      }`,
+  );
+  return last.diff;
 }
 
 /** The flag that selects the same state as the option `since` of a diff. */

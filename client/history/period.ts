@@ -5,10 +5,15 @@
  * @module
  */
 
+import { isDate } from "../../base/realms.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
-import { HISTORY_DIFF } from "../../proto/generated/kvstore_client.ts";
+import {
+  HISTORY_DIFF,
+  HISTORY_LOCATE,
+} from "../../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "../arguments.ts";
 import type { ShardVisit } from "../shard_walk.ts";
+import type { Shard } from "../shards.ts";
 
 /** @internal */
 export interface Period {
@@ -30,4 +35,31 @@ export function readPage(
 /** Notes that a page is done. `next` is from the response with that page. @internal */
 export function turnPage(period: Period, next: Uint8Array): void {
   period.rest = next.length === 0 ? null : { ...period.rest!, start: next };
+}
+
+/**
+ * The state at a time includes the writes of that millisecond, which may have begun later.
+ *
+ * @internal
+ */
+export function justBefore(time: Date): Date {
+  return new Date(time.getTime() - 1);
+}
+
+/**
+ * Finds the revision of a moment in a shard, by default of the present. Even a revision takes a
+ * call, which a shard refuses if it has split: the revision may be from one of its successors.
+ *
+ * @internal
+ */
+export async function locate(
+  { endpoints }: Shard,
+  { moment, ...limits }: CallOptions & { moment?: Date | number | undefined },
+): Promise<api.LocateResponse> {
+  // For the node, the time 0 means now.
+  const timeMs = isDate(moment) ? Math.max(1, moment.getTime()) : 0;
+  const located = await endpoints.call(HISTORY_LOCATE, { timeMs }, limits);
+  return typeof moment === "number"
+    ? { ...located, revision: moment }
+    : located;
 }

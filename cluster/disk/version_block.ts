@@ -253,10 +253,10 @@ export class Block extends BlockMeta {
 
   #withValue(row: VersionCursor): VersionRow {
     const { position, revision, createRevision, version, lease } = row;
-    const { key } = row;
+    const { key, deleteId } = row;
     const type = version === 0 ? "delete" : "put";
     const value = this.#valueOf(row);
-    return {
+    const copy: VersionRow = {
       position,
       revision,
       key,
@@ -266,5 +266,6 @@ export class Block extends BlockMeta {
       lease,
       value,
     };
+    return deleteId ? { ...copy, deleteId } : copy;
   }
 }

@@ -4499,6 +4499,7 @@ function imported_readDeleteRequestInOneof<Tag extends string>(reader: pb.Reader
   let $returnPrevious: imported.DeleteRequest["returnPrevious"] = false;
   let $writeId: imported.DeleteRequest["writeId"];
   let $batch: imported.DeleteRequest["batch"];
+  let $deleteId: imported.DeleteRequest["deleteId"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -4523,10 +4524,14 @@ function imported_readDeleteRequestInOneof<Tag extends string>(reader: pb.Reader
         $batch = reader.message(imported.readDeleteBatch);
         break;
       }
-      default: reader.skipUnknown(tag, 5);
+      case 48: {
+        $deleteId = reader.int64("deleteId");
+        break;
+      }
+      default: reader.skipUnknown(tag, 6);
     }
   }
-  return { type, key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId, batch: $batch };
+  return { type, key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId, batch: $batch, deleteId: $deleteId };
 }
 
 function imported_readTransactRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {

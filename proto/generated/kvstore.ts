@@ -1439,6 +1439,11 @@ export interface DeleteRequest {
    * transaction, or with `return_previous`.
    */
   readonly batch?: DeleteBatch | undefined;
+  /**
+   * A random number that all parts of one delete of a range share, in all shards. With this number,
+   * `History.LastChange` finds the parts.
+   */
+  readonly deleteId?: number | undefined;
 }
 
 export function readDeleteRequest(reader: pb.Reader): DeleteRequest {
@@ -1447,6 +1452,7 @@ export function readDeleteRequest(reader: pb.Reader): DeleteRequest {
   let $returnPrevious: DeleteRequest["returnPrevious"] = false;
   let $writeId: DeleteRequest["writeId"];
   let $batch: DeleteRequest["batch"];
+  let $deleteId: DeleteRequest["deleteId"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1471,10 +1477,14 @@ export function readDeleteRequest(reader: pb.Reader): DeleteRequest {
         $batch = reader.message(readDeleteBatch);
         break;
       }
-      default: reader.skipUnknown(tag, 5);
+      case 48: {
+        $deleteId = reader.int64("deleteId");
+        break;
+      }
+      default: reader.skipUnknown(tag, 6);
     }
   }
-  return { key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId, batch: $batch };
+  return { key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId, batch: $batch, deleteId: $deleteId };
 }
 
 export function writeDeleteRequest(writer: pb.Writer, message: DeleteRequest): void {
@@ -1498,6 +1508,9 @@ export function writeDeleteRequest(writer: pb.Writer, message: DeleteRequest): v
     const opened = writer.open(5);
     writeDeleteBatch(writer, message.batch);
     writer.close(opened);
+  }
+  if (message.deleteId !== undefined) {
+    writer.int64(6, message.deleteId);
   }
 }
 
@@ -7365,11 +7378,17 @@ export interface LastChangeRequest {
   readonly range: Range;
   /** Ignore later changes; 0 for the current revision. */
   readonly revision: number;
+  /**
+   * If set, ignore all changes but the parts of the delete with this `delete_id`. The search then
+   * visits each key of the range that has changed within the history.
+   */
+  readonly deleteId?: number | undefined;
 }
 
 export function readLastChangeRequest(reader: pb.Reader): LastChangeRequest {
   let $range: LastChangeRequest["range"] | null = null;
   let $revision: LastChangeRequest["revision"] = 0;
+  let $deleteId: LastChangeRequest["deleteId"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -7380,11 +7399,15 @@ export function readLastChangeRequest(reader: pb.Reader): LastChangeRequest {
         $revision = reader.revision("revision");
         break;
       }
-      default: reader.skipUnknown(tag, 2);
+      case 24: {
+        $deleteId = reader.int64("deleteId");
+        break;
+      }
+      default: reader.skipUnknown(tag, 3);
     }
   }
   $range ??= reader.absent(readRange);
-  return { range: $range, revision: $revision };
+  return { range: $range, revision: $revision, deleteId: $deleteId };
 }
 
 export interface LastChangeResponse {
@@ -7399,6 +7422,8 @@ export interface LastChangeResponse {
   readonly firstRevision: number;
   /** The time of `first_revision`; 0 if that is no longer known. */
   readonly firstTimeMs: number;
+  /** The `delete_id` of the last change; 0 if that change has none. */
+  readonly deleteId: number;
 }
 
 export function writeLastChangeResponse(writer: pb.Writer, message: LastChangeResponse): void {
@@ -7418,6 +7443,9 @@ export function writeLastChangeResponse(writer: pb.Writer, message: LastChangeRe
   }
   if (message.firstTimeMs !== 0) {
     writer.int64(5, message.firstTimeMs);
+  }
+  if (message.deleteId !== 0) {
+    writer.int64(6, message.deleteId);
   }
 }
 
@@ -10060,6 +10088,7 @@ function readDeleteRequestInOneof<Tag extends string>(reader: pb.Reader, type: T
   let $returnPrevious: DeleteRequest["returnPrevious"] = false;
   let $writeId: DeleteRequest["writeId"];
   let $batch: DeleteRequest["batch"];
+  let $deleteId: DeleteRequest["deleteId"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -10084,10 +10113,14 @@ function readDeleteRequestInOneof<Tag extends string>(reader: pb.Reader, type: T
         $batch = reader.message(readDeleteBatch);
         break;
       }
-      default: reader.skipUnknown(tag, 5);
+      case 48: {
+        $deleteId = reader.int64("deleteId");
+        break;
+      }
+      default: reader.skipUnknown(tag, 6);
     }
   }
-  return { type, key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId, batch: $batch };
+  return { type, key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId, batch: $batch, deleteId: $deleteId };
 }
 
 function readListRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {

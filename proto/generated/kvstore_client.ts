@@ -1198,6 +1198,11 @@ export interface DeleteRequest {
    * transaction, or with `return_previous`.
    */
   readonly batch?: DeleteBatch | undefined;
+  /**
+   * A random number that all parts of one delete of a range share, in all shards. With this number,
+   * `History.LastChange` finds the parts.
+   */
+  readonly deleteId?: number | undefined;
 }
 
 export function writeDeleteRequest(writer: pb.Writer, message: DeleteRequest): void {
@@ -1221,6 +1226,9 @@ export function writeDeleteRequest(writer: pb.Writer, message: DeleteRequest): v
     const opened = writer.open(5);
     writeDeleteBatch(writer, message.batch);
     writer.close(opened);
+  }
+  if (message.deleteId !== undefined) {
+    writer.int64(6, message.deleteId);
   }
 }
 
@@ -6042,6 +6050,11 @@ export interface LastChangeRequest {
   readonly range: Range | null;
   /** Ignore later changes; 0 for the current revision. */
   readonly revision: number;
+  /**
+   * If set, ignore all changes but the parts of the delete with this `delete_id`. The search then
+   * visits each key of the range that has changed within the history.
+   */
+  readonly deleteId?: number | undefined;
 }
 
 export function writeLastChangeRequest(writer: pb.Writer, message: LastChangeRequest): void {
@@ -6052,6 +6065,9 @@ export function writeLastChangeRequest(writer: pb.Writer, message: LastChangeReq
   }
   if (message.revision !== 0) {
     writer.int64(2, message.revision);
+  }
+  if (message.deleteId !== undefined) {
+    writer.int64(3, message.deleteId);
   }
 }
 
@@ -6067,6 +6083,8 @@ export interface LastChangeResponse {
   readonly firstRevision: number;
   /** The time of `first_revision`; 0 if that is no longer known. */
   readonly firstTimeMs: number;
+  /** The `delete_id` of the last change; 0 if that change has none. */
+  readonly deleteId: number;
 }
 
 export function readLastChangeResponse(reader: pb.Reader): LastChangeResponse {
@@ -6075,6 +6093,7 @@ export function readLastChangeResponse(reader: pb.Reader): LastChangeResponse {
   let $timeMs: LastChangeResponse["timeMs"] = 0;
   let $firstRevision: LastChangeResponse["firstRevision"] = 0;
   let $firstTimeMs: LastChangeResponse["firstTimeMs"] = 0;
+  let $deleteId: LastChangeResponse["deleteId"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -6097,10 +6116,14 @@ export function readLastChangeResponse(reader: pb.Reader): LastChangeResponse {
         $firstTimeMs = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, 5);
+      case 48: {
+        $deleteId = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 6);
     }
   }
-  return { header: $header, revision: $revision, timeMs: $timeMs, firstRevision: $firstRevision, firstTimeMs: $firstTimeMs };
+  return { header: $header, revision: $revision, timeMs: $timeMs, firstRevision: $firstRevision, firstTimeMs: $firstTimeMs, deleteId: $deleteId };
 }
 
 export interface DensityRequest {

@@ -76,6 +76,11 @@ interface Selection {
   readonly revision: number;
   /** The time of the second state; 0 for now. */
   readonly untilMs: number;
+  /**
+   * True if the states are those before and after the last change up to `untilMs`. That selects a
+   * change of several shards exactly, which neither a revision nor a time can.
+   */
+  readonly isLast: boolean;
 }
 
 /** A selection whose two moments have been resolved to revisions. */
@@ -107,6 +112,7 @@ export function HistoryPage(
     atMs: Number(parameters["at"]) || nowMs,
     revision: Number(parameters["revision"]) || 0,
     untilMs: Number(parameters["until"]) || 0,
+    isLast: parameters["last"] !== undefined,
   };
   const loaded = useLoad(async (signal) => {
     if (bounds.data === undefined) return;
@@ -137,15 +143,9 @@ async function resolve(
   selection: Selection,
   signal: AbortSignal,
 ): Promise<Span> {
-  const { database, range, untilMs } = selection;
+  const { database, untilMs } = selection;
   const client = await node.client(database);
-  const diff = await new History(client).diff({
-    ...keysIn(range),
-    // The page shows the state after the millisecond `atMs`, which may be the time of a version.
-    since: selection.revision || new Date(selection.atMs + 1),
-    until: untilMs ? new Date(untilMs) : undefined,
-    signal,
-  });
+  const diff = await diffOf(new History(client), selection, signal);
   const revert: Diff["revert"] = async (options) => {
     if (await node.client(database) === client) return diff.revert(options);
     throw new Error(
@@ -155,27 +155,43 @@ async function resolve(
   return { ...selection, diff, revert, untilMs: untilMs || diff.madeAtMs };
 }
 
+async function diffOf(
+  history: History,
+  { range, revision, atMs, untilMs, isLast }: Selection,
+  signal: AbortSignal,
+): Promise<Diff> {
+  const until = untilMs ? new Date(untilMs) : undefined;
+  const options = { ...keysIn(range), until, signal };
+  // The page shows the state after the millisecond `atMs`, which may be the time of a version.
+  const since = revision || new Date(atMs + 1);
+  if (!isLast) return await history.diff({ ...options, since });
+  const last = await history.lastDiff(options);
+  if (last === null) throw new Error("The history no longer has this change.");
+  return last.diff;
+}
+
 function fromText({ revision, atMs }: Span): string {
   return revision ? `revision ${revision}` : timeText(atMs);
 }
 
 /**
- * Moves the first moment to just before the previous change of the keys. False if there is none.
+ * Moves the first moment to just before the last change of the keys up to `until`. For keys in
+ * several shards, the second moment moves to the end of that change. False if there is no change.
  */
 async function stepBack(
   selection: Selection,
-  options: { signal?: AbortSignal } = {},
+  options: { until?: Moment; signal?: AbortSignal },
 ): Promise<boolean> {
   const history = await historyIn(selection.database);
   const last = await history.lastChange({
     ...keysIn(selection.range),
     ...options,
-    until: firstMoment(selection),
   });
-  if (!last?.revision && !last?.firstTimeMs) return false;
+  if (last === null) return false;
   location.replace(hrefWith({
     at: last.firstTimeMs ? String(last.firstTimeMs - 1) : undefined,
     revision: last.revision ? String(last.since) : undefined,
+    ...last.revision === 0 && { last: "1", until: String(last.timeMs) },
   }));
   return true;
 }
@@ -183,7 +199,9 @@ async function stepBack(
 function EarlierButton({ span }: { span: Span | undefined }): VNode {
   const { handler, alert } = useAttempt();
   const onClick = handler(async () => {
-    if (span === undefined || await stepBack(span)) return;
+    if (
+      span === undefined || await stepBack(span, { until: firstMoment(span) })
+    ) return;
     throw new Error("The history has no earlier change.");
   });
   return div(
@@ -250,7 +268,9 @@ function Changes({ span }: { span: Span }): VNode {
     viewSwitch(undefined),
     total > 0 && actionButton("Revert", revertAction(span), "primary"),
   ];
-  const title = `Changes since ${fromText(span)}`;
+  const title = span.isLast
+    ? `The change at ${timeText(span.untilMs)}`
+    : `Changes since ${fromText(span)}`;
   const loaded = { ...list, error: list.error ?? error };
   return cardOf({ title, tools }, loaded, (all) => {
     if (all.length === 0) {
@@ -307,12 +327,13 @@ function endText(lease: bigint): string {
 }
 
 function revertAction(span: Span): Action {
-  const { key, prefix, database, atMs, revision, untilMs } = span;
+  const { key, prefix, database, atMs, revision, untilMs, isLast } = span;
   const operands = key === undefined ? [] : [keyWord(key)];
   const options = {
     prefix: key === undefined && keyWord(prefix),
     revision: revision > 0 && String(revision),
-    at: revision === 0 && new Date(atMs).toJSON(),
+    last: isLast,
+    at: revision === 0 && !isLast && new Date(atMs).toJSON(),
     until: new Date(untilMs).toJSON(),
     database,
   };
@@ -395,7 +416,10 @@ function State({ span }: { span: Span }): VNode {
       return entry ? h(ValueView, { entry }) : empty("The key didn't exist.");
     }
     const rows = all.slice(0, limit).map(({ key, version, modRevision }) => {
-      const link = keyView(key, hrefWith({ key, prefix: undefined }));
+      const link = keyView(
+        key,
+        hrefWith({ key, prefix: undefined, last: undefined }),
+      );
       return [link, formatCount(version), modRevision];
     });
     const none = "There were no such keys.";
@@ -437,7 +461,9 @@ function KeyVersions(
     const rows = versions.map(({ revision, timeMs, text }) => {
       const at = timeMs ? String(timeMs) : undefined;
       return [
-        a({ href: hrefWith({ revision: String(revision), at }) }, revision),
+        a({
+          href: hrefWith({ revision: String(revision), at, last: undefined }),
+        }, revision),
         timeMs ? timeText(timeMs) : "earlier",
         text === null ? badge("deleted", "bad") : code(null, text),
       ];

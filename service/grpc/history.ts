@@ -77,12 +77,16 @@ export const HISTORY: HandlersOf<typeof api.HISTORY_METHODS, Context> = {
       access,
       options,
       function* ({ history, timeline }) {
-        const { revision, firstRevision } = yield* history.lastChange(query);
+        const { deleteId } = query;
+        const change = yield* deleteId
+          ? history.findDelete({ ...query, deleteId })
+          : history.lastChange(query);
+        const { revision, firstRevision } = change;
         const timeMs = revision && timeOf(timeline, revision);
         const firstTimeMs = firstRevision === revision
           ? timeMs
           : timeOf(timeline, firstRevision);
-        return { revision, timeMs, firstRevision, firstTimeMs };
+        return { ...change, timeMs, firstTimeMs };
       },
     );
   },

@@ -11,7 +11,7 @@ import type { DeleteRequest } from "../../proto/generated/kvstore.ts";
 import type { Execution, Selected } from "../execution.ts";
 import { withPrevious } from "../footprint.ts";
 import { andThen, mapSteps, type Work } from "../pace.ts";
-import { isOneKey, type KeyRange, targetOf } from "../range.ts";
+import { isOneKey, targetOf } from "../range.ts";
 import {
   type ErrorResult,
   type OperationResult,
@@ -39,30 +39,31 @@ export const DELETE: OperationDefinition<DeleteRequest> = {
     const { returnPrevious } = request;
     execution.announceDelete(range);
     if (returnPrevious && execution.mayReturnForeign(range)) {
-      return prepareAmongForeign(range, execution);
+      return prepareAmongForeign(request, execution);
     }
     const readPrevious = execution.selectPrevious(returnPrevious && range);
-    return changeOf(range, execution, readPrevious);
+    return changeOf(request, execution, readPrevious);
   },
 };
 
 /** Prepares a delete that returns its entries, in a shard that still has another shard's keys. */
 function* prepareAmongForeign(
-  range: KeyRange,
+  request: DeleteRequest,
   execution: Execution,
 ): Steps<ErrorResult | PreparedChange> {
-  const previous = yield* execution.readOwned(range);
+  const previous = yield* execution.readOwned(targetOf(request));
   if ("code" in previous) return previous;
-  return changeOf(range, execution, () => previous);
+  return changeOf(request, execution, () => previous);
 }
 
 /** The second phase of a delete. It calls `readPrevious` before it deletes anything. */
 function changeOf(
-  range: KeyRange,
+  request: DeleteRequest,
   execution: Execution,
   readPrevious: () => Work<Selected>,
 ): PreparedChange {
   const { keys, mvcc, revision } = execution;
+  const range = targetOf(request);
   const resultOf = (
     { entries: previous, deferred }: Selected,
     deleted: number,
@@ -75,7 +76,7 @@ function changeOf(
     isOneKey(range)
       ? resultOf(previous, Number(execution.delete(range.start)))
       : mapSteps(
-        keys.deleteRange(range, revision),
+        keys.deleteRange(range, revision, { deleteId: request.deleteId }),
         (deleted) => resultOf(previous, deleted),
       );
   return () => andThen(readPrevious(), deleteAfter, null);

@@ -49,7 +49,8 @@ export const DELETE_IN_BATCHES: CommandDefinition<DeleteOperation, "delete"> = {
     const skips = (record: KeyRecord) =>
       record.modRevision > sinceRevision || store.expired.has(record) ||
       isOwned?.(record.key) === false;
-    const options = { skips, firstRevision: sinceRevision + 1 };
+    const { deleteId } = request;
+    const options = { skips, firstRevision: sinceRevision + 1, deleteId };
     let done = given === 0
       ? yield* deleteIfSmall(mvcc.existing(range), store, options)
       : null;
@@ -75,7 +76,7 @@ export const DELETE_IN_BATCHES: CommandDefinition<DeleteOperation, "delete"> = {
 function* deleteIfSmall(
   records: Iterable<KeyRecord>,
   store: StoreParts,
-  { skips, firstRevision }: Required<BatchOptions>,
+  { skips, firstRevision, deleteId }: Required<BatchOptions>,
 ): Steps<Batch | null> {
   const { keys, budget, limits } = store;
   const found: KeyRecord[] = [];
@@ -96,7 +97,10 @@ function* deleteIfSmall(
   }
   for (const [at, record] of found.entries()) {
     while (!keys.pace.take()) yield;
-    keys.deleteRecord(record, firstRevision, { oldTuples: tuples[at] });
+    keys.deleteRecord(record, firstRevision, {
+      oldTuples: tuples[at],
+      deleteId,
+    });
     if (keys.hasUpkeep) yield* keys.finishUpkeep();
   }
   return { deleted: found.length, next: null };

@@ -13,6 +13,7 @@ import {
 import type { Steps } from "../../base/scheduler.ts";
 import type { Store } from "../../store.ts";
 import { VISITED_KEYS_MAX } from "./browse.ts";
+import type { Change } from "../key_history.ts";
 import type { KeyFilter } from "../ownership.ts";
 import { isSame, type Key, type KeyRange, type StoredEntry } from "../range.ts";
 import { KEYS_PER_STEP, PAGE_BYTES } from "./range_read.ts";
@@ -82,6 +83,8 @@ const ONLY_KEYS = {
   bytesMax: PAGE_BYTES,
 } as const;
 
+const NO_CHANGE: Change = { revision: 0, firstRevision: 0, deleteId: 0 };
+
 /** What the history is read from. */
 export type HistorySource = Pick<
   Store,
@@ -146,11 +149,11 @@ export class HistoryView {
    * The last revision up to `revision` that has changed a key of the range; 0 if the state before
    * that change is compacted. It is a binary search over the revisions. Each probe is cheap,
    * because the key index skips the keys that haven't changed since the probed revision, and the
-   * probe ends with the first change that it finds. See also `KeyHistory.firstRevisionOf`.
+   * probe ends with the first change that it finds. See also `KeyHistory.changeOf`.
    */
   *lastChange(
     { range, revision }: { range: KeyRange; revision: number },
-  ): Steps<{ revision: number; firstRevision: number }> {
+  ): Steps<Change> {
     const through = this.#store().ranges.pointOf(revision).revision;
     const oldest = Math.max(1, this.#store().compactRevision);
     const filter = this.#filterSince(oldest);
@@ -173,9 +176,42 @@ export class HistoryView {
       if (part.revision > after) [low, key] = [part.revision, part.key];
       else high = after;
     }
-    if (low === oldest) return { revision: 0, firstRevision: 0 };
-    const firstRevision = this.#store().keyHistory.firstRevisionOf(key, low);
-    return { revision: low, firstRevision };
+    if (low === oldest) return NO_CHANGE;
+    return this.#store().keyHistory.changeOf(key, low);
+  }
+
+  /**
+   * Like {@linkcode lastChange}, for the delete with an id, which later writes may have buried. So
+   * the search looks at all deletes that the history has of the range.
+   */
+  *findDelete(
+    query: { range: KeyRange; revision: number; deleteId: number },
+  ): Steps<Change> {
+    const through = this.#store().ranges.pointOf(query.revision).revision;
+    const after = Math.max(1, this.#store().compactRevision);
+    const filter = this.#filterSince(after);
+    let found = NO_CHANGE;
+    // Neighbouring keys were mostly deleted together, so the row of one key serves for the others.
+    let change = NO_CHANGE;
+    for (let rest: KeyRange | null = query.range; rest !== null; yield) {
+      const keys: Key[] = [];
+      rest = this.#store().keyHistory.visitChanged(
+        rest,
+        { after, filter, keysMax: KEYS_PER_STEP, timer: this.#store().timer },
+        (_, { key }) => keys.push(key),
+      );
+      for (const key of keys) {
+        for (let at = through;; at--) {
+          if (this.#store().timer.isUp) yield;
+          const { keyHistory, compactRevision } = this.#store();
+          at = keyHistory.deletedAt(key, at);
+          if (at <= compactRevision) break;
+          if (at !== change.revision) change = keyHistory.changeOf(key, at);
+          if (change.deleteId === query.deleteId) found = joined(found, change);
+        }
+      }
+    }
+    return found;
   }
 
   /**
@@ -378,6 +414,16 @@ export class HistoryView {
     const entry = this.#store().get(key, revision);
     return entry && this.#store().keyHistory.withLastDeadline(entry);
   }
+}
+
+/** Extends the period of `part` by the parts of the same delete that were found before. */
+function joined(found: Change, part: Change): Change {
+  if (found === NO_CHANGE) return part;
+  return {
+    revision: Math.max(found.revision, part.revision),
+    firstRevision: Math.min(found.firstRevision, part.firstRevision),
+    deleteId: part.deleteId,
+  };
 }
 
 function tooLargeToUndo(

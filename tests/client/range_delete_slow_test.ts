@@ -4,17 +4,28 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import { Admin } from "../../client/admin.ts";
 import { History } from "../../client/history.ts";
 import { type Client, connect, DkvError, Users } from "../../mod.ts";
-import { clusterTest, ONE_NODE, type TestCluster } from "../harness/cluster.ts";
+import {
+  clusterTest,
+  eventually,
+  ONE_NODE,
+  type TestCluster,
+} from "../harness/cluster.ts";
 import { endpoints, run } from "../harness/dkv.ts";
-import { createKinds, type TestDatabase } from "../harness/kinds.ts";
+import {
+  createDatabase,
+  createKinds,
+  type TestDatabase,
+} from "../harness/kinds.ts";
 import { smallerLimits } from "../harness/limits.ts";
 import { Proxy } from "../harness/proxy.ts";
-import { rejectsWith } from "./helpers.ts";
+import { passedMoment, rejectsWith } from "./helpers.ts";
 import { DELETE_IN_BATCHES } from "../../store/operations/delete_in_batches.ts";
 import { observe } from "../costs/counters.ts";
 
 const ANN = { prefix: "ann/" };
 const KEYS = 40;
+const WIDE = { prefix: "t" };
+const FOLDERS = Array.from({ length: 20 }, (_, at) => `t${at}/`);
 
 clusterTest(
   "client: a large delete goes in batches",
@@ -26,6 +37,7 @@ clusterTest(
       await keepsLaterWrites(kv);
       await stopsMidway(kv);
       await stopsInBatch(kv);
+      await revertsBothPasses(kv, { cluster, database });
       await endsBeforeClose(kv, database);
       if (database.parts.length > 1) await followsSplit(cluster, database);
     }
@@ -35,6 +47,155 @@ clusterTest(
     await hidesCursor(cluster, kv);
   },
 );
+
+clusterTest(
+  "client: the last change is the whole delete, in all shards",
+  ONE_NODE,
+  async (cluster) => {
+    using _ = smallerLimits({ singleBatchKeysMax: 4, queryDeleteBatchKeys: 4 });
+    const database = await createDatabase(cluster, { name: "wide", shards: 3 });
+    await using kv = await database.connect();
+    // Each shard has one folder, and only the first folder takes several batches.
+    const [large, ...small] = database.parts.map((part) =>
+      FOLDERS.find((name) => database.partOf(name) === part)!
+    );
+    await fill(kv, large);
+    for (const folder of small) await kv.put(`${folder}a`, "1");
+    const revertLast = (...flags: string[]) =>
+      run(
+        ["revert", "--prefix", "t", "--last", "--database", "wide", ...flags],
+        {
+          env: endpoints(cluster),
+        },
+      );
+    const shop = { database, kv, large: large!, small, revertLast };
+    await revertsEachKindOfDelete(shop);
+    await revertsAmongOtherWrites(cluster, shop);
+    await refusesPart(cluster, shop);
+    await revertsAcrossSplits(cluster, shop);
+  },
+);
+
+/** A sharded database with keys below {@linkcode WIDE}. */
+interface Shop {
+  readonly database: TestDatabase;
+  readonly kv: Client;
+  readonly large: string;
+  readonly small: readonly string[];
+  revertLast(...flags: string[]): ReturnType<typeof run>;
+}
+
+function contentsOf(kv: Client): Promise<string[]> {
+  return Array.fromAsync(kv.list(WIDE), (entry) => entry.key + entry.text());
+}
+
+async function revertsEachKindOfDelete({ kv, small, revertLast }: Shop) {
+  const deletes = [
+    () => kv.delete(WIDE),
+    () => kv.delete(WIDE, { returnPrevious: true }),
+    () => new Admin(kv).clear(),
+  ];
+  for (const [at, empty] of deletes.entries()) {
+    // This write may have the same time as the first batch, and must not be taken back.
+    await kv.put(`${small[0]}a`, String(at));
+    const before = await contentsOf(kv);
+    await empty();
+    await passedMoment(kv);
+    await kv.put("elsewhere", "");
+    const { out, err } = await revertLast();
+    assertEquals([out, await contentsOf(kv)], [
+      `${KEYS + 2} keys reverted\n`,
+      before,
+    ]);
+    const again = await revertLast(...err.match(/--until \S+/)![0].split(" "));
+    assertEquals(again.out, "0 keys reverted\n");
+  }
+}
+
+/** Runs a delete through a proxy, which pauses from the first result until `during` has ended. */
+async function withPause(
+  { proxy, during }: { proxy: Proxy; during: () => Promise<unknown> },
+  remove: (options: { onProgress(): void }) => Promise<unknown>,
+): Promise<void> {
+  let pause: Promise<unknown> | undefined;
+  const onProgress = () => {
+    if (pause !== undefined) return;
+    proxy.pause("forward");
+    pause = during().finally(() => proxy.resume());
+  };
+  await remove({ onProgress });
+  await pause;
+}
+
+/** Later writes bury the parts of the small shards, while the large shard is still at work. */
+async function revertsAmongOtherWrites(cluster: TestCluster, shop: Shop) {
+  const { database, kv, small, revertLast } = shop;
+  await using proxy = new Proxy(cluster.addresses[0]!);
+  await using client = await database.connect({ addresses: [proxy.address] });
+  // With open pipelines, the first batches of all shards leave before the pause.
+  for (const folder of [shop.large, ...small]) {
+    await client.delete(`${folder}none`);
+  }
+  const during = async () => {
+    for (const prefix of small) {
+      await eventually("a small part", async () => !await kv.count({ prefix }));
+    }
+    await kv.put(`${small[0]}new`, "");
+    await kv.put(`${small[1]}a`, "again");
+    await passedMoment(kv);
+  };
+  await withPause({ proxy, during }, (options) => client.delete(WIDE, options));
+  const { out, code } = await revertLast();
+  assertEquals([out, code], [
+    `${KEYS + 1} keys reverted; 1 left alone because of later changes\n`,
+    1,
+  ]);
+  assertEquals(await kv.count(WIDE), KEYS + 3);
+}
+
+/** A shard that has split refuses its first batch, and so begins after the others have ended. */
+async function revertsAcrossSplits(cluster: TestCluster, shop: Shop) {
+  const { database, kv, revertLast } = shop;
+  await Promise.all(FOLDERS.map((folder) => kv.put(`${folder}b`, "")));
+  const before = await contentsOf(kv);
+  const split = (shards: number) =>
+    kv.databases.split(database.name, { shards });
+  await using proxy = new Proxy(cluster.addresses[0]!);
+  await using client = await database.connect({ addresses: [proxy.address] });
+  await split(4);
+  let midway: Date | undefined;
+  const during = async () => {
+    midway = await passedMoment(kv);
+    await split(5);
+  };
+  await withPause({ proxy, during }, (options) => client.delete(WIDE, options));
+  await split(6);
+  assertEquals(await kv.count(WIDE), 0);
+  for (const flags of [["--dry-run", "--until", midway!.toJSON()], []]) {
+    const { out } = await revertLast(...flags);
+    assert(out.startsWith(`${before.length} keys `), out);
+  }
+  assertEquals(await contentsOf(kv), before);
+}
+
+/** A compaction of one shard removes its whole part of the delete. */
+async function refusesPart(cluster: TestCluster, shop: Shop): Promise<void> {
+  const { database, kv, small, revertLast } = shop;
+  await passedMoment(kv);
+  await kv.delete(WIDE);
+  await passedMoment(kv);
+  const { revision } = await kv.put(`${small[0]}a`, "");
+  await cluster.call("node1", "KeyValue.Compact", { revision }, {
+    database: database.partOf(small[0]!),
+  });
+  const { code, err } = await revertLast();
+  assert(code > 1 && err.includes("restore a backup"), err);
+  assertEquals(await kv.count(WIDE), 1);
+  // A tenant in another shard can still take back its own part.
+  const history = new History(kv.tenants.of(shop.large.slice(0, -1)));
+  const { since } = (await history.lastChange({ prefix: "" }))!;
+  assertEquals((await history.revert({ prefix: "", since })).reverted, KEYS);
+}
 
 /** Writes keys with a prefix, and returns them. */
 async function fill(kv: Client, prefix = ANN.prefix): Promise<string[]> {
@@ -96,6 +257,24 @@ async function stopsInBatch(kv: Client): Promise<void> {
   );
   await new History(kv).revert({ ...ANN, ...period! });
   assertEquals(await kv.count(ANN), KEYS);
+}
+
+/** The second pass of a clear deletes what other clients have written during the first pass. */
+async function revertsBothPasses(
+  kv: Client,
+  { cluster, database }: { cluster: TestCluster; database: TestDatabase },
+): Promise<void> {
+  await using proxy = new Proxy(cluster.addresses[0]!);
+  await using slow = await database.connect({ addresses: [proxy.address] });
+  await withPause(
+    { proxy, during: () => kv.put("ann/late", "") },
+    (options) => new Admin(slow).clear(options),
+  );
+  assertEquals(await kv.count(ANN), 0);
+  const revert = `revert --prefix= --last --database ${database.name}`;
+  await run(revert.split(" "), { env: endpoints(cluster) });
+  const range = { start: "ann/", end: "ann/late" };
+  assertEquals(await kv.count({ range }), KEYS);
 }
 
 async function endsBeforeClose(

@@ -58,8 +58,8 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/store/delete_batch_test.ts",
     what: "the revert of the last change takes back only the last batch",
     file: "store/delete_batch.ts",
-    find: "{ isExpired, firstRevision }",
-    replace: "{ isExpired }",
+    find: "{ isExpired, firstRevision, deleteId }",
+    replace: "{ isExpired, deleteId }",
   },
   {
     name: "write-overtakes-range-delete",

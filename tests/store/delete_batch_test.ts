@@ -75,7 +75,30 @@ Deno.test("delete in batches: later writes stay, and the last change is the whol
   assertEquals(allSteps(history.lastChange({ range: RANGE, revision: 0 })), {
     revision: store.revision,
     firstRevision,
+    deleteId: 0,
   });
+});
+
+Deno.test("delete in batches: its id finds a delete below later writes", () => {
+  const { store, rows } = filled(3);
+  const firstRevision = store.revision + 1;
+  const deleteId = 7;
+  // Two passes, as in a clear.
+  applyOne(store, { ...delBatch(RANGE), deleteId });
+  applyOne(store, put("r/0", "{}"));
+  applyOne(store, { ...delBatch(RANGE), deleteId });
+  const { revision } = store;
+  for (const later of [8, undefined]) {
+    for (const at of [0, 0, 1, 2]) applyOne(store, put(`r/${at}`, "{}"));
+    applyOne(store, { ...delBatch(RANGE), deleteId: later });
+  }
+  applyOne(store, put("r/0", "{}"));
+  const restarted = Store.load(rows, store.state, LIMITS);
+  const history = new HistoryView(() => restarted, () => null);
+  const find = (deleteId: number) =>
+    allSteps(history.findDelete({ range: RANGE, revision: 0, deleteId }));
+  assertEquals(find(deleteId), { revision, firstRevision, deleteId });
+  assertEquals(find(9).revision, 0);
 });
 
 Deno.test("delete in batches: what must be atomic can't be a batch", () => {

@@ -491,6 +491,31 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.assertAccessible();
   },
 
+  async "revert a delete in several shards"({ kv, cluster, tab, dkv }) {
+    await kv.databases.create("wide", { shards: 3 });
+    await using wide = await connect(cluster.addresses, {
+      tls: cluster.tls,
+      database: "wide",
+      timeoutMs: 30_000,
+    });
+    // One shard takes several batches, and the others have ended long before the last batch.
+    const keys = Array.from(
+      { length: 3020 },
+      (_, at) => `t${at < 20 ? at : 0}/${at}`,
+    );
+    await Promise.all(keys.map((key) => wide.put(key, "")));
+    await wide.delete({ prefix: "t" });
+    await tab.go("history?database=wide&prefix=t");
+    await tab.see("0 created, 0 changed, 3,020 deleted");
+    const command = await tab.act(/^Revert/, "Revert");
+    await tab.see("3,020 keys reverted.");
+    await tab.press("Close");
+    assertEquals(await wide.count({ prefix: "t" }), keys.length);
+    assertMatch(command, / --last /);
+    assertMatch(await dkv(command), /^0 keys reverted/);
+    await kv.databases.delete("wide");
+  },
+
   async "a revert says that it leaves out a migration"({ kv, tab }) {
     const fares = kv.collection<number>("fares/");
     const { revision } = await fares.put("OSL", 2);
