@@ -7,6 +7,7 @@
  */
 
 import { CLIENT_LIMITS } from "../base/client_limits.ts";
+import { hasCode } from "../base/errors.ts";
 import {
   clearTimeout,
   performance,
@@ -17,7 +18,13 @@ import type * as api from "../proto/generated/kvstore_client.ts";
 import { HISTORY_HOLD } from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
 import type { Shard, Shards } from "./shards.ts";
-import { callOf, type Endpoints } from "./transport/endpoints.ts";
+import type { CallLimits } from "./transport/channel.ts";
+import {
+  type Call,
+  callOf,
+  type Endpoint,
+  type Endpoints,
+} from "./transport/endpoints.ts";
 
 /** The first call is in time even for the shortest `historyMs`. Nodes say when to renew. */
 const FIRST_CALL_MS = 250;
@@ -38,8 +45,8 @@ export interface HeldState {
   /** True if the program has chosen the revision, whose history may thus end at any moment. */
   readonly isPast: boolean;
   /**
-   * True for a stale read. Its hold must not look for a leader, or the read would follow to another
-   * node, which may not have reached the revision.
+   * True for a stale read. Its hold goes to all nodes, because the node of the read may be cut off
+   * from the leader. A search for a leader would delay stale reads while there is none.
    */
   readonly allowStale?: boolean | undefined;
   /** The run of a transaction, whose end also ends the lists that its function has left open. */
@@ -130,7 +137,11 @@ export class HistoryHold {
       followsSplits: follows !== undefined,
     });
     const sendTo = (endpoints: Endpoints, left: CallOptions) =>
-      endpoints.retry((node, attempt) => node.call(call, attempt), left);
+      endpoints.retry((node, attempt) => {
+        if (!allowStale) return node.call(call, attempt);
+        const others = endpoints.all.filter((other) => other !== node);
+        return callAll([node, ...others], { call, limits: attempt });
+      }, left);
     this.#isSent = true;
     if (!follows) return (await sendTo(this.#endpoints, limits)).renewalMs;
     const responses = await follows.shards.across([follows.shard], {
@@ -139,6 +150,27 @@ export class HistoryHold {
     }, ({ endpoints }, left) => sendTo(endpoints, left));
     return responses[0]?.renewalMs ?? RETRY_MS;
   }
+}
+
+/**
+ * Sends a hold to several nodes, of which one must accept the hold.
+ *
+ * @throws {DkvError} WRONG_SHARD if any node knows of a split; otherwise the first node's error
+ */
+async function callAll(
+  nodes: readonly Endpoint[],
+  { call, limits }: { call: Call<api.HoldResponse>; limits: CallLimits },
+): Promise<api.HoldResponse> {
+  const errors: unknown[] = [];
+  const responses = await Promise.all(
+    nodes.map((node, at) =>
+      node.call(call, limits).catch((error) => void (errors[at] = error))
+    ),
+  );
+  const split = errors.find((error) => hasCode(error, "WRONG_SHARD"));
+  const response = responses.find(Boolean);
+  if (split || !response) throw split ?? errors[0];
+  return response;
 }
 
 interface Reference {

@@ -19,7 +19,11 @@ import {
 } from "../proto/generated/kvstore_client.ts";
 import type { OptionKinds } from "./arguments.ts";
 import { type CallLimits, cannotReach } from "./transport/channel.ts";
-import type { Endpoint, Endpoints } from "./transport/endpoints.ts";
+import type {
+  Endpoint,
+  Endpoints,
+  RetryOptions,
+} from "./transport/endpoints.ts";
 import { type HeldState, HistoryHold } from "./history_hold.ts";
 import {
   foreignCursor,
@@ -32,6 +36,7 @@ import {
   toRange,
 } from "./keys.ts";
 import { responseReader, toInteger } from "./transport/messages.ts";
+import { NodeAffinity } from "./transport/node_affinity.ts";
 import {
   GET_OPTIONS,
   type GetOptions,
@@ -110,6 +115,8 @@ export async function* list(
   let { range, revision = 0, limit: left = Infinity, hiddenUntilMs } = options;
   const { signal, run } = options;
   const work = { signal, run, allowStale, isPast: revision > 0 && !run };
+  const affinity = allowStale ? new NodeAffinity() : undefined;
+  const retries = { ...options, read: { allowStale, affinity } };
   const expected = Math.ceil(options.expected || Infinity);
   let entriesMax = Math.min(expected, FIRST_ENTRIES);
   let hold: HistoryHold | undefined;
@@ -118,7 +125,7 @@ export async function* list(
       const limit = toInteger(Math.min(left, entriesMax));
       const state = { revision, allowStale, hiddenUntilMs };
       const request = { ...state, range, limit, keysOnly, reverse };
-      const fetched = await fetchWithRetries(endpoints, request, options)
+      const fetched = await fetchWithRetries(endpoints, request, retries)
         .catch(instead);
       if (!("pages" in fetched)) return yield* fetched;
       const { pages, isCutOff } = fetched;
@@ -166,18 +173,15 @@ function decodePage(encoded: Uint8Array): api.ListResponse {
 function fetchWithRetries(
   endpoints: Endpoints,
   query: api.ListRequest,
-  options: GetOptions,
+  options: RetryOptions,
 ): ReturnType<typeof fetch> {
   const request = encode(writeListRequest, query);
-  // All calls of a stale list go to the same node, because another node may not have reached the
-  // revision of the first page.
-  const read = { allowStale: options.allowStale ?? false };
   return endpoints.traced(
     KEY_VALUE_LIST,
     () =>
       endpoints.retry(
         (endpoint, attempt) => fetch(endpoint, { request, ...attempt }),
-        { ...options, read },
+        options,
       ),
   );
 }

@@ -52,6 +52,7 @@ import type { PipelineResponse } from "./transport/pipeline.ts";
 import type { Owner } from "./owner.ts";
 import { Prefix } from "./prefix.ts";
 import { HistoryHold } from "./history_hold.ts";
+import { NodeAffinity } from "./transport/node_affinity.ts";
 import { RangeDelete, type RangeDeleteOptions } from "./range_delete.ts";
 import type { Entry } from "./result.ts";
 import type { Shard, ShardCall, Shards } from "./shards.ts";
@@ -280,7 +281,7 @@ export class Requests {
     query: QueryOperation & QueryReadOptions & CallOptions,
   ): Promise<QueryResult> {
     // The pipeline would retry.
-    if (this.connections.readOnce) return this.#queryCurrentNode(query);
+    if (this.connections.readOnce) return this.#queryOneNode(query);
     const request = definitionOf(query).request(query, this.prefix);
     return this.#submit(request, {
       write: false,
@@ -306,11 +307,12 @@ export class Requests {
   ): AsyncGenerator<QueryResult, void, undefined> {
     let left = query.limit ?? Infinity;
     let hold: HistoryHold | undefined;
+    const affinity = new NodeAffinity();
     try {
       for (let rest = query; left > 0; expected = Infinity) {
         const limit = toInteger(Math.max(1, Math.min(left, expected)));
         const page = await (query.allowStale
-          ? this.#queryCurrentNode({ ...rest, limit })
+          ? this.#queryOneNode({ ...rest, limit }, affinity)
           : this.query({ ...rest, limit }));
         left = page.more ? left - page.entries.length : 0;
         if (left > 0) {
@@ -346,13 +348,14 @@ export class Requests {
    * Reads a page of a stale query. The pipeline would send each page to another node, which
    * may not have reached the revision of the first page.
    */
-  async #queryCurrentNode(
+  async #queryOneNode(
     query: QueryOperation & QueryReadOptions & CallOptions,
+    affinity?: NodeAffinity,
   ): Promise<QueryResult> {
     const request = definitionOf(query).request(query, this.prefix);
     const owner = this.ownerOfIndex(request.range.index);
     const { timeoutMs, signal } = query;
-    const call = { timeoutMs, signal, read: { allowStale: true } };
+    const call = { timeoutMs, signal, read: { allowStale: true, affinity } };
     const response = await owner.call(INDEXES_QUERY, request, call);
     return this.#convertQuery({ type: "query", ...response });
   }

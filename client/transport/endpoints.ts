@@ -57,6 +57,7 @@ import { Deadline } from "./deadline.ts";
 import { KnownLayout } from "./known_layout.ts";
 import { type LogPosition, LogPositions } from "./log_positions.ts";
 import { responseReader } from "./messages.ts";
+import type { NodeAffinity } from "./node_affinity.ts";
 import {
   afterFailure,
   backoffMs,
@@ -115,12 +116,19 @@ export function callOf<Request, Response>(
   return { method, request: encode(method.writeRequest, request) };
 }
 
+/** Which nodes may get a read. */
+export interface ReadRouting {
+  readonly allowStale: boolean;
+  /** For a stale read of several calls. */
+  readonly affinity?: NodeAffinity | undefined;
+}
+
 /** Options of {@linkcode Endpoints.retry}. The default timeout is the timeout of the client. */
 export interface RetryOptions extends CallOptions {
   /** True if the call changes something, so that a lost response leaves its outcome unknown. */
   readonly write?: boolean;
   /** Set it for a read. A read may go to any serving node, and not only to the current node. */
-  readonly read?: { readonly allowStale: boolean } | undefined;
+  readonly read?: ReadRouting | undefined;
   /** Replaces the timeout of the first attempt, for calls that are expensive to repeat. */
   readonly firstAttemptMs?: number | undefined;
   /** True for a step of a write that has its turn (`turns.ts`). A closing client still sends it. */
@@ -377,9 +385,12 @@ export class Endpoints {
 
   /**
    * The node for a read outside of the pipeline, such as a list or a count; null for the current
-   * node. A stale read stays at the current node, unless another node is much nearer.
+   * node. A stale read begins at the current node, unless another node is much nearer.
    */
-  #readerOf(read: { allowStale: boolean }): Endpoint | null {
+  #readerOf(read: ReadRouting, attempts: number): Endpoint | null {
+    const own = attempts === 1 && read.affinity &&
+      this.all.find(({ address }) => address === read.affinity?.address);
+    if (own) return own;
     const currentMs = this.#current?.connection.roundTripMs ?? 0;
     const stays = read.allowStale && currentMs <= this.#nearestMs + NEAR_MS;
     return stays ? null : this.nextReader(read);
@@ -474,7 +485,7 @@ export class Endpoints {
     try {
       for (let attempts = 1;; attempts++) {
         signal?.throwIfAborted();
-        const reader = read && this.#readerOf(read);
+        const reader = read && this.#readerOf(read, attempts);
         const endpoint = reader ??
           await (this.#current ??
             this.#findWithin({ timeoutMs: leftMs(), signal }));
@@ -490,10 +501,10 @@ export class Endpoints {
             );
           }
           isSent = true;
-          return await attempt(endpoint, {
-            timeoutMs: Math.min(timeoutMs, leftMs()),
-            signal,
-          });
+          const limits = { timeoutMs: Math.min(timeoutMs, leftMs()), signal };
+          const sent = attempt(endpoint, limits);
+          return await (read?.affinity?.observe(endpoint.address, sent) ??
+            sent);
         } catch (error) {
           if (!(error instanceof DkvError)) throw error;
           if (error.code === "NO_LEADER") noLeader = error;

@@ -201,6 +201,7 @@ import client_transport_known_layout_ts from "../../client/transport/known_layou
 import client_transport_log_positions_ts from "../../client/transport/log_positions.ts" with { type: "text" };
 import client_transport_members_ts from "../../client/transport/members.ts" with { type: "text" };
 import client_transport_messages_ts from "../../client/transport/messages.ts" with { type: "text" };
+import client_transport_node_affinity_ts from "../../client/transport/node_affinity.ts" with { type: "text" };
 import client_transport_operation_lifecycle_ts from "../../client/transport/operation_lifecycle.ts" with { type: "text" };
 import client_transport_parallel_get_ts from "../../client/transport/parallel_get.ts" with { type: "text" };
 import client_transport_pending_operation_ts from "../../client/transport/pending_operation.ts" with { type: "text" };
@@ -446,6 +447,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/transport/log_positions.ts": client_transport_log_positions_ts,
   "client/transport/members.ts": client_transport_members_ts,
   "client/transport/messages.ts": client_transport_messages_ts,
+  "client/transport/node_affinity.ts": client_transport_node_affinity_ts,
   "client/transport/operation_lifecycle.ts": client_transport_operation_lifecycle_ts,
   "client/transport/parallel_get.ts": client_transport_parallel_get_ts,
   "client/transport/pending_operation.ts": client_transport_pending_operation_ts,

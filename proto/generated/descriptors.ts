@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "a4eeae972132531f71434aebf91330d4a043f6d18c8bee44b5e87e60afe36548";
+export const SOURCES_HASH: string = "b40bf84636d815260b6ae1061baff6d265626db2637790df7ca22dc22c2b45f4";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

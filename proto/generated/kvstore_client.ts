@@ -5987,7 +5987,7 @@ export interface HoldRequest {
    * shard itself has the hold even then.
    */
   readonly followsSplits?: boolean | undefined;
-  /** Succeed even if the node has no leader, for a stale read, which must stay at its node. */
+  /** Succeed even if the node has no leader, for a stale read. Send such a hold to all nodes. */
   readonly allowStale?: boolean | undefined;
   /** If the revision is gone, hold the oldest revision that is left. */
   readonly orOldest?: boolean | undefined;

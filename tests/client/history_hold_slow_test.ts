@@ -11,8 +11,11 @@ import { HistoryHold } from "../../client/history_hold.ts";
 import { requestsOf } from "../../client/key_reader.ts";
 import { connect, type Keyspace } from "../../mod.ts";
 import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
+import { Proxy } from "../harness/proxy.ts";
 
 const SHORT = { ...ONE_NODE, settings: { historyMs: 1000 } };
+const THREE = { inProcess: true, proxied: true };
+const STALE = { prefix: "user/", allowStale: true };
 /** More than the first call of a list or a query returns. */
 const RECORDS = 1100;
 
@@ -168,7 +171,109 @@ clusterTest(
     const node = await endpoints.find(), { avoidedMs } = node;
     await hold.renew();
     hold.stop();
-    // Otherwise, the list would go on at another node, which may lack its revision.
+    // Otherwise, the next stale read would have to wait for a search.
     assertEquals(node.avoidedMs, avoidedMs);
+  },
+);
+
+clusterTest(
+  "history hold: a stale list at a node that is cut off keeps its revision",
+  { ...SHORT, ...THREE, nodes: 3 },
+  async (cluster) => {
+    await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    await fill(kv, "user/");
+    const cutOff = await cluster.leader();
+    const { revision } = await kv.put("mark", "");
+    cluster.isolate(cutOff);
+    const entries = kv.list(STALE);
+    await entries.next();
+    const leader = await cluster.leader(cutOff);
+    await using writer = await cluster.connectTo(leader);
+    for (let count = 0; count < 2; count++) await writer.put("mark", "");
+    // A new leader first compacts when these writes are older than `historyMs`.
+    await eventually(
+      "the compaction",
+      async () => (await cluster.status(leader)).compactRevision >= revision,
+    );
+    cluster.reconnect(cutOff);
+    await cluster.agreed();
+    assertEquals((await Array.fromAsync(entries)).length, RECORDS - 1);
+  },
+);
+
+clusterTest(
+  "history hold: stale iterators stay at their node when a hold moves the client",
+  THREE,
+  async (cluster) => {
+    const cutOff = await cluster.leader();
+    await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    await fill(kv, "user/");
+    const byPlan = kv.collection("user/", undefined, { indexes: { plan: {} } })
+      .by("plan");
+    await byPlan.count({ equals: "free" });
+    const iterators: AsyncIterableIterator<unknown>[] = [
+      kv.list(STALE),
+      byPlan.list({ equals: "free", allowStale: true }),
+    ];
+    for (const iterator of iterators) await iterator.next();
+    cluster.isolate(cutOff);
+    const leader = await cluster.leader(cutOff);
+    // The hold of a linearizable read needs a node with a leader.
+    const { endpoints } = requestsOf(kv).shards.all[0]!;
+    const state = { range: ALL_KEYS, revision: 1, isPast: false };
+    const hold = new HistoryHold(endpoints, state);
+    await hold.renew();
+    hold.stop();
+    // After this compaction, only the node that is cut off has the revision.
+    const { revision } = await kv.put("mark", "");
+    await cluster.call(leader, "KeyValue.Compact", { revision });
+    for (const iterator of iterators) {
+      assertEquals((await Array.fromAsync(iterator)).length, RECORDS - 1);
+    }
+  },
+);
+
+clusterTest(
+  "history hold: a stale list outlasts a slow hold, and the loss of its node",
+  THREE,
+  async (cluster) => {
+    const leader = await cluster.leader();
+    const [behind = ""] = await cluster.followers();
+    await using proxy = new Proxy(cluster.address(leader));
+    await using kv = await connect([proxy.address, cluster.address(behind)], {
+      timeoutMs: 30_000,
+      followMembers: false,
+    });
+    cluster.isolate(behind);
+    await fill(kv, "user/");
+    const entries = kv.list(STALE);
+    await entries.next();
+
+    const { endpoints } = requestsOf(kv).shards.all[0]!;
+    const nodeOf = (id: string) =>
+      endpoints.all.find(({ nodeId }) => nodeId === id)!;
+    const state = { range: ALL_KEYS, revision: 1, isPast: false };
+    const hold = new HistoryHold(endpoints, { ...state, allowStale: true });
+    proxy.pause();
+    await hold.renew();
+    hold.stop();
+    proxy.resume();
+    assertEquals(endpoints.current?.nodeId, leader);
+
+    await eventually(
+      "a node without a leader",
+      async () => (await cluster.status(behind)).leader === "",
+    );
+    await cluster.stop(leader);
+    const { avoidedMs } = nodeOf(behind);
+    let hasEnded = false;
+    const rest = Array.fromAsync(entries).finally(() => hasEnded = true);
+    rest.catch(() => {});
+    await eventually(
+      "a refusal by the node that lacks the revision",
+      () => hasEnded || nodeOf(behind).avoidedMs > avoidedMs,
+    );
+    cluster.reconnect(behind);
+    assertEquals((await rest).length, RECORDS - 1);
   },
 );
