@@ -528,9 +528,9 @@ export const LIMITS = {
   /** The unacknowledged append messages to one follower, in a Raft group other than `default`. */
   groupInflightMessagesMax: 16,
   /**
-   * The size of a replica's timeline: the record of each log entry's time and effects, from which
-   * `dkv backup --follow` resumes. Renewals of leases and TTLs fill it fastest. Each revision in
-   * the timeline adds 8 bytes to this limit.
+   * With a quota of bytes, the size of a replica's timeline: the record of each log entry's time
+   * and effects, from which `dkv backup --follow` resumes. Renewals of leases and TTLs fill it
+   * fastest. Each revision in the timeline adds 8 bytes to this limit.
    */
   timelineBytesMax: 64 * MIB,
   /**

@@ -104,7 +104,9 @@ interface ServedReplica extends ParallelReader {
   readonly watchers: Pick<Watchers, "add">;
   readonly divergence: DkvError | null;
   readonly detours: { readonly members: readonly string[] };
-  useQuota(quota: Pick<QuotaCheck, "isUsedUp" | "isOutOfBytes">): void;
+  useQuota(
+    quota: Pick<QuotaCheck, "isUsedUp" | "isOutOfBytes" | "bytesMax">,
+  ): void;
 }
 
 export interface KeyValueServiceOptions

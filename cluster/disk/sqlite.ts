@@ -27,6 +27,7 @@ import {
   type Boundary,
   type TimelineBlock,
   type TimelineHorizon,
+  type TimelineRoom,
   TimelineTable,
 } from "./timeline_table.ts";
 import type { Point, SettingRow } from "./timeline_block.ts";
@@ -295,8 +296,8 @@ export class SqliteRows implements Rows {
     return this.#run(() => this.#timeline.search(isReached));
   }
 
-  pruneTimeline(horizon: TimelineHorizon, { isDiskFull = false } = {}): void {
-    const prune = () => this.#timeline.prune(horizon, { isDiskFull });
+  pruneTimeline(horizon: TimelineHorizon, room: TimelineRoom = {}): void {
+    const prune = () => this.#timeline.prune(horizon, room);
     if (this.#run(prune)) this.#dirty = true;
   }
 

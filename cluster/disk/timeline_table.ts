@@ -43,6 +43,13 @@ export interface TimelineHorizon
   readonly keptAfterRevision?: number;
 }
 
+/** What limits the size of the timeline. Without either, only the horizon counts. */
+export interface TimelineRoom {
+  readonly isDiskFull?: boolean;
+  /** True if the database has a quota of bytes. The quota doesn't count the timeline. */
+  readonly hasQuota?: boolean;
+}
+
 /**
  * The result of a search of the timeline: the last entry for which a condition is false, and the
  * first entry for which it is true. Either is null if the timeline has no such entry.
@@ -80,6 +87,7 @@ export class TimelineTable {
   #endBytes: number | undefined;
   /** The size of the table when the disk became full; null while the disk has space. */
   #bytesWhenFull: number | null = null;
+  #hasQuota = false;
 
   constructor(sql: Statements, path: string) {
     this.#sql = sql;
@@ -178,10 +186,12 @@ export class TimelineTable {
   }
 
   /**
-   * The size limit. With a fixed limit, a group with thousands of log entries per second would
-   * lose the times of revisions that its history still has.
+   * The size limit, which keeps renewals from filling the disk despite a quota. With a fixed limit,
+   * a group with thousands of log entries per second would lose the times of revisions that its
+   * history still has.
    */
   get bytesMax(): number {
+    if (!this.#hasQuota) return Infinity;
     if (this.bytes <= LIMITS.timelineBytesMax) return LIMITS.timelineBytesMax;
     const last = this.#decode(this.#sql.timelineLast.get())!;
     const revisions = Math.max(0, last.revision - this.#first!.revision);
@@ -196,8 +206,9 @@ export class TimelineTable {
    */
   prune(
     { revision, timeMs, keptAfterRevision = Infinity }: TimelineHorizon,
-    { isDiskFull }: { isDiskFull: boolean },
+    { isDiskFull = false, hasQuota = false }: TimelineRoom,
   ): boolean {
+    this.#hasQuota = hasQuota;
     this.#bytesWhenFull = isDiskFull ? this.#bytesWhenFull ?? this.bytes : null;
     const bytesMax = Math.min(
       this.bytesMax,

@@ -70,6 +70,8 @@ interface QuotaState {
   readonly isUsedUp: boolean;
   /** True while the data has reached a quota of bytes. */
   readonly isOutOfBytes?: boolean;
+  /** The quota of bytes; 0 for none. */
+  readonly bytesMax?: number;
 }
 
 /** This node's part in one Raft group. Each member has one such object. */
@@ -139,6 +141,7 @@ export class Group {
       onVerdict: () => this.#onVerdict(),
       clusterVersion: () => this.clusterVersion,
       isQuotaUsedUp: () => this.#quota?.isUsedUp ?? false,
+      hasBytesQuota: () => Boolean(this.#quota?.bytesMax),
       isReviewingSchedules: () => this.#leading?.planner.isReviewing ?? false,
     });
     this.budgets = parts.budgets;

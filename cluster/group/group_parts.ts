@@ -96,6 +96,7 @@ export interface CycleHooks {
   readonly onVerdict: () => void;
   readonly clusterVersion: () => number;
   readonly isQuotaUsedUp: () => boolean;
+  readonly hasBytesQuota: () => boolean;
   readonly isReviewingSchedules: () => boolean;
 }
 

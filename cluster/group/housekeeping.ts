@@ -56,6 +56,8 @@ export interface HousekeepingOptions {
     | "isSplitFinished"
     | "standbyIndex"
   >;
+  /** True if the database has a quota of bytes. */
+  readonly hasBytesQuota: () => boolean;
   /** Gives an input to the Raft core, and performs its effects. */
   readonly step: (input: Input) => void;
 }
@@ -208,6 +210,7 @@ export class Housekeeping {
     const keptAfterRevision = Math.max(compactRevision, EMPTY_STATE.revision);
     disk.rows.pruneTimeline({ revision, timeMs, keptAfterRevision }, {
       isDiskFull,
+      hasQuota: this.#options.hasBytesQuota(),
     });
     disk.rows.messages.pruneLog({
       timeMs,

@@ -356,11 +356,27 @@ Deno.test("backup/timeline: keeps the times of all revisions in the history, how
       revision: 0,
       timeMs: Infinity,
       keptAfterRevision,
-    });
+    }, { hasQuota: true });
     return replica.rows.timelineAfter(0)!.afterIndex;
   };
   assertEquals(firstIndexAfter(1), 0);
   assertGreater(firstIndexAfter(1000), 0);
+});
+
+Deno.test("backup/timeline: renewals shorten it only in a database with a quota of bytes", () => {
+  using _ = smallerLimits({ timelineBytesMax: 4000 });
+  using replica = new Replica();
+  replica.apply([{ type: "grant", lease: 1n, ttlMs: 60_000 }]);
+  for (let count = 0; count < 2000; count++) {
+    replica.apply([{ type: "keepAlive", lease: 1n }]);
+  }
+  const firstIndexWith = (room: { hasQuota: boolean }) => {
+    replica.rows.pruneTimeline({ revision: 0, timeMs: 0 }, room);
+    assertEquals(replica.rows.areBackupLogsTooLong, false);
+    return replica.rows.timelineAfter(0)!.afterIndex;
+  };
+  assertEquals(firstIndexWith({ hasQuota: false }), 0);
+  assertGreater(firstIndexWith({ hasQuota: true }), 0);
 });
 
 Deno.test("backup/timeline: on a full disk, renewals of leases replace the oldest entries", () => {

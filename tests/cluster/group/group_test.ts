@@ -1751,6 +1751,26 @@ Deno.test("group: a hold outlasts its leader, and a restart of all replicas", ()
   assertEquals(renewHold(world), HOLD.revision);
 });
 
+Deno.test("group: renewals shorten the timeline only with a quota of bytes", () => {
+  using _ = smallerLimits({ timelineBytesMax: 1000 });
+  const world = new World();
+  world.elect();
+  const { leader, followers: [limited] } = world;
+  limited!.useQuota({ isUsedUp: false, bytesMax: 1e9 });
+  world.propose(leader, { type: "grant", lease: 1n, ttlMs: 600_000 });
+  const grantIndex = leader.store.state.appliedIndex;
+  for (let count = 0; count < 300; count++) {
+    world.propose(leader, { type: "keepAlive", lease: 1n });
+    world.tick(1);
+  }
+  world.tick(40);
+  const hasGrant = ({ member }: Group) =>
+    world.disks.get(member)!.rows
+      .searchTimeline((point) => point.appliedIndex > grantIndex).before !==
+      null;
+  assertEquals([leader, limited!].map(hasGrant), [true, false]);
+});
+
 Deno.test("group: a hold ends with its work, its client, any full disk or quota, and a compaction by hand", () => {
   const ends: Record<string, (world: World, follower: Group) => unknown> = {
     work: (_, { holds }) => holds.set({ ...HOLD, revision: 0 }),

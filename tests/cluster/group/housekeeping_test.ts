@@ -25,6 +25,7 @@ function housekeepingOf({ disk, store }: StoredKeys) {
       ...testOutputs(new TestClock(), simpleConfiguration(["n1"])),
       writeRefusal: () => node.isDiskFull ? "The disk is full" : null,
     },
+    hasBytesQuota: () => false,
     step() {},
   });
   return { node, housekeeping };
