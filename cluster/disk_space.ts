@@ -33,25 +33,50 @@ export interface DiskSpace {
 interface SizedReplica {
   readonly disk: { readonly rows: { readonly bytes: number } };
   readonly copies: readonly CopyProgress[];
+  /** Runs a function that reads the file, and deals with its errors. */
+  guard(read: () => void): void;
 }
 
-export function diskSpaceOf(
-  replicas: readonly SizedReplica[],
-  { files, isFull }: {
-    files: Pick<ReplicaFiles, "availableBytes" | "setAsideBytes">;
-    isFull: boolean;
-  },
-): DiskSpace {
-  const availableBytes = isFull ? 0 : files.availableBytes;
-  const largestBytes = Math.max(...replicas.map(({ disk }) => disk.rows.bytes));
-  // A copy that is under way uses the room as intended, and gives the room back.
-  const copiedBytes = replicas.flatMap(({ copies }) => copies)
-    .filter(({ state }) => STATES_WITH_FILE.includes(state))
-    .reduce((sum, { bytes }) => sum + bytes, 0);
-  const roomBytes = availableBytes + copiedBytes;
+interface SizedReplicas {
+  readonly awake: readonly SizedReplica[];
+  /** Of the dormant replicas, which send no copies. */
+  readonly largestFileBytes: number;
+}
+
+/** The disk of a node. */
+export interface Disk {
+  readonly files: Pick<ReplicaFiles, "availableBytes" | "setAsideBytes">;
+  readonly isFull: boolean;
+}
+
+export function diskSpaceOf(replicas: SizedReplicas, disk: Disk): DiskSpace {
+  const availableBytes = availableBytesOf(disk);
   return {
     availableBytes: availableBytes === Infinity ? undefined : availableBytes,
-    copyLacksBytes: Math.max(0, largestBytes + COPY_MARGIN_BYTES - roomBytes),
-    setAsideBytes: files.setAsideBytes,
+    copyLacksBytes: copyLacksBytesOf(replicas, disk),
+    setAsideBytes: disk.files.setAsideBytes,
   };
+}
+
+/** Visits no dormant replica, because the node's reports need the result several times a second. */
+export function copyLacksBytesOf(
+  { awake, largestFileBytes }: SizedReplicas,
+  disk: Disk,
+): number {
+  let largestBytes = largestFileBytes;
+  for (const replica of awake) {
+    replica.guard(() => {
+      largestBytes = Math.max(largestBytes, replica.disk.rows.bytes);
+    });
+  }
+  // A copy that is under way uses the room as intended, and gives the room back.
+  const copiedBytes = awake.flatMap(({ copies }) => copies)
+    .filter(({ state }) => STATES_WITH_FILE.includes(state))
+    .reduce((sum, { bytes }) => sum + bytes, 0);
+  const roomBytes = availableBytesOf(disk) + copiedBytes;
+  return Math.max(0, largestBytes + COPY_MARGIN_BYTES - roomBytes);
+}
+
+function availableBytesOf({ files, isFull }: Disk): number {
+  return isFull ? 0 : files.availableBytes;
 }

@@ -93,6 +93,8 @@ export class Dormancy<Replica extends IdleReplica> {
     fileBytes: 0,
     pendingBytes: 0,
   };
+  /** The size of the largest file of a dormant replica; null until it is needed again. */
+  #largestFileBytes: number | null = null;
   /** By node: the number of dormant groups for which it expects heartbeats. */
   readonly #followerNodes = new Map<string, number>();
   /** By node: the number of dormant groups that it leads. */
@@ -120,6 +122,12 @@ export class Dormancy<Replica extends IdleReplica> {
 
   get totals(): DormantTotals {
     return this.#totals;
+  }
+
+  /** The size of the largest file of a dormant replica; 0 without any. */
+  get largestFileBytes(): number {
+    return this.#largestFileBytes ??= this.#dormant.values()
+      .reduce((largest, { fileBytes }) => Math.max(largest, fileBytes), 0);
   }
 
   /** The nodes that expect heartbeats for a dormant group. */
@@ -245,6 +253,7 @@ export class Dormancy<Replica extends IdleReplica> {
   }
 
   #count(state: DormantState, sign: 1 | -1): void {
+    this.#largestFileBytes = null;
     this.#totals.count += sign;
     this.#totals.headBytes += sign * state.headBytes;
     this.#totals.fileBytes += sign * state.fileBytes;

@@ -21,7 +21,7 @@ import type { MemberData } from "./bootstrap.ts";
 import { ClockWarning } from "./clock_warning.ts";
 import { ClusterVersion } from "./cluster_version.ts";
 import { DiskMaintenance } from "./disk_maintenance.ts";
-import { type DiskSpace, diskSpaceOf } from "./disk_space.ts";
+import { copyLacksBytesOf, type Disk, diskSpaceOf } from "./disk_space.ts";
 import type { Environment, Network } from "./environment.ts";
 import { STOPPING } from "./group/leadership.ts";
 import { NodeHealth } from "./health.ts";
@@ -244,7 +244,8 @@ export class NodeHost<N extends Network = Network> {
         this.memory.refusal?.text ??
         (hasAlarm ? ALARM_TEXT : null),
       space: {
-        ...this.#diskSpace,
+        ...diskSpaceOf(this.replicas.dormancy, this.#disk),
+        nodesWithoutCopyRoom: redundancy.nodesWithoutCopyRoom,
         lacksDeleteRoom: this.maintenance.deleteRoomBytes === 0,
         isFreeingSpace: this.maintenance.isFreeingSpace,
         deletingDatabases: [
@@ -286,7 +287,7 @@ export class NodeHost<N extends Network = Network> {
       lagsMs: all.map(({ group }) => group.lagsMs),
       ledKeys: all.flatMap(({ ledKeys }) => ledKeys ?? []),
       disk: {
-        ...this.#diskSpace,
+        ...diskSpaceOf(this.replicas.dormancy, this.#disk),
         isFull: this.maintenance.writeRefusal !== null,
         isSlow: this.#slowDisk.isSlow,
         bytes: main.disk.rows.bytes,
@@ -301,11 +302,11 @@ export class NodeHost<N extends Network = Network> {
     };
   }
 
-  get #diskSpace(): DiskSpace {
-    return diskSpaceOf(this.replicas.all, {
+  get #disk(): Disk {
+    return {
       files: this.#environment.files,
       isFull: this.maintenance.writeRefusal !== null,
-    });
+    };
   }
 
   /** Connects to the other nodes and starts the timers. */
@@ -683,6 +684,8 @@ export class NodeHost<N extends Network = Network> {
       coreOf: (id) => this.replicas.get(id)?.group.core,
       isFull: () =>
         (this.maintenance.writeRefusal ?? this.memory.refusal) !== null,
+      lacksCopyRoom: () =>
+        copyLacksBytesOf(this.replicas.dormancy, this.#disk) > 0,
     });
   }
 

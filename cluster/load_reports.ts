@@ -167,6 +167,7 @@ export class LoadReports {
       notVoting: new Set(notVoting),
       verifying: new Set(verifying),
       isFull,
+      lacksCopyRoom: report.lacksCopyRoom,
       followers,
     });
     // A node whose catalogue was behind has ignored the groups that it didn't know.

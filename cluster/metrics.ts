@@ -341,7 +341,7 @@ function writeGroups(text: MetricsText, node: NodeFigures): void {
   const { main, others } = node;
   text.add({
     dkv_failures_tolerated: [
-      "How many more nodes may fail before a database or shard loses its majority.",
+      "How many more nodes may fail, and be replaced, before a database or shard loses its majority.",
       node.failuresTolerated,
     ],
     dkv_replicas_not_voting: [

@@ -28,7 +28,10 @@ export interface StatusFacts {
     & DiskSpace
     & Pick<
       StatusResponse,
-      "lacksDeleteRoom" | "isFreeingSpace" | "deletingDatabases"
+      | "nodesWithoutCopyRoom"
+      | "lacksDeleteRoom"
+      | "isFreeingSpace"
+      | "deletingDatabases"
     >;
   /** Each warning is empty if all is well. */
   readonly clockWarning: string;

@@ -47,7 +47,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "A database of {{ $labels.job }} stops accepting writes if it loses another node. dkv status names it"
+          summary: "A database of {{ $labels.job }} can't lose another node, or couldn't replace it. dkv status says why"
 
       - alert: DkvNodeNotReady
         expr: dkv:node_ready == 0

@@ -156,10 +156,11 @@ function survivalOf(
   }
   const more = problems === "" ? "" : `; ${problems}`;
   // A lost disk couldn't be replaced, and even a node that only restarts may need a copy.
-  const cramped = statuses.filter(({ copyLacksBytes }) => copyLacksBytes)
-    .map(({ nodeId }) => nodeId);
-  if (cramped.length > 0) {
-    const lack = `no room for a copy on ${listed(cramped)}`;
+  const cramped = new Set(
+    statuses.flatMap((status) => status.nodesWithoutCopyRoom),
+  );
+  if (cramped.size > 0) {
+    const lack = `no room for a copy on ${listed([...cramped].sort())}`;
     return { acceptsWrites, text: `cannot lose another node: ${lack}${more}` };
   }
   if (weakestShard !== "" && spareReplicas === 0) {

@@ -1,7 +1,7 @@
 /**
  * Counts the replicas that each group can rely on, and answers three questions with the result:
  *
- * - How many more nodes may fail before some group loses its majority?
+ * - How many more nodes may fail, and be replaced, before some group loses its majority?
  * - May a member of `default` be removed or replaced? Its data directory is never accepted again.
  * - Does a node that has just started still wait for replicas?
  *
@@ -78,6 +78,8 @@ export interface ReplicaReport {
   readonly verifying: ReadonlySet<GroupId>;
   /** True if the node refuses writes for lack of disk space or memory. */
   readonly isFull: boolean;
+  /** True if the node's disk has no room for a copy of its largest replica. */
+  readonly lacksCopyRoom?: boolean | undefined;
   /** One report for each group that the node leads. */
   readonly followers: readonly FollowerReport[];
 }
@@ -114,6 +116,8 @@ export interface RedundancyOptions {
   readonly coreOf: (group: GroupId) => ReportingCore | undefined;
   /** Whether this node refuses writes for lack of disk space or memory. */
   readonly isFull: () => boolean;
+  /** Whether this node's disk has no room for a copy of its largest replica. */
+  readonly lacksCopyRoom: () => boolean;
 }
 
 export class Redundancy {
@@ -202,6 +206,7 @@ export class Redundancy {
     const hasFollowerNews = this.#followers.receive(report.followers);
     const isSame = last?.epoch === report.epoch &&
       last.isFull === report.isFull &&
+      last.lacksCopyRoom === report.lacksCopyRoom &&
       last.notVoting.symmetricDifference(report.notVoting).size === 0 &&
       last.verifying.symmetricDifference(report.verifying).size === 0;
     if (isSame && !hasFollowerNews) return false;
@@ -224,6 +229,7 @@ export class Redundancy {
       notVoting: new Set(ids.filter((id) => !votesIn(id))),
       verifying: new Set(ids.filter(isVerifying)),
       isFull: isFull(),
+      lacksCopyRoom: this.#options.lacksCopyRoom(),
       followers: ids.flatMap((id) => followerReportOf(id, coreOf(id)) ?? []),
     };
   }
@@ -315,7 +321,21 @@ export class Redundancy {
     };
   }
 
-  /** How many nodes may fail before any group refuses writes; negative if one already does. */
+  /**
+   * The running nodes that couldn't copy their largest replica to a new disk. Their replicas still
+   * count for readiness and for the removal of a member, since a larger disk may need either.
+   */
+  get nodesWithoutCopyRoom(): string[] {
+    const { host: own, lacksCopyRoom } = this.#options;
+    return this.#hosts.filter((host) =>
+      host === own ? lacksCopyRoom() : this.#running.get(host)?.lacksCopyRoom
+    ).map(nodeOfMember);
+  }
+
+  /**
+   * How many nodes may fail before any group refuses writes; negative if one already does. It is at
+   * most 0 while a failed node couldn't be replaced for lack of room.
+   */
   get failuresTolerated(): number {
     const sets = this.#defaultVoterSets;
     const spare = (despite: readonly Shortfall[]) =>
@@ -324,6 +344,7 @@ export class Redundancy {
       // As in the other groups, missing reports alone don't make the result negative.
       Math.max(spare([]), Math.min(0, spare(UNKNOWN))),
       this.weakest?.spareReplicas ?? Infinity,
+      this.nodesWithoutCopyRoom.length > 0 ? 0 : Infinity,
     );
   }
 

@@ -8416,6 +8416,11 @@ export interface StatusResponse {
    * The size of the damaged files that the node has set aside, in bytes. An operator deletes them.
    */
   readonly setAsideBytes?: number | undefined;
+  /**
+   * The running nodes that have no room for a copy. While there is one, a lost disk may not be
+   * replaceable, so the cluster doesn't count as surviving the loss of a node.
+   */
+  readonly nodesWithoutCopyRoom: readonly (string)[];
 }
 
 export function readStatusResponse(reader: pb.Reader): StatusResponse {
@@ -8469,6 +8474,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
   let $availableBytes: StatusResponse["availableBytes"];
   let $copyLacksBytes: StatusResponse["copyLacksBytes"];
   let $setAsideBytes: StatusResponse["setAsideBytes"];
+  const $nodesWithoutCopyRoom: StatusResponse["nodesWithoutCopyRoom"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8541,6 +8547,11 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
       }
       case 1376: {
         $setAsideBytes = reader.int64("setAsideBytes");
+        break;
+      }
+      case 1386: {
+        reader.countElement($nodesWithoutCopyRoom);
+        $nodesWithoutCopyRoom.push(reader.string());
         break;
       }
       case 114: {
@@ -8685,10 +8696,10 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 90, 13, 170, 171, 172, 14, 40, 41, 15, 16, 17, 150, 151, 152, 18, 19, 20, 21, 22, 23, 30, 31, 120, 140, 141, 142, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54, 100]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 90, 13, 170, 171, 172, 173, 14, 40, 41, 15, 16, 17, 150, 151, 152, 18, 19, 20, 21, 22, 23, 30, 31, 120, 140, 141, 142, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54, 100]);
     }
   }
-  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes, cuts: $cuts, copies: $copies, verifiedAtMs: $verifiedAtMs, isVerificationOverdue: $isVerificationOverdue, damagedFiles: $damagedFiles, lacksDeleteRoom: $lacksDeleteRoom, isFreeingSpace: $isFreeingSpace, deletingDatabases: $deletingDatabases, availableBytes: $availableBytes, copyLacksBytes: $copyLacksBytes, setAsideBytes: $setAsideBytes };
+  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes, cuts: $cuts, copies: $copies, verifiedAtMs: $verifiedAtMs, isVerificationOverdue: $isVerificationOverdue, damagedFiles: $damagedFiles, lacksDeleteRoom: $lacksDeleteRoom, isFreeingSpace: $isFreeingSpace, deletingDatabases: $deletingDatabases, availableBytes: $availableBytes, copyLacksBytes: $copyLacksBytes, setAsideBytes: $setAsideBytes, nodesWithoutCopyRoom: $nodesWithoutCopyRoom };
 }
 
 export function writeStatusResponse(writer: pb.Writer, message: StatusResponse): void {
@@ -8855,6 +8866,9 @@ export function writeStatusResponse(writer: pb.Writer, message: StatusResponse):
   }
   if (message.setAsideBytes !== undefined) {
     writer.int64(172, message.setAsideBytes);
+  }
+  for (const element of message.nodesWithoutCopyRoom) {
+    writer.string(173, element);
   }
 }
 

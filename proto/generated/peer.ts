@@ -1620,6 +1620,8 @@ export interface Load {
    * began after the receiver's report.
    */
   readonly passedChecks: readonly (string)[];
+  /** True if the node's disk has no room for a copy of its largest replica. */
+  readonly lacksCopyRoom?: boolean | undefined;
 }
 
 export function writeLoad(writer: pb.Writer, message: Load): void {
@@ -1662,6 +1664,9 @@ export function writeLoad(writer: pb.Writer, message: Load): void {
   }
   for (const element of message.passedChecks) {
     writer.string(17, element);
+  }
+  if (message.lacksCopyRoom !== undefined) {
+    writer.boolean(18, message.lacksCopyRoom);
   }
 }
 
@@ -3005,6 +3010,7 @@ function readLoadInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
   const $verifying: Load["verifying"][number][] = [];
   const $failedChecks: Load["failedChecks"][number][] = [];
   const $passedChecks: Load["passedChecks"][number][] = [];
+  let $lacksCopyRoom: Load["lacksCopyRoom"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -3062,10 +3068,14 @@ function readLoadInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
         $passedChecks.push(reader.string());
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 10, 11, 12, 13, 14, 15, 16, 17]);
+      case 144: {
+        $lacksCopyRoom = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 10, 11, 12, 13, 14, 15, 16, 17, 18]);
     }
   }
-  return { type, from: "", to: "", term: 0, isDiskFull: $isDiskFull, groups: $groups, epoch: $epoch, notVoting: $notVoting, isFull: $isFull, followers: $followers, lacksHeadroom: $lacksHeadroom, isComplete: $isComplete, cutOff: $cutOff, verifying: $verifying, failedChecks: $failedChecks, passedChecks: $passedChecks };
+  return { type, from: "", to: "", term: 0, isDiskFull: $isDiskFull, groups: $groups, epoch: $epoch, notVoting: $notVoting, isFull: $isFull, followers: $followers, lacksHeadroom: $lacksHeadroom, isComplete: $isComplete, cutOff: $cutOff, verifying: $verifying, failedChecks: $failedChecks, passedChecks: $passedChecks, lacksCopyRoom: $lacksCopyRoom };
 }
 
 function readEmptyInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {

@@ -1,6 +1,7 @@
 /** Idle databases on simulated nodes: they cause no work, and still miss nothing. */
 
 import { assert, assertEquals, assertGreater, assertLess } from "@std/assert";
+import { MIB } from "../../base/limits.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import { keyAccess } from "../../cluster/group/read_gate.ts";
 import { Cluster } from "../sim/cluster.ts";
@@ -82,6 +83,38 @@ Deno.test("dormancy: a verification wakes no replica, but repairs a rotten repli
   runFor(30_000);
   assert(!replica!.disk.isRotten && replica!.group!.store.has("a"));
   assertEquals(hosts[0]!.redundancy.failuresTolerated, 1);
+});
+
+Deno.test("dormancy: without room to copy a dormant replica, no failure is tolerated, and nothing is refused", () => {
+  using idle = dormantCluster({ nodes: 3 });
+  const { cluster: { machines }, hosts, runFor, leaders: [replica] } = idle;
+  const { machine, disk, group } = replica!;
+  for (const key of "bcdefgh") {
+    group!.requests.proposeOwn(put(key, "x".repeat(50_000)));
+  }
+  runFor(SETTLE_MS);
+  assertEquals(idle.dormant(), [DATABASES, DATABASES, DATABASES]);
+  const { dormancy, main } = machine.host!.replicas;
+  const { changes } = dormancy;
+  const views = () =>
+    hosts.map(({ figures, statusFacts }) => [
+      figures.failuresTolerated,
+      statusFacts.space.nodesWithoutCopyRoom,
+    ]);
+  assertGreater(disk.rows.bytes, main.disk.rows.bytes);
+  machine.spareBytes = 64 * MIB + disk.rows.bytes - 1;
+  runFor(1000);
+  assertEquals(views(), hosts.map(() => [0, [machine.name]]));
+  for (const { redundancy, health } of hosts) {
+    assert(health.readiness.isReady && redundancy.mayStop);
+    for (const { name } of machines) {
+      assertEquals(redundancy.refusalToReplace(name), "");
+    }
+  }
+  machine.spareBytes++;
+  runFor(1000);
+  assertEquals(views(), hosts.map(() => [1, []]));
+  assertEquals(dormancy.changes, changes);
 });
 
 for (const intact of [0, 1, 2]) {

@@ -78,6 +78,7 @@ Deno.test("status: lag is counted from the highest index", () => {
     isVerificationOverdue: nodeId === "node2",
     damagedFiles: [],
     deletingDatabases: [],
+    nodesWithoutCopyRoom: [],
     writeRefusal: appliedIndex === 9 ? "" : "full",
     notReady: appliedIndex === 9 ? "" : "full",
     warning: "",

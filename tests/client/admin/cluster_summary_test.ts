@@ -18,7 +18,7 @@ interface Node {
   readonly appliedIndex?: number;
   readonly suffrage?: string;
   readonly writeRefusal?: string;
-  readonly copyLacksBytes?: number;
+  readonly nodesWithoutCopyRoom?: readonly string[];
   readonly warning?: string;
   readonly damagedFiles?: readonly string[];
   /** True if the other nodes reach it, even if the command doesn't. */
@@ -64,7 +64,7 @@ function rowsOf(nodes: readonly Node[]): Row[] {
       lastIndex: LAST_INDEX,
       writeRefusal: node.writeRefusal ?? "",
       notReady: node.notReady,
-      copyLacksBytes: node.copyLacksBytes,
+      nodesWithoutCopyRoom: node.nodesWithoutCopyRoom ?? [],
       warning: node.warning ?? "",
       damagedFiles: node.damagedFiles ?? [],
       weakestShard: node.weakestShard ?? "",
@@ -159,7 +159,7 @@ const CASES: readonly [readonly Node[], boolean, string][] = [
     "survives the loss of 1 node",
   ],
   [
-    [UP, UP, { ...UP, copyLacksBytes: 1 }],
+    [UP, { ...UP, nodesWithoutCopyRoom: ["node3"] }, UP],
     true,
     "cannot lose another node: no room for a copy on node3",
   ],

@@ -41,6 +41,7 @@ function clusterOf(hosts: string, members = "a b c d e f") {
     isVerifying: () => false,
     coreOf: () => undefined,
     isFull: () => false,
+    lacksCopyRoom: () => false,
   });
   const send = (host: string, fields: Partial<ReplicaReport>) =>
     redundancy.receive(host, {
