@@ -51,7 +51,7 @@ export interface AuditEvent extends RequesterNames {
   readonly kind: AuditKind;
   /** The text of the line. Default: the kind. */
   readonly action?: string;
-  readonly database?: string;
+  readonly database?: string | undefined;
   /** `done`, or the code of the error. */
   readonly result: string;
   /** How many keys or messages have changed. */
@@ -76,12 +76,13 @@ export class Audit {
   /** Runs an action of an administrator, and logs its outcome. */
   async run<T>(
     action: string,
-    requester: Requester,
+    requester: Requester & Pick<AuditEvent, "database">,
     run: () => Promise<T>,
   ): Promise<T> {
     const event = {
       kind: "administer",
       action,
+      database: requester.database,
       ...namesOf(requester),
     } as const;
     try {

@@ -223,6 +223,7 @@ export class KeyValueService {
       gate,
       admission,
       audit,
+      database,
       tickMs: settings.tickMs,
       write: (request, call) => this.write(request, call),
     });

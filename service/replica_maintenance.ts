@@ -35,6 +35,7 @@ export interface ReplicaMaintenanceOptions {
   readonly gate: ReadGate;
   readonly admission: Pick<Admission, "check" | "timeoutOf">;
   readonly audit: Audit;
+  readonly database: string;
   readonly tickMs: number;
   readonly write: (request: Request, options: CallOptions) => Promise<unknown>;
 }
@@ -60,7 +61,8 @@ export class ReplicaMaintenance {
         { type: "compact", raise: false, ...request },
         options,
       );
-    await this.#options.audit.run("compact the history", options, write);
+    const { audit, database } = this.#options;
+    await audit.run("compact the history", { ...options, database }, write);
   }
 
   /** Resolves when this node has deleted the rows of all compacted versions. */

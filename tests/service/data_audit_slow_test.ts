@@ -131,6 +131,21 @@ clusterTest(
   },
 );
 
+clusterTest(
+  "audit: a compaction names its database",
+  ONE_NODE,
+  async (cluster) => {
+    await dkv(cluster, "database create shop");
+    await dkv(cluster, "put a pear --database shop");
+    const newLines = follow(cluster);
+    newLines();
+    await dkv(cluster, "compact --database shop");
+    assertEquals(newLines(), [
+      "compact the history user=anonymous database=shop result=done",
+    ]);
+  },
+);
+
 clusterTest("audit: a node that passes a request on names the client", {
   nodes: 2,
   inProcess: true,
