@@ -107,7 +107,7 @@ export interface DatabaseInfo {
   readonly shardsMax?: number | undefined;
   /** What a quota of keys counts in `default`. Other databases report that for each shard. */
   readonly quotaKeys?: number | undefined;
-  /** What a quota of bytes counts in `default`. */
+  /** The size of `default`, as a quota of bytes counts it. */
   readonly quotaBytes?: number | undefined;
   /**
    * How far back all shards can be read and reverted, and about how much of their size is old

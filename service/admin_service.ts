@@ -508,8 +508,7 @@ export class AdminService {
         {
           ...database.quota.keys > 0 &&
             { quotaKeys: this.#options.quotaKeysOf(DEFAULT) },
-          ...database.quota.bytes > 0 &&
-            { quotaBytes: this.#options.defaultBytes() },
+          quotaBytes: this.#options.defaultBytes(),
         },
       splitError: this.#splitErrorOf(database, {
         timeMs,

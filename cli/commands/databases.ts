@@ -234,16 +234,16 @@ function drainingText(node: string, list: DatabaseList): string {
 function databaseTable(databases: readonly DatabaseInfo[]): string[] {
   const hasMessages = databases.some(({ messages }) => messages > 0);
   const rows = databases.map((
-    { name, shards, quota, keys, messages, history },
+    { name, shards, quota, quotaBytes, keys, messages, history },
   ) => [
     name,
     shardsText(shards),
     shards.length === 0 ? "all" : nodesText(shards),
     String(keys),
     ...hasMessages ? [String(messages)] : [],
-    ...shards.length === 0 ? ["", ""] : [
+    ...shards.length === 0 ? ["", sizeText(quotaBytes)] : [
       `${sum(shards.map(({ loadPercent }) => loadPercent))} %`,
-      format(sum(shards.map(({ bytes }) => bytes)), { binary: true }),
+      sizeText(sum(shards.map(({ bytes }) => bytes))),
     ],
     history ? historyText(history) : "",
     String(shards.filter(({ isMoving }) => isMoving).length),
@@ -253,6 +253,10 @@ function databaseTable(databases: readonly DatabaseInfo[]): string[] {
   const headings =
     `DATABASE SHARDS NODES ${counts} LOAD SIZE HISTORY MOVING QUOTA`;
   return table(headings.split(" "), rows);
+}
+
+function sizeText(bytes: number | undefined): string {
+  return bytes === undefined ? "" : format(bytes, { binary: true });
 }
 
 /** How far back a history reaches, and its size. */

@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "647ec837ea3a7517fbe99c08005722727680cabfd1157f492733667320cbda8d";
+export const SOURCES_HASH: string = "4f693ce15d852667a23c70074ef63540d9e43063f4d24fef0110bf0378462136";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

@@ -8189,7 +8189,10 @@ export interface Database {
    * without such a quota, and unless the user may read all keys.
    */
   readonly quotaKeys?: number | undefined;
-  /** The same for the quota of bytes. */
+  /**
+   * The size of `default`, as a quota of bytes counts it. Absent for other databases, and unless
+   * the user may read all keys.
+   */
   readonly quotaBytes?: number | undefined;
   /** Absent until all shards have reported, and unless the user may read all keys. */
   readonly history?: HistoryExtent | undefined;

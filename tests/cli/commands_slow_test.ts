@@ -164,7 +164,10 @@ async function databases(dkv: CommandLine): Promise<void> {
     all,
     /^DATABASE +SHARDS +NODES +KEYS +LOAD +SIZE +HISTORY +MOVING +QUOTA\n/,
   );
-  assertMatch(all, /^default +1 +all +\d+ +\d+ (s|min), [\d.]+ \w+ +0$/m);
+  assertMatch(
+    all,
+    /^default +1 +all +\d+ +[\d.]+ kiB +\d+ (s|min), [\d.]+ \w+ +0$/m,
+  );
   assertMatch(all, /^orders +1 +node1 +1 +\d+ % .*B +0 +2 kiB, 5 keys$/m);
   assertMatch(all, /^node1 is draining: .* left: 4, none of them moving yet$/m);
   assertEquals((await dkv.json("database list"))[0].databases.length, 3);

@@ -15,6 +15,7 @@ function masked(output: string): string {
       "SIZE  FREE  VERSION  TZDATA",
     )
     .replace(/\b\d+ % +[\d.]+ (?:ki)?B/g, "LOAD  SIZE")
+    .replace(/(?<=^default .* )[\d.]+ kiB(?= +\d+ (?:s|min),)/gm, "SIZE")
     .replace(/\b\d+ (?:s|min), [\d.]+ (?:ki)?B/g, "HISTORY")
     .replace(/\b[0-9a-f]{11,}\b/g, "ID")
     .replace(/^[0-9a-z]{16}$/gm, "MESSAGE")
