@@ -10,6 +10,14 @@ import {
 import { simpleConfiguration } from "../../../replicate/members.ts";
 import { Catalogue, UNLIMITED } from "../../../store/catalogue.ts";
 
+/** A node without troubles, which leads no group. */
+const HEALTHY = {
+  isVerifying: () => false,
+  coreOf: () => undefined,
+  isFull: () => false,
+  lacksCopyRoom: () => false,
+};
+
 /** A catalogue with the group g1 on `hosts`. */
 function catalogueOf(hosts: string): Catalogue {
   const catalogue = new Catalogue(emptyBase(LIMITS));
@@ -38,10 +46,7 @@ function clusterOf(hosts: string, members = "a b c d e f") {
     catalogue: () => catalogue,
     isUp: (host) => up.has(host),
     votesIn: (id) => own.has(id),
-    isVerifying: () => false,
-    coreOf: () => undefined,
-    isFull: () => false,
-    lacksCopyRoom: () => false,
+    ...HEALTHY,
   });
   const send = (host: string, fields: Partial<ReplicaReport>) =>
     redundancy.receive(host, {
