@@ -9,12 +9,17 @@ import { ALL_KEYS } from "../../client/every_shard.ts";
 import { History } from "../../client/history.ts";
 import { HistoryHold } from "../../client/history_hold.ts";
 import { requestsOf } from "../../client/key_reader.ts";
-import { connect, type Keyspace } from "../../mod.ts";
-import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
+import { type Client, connect, type Keyspace } from "../../mod.ts";
+import {
+  clusterTest,
+  eventually,
+  ONE_NODE,
+  PATIENT,
+} from "../harness/cluster.ts";
 import { Proxy } from "../harness/proxy.ts";
 
 const SHORT = { ...ONE_NODE, settings: { historyMs: 1000 } };
-const THREE = { inProcess: true, proxied: true };
+const THREE = { inProcess: true, proxied: true, settings: PATIENT };
 const STALE = { prefix: "user/", allowStale: true };
 /** More than the first call of a list or a query returns. */
 const RECORDS = 1100;
@@ -26,6 +31,16 @@ function fill(kv: Keyspace, prefix: string): Promise<unknown> {
       (_, n) => kv.put(prefix + n, '{"plan":"free"}'),
     ),
   );
+}
+
+/** Makes the next stale read begin at a node. On a busy machine, another node may seem nearer. */
+async function prefer(kv: Client, nodeId: string): Promise<void> {
+  const { endpoints } = requestsOf(kv).shards.all[0]!;
+  await eventually(`the client uses ${nodeId}`, () => {
+    endpoints.follow(nodeId);
+    return endpoints.current?.nodeId === nodeId;
+  });
+  endpoints.current!.connection.roundTripMs = 0;
 }
 
 /** Waits until the shard of a key has compacted all writes so far. */
@@ -178,12 +193,13 @@ clusterTest(
 
 clusterTest(
   "history hold: a stale list at a node that is cut off keeps its revision",
-  { ...SHORT, ...THREE, nodes: 3 },
+  { ...THREE, settings: { ...PATIENT, ...SHORT.settings } },
   async (cluster) => {
     await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
     await fill(kv, "user/");
     const cutOff = await cluster.leader();
     const { revision } = await kv.put("mark", "");
+    await prefer(kv, cutOff);
     cluster.isolate(cutOff);
     const entries = kv.list(STALE);
     await entries.next();
@@ -211,6 +227,7 @@ clusterTest(
     const byPlan = kv.collection("user/", undefined, { indexes: { plan: {} } })
       .by("plan");
     await byPlan.count({ equals: "free" });
+    await prefer(kv, cutOff);
     const iterators: AsyncIterableIterator<unknown>[] = [
       kv.list(STALE),
       byPlan.list({ equals: "free", allowStale: true }),
@@ -246,6 +263,7 @@ clusterTest(
     });
     cluster.isolate(behind);
     await fill(kv, "user/");
+    await prefer(kv, leader);
     const entries = kv.list(STALE);
     await entries.next();
 
