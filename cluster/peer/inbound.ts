@@ -79,6 +79,12 @@ export abstract class AcceptedCall {
   /** Called when the dialer has ended its side of the call. */
   protected abstract onInputEnd(): void;
 
+  /** The error with which a call ends after {@linkcode silenceMsMax}. */
+  silenceError(silentMs: number): DkvError {
+    const text = `Nothing was received for ${silentMs} ms`;
+    return new DkvError("UNREACHABLE", text);
+  }
+
   /** Ends the call and sends the error to the dialer. Everything written before still arrives. */
   end(error: DkvError): void {
     if (this.close(error)) this.call.emit("error", statusOfError(error));

@@ -424,9 +424,7 @@ export class Peers {
     for (const call of this.#accepted) {
       if (wasPaused) call.movedMs = now;
       const silentMs = Math.round(now - call.movedMs);
-      if (silentMs <= call.silenceMsMax) continue;
-      const text = `Nothing was received for ${silentMs} ms`;
-      call.end(new DkvError("UNREACHABLE", text));
+      if (silentMs > call.silenceMsMax) call.end(call.silenceError(silentMs));
     }
   }
 

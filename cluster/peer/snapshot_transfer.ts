@@ -201,9 +201,8 @@ export class SnapshotSender {
     const msMax = this.#options.limits.snapshotStallMsMax;
     clearTimeout(this.#timer);
     this.#timer = setTimeout(() => {
-      const text = `The snapshot made no progress for ${msMax} ms: ` +
-        `${this.#writtenBytes} of ${this.#snapshot.bytes} bytes are written`;
-      this.cancel(new DkvError("DEADLINE_EXCEEDED", text));
+      const { bytes } = this.#snapshot;
+      this.cancel(stalled(msMax, { writtenBytes: this.#writtenBytes, bytes }));
     }, msMax);
   }
 }
@@ -227,6 +226,13 @@ export class SnapshotReceiver extends AcceptedCall {
 
   get silenceMsMax(): number {
     return this.options.limits.snapshotStallMsMax;
+  }
+
+  override silenceError(silentMs: number): DkvError {
+    if (this.#header === null) return super.silenceError(silentMs);
+    const { bytes } = this.#header;
+    const writtenBytes = this.#receivedBytes;
+    return stalled(this.silenceMsMax, { writtenBytes, bytes });
   }
 
   protected onInputEnd(): void {
@@ -309,6 +315,19 @@ export class SnapshotReceiver extends AcceptedCall {
       this.call.write(encodeForPeer(writeSnapshotReply, reply));
     }
   }
+}
+
+/**
+ * Both ends of a call have the same time limit, so either end may notice a stall first. Both ends
+ * report this error, because otherwise the sender's error would depend on the delay of a reply.
+ */
+function stalled(
+  msMax: number,
+  { writtenBytes, bytes }: { writtenBytes: number; bytes: number },
+): DkvError {
+  const text = `The snapshot made no progress for ${msMax} ms: ` +
+    `${writtenBytes} of ${bytes} bytes are written`;
+  return new DkvError("DEADLINE_EXCEEDED", text);
 }
 
 function malformed(how: string): DkvError {

@@ -527,10 +527,13 @@ check(
 /** Two peers, of which n2 writes each snapshot to the same sink. */
 async function transfer(
   gate?: Promise<void>,
-  limits: Partial<PeerLimits> = {},
+  limits: { sender?: Partial<PeerLimits>; receiver?: Partial<PeerLimits> } = {},
 ) {
   const sink = new TestSink(gate);
-  const nodes = await pair({ snapshotSink: () => sink, limits });
+  const nodes = await pair(
+    { snapshotSink: () => sink, limits: { ...limits.sender } },
+    { limits: { ...limits.receiver } },
+  );
   const send = (snapshot = snapshotOf(randomBytes(10), 10)) =>
     nodes.n1.peers.sendSnapshot("n2", snapshot);
   return { ...nodes, sink, send };
@@ -589,20 +592,27 @@ check("peers: the bytes of a snapshot in flight are limited", async () => {
   assertEquals(read, 8 * MIB);
 });
 
-check("peers: a snapshot whose sink or source hangs is aborted", async () => {
-  for (const writtenBytes of [0, 1]) {
-    const gate = Promise.withResolvers<void>();
-    if (writtenBytes > 0) gate.resolve();
-    await using nodes = await transfer(gate.promise, {
-      snapshotStallMsMax: 300,
-    });
-    await assertFails(nodes.send(hangingSnapshot(10)), {
-      code: "DEADLINE_EXCEEDED",
-      text: writtenBytes === 0 ? "0 of 10 bytes" : "of 10 bytes",
-    });
-    gate.resolve();
-  }
-});
+// Both ends of a call watch its progress, and either end may be the first to notice the stall.
+for (const first of ["sender", "receiver"] as const) {
+  check(
+    `peers: a snapshot whose sink or source hangs is aborted by its ${first}`,
+    async () => {
+      for (const writtenBytes of [0, 1]) {
+        const gate = Promise.withResolvers<void>();
+        if (writtenBytes > 0) gate.resolve();
+        await using nodes = await transfer(gate.promise, {
+          [first]: { snapshotStallMsMax: 300 },
+        });
+        const bytes = writtenBytes === 0 ? "0 of 10 bytes" : "of 10 bytes";
+        const sending = nodes.send(hangingSnapshot(10));
+        for (const text of ["no progress for 300 ms", bytes]) {
+          await assertFails(sending, { code: "DEADLINE_EXCEEDED", text });
+        }
+        gate.resolve();
+      }
+    },
+  );
+}
 
 check("peers: the sender of a snapshot learns why it has failed", async () => {
   await using nodes = await pair({
