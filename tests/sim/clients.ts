@@ -664,6 +664,9 @@ export class Client {
       if (error !== null) return fail(error);
       try {
         const response = readAfterWait(replica, query, reader);
+        if (replica.group!.store.expiry.isBehind) {
+          this.#host.cluster.count("expiry: reads in a backlog");
+        }
         respond({ type: "query", response });
       } catch (error) {
         fail(error);
@@ -686,9 +689,9 @@ function readAfterWait(
   { range, ofIndex }: Query,
   reader: Reader,
 ): QueryResponse {
-  const { store: { revision }, clock: { wallMs } } = group!;
-  const hidesExpired = reader.allowStale && !reader.revision;
-  const state = { revision, hiddenUntilMs: hidesExpired ? wallMs : 0 };
+  const { store: { revision, expiry }, clock: { wallMs } } = group!;
+  const untilMs = Math.max(expiry.untilMs, reader.allowStale ? wallMs : 0);
+  const state = { revision, hiddenUntilMs: reader.revision ? 0 : untilMs };
   const access = { type: "read", range } as const;
   if (isOneKey(range)) {
     const entry = gate.get(access, reader);

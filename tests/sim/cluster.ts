@@ -296,6 +296,11 @@ export class Cluster {
       () => groups.find(({ oracle }) => oracle.indexes?.hasWork),
     );
     must(!unfinished, "every build and drop ends", () => `${unfinished}`);
+    const behind = this.runWhile(
+      settleMs,
+      () => groups.find(({ oracle }) => oracle.hasBacklog),
+    );
+    must(!behind, "the expiry catches up", () => `${behind}`);
     for (const { members, states, moments } of groups) {
       for (const replica of members) states.compareContents(replica);
       if (this.plan.setsAllClocks) moments.check(members[0]!);

@@ -28,7 +28,6 @@ import { Crashed, damageIn, type ReplicaFile, SimDisk } from "./disk.ts";
 import type { Process } from "./machine.ts";
 import type { Random } from "./random.ts";
 import { FIRST_FRAME_AT, SALT_BYTES } from "../../cluster/disk/journal_salt.ts";
-import { hasBacklogs } from "./plan.ts";
 
 /** The budgets for key indexes. Neighbouring machines differ, so they merge at different times. */
 const INDEX_BYTES = [2000, 4000, 8000];
@@ -167,11 +166,8 @@ export class SimFiles implements ReplicaFiles {
   }
 
   get reserve(): ReplicaFiles["reserve"] {
-    const { space, cluster } = this.process.machine;
-    // Without room, the expiry pauses, and only the model of runs with backlogs knows late deletes.
-    const roomBytes = space === "exhausted" && hasBacklogs(cluster.plan)
-      ? 0
-      : Infinity;
+    const { space } = this.process.machine;
+    const roomBytes = space === "enough" || space === "full" ? Infinity : 0;
     return { provideFor() {}, unclaimedBytes: 0, roomBytes };
   }
 

@@ -130,8 +130,16 @@ const STRIKES: Record<Fault, (target: Target) => unknown> = {
   },
   fullDisk({ cluster, machine, random }) {
     const ms = random.between(1000, 6000);
-    cluster.clock.after(ms, () => machine.space = "enough");
-    return machine.space = random.chance(400) ? "exhausted" : "full";
+    const space = random.pick(["full", "noDeleteRoom", "exhausted"] as const);
+    // A leader without room hands over, so the expiry only pauses if most disks lack room.
+    const hit = space === "noDeleteRoom" && random.chance(800)
+      ? cluster.machines
+      : [machine];
+    for (const one of hit) {
+      one.space = space;
+      cluster.clock.after(ms, () => one.space = "enough");
+    }
+    return `${space} on ${hit.length}`;
   },
   damage,
   rot(target) {

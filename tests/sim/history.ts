@@ -361,7 +361,10 @@ function writeOf(
 }
 
 /** Compares results without the entries in them, because the response to a retry may omit them. */
-function isSameResult({ result: expected }: Applied, result: Result): boolean {
+export function isSameResult(
+  { result: expected }: Applied,
+  result: Result,
+): boolean {
   if (expected.type !== result.type) return false;
   if (result.type === "error" && expected.type === "error") {
     return result.code === expected.code;

@@ -46,7 +46,11 @@ export class Machine {
   writeMsMax = 0;
   /** How far the time of day is ahead. */
   wallErrorMs = 0;
-  space: "enough" | "full" | "exhausted" = "enough";
+  /**
+   * A disk that is `full` has room for deletes, with `noDeleteRoom` only for log entries and a
+   * compaction, and an `exhausted` disk has room for nothing.
+   */
+  space: "enough" | "full" | "noDeleteRoom" | "exhausted" = "enough";
   /** False if the disk has no room for the copy of a replica, whatever `space` says. */
   takesCopies = true;
   /** The free space that the node measures. Whether a write fails depends only on `space`. */

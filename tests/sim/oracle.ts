@@ -3,21 +3,29 @@
  * and its meaning according to `tests/store/model.ts` and `session_model.ts`. All
  * checkers compare with it.
  *
+ * The model predicts each revision, except in a _backlog_: from a log entry that pauses the expiry
+ * until nothing expired is left. The model then hides the expired keys from all commands, and
+ * learns from `reference.ts` when they are deleted.
+ *
  * @module
  */
 
 import { decodeCommandBatch } from "../../store/command.ts";
-import type { Command } from "../../proto/generated/entry.ts";
+import type { Command, CommandBatch } from "../../proto/generated/entry.ts";
 import type { WriteId } from "../../proto/generated/kvstore.ts";
 import { assert } from "../../base/errors.ts";
 import { futureMembersOf } from "../../replicate/members.ts";
 import type { Entry, Index } from "../../replicate/message.ts";
 import { toAppliedEntry } from "../../cluster/disk/applied_entry.ts";
-import type { AppliedResult, Store } from "../../store.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { type AppliedResult, EMPTY_STATE, Store } from "../../store.ts";
+import { isProvisional, POSTPONED } from "../../store/command_budget.ts";
 import type { Result } from "../../store/result.ts";
+import { FakeRows } from "../store/fake_rows.ts";
 import { Model } from "../store/model.ts";
 import { QueueModel } from "../store/queues/queue_model.ts";
 import { IndexModel } from "../store/indexes/index_model.ts";
+import { ReferenceEntry, type ReferenceOutcome } from "./reference.ts";
 import { type Moment, SessionModel } from "./session_model.ts";
 import { following, must } from "./violation.ts";
 
@@ -38,6 +46,8 @@ export interface Expected {
   readonly compactRevision: number;
   readonly timeMs: number;
   readonly sessions: number;
+  /** Only during a backlog: see `Model.hiddenUntilMs`. */
+  readonly hiddenUntilMs?: number;
   /** Whether the role of the guest has its permission. */
   readonly isPermitted: boolean;
   /** Only where a reference store applies the log: with queues, and in shards that split. */
@@ -48,6 +58,12 @@ export interface Expected {
 export interface Expiry {
   readonly lease: bigint;
   readonly revisionBefore: number;
+}
+
+/** What the stores next to the models have done with a command. */
+interface Outcomes {
+  readonly ofQueues: Result | undefined;
+  readonly ofReference: ReferenceOutcome | undefined;
 }
 
 /** The committed log and its expected results. */
@@ -81,10 +97,18 @@ export class Oracle {
   /** In a run with indexes, all commands go through it to `model`. */
   readonly indexes: IndexModel | null;
 
+  /** What has happened how often. */
+  readonly counts = new Map<string, number>();
+  /** True after a log entry that has paused the expiry, until nothing expired is left. */
+  hasBacklog = false;
+  /** Without indexes, only a backlog needs the reference store. */
+  #referenceStore: Store | undefined;
+
   constructor({ hasQueues = false, hasIndexes = false } = {}) {
     this.queues = hasQueues ? new QueueModel() : null;
     this.indexes = hasIndexes ? new IndexModel() : null;
     this.model = this.indexes?.model ?? new Model();
+    this.#referenceStore = this.indexes?.store;
   }
 
   /** The last committed index. */
@@ -118,26 +142,28 @@ export class Oracle {
     if (entry.type === "configuration") {
       model.catalogue.hosts = futureMembersOf(entry.configuration);
     }
-    model.isFull = batch?.isFull ?? false;
-    const before = [...model.leases.keys()];
-    model.tick(batch?.timeMs ?? 0);
-    for (const lease of before) {
-      if (!model.leases.has(lease)) {
-        this.onExpiry({ lease, revisionBefore: model.revision });
-      }
-    }
+    const leases = [...model.leases.keys()];
+    this.#beginEntry(batch);
+    this.#reportExpiries(leases);
     this.#sessions.expire(this.#now);
-    if (batch?.wallTimeMs) {
-      model.wallTimeMs = batch.wallTimeMs;
-      this.onWallTime(batch.wallTimeMs);
-    }
-    if (batch?.commands.length === 0) this.#expireKeys();
+    const reference = this.#applyToReference();
+    const commands = batch?.commands ?? [];
+    if (batch !== null) this.#expireKeys(reference, 0);
     const results = this.#applyToQueues(entry);
-    for (const [at, command] of batch?.commands.entries() ?? []) {
-      this.#expireKeys();
-      const applied = this.#apply(command, entry.index, results[at]?.result);
+    for (const [at, command] of commands.entries()) {
+      const isExpire = command.request.type === "expire";
+      const before = isExpire ? [...model.leases.keys()] : [];
+      this.#expireKeys(reference, at + 1);
+      const applied = this.#apply(command, {
+        ofQueues: results[at]?.result,
+        ofReference: reference?.outcomeAt(at),
+      });
+      if (this.hasBacklog) this.#expireKeys(reference, at + 1);
+      this.#reportExpiries(before);
       this.onApplied(applied);
     }
+    this.hasBacklog &&= model.hasBacklog;
+    if (!this.hasBacklog) model.hiddenUntilMs = 0;
     const state = this.queues?.store.state;
     const { revision, compactRevision, timeMs } = state ?? model;
     const sessions = this.#sessions.size;
@@ -147,9 +173,53 @@ export class Oracle {
       compactRevision,
       timeMs,
       sessions,
+      hiddenUntilMs: model.hiddenUntilMs,
       isPermitted,
       hash: state?.hash,
     });
+  }
+
+  /** Sets the clocks of the model, which ends leases. `batch` is null in other kinds of entries. */
+  #beginEntry(batch: CommandBatch | null): void {
+    const { model } = this;
+    model.isFull = batch?.isFull ?? false;
+    model.isExpiryPaused = batch?.isExpiryPaused ?? false;
+    if (batch === null) return;
+    if (model.isExpiryPaused) this.#count("paused entries");
+    this.hasBacklog ||= model.isExpiryPaused;
+    // If the clocks are set back, no hidden key returns.
+    const floorMs = model.hidden.length > 0 ? model.hiddenUntilMs : 0;
+    model.tick(batch.timeMs);
+    if (batch.wallTimeMs) {
+      model.wallTimeMs = batch.wallTimeMs;
+      this.onWallTime(batch.wallTimeMs);
+    }
+    if (!this.hasBacklog) return;
+    model.hiddenUntilMs = Math.max(model.wallTimeMs, floorMs);
+    if (model.hasBacklog) this.#count("entries with a backlog");
+  }
+
+  /** Reports each of these leases that has ended. */
+  #reportExpiries(leases: readonly bigint[]): void {
+    const { model } = this;
+    for (const lease of leases) {
+      if (model.leases.has(lease)) continue;
+      if (this.hasBacklog) this.#count("leases ended late");
+      this.onExpiry({ lease, revisionBefore: model.revision });
+    }
+  }
+
+  /** Applies the last committed entry. Null if the models need no reference store for it. */
+  #applyToReference(): ReferenceEntry | null {
+    const isNeeded = this.indexes !== null ||
+      this.hasBacklog && this.queues === null;
+    if (!isNeeded) return null;
+    this.#referenceStore ??= Store.load(new FakeRows(), EMPTY_STATE, LIMITS);
+    return new ReferenceEntry(this.#referenceStore, this.committed);
+  }
+
+  #count(what: string): void {
+    this.counts.set(what, (this.counts.get(what) ?? 0) + 1);
   }
 
   #applyToQueues(entry: Entry): readonly AppliedResult[] {
@@ -160,21 +230,55 @@ export class Oracle {
     );
   }
 
-  #expireKeys(): void {
-    this.model.expireKeys();
-    this.#withIndexes((indexes) => indexes.followTime());
+  /** Deletes expired keys; during a backlog, only before the command at `offset`. */
+  #expireKeys(reference: ReferenceEntry | null, offset: number): void {
+    const { model } = this;
+    if (!this.hasBacklog) return model.expireKeys();
+    const { size } = model.now;
+    reference?.followExpiry(model, offset);
+    if (model.now.size < size) this.#count("late deletes of keys");
   }
 
   /** Returns undefined in a run without indexes. */
-  #withIndexes<T>(use: (indexes: IndexModel) => T): T | undefined {
+  #applyToIndexes(
+    { request }: Command,
+    { ofReference }: Outcomes,
+  ): Result | undefined {
     const { indexes, index } = this;
     if (indexes === null) return undefined;
-    const rule = "indexes follow their model";
-    return following(rule, `at index ${index}`, () => use(indexes));
+    return following(
+      "indexes follow their model",
+      `at index ${index}`,
+      () => indexes.follow(request, ofReference!),
+    );
   }
 
-  #apply(command: Command, index: Index, ofQueues?: Result): Applied {
+  /**
+   * The result of a command that expired keys have kept from running; null for other commands. The
+   * backlogs here are smaller than a batch, so a command may only be repeated after the delete of
+   * the keys in its way, or wait while the clocks are set back.
+   */
+  #delayOf(outcome: ReferenceOutcome | undefined): Result | null {
+    if (!this.hasBacklog || !outcome || !isProvisional(outcome.result)) {
+      return null;
+    }
+    const { result, revision, revisionBefore } = outcome;
+    const { hiddenUntilMs, wallTimeMs } = this.model;
+    must(
+      result === POSTPONED
+        ? revision > revisionBefore
+        : hiddenUntilMs > wallTimeMs,
+      "no small write waits for the backlog",
+      () => `${JSON.stringify(result)} at index ${this.index}`,
+    );
+    this.#count("commands delayed");
+    return result;
+  }
+
+  #apply(command: Command, outcomes: Outcomes): Applied {
     const { writeId, request } = command;
+    const { ofQueues, ofReference } = outcomes;
+    const { index, model } = this;
     const name = `${command.origin} ${command.id}`;
     const earlier = this.#commands.get(name);
     must(
@@ -183,9 +287,8 @@ export class Oracle {
       () => `${request.type} ${name} is at index ${earlier} and ${index}`,
     );
     this.#commands.set(name, index);
-    const known = writeId === null
-      ? null
-      : this.#sessions.admit(writeId, this.#now);
+    const known = (writeId && this.#sessions.admit(writeId, this.#now)) ??
+      this.#delayOf(ofReference);
     if (known !== null) {
       return {
         index,
@@ -195,10 +298,11 @@ export class Oracle {
         isRevision: false,
       };
     }
-    const { model } = this;
     const before = model.revision;
-    const result = ofQueues ??
-      this.#withIndexes((indexes) => indexes.apply(request)) ??
+    if (this.hasBacklog && request.type !== "expire" && model.hasBacklog) {
+      this.#count("commands in a backlog");
+    }
+    const result = ofQueues ?? this.#applyToIndexes(command, outcomes) ??
       model.apply(request, command.caller) as Result;
     if (request.type === "endSessions") {
       for (const client of request.clients) {

@@ -49,6 +49,9 @@ export async function runSeed(
     for (const [what, count] of oracle.indexes?.counts ?? []) {
       cluster.count(`indexes: ${what}`, count);
     }
+    for (const [what, count] of oracle.counts) {
+      cluster.count(`expiry: ${what}`, count);
+    }
     cluster.count("groups");
     cluster.count("leaders", elections.count);
     for (const [outcome, count] of Object.entries(history.counts)) {

@@ -112,6 +112,27 @@ needs(
   },
 );
 
+Deno.test("sim: full disks pause the expiry, and reads hide the expired keys", async () => {
+  const changes = {
+    ...SHORT,
+    clients: 3,
+    groups: 1,
+    isQuiet: true,
+    only: ["fullDisk"],
+  } as const;
+  let missing = [
+    "late deletes of keys",
+    "leases ended late",
+    "reads in a backlog",
+  ];
+  // The plan of the first seed suits this test, which only saves time.
+  for (let seed = 47; missing.length > 0; seed++) {
+    assert(seed < 200, `No run had ${missing}`);
+    const counts = await mustPass(seed, changes);
+    missing = missing.filter((what) => !counts.has(`expiry: ${what}`));
+  }
+});
+
 Deno.test("sim: crashes between the steps of an entry", async () => {
   const changes = { ...SHORT, clients: 4, groups: 1, only: ["crash"] } as const;
   for (

@@ -35,6 +35,7 @@ import {
 } from "../../store/range.ts";
 import type { ListOptions, OperationResult, Result } from "../../store.ts";
 import { modelAtomicWrite } from "./denokv_model.ts";
+import { dueLeases, leasesEndedByEntry } from "./lease_ends.ts";
 import { del, type ModifyOperation, type PutOperation } from "./requests.ts";
 
 export interface ModelEvent {
@@ -100,6 +101,13 @@ export class Model {
   wallTimeMs = 0;
   /** True if the current log entry says that a disk is full, or the quota is used up. */
   isFull = false;
+  /** True if the current log entry says that the disks have no room for deletes. */
+  isExpiryPaused = false;
+  /**
+   * During a backlog of the expiry: no command sees the keys whose TTL has ended by this Unix time,
+   * although these keys stay until {@linkcode deleteExpired}. Otherwise 0.
+   */
+  hiddenUntilMs = 0;
   readonly permissions = new PermissionModel();
 
   readonly catalogue: CatalogueModel;
@@ -126,18 +134,44 @@ export class Model {
     return this.revisions.at(-1)!;
   }
 
-  tick(timeMs: number): void {
-    this.timeMs = this.catalogue.timeMs = Math.max(this.timeMs, timeMs);
-    const due = [...this.leases].filter(([, lease]) =>
-      lease.deadlineMs <= this.timeMs
-    );
-    due.sort(([a, x], [b, y]) =>
-      x.deadlineMs - y.deadlineMs || (a < b ? -1 : 1)
-    );
-    for (const [lease] of due) this.#expiring(() => this.#endLease(lease));
+  /** The keys that commands see. */
+  get alive(): Keys {
+    if (this.hiddenUntilMs === 0) return this.now;
+    return new Map([...this.now].filter(([, entry]) => !this.#isHidden(entry)));
   }
 
-  /** Call before each command, and for a batch without commands. */
+  /** The keys that have expired, and await their delete. */
+  get hidden(): StoredEntry[] {
+    if (this.hiddenUntilMs === 0) return [];
+    return [...this.now.values()].filter((entry) => this.#isHidden(entry));
+  }
+
+  #isHidden({ lease }: StoredEntry): boolean {
+    return deadlineOf(lease) <= this.hiddenUntilMs;
+  }
+
+  /** True if keys or leases have expired, and await their delete. */
+  get hasBacklog(): boolean {
+    return this.hidden.length + dueLeases(this.leases, this.timeMs).length > 0;
+  }
+
+  tick(timeMs: number): void {
+    const { timeMs: lastTimeMs, isExpiryPaused } = this;
+    timeMs = this.timeMs = this.catalogue.timeMs = Math.max(lastTimeMs, timeMs);
+    const entry = { lastTimeMs, timeMs, isExpiryPaused };
+    this.#expireLeases(leasesEndedByEntry(this.leases, entry));
+  }
+
+  #expireLeases(leases: readonly bigint[]): void {
+    for (const lease of leases) this.#expiring(() => this.#endLease(lease));
+  }
+
+  /** Deletes some of the {@linkcode hidden} keys, in one revision. */
+  deleteExpired(entries: readonly StoredEntry[]): void {
+    this.#expiring(() => this.#deleteAll(entries));
+  }
+
+  /** Call before each command, and for a batch without commands, but not during a backlog. */
   expireKeys(): void {
     const due = [...this.now.values()].filter(({ lease }) =>
       deadlineOf(lease) <= this.wallTimeMs
@@ -148,7 +182,7 @@ export class Model {
     due.sort((a, b) =>
       Number(a.lease - b.lease) || written(a.key) - written(b.key)
     );
-    this.#expiring(() => this.#deleteAll(due));
+    this.deleteExpired(due);
   }
 
   /** Returns the expected result. Errors only have a code. */
@@ -215,8 +249,7 @@ export class Model {
         return { type: "revoked", revision: this.revision, deleted };
       }
       case "keepAlive": {
-        const lease = this.leases.get(request.lease);
-        if (lease === undefined) fail("LEASE_NOT_FOUND");
+        const lease = this.#aliveLease(request.lease);
         lease.deadlineMs = this.timeMs + lease.ttlMs;
         return { type: "lease", lease: request.lease, ttlMs: lease.ttlMs };
       }
@@ -232,6 +265,10 @@ export class Model {
         while (this.revision < request.revision) this.revisions.push(this.now);
         return { type: "done" };
       case "expire":
+        if (!this.isExpiryPaused) {
+          this.#expireLeases(dueLeases(this.leases, this.timeMs));
+        }
+        return { type: "done" };
       case "identify":
       case "endSessions": // `tests/sim/oracle.ts` models sessions.
         return { type: "done" };
@@ -254,6 +291,13 @@ export class Model {
     }
   }
 
+  /** A lease that has run out takes no renewal and no key, even if its end is still to come. */
+  #aliveLease(id: bigint): ModelLease {
+    const lease = this.leases.get(id);
+    if (!lease || lease.deadlineMs <= this.timeMs) fail("LEASE_NOT_FOUND");
+    return lease;
+  }
+
   #deleteMatches(range: IndexRange): Result {
     const matches = this.#indexes!.matchesOf(range);
     if (typeof matches === "string") fail(matches);
@@ -268,7 +312,7 @@ export class Model {
     const sinceRevision = request.batch!.sinceRevision || this.revision;
     const rest = inRange(this.now, targetOf(request));
     const gone = rest.splice(0, LIMITS.deleteBatchVisitsMax).filter((entry) =>
-      entry.modRevision <= sinceRevision &&
+      entry.modRevision <= sinceRevision && !this.#isHidden(entry) &&
       deadlineOf(entry.lease) > this.wallTimeMs
     );
     this.#deleteAll(gone);
@@ -290,7 +334,7 @@ export class Model {
 
   #atomicWrite(request: AtomicWriteRequest): Result {
     const outcome = modelAtomicWrite(request, {
-      entries: this.now,
+      entries: this.alive,
       revision: this.revision + 1,
       valueBytesMax: this.#valueBytesMax,
       isFull: this.isFull,
@@ -312,7 +356,7 @@ export class Model {
   /** Runs operations on a copy, which becomes the next revision if anything changed. */
   #run(operations: readonly Operation[]): OperationResult[] {
     const revision = this.revision + 1;
-    const keys = new Map(this.now);
+    const keys = new Map(this.alive);
     const events: ModelEvent[] = [];
     const errors: unknown[] = [];
     const run = (operation: Operation): OperationResult => {
@@ -373,11 +417,15 @@ export class Model {
       fail("UNIQUE_VIOLATION");
     }
     if (errors.length > 0) throw errors[0];
-    if (events.length > 0) {
-      this.revisions.push(keys);
-      this.events.push(...events);
-    }
+    for (const entry of this.hidden) keys.getOrInsert(entry.key, entry);
+    this.#commit({ revision, keys, events });
     return results.map((one) => stamped(one, this.revision));
+  }
+
+  #commit({ keys, events }: Draft): void {
+    if (events.length === 0) return;
+    this.revisions.push(keys);
+    this.events.push(...events);
   }
 
   #write(
@@ -390,9 +438,7 @@ export class Model {
       ? operation.value
       : this.#atomicValue(operation, previous?.value);
     let lease = operation.lease ?? previous?.lease ?? 0n;
-    if (lease !== 0n && !isDeadline(lease) && !this.leases.has(lease)) {
-      fail("LEASE_NOT_FOUND");
-    }
+    if (lease !== 0n && !isDeadline(lease)) this.#aliveLease(lease);
     if (key === "") fail("KEY_EMPTY");
     const { ttlMs } = operation;
     if (ttlMs !== undefined && lease === 0n) {
@@ -493,15 +539,20 @@ export class Model {
   }
 
   #deleteAll(entries: readonly StoredEntry[]): void {
-    this.#run(entries.map(({ key }) => del(key)));
+    const revision = this.revision + 1;
+    const draft = { revision, keys: new Map(this.now), events: [] };
+    for (const { key } of entries) {
+      deleteRange({ type: "delete", key, returnPrevious: false }, draft);
+    }
+    this.#commit(draft);
   }
 
   #isTrue(compare: Compare): boolean {
     const { key: start, end, queried } = compare;
     if (queried !== undefined) return this.#indexes!.isUnchanged(queried);
     const entries = end === undefined
-      ? [this.now.get(start)]
-      : inRange(this.now, { start, end });
+      ? [this.alive.get(start)]
+      : inRange(this.alive, { start, end });
     return entries.length === 0
       ? isTrueFor(compare, undefined)
       : entries.every((entry) => isTrueFor(compare, entry));

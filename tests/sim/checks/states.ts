@@ -92,6 +92,14 @@ export class States {
         `expected ${JSON.stringify(expected)}`,
     );
     must(
+      !expected.hiddenUntilMs ||
+        state.expiredUntilMs === expected.hiddenUntilMs,
+      "reads hide keys by the log's time",
+      () =>
+        `${replica.member} at index ${index} hides until ${state.expiredUntilMs}, ` +
+        `expected ${expected.hiddenUntilMs}`,
+    );
+    must(
       Boolean(users.permissionsOf("r")?.length) === expected.isPermitted,
       "permissions match the model",
       () => `${replica.member} at index ${index}: ${JSON.stringify(expected)}`,

@@ -55,13 +55,6 @@ type Definitions = ReadonlyMap<string, Definition>;
 /** One page of a query, or the code of its error. */
 export type Answer = ResultOf<"query"> | string;
 
-/** The reference store has no sessions, members or catalogue, so it skips these commands. */
-const SKIPPED: readonly Request["type"][] = [
-  "identify",
-  "endSessions",
-  "changeCatalogue",
-];
-
 export class IndexModel implements IndexRules {
   /** The model of the keys. It asks this class about indexes. */
   readonly model: Model = new Model({ indexes: this });
@@ -99,17 +92,28 @@ export class IndexModel implements IndexRules {
 
   /** Applies a command to the store and to the model. Throws if they differ. */
   apply(request: Request): Result {
-    if (SKIPPED.includes(request.type)) {
-      return this.model.apply(request) as Result;
-    }
-    const result = this.#result = this.#applyToStore([request])!;
+    const result = this.#applyToStore([request])!;
+    const { revision } = this.store;
+    const expected = this.follow(request, { result, revision });
+    assertEquals(revision, this.model.revision, request.type);
+    return expected;
+  }
+
+  /**
+   * Like {@linkcode apply}, for a command that the store has applied already. `revision` is the
+   * store's revision after the command.
+   */
+  follow(
+    request: Request,
+    { result, revision }: { result: Result; revision: number },
+  ): Result {
+    this.#result = result;
     const isAboutIndexes = request.type === "createIndexes" ||
       request.type === "dropIndex" || request.type === "advanceIndexes";
     const expected = isAboutIndexes
-      ? this.#followChange(request)
+      ? this.#followChange(request, revision)
       : this.model.apply(request);
     assertEquals(summaryOf(result), summaryOf(expected), request.type);
-    assertEquals(this.store.revision, this.model.revision, request.type);
     if (result.type === "deleteMatches") assertEquals<object>(result, expected);
     if (result.type === "error") this.#count(`errors ${result.code}`);
     return isAboutIndexes ? result : expected as Result;
@@ -143,7 +147,10 @@ export class IndexModel implements IndexRules {
   // ---------------------------------------------------------------- creating and dropping
 
   /** Checks and adopts what a command has done to the indexes. Returns the expected outcome. */
-  #followChange(request: Request): { type: string; code?: string } {
+  #followChange(
+    request: Request,
+    revision: number,
+  ): { type: string; code?: string } {
     const { model, store } = this;
     const before = this.#definitionsAt(model.revision);
     const names = new Set(before.keys());
@@ -157,10 +164,10 @@ export class IndexModel implements IndexRules {
       : [];
     for (const name of created) names.add(name);
     // The command may take a revision, in which no record changes.
-    if (store.revision > model.revision) model.revisions.push(model.now);
+    if (revision > model.revision) model.revisions.push(model.now);
     const after = new Map<string, Definition>();
     for (
-      const { index, state, error } of definitionsIn(store, store.revision)
+      const { index, state, error } of definitionsIn(store, model.revision)
     ) {
       const name = identityOf(index);
       const old = before.get(name);
@@ -186,7 +193,7 @@ export class IndexModel implements IndexRules {
   #checkOutcome(
     { index, state, error }: Pick<api.IndexInfo, "index" | "state" | "error">,
   ): void {
-    const records = this.model.now;
+    const records = this.model.alive;
     if (state === "failed") {
       return assert(isJustified(error!, { index, records }), error!.message);
     }
@@ -237,10 +244,10 @@ export class IndexModel implements IndexRules {
   }
 
   matchesOf(range: api.IndexRange): StoredEntry[] | string {
-    const { revision, now } = this.model;
+    const { revision, alive } = this.model;
     const refusal = this.#refusalOf(range.index, revision);
     if (refusal !== null) return refusal;
-    const rows = this.#select(queryOf(range), now);
+    const rows = this.#select(queryOf(range), alive);
     if (rows.length > 0) this.#count("deletes by a query");
     return rows.map(({ record }) => record);
   }
@@ -253,7 +260,7 @@ export class IndexModel implements IndexRules {
         .map(({ record }) => `${record.key} ${record.modRevision}`).join();
     const holds = definition?.state === "ready" &&
       definition.sinceRevision <= revision &&
-      versionsIn(this.model.at(revision)) === versionsIn(this.model.now);
+      versionsIn(this.model.at(revision)) === versionsIn(this.model.alive);
     this.#count(`comparisons ${holds}`);
     return holds;
   }

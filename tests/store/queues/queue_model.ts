@@ -20,6 +20,7 @@ import {
 import type { Request } from "../../../store/command.ts";
 import { baseOf, KIND } from "../../../store/queues/keys.ts";
 import { FakeRows } from "../fake_rows.ts";
+import { dueLeases, leasesEndedByEntry } from "../lease_ends.ts";
 import { outcome } from "../requests.ts";
 import {
   HandOutModel,
@@ -112,7 +113,7 @@ export class QueueModel {
     count: (what: string): void => this.count(what),
   } satisfies Situation;
   readonly #listeners = new Map<bigint, Listener>();
-  readonly #leases = new Map<bigint, { ttlMs: number; endMs: number }>();
+  readonly #leases = new Map<bigint, { ttlMs: number; deadlineMs: number }>();
   readonly #writes = new Set<string>();
   readonly #messages = new MessageModel(this.#situation);
   readonly #schedule = new ScheduleModel(this.#situation, this.#messages);
@@ -130,14 +131,14 @@ export class QueueModel {
 
   /** Applies an entry to the store and to the model. Throws if they differ. */
   apply(entry: AppliedEntry): Applied {
+    const lastTimeMs = this.store.timeMs;
     const applied = this.store.apply(entry);
     const { timeMs, wallTimeMs: nowMs } = this.store;
     const isFull = entry.batch?.isFull ?? false;
     Object.assign(this.#situation, { nowMs, isFull });
-    const ended = [...this.#leases]
-      .filter(([, { endMs }]) => endMs <= timeMs)
-      .sort(([a, x], [b, y]) => x.endMs - y.endMs || Number(a - b));
-    for (const [lease] of ended) this.#endLease(lease);
+    const isExpiryPaused = entry.batch?.isExpiryPaused ?? false;
+    const times = { lastTimeMs, timeMs, isExpiryPaused };
+    this.#endLeases(leasesEndedByEntry(this.#leases, times));
     if (entry.batch !== null) {
       this.#messages.passTime();
       this.#schedule.passTime();
@@ -148,6 +149,11 @@ export class QueueModel {
       const name = `${id?.client} ${id?.sequence}`;
       if (result.type === "error" && NOT_APPLIED.includes(result.code)) {
         continue;
+      }
+      if (request.type === "expire" && !isExpiryPaused) {
+        const late = dueLeases(this.#leases, timeMs);
+        if (late.length > 0) this.count("leases ended late");
+        this.#endLeases(late);
       }
       if (id !== null && this.#writes.has(name)) continue;
       this.#writes.add(name);
@@ -346,10 +352,13 @@ export class QueueModel {
 
   #listen(request: api.ListenRequest, stream: number, result: Result): void {
     const { lease, concurrency, prefetch = 0 } = request;
+    const { timeMs } = this.store;
     const ttlMs = this.#leases.get(lease)?.ttlMs ?? request.ttlMs;
-    assertEquals(result.type, ttlMs === 0 ? "error" : "done");
-    if (ttlMs === 0) return;
-    this.#leases.set(lease, { ttlMs, endMs: this.store.timeMs + ttlMs });
+    const isRefused = ttlMs === 0 ||
+      dueLeases(this.#leases, timeMs).includes(lease);
+    assertEquals(result.type, isRefused ? "error" : "done");
+    if (isRefused) return;
+    this.#leases.set(lease, { ttlMs, deadlineMs: timeMs + ttlMs });
     this.#setListener(lease, { concurrency, prefetch, stream });
   }
 
@@ -385,6 +394,10 @@ export class QueueModel {
     if (leave) this.#listeners.delete(lease);
     else this.#setListener(lease, { concurrency: 0, prefetch: 0, stream });
     return released.length;
+  }
+
+  #endLeases(leases: readonly bigint[]): void {
+    for (const lease of leases) this.#endLease(lease);
   }
 
   #endLease(lease: bigint): void {

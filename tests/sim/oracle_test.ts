@@ -1,0 +1,151 @@
+/**
+ * In a simulated cluster, the leader ends a backlog of the expiry so soon that few writes meet an
+ * expired key. This test makes logs in which most writes do, and compares the oracle with a store.
+ *
+ * @module
+ */
+
+import { assert, assertEquals } from "@std/assert";
+import { LIMITS } from "../../base/limits.ts";
+import { toAppliedEntry } from "../../cluster/disk/applied_entry.ts";
+import { EMPTY_STATE, type Result, Store } from "../../store.ts";
+import { TRUSTED } from "../../store/caller.ts";
+import {
+  encodeCommand,
+  encodeCommandBatch,
+  type Request,
+} from "../../store/command.ts";
+import { View } from "../../store/reads/view.ts";
+import { SEED } from "../harness/seed.ts";
+import { FakeRows } from "../store/fake_rows.ts";
+import { answerOf } from "../store/indexes/index_model.ts";
+import { IndexWorker } from "../store/indexes/index_worker.ts";
+import { delBatch, put } from "../store/requests.ts";
+import { isSameEntry, listAll } from "./checks/states.ts";
+import { anyWrite } from "./denokv_writes.ts";
+import { isSameResult } from "./history.ts";
+import { type Applied, Oracle } from "./oracle.ts";
+import { Random } from "./random.ts";
+
+const ENTRIES = 300;
+
+class Run {
+  readonly oracle = new Oracle({ hasIndexes: true });
+  readonly #store = Store.load(new FakeRows(), EMPTY_STATE, LIMITS);
+  readonly #random: Random;
+  readonly #worker: IndexWorker;
+  #timeMs = 0;
+  #wallTimeMs = 1_000_000;
+  #commands = 0;
+
+  constructor(seed: number) {
+    this.#random = new Random(seed, "backlogs");
+    this.#worker = new IndexWorker(this.#random);
+  }
+
+  step(): void {
+    const random = this.#random;
+    const isExpiryPaused = random.chance(200);
+    const elapsedMs = random.below(isExpiryPaused ? 1000 : 50);
+    this.#timeMs += elapsedMs;
+    this.#wallTimeMs += random.chance(20) ? -500 : elapsedMs;
+    // Without room for deletes, the leader refuses all writes.
+    const requests = Array.from(
+      { length: random.below(4) },
+      () => isExpiryPaused ? this.#withoutWrite() : this.#request(),
+    );
+    this.#apply(requests, isExpiryPaused);
+    this.#query();
+  }
+
+  #withoutWrite(): Request {
+    const random = this.#random;
+    if (random.chance(200)) return { type: "expire" };
+    return { type: "keepAlive", lease: BigInt(random.between(1, 3)) };
+  }
+
+  #request(): Request {
+    const random = this.#random;
+    const lease = BigInt(random.between(1, 3));
+    const ttlMs = random.between(1, 1000);
+    const request = this.#worker.nextWrite(this.oracle.model.now, lease);
+    switch (random.below(12)) {
+      case 0:
+        return this.#withoutWrite();
+      case 1:
+        return random.chance(800)
+          ? { type: "grant", lease, ttlMs }
+          : { type: "revoke", lease };
+      case 2:
+        return anyWrite(random, this.#wallTimeMs - 1000);
+      case 3:
+        return { type: "advanceIndexes" };
+      case 4:
+        return random.chance(200)
+          ? delBatch({ start: "u/1", end: "u/3" })
+          : { ...put(`u/${random.below(5)}`), ttlMs };
+      default:
+        return request.type === "put" && request.lease === 0n
+          ? { ...request, ttlMs }
+          : request;
+    }
+  }
+
+  #apply(requests: readonly Request[], isExpiryPaused: boolean): void {
+    const { oracle } = this;
+    const commands = requests.map((request) => {
+      const id = ++this.#commands;
+      const caller = TRUSTED;
+      return encodeCommand({ origin: 1, id, caller, writeId: null, request });
+    });
+    const stamp = { wallTimeMs: this.#wallTimeMs, isExpiryPaused };
+    const data = encodeCommandBatch(this.#timeMs, commands, stamp);
+    const index = oracle.index + 1;
+    const entry = { index, term: 1, type: "batch", data } as const;
+    const expected: Applied[] = [];
+    oracle.onApplied = (applied) => expected.push(applied);
+    oracle.commit(entry);
+    const { results } = this.#store.apply(toAppliedEntry(entry));
+    for (const [at, { result }] of results.entries()) {
+      assertSameResult(result, expected[at]!);
+    }
+    assertEquals(this.#store.revision, oracle.revision, `at index ${index}`);
+    const range = { start: "", end: null };
+    const entries = listAll(this.#store, { range, revision: 0 });
+    const { now } = oracle.model;
+    assertEquals(entries.map(({ key }) => key), [...now.keys()].sort());
+    assert(entries.every((entry) => isSameEntry(entry, now.get(entry.key)!)));
+    oracle.indexes!.checkStore(this.#store);
+  }
+
+  /** The worker's later transactions compare with the answer. */
+  #query(): void {
+    const { model, indexes } = this.oracle;
+    if (model.hidden.length > 0) return;
+    const request = this.#worker.nextQuery();
+    const answer = answerOf(request, new View(() => this.#store));
+    indexes!.checkAnswer(request, { answer, revision: model.revision });
+    this.#worker.answered(request, answer);
+  }
+}
+
+function assertSameResult(result: Result, expected: Applied): void {
+  if (isSameResult(expected, result)) return;
+  assertEquals(result, expected.result, `at index ${expected.index}`);
+}
+
+Deno.test("oracle: after a pause of the expiry, no command sees an expired key or lease", () => {
+  const counted = new Set<string>();
+  for (let seed = SEED; seed < SEED + 3; seed++) {
+    const run = new Run(seed);
+    try {
+      for (let count = 0; count < ENTRIES; count++) run.step();
+    } catch (cause) {
+      throw new Error(`With SEED=${seed}`, { cause });
+    }
+    for (const what of run.oracle.counts.keys()) counted.add(what);
+  }
+  for (const what of ["commands in a backlog", "leases ended late"]) {
+    assert(counted.has(what), what);
+  }
+});
