@@ -246,7 +246,7 @@ export class Store {
     const users = this.users = new Users(base);
     const catalogue = this.catalogue = new Catalogue(base);
     const expired = new ExpiredKeys({ mvcc, state });
-    const core = { ...base, mvcc, budget, expired };
+    const core = { ...base, mvcc, budget, expired, ownership };
     const parts = {
       ...core,
       ...loadIndexes(core),
@@ -256,7 +256,6 @@ export class Store {
       users,
       catalogue,
       messageIndex,
-      ownership,
     };
     const keys = new Keys(parts);
     const queues = new Queues({ ...parts, keys }, options.messageObserver);

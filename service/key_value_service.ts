@@ -99,6 +99,7 @@ interface ServedReplica extends ParallelReader {
     | "state"
     | "restore"
     | "eventHistory"
+    | "metrics"
   >;
   readonly configuration: Configuration;
   readonly watchers: Pick<Watchers, "add">;
@@ -444,6 +445,12 @@ export class KeyValueService {
     }
     await this.admission.checkRestore(step.id, options);
     await this.write(request, options);
+  }
+
+  /** How far this replica is with a restore. */
+  get restoreProgress(): { lacksEntries: boolean; keys: number } {
+    const { restore, metrics } = this.#group.store;
+    return { lacksEntries: restore?.entryCursor !== null, keys: metrics.keys };
   }
 
   // ---------------------------------------------------------------- watches

@@ -40,8 +40,8 @@ export function* deleteBatch(
   { skips, firstRevision, deleteId }: BatchOptions = {},
 ): Steps<Batch> {
   const revision = mvcc.revision + 1;
-  // Each deleted key or index entry takes one row.
-  const endPosition = mvcc.nextPosition + limits.queryDeleteBatchKeys;
+  // Each deleted key or index entry takes one version.
+  const versionsMax = mvcc.writtenVersions + limits.queryDeleteBatchKeys;
   let deleted = 0;
   let visited = 0;
   let bytes = 0;
@@ -49,7 +49,7 @@ export function* deleteBatch(
   for (const record of records) {
     while (!keys.pace.take()) yield;
     if (record === null) continue;
-    const isFull = mvcc.nextPosition >= endPosition ||
+    const isFull = mvcc.writtenVersions >= versionsMax ||
       bytes >= limits.queryDeleteBatchBytes || roomBytes <= 0 ||
       ++visited > limits.deleteBatchVisitsMax;
     if (isFull) return { deleted, next: record.key };

@@ -22,7 +22,7 @@ const PLAIN_BOOKKEEPING = [bookkeepingKey("lock", ""), MIGRATIONS];
 
 type IndexParts = Pick<
   StoreParts,
-  "indexDefinitions" | "indexLifecycle" | "mvcc"
+  "indexLifecycle" | "mvcc"
 >;
 type QueueParts = Pick<StoreParts, "messageIndex" | "queues" | "keys">;
 type LeaseParts = Pick<StoreParts, "leases" | "state">;
@@ -38,21 +38,13 @@ export function kindsOf(
 }
 
 function indexKind(
-  { indexDefinitions, indexLifecycle, mvcc }: IndexParts,
+  { indexLifecycle, mvcc }: IndexParts,
 ): StateKind {
   return {
     quotaKeys: () => 0,
     dueLogMs: () => Infinity,
     dueWallMs: () => Infinity,
-    /** Drops a foreign index, or deletes entries of a dropped index. */
-    *trim(isOwned) {
-      const foreign = indexDefinitions.all()
-        .find(({ index }) => !isOwned(index.prefix));
-      if (foreign !== undefined) yield* indexLifecycle.drop(foreign);
-      else if (!indexLifecycle.hasDiscarded) return null;
-      else yield* indexLifecycle.advance({ isFull: true });
-      return "";
-    },
+    trim: (isOwned, cursor) => indexLifecycle.trim(isOwned, cursor),
     erase: {
       phase: "indexes",
       step: (prefix) => eraseIndexes(prefix, { mvcc, indexLifecycle }),

@@ -171,6 +171,8 @@ export interface MvccNeeds {
 export class Mvcc {
   /** The size of the rows that this object has changed. Differences are equal on all replicas. */
   writtenBytes = 0;
+  /** The number of versions that this object has written, with or without rows. Likewise. */
+  writtenVersions = 0;
   readonly timer: StepTimer;
   readonly #rows: MvccNeeds["rows"];
   readonly #state: MvccNeeds["state"];
@@ -300,12 +302,7 @@ export class Mvcc {
    */
   change(change: KeyChange): WatchEvent {
     const { type, key, value, revision } = change;
-    assert(
-      revision === this.#state.revision ||
-        revision === this.#state.revision + 1,
-      () =>
-        `Change at revision ${revision}, but the store is at revision ${this.#state.revision}`,
-    );
+    this.#countChange(revision, key.length + value.length);
     const { record } = change;
     const old = ifPut(record);
     const put = type === "put";
@@ -327,12 +324,10 @@ export class Mvcc {
       lease,
       value,
     };
-    this.writtenBytes += ROW_OVERHEAD_BYTES + key.length + value.length;
     const { deleteId } = change;
     this.#rows.appendVersion(deleteId ? { ...row, deleteId } : row);
     this.#index.append(recordOf(row, value.length), record);
     this.#state.position = position;
-    this.#state.revision = revision;
     const event = {
       type,
       key,
@@ -345,6 +340,26 @@ export class Mvcc {
       previous: null,
     };
     return change.isExpired ? { ...event, isExpired: true } : event;
+  }
+
+  /** Like {@linkcode change}, but writes no row: see `KeyIndex.changeEntry`. */
+  changeEntry(key: Key, change: { exists: boolean; revision: number }): void {
+    this.#countChange(change.revision, key.length);
+    this.#index.changeEntry(key, change);
+  }
+
+  #countChange(revision: number, bytes: number): void {
+    const state = this.#state;
+    // `assert` with a condition would allocate a closure for every version.
+    if (revision !== state.revision && revision !== state.revision + 1) {
+      assert(
+        false,
+        `Change at revision ${revision}, but the store is at revision ${state.revision}`,
+      );
+    }
+    state.revision = revision;
+    this.writtenBytes += ROW_OVERHEAD_BYTES + bytes;
+    this.writtenVersions++;
   }
 
   /**

@@ -134,8 +134,7 @@ export class Ownership {
 
   /** Like {@linkcode currentFilter}, for all revisions: the history keeps trimmed keys. */
   get historyFilter(): KeyFilter | null {
-    const { shard } = this;
-    return shard && filterOf(shard.range);
+    return filterOf(this.shard?.range);
   }
 
   /** False for a lease whose shard key a split has given to another shard. */
@@ -312,8 +311,8 @@ function isInEveryShard(key: Key): boolean {
 }
 
 /** Null for a range that was never split, because such a shard has only its own keys. */
-function filterOf(range: ShardRange): KeyFilter | null {
-  if (widthOf(range) === INITIAL_WIDTH) return null;
+export function filterOf(range: ShardRange | undefined): KeyFilter | null {
+  if (range === undefined || widthOf(range) === INITIAL_WIDTH) return null;
   return (key) =>
     contains(range, positionOfLatin1(key, range.base)) || isInEveryShard(key);
 }

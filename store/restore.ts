@@ -1,7 +1,8 @@
 /**
  * Restores a backup into a group. `dkv restore` sends the backup through the log as "restore
  * steps": `begin`, many `load` steps with blocks of versions (`restore_block.ts`), with messages
- * (`restore_messages.ts`) or with leases, and `commit`. Clients can't use a database from `begin`
+ * (`restore_messages.ts`) or with leases, and `commit`. After the versions, further `load` steps
+ * derive the entries of indexes (`indexes/derivation.ts`). Clients can't use a database from `begin`
  * until `commit`, so they see all of it or nothing.
  *
  * ```text
@@ -22,8 +23,9 @@ import { hasCode } from "../base/errors.ts";
 import type { Steps } from "../base/scheduler.ts";
 import { WORK } from "../base/work.ts";
 import { type Catalogue, DEFAULT } from "./catalogue.ts";
+import { Derivation, type DerivationNeeds } from "./indexes/derivation.ts";
+import { isEntryKey } from "./indexes/layout.ts";
 import type { KeyRecord } from "./key_index/key_index.ts";
-import type { Pace } from "./pace.ts";
 import type { Key } from "./range.ts";
 import type { StateKind } from "./state_kind.ts";
 import { malformedRestore, placeBlocks } from "./restore_block.ts";
@@ -38,9 +40,8 @@ import {
   type StoreState,
   type VersionView,
 } from "./rows.ts";
-import type { Digest } from "./digest.ts";
 import type { Mutable } from "../base/protobuf.ts";
-import { type Mvcc, recordOf } from "./mvcc.ts";
+import { recordOf } from "./mvcc.ts";
 import type { Compactor } from "./compactor.ts";
 import type { Leases } from "./leases.ts";
 import type { Users } from "./users.ts";
@@ -48,17 +49,11 @@ import type { Users } from "./users.ts";
 export type StepOf<Type> = Extract<RestoreStep, { type: Type }>;
 
 /** What {@linkcode Restore} needs from the store. */
-export interface RestoreNeeds {
+export interface RestoreNeeds extends DerivationNeeds {
   readonly rows: Pick<Rows, "clearKeys" | "appendBlocks">;
-  readonly digest: Digest;
-  readonly pace: Pick<Pace, "meter">;
   readonly state:
     & Mutable<Pick<StoreState, "restore" | "sequence">>
     & Pick<StoreState, "appliedIndex">;
-  readonly mvcc: Pick<
-    Mvcc,
-    "revision" | "compactRevision" | "nextPosition" | "size" | "record" | "load"
-  >;
   readonly messageIndex: Pick<
     MessageIndex,
     "heads" | "add" | "nextSequence"
@@ -116,6 +111,8 @@ export function changesCluster(step: RestoreStep): boolean {
 
 export class Restore {
   readonly #store: RestoreNeeds;
+  /** Kept from one step to the next, because it decodes all definitions. */
+  #derivation: Derivation | null = null;
 
   constructor(store: RestoreNeeds) {
     this.#store = store;
@@ -241,6 +238,7 @@ export class Restore {
       ? this.#store.state.appliedIndex + 1
       : this.state?.replacedIndex ?? 0;
     rows.clearKeys();
+    this.#derivation = null;
     for (const kind of kinds) kind.clear(revision);
     digest.tag("restoreBegin");
     digest.number(revision);
@@ -272,6 +270,9 @@ export class Restore {
     if (step.value.length > 0 && leases.next !== undefined) {
       return malformed("keys follow leases");
     }
+    if (step.value.length > 0 && state.entryCursor !== undefined) {
+      return malformed("keys follow the entries of indexes");
+    }
     digest.tag("restoreLoad");
     digest.bytes(step.value);
     let error = yield* this.#install(step.value, state);
@@ -281,8 +282,18 @@ export class Restore {
       error ??= yield* this.#loadLease(lease, timeMs);
     }
     if (error !== null) return error;
+    if (step.derivesEntries) yield* this.#deriveEntries();
     this.#store.state.restore = { ...this.state!, blocks: state.blocks + 1 };
     return DONE;
+  }
+
+  *#deriveEntries(): Steps<void> {
+    const { entryCursor: start = "" } = this.state!;
+    if (start === null) return;
+    this.#derivation ??= new Derivation(this.#store);
+    const entryCursor = yield* this.#derivation.step(start);
+    if (entryCursor === null) this.#derivation = null;
+    this.#store.state.restore = { ...this.state!, entryCursor };
   }
 
   *#loadLease(
@@ -313,7 +324,11 @@ export class Restore {
         throw outOfOrder(revision);
       }
       lastRevision = revision;
-      records.push(recordOf(row, row.valueBytes));
+      const record = recordOf(row, row.valueBytes);
+      if (isEntryKey(record.key)) {
+        throw malformedRestore("it has a row for the entry of an index");
+      }
+      records.push(record);
     };
     const position = mvcc.nextPosition;
     try {
@@ -382,6 +397,9 @@ export class Restore {
     if (state !== null && state.blocks !== blocks) {
       return malformed(`${state.blocks} of ${blocks} blocks were loaded`);
     }
+    const lacksEntries = state !== null && state.entryCursor !== null &&
+      new Derivation(this.#store).isNeeded;
+    if (lacksEntries) return malformed("the entries of indexes are missing");
     const orphans = state === null ? 0 : leases.countKeys() - state.leasedKeys;
     if (orphans > 0) {
       return malformed(`the leases of ${orphans} keys are missing`);

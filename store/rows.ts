@@ -409,6 +409,11 @@ export interface RestoreState {
    * they outnumber the existing keys, the restore compacts.
    */
   readonly obsoleteRows: number;
+  /**
+   * The record at which the derivation of index entries goes on; null after its last step. Absent
+   * before its first step.
+   */
+  readonly entryCursor?: Key | null;
   /** The number of keys whose leases have been loaded. Leases come after all keys. */
   readonly leasedKeys: number;
 }

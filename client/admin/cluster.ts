@@ -206,14 +206,14 @@ export class ClusterAdmin {
    *
    * @internal
    */
-  async restoreStep(
+  restoreStep(
     step: Uint8Array,
     { isNumbered, firstAttemptMs }: {
       isNumbered: boolean;
       firstAttemptMs: number;
     },
-  ): Promise<void> {
-    await this.#endpoints.call(KEY_VALUE_RESTORE, { step }, {
+  ): Promise<{ lacksEntries: boolean; keys: number }> {
+    return this.#endpoints.call(KEY_VALUE_RESTORE, { step }, {
       write: !isNumbered,
       firstAttemptMs,
     });

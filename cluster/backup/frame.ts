@@ -44,10 +44,12 @@ import type { Contents } from "../../store/key_index/key_census.ts";
 import type { PastSplit } from "../../store/rows.ts";
 
 /**
- * The format that this release writes and reads. Every later format must keep the magic text, the
+ * The format that this release writes. Every later format must keep the magic text, the
  * header frame and its field `format`, so that older releases can say why they can't read a backup.
  */
-export const FORMAT = 3;
+export const FORMAT = 4;
+/** The oldest format that this release reads. It also has rows for the entries of indexes. */
+export const FORMAT_MIN = 3;
 export const MAGIC: Uint8Array = new TextEncoder().encode("dkv backup\n");
 export const PREFIX_BYTES = 13;
 const CHUNK_BYTES = 1024 * 1024;

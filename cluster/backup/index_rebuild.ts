@@ -2,7 +2,8 @@
  * Builds the key index of a damaged replica anew, from its rows, so that a backup of stopped nodes
  * can replay the log and save the keys.
  *
- * The rows have everything but the renewals of TTLs. A renewal comes from the old index if its page
+ * The entries of secondary indexes are derived from their records. Apart from these entries, the
+ * rows have everything but the renewals of TTLs. A renewal comes from the old index if its page
  * is intact, and otherwise from the timeline, which reaches back as far as the history. The old
  * manifest has a sum of all keys with their deadlines, which can prove that nothing is missing.
  *
@@ -18,6 +19,9 @@ import {
   leaseOfDeadline,
   renewedPosition,
 } from "../../proto/formats/deadline.ts";
+import { Digest } from "../../store/digest.ts";
+import { Derivation } from "../../store/indexes/derivation.ts";
+import { ALL_DISCARDED, definitionsRange } from "../../store/indexes/layout.ts";
 import {
   KeyIndex,
   type KeyRecord,
@@ -25,7 +29,10 @@ import {
   savedSummary,
 } from "../../store/key_index/key_index.ts";
 import type { PageRows } from "../../store/lsm/page_file.ts";
-import { recordOf } from "../../store/mvcc.ts";
+import { Mvcc, recordOf } from "../../store/mvcc.ts";
+import { filterOf } from "../../store/ownership.ts";
+import { Pace } from "../../store/pace.ts";
+import type { Key } from "../../store/range.ts";
 import { EMPTY_STATE, type StoreState } from "../../store/rows.ts";
 import type { SqliteRows } from "../disk/sqlite.ts";
 import { decodeEvents } from "../disk/timeline_block.ts";
@@ -38,6 +45,11 @@ export interface RebuildOutcome {
   readonly loss: string | null;
   /** True if replaced versions may lack renewals. That only matters if an undo brings them back. */
   readonly isHistoryDoubtful: boolean;
+  /**
+   * True if the old index had entries that no record explains, such as the rest of a dropped index.
+   * Their delete takes revisions, so a replay of the log may give later writes other revisions.
+   */
+  readonly lacksEntries: boolean;
 }
 
 /**
@@ -50,9 +62,11 @@ export function rebuildKeyIndex(
   rows: SqliteRows,
   damaged: PageRows,
 ): RebuildOutcome {
-  const { existing, replaced } = new Rebuild(rows, damaged).run();
+  const rebuild = new Rebuild(rows, damaged);
+  const { existing, replaced } = rebuild.run();
   const loss = lossOf(rows, { damaged, doubtfulKeys: existing });
-  return { loss, isHistoryDoubtful: replaced > 0 };
+  const { lacksEntries } = rebuild;
+  return { loss, isHistoryDoubtful: replaced > 0, lacksEntries };
 }
 
 function lossOf(
@@ -62,10 +76,10 @@ function lossOf(
   const written = unlessDamaged(() => savedSummary(damaged));
   const found = savedSummary(rows.pages);
   if (written !== null) {
-    if (written.keys !== found.keys) {
+    if (written.count !== found.count) {
       return `its rows have ${
-        counted(found.keys, "key")
-      } instead of ${written.keys}`;
+        counted(found.count, "key")
+      } instead of ${written.count}`;
     }
     if (written.sum === found.sum) return null;
     if (doubtfulKeys === 0) {
@@ -80,6 +94,7 @@ function lossOf(
 
 class Rebuild {
   readonly #rows: SqliteRows;
+  readonly #state: StoreState;
   readonly #index: KeyIndex;
   /** Null if the manifest or the log of the old renewals is damaged. */
   readonly #oldRenewals: KeyIndex["renewed"] | null;
@@ -90,6 +105,7 @@ class Rebuild {
 
   constructor(rows: SqliteRows, damaged: PageRows) {
     this.#rows = rows;
+    this.#state = rows.saved<StoreState>("store") ?? EMPTY_STATE;
     this.#index = allSteps(KeyIndex.open(rows.pages));
     this.#oldRenewals = unlessDamaged(() => savedRenewals(damaged));
   }
@@ -114,8 +130,33 @@ class Rebuild {
       }
       this.#limitMemory();
     }
+    if (!this.#state.restore?.isLoading) this.#deriveEntries();
     this.#commit();
     return doubtful;
+  }
+
+  /** See {@linkcode RebuildOutcome.lacksEntries}. Call it after {@linkcode run}. */
+  get lacksEntries(): boolean {
+    const { restore, shard } = this.#state;
+    if (restore?.isLoading) return restore.entryCursor !== undefined;
+    const isTrimming = (shard?.trimCursor ?? null) !== null;
+    return this.#index.count(ALL_DISCARDED) > 0 ||
+      isTrimming && this.#index.count(definitionsRange("")) > 0;
+  }
+
+  #deriveEntries(): void {
+    const rows = this.#rows;
+    const { timer } = rows.pages;
+    const state = { ...this.#state };
+    const derivation = new Derivation({
+      mvcc: new Mvcc({ rows, state, index: this.#index, timer }),
+      digest: new Digest(0),
+      pace: new Pace(),
+      ownership: { historyFilter: filterOf(state.shard?.range) },
+    });
+    for (let start: Key | null = ""; start !== null; this.#limitMemory()) {
+      start = allSteps(derivation.step(start));
+    }
   }
 
   /**
@@ -134,9 +175,8 @@ class Rebuild {
   /** Gives the new index the renewals in the timeline, and finds out what the timeline covers. */
   #readTimeline(): void {
     const rows = this.#rows;
-    const state = rows.saved<StoreState>("store") ?? EMPTY_STATE;
     let hasRenewals = false;
-    for (let after = 0; after < state.appliedIndex;) {
+    for (let after = 0; after < this.#state.appliedIndex;) {
       const block = rows.timelineAfter(after);
       if (block?.afterIndex !== after) {
         this.#coveredPosition = Infinity;

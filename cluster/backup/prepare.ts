@@ -11,6 +11,7 @@
 
 import { NO_BYTES } from "../../base/protobuf.ts";
 import { BLOCK_BYTES, VersionCursor } from "../../store/block_meta.ts";
+import { isEntryKey } from "../../store/indexes/layout.ts";
 import type { VersionBlock, VersionRow } from "../../store/rows.ts";
 import { blocksOf } from "../disk/version_block.ts";
 import type { BackupGroup, BackupVersion } from "./backup.ts";
@@ -43,15 +44,23 @@ export async function* preparedBlocks(
   for await (const page of group.blocks()) {
     let bytes = 0;
     for (const { meta, values } of page) bytes += meta.length + values.length;
-    yield bytes >= KEPT_BYTES_MIN * page.length
+    yield bytes >= KEPT_BYTES_MIN * page.length && !page.some(hasEntries)
       ? page.map(counted)
       : pack(page.flatMap((block) => block.versions()));
   }
 }
 
-/** Packs versions into as few blocks as their sizes allow. */
+/** True if a block has rows for the entries of indexes, as in the oldest format of backups. */
+function hasEntries({ meta }: VersionBlock): boolean {
+  for (const row = new VersionCursor(0, meta); row.next();) {
+    if (isEntryKey(row.key)) return true;
+  }
+  return false;
+}
+
+/** Packs versions into as few blocks as their sizes allow. The store derives entries by itself. */
 export function pack(versions: readonly BackupVersion[]): PreparedBlock[] {
-  return blocksOf(versions.map(rowOf))
+  return blocksOf(versions.filter(({ key }) => !isEntryKey(key)).map(rowOf))
     .map(([, , , meta, values]) => counted({ meta, values }));
 }
 

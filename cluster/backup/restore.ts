@@ -29,14 +29,21 @@ import {
   settingBytes,
 } from "./backup.ts";
 import { type PreparedBlock, preparedBlocks } from "./prepare.ts";
-import { RenamedRecords } from "./renamed_records.ts";
 import { isWithin, type Key } from "../../store/range.ts";
 import { INDEX_KEYS } from "../../store/indexes/layout.ts";
+
+/** How far a group is after a step. */
+export interface GroupProgress {
+  /** True until the group has derived all entries of its indexes. */
+  readonly lacksEntries: boolean;
+  /** The number of keys that the group has, with these entries. */
+  readonly keys: number;
+}
 
 /** The connection to one group. */
 export interface GroupConnection extends AsyncDisposable {
   /** Resolves when the group has applied the step. Retries while a node or a leader is missing. */
-  send(step: RestoreStep): Promise<void>;
+  send(step: RestoreStep): Promise<GroupProgress>;
 }
 
 export interface RestoreOptions {
@@ -49,7 +56,7 @@ export interface RestoreOptions {
   readonly enablesAuthentication: boolean;
   /**
    * Called once the databases are hidden, with 0, and then with the number of versions in each
-   * block.
+   * block, and of the entries that each step has derived.
    */
   readonly onProgress: (versions: number) => void;
   /** Called before the last step, which shows the databases. */
@@ -139,13 +146,11 @@ function withSwappedKeys(
     ...group,
     blocks: null,
     async *versions() {
-      const records = new RenamedRecords();
       for await (const page of group.versions()) {
-        yield page.map((version) => {
-          const key = swappedKey(version.key, names);
-          records.check(version, key !== version.key);
-          return { ...version, key };
-        });
+        yield page.map((version) => ({
+          ...version,
+          key: swappedKey(version.key, names),
+        }));
       }
     },
     async *messages() {
@@ -193,9 +198,11 @@ export async function restoreBackup(
     await using to = await connect(shard.name);
     await to.send({ type: "begin", id, revision, databases: [] });
     await load(shard, { to, id, onProgress, contents: dataBlocks });
+    await deriveEntries(shard, { to, id, onProgress });
   });
   if (main) {
     await load(main, { to: cluster, id, onProgress, contents: dataBlocks });
+    await deriveEntries(main, { to: cluster, id, onProgress });
   }
   // Load the leases last. A lease begins to run out when it is loaded, and its client can't renew
   // it until the restore is complete.
@@ -254,6 +261,26 @@ type Blocks = AsyncGenerator<
   Pick<StepOf<"load">, "value" | "messages" | "leases"> & { versions: number }
 >;
 
+/** Where the steps for one group go. */
+interface Destination extends Pick<RestoreOptions, "onProgress"> {
+  readonly to: GroupConnection;
+  readonly id: string;
+}
+
+/** Has a group derive the entries of its indexes, which no backup has. */
+async function deriveEntries(
+  target: { blocks: number },
+  { to, id, onProgress }: Destination,
+): Promise<void> {
+  const empty = { value: NO_BYTES, messages: [], leases: [] };
+  const step = { type: "load", id, ...empty, derivesEntries: true } as const;
+  for (let last: GroupProgress | undefined; last?.lacksEntries ?? true;) {
+    const next = await to.send({ ...step, block: target.blocks++ });
+    onProgress(next.keys - (last ?? next).keys);
+    last = next;
+  }
+}
+
 /**
  * Sends the blocks that `contents` yields for a group, with a few in flight at a time.
  * `target.blocks` numbers them, and continues across calls.
@@ -261,8 +288,8 @@ type Blocks = AsyncGenerator<
 async function load(
   target: { readonly group: BackupGroup; blocks: number },
   { to, id, onProgress, contents }:
-    & { to: GroupConnection; id: string; contents(group: BackupGroup): Blocks }
-    & Pick<RestoreOptions, "onProgress">,
+    & Destination
+    & { contents(group: BackupGroup): Blocks },
 ): Promise<void> {
   const inFlight: { loaded: Promise<void>; send(): Promise<void> }[] = [];
   const awaitOldest = async () => {

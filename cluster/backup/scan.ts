@@ -11,6 +11,7 @@ import { packedBlocks } from "../disk/version_block.ts";
 import {
   type Descriptions,
   FORMAT,
+  FORMAT_MIN,
   FrameReader,
   type FrameType,
   type Header,
@@ -161,8 +162,8 @@ async function readHeader(reader: FrameReader) {
   const { type, prefix, body } = await reader.frame();
   if (type !== "header") throw reader.damaged("its header is missing");
   const header = parse<Header>(body, reader);
-  if (header.format === FORMAT) return { header, prefix, body };
-  if (header.format < FORMAT) throw oldBackup(path);
+  if (header.format < FORMAT_MIN) throw oldBackup(path);
+  if (header.format <= FORMAT) return { header, prefix, body };
   throw new DkvError(
     "FORMAT_UNSUPPORTED",
     `${path} has format ${header.format}, and this version of dkv reads format ${FORMAT}. ` +

@@ -26,7 +26,7 @@ import { DEFAULT, type GroupId } from "../../store/catalogue.ts";
 import type { InitialShard } from "../../store/ownership.ts";
 import { toAppliedEntry } from "../disk/applied_entry.ts";
 import { copyWithoutKeyIndex } from "../disk/row_copy.ts";
-import { KeyIndex } from "../../store/key_index/key_index.ts";
+import { KeyIndex, savedSummary } from "../../store/key_index/key_index.ts";
 import { rebuildKeyIndex } from "./index_rebuild.ts";
 
 /** Few, because each key may have megabytes. */
@@ -155,6 +155,14 @@ export class StoppedNode implements Disposable {
     let { loss } = rebuilt;
     if (rebuilt.isHistoryDoubtful && replaysUndo(copy)) {
       loss ??= "the keys of the last undo may lack renewals of TTLs";
+    }
+    if (
+      rebuilt.lacksEntries &&
+      copy.last.index > copy.storage.storeState.appliedIndex
+    ) {
+      loss ??=
+        "the last writes may be missing if they compare revisions or unique values, " +
+        "because entries of an index were being deleted or restored";
     }
     return Object.assign(copy, { rebuilt: { loss } });
   }
@@ -310,10 +318,10 @@ function openRows(path: string, cleanup: DisposableStack): SqliteRows {
 function verify(rows: SqliteRows, path: string): void {
   rows.verify();
   const index = allSteps(KeyIndex.open(rows.pages));
-  const { fault, totals } = index;
+  const { fault } = index;
   if (fault !== null) throw corruptError(path, `its key index ${fault}`);
   // No checksum shows that a whole block of rows is gone, and a backup reads only the rows.
-  const lost = totals.keys - countCurrentRows(rows, index);
+  const lost = savedSummary(rows.pages).count - countCurrentRows(rows, index);
   if (lost > 0) {
     throw corruptError(path, `the rows of ${lost} of its keys are missing`);
   }

@@ -1,7 +1,7 @@
 /**
  * Unicode's full case folding, for indexes that ignore case. `toLowerCase` follows the Unicode
  * version of the runtime, so replicas on two versions of Deno would compute different entries. The
- * table is part of the format of indexes: a change needs a new `INDEX_FORMAT`.
+ * table is part of the format of indexes: a change needs a new cluster version.
  *
  * @module
  */

@@ -61,11 +61,6 @@ export interface PositionRange {
   readonly end: string;
 }
 
-/**
- * The version of these rules. The store rebuilds an index of an older version, as from a backup.
- */
-export const INDEX_FORMAT = 1;
-
 const NO_TUPLES: readonly Tuple[] = [];
 const TOO_MANY_PARTS: Unindexable = {
   reason:

@@ -3222,11 +3222,10 @@ export interface StoredIndex {
    * True once a record has had several entries. Queries must then look out for repeated records.
    */
   readonly isMultikey: boolean;
-  /**
-   * The version of the rules by which the entries were made: INDEX_FORMAT in
-   * proto/formats/index_entry.ts.
-   */
-  readonly format: number;
+  /** Unused. Only backups of format 3 have it. */
+  readonly entryFormat?: number | undefined;
+  /** The revision in which the build has begun. Later writes have added their own entries. */
+  readonly createRevision: number;
 }
 
 export function readStoredIndex(reader: pb.Reader): StoredIndex {
@@ -3238,7 +3237,8 @@ export function readStoredIndex(reader: pb.Reader): StoredIndex {
   let $error: StoredIndex["error"];
   const $culprits: StoredIndex["culprits"][number][] = [];
   let $isMultikey: StoredIndex["isMultikey"] = false;
-  let $format: StoredIndex["format"] = 0;
+  let $entryFormat: StoredIndex["entryFormat"];
+  let $createRevision: StoredIndex["createRevision"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3275,14 +3275,18 @@ export function readStoredIndex(reader: pb.Reader): StoredIndex {
         break;
       }
       case 72: {
-        $format = reader.int64("format");
+        $entryFormat = reader.int64("entryFormat");
         break;
       }
-      default: reader.skipUnknown(tag, 9);
+      case 80: {
+        $createRevision = reader.int64("createRevision");
+        break;
+      }
+      default: reader.skipUnknown(tag, 10);
     }
   }
   $index ??= reader.absent(imported.readIndex);
-  return { index: $index, id: $id, state: $state, cursor: $cursor, builtRevision: $builtRevision, error: $error, culprits: $culprits, isMultikey: $isMultikey, format: $format };
+  return { index: $index, id: $id, state: $state, cursor: $cursor, builtRevision: $builtRevision, error: $error, culprits: $culprits, isMultikey: $isMultikey, entryFormat: $entryFormat, createRevision: $createRevision };
 }
 
 export function writeStoredIndex(writer: pb.Writer, message: StoredIndex): void {
@@ -3314,8 +3318,11 @@ export function writeStoredIndex(writer: pb.Writer, message: StoredIndex): void 
   if (message.isMultikey !== false) {
     writer.boolean(8, message.isMultikey);
   }
-  if (message.format !== 0) {
-    writer.int64(9, message.format);
+  if (message.entryFormat !== undefined) {
+    writer.int64(9, message.entryFormat);
+  }
+  if (message.createRevision !== 0) {
+    writer.int64(10, message.createRevision);
   }
 }
 
@@ -3446,6 +3453,10 @@ export interface RestoreLoad {
    * is close to the limit of its disk or memory.
    */
   readonly needsHeadroom?: boolean | undefined;
+  /**
+   * Derive the next entries of indexes from the loaded records. No block with versions may follow.
+   */
+  readonly derivesEntries?: boolean | undefined;
 }
 
 export function writeRestoreLoad(writer: pb.Writer, message: RestoreLoad): void {
@@ -3470,6 +3481,9 @@ export function writeRestoreLoad(writer: pb.Writer, message: RestoreLoad): void 
   }
   if (message.needsHeadroom !== undefined) {
     writer.boolean(6, message.needsHeadroom);
+  }
+  if (message.derivesEntries !== undefined) {
+    writer.boolean(7, message.derivesEntries);
   }
 }
 
@@ -5698,6 +5712,7 @@ function readRestoreLoadInOneof<Tag extends string>(reader: pb.Reader, type: Tag
   const $leases: RestoreLoad["leases"][number][] = [];
   const $messages: RestoreLoad["messages"][number][] = [];
   let $needsHeadroom: RestoreLoad["needsHeadroom"];
+  let $derivesEntries: RestoreLoad["derivesEntries"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -5726,10 +5741,14 @@ function readRestoreLoadInOneof<Tag extends string>(reader: pb.Reader, type: Tag
         $needsHeadroom = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, 6);
+      case 56: {
+        $derivesEntries = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 7);
     }
   }
-  return { type, id: $id, block: $block, value: $value, leases: $leases, messages: $messages, needsHeadroom: $needsHeadroom };
+  return { type, id: $id, block: $block, value: $value, leases: $leases, messages: $messages, needsHeadroom: $needsHeadroom, derivesEntries: $derivesEntries };
 }
 
 function readRestoreUsersInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {

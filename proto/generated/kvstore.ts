@@ -3984,6 +3984,10 @@ export function readRestoreRequest(reader: pb.Reader): RestoreRequest {
 
 export interface RestoreResponse {
   readonly header?: Header | undefined;
+  /** True until the group has derived the entries of its indexes from all loaded records. */
+  readonly lacksEntries: boolean;
+  /** The number of keys that the group has so far, with these entries. */
+  readonly keys: number;
 }
 
 export function writeRestoreResponse(writer: pb.Writer, message: RestoreResponse): void {
@@ -3991,6 +3995,12 @@ export function writeRestoreResponse(writer: pb.Writer, message: RestoreResponse
     const opened = writer.open(1);
     writeHeader(writer, message.header);
     writer.close(opened);
+  }
+  if (message.lacksEntries !== false) {
+    writer.boolean(2, message.lacksEntries);
+  }
+  if (message.keys !== 0) {
+    writer.int64(3, message.keys);
   }
 }
 

@@ -3065,20 +3065,34 @@ export function writeRestoreRequest(writer: pb.Writer, message: RestoreRequest):
 
 export interface RestoreResponse {
   readonly header: Header | null;
+  /** True until the group has derived the entries of its indexes from all loaded records. */
+  readonly lacksEntries: boolean;
+  /** The number of keys that the group has so far, with these entries. */
+  readonly keys: number;
 }
 
 export function readRestoreResponse(reader: pb.Reader): RestoreResponse {
   let $header: RestoreResponse["header"] | null = null;
+  let $lacksEntries: RestoreResponse["lacksEntries"] = false;
+  let $keys: RestoreResponse["keys"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
         $header = reader.message(readHeader);
         break;
       }
-      default: reader.skipUnknown(tag, 1);
+      case 16: {
+        $lacksEntries = reader.bool();
+        break;
+      }
+      case 24: {
+        $keys = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 3);
     }
   }
-  return { header: $header };
+  return { header: $header, lacksEntries: $lacksEntries, keys: $keys };
 }
 
 export interface ScanTenantsRequest {

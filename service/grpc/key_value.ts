@@ -192,6 +192,7 @@ export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
     const step = readRestoreStep(reader.strict());
     const target = service.database === DEFAULT ? admin : service;
     await target.restore(step, options);
+    return service.restoreProgress;
   },
 };
 

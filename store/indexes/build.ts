@@ -25,6 +25,7 @@ import type { Key, KeyRange } from "../range.ts";
 import type { ErrorResult } from "../result.ts";
 import { endOfGap } from "../tenant_gap.ts";
 import { readValues } from "../values.ts";
+import { type Definitions, hasEntries } from "./definitions.ts";
 import {
   type ActiveIndex,
   activeIndexOf,
@@ -57,11 +58,18 @@ export const STEP = {
 /** How many refused records the error of a build names. */
 const REFUSALS_MAX = 10;
 
+/**
+ * The first record of a step with each unique tuple, by the start of its entry's key. The step adds
+ * its entries only at its end, so the key index can't tell yet.
+ */
+type Claims = Map<Key, Key>;
+
 /** What a step of a build needs from the store. */
 export interface BuildNeeds {
   readonly mvcc: Pick<Mvcc, "visit" | "existing" | "values" | "timer">;
   readonly expired: ExpiredKeys;
-  readonly writer: Pick<IndexWriter, "add" | "put">;
+  readonly definitions: Pick<Definitions, "isForeign">;
+  readonly writer: Pick<IndexWriter, "add" | "put" | "addEntries">;
   readonly pace: Pick<Pace, "take" | "spend">;
   readonly budget: Pick<
     CommandBudget,
@@ -77,10 +85,11 @@ export function* buildStep(
   revision: number,
   store: BuildNeeds,
 ): Steps<StoredIndex> {
-  const { mvcc, pace, budget, expired } = store;
+  const { mvcc, pace, budget, expired, definitions, writer } = store;
   if (budget.work >= STEP.work) return stored;
   const index = activeIndexOf(stored);
-  const { records, next } = yield* nextRecords(stored, mvcc);
+  const { records: found, next } = yield* nextRecords(stored, mvcc);
+  const records = found.filter(({ key }) => !definitions.isForeign(key));
   // An expired record must not make the build fail, so the store deletes such records first.
   const obstacles = records.filter((record) =>
     expired.has(record) && expired.isInTheWay(record.key)
@@ -88,9 +97,12 @@ export function* buildStep(
   if (obstacles.length > 0) return stored;
   const values = yield* readValues(records, { source: mvcc, at: { revision } });
   const refusals: ErrorResult[] = [];
+  const entries: Key[] = [];
+  const claims: Claims = new Map();
   let cursor = next;
   let entryBytes = 0;
-  for (const [at, { key }] of records.entries()) {
+  for (const [at, record] of records.entries()) {
+    const { key } = record;
     if (entryBytes >= STEP.entryBytes || refusals.length === REFUSALS_MAX) {
       cursor = key;
       break;
@@ -100,18 +112,23 @@ export function* buildStep(
     const value = values[at]!;
     if (budget.meter(workToRead(value.length))) yield;
     const [tuples = []] = yield* tuplesIn([own], { key, value }, budget.meter);
-    const added = yield* addEntries(own, { key, tuples, revision }, store);
-    if (added === null) {
+    const check = { key, tuples, revision, claims };
+    const accepted = yield* checkRecord(own, check, store);
+    if (accepted === null) {
       cursor = key;
       break;
     }
-    if ("code" in added) refusals.push(added);
-    else {
-      entryBytes += entriesBytes(key, added);
-      budget.reserve(added.length * WORK.row);
-      if (added.length > 1) stored = { ...stored, isMultikey: true };
+    if ("code" in accepted) {
+      refusals.push(accepted);
+      continue;
     }
+    entryBytes += entriesBytes(key, accepted);
+    budget.reserve(accepted.length * WORK.row);
+    if (accepted.length > 1) stored = { ...stored, isMultikey: true };
+    if (hasEntries(stored, record)) continue;
+    for (const tuple of accepted) entries.push(entryKeyOf(own, tuple, key));
   }
+  if (refusals.length === 0) yield* writer.addEntries(entries, revision);
   if (refusals.length === 0 && cursor !== null) return { ...stored, cursor };
   const ended = { ...stored, cursor: "", builtRevision: revision };
   return refusals.length === 0 ? { ...ended, state: "ready" } : {
@@ -147,12 +164,17 @@ export function* nextRecords(
 }
 
 /**
- * Adds the entries of a record. Returns their tuples, or the error with which the index refuses it.
+ * Returns the tuples of a record's entries, or the error with which the index refuses the record.
  * An inherited index notes a flaw instead of an error. Null if an expired record is in the way.
  */
-function* addEntries(
+function* checkRecord(
   index: ActiveIndex,
-  { key, tuples, revision }: { key: Key; tuples: Tuples; revision: number },
+  { key, tuples, revision, claims }: {
+    key: Key;
+    tuples: Tuples;
+    revision: number;
+    claims: Claims;
+  },
   { mvcc, writer, expired }: BuildNeeds,
 ): Steps<readonly Tuple[] | ErrorResult | null> {
   if (isUnindexable(tuples)) {
@@ -161,17 +183,23 @@ function* addEntries(
     writer.put(unindexableFlawKey(index, key), reason, revision);
     return [];
   }
-  for (const tuple of tuples) {
+  const unique = tuples.filter((tuple) => mustBeUnique(index, tuple));
+  const duplicates: Tuple[] = [];
+  for (const tuple of unique) {
     if (mvcc.timer.isUp) yield;
-    const otherKey = mustBeUnique(index, tuple)
-      ? ownerOf(mvcc, index, { tuple, isIgnored: (owner) => owner === key })
-      : null;
-    if (otherKey !== null) {
-      if (expired.isInTheWay(otherKey)) return null;
-      if (!index.tenantPrefix) return duplicateError(index, { key, otherKey });
-      writer.add(duplicateFlawKey(index, tuple), revision);
-    }
-    writer.add(entryKeyOf(index, tuple, key), revision);
+    const otherKey = claims.get(index.entryPrefix + tuple) ??
+      ownerOf(mvcc, index, { tuple, isIgnored: (owner) => owner === key });
+    if (otherKey === null) continue;
+    if (expired.isInTheWay(otherKey)) return null;
+    if (!index.tenantPrefix) return duplicateError(index, { key, otherKey });
+    duplicates.push(tuple);
+  }
+  for (const tuple of unique) {
+    claims.getOrInsert(index.entryPrefix + tuple, key);
+  }
+  for (const tuple of duplicates) {
+    if (mvcc.timer.isUp) yield;
+    writer.add(duplicateFlawKey(index, tuple), revision);
   }
   return tuples;
 }

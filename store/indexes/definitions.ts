@@ -14,7 +14,9 @@ import {
   writeStoredIndex,
 } from "../../proto/generated/entry.ts";
 import type { Index } from "../../proto/generated/kvstore.ts";
+import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
+import type { Ownership } from "../ownership.ts";
 import type { Key } from "../range.ts";
 import { type Coverage, coveragesOf } from "./coverage.ts";
 import { type ActiveIndex, activeIndexOf, indexForKey } from "./entries.ts";
@@ -27,11 +29,26 @@ import { definitionKey, definitionsRange } from "./layout.ts";
 export interface DefinitionsNeeds {
   readonly mvcc: Pick<Mvcc, "visit" | "read">;
   readonly writer: Pick<IndexWriter, "put" | "delete">;
+  readonly ownership: Pick<Ownership, "historyFilter">;
+}
+
+/**
+ * True if an index has all entries of a record's current version, and false if it has none. An
+ * unfinished index has the records that its build has passed, or that were written meanwhile.
+ */
+export function hasEntries(
+  { state, cursor, createRevision }: StoredIndex,
+  { key, modRevision }: KeyRecord,
+): boolean {
+  return state === "ready" || key < cursor || modRevision > createRevision;
 }
 
 export class Definitions {
   readonly #mvcc: DefinitionsNeeds["mvcc"];
   readonly #writer: DefinitionsNeeds["writer"];
+  readonly #ownership: DefinitionsNeeds["ownership"];
+  /** The definitions of `#active`, by their ids. */
+  readonly #byId = new Map<number, StoredIndex>();
   /** Each of these maps has the key of a definition as its key. */
   readonly #stored = new Map<Key, StoredIndex>();
   readonly #active = new Map<Key, ActiveIndex>();
@@ -42,7 +59,8 @@ export class Definitions {
   /** Made from `#active` when it is needed; null after a change. */
   #coverage: Record<"own" | "declared", Coverage<ActiveIndex>> | null = null;
 
-  constructor({ mvcc, writer }: DefinitionsNeeds) {
+  constructor({ mvcc, writer, ownership }: DefinitionsNeeds) {
+    this.#ownership = ownership;
     this.#mvcc = mvcc;
     this.#writer = writer;
   }
@@ -118,13 +136,26 @@ export class Definitions {
 
   /** The indexes that a change of this key must update; null if there are none. */
   covering(key: Key): readonly ActiveIndex[] | null {
-    if (this.#active.size === 0) return null;
+    if (this.#active.size === 0 || this.isForeign(key)) return null;
     const coverage = this.#coverage ??= coveragesOf(this.active());
     const own = coverage.own.of(key);
     if (this.#declared.size === 0 || isBookkeeping(key)) return own;
     const inherited = coverage.declared.of(declarationOf(key) ?? "")
       ?.map((declared) => indexForKey(declared, key));
     return inherited === undefined ? own : own?.concat(inherited) ?? inherited;
+  }
+
+  /**
+   * True for a record that a split has given to another shard. No index follows such a record any
+   * more, because trimming deletes its entries by ranges (`IndexLifecycle.trim`).
+   */
+  isForeign(key: Key): boolean {
+    return this.#ownership.historyFilter?.(key) === false;
+  }
+
+  /** See {@linkcode hasEntries}. */
+  hasEntriesOf(index: ActiveIndex, record: KeyRecord): boolean {
+    return hasEntries(this.withId(index.id)!, record);
   }
 
   /**
@@ -148,14 +179,14 @@ export class Definitions {
     this.#remember(key, stored, revision);
   }
 
-  /** The definition of an index; for an inherited index, its declaration. */
-  storedOf(index: ActiveIndex): StoredIndex | undefined {
-    return this.get(index.tenantPrefix ? declaringIndexOf(index)! : index);
+  /** The definition, or the declaration, whose entries have an id; undefined if it is discarded. */
+  withId(id: number): StoredIndex | undefined {
+    return this.#byId.get(id);
   }
 
   /** Notes that a record has several entries in an index. */
   markMultikey(index: ActiveIndex, revision: number): void {
-    const stored = this.storedOf(index)!;
+    const stored = this.withId(index.id)!;
     if (!stored.isMultikey) {
       this.save({ ...stored, isMultikey: true }, revision);
     }
@@ -167,7 +198,7 @@ export class Definitions {
     this.#stored.delete(key);
     this.#declared.delete(key);
     this.#building.delete(key);
-    if (this.#active.delete(key)) this.#coverage = null;
+    this.#deactivate(key);
   }
 
   /**
@@ -178,6 +209,7 @@ export class Definitions {
     this.#stored.clear();
     this.#declared.clear();
     this.#active.clear();
+    this.#byId.clear();
     this.#building.clear();
     this.#coverage = null;
     if (isRestoring) return;
@@ -193,12 +225,18 @@ export class Definitions {
     if (isDeclaration(stored.index.prefix)) this.#declared.set(key, stored);
     if (stored.state === "building") this.#building.set(key, revision);
     else this.#building.delete(key);
-    const isActive = stored.state !== "failed";
-    if (this.#active.get(key)?.id === (isActive ? stored.id : undefined)) {
-      return;
-    }
-    if (isActive) this.#active.set(key, activeIndexOf(stored));
-    else this.#active.delete(key);
+    if (stored.state === "failed") return this.#deactivate(key);
+    this.#byId.set(stored.id, stored);
+    if (this.#active.has(key)) return;
+    this.#active.set(key, activeIndexOf(stored));
+    this.#coverage = null;
+  }
+
+  #deactivate(key: Key): void {
+    const index = this.#active.get(key);
+    if (index === undefined) return;
+    this.#active.delete(key);
+    this.#byId.delete(index.id);
     this.#coverage = null;
   }
 }

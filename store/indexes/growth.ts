@@ -68,7 +68,7 @@ export interface GrowthNeeds {
   readonly keys: Pick<Mvcc, "find" | "existing" | "read" | "timer">;
   readonly definitions: Pick<
     Definitions,
-    "covering" | "get" | "inherited" | "storedOf"
+    "covering" | "get" | "inherited" | "withId"
   >;
 }
 
@@ -224,7 +224,7 @@ class Predictor {
 
   /** The first record with several entries in an index has the definition written again. */
   #bytesToMark(index: ActiveIndex): number {
-    const stored = this.#definitions.storedOf(index);
+    const stored = this.#definitions.withId(index.id);
     if (stored === undefined || stored.isMultikey || this.#marked.has(stored)) {
       return 0;
     }

@@ -9,7 +9,6 @@ import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { isSameIndex } from "../../proto/formats/index_definition.ts";
-import { INDEX_FORMAT } from "../../proto/formats/index_entry.ts";
 import { isDeclaration } from "../../proto/formats/tenant.ts";
 import {
   readStoredIndex,
@@ -179,15 +178,8 @@ export class IndexReader {
   }
 }
 
-/** An index in an older format would give wrong answers, so it counts as not yet built. */
 export function decodeDefinition(value: Uint8Array): StoredIndex {
-  const stored = decodeRow(readStoredIndex, value);
-  if (stored.format >= INDEX_FORMAT || stored.state === "failed") return stored;
-  return {
-    ...stored,
-    state: "building",
-    cursor: buildRange(stored.index).start,
-  };
+  return decodeRow(readStoredIndex, value);
 }
 
 /** Says what tells an index from other indexes with its prefix and name: `city,age (unique)`. */

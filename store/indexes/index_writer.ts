@@ -6,50 +6,69 @@
  */
 
 import { NO_BYTES } from "../../base/protobuf.ts";
+import type { Steps } from "../../base/scheduler.ts";
 import { workToWrite } from "../../base/work.ts";
 import type { Digest } from "../digest.ts";
 import type { KeyRecord } from "../key_index/key_index.ts";
+import { hasRow } from "../lsm/version.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Pace } from "../pace.ts";
 import type { Key } from "../range.ts";
-import type { StoreState } from "../rows.ts";
 
 /** What {@linkcode IndexWriter} needs from the store. */
 export interface IndexWriterNeeds {
-  readonly mvcc: Pick<Mvcc, "record" | "find" | "change">;
+  readonly mvcc: Pick<Mvcc, "record" | "find" | "change" | "changeEntry">;
   readonly digest: Digest;
-  readonly pace: Pick<Pace, "spend">;
-  readonly state: Pick<StoreState, "restore">;
+  readonly pace: Pick<Pace, "spend" | "take">;
 }
 
 export class IndexWriter {
   readonly #mvcc: IndexWriterNeeds["mvcc"];
   readonly #digest: Digest;
   readonly #pace: IndexWriterNeeds["pace"];
-  readonly #state: IndexWriterNeeds["state"];
 
-  constructor({ mvcc, digest, pace, state }: IndexWriterNeeds) {
+  constructor({ mvcc, digest, pace }: IndexWriterNeeds) {
     this.#mvcc = mvcc;
     this.#digest = digest;
     this.#pace = pace;
-    this.#state = state;
   }
+
+  // ---------------------------------------------------------------- entries
+
+  /** The entry must not exist, which is not checked: see `Definitions.hasEntriesOf`. */
+  addEntry(key: Key, revision: number): void {
+    this.#changeEntry(key, { exists: true, revision });
+  }
+
+  /** Like {@linkcode addEntry}, for a batch. It sorts `keys`, so that neighbours share pages. */
+  *addEntries(keys: Key[], revision: number): Steps<void> {
+    for (const key of keys.sort()) {
+      while (!this.#pace.take(0)) yield;
+      this.addEntry(key, revision);
+    }
+  }
+
+  /** The entry must exist, which is not checked. */
+  deleteEntry(key: Key, revision: number): void {
+    this.#changeEntry(key, { exists: false, revision });
+  }
+
+  /** Deletes entries and flaws that a walk has found. */
+  *deleteFound(records: readonly KeyRecord[], revision: number): Steps<void> {
+    for (const record of records) {
+      while (!this.#pace.take(0)) yield;
+      if (hasRow(record)) this.delete(record.key, revision);
+      else this.deleteEntry(record.key, revision);
+    }
+  }
+
+  // ---------------------------------------------------------------- keys with rows
 
   /** Creates a key without a value, unless it exists. */
   add(key: Key, revision: number): void {
     const record = this.#mvcc.record(key);
     if (record !== undefined && record.version > 0) return;
     this.#change("put", { key, record, value: NO_BYTES, revision });
-  }
-
-  /**
-   * Like {@linkcode add}, for the entry of a new record. No entry outlives its record, so that
-   * needs no search, which may read the disk. But a restore doesn't check the entries of its
-   * backup, and if a key were created twice, the counts of the replicas would differ.
-   */
-  addNew(key: Key, revision: number): void {
-    if (this.#state.restore !== undefined) return this.add(key, revision);
-    this.#change("put", { key, record: undefined, value: NO_BYTES, revision });
   }
 
   put(key: Key, value: Uint8Array, revision: number): void {
@@ -63,6 +82,13 @@ export class IndexWriter {
     const record = this.#mvcc.find(key);
     if (record === undefined) return;
     this.#change("delete", { key, record, value: NO_BYTES, revision });
+  }
+
+  #changeEntry(key: Key, change: { exists: boolean; revision: number }): void {
+    this.#mvcc.changeEntry(key, change);
+    this.#digest.number(Number(change.exists));
+    this.#digest.text(key);
+    this.#pace.spend(workToWrite(key.length));
   }
 
   #change(

@@ -8,6 +8,7 @@
  * | `write_check.ts`  | refuses a command that would break a unique index   |
  * | `upkeep.ts`       | changes the entries of a record with the record     |
  * | `lifecycle.ts`    | creates and drops indexes, and builds them in steps |
+ * | `derivation.ts`   | derives all entries anew, for a restore or a rescue |
  * | `inheritance.ts`  | gives each tenant the index of a declaration        |
  * | `flaws.ts`        | keeps a failed build within the tenant at fault     |
  * | `growth.ts`       | predicts the entries of a request, for the quotas   |
@@ -20,6 +21,7 @@ import type { CommandBudget } from "../command_budget.ts";
 import type { Digest } from "../digest.ts";
 import type { ExpiredKeys } from "../expired_keys.ts";
 import type { Mvcc } from "../mvcc.ts";
+import type { Ownership } from "../ownership.ts";
 import type { Pace } from "../pace.ts";
 import type { StoreState } from "../rows.ts";
 import { Definitions } from "./definitions.ts";
@@ -29,7 +31,8 @@ import { IndexUpkeep } from "./upkeep.ts";
 
 /** Loads the indexes of a store from its keys. */
 export function loadIndexes(
-  { mvcc, digest, pace, budget, state, expired }: {
+  { mvcc, digest, pace, budget, state, expired, ownership }: {
+    readonly ownership: Pick<Ownership, "historyFilter">;
     readonly expired: ExpiredKeys;
     readonly mvcc: Mvcc;
     readonly digest: Digest;
@@ -42,8 +45,8 @@ export function loadIndexes(
   indexUpkeep: IndexUpkeep;
   indexLifecycle: IndexLifecycle;
 } {
-  const writer = new IndexWriter({ mvcc, digest, pace, state });
-  const definitions = new Definitions({ mvcc, writer });
+  const writer = new IndexWriter({ mvcc, digest, pace });
+  const definitions = new Definitions({ mvcc, writer, ownership });
   const parts = { mvcc, pace, budget, writer, definitions, expired };
   const indexLifecycle = new IndexLifecycle(parts);
   indexLifecycle.load({ isRestoring: state.restore?.isLoading ?? false });

@@ -14,6 +14,9 @@
  * `proto/formats/index_entry.ts` describes positions. A "discarded" key says that the entries with
  * its id belong to an index that was dropped or has failed, and are still to be deleted.
  *
+ * Entries can be derived from their records (`derivation.ts`). So they have no rows, exist only in
+ * the key index, and are in no backup. Flaws and the other keys have rows.
+ *
  * The entries with a tenant belong to a declaration (`proto/formats/tenant.ts`). All tenants share
  * its definition and its id, and each tenant has its own range of entries.
  *
@@ -21,7 +24,10 @@
  */
 
 import { prefixEnd } from "../../base/latin1.ts";
-import { bookkeepingKey } from "../../proto/formats/bookkeeping.ts";
+import {
+  BOOKKEEPING_HEAD_BYTES,
+  bookkeepingKey,
+} from "../../proto/formats/bookkeeping.ts";
 import { variantOf } from "../../proto/formats/index_definition.ts";
 import {
   type PositionRange,
@@ -39,6 +45,9 @@ const DEFINITIONS = bookkeepingKey("indexDefinition", "");
 const ENTRIES = bookkeepingKey("indexEntry", "");
 const DISCARDED = bookkeepingKey("discardedIndex", "");
 const ID_BYTES = 2;
+const ENTRY_HEAD_BYTES = ENTRIES.length + ID_BYTES;
+/** Follows the id in a flaw. No position and no tenant begins with it. */
+const FLAW_MARK = "/";
 
 /** The highest id of an index. */
 export const ID_MAX: number = 256 ** ID_BYTES - 1;
@@ -59,6 +68,11 @@ export interface IndexPlace {
 export function isIndexKey(key: Key): boolean {
   return key.startsWith(ENTRIES) || key.startsWith(DEFINITIONS) ||
     key.startsWith(DISCARDED);
+}
+
+/** True for an entry of an index, but not for a flaw. */
+export function isEntryKey(key: Key): boolean {
+  return key.startsWith(ENTRIES) && key[ENTRY_HEAD_BYTES] !== FLAW_MARK;
 }
 
 /** The keys that begin with a prefix. For the prefix of an index, these are its records. */
@@ -115,7 +129,7 @@ export function positionOfEntry(
   entry: Key,
   { tenantPrefix = "" }: IndexPlace,
 ): string {
-  return entry.slice(ENTRIES.length + ID_BYTES + tenantPrefix.length);
+  return entry.slice(ENTRY_HEAD_BYTES + tenantPrefix.length);
 }
 
 /** The key of the record to which an entry belongs. */
@@ -127,7 +141,20 @@ export function recordKeyOfEntry(entry: Key, place: IndexPlace): Key {
 export function flawPrefixOf(
   { id, tenantPrefix = "" }: Omit<IndexPlace, "index">,
 ): Key {
-  return entryKey(id, `/${tenantPrefix}`);
+  return entryKey(id, FLAW_MARK + tenantPrefix);
+}
+
+/**
+ * The tenant of a declaration's entry or flaw, with its `/`. `keys` has the tenant's other entries,
+ * or its other flaws.
+ */
+export function tenantOfEntry(key: Key): { prefix: Key; keys: KeyRange } {
+  const start = ENTRY_HEAD_BYTES + (isEntryKey(key) ? 0 : FLAW_MARK.length);
+  const end = key.indexOf("/", start) + 1 || key.length;
+  return {
+    prefix: key.slice(start, end),
+    keys: prefixRange(key.slice(0, end)),
+  };
 }
 
 export function discardedKey(id: number): Key {
@@ -137,8 +164,9 @@ export function discardedKey(id: number): Key {
 export const ALL_ENTRIES: KeyRange = prefixRange(ENTRIES);
 export const ALL_DISCARDED: KeyRange = prefixRange(DISCARDED);
 
-export function idOfDiscarded(key: Key): number {
-  const at = DISCARDED.length;
+/** The id in the key of an entry or a flaw, or in a "discarded" key. */
+export function idIn(key: Key): number {
+  const at = BOOKKEEPING_HEAD_BYTES;
   return key.charCodeAt(at) << 8 | key.charCodeAt(at + 1);
 }
 

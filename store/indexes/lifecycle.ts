@@ -23,14 +23,15 @@
 import { KIB, LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { WORK } from "../../base/work.ts";
-import { INDEX_FORMAT } from "../../proto/formats/index_entry.ts";
 import { isDeclaration, shownPath } from "../../proto/formats/tenant.ts";
 import type {
   AdvanceIndexes,
   StoredIndex,
 } from "../../proto/generated/entry.ts";
 import type { Index, IndexCounts } from "../../proto/generated/kvstore.ts";
+import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
+import type { KeyFilter } from "../ownership.ts";
 import type { Key } from "../range.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
 import { type BuildNeeds, buildStep } from "./build.ts";
@@ -48,7 +49,8 @@ import {
   discardedKey,
   entriesRange,
   ID_MAX,
-  idOfDiscarded,
+  idIn,
+  tenantOfEntry,
 } from "./layout.ts";
 
 /** A step deletes entries up to this size, or up to `LIMITS.indexDeleteStepEntries`. */
@@ -62,7 +64,9 @@ export interface IndexLifecycleNeeds extends BuildNeeds {
     & BuildNeeds["mvcc"]
     & Pick<Mvcc, "revision" | "find" | "count" | "visitAt">;
   readonly definitions: Definitions;
-  readonly writer: Pick<IndexWriter, "add" | "put" | "delete">;
+  readonly writer:
+    & BuildNeeds["writer"]
+    & Pick<IndexWriter, "delete" | "deleteFound">;
 }
 
 /** What the leader must propose steps for. */
@@ -155,7 +159,7 @@ export class IndexLifecycle implements IndexWork {
     this.#discarded.clear();
     if (options.isRestoring) return;
     this.#store.mvcc.visit(ALL_DISCARDED, ({ key, modRevision }) => {
-      this.#discarded.set(idOfDiscarded(key), modRevision);
+      this.#discarded.set(idIn(key), modRevision);
       return true;
     });
   }
@@ -180,7 +184,7 @@ export class IndexLifecycle implements IndexWork {
     const revision = this.#store.mvcc.revision + 1;
     for (const index of wanted) {
       if (budget.meter(this.#definitions.size * WORK.visit)) yield;
-      yield* this.#build(this.#unbuilt(index), revision);
+      yield* this.#build(this.#unbuilt(index, revision), revision);
     }
     return indexes.map((index) =>
       this.#definitions.get(index) ?? this.#definitions.inherited(index)!
@@ -218,11 +222,40 @@ export class IndexLifecycle implements IndexWork {
       return yield* this.#pauseBuilds(pauseReason, revision);
     }
     const next = isFull ? undefined : this.#definitions.nextToBuild();
-    if (next === undefined) return;
-    if (next.format >= INDEX_FORMAT) return yield* this.#build(next, revision);
-    // The entries were made by older rules, so the index starts over with another id.
-    this.#definitions.save(this.#unbuilt(next.index), revision);
-    this.#discard(next.id, revision);
+    if (next !== undefined) yield* this.#build(next, revision);
+  }
+
+  /**
+   * Makes a step of trimming, which reads no record: it drops a foreign index, or deletes entries of
+   * a dropped index, or else the entries of foreign tenants from `cursor` on. Returns the next
+   * cursor, or null at the end.
+   */
+  *trim(isOwned: KeyFilter, cursor: Key): Steps<Key | null> {
+    const foreign = this.#definitions.all()
+      .find(({ index }) => !isOwned(index.prefix));
+    if (foreign !== undefined) yield* this.drop(foreign);
+    else if (this.hasDiscarded) yield* this.advance({ isFull: true });
+    else {
+      const found = this.#foreignEntries(isOwned, cursor || ALL_ENTRIES.start);
+      return yield* this.#deleteSome(found, this.#store.mvcc.revision + 1);
+    }
+    return cursor;
+  }
+
+  /** The entries and flaws of foreign tenants, and the first key of each range that is skipped. */
+  *#foreignEntries(isOwned: KeyFilter, from: Key): Generator<KeyRecord | Key> {
+    const { mvcc } = this.#store;
+    for (let start = from;;) {
+      const [first] = mvcc.existing({ start, end: ALL_ENTRIES.end });
+      if (first === undefined) return;
+      const id = idIn(first.key);
+      const prefix = this.#definitions.withId(id)?.index.prefix ?? "";
+      const tenant = isDeclaration(prefix) ? tenantOfEntry(first.key) : null;
+      const { end } = tenant?.keys ?? entriesRange(id);
+      if (tenant === null || isOwned(tenant.prefix)) yield first.key;
+      else yield* mvcc.existing({ start: first.key, end });
+      start = end!;
+    }
   }
 
   /**
@@ -259,7 +292,7 @@ export class IndexLifecycle implements IndexWork {
   }
 
   /** The definition of an index before the first step of its build. */
-  #unbuilt(index: Index): StoredIndex {
+  #unbuilt(index: Index, createRevision: number): StoredIndex {
     return {
       index,
       id: this.#freeId(),
@@ -268,7 +301,7 @@ export class IndexLifecycle implements IndexWork {
       builtRevision: 0,
       culprits: [],
       isMultikey: false,
-      format: INDEX_FORMAT,
+      createRevision,
     };
   }
 
@@ -346,22 +379,38 @@ export class IndexLifecycle implements IndexWork {
 
   /** Deletes one step's share of the entries with an id. Returns true if none is left. */
   *#deleteEntries(id: number, revision: number): Steps<boolean> {
-    const { mvcc, writer, pace } = this.#store;
-    const keys: Key[] = [];
+    const found = this.#store.mvcc.existing(entriesRange(id));
+    return (yield* this.#deleteSome(found, revision)) === null;
+  }
+
+  /**
+   * Deletes one step's share of the found records. A bare key counts towards the step, but stays.
+   * Returns the first key that the step hasn't reached; null if there is none.
+   */
+  *#deleteSome(
+    found: Iterable<KeyRecord | Key>,
+    revision: number,
+  ): Steps<Key | null> {
+    const { writer, pace } = this.#store;
+    const records: KeyRecord[] = [];
+    let next: Key | null = null;
+    let count = 0;
     let bytes = 0;
-    let isDone = true;
-    for (const { key } of mvcc.existing(entriesRange(id))) {
-      if (mvcc.timer.isUp) yield;
-      isDone = keys.length < LIMITS.indexDeleteStepEntries &&
-        bytes < DELETE_STEP_BYTES;
-      if (!isDone) break;
-      keys.push(key);
+    for (const item of found) {
+      const key = typeof item === "string" ? item : item.key;
+      if (
+        count++ === LIMITS.indexDeleteStepEntries || bytes >= DELETE_STEP_BYTES
+      ) {
+        next = key;
+        break;
+      }
       bytes += key.length;
+      if (typeof item !== "string") records.push(item);
+      while (!pace.take(typeof item === "string" ? WORK.row : WORK.visit)) {
+        yield;
+      }
     }
-    for (const key of keys) {
-      while (!pace.take()) yield;
-      writer.delete(key, revision);
-    }
-    return isDone;
+    yield* writer.deleteFound(records, revision);
+    return next;
   }
 }

@@ -6,8 +6,8 @@
  * One record can have 64,000 entries, which takes several steps. So a change of a record is only
  * noted at first, and {@linkcode IndexUpkeep.finish} changes its entries.
  *
- * While an index is being built, a record may lack its entries. So this module deletes only entries
- * that exist, and adds every entry that is missing.
+ * No entry is looked up. The old value tells which entries a record has, and the definition tells
+ * whether an unfinished build has added them (`Definitions.hasEntriesOf`).
  *
  * @module
  */
@@ -65,9 +65,15 @@ export interface IndexUpkeepNeeds {
   >;
   readonly definitions: Pick<
     Definitions,
-    "covering" | "hasActive" | "markMultikey" | "get" | "declarationFor"
+    | "covering"
+    | "hasActive"
+    | "hasEntriesOf"
+    | "markMultikey"
+    | "get"
+    | "withId"
+    | "declarationFor"
   >;
-  readonly writer: Pick<IndexWriter, "add" | "addNew" | "delete">;
+  readonly writer: Pick<IndexWriter, "addEntry" | "deleteEntry" | "delete">;
   readonly pace: Pick<Pace, "meter">;
 }
 
@@ -186,49 +192,41 @@ export class IndexUpkeep {
         const index = indexes[at]!;
         const tuples = entries.tuples[at] ?? [];
         if (meter(tuples.length * WORK.lookup)) yield;
-        if (oldTuples) {
-          yield* this.#deleteStale(index, {
-            key,
-            old: oldTuples[at]!,
-            kept: tuples,
-            revision,
-          });
+        const had = old && this.#definitions.hasEntriesOf(index, old)
+          ? this.#entriesAmong(oldTuples![at]!, { index, key, revision })
+          : [];
+        for (const tuple of tuplesWithout(had, tuples)) {
+          if (this.#mvcc.timer.isUp) yield;
+          this.#writer.deleteEntry(entryKeyOf(index, tuple, key), revision);
+          if (index.unique && this.#mayHaveFlaws(index)) {
+            this.#deleteRepairedFlaw(index, { tuple, revision });
+          }
         }
         if (tuples.length > 1) this.#definitions.markMultikey(index, revision);
-        for (const tuple of tuples) {
-          if (this.#mvcc.timer.isUp) yield;
-          const entry = entryKeyOf(index, tuple, key);
-          if (old === undefined) this.#writer.addNew(entry, revision);
-          else this.#writer.add(entry, revision);
+        for (const tuple of tuplesWithout(tuples, had)) {
+          this.#writer.addEntry(entryKeyOf(index, tuple, key), revision);
         }
       }
     }
   }
 
-  /** Deletes the entries of a record's old version, except for the tuples that are `kept`. */
-  *#deleteStale(
-    index: ActiveIndex,
-    { key, old, kept, revision }: {
+  /** A replaced version that an index has refused has a flaw instead of entries, which ends now. */
+  #entriesAmong(
+    old: Tuples,
+    { index, key, revision }: {
+      index: ActiveIndex;
       key: Key;
-      old: Tuples;
-      kept: readonly Tuple[];
       revision: number;
     },
-  ): Steps<void> {
-    // Such a record is older than the index, and has no entries. A build may have noted a flaw.
-    if (isUnindexable(old)) {
-      if (index.tenantPrefix) {
-        this.#writer.delete(unindexableFlawKey(index, key), revision);
-      }
-      return;
-    }
-    for (const tuple of tuplesWithout(old, kept)) {
-      if (this.#mvcc.timer.isUp) yield;
-      this.#writer.delete(entryKeyOf(index, tuple, key), revision);
-      if (index.tenantPrefix && index.unique) {
-        this.#deleteRepairedFlaw(index, { tuple, revision });
-      }
-    }
+  ): readonly Tuple[] {
+    if (!isUnindexable(old)) return old;
+    this.#writer.delete(unindexableFlawKey(index, key), revision);
+    return [];
+  }
+
+  #mayHaveFlaws({ id, tenantPrefix }: ActiveIndex): boolean {
+    return tenantPrefix !== undefined &&
+      !this.#isReadyForAll(this.#definitions.withId(id)!);
   }
 
   /** Deletes the flaw of a tuple, if there is one, once only one record has the tuple. */

@@ -18,9 +18,9 @@ import { prefixEnd } from "../../base/latin1.ts";
 import type { Span } from "../lsm/layer.ts";
 import type { Tree } from "../lsm/tree.ts";
 import type { TreeReader } from "../lsm/tree_reader.ts";
-import type { Version } from "../lsm/version.ts";
+import { bareVersion } from "../lsm/version.ts";
 import type { Key } from "../range.ts";
-import { KeySum } from "./key_sum.ts";
+import { KeySum, onlyKey } from "./key_sum.ts";
 
 /** The first byte of each derived key. */
 export const KINDS = {
@@ -46,23 +46,22 @@ export class DerivedKeys {
     this.reader = tree.reader;
     this.sum = new KeySum(sum, {
       reader: tree.reader,
-      summed: ({ key }) => versionOf(key, 1, 0n),
+      summed: ({ key }) => onlyKey(key),
     });
   }
 
   /** Adds a key that doesn't exist. */
   add(key: Key, lease = 0n): void {
-    this.#tree.add(versionOf(key, 1, lease), false);
-    this.sum.add(versionOf(key, 1, 0n));
+    const version = onlyKey(key);
+    this.#tree.add(lease === 0n ? version : { ...version, lease }, false);
+    this.sum.add(version);
   }
 
   /** Deletes a key that exists. */
   delete(key: Key): void {
-    this.#tree.add(versionOf(key, 0, 0n), true);
-    this.sum.subtract(versionOf(key, 1, 0n));
-    // Nobody needs the put any more, nor the delete itself.
-    this.#tree.release(key.length);
-    this.#tree.release(key.length);
+    this.#tree.add(bareVersion(key, { exists: false, revision: 0 }), true);
+    this.sum.subtract(onlyKey(key));
+    this.#tree.releaseDeleted(key.length);
   }
 }
 
@@ -92,16 +91,4 @@ export function firstNumberOf(key: Key): number {
     value = value * 256 + key.charCodeAt(at);
   }
   return value;
-}
-
-function versionOf(key: Key, version: number, lease: bigint): Version {
-  return {
-    key,
-    modRevision: 0,
-    position: 0,
-    version,
-    createRevision: 0,
-    valueBytes: 0,
-    lease,
-  };
 }

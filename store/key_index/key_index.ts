@@ -2,6 +2,7 @@
  * The index of all keys: for each key, everything about its versions but their values. It is a tree
  * on disk (`../lsm/tree.ts`). With each version, this module also updates the
  * order of expiry, the keys of each lease, the totals, and the rows that a compaction will remove.
+ * The entries of secondary indexes have no rows, and exist only here.
  *
  * Any method may read the disk, and then throws `DkvError` DATA_CORRUPT if a page is damaged. No
  * result depends on what this replica has merged or cached.
@@ -32,6 +33,9 @@ import {
   type Visitor,
 } from "../lsm/tree_reader.ts";
 import {
+  bareVersion,
+  hashOfVersion,
+  hasRow,
   type Horizon,
   isForgottenDelete,
   isPut,
@@ -42,7 +46,7 @@ import type { VersionView } from "../rows.ts";
 import { DeadlineOrder } from "./deadline_order.ts";
 import { DerivedKeys, KINDS } from "./derived_keys.ts";
 import { KeyCensus } from "./key_census.ts";
-import { KeySum } from "./key_sum.ts";
+import { KeySum, onlyKey } from "./key_sum.ts";
 import {
   LeasedKeys,
   type LeasedPage,
@@ -64,6 +68,12 @@ export interface KeyTotals {
   readonly dataKeys: number;
 }
 
+/** How many keys of one kind exist, and the sum of their hashes (`key_sum.ts`). */
+export interface KeySummary {
+  readonly count: number;
+  readonly sum: number;
+}
+
 /** Everything that a start needs to find the pages of the index. */
 interface Manifest {
   readonly lastId: number;
@@ -75,6 +85,8 @@ interface Manifest {
   readonly historyBytes: number;
   /** The totals of the two trees' sums (`key_sum.ts`). */
   readonly sums: { readonly keys: number; readonly derived: number };
+  /** The share of the entries in `totals` and `sums`. A rescue checks the rows by the rest. */
+  readonly entries: KeySummary;
   readonly fault: string | null;
 }
 
@@ -87,6 +99,7 @@ const EMPTY_MANIFEST: Manifest = {
   totals: { keys: 0, dataKeys: 0 },
   historyBytes: 0,
   sums: { keys: 0, derived: 0 },
+  entries: { count: 0, sum: 0 },
   fault: null,
 };
 
@@ -103,6 +116,7 @@ export class KeyIndex {
   #obsoleteRows!: ObsoleteRows;
   #horizon!: Mutable<Horizon>;
   #totals!: Mutable<KeyTotals>;
+  #entries!: Mutable<KeySummary>;
   #deadlines!: DeadlineOrder;
   #timers!: DeadlineOrder;
   #leased!: LeasedKeys;
@@ -309,6 +323,25 @@ export class KeyIndex {
     this.#listOf(record)?.add(record);
   }
 
+  /**
+   * Adds an entry of a secondary index that doesn't exist, or deletes an entry that exists. Nothing
+   * is looked up, so a caller that is wrong about that makes all counts wrong.
+   */
+  changeEntry(key: Key, change: { exists: boolean; revision: number }): void {
+    const { exists, revision } = change;
+    const sign = exists ? 1 : -1;
+    const summed = onlyKey(key);
+    this.#keys.add(bareVersion(key, change), !exists);
+    if (exists) this.#sums.keys.add(summed);
+    else {
+      this.#sums.keys.subtract(summed);
+      this.#obsoleteRows.addEntry(key.length, revision);
+    }
+    this.#totals.keys += sign;
+    this.#entries.count += sign;
+    this.#entries.sum = this.#entries.sum + sign * hashOfVersion(summed) | 0;
+  }
+
   /** Gives the current record of a key with a TTL another deadline. */
   renew(record: KeyRecord, lease: bigint): void {
     const renewed = { ...record, lease };
@@ -450,7 +483,11 @@ export class KeyIndex {
     const horizon = this.#horizon = { ...manifest.horizon };
     this.#totals = { ...manifest.totals };
     this.#historyBytes = manifest.historyBytes;
-    this.#obsoleteRows = new ObsoleteRows(file, manifest.obsoleteRows);
+    this.#entries = { ...manifest.entries };
+    this.#obsoleteRows = new ObsoleteRows(file, {
+      ...manifest.obsoleteRows,
+      onEntryDropped: (keyBytes) => this.#keys.releaseDeleted(keyBytes),
+    });
     this.#keys = new Tree(
       { file, horizon, stemRule: firstValueEnd },
       manifest.keys,
@@ -464,7 +501,8 @@ export class KeyIndex {
     const derived = new DerivedKeys(this.#derived, manifest.sums.derived);
     const keySum = new KeySum(manifest.sums.keys, {
       reader: this.#keys.reader,
-      summed: (stored) => this.#recordOf(stored),
+      summed: (stored) =>
+        hasRow(stored) ? this.#recordOf(stored) : onlyKey(stored.key),
     });
     this.#sums = { keys: keySum, derived: derived.sum };
     this.#fault = manifest.fault;
@@ -485,6 +523,7 @@ export class KeyIndex {
       totals: this.#totals,
       historyBytes: this.#historyBytes,
       sums: { keys: this.#sums.keys.total, derived: this.#sums.derived.total },
+      entries: this.#entries,
       fault: this.#fault,
     };
   }
@@ -543,10 +582,11 @@ export class KeyIndex {
   }
 }
 
-/** The number and the sum (`key_sum.ts`) of the existing keys. It reads only the manifest. */
-export function savedSummary(rows: PageRows): { keys: number; sum: number } {
-  const { totals, sums } = manifestOf(rows);
-  return { keys: totals.keys, sum: sums.keys };
+/** Describes the existing keys that have rows. It reads only the manifest. */
+export function savedSummary(rows: PageRows): KeySummary {
+  const { totals, sums, entries } = manifestOf(rows);
+  const count = totals.keys - entries.count;
+  return { count, sum: sums.keys - entries.sum | 0 };
 }
 
 /** Opens only the renewals of an index, for reading. The tree of keys may be damaged. */

@@ -20,7 +20,12 @@ import { hasCode } from "../../base/errors.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import type { Span } from "../lsm/layer.ts";
 import { changedAfter, PRESENT, type TreeReader } from "../lsm/tree_reader.ts";
-import { hashOfVersion, type Version, weightOf } from "../lsm/version.ts";
+import {
+  bareVersion,
+  hashOfVersion,
+  type Version,
+  weightOf,
+} from "../lsm/version.ts";
 import { type Key, keyAfter, NO_END } from "../range.ts";
 
 /** A step of a check reads keys of the weight of this many leaves, in about a millisecond. */
@@ -40,6 +45,11 @@ interface Check {
   end: Key;
   /** The sum that the keys before `end` must have. */
   unread: number;
+}
+
+/** What a sum has of a key whose delete doesn't know the version that it deletes. */
+export function onlyKey(key: Key): Version {
+  return bareVersion(key, { exists: true, revision: 0 });
 }
 
 export class KeySum {

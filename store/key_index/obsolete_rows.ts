@@ -3,7 +3,8 @@
  * queue on disk, so that a compaction needn't search the keys.
  *
  * A record has the position of a row, and the lowest compact revision that removes it. That
- * revision is never more than one below the revision of an earlier record.
+ * revision is never more than one below the revision of an earlier record. The deleted entry of a
+ * secondary index has no row, and so the position 0, followed by the length of its key.
  *
  * @module
  */
@@ -33,10 +34,18 @@ export interface Removal {
 export class ObsoleteRows {
   readonly #file: PageFile;
   readonly #log: PageLog;
+  readonly #onEntryDropped: (keyBytes: number) => void;
   #removedRevision: number;
 
-  constructor(file: PageFile, state: ObsoleteRowsState) {
+  /** `onEntryDropped` gets the length of an entry's key once its delete has left the history. */
+  constructor(
+    file: PageFile,
+    { onEntryDropped, ...state }: ObsoleteRowsState & {
+      onEntryDropped: (keyBytes: number) => void;
+    },
+  ) {
     this.#file = file;
+    this.#onEntryDropped = onEntryDropped;
     this.#log = new PageLog(file, state);
     this.#removedRevision = state.removedRevision;
   }
@@ -49,6 +58,14 @@ export class ObsoleteRows {
   add(position: number, revision: number): void {
     this.#log.writer.varint(revision);
     this.#log.writer.varint(position);
+    this.#log.endRecord();
+  }
+
+  /** Like {@linkcode add}, for a deleted entry. It only tells the merges how much they can drop. */
+  addEntry(keyBytes: number, revision: number): void {
+    this.#log.writer.varint(revision);
+    this.#log.writer.varint(0);
+    this.#log.writer.varint(keyBytes);
     this.#log.endRecord();
   }
 
@@ -88,8 +105,9 @@ export class ObsoleteRows {
     this.#removedRevision = revision;
     this.#file.changed();
     while (log.first < log.end) {
-      const { lastRevision, bytes } = this.#readPage(log.first);
+      const { lastRevision, bytes, entries } = this.#readPage(log.first);
       if (lastRevision > revision) break;
+      for (const keyBytes of entries) this.#onEntryDropped(keyBytes);
       log.dropBefore(log.first + 1);
       if (isStepOver(bytes)) return true;
     }
@@ -105,19 +123,24 @@ export class ObsoleteRows {
     return (bytes) => meter(Math.max(bytes, leafBytes));
   }
 
-  /** Visits the records of a page. Returns their highest revision, and the size of the page. */
+  /**
+   * Visits the rows of a page. Returns the highest revision of its records, its size, and the
+   * lengths of its entries' keys.
+   */
   #readPage(
     page: number,
     visit?: (position: number, revision: number) => void,
-  ): { lastRevision: number; bytes: number } {
+  ): { lastRevision: number; bytes: number; entries: number[] } {
     const reader = this.#log.read(page);
+    const entries: number[] = [];
     let lastRevision = 0;
     while (reader.hasMore) {
       const revision = reader.varint();
       const position = reader.varint();
-      visit?.(position, revision);
+      if (position === 0) entries.push(reader.varint());
+      else visit?.(position, revision);
       lastRevision = Math.max(lastRevision, revision);
     }
-    return { lastRevision, bytes: reader.at };
+    return { lastRevision, bytes: reader.at, entries };
   }
 }

@@ -6,12 +6,14 @@
  * @module
  */
 
+import { assert } from "../../base/errors.ts";
 import { type Key, NO_END } from "../range.ts";
 import { encoded, type EncodedKey } from "./encoded_key.ts";
 import { ArenaItem, ItemArena } from "./item_arena.ts";
 import { ItemHashes } from "./item_hashes.ts";
 import {
   addedKeysOf,
+  EXISTS,
   firstFailing,
   isEffective,
   type Item,
@@ -72,7 +74,12 @@ export class Memtable implements Layer {
   add(version: Version, existed: boolean): void {
     const { key } = version;
     const arena = this.#arena;
-    const item = this.#itemOf(key) || this.#insert(key, existed);
+    const known = this.#itemOf(key);
+    assert(
+      known === 0 || existed === ((arena.flagsOf(known) & EXISTS) !== 0),
+      "A key is created twice, or deleted twice",
+    );
+    const item = known || this.#insert(key, existed);
     const bucket = this.#bucketsByNumber[arena.bucketOf(item)]!;
     bucket.tally(arena.flagsOf(item), -1);
     this.longestHistory = Math.max(

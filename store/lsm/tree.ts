@@ -160,6 +160,12 @@ export class Tree {
     this.#context.file.changed();
   }
 
+  /** Like {@linkcode release}, for the put of a key and its delete. */
+  releaseDeleted(keyBytes: number): void {
+    this.release(keyBytes);
+    this.release(keyBytes);
+  }
+
   /** Begins a merge if the memtable has reached this size, or if too much is obsolete. */
   plan(memtableBytesMax: number): void {
     if (this.#frozen !== null) return;

@@ -10,7 +10,7 @@ import { encoded, finalMix, mix } from "./encoded_key.ts";
 
 /**
  * Everything about a version but its value. For a delete, `createRevision`, `version`, `valueBytes`
- * and `lease` are 0.
+ * and `lease` are 0. For a version without a row, `position` is 0.
  */
 export type Version = EntryMeta;
 
@@ -18,7 +18,7 @@ export type Version = EntryMeta;
 export interface Horizon {
   /** The versions that were replaced at this revision or earlier. */
   readonly revision: number;
-  /** The deletes at this row position or earlier. */
+  /** The deletes up to that revision, unless they have a row after this position. */
   readonly deletePosition: number;
 }
 
@@ -38,8 +38,29 @@ export function isPut({ version }: Version): boolean {
   return version > 0;
 }
 
+export function hasRow({ position }: Version): boolean {
+  return position > 0;
+}
+
+/** The put or the delete of a key that has neither a row nor a value. */
+export function bareVersion(
+  key: Key,
+  { exists, revision }: { exists: boolean; revision: number },
+): Version {
+  return {
+    key,
+    modRevision: revision,
+    position: 0,
+    version: Number(exists),
+    createRevision: exists ? revision : 0,
+    valueBytes: 0,
+    lease: 0n,
+  };
+}
+
 export function isForgottenDelete(version: Version, horizon: Horizon): boolean {
-  return !isPut(version) && version.position <= horizon.deletePosition;
+  return !isPut(version) && version.position <= horizon.deletePosition &&
+    version.modRevision <= horizon.revision;
 }
 
 /** A 32-bit hash of the key and all numbers of a version. It is part of the file format. */

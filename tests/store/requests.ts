@@ -204,7 +204,7 @@ export function encodeVersions(versions: readonly BackupVersion[]): Uint8Array {
   return encodeBlocks(pack(versions));
 }
 
-/** The steps that copy the rows of a store, with contents version in each block. */
+/** The steps that copy the rows of a store, with one version in each block. */
 export function restoreSteps(
   { rows, store }: { rows: FakeRows; store: Store },
   { id, revision }: { id: string; revision: number },
@@ -222,8 +222,12 @@ export function restoreSteps(
   }));
   const value = new Uint8Array(0);
   const messages = rows.messages.all();
+  // Each step derives the entries of at least one record, and further steps do no harm.
+  const derivations = Array(store.contents.indexes ? store.metrics.keys : 0)
+    .fill({ value, leases: [], messages: [], derivesEntries: true });
   const blocks = [
     ...versions,
+    ...derivations,
     ...messages.length > 0 ? [{ value, leases: [], messages }] : [],
     { value, leases, messages: [] },
   ];

@@ -20,6 +20,8 @@ import { KEYS_PER_MESSAGE } from "../../store/queues/keys.ts";
 import { rangeOf } from "../../store/range.ts";
 import { prefixRange } from "../../store/indexes/layout.ts";
 import { Watchers } from "../../store/watch.ts";
+import { observe } from "../costs/counters.ts";
+import { smallerLimits } from "../harness/limits.ts";
 import { Random } from "../sim/random.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 import { listPage } from "./list_page.ts";
@@ -547,20 +549,35 @@ Deno.test("trimming: takes several steps for the keys, for the entries of an ind
   assertEquals(size(), count);
 });
 
-Deno.test("trimming: the entries of a declaration count towards the size of a step", () => {
+Deno.test("trimming: deletes the foreign entries and flaws of a declaration in steps, and reads no record", () => {
+  using _limits = smallerLimits({ indexDeleteStepEntries: 4 });
   const shard = new Shard();
-  shard.limits = { ...LIMITS, queryDeleteBatchKeys: 4 };
-  shard.restart();
   const keys = [`${KEPT}1`, `${MOVED}1`, `${MOVED}2`, `${MOVED}3`];
   shard.apply(
     STALE,
+    ...[KEPT, MOVED].map((tenant) => put(`${tenant}flawed`, '{"n":{}}')),
     createIndexes(EVERY_TENANT),
     ...keys.map((key) => put(key, '{"n":[1,2,3]}')),
   );
   shard.apply(TRUSTED, SPLIT);
-  const counts = new Set<number>();
-  while (shard.trimStep()) counts.add(shard.store.contents.indexes!.entries);
-  assertEquals([...counts], [12, 9, 6, 3]);
+  const { store } = shard;
+  // Like a key whose TTL ends, this record goes before its entries do.
+  shard.apply(TRUSTED, del(`${MOVED}2`));
+  const entries = () => store.contents.indexes!.entries;
+  const read: string[] = [];
+  using _spy = observe(
+    shard.rows,
+    "readVersion",
+    (_, { key }) => read.push(key),
+  );
+  assertEquals(entries(), 12);
+  for (let before = 12; shard.trimStep(); before = entries()) {
+    assert(before - entries() <= 4, `${before - entries()} in one step`);
+  }
+  assertEquals(read.filter((key) => key.startsWith(MOVED)), []);
+  store.assertInvariants();
+  // The definition, two records, three entries and a flaw.
+  assertEquals([entries(), store.metrics.keys], [3, 7]);
 });
 
 Deno.test("split: a flaw never counts as an entry of its declaration", () => {

@@ -21,6 +21,7 @@ import {
 } from "../../../cluster/backup/archive.ts";
 import {
   FORMAT,
+  FORMAT_MIN,
   type Frame,
   FrameReader,
 } from "../../../cluster/backup/frame.ts";
@@ -439,7 +440,7 @@ Deno.test("backup/scan: refuses every truncation, changed byte and lost frame, a
 /** By name: a function that writes an archive, and returns the paths that a user can restore. */
 const OLD_ARCHIVES = {
   async "a base in an older format"(directory: string) {
-    append(directory, "base", await encoded([], { format: FORMAT - 1 }));
+    append(directory, "base", await encoded([], { format: FORMAT_MIN - 1 }));
     return [directory, `${directory}/000001.base`];
   },
   "an archive without marks"(directory: string) {

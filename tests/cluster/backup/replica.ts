@@ -19,6 +19,7 @@ import {
   PREFIX_BYTES,
 } from "../../../cluster/backup/frame.ts";
 import {
+  type GroupProgress,
   restoreBackup,
   revisionAfter,
 } from "../../../cluster/backup/restore.ts";
@@ -132,28 +133,39 @@ export function append(
   Deno.writeFileSync(path, joinBytes([...marks, ...bytes]), { append: true });
 }
 
+/** The answer to a step of a restore. Without a store, there are no indexes. */
+export function progressOf(store?: Store): GroupProgress {
+  if (store === undefined) return { lacksEntries: false, keys: 0 };
+  const { restore, metrics } = store;
+  return { lacksEntries: restore?.entryCursor !== null, keys: metrics.keys };
+}
+
 /** Restores the database `default` and the users of a backup into an empty store. */
 export function restoreInto(store: Store, backup: Backup): Promise<void> {
   const send = (step: RestoreStep) => {
     const result = applyOne(store, { type: "restore", step });
     if (result.type === "error") throw new Error(result.message);
   };
-  return sendRestore(backup, { send, nowMs: Date.now() });
+  return sendRestore(backup, { send, nowMs: Date.now(), store });
 }
 
 /**
  * Calls `send` with each step that restores the database `default` and the users of a backup at the
- * Unix time `nowMs`.
+ * Unix time `nowMs`. A backup with indexes needs the `store` to which `send` applies the steps.
  */
 export async function sendRestore(
   backup: Backup,
-  { send, nowMs }: { send: (step: RestoreStep) => void; nowMs: number },
+  { send, nowMs, store }: {
+    send: (step: RestoreStep) => void;
+    nowMs: number;
+    store?: Store;
+  },
 ): Promise<void> {
   const databases = backup.databases.filter(({ name }) => name === "default");
   await restoreBackup({ ...backup, databases }, {
     connect: () =>
       Promise.resolve({
-        send: (step) => Promise.try(send, step),
+        send: (step) => Promise.try(send, step).then(() => progressOf(store)),
         [Symbol.asyncDispose]: () => Promise.resolve(),
       }),
     revision: revisionAfter(backup, nowMs),

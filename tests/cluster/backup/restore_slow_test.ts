@@ -113,7 +113,7 @@ async function restoreSlowly(
           const isLast = step.type === "commit" && name === "default";
           if (isLast) await pause();
           await using client = await open(cluster, name, isLast ? ROOT : login);
-          await rawCalls(client).call(KEY_VALUE_METHODS.Restore, {
+          return await rawCalls(client).call(KEY_VALUE_METHODS.Restore, {
             step: encode(writeRestoreStep, step),
           });
         },

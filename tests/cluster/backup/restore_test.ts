@@ -50,7 +50,8 @@ function restore(
       Promise.resolve({
         async [Symbol.asyncDispose]() {},
         async send(step) {
-          if (step.type === "load") await load(step);
+          if (step.type === "load" && !step.derivesEntries) await load(step);
+          return { lacksEntries: false, keys: 0 };
         },
       }),
   });

@@ -23,7 +23,7 @@ import type { RestoreStep } from "../../../proto/generated/entry.ts";
 import { EMPTY_STATE, Store } from "../../../store.ts";
 import { TRUSTED } from "../../../store/caller.ts";
 import type { Request } from "../../../store/command.ts";
-import { append, encoded } from "../../cluster/backup/replica.ts";
+import { append, encoded, progressOf } from "../../cluster/backup/replica.ts";
 import { tempDir } from "../../harness/needs.ts";
 import { FakeRows } from "../../store/fake_rows.ts";
 import { messagesIn } from "../../store/queues/queue_model.ts";
@@ -100,7 +100,9 @@ async function restore(backup: Backup): Promise<Store[]> {
   const send = (name: string, step: RestoreStep) => {
     const { number } = parseShardName(name);
     // The steps for `default` only create the database in the catalogue.
-    if (number !== undefined) apply(stores[number]!, { type: "restore", step });
+    const store = number === undefined ? undefined : stores[number]!;
+    if (store !== undefined) apply(store, { type: "restore", step });
+    return progressOf(store);
   };
   await restoreBackup(backup, {
     connect: (name) =>

@@ -13,6 +13,9 @@ import { translateError } from "../../../cluster/disk/errors.ts";
 import { BOOKKEEPING } from "../../../proto/formats/bookkeeping.ts";
 import type { Index, WriteId } from "../../../proto/generated/kvstore.ts";
 import { type Result, Store } from "../../../store.ts";
+import { encodeMeta } from "../../../store/block_meta.ts";
+import type { StepOf } from "../../../store/restore.ts";
+import { encodeBlocks } from "../../../store/restore_block.ts";
 import { TRUSTED } from "../../../store/caller.ts";
 import type { Request } from "../../../store/command.ts";
 import { accessesOf, largestSum } from "../../../store/footprint.ts";
@@ -20,7 +23,9 @@ import { commandOf } from "../../../store/operations/table.ts";
 import { Coverage } from "../../../store/indexes/coverage.ts";
 import {
   entriesRange,
+  entryKey,
   INDEX_KEYS,
+  isEntryKey,
   recordKeyOfEntry,
 } from "../../../store/indexes/layout.ts";
 import { checkRequest } from "../../../store/operations/table.ts";
@@ -75,9 +80,9 @@ function definitionOf(store: Store, index: Index) {
 function entriesOf(store: Store, index: Index): string[] {
   const found = definitionOf(store, index);
   const range = entriesRange(found.id);
-  return listPage(store, range, LIST).entries.map(({ key }) =>
-    recordKeyOfEntry(key, found).slice(index.prefix.length)
-  );
+  return listPage(store, range, { ...LIST, keysOnly: true }).entries.map((
+    { key },
+  ) => recordKeyOfEntry(key, found).slice(index.prefix.length));
 }
 
 /** Does what the leader does. */
@@ -203,28 +208,75 @@ Deno.test("indexes: a build goes on beside writes, after restarts and compaction
   assertEquals(definitionOf(store, UNIQUE).state, "ready");
 });
 
-Deno.test("indexes: a restore continues a build", () => {
+/** A `load` step of the restore "r". */
+function loadStep(block: number, contents: Partial<StepOf<"load">>): Request {
+  const empty = { value: new Uint8Array(0), leases: [], messages: [] };
+  const step = { type: "load", id: "r", block, ...empty, ...contents } as const;
+  return { type: "restore", step };
+}
+
+function commitStep(blocks: number): Request {
+  const empty = { databases: [], users: [], secret: "", quota: null };
+  return {
+    type: "restore",
+    step: { type: "commit", id: "r", blocks, ...empty },
+  };
+}
+
+const BEGIN_RESTORE: Request = {
+  type: "restore",
+  step: { type: "begin", id: "r", revision: 1e6, databases: [] },
+};
+
+Deno.test("indexes: a restore derives the entries that a build has, and continues the build", () => {
   const { store, rows } = filledStore();
-  applyOne(store, create(UNIQUE));
+  // The build has passed u/0, and not yet u/98 and u/99.
+  applyEntry(store, [create(UNIQUE), record(98, 98), del("u/0")]);
   const length = store.state.position;
   const versions = Array.from({ length }, (_, at) => rows.readVersion(at + 1));
-  const restored = emptyStore().store;
+  assertEquals(versions.filter(({ key }) => isEntryKey(key)), []);
+  const target = emptyStore();
+  let restored = target.store;
   applyOne(restored, create({ ...PLAIN, name: "replaced" }));
   applyOne(restored, drop({ ...PLAIN, name: "replaced" }));
   const value = encodeVersions(versions);
-  const commit = { databases: [], users: [], secret: "", quota: null };
-  const steps = [
-    { type: "begin", id: "r", revision: 1e6, databases: [] },
-    { type: "load", id: "r", block: 0, value, leases: [], messages: [] },
-    { type: "commit", id: "r", blocks: 1, ...commit },
-  ] as const;
-  for (const step of steps) {
+  assertEquals(
+    outcomes(restored, BEGIN_RESTORE, loadStep(0, { value }), commitStep(1)),
+    ["ok", "ok", "MALFORMED"],
+  );
+  let blocks = 1;
+  while (restored.restore?.entryCursor !== null) {
     assert(!restored.indexWork.hasBuilds);
-    assertEquals(outcomes(restored, { type: "restore", step }), ["ok"]);
+    const step = loadStep(blocks++, { derivesEntries: true });
+    assertEquals(
+      outcomes(restored, step, step, loadStep(blocks, { value })),
+      ["ok", "ok", "MALFORMED"],
+    );
+    restored = Store.load(target.rows, restored.state, TEST_LIMITS);
   }
+  assertEquals(outcomes(restored, commitStep(blocks)), ["ok"]);
+  assertEquals(entriesOf(restored, UNIQUE), entriesOf(store, UNIQUE));
+  applyEntry(restored, [del("u/98"), del("u/99")]);
   finishWork(restored);
-  assertEquals(entriesOf(restored, UNIQUE), DESCENDING);
+  restored.assertInvariants();
+  assertEquals(
+    entriesOf(restored, UNIQUE),
+    DESCENDING.filter((name) => !["0", "98", "99"].includes(name)),
+  );
   assertEquals(outcomes(restored, record("x", -7)), ["UNIQUE_VIOLATION"]);
+});
+
+Deno.test("indexes: a restore refuses a row for an entry, which may have no record", () => {
+  const { store } = emptyStore();
+  const counters = { revision: 2, createRevision: 2, version: 1, lease: 0n };
+  const row = { type: "put", key: entryKey(0, "N1"), ...counters } as const;
+  const bytes = new Uint8Array(0);
+  const meta = encodeMeta(0, [{ ...row, position: 0, value: bytes }]);
+  const value = encodeBlocks([{ meta, values: bytes }]);
+  assertEquals(outcomes(store, BEGIN_RESTORE, loadStep(0, { value })), [
+    "ok",
+    "MALFORMED",
+  ]);
 });
 
 Deno.test("indexes: a failed build names the records, and starts again after one has changed", () => {
@@ -399,7 +451,7 @@ Deno.test("indexes: the entries that were dropped first are deleted first, also 
   assertEquals(left, [MANY - LIMITS.indexDeleteStepEntries, 0]);
 });
 
-Deno.test("indexes: a store survives a backup with entries that lack their records", () => {
+Deno.test("indexes: a restore of rows that lack some records leaves no entry of these records", () => {
   const source = emptyStore();
   const records = Array.from({ length: 50 }, (_, at) => record(at, at));
   applyEntry(source.store, [create(PLAIN), ...records]);
@@ -413,6 +465,7 @@ Deno.test("indexes: a store survives a backup with entries that lack their recor
   }
   applyEntry(store, records.slice(0, 40));
   store.assertInvariants();
+  assertEquals(store.contents.indexes?.entries, 40);
   const query = indexQuery(PLAIN);
   assertEquals(outcomes(store, transact(query)), ["ok"]);
   const result = applyOne(store, {

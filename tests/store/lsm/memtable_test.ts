@@ -40,7 +40,7 @@ Deno.test("memtable: finds each version of a long history", () => {
     { length: 1000 },
     (_, at) => putOf("k", 2 + 2 * at),
   );
-  for (const version of versions) memtable.add(version, false);
+  for (const [at, version] of versions.entries()) memtable.add(version, at > 0);
   const item = memtable.find("k")!;
   for (let revision = 1; revision < 2003; revision++) {
     assertEquals(
