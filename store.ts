@@ -185,7 +185,13 @@ export class Store {
   /** Merges the key index in spare time. Without that, the writes do all merges themselves. */
   readonly merges: Pick<
     KeyIndex,
-    "isMerging" | "mergeAhead" | "flushMemtables" | "reclaim" | "consolidate"
+    | "isMerging"
+    | "mergeAhead"
+    | "flushMemtables"
+    | "reclaim"
+    | "purge"
+    | "consolidate"
+    | "writtenVersions"
   >;
   /** Checks that the key index returns the keys that were written. */
   readonly keyCheck: Pick<KeyIndex, "check" | "fault">;

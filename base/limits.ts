@@ -446,6 +446,11 @@ export const LIMITS = {
    * response still needs.
    */
   pinnedHistoryMsMax: 10 * 60_000,
+  /**
+   * How long keys whose history has ended stay in the key index at most, before all its layers are
+   * merged to drop them.
+   */
+  purgeDelayMs: 12 * HOUR_MS,
   /** How long a revert or an open iterator can delay the automatic compaction of its revision. */
   historyHoldMsMax: CLIENT_LIMITS.historyHoldMsMax,
   /**

@@ -100,7 +100,7 @@ export interface MaintainedReplica extends ShrinkableReplica {
   /** The merges of the replica's key index. */
   readonly merges: Pick<
     Store["merges"],
-    "isMerging" | "mergeAhead" | "reclaim"
+    "isMerging" | "mergeAhead" | "purge"
   >;
   /** True once nothing more may be written. */
   readonly isHalted: boolean;
@@ -397,7 +397,7 @@ function* defragment(replica: MaintainedReplica): Steps<void> {
     if (disk.rows.isCommitOverdue) return false;
     return replica.removeCompactedRows();
   });
-  replica.merges.reclaim();
+  replica.guard(() => replica.merges.purge());
   yield* repeat(replica, () => {
     if (disk.rows.isCommitOverdue || disk.rows.hasWalBacklog) disk.makeSpace();
     return mergeInBackground(replica.merges, disk);

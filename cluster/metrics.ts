@@ -430,6 +430,7 @@ function writeStore(
   mayCount: boolean,
 ): void {
   const { sessions, keys, leases } = main.counts;
+  const { layers, unmergedWeight } = memory.keyIndexes.figures;
   const watchers = [main, ...others]
     .reduce((sum, { counts }) => sum + counts.watchers, 0);
   text.add({
@@ -440,6 +441,22 @@ function writeStore(
     dkv_key_cache_limit_bytes: [
       "The budget for that memory. A full cache refuses nothing.",
       memory.keyIndexes.bytesMax,
+    ],
+    dkv_key_cache_misses_total: [
+      "Pages of key indexes that calls have read from the disk, because the cache lacked them.",
+      memory.keyIndexes.cacheMisses,
+    ],
+    dkv_key_index_layers: [
+      "The most layers that a lookup in one key index may have to search.",
+      layers,
+    ],
+    dkv_key_index_merge_debt_bytes: [
+      "About how much the running merges of all key indexes have yet to read, before compression.",
+      unmergedWeight,
+    ],
+    dkv_key_index_merged_bytes_total: [
+      "The size of the pages that merges of key indexes have written.",
+      memory.keyIndexes.mergedBytes,
     ],
     dkv_message_memory_bytes: [
       "Memory for the messages of all queues.",

@@ -93,7 +93,10 @@ export interface MemoryRefusal {
 }
 
 export class NodeMemory {
-  readonly keyIndexes: Pick<IndexMemory, "bytes" | "bytesMax">;
+  readonly keyIndexes: Pick<
+    IndexMemory,
+    "bytes" | "bytesMax" | "figures" | "mergedBytes" | "cacheMisses"
+  >;
   readonly headBytesMax: number;
   /** Why the node refuses all writes that add data; null if it has memory for them. */
   refusal: MemoryRefusal | null = null;

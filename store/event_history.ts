@@ -25,7 +25,7 @@ import {
 /** A page ends after it has passed this many rows of other keys. */
 const OTHER_ROWS_MAX = 10_000;
 /** A page reads this many rows however slow the disk is, so that small revisions stay whole. */
-const ROWS_MIN = 16;
+const ROWS_MIN = 8;
 /**
  * How many keys one search for compacted changes examines at most, so that the search can't stall
  * the node.

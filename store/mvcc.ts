@@ -171,8 +171,6 @@ export interface MvccNeeds {
 export class Mvcc {
   /** The size of the rows that this object has changed. Differences are equal on all replicas. */
   writtenBytes = 0;
-  /** The number of versions that this object has written, with or without rows. Likewise. */
-  writtenVersions = 0;
   readonly timer: StepTimer;
   readonly #rows: MvccNeeds["rows"];
   readonly #state: MvccNeeds["state"];
@@ -197,6 +195,11 @@ export class Mvcc {
   /** The position of the row that the next change will append. */
   get nextPosition(): number {
     return this.#state.position + 1;
+  }
+
+  /** See `KeyIndex.writtenVersions`. */
+  get writtenVersions(): number {
+    return this.#index.writtenVersions;
   }
 
   /** See `KeyIndex.historyBytes`. */
@@ -359,7 +362,6 @@ export class Mvcc {
     }
     state.revision = revision;
     this.writtenBytes += ROW_OVERHEAD_BYTES + bytes;
-    this.writtenVersions++;
   }
 
   /**

@@ -27,8 +27,8 @@ import type { Jobs } from "./jobs.ts";
 import type { LogClock } from "./log_clock.ts";
 import { LogRetention } from "./log_retention.ts";
 
-/** A replica has spare time after a period of this many ticks with fewer new rows. */
-const QUIET_PERIOD = { ticks: 20, rows: 1000 } as const;
+/** A replica has spare time after a period of this many ticks with fewer new versions. */
+const QUIET_PERIOD = { ticks: 20, versions: 1000 } as const;
 
 export interface HousekeepingOptions {
   readonly member: MemberId;
@@ -44,7 +44,7 @@ export interface HousekeepingOptions {
   >;
   readonly store: () => CompactableStore & Pick<Store, "ownership" | "merges">;
   readonly disk: ReplicaStorage;
-  readonly clock: Pick<GroupClock, "ticks">;
+  readonly clock: Pick<GroupClock, "ticks" | "wallMs">;
   readonly logClock: Pick<LogClock, "timeMs">;
   readonly jobs: Pick<Jobs, "run">;
   readonly outputs: Pick<
@@ -67,8 +67,8 @@ export class Housekeeping {
   readonly rowRemoval: RowRemoval;
   readonly #options: HousekeepingOptions;
   readonly #logRetention = new LogRetention();
-  /** When the current {@linkcode QUIET_PERIOD} began, and the position of the last row then. */
-  #period = { tick: 0, position: 0 };
+  /** When the current {@linkcode QUIET_PERIOD} began, and the number of written versions then. */
+  #period = { tick: 0, versions: 0 };
 
   constructor(options: HousekeepingOptions) {
     this.#options = options;
@@ -163,8 +163,9 @@ export class Housekeeping {
 
   /** Begins the merges of the key index that are due, and continues them in the background. */
   merge(): void {
-    const { disk, jobs, outputs, store } = this.#options;
+    const { clock, disk, jobs, outputs, store } = this.#options;
     const { merges } = store();
+    merges.purge({ nowMs: clock.wallMs, ms: LIMITS.purgeDelayMs });
     if (outputs.writeRefusal() !== null) this.#reclaim();
     else if (this.#endsQuietPeriod()) merges.consolidate();
     if (merges.isMerging || merges.mergeAhead()) {
@@ -190,12 +191,12 @@ export class Housekeeping {
   }
 
   #endsQuietPeriod(): boolean {
-    const { clock: { ticks }, disk: { storeState: { position } } } =
-      this.#options;
+    const { clock: { ticks }, store } = this.#options;
+    const versions = store().merges.writtenVersions;
     const began = this.#period;
     if (ticks - began.tick < QUIET_PERIOD.ticks) return false;
-    this.#period = { tick: ticks, position };
-    return position - began.position < QUIET_PERIOD.rows;
+    this.#period = { tick: ticks, versions };
+    return versions - began.versions < QUIET_PERIOD.versions;
   }
 
   /** Shortens the two logs from which incremental backups continue. */

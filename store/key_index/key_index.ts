@@ -24,6 +24,7 @@ import {
 import { isDeadline, isLease } from "../../proto/formats/deadline.ts";
 import { fillSlots, slotsOf } from "../key_slots.ts";
 import type { Span } from "../lsm/layer.ts";
+import { joinFigures } from "../lsm/memory.ts";
 import { PageFile, type PageRows } from "../lsm/page_file.ts";
 import { emptyLog } from "../lsm/page_log.ts";
 import { emptyTree, Tree, type TreeState } from "../lsm/tree.ts";
@@ -74,6 +75,15 @@ export interface KeySummary {
   readonly sum: number;
 }
 
+/** What has happened since the trees last dropped all removed versions. */
+interface Unpurged {
+  readonly hasRemovedRows: boolean;
+  /** The Unix time at which {@linkcode KeyIndex.purge} first found such rows; otherwise null. */
+  readonly sinceMs: number | null;
+}
+
+const PURGED: Unpurged = { hasRemovedRows: false, sinceMs: null };
+
 /** Everything that a start needs to find the pages of the index. */
 interface Manifest {
   readonly lastId: number;
@@ -87,6 +97,7 @@ interface Manifest {
   readonly sums: { readonly keys: number; readonly derived: number };
   /** The share of the entries in `totals` and `sums`. A rescue checks the rows by the rest. */
   readonly entries: KeySummary;
+  readonly unpurged: Unpurged;
   readonly fault: string | null;
 }
 
@@ -100,6 +111,7 @@ const EMPTY_MANIFEST: Manifest = {
   historyBytes: 0,
   sums: { keys: 0, derived: 0 },
   entries: { count: 0, sum: 0 },
+  unpurged: PURGED,
   fault: null,
 };
 
@@ -117,6 +129,7 @@ export class KeyIndex {
   #horizon!: Mutable<Horizon>;
   #totals!: Mutable<KeyTotals>;
   #entries!: Mutable<KeySummary>;
+  #unpurged!: Mutable<Unpurged>;
   #deadlines!: DeadlineOrder;
   #timers!: DeadlineOrder;
   #leased!: LeasedKeys;
@@ -126,6 +139,7 @@ export class KeyIndex {
   #fault: string | null = null;
   #failedChecks = 0;
   #historyBytes = 0;
+  #writtenVersions = 0;
 
   private constructor() {}
 
@@ -139,6 +153,7 @@ export class KeyIndex {
   /** Continues on another connection to the same file, which must have all changes so far. */
   attach(rows: PageRows): void {
     this.#file.rows = rows;
+    rows.share.figures = () => joinFigures([this.#keys, this.#derived]);
     this.#reportMemory();
   }
 
@@ -164,6 +179,11 @@ export class KeyIndex {
   /** About how much the rows of replaced versions and of deletes take, until their removal. */
   get historyBytes(): number {
     return this.#historyBytes;
+  }
+
+  /** The versions that this object has added. Differences are equal on all replicas. */
+  get writtenVersions(): number {
+    return this.#writtenVersions;
   }
 
   /** Counts the keys of programs that this shard owns. */
@@ -310,6 +330,7 @@ export class KeyIndex {
       );
     }
     this.#keys.add(record, existed);
+    this.#writtenVersions++;
     if (existed) this.#sums.keys.subtract(old);
     if (isPut(record)) this.#sums.keys.add(record);
     if (existed) this.#addObsolete(old, record.modRevision);
@@ -332,6 +353,7 @@ export class KeyIndex {
     const sign = exists ? 1 : -1;
     const summed = onlyKey(key);
     this.#keys.add(bareVersion(key, change), !exists);
+    this.#writtenVersions++;
     if (exists) this.#sums.keys.add(summed);
     else {
       this.#sums.keys.subtract(summed);
@@ -380,6 +402,7 @@ export class KeyIndex {
     if (version === 0) this.#horizon.deletePosition = position;
     if (isDeadline(lease)) this.#renewed.delete(position);
     this.#keys.release(keyBytes);
+    this.#unpurged.hasRemovedRows = true;
   }
 
   // ---------------------------------------------------------------- merges
@@ -411,6 +434,24 @@ export class KeyIndex {
   reclaim(): void {
     this.#keys.reclaim();
     this.#derived.reclaim();
+  }
+
+  /**
+   * Makes the next merges drop every removed version, however few there are. With `delay`, it does
+   * that only once the first such version has waited for `ms`; call it regularly then.
+   */
+  purge(delay?: { nowMs: number; ms: number }): void {
+    const unpurged = this.#unpurged;
+    if (!unpurged.hasRemovedRows) return;
+    if (delay !== undefined) {
+      if (unpurged.sinceMs === null) this.#file.changed();
+      unpurged.sinceMs ??= delay.nowMs;
+      // A clock that was set back must not delay the purge by that much.
+      if (Math.abs(delay.nowMs - unpurged.sinceMs) < delay.ms) return;
+    }
+    this.#unpurged = { ...PURGED };
+    this.#keys.purge();
+    this.#derived.purge();
   }
 
   /**
@@ -484,6 +525,7 @@ export class KeyIndex {
     this.#totals = { ...manifest.totals };
     this.#historyBytes = manifest.historyBytes;
     this.#entries = { ...manifest.entries };
+    this.#unpurged = { ...manifest.unpurged };
     this.#obsoleteRows = new ObsoleteRows(file, {
       ...manifest.obsoleteRows,
       onEntryDropped: (keyBytes) => this.#keys.releaseDeleted(keyBytes),
@@ -524,6 +566,7 @@ export class KeyIndex {
       historyBytes: this.#historyBytes,
       sums: { keys: this.#sums.keys.total, derived: this.#sums.derived.total },
       entries: this.#entries,
+      unpurged: this.#unpurged,
       fault: this.#fault,
     };
   }

@@ -64,12 +64,21 @@ export interface Walk extends Span {
   readonly withPresent: boolean;
   /** False for a walk that reads each page once, and would push useful pages out of the cache. */
   readonly fillsCache: boolean;
+  /** A merge would drop the deleted keys of a layer that has no later revision. */
+  readonly forgottenRevision: number;
 }
 
 /** Is true for all keys up to some key, and false for all later keys. */
 export type KeyTest = (key: Key) => boolean;
 
 export interface Layer {
+  /** The weight of all its versions (`version.ts`). */
+  readonly weight: number;
+  /**
+   * The weight of the deleted keys that reads have passed, and wouldn't after a merge of this layer
+   * with the newer layers. It isn't stored.
+   */
+  skippedWeight: number;
   find(key: Key): Item | null;
   /** False if the layer has no key in a span whose keys share a stem (`bloom_filter.ts`). */
   mayHaveStem(span: Span, stemHash: number): boolean;

@@ -48,6 +48,14 @@ const TREES_PER_REPLICA = 2;
 /** The share of its room that the cache keeps while the process is short of memory. */
 const TIGHT_CACHE_PART = 1 / 8;
 
+/** What the metrics say about the trees of one replica, or of all replicas. */
+export interface TreeFigures {
+  /** The most layers that a read of one tree may have to search. */
+  readonly layers: number;
+  /** The weight (`version.ts`) that the running merges have yet to consume. */
+  readonly unmergedWeight: number;
+}
+
 export class IndexMemory {
   readonly bytesMax: number;
   readonly sizes: TreeSizes;
@@ -56,6 +64,10 @@ export class IndexMemory {
   isTight = false;
   /** The node sets this to the free space of its disk, including the reserve. */
   diskRoomBytes = Infinity;
+  /** The size of all pages that merges have written. */
+  mergedBytes = 0;
+  /** How many pages were read from a file, because the cache lacked them. Merges don't count. */
+  cacheMisses = 0;
   /** The size of the memtables of each share that has reported one. */
   readonly #memtables = new Map<MemoryShare, number>();
   #memtableBytes = 0;
@@ -68,6 +80,10 @@ export class IndexMemory {
   /** About how much of the budget is in use. */
   get bytes(): number {
     return this.#memtableBytes + this.cache.bytes;
+  }
+
+  get figures(): TreeFigures {
+    return joinFigures(this.#memtables.keys().map((share) => share.figures()));
   }
 
   /**
@@ -101,9 +117,20 @@ export class IndexMemory {
   }
 }
 
+export function joinFigures(parts: Iterable<TreeFigures>): TreeFigures {
+  const all = { layers: 0, unmergedWeight: 0 };
+  for (const { layers, unmergedWeight } of parts) {
+    all.layers = Math.max(all.layers, layers);
+    all.unmergedWeight += unmergedWeight;
+  }
+  return all;
+}
+
 /** The part of the budget that one open file uses. */
 export class MemoryShare {
   readonly memory: IndexMemory;
+  /** The key index of the file sets this function. */
+  figures: () => TreeFigures = () => joinFigures([]);
   readonly #pages = new Map<number, CachedPage>();
 
   constructor(memory: IndexMemory = new IndexMemory()) {

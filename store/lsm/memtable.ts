@@ -60,6 +60,8 @@ interface Place {
 export class Memtable implements Layer {
   /** About how much memory the memtable takes. Its log is smaller. */
   bytes = 0;
+  weight = 0;
+  skippedWeight = 0;
   /** The number of versions of the key that has the most. */
   longestHistory = 0;
   readonly #arena = new ItemArena();
@@ -89,6 +91,7 @@ export class Memtable implements Layer {
     bucket.tally(arena.flagsOf(item), 1);
     bucket.revision = version.modRevision;
     this.bytes += weightOf(key.length);
+    this.weight += weightOf(key.length);
   }
 
   find(key: Key): Item | null {

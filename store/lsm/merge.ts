@@ -59,10 +59,18 @@ export class Merge {
   /** The weight that the merge must consume to keep up with the writes; negative if it is ahead. */
   debt = 0;
   readonly #context: MergeContext;
+  /** The weight that this object has dropped. A start forgets it. */
+  #droppedWeight = 0;
 
   constructor(inputs: readonly (Run | Memtable)[], context: MergeContext) {
     this.inputs = inputs;
     this.#context = context;
+  }
+
+  /** About how much weight is left to consume. */
+  get remainingWeight(): number {
+    const all = this.inputs.reduce((sum, { weight }) => sum + weight, 0);
+    return all - (this.output?.weight ?? 0) - this.#droppedWeight;
   }
 
   /** Makes the next segment. Returns the weight of the versions that it has dropped. */
@@ -97,6 +105,8 @@ export class Merge {
     }
     batch.apply();
     this.boundary = end;
+    this.#droppedWeight += consumed - kept;
+    file.rows.share.memory.mergedBytes += batch.bytes;
     return consumed - kept;
   }
 
@@ -108,8 +118,13 @@ export class Merge {
       changedFrom: 0,
       withPresent: true,
       fillsCache: false,
+      forgottenRevision: -1,
     };
-    return new MergedWalk(this.inputs.map((input) => input.walk(walk)), walk);
+    const walks = this.inputs.map((layer) => ({
+      layer,
+      items: layer.walk(walk),
+    }));
+    return new MergedWalk(walks, walk);
   }
 
   /** Adds some keys to the segment. Returns false if the segment is complete. */

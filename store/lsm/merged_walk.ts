@@ -5,13 +5,19 @@
  */
 
 import type { Key } from "../range.ts";
-import type { Item } from "./layer.ts";
+import type { Item, Layer } from "./layer.ts";
+
+/** The selected items of one layer. */
+export interface LayerWalk {
+  readonly layer: Layer;
+  readonly items: ReturnType<Layer["walk"]>;
+}
 
 /** The next item of one layer, and the items after it. */
 interface Head {
   key: Key;
   item: Item;
-  readonly rest: Iterator<Item, undefined>;
+  readonly rest: LayerWalk;
   /** 0 for the newest layer. */
   readonly age: number;
 }
@@ -23,13 +29,13 @@ export class MergedWalk {
 
   /** `walks` has a walk of each layer, the newest layer first, all in the same direction. */
   constructor(
-    walks: readonly Iterator<Item, undefined>[],
+    walks: readonly LayerWalk[],
     { reverse }: { reverse: boolean },
   ) {
     this.#reverse = reverse;
     for (let age = 0; age < walks.length; age++) {
       const rest = walks[age]!;
-      const item = rest.next().value;
+      const item = rest.items.next().value;
       if (item === undefined) continue;
       this.#heads.unshift({ key: item.key, item, rest, age });
       this.#sortFirst();
@@ -41,12 +47,20 @@ export class MergedWalk {
     return this.#heads.length === 0 ? null : this.#heads[0]!.item;
   }
 
+  /** Passes all items of the next key. Returns the oldest layer that has the key. */
+  skipKey(): Layer {
+    for (;;) {
+      const { layer } = this.#heads[0]!.rest;
+      if (!this.advance()) return layer;
+    }
+  }
+
   /** Passes {@linkcode item}. Returns true if the next item has the same key. */
   advance(): boolean {
     const heads = this.#heads;
     const head = heads[0]!;
     const hasOlder = heads.length > 1 && heads[1]!.key === head.key;
-    const item = head.rest.next().value;
+    const item = head.rest.items.next().value;
     if (item === undefined) heads.shift();
     else {
       head.item = item;

@@ -59,7 +59,9 @@ export class PageFile {
     if (cached !== undefined) return cached;
     const { buffer, byteOffset, length } = this.rows.read(id);
     const data = new DataView(buffer, byteOffset, length);
-    if (use !== "once") share.cache(id, data, { isUsed: use === "inner" });
+    if (use === "once") return data;
+    share.memory.cacheMisses++;
+    share.cache(id, data, { isUsed: use === "inner" });
     return data;
   }
 

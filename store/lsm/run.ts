@@ -47,15 +47,23 @@ const CHILDREN_MIN = 3;
 /** With more children, the fences of a branch take at most the size of this many leaves. */
 const FENCE_LEAVES_MAX = 4;
 
-export class Run implements Layer, RunState {
+/** Passing an item without decoding it takes as long as merging this much weight. */
+const UNSELECTED_WEIGHT = 4;
+
+export class Run implements Layer {
   readonly root: Child;
   readonly weight: number;
+  skippedWeight = 0;
   readonly #file: PageFile;
 
   constructor(file: PageFile, { root, weight }: RunState) {
     this.#file = file;
     this.root = root;
     this.weight = weight;
+  }
+
+  get state(): RunState {
+    return { root: this.root, weight: this.weight };
   }
 
   find(key: Key): Item | null {
@@ -88,6 +96,8 @@ export class Run implements Layer, RunState {
 
   *walk(walk: Walk): Generator<Item, undefined> {
     if (!selectsAny(walk, this.root)) return;
+    const isPast = walk.withPresent &&
+      this.root.revision <= walk.forgottenRevision;
     for (const { page } of this.#leaves(this.root, walk)) {
       const leaf = new SortedPage(
         this.#file.read(page, walk.fillsCache ? "leaf" : "once"),
@@ -96,8 +106,9 @@ export class Run implements Layer, RunState {
       const last = leaf.countBefore(walk.end) - 1;
       for (let done = 0; done <= last - first; done++) {
         const at = walk.reverse ? last - done : first + done;
-        if (!isSelected(leaf.valueAt(at), walk)) continue;
-        yield new StoredItem(this.#file, leaf.keyAt(at), leaf.valueAt(at));
+        if (isSelected(leaf.valueAt(at), walk)) {
+          yield new StoredItem(this.#file, leaf.keyAt(at), leaf.valueAt(at));
+        } else if (isPast) this.skippedWeight += UNSELECTED_WEIGHT;
       }
     }
   }

@@ -39,6 +39,11 @@ export class SegmentWriter {
   add(item: NewItem): void {
     const newest = item.versions[0]!;
     const { key } = newest;
+    // The merge's boundary may be most of a key that the merge has dropped, which must not stay.
+    const isFirst = this.#leaves.length + this.#builder.count === 0;
+    if (isFirst && !key.startsWith(this.#fence)) {
+      this.#fence = separator(this.#fence, key);
+    }
     writeItem(this.#builder.values, item);
     if (!this.#builder.add(key, this.#batch.file.sizes.leafBytes)) {
       this.#endLeaf();

@@ -7,6 +7,10 @@
  * (after Sears and Ramakrishnan, "bLSM", 2012). So each merge ends before its tier is full again,
  * and no write waits for a whole merge.
  *
+ * Deleted keys make merges due in three more ways: when half of the tree is obsolete, when reads
+ * have spent about the time of a merge on skipping such keys (as with the seeks of LevelDB 1.23), and
+ * when the owner asks for a _purge_, so that no trace of these keys is left.
+ *
  * @see docs/key-index.md
  * @module
  */
@@ -14,6 +18,7 @@
 import type { Steps } from "../../base/scheduler.ts";
 import { type Key, NO_END } from "../range.ts";
 import { encoded } from "./encoded_key.ts";
+import type { TreeFigures } from "./memory.ts";
 import { Memtable } from "./memtable.ts";
 import { Merge, type MergeContext } from "./merge.ts";
 import { emptyLog, type LogState, PageLog } from "./page_log.ts";
@@ -43,6 +48,8 @@ export interface TreeState {
   /** The weight of all stored versions, and of the versions that haven't been released. */
   readonly storedWeight: number;
   readonly neededWeight: number;
+  /** True from {@linkcode Tree.purge} until the merge of all layers begins. */
+  readonly isPurgeDue: boolean;
 }
 
 /**
@@ -50,7 +57,7 @@ export interface TreeState {
  * writes less, and leaves more runs to search. Under load, four runs of about the same weight are
  * merged. In spare time, the runs are merged until each is four times as large as all newer runs.
  */
-const TIER_RATIO = { busy: 2.5, spare: 1 / 4, all: 0 } as const;
+const TIER_RATIO = { busy: 2.5, spare: 1 / 4 } as const;
 /** All layers are merged at this much obsolete weight for each unit of needed weight. */
 const OBSOLETE_RATIO = { usual: 1, reclaiming: 1 / 16 } as const;
 /** The weight that each running merge must consume for each unit of weight that is written. */
@@ -72,10 +79,11 @@ export function emptyTree(logNumber: number): TreeState {
     parts: [],
     storedWeight: 0,
     neededWeight: 0,
+    isPurgeDue: false,
   };
 }
 
-export class Tree {
+export class Tree implements TreeFigures {
   readonly reader: TreeReader;
   readonly #context: MergeContext;
   readonly #log: PageLog;
@@ -92,6 +100,12 @@ export class Tree {
   #storedWeight: number;
   #neededWeight: number;
   #obsoleteRatio: number = OBSOLETE_RATIO.usual;
+  #isPurgeDue: boolean;
+  /**
+   * How many of the newest runs to merge with the frozen memtable once that is a run; Infinity for
+   * all. Without the memtable, the merge could lack the deletes, and repeat forever.
+   */
+  #dueRuns = 0;
 
   /** Unless the tree is empty, complete {@linkcode replay} before any other call. */
   constructor(context: MergeContext, state: TreeState) {
@@ -101,6 +115,7 @@ export class Tree {
     this.#activePage = state.activePage;
     this.#storedWeight = state.storedWeight;
     this.#neededWeight = state.neededWeight;
+    this.#isPurgeDue = state.isPurgeDue;
     this.#parts = state.parts.map((part) =>
       "root" in part ? new Run(context.file, part) : this.#resume(part)
     );
@@ -118,9 +133,15 @@ export class Tree {
   /** Writes the buffer of the log, and returns the tree's part of the manifest. */
   save(): TreeState {
     const parts = this.#parts.map((part) => {
-      if (part instanceof Run) return part;
-      const runs = part.inputs.filter((input) => input instanceof Run);
-      return { runs, output: part.output, boundary: part.boundary };
+      if (part instanceof Run) return part.state;
+      const runs = part.inputs.filter((input) => input instanceof Run).map((
+        run,
+      ) => run.state);
+      return {
+        runs,
+        output: part.output?.state ?? null,
+        boundary: part.boundary,
+      };
     });
     return {
       log: this.#log.flush(),
@@ -128,12 +149,21 @@ export class Tree {
       parts,
       storedWeight: this.#storedWeight,
       neededWeight: this.#neededWeight,
+      isPurgeDue: this.#isPurgeDue || this.#dueRuns === Infinity,
     };
   }
 
   /** About how much memory the memtables take. */
   get memtableBytes(): number {
     return this.#active.bytes + (this.#frozen?.bytes ?? 0);
+  }
+
+  get layers(): number {
+    return this.reader.layers.length;
+  }
+
+  get unmergedWeight(): number {
+    return this.#merges.reduce((sum, merge) => sum + merge.remainingWeight, 0);
   }
 
   /**
@@ -166,7 +196,7 @@ export class Tree {
     this.release(keyBytes);
   }
 
-  /** Begins a merge if the memtable has reached this size, or if too much is obsolete. */
+  /** Begins a merge if the memtable has reached this size, or if deleted keys cost too much. */
   plan(memtableBytesMax: number): void {
     if (this.#frozen !== null) return;
     const logBytes = (this.#log.end - this.#activePage) * LOG_PAGE_LEAVES *
@@ -174,7 +204,20 @@ export class Tree {
     const isFull = this.#active.bytes > 0 &&
       this.#active.bytes + logBytes >= memtableBytesMax;
     const hasLongHistory = this.#active.longestHistory >= KEY_VERSIONS_MAX;
-    if (isFull || hasLongHistory || this.#isTooObsolete) this.#freeze();
+    // The put of an obsolete delete may be in any run, so only a merge of all drops both.
+    const mergesAll = this.#isTooObsolete;
+    this.#dueRuns = mergesAll ? Infinity : this.#muchSkippedRuns;
+    if (mergesAll) {
+      this.#obsoleteRatio = OBSOLETE_RATIO.usual;
+      this.#isPurgeDue = false;
+    }
+    if (isFull || hasLongHistory || this.#dueRuns > 0) this.#freeze();
+  }
+
+  /** Has all layers merged soon, so that no page keeps a version that is behind the horizon now. */
+  purge(): void {
+    this.#isPurgeDue = true;
+    this.#context.file.changed();
   }
 
   /** Lets the next merge of all layers begin even if it frees only a small part of the tree. */
@@ -211,10 +254,22 @@ export class Tree {
 
   /** Only when no merge runs, because a merge may be dropping the obsolete versions already. */
   get #isTooObsolete(): boolean {
-    const obsoleteWeight = this.#storedWeight - this.#neededWeight;
-    return obsoleteWeight >
-        this.#obsoleteRatio * this.#neededWeight + this.#segmentBytes &&
-      this.#parts.every((part) => part instanceof Run);
+    if (this.isMerging) return false;
+    return this.#isPurgeDue || this.#storedWeight - this.#neededWeight >
+        this.#obsoleteRatio * this.#neededWeight + this.#segmentBytes;
+  }
+
+  /** The number of runs up to the oldest run whose skipped keys outweigh a merge of these runs. */
+  get #muchSkippedRuns(): number {
+    let count = 0;
+    let weight = this.#segmentBytes;
+    for (let at = 0; at < this.#parts.length; at++) {
+      const run = this.#parts[at];
+      if (!(run instanceof Run)) break;
+      weight += run.weight;
+      if (run.skippedWeight >= weight) count = at + 1;
+    }
+    return count;
   }
 
   #resume({ runs, output, boundary }: MergeState): Merge {
@@ -268,11 +323,12 @@ export class Tree {
     this.#parts = this.#parts.flatMap((part) =>
       part === merge ? merge.output ?? [] : part
     );
-    // The put of an obsolete delete may be in any older run, so only a merge of all drops both.
-    // That merge follows a memtable. Otherwise, it could lack the deletes, and repeat forever.
-    const mergesAll = wasMemtable && this.#isTooObsolete;
-    if (mergesAll) this.#obsoleteRatio = OBSOLETE_RATIO.usual;
-    this.#mergeRuns(mergesAll ? TIER_RATIO.all : TIER_RATIO.busy);
+    if (wasMemtable && this.#dueRuns > 0) {
+      const count = this.#dueRuns + (merge.output === null ? 0 : 1);
+      this.#beginMerge(leadingRuns(this.#parts).slice(0, count));
+      this.#dueRuns = 0;
+    }
+    this.#mergeRuns(TIER_RATIO.busy);
     this.#partsChanged();
   }
 
@@ -292,12 +348,15 @@ export class Tree {
   #mergeRuns(ratio: number): void {
     const parts = this.#parts;
     for (let at = 0; at < parts.length; at++) {
-      const runs = leadingRuns(parts.slice(at));
-      const inputs = fullTier(runs, ratio);
-      if (inputs.length > 0) {
-        parts.splice(at, inputs.length, new Merge(inputs, this.#context));
-      }
+      this.#beginMerge(fullTier(leadingRuns(parts.slice(at)), ratio));
     }
+  }
+
+  /** Replaces neighbouring runs, if there are any, with their merge. */
+  #beginMerge(runs: readonly Run[]): void {
+    if (runs.length === 0) return;
+    const merge = new Merge(runs, this.#context);
+    this.#parts.splice(this.#parts.indexOf(runs[0]!), runs.length, merge);
   }
 
   #partsChanged(): void {

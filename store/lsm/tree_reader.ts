@@ -13,7 +13,7 @@ import { type Key, keyAfter } from "../range.ts";
 import { encoded } from "./encoded_key.ts";
 import type { Layer, Span, Walk } from "./layer.ts";
 import type { MergeContext } from "./merge.ts";
-import { MergedWalk } from "./merged_walk.ts";
+import { type LayerWalk, MergedWalk } from "./merged_walk.ts";
 import { Run } from "./run.ts";
 import { isPut, type Version, weightOf } from "./version.ts";
 
@@ -99,8 +99,8 @@ export class TreeReader {
   /** Counts the keys that existed at a revision. It visits each item that has changed since. */
   countAt(span: Span, revision: number): number {
     let count = this.count(span);
-    for (const walk of this.#walks(span, changedAfter(revision))) {
-      for (const item of walk) {
+    for (const { items } of this.#walks(span, changedAfter(revision))) {
+      for (const item of items) {
         const version = item.at(revision);
         const existedThen = version === null ? item.existed : isPut(version);
         count += Number(existedThen) - Number(item.exists);
@@ -178,7 +178,7 @@ export class TreeReader {
   #walks(
     { start, end }: Span,
     selection: Selection,
-  ): ReturnType<Layer["walk"]>[] {
+  ): LayerWalk[] {
     const { reverse, changedFrom, withPresent } = selection;
     const stemHash = this.layers.length > 1
       ? this.#stemHashOf({ start, end })
@@ -190,8 +190,9 @@ export class TreeReader {
       changedFrom,
       withPresent,
       fillsCache: true,
+      forgottenRevision: this.context.horizon.revision,
     };
-    const walks: ReturnType<Layer["walk"]>[] = [];
+    const walks: LayerWalk[] = [];
     if (start >= end) return walks;
     this.#timer.add(this.layers.length * ESTIMATED_MS.search);
     for (const { layer, start: first } of this.layers) {
@@ -200,7 +201,7 @@ export class TreeReader {
         : { ...whole, start: first };
       if (walk !== whole && first >= end) continue;
       if (stemHash === null || layer.mayHaveStem(walk, stemHash)) {
-        walks.push(layer.walk(walk));
+        walks.push({ layer, items: layer.walk(walk) });
       }
     }
     return walks;
@@ -230,13 +231,14 @@ export class TreeReader {
       if (item.exists || newest.modRevision >= selection.changedFrom) {
         if (!visit(newest)) return null;
         skipped = 0;
+        walk.skipKey();
       } else if (skipped >= this.context.file.sizes.skippedKeysMax) {
         return restFrom(span, item.key, selection);
       } else {
         skipped += Math.min(slotsOf(item), SKIPPED_SLOTS_MAX);
         this.#timer.add(ESTIMATED_MS.skip);
+        walk.skipKey().skippedWeight += weightOf(item.key.length);
       }
-      while (walk.advance());
     }
     return null;
   }

@@ -32,7 +32,6 @@ export class Flusher implements Disposable {
       tree.plan(1);
       completeMerges(tree);
     }
-    this.#trees.clear();
     this.#isFlushing = false;
   }
 

@@ -223,7 +223,9 @@ export function restoreSteps(
   const value = new Uint8Array(0);
   const messages = rows.messages.all();
   // Each step derives the entries of at least one record, and further steps do no harm.
-  const derivations = Array(store.contents.indexes ? store.metrics.keys : 0)
+  const derivations = Array(
+    store.contents.indexes ? store.ranges.count(ALL, 0) + 1 : 0,
+  )
     .fill({ value, leases: [], messages: [], derivesEntries: true });
   const blocks = [
     ...versions,

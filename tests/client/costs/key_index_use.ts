@@ -9,44 +9,6 @@ import type { Comparison } from "./meter.ts";
 import type { Read } from "./reads.ts";
 
 /**
- * A known defect: these calls pass deleted keys whose history has ended. A merge drops such keys
- * only when it joins the runs of their puts and their deletes, and no read makes that merge due.
- */
-export const PASS_ENDED_DELETES: readonly string[] = [
-  "Collection.migrate",
-  "Collection.mirror",
-  "Collection.watch",
-  "CollectionIndex.delete",
-  "CollectionIndex.list",
-  "CollectionIndex.list by a beginning",
-  "DkvSessionStore.all",
-  "Driver.getKeys",
-  "Election.leader",
-  "Election.observe",
-  "IndexQueries.delete",
-  "IndexQueries.page",
-  "IndexQueries.query",
-  "KeyReader.list among deleted keys without a history",
-  "KeyReader.list in reverse",
-  "KeyReader.list of a prefix",
-  "KeyReader.list of the past",
-  "KeyReader.list with a limit",
-  "KeyReader.watch with the current entries",
-  "Keyspace.mirror",
-  "KeyvStore.iterator",
-  "Kv.list",
-  "Kv.list with a limit",
-  "LowLevel.timeToLive",
-  "LowLevel.transact",
-  "Tx.list after a delete",
-  "Tx.list among deleted keys without a history",
-  "Tx.list in reverse",
-  "Tx.list in reverse after a delete",
-  "Tx.list of a prefix",
-  "Tx.list with a limit",
-];
-
-/**
  * These calls meet thousands of deleted keys in a row, which are still in the history. They pass
  * some hundred of these keys, and then search for the next existing key by counts.
  */
@@ -91,9 +53,8 @@ export function growthOf(
 ): Pick<Comparison, "grows" | "extraVisits"> {
   const { grows = [], extraVisits = 0 } = read;
   const searches = PASS_RECENT_DELETES.includes(listedNameOf(read));
-  const passes = searches || PASS_ENDED_DELETES.includes(listedNameOf(read));
   return {
-    grows: passes ? [...grows, "tombstones"] : grows,
+    grows: searches ? [...grows, "tombstones"] : grows,
     extraVisits: extraVisits + (searches ? SEARCH_VISITS : 0),
   };
 }

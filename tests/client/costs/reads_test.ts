@@ -9,7 +9,6 @@ import { needs } from "../../harness/needs.ts";
 import { exportedBy } from "../surface.ts";
 import {
   listedNameOf,
-  PASS_ENDED_DELETES,
   PASS_RECENT_DELETES,
   READ_NO_PAGE,
 } from "./key_index_use.ts";
@@ -150,7 +149,6 @@ needs(["read"], "costs: each public method that reads has a call", () => {
 Deno.test("costs: the lists about the key index name only existing calls", () => {
   const names = new Set(READS.map(listedNameOf));
   const listed = [
-    ...PASS_ENDED_DELETES,
     ...PASS_RECENT_DELETES,
     ...READ_NO_PAGE,
   ];

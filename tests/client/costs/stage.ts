@@ -36,6 +36,9 @@ export const KEYS_PER_OBJECT = 20;
 /** Even the small size exceeds the entries that the query of an index reads ahead. */
 export const SIZES = { small: 40, large: 4000 } as const;
 
+/** The deleted keys that this many reads pass outweigh a merge of the large database. */
+const POLLS = 400;
+
 export type Stage = Awaited<ReturnType<typeof buildStage>>;
 
 export function userNamed(key: string) {
@@ -82,6 +85,8 @@ export async function buildStage(site: Site, size: number) {
   await removeFormer();
   await renewHits(kv, { objects, ttlMs: 2 * ttlMs });
   await endHistory(client);
+  flusher.flush();
+  await pollAmongFormer(kv, lease);
   flusher.flush();
   const { revision: firstRevision } = await kv.put("old", "1");
   await addRecentPast(site, size);
@@ -182,6 +187,16 @@ async function addFormer(
       ]),
     ]);
   };
+}
+
+/** Reads past the deleted keys of both trees, often enough to make their merges due. */
+async function pollAmongFormer(kv: Keyspace, lease: bigint): Promise<void> {
+  await Promise.all(
+    times(POLLS, () => [
+      Array.fromAsync(kv.list({ prefix: "ended/" })),
+      new LowLevel(kv).timeToLive(lease, { withKeys: true }),
+    ]).flat(),
+  );
 }
 
 /** Deletes, overwrites and renews keys. */

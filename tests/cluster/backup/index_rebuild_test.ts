@@ -10,7 +10,9 @@ import { saveBackup } from "../../../cluster/backup/save.ts";
 import { PAGE_BYTES } from "../../../cluster/disk/schema.ts";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
 import type { Request } from "../../../store/command.ts";
+import { ALL_ENTRIES } from "../../../store/indexes/layout.ts";
 import { KeyIndex } from "../../../store/key_index/key_index.ts";
+import { smallerLimits } from "../../harness/limits.ts";
 import { needs, tempDir } from "../../harness/needs.ts";
 import { Random } from "../../sim/random.ts";
 import {
@@ -109,6 +111,52 @@ Deno.test("index rebuild: older renewals come from the old index, or are reporte
   const [withoutKeyLog, withoutRenewalLog] = lossesOf(replica);
   assertEquals(withoutKeyLog, null);
   assertMatch(withoutRenewalLog!, /up to \d+ keys may lack renewals/);
+});
+
+Deno.test("index rebuild: derives the entries of ready and unfinished indexes, and reports dropped entries", () => {
+  using _limits = smallerLimits({
+    indexBuildStepRecords: 3,
+    indexDeleteStepEntries: 3,
+  });
+  using replica = new Replica();
+  const [ready, building] = ["a", "b"].map((name) => ({
+    prefix: "u/",
+    name,
+    fields: [name],
+    unique: false,
+  }));
+  const record = (at: number) => put(`u/${at}`, `{"a":[${at},-1],"b":${at}}`);
+  replica.apply([
+    { type: "createIndexes", indexes: [ready!] },
+    ...Array.from({ length: 10 }, (_, at) => record(at)),
+    { type: "createIndexes", indexes: [building!] },
+    record(8),
+  ]);
+  const entriesIn = ({ pages }: SqliteRows) =>
+    allSteps(KeyIndex.open(pages)).existing(ALL_ENTRIES).map(({ key }) => key)
+      .toArray();
+  const rebuild = () => {
+    replica.rows.save("store", replica.store.state);
+    replica.rows.commit();
+    const image = replica.rows.image();
+    const rebuilt = new SqliteRows({ path: ":memory:", image });
+    rebuilt.pages.clear();
+    const { loss, lacksEntries } = rebuildKeyIndex(rebuilt, replica.rows.pages);
+    recordsIn(rebuilt);
+    const entries = entriesIn(rebuilt);
+    rebuilt.close();
+    return { loss, lacksEntries, entries };
+  };
+  const { entries, ...outcome } = rebuild();
+  assertEquals(entries.length, 2 * 10 + 3 + 1);
+  assertEquals(entries, entriesIn(replica.rows));
+  assertEquals(outcome, { loss: null, lacksEntries: false });
+  replica.apply([{ type: "dropIndex", index: ready! }]);
+  assertEquals(rebuild(), {
+    loss: null,
+    lacksEntries: true,
+    entries: entries.slice(2 * 10),
+  });
 });
 
 needs(

@@ -1,8 +1,10 @@
-import { assertEquals } from "@std/assert";
+import { assert, assertEquals, assertLess } from "@std/assert";
+import { toLatin1 } from "../../../base/latin1.ts";
 import { allSteps } from "../../../base/scheduler.ts";
 import { KeyIndex } from "../../../store/key_index/key_index.ts";
-import { emptyStore } from "../fake_rows.ts";
-import { ALL, applyOne, put } from "../requests.ts";
+import { Store } from "../../../store.ts";
+import { emptyStore, TEST_LIMITS } from "../fake_rows.ts";
+import { ALL, applyEntry, applyOne, compact, del, put } from "../requests.ts";
 
 Deno.test("key index: a paused iteration ends when a restore removes all pages", () => {
   const { store, rows } = emptyStore();
@@ -13,4 +15,56 @@ Deno.test("key index: a paused iteration ends when a restore removes all pages",
   rows.clearKeys();
   index.clear();
   assertEquals(keys.toArray(), []);
+});
+
+const INDEX = { prefix: "u/", name: "n", fields: ["n"], unique: false };
+
+/** A store with an index of 200 records. */
+function indexedStore() {
+  const filled = emptyStore();
+  applyEntry(filled.store, [
+    { type: "createIndexes", indexes: [INDEX] },
+    ...Array.from({ length: 200 }, (_, at) => put(`u/${at}`, `{"n":${at}}`)),
+  ]);
+  return filled;
+}
+
+function endHistory(store: Store): void {
+  applyOne(store, put("last"));
+  applyOne(store, compact(store.revision));
+  while (store.compactor.removeCompacted(1000));
+  while (store.merges.mergeAhead());
+}
+
+Deno.test("key index: one deleted value leaves the pages after the delay of a purge, also across a restart", () => {
+  for (const [firstMs, dueMs] of [[5000, 6000], [5000, 4000]] as const) {
+    let { store, rows } = indexedStore();
+    const hasValueAt = (nowMs: number) => {
+      store.merges.purge({ nowMs, ms: 1000 });
+      while (store.merges.mergeAhead());
+      store = Store.load(rows, store.state, TEST_LIMITS);
+      return rows.pages.pages.values().some((page) =>
+        toLatin1(page).includes("@example")
+      );
+    };
+    applyEntry(store, [put("u/x", '{"n":"ann@example.com"}'), del("u/x")]);
+    assert(hasValueAt(0));
+    endHistory(store);
+    assertEquals(
+      [firstMs, firstMs + 999, dueMs].map(hasValueAt),
+      [true, true, false],
+    );
+    const { bytesWritten } = rows.pages;
+    assertEquals([10_000, 20_000].map(hasValueAt), [false, false]);
+    assertEquals(rows.pages.bytesWritten, bytesWritten);
+  }
+});
+
+Deno.test("key index: the entries of a dropped index count as obsolete, although they have no rows", () => {
+  const { store, rows } = indexedStore();
+  endHistory(store);
+  const { size } = rows.pages.pages;
+  applyOne(store, { type: "dropIndex", index: INDEX });
+  endHistory(store);
+  assertLess(rows.pages.pages.size, 0.7 * size);
 });

@@ -1,9 +1,11 @@
 import { assert, assertEquals, assertGreater, assertLess } from "@std/assert";
+import { toLatin1 } from "../../../base/latin1.ts";
 import { allSteps } from "../../../base/scheduler.ts";
 import { StepTimer } from "../../../base/step_timer.ts";
 import type { Span } from "../../../store/lsm/layer.ts";
 import { IndexMemory } from "../../../store/lsm/memory.ts";
 import { PageFile } from "../../../store/lsm/page_file.ts";
+import type { RunState } from "../../../store/lsm/run.ts";
 import { emptyTree, Tree, type TreeState } from "../../../store/lsm/tree.ts";
 import { PRESENT, type Selection } from "../../../store/lsm/tree_reader.ts";
 import { isPut, type Version } from "../../../store/lsm/version.ts";
@@ -173,6 +175,7 @@ function change(pair: Pair, random: Random): void {
   } else if (choice < 160) pair.write("delete", key);
   else if (choice < 190) pair.tree.isMerging && pair.tree.mergeStep();
   else if (choice < 191) pair.tree.consolidate();
+  else if (choice < 192) pair.tree.purge();
   else if (choice < 197) pair.reopen();
   else if (choice < 198) {
     pair.compact(random.between(pair.horizon.revision, pair.revision));
@@ -323,6 +326,78 @@ Deno.test("tree: merges end even if the obsolete versions are in the memtable", 
     tree.plan(Infinity);
   }
   assertEquals(pair.rows.pages.size, 0);
+});
+
+/** An old run, a run with the tasks, and a memtable with the deletes of all but each tenth task. */
+function withFinishedTasks(): { pair: Pair; tasks: Span } {
+  const sizes = { ...new IndexMemory().sizes, leafBytes: 200, fanout: 4 };
+  const pair = new Pair(new IndexMemory(100_000_000, sizes));
+  const flush = () => {
+    pair.tree.plan(1);
+    pair.settle();
+  };
+  for (let at = 0; at < 5000; at++) pair.write("put", `other${at}`);
+  flush();
+  for (let at = 0; at < 500; at++) pair.write("put", `task${at}`);
+  flush();
+  for (let at = 0; at < 500; at++) {
+    if (at % 10 > 0) pair.write("delete", `task${at}`);
+  }
+  pair.settle();
+  assertEquals(pair.tree.layers, 3);
+  return { pair, tasks: { start: "task", end: "tasl" } };
+}
+
+Deno.test("tree: reads that skip deleted keys make a merge due, of only the runs with these keys", () => {
+  const { pair, tasks } = withFinishedTasks();
+  const { root: oldest } = pair.tree.save().parts.at(-1) as RunState;
+  /** Reads the tasks several times, and returns the pages that the last read takes. */
+  const poll = () => {
+    for (let round = 0; round < 40; round++) {
+      assertEquals(pair.visited(tasks, PRESENT).length, 50);
+      pair.write("put", "busy");
+      pair.settle();
+    }
+    return pair.coldReads(() => pair.visited(tasks, PRESENT));
+  };
+  const inHistory = poll();
+  assertEquals(pair.tree.layers, 3);
+  const { mergedBytes } = pair.rows.share.memory;
+  poll();
+  assertEquals(pair.rows.share.memory.mergedBytes, mergedBytes);
+  pair.compact(pair.revision);
+  assertLess(poll(), inHistory / 2);
+  assertEquals((pair.tree.save().parts.at(-1) as RunState).root, oldest);
+});
+
+Deno.test("tree: a purge leaves no part of a forgotten key, also across restarts", () => {
+  for (let restartStep = 0; restartStep < 4; restartStep++) {
+    const pair = new Pair();
+    // Neighbours differ only at their ends, so the fences between them have the whole secret.
+    const secrets = Array.from({ length: 90 }, (_, at) => `m:secret${at}`);
+    const others = Array.from({ length: 400 }, (_, at) => "az"[at % 2]! + at);
+    for (const key of [...secrets, ...others]) {
+      pair.write("put", key);
+      pair.keepUp();
+    }
+    for (const key of secrets) pair.write("delete", key);
+    pair.compact(pair.revision);
+    const hasSecret = () => {
+      pair.settle();
+      const manifest = JSON.stringify(pair.rows.manifest());
+      return [...pair.rows.pages.values().map(toLatin1), manifest]
+        .some((text) => text.includes("secret"));
+    };
+    assert(hasSecret());
+    pair.tree.purge();
+    for (let step = 0; step < restartStep; step++) {
+      pair.tree.plan(Infinity);
+      pair.tree.mergeStep();
+    }
+    pair.reopen();
+    assert(!hasSecret());
+    assertEquals(pair.visited(ALL, PRESENT).length, others.length);
+  }
 });
 
 Deno.test("tree: on a slow disk, a memtable's log is freed in steps, also across restarts", () => {
