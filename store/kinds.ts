@@ -30,7 +30,7 @@ interface KeyParts extends BatchParts, Pick<StoreParts, "compactor"> {
   readonly visible: Pick<VisibleKeys, "size" | "nextDeadlineMs">;
 }
 
-/** The order matters: no entry of an index may outlive its record. */
+/** Trimming follows this order. Indexes come first, so that no build goes on in a foreign index. */
 export function kindsOf(
   parts: IndexParts & QueueParts & KeyParts & LeaseParts,
 ): readonly StateKind[] {

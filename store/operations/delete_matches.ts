@@ -86,9 +86,7 @@ function* recordsIn(
   for (const range of ranges) {
     let entry = firstKeyIn(range, mvcc);
     while (entry !== null) {
-      const record = mvcc.find(recordKeyOfEntry(entry, place));
-      // A faulty backup may have had an entry without its record.
-      if (record !== undefined) yield record;
+      yield mvcc.find(recordKeyOfEntry(entry, place))!;
       entry = firstKeyIn({ start: keyAfter(entry), end: range.end }, mvcc);
     }
     yield null;

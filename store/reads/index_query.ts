@@ -371,7 +371,7 @@ class EntryWalk {
     return position;
   }
 
-  /** Undefined if the record has expired and is hidden, or if a faulty backup lacked it. */
+  /** Undefined if the record has expired and is hidden. */
   #recordOf(entry: string): EntryMeta | undefined {
     const source = this.#source;
     const key = recordKeyOfEntry(entry, this.#place);

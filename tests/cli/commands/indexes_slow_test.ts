@@ -249,13 +249,19 @@ clusterTest(
     );
     assertEquals(await new LowLevel(copy).indexes.count(BY_RANK), records);
 
-    // The new name would change the key of this record, but not its entry.
+    // The new name changes the key of this record, and so its entry.
     await kv.indexes.create({ prefix: "denokv/", name: "rank" });
     await kv.put("denokv/default/raw", json({ rank: 1 }));
     await dkv.prints(`backup ${file}`);
-    const { err } = await dkv.run(
-      `restore ${file} --database default --as other`,
-    );
-    assertMatch(err, /would rename "denokv\/default\/raw".*RESTORE_REFUSED/);
+    await dkv.run(`restore ${file} --database default --as other`);
+    await using other = await connect(cluster.addresses, {
+      ...PATIENT,
+      database: "other",
+    });
+    const { entries } = await other.indexes.page({
+      prefix: "denokv/",
+      name: "rank",
+    });
+    assertEquals(entries.map(({ key }) => key), ["denokv/other/raw"]);
   },
 );

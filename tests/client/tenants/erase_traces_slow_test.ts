@@ -1,0 +1,37 @@
+/** What the file of a node keeps of an erased tenant. */
+
+import { assert } from "@std/assert";
+import { DatabaseSync } from "node:sqlite";
+import { toLatin1 } from "../../../base/latin1.ts";
+import { connect } from "../../../mod.ts";
+import { clusterTest, eventually, ONE_NODE } from "../../harness/cluster.ts";
+import { smallerLimits } from "../../harness/limits.ts";
+
+/** True if a version or a page of the key index has a text. */
+function isInRows(path: string, text: string): boolean {
+  using db = new DatabaseSync(path, { readOnly: true });
+  const rows = db.prepare(
+    "SELECT data FROM page UNION ALL SELECT value FROM event",
+  ).all();
+  return rows.some(({ data }) => toLatin1(data as Uint8Array).includes(text));
+}
+
+clusterTest(
+  "tenants: the indexed values of an erased tenant leave an idle node by themselves",
+  { ...ONE_NODE, settings: { historyMs: 1000, tickMs: 10 } },
+  async (cluster) => {
+    using _limits = smallerLimits({ purgeDelayMs: 500 });
+    await using kv = await connect(cluster.addresses);
+    const members = kv.tenants.collection("member/", undefined, {
+      indexes: { email: { unique: true } },
+    });
+    for (const tenant of ["leaver", "stayer"]) {
+      await members.of(tenant).put("ann", { email: `ann@${tenant}.example` });
+    }
+    const path = `${cluster.dataDir("node1")}/default.db`;
+    await eventually("a commit", () => isInRows(path, "@stayer.example"));
+    await kv.tenants.erase("leaver");
+    await eventually("the purge", () => !isInRows(path, "@leaver.example"));
+    assert(isInRows(path, "@stayer.example"));
+  },
+);
