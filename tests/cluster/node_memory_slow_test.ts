@@ -2,6 +2,7 @@
 
 import {
   assertEquals,
+  assertGreater,
   assertLessOrEqual,
   assertMatch,
   assertRejects,
@@ -13,6 +14,13 @@ import { runOn } from "../harness/dkv.ts";
 import { addMessages, SMALL_NODE } from "../harness/many_messages.ts";
 
 const PATIENT = { timeoutMs: 60_000 };
+/** The metrics that change while a key index outgrows its memory. */
+const MOVING_METRICS = [
+  "dkv_key_cache_misses_total",
+  "dkv_key_index_layers",
+  "dkv_key_index_merge_debt_bytes",
+  "dkv_key_index_merged_bytes_total",
+];
 
 clusterTest(
   "node memory: a history that exceeds the cache stops no write, and stays whole",
@@ -26,17 +34,34 @@ clusterTest(
       for (let at = 0; at < 100; at++) write.put(`vehicle/${at}`, value);
       return write.commit();
     };
+    const metric = (name: string) => cluster.metric("node1", name);
     const revision = (await save(0)).revision!;
-    // The replaced entries of the index have 24 MB.
-    for (let round = 1; round <= 80; round++) await save(round);
-    const { text } = await cluster.page("node1", "/metrics");
-    const metric = (name: string) => Number(text.match(`\n${name} (.+)`)![1]);
-    assertLessOrEqual(
-      metric("dkv_key_cache_bytes"),
-      metric("dkv_key_cache_limit_bytes"),
+    const moving = new Map(
+      MOVING_METRICS.map((name) => [name, new Set<number>()]),
     );
-    assertEquals(metric("dkv_memory_full"), 0);
+    const sample = async () => {
+      const { text } = await cluster.page("node1", "/metrics");
+      for (const [name, values] of moving) {
+        values.add(Number(text.match(`\n${name} (.+)`)![1]));
+      }
+    };
+    // The replaced entries of the index have 24 MB.
+    for (let round = 1; round <= 80; round++) {
+      await sample();
+      await save(round);
+    }
+    assertLessOrEqual(
+      await metric("dkv_key_cache_bytes"),
+      await metric("dkv_key_cache_limit_bytes"),
+    );
+    assertEquals(await metric("dkv_memory_full"), 0);
     assertEquals(await kv.count({ prefix: "vehicle/", revision }), 100);
+    await sample();
+    for (const [name, values] of moving) assertGreater(values.size, 1, name);
+    await eventually(
+      "the merges have ended",
+      async () => await metric("dkv_key_index_merge_debt_bytes") === 0,
+    );
   },
 );
 
