@@ -6,6 +6,7 @@
  *   minutes, so the nodes take turns at the reads.
  * - The "cached" reads exceed the node's memory, but find its whole file in the system's cache.
  *   `scale_cold.ts` measures reads that wait for the disk.
+ * - `scale_bulk.ts` measures work on a whole collection, with servers of its own.
  * - "bytes written" are the bytes that the server passes to the kernel, including its logs.
  * - "disk" is the size of the records and their indexes, without logs.
  *
@@ -23,18 +24,19 @@ import type { Cleanup } from "./cleanup.ts";
 import { Figures } from "./figures.ts";
 import type { Benchmark, Options } from "./options.ts";
 import { canEvict } from "./page_cache.ts";
-import { deployPostgres } from "./postgres.ts";
+import { deployPostgres, type Postgres } from "./postgres.ts";
 import * as report from "./report.ts";
+import { BULK_WORKLOADS, type BulkServer, measureBulk } from "./scale_bulk.ts";
+import { openBulkNode } from "./scale_bulk_node.ts";
 import {
   COLD_CONDITIONS,
   type ColdReadable,
   measureColdReads,
 } from "./scale_cold.ts";
 import { measureInserts, type Note } from "./scale_inserts.ts";
-import { IN_FLIGHT, ScaleNode, type Users } from "./scale_node.ts";
-import { createUsersTable } from "./scale_postgres.ts";
+import { IN_FLIGHT, ScaleNode, SETTINGS, type Users } from "./scale_node.ts";
+import { createBulkTable, createUsersTable } from "./scale_postgres.ts";
 
-const SETTINGS = { memoryBytesMax: 512 * MIB };
 /** A directory that is loaded already gets a tenth more records, up to this number. */
 const FURTHER_INSERTS_MAX = 200_000;
 /** Each kill follows up to a fiftieth more records, and at most this number. */
@@ -42,7 +44,9 @@ const KILL_INSERTS_MAX = 20_000;
 /** A round of reads ends after this time, even if calls are left. */
 const READS_MS_MAX = 3000;
 const READ_ROUNDS = 9;
-const PARTS = [{ name: "kills" }, { name: "cached" }, { name: "cold" }];
+const PARTS = [{ name: "kills" }, { name: "cached" }, { name: "cold" }, {
+  name: "bulk",
+}];
 const CACHED_CONDITIONS =
   "Before the cached reads, the benchmark has read the whole file into the system's cache.";
 
@@ -55,6 +59,23 @@ interface Context {
   readonly note: Note;
   /** Takes a sentence about each other store, for the line below a table. */
   readonly versions: string[];
+}
+
+/** What the options ask for. */
+interface Plan {
+  readonly cleanup: Cleanup;
+  readonly records: number;
+  readonly rounds: number;
+  readonly parts: readonly string[];
+}
+
+interface Store {
+  readonly name: string;
+  load(context: Context): Promise<ColdReadable | null>;
+  /** Starts an empty server. Missing if the store takes no part in `bulk`. */
+  openBulk?(
+    context: Pick<Context, "cleanup" | "versions">,
+  ): Promise<BulkServer | null>;
 }
 
 /** A node with all its records. */
@@ -107,49 +128,91 @@ const READS: readonly Read[] = [{
 export const scale: Benchmark = {
   usage: `many records in one node of 512 MiB, and in PostgreSQL
   --records N      number of records (1000000)
-  --rounds N       number of kills, and of rounds of cold reads (5)
-  --against DIR    also another checkout, without a limit of memory
-  --larger N       also a node with this many records
+  --rounds N       number of kills, and of rounds of cold reads and of bulk (5)
+  --against DIR    also another checkout, without a limit of memory except in bulk
+  --larger N       also a node with this many records; not in bulk
   --only A,B       any of dkv, other, larger and postgres (all)
-  --parts A,B      after the inserts, any of kills, cached and cold (all)
-  --keep DIR       keep the nodes' data below DIR; a later run only adds some records
-  --out DIR        write the cold reads into DIR/README.md`,
+  --parts A,B      after the inserts, any of kills, cached, cold and bulk (all but bulk)
+  --workloads A,B  in bulk, any of delete*, erase*, build*, split* and restore (all)
+  --keep DIR       keep the nodes' data below DIR; a later run only adds some records; not in bulk
+  --out DIR        write the tables of cold and bulk into DIR/README.md`,
   async run(options, cleanup) {
     const records = options.number("records", 1_000_000);
     const rounds = options.number("rounds", 5);
-    const keep = options.text("keep");
-    const parts = options.select("parts", PARTS).map(({ name }) => name);
-    const kills = parts.includes("kills") ? rounds : 0;
-    const stores = options.select("only", storesOf(options));
-    const servers = new Map<string, ColdReadable>();
-    const nodes: Loaded[] = [];
-    const figures = new Figures();
-    const versions: string[] = [];
-    for (const { name, load } of stores) {
-      const note: Note = (figure, value) => {
-        figures.add(figure, name, value);
-        console.log(`${name}: ${figure}: ${report.numberText(value)}`);
-      };
-      const dataDir = keep && resolve(keep, name);
-      const context = { cleanup, records, kills, dataDir, note, versions };
-      const server = await load(context);
-      if (server !== null) servers.set(name, server);
-      if (server instanceof ScaleNode) nodes.push({ node: server, note });
+    const parts = options.select("parts", PARTS, "kills,cached,cold").map((
+      { name },
+    ) => name);
+    const plan = { records, rounds, parts };
+    if (parts.some((part) => part !== "bulk")) {
+      await cleanup.within((cleanup) =>
+        reportRecords(options, { ...plan, cleanup })
+      );
     }
-    const hasCachedReads = parts.includes("cached") && nodes.length > 0;
-    if (hasCachedReads) await measureCachedReads(nodes);
-    const [first, ...others] = stores.map(({ name }) => name);
-    const title = `${report.numberText(records)} records`;
-    await report.print(
-      { [title]: figures.compare(first!, ...others) },
-      hasCachedReads ? [CACHED_CONDITIONS] : [],
-    );
-    if (parts.includes("cold") && servers.size > 0) {
-      const { out } = options;
-      await reportColdReads(servers, { title, rounds, versions, out });
-    }
+    if (parts.includes("bulk")) await reportBulk(options, { ...plan, cleanup });
   },
 };
+
+/** The inserts, and all parts but `bulk`. */
+async function reportRecords(
+  options: Options,
+  { cleanup, records, rounds, parts }: Plan,
+): Promise<void> {
+  const keep = options.text("keep");
+  const kills = parts.includes("kills") ? rounds : 0;
+  const stores = options.select("only", storesOf(options));
+  const servers = new Map<string, ColdReadable>();
+  const nodes: Loaded[] = [];
+  const figures = new Figures();
+  const versions: string[] = [];
+  for (const { name, load } of stores) {
+    const note: Note = (figure, value) => {
+      figures.add(figure, name, value);
+      console.log(`${name}: ${figure}: ${report.numberText(value)}`);
+    };
+    const dataDir = keep && resolve(keep, name);
+    const context = { cleanup, records, kills, dataDir, note, versions };
+    const server = await load(context);
+    if (server !== null) servers.set(name, server);
+    if (server instanceof ScaleNode) nodes.push({ node: server, note });
+  }
+  const hasCachedReads = parts.includes("cached") && nodes.length > 0;
+  if (hasCachedReads) await measureCachedReads(nodes);
+  const [first, ...others] = stores.map(({ name }) => name);
+  const title = `${report.numberText(records)} records`;
+  await report.print(
+    { [title]: figures.compare(first!, ...others) },
+    hasCachedReads ? [CACHED_CONDITIONS] : [],
+  );
+  if (parts.includes("cold") && servers.size > 0) {
+    const { out } = options;
+    await reportColdReads(servers, { title, rounds, versions, out });
+  }
+}
+
+async function reportBulk(
+  options: Options,
+  { cleanup, records, rounds }: Plan,
+): Promise<void> {
+  const workloads = options.select("workloads", BULK_WORKLOADS).map((
+    { name },
+  ) => name);
+  const servers = new Map<string, BulkServer>();
+  const versions: string[] = [];
+  for (const { name, openBulk } of options.select("only", storesOf(options))) {
+    const server = await openBulk?.({ cleanup, versions });
+    if (server) servers.set(name, server);
+  }
+  if (servers.size === 0) return;
+  const figures = await measureBulk(servers, { records, rounds, workloads });
+  const [first, ...others] = servers.keys();
+  const title = `Bulk work, for each of ${report.numberText(records)} records`;
+  const tables = { [title]: figures.compare(first!, ...others) };
+  const conditions = await report.print(tables, [
+    `${rounds} rounds.`,
+    ...versions,
+  ]);
+  await report.saveSection(options.out, { name: "bulk", conditions, tables });
+}
 
 async function reportColdReads(
   servers: ReadonlyMap<string, ColdReadable>,
@@ -177,29 +240,34 @@ async function reportColdReads(
   await report.saveSection(out, { name: "cold reads", conditions, tables });
 }
 
-function storesOf(options: Options) {
+function storesOf(options: Options): Store[] {
   const against = options.text("against");
   const records = options.number("larger", 0);
-  const other = against === undefined ? [] : [{
+  const other: Store[] = against === undefined ? [] : [{
     name: "other",
-    load: (context: Context) => loadDkv(context, resolve(against)),
+    load: (context) => loadDkv(context, resolve(against)),
+    openBulk: ({ cleanup }) => openBulkNode(cleanup, resolve(against)),
   }];
   const larger = records === 0 ? [] : [{
     name: "larger",
     load: (context: Context) => loadDkv({ ...context, records }),
   }];
   return [
-    { name: "dkv", load: loadDkv },
+    {
+      name: "dkv",
+      load: loadDkv,
+      openBulk: ({ cleanup }) => openBulkNode(cleanup),
+    },
     ...other,
     ...larger,
-    { name: "postgres", load: loadPostgres },
+    { name: "postgres", load: loadPostgres, openBulk: openBulkPostgres },
   ];
 }
 
 /** Returns null if PostgreSQL isn't installed. */
-async function loadPostgres(
-  { cleanup, records, note, versions }: Context,
-): Promise<ColdReadable | null> {
+async function startPostgres(
+  { cleanup, versions }: Pick<Context, "cleanup" | "versions">,
+): Promise<Postgres | null> {
   const postgres = await cleanup.own(() =>
     deployPostgres(1, { isAlone: true })
   );
@@ -210,6 +278,20 @@ async function loadPostgres(
   versions.push(
     `${postgres.version} with its default settings, but no autovacuum.`,
   );
+  return postgres;
+}
+
+async function openBulkPostgres(
+  context: Pick<Context, "cleanup" | "versions">,
+): Promise<BulkServer | null> {
+  const postgres = await startPostgres(context);
+  return postgres && await createBulkTable(postgres);
+}
+
+async function loadPostgres(context: Context): Promise<ColdReadable | null> {
+  const { records, note } = context;
+  const postgres = await startPostgres(context);
+  if (postgres === null) return null;
   const table = await createUsersTable(postgres);
   await measureInserts(table, { count: records, note });
   // Otherwise, the first read of a page would also update its hint bits.

@@ -5,6 +5,7 @@
  */
 
 import { assert, assertEquals } from "@std/assert";
+import { MIB } from "../../base/limits.ts";
 import { LISTENING } from "../../base/log.ts";
 import { delay } from "../../base/timer.ts";
 import { closedLoop } from "../../cli/load.ts";
@@ -23,14 +24,17 @@ import { connectOf } from "./dkv.ts";
 import type { ColdReadable } from "./scale_cold.ts";
 import type { Loadable } from "./scale_inserts.ts";
 
+export const SETTINGS = { memoryBytesMax: 512 * MIB };
 export const IN_FLIGHT = 256;
 /** The inserts that were in flight at a kill are among this many newest records. */
 const GAP_DISTANCE_MAX = 10 * IN_FLIGHT;
-const ID = "node1";
+export const ID = "node1";
 const CALL_MS_MAX = 3 * 60_000;
 const WAIT_MS_MAX = 30 * 60_000;
 /** A node is idle if it uses at most `cpuMs` within `forMs`. */
 const IDLE = { cpuMs: 100, forMs: 3000 };
+/** Matches the metrics of a node that has background work left. */
+const LAG_REGEXP = /^dkv_background_lag_seconds\S* (?!0$)/m;
 
 export type Users = ReturnType<typeof usersOf>;
 
@@ -38,6 +42,19 @@ function usersOf(kv: Client) {
   return kv.collection(USER_PREFIX, unchecked<User>(), {
     indexes: USER_INDEXES,
   });
+}
+
+/** Waits until the node has verified its files, has no background work left, and is idle. */
+export async function settle(cluster: TestCluster): Promise<void> {
+  const { pid } = cluster.node(ID);
+  await eventually("the node is idle", async () => {
+    const { verifiedAtMs } = await cluster.status(ID);
+    const before = await workOf(pid);
+    await delay(IDLE.forMs);
+    const cpuMs = (await workOf(pid)).cpuMs - before.cpuMs;
+    return verifiedAtMs > 0 && cpuMs <= IDLE.cpuMs &&
+      !LAG_REGEXP.test((await cluster.page(ID, "/metrics")).text);
+  }, WAIT_MS_MAX);
 }
 
 export class ScaleNode implements Loadable, ColdReadable, AsyncDisposable {
@@ -144,15 +161,8 @@ export class ScaleNode implements Loadable, ColdReadable, AsyncDisposable {
     await this.settle();
   }
 
-  /** Waits until the node has verified its file, and is idle. */
-  async settle(): Promise<void> {
-    await eventually("the node is idle", async () => {
-      const { verifiedAtMs } = await this.#kv.status();
-      const before = await this.work();
-      await delay(IDLE.forMs);
-      const cpuMs = (await this.work()).cpuMs - before.cpuMs;
-      return verifiedAtMs > 0 && cpuMs <= IDLE.cpuMs;
-    }, WAIT_MS_MAX);
+  settle(): Promise<void> {
+    return settle(this.#cluster);
   }
 
   /** Reads the node's file into the page cache. Loading another store may have evicted the file. */

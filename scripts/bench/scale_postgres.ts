@@ -8,12 +8,14 @@ import { z } from "zod";
 import { workOf } from "../../tests/harness/memory.ts";
 import { idOf, userOf } from "../../tests/harness/user_records.ts";
 import type { Postgres } from "./postgres.ts";
+import { type BulkServer, type BulkWorkload, cpuMsOf } from "./scale_bulk.ts";
 import type { ColdReadable } from "./scale_cold.ts";
 import type { Loadable } from "./scale_inserts.ts";
 
 const BATCH_RECORDS = 200;
-const DEFINITIONS = [
-  "CREATE TABLE users (id text PRIMARY KEY, doc jsonb NOT NULL)",
+const TABLE = "CREATE TABLE users (id text, doc jsonb NOT NULL)";
+const INDEXES = [
+  "ALTER TABLE users ADD PRIMARY KEY (id)",
   "CREATE UNIQUE INDEX ON users ((doc->>'email'))",
   "CREATE INDEX ON users ((doc->>'team'), ((doc->'createdAt')::bigint))",
   "CREATE INDEX ON users (((doc->'updatedAt')::bigint))",
@@ -39,7 +41,7 @@ export async function createUsersTable(
   const { query } = postgres;
   const read = async (name: keyof typeof READS, values: unknown[]) =>
     (await query({ name, text: READS[name], values })).length;
-  for (const text of DEFINITIONS) await query({ text });
+  for (const text of [TABLE, ...INDEXES]) await query({ text });
   let records = 0;
   return {
     get records() {
@@ -74,4 +76,36 @@ export async function createUsersTable(
     getByEmail: (email) => read("email", [email]),
     pageOfTeam: (team, limit) => read("team", [team, limit]),
   };
+}
+
+/** The table holds the records of one tenant, so an erase is the same as a delete. */
+export async function createBulkTable(postgres: Postgres): Promise<BulkServer> {
+  const run = async (...statements: string[]) => {
+    for (const text of statements) await postgres.query({ text });
+  };
+  // A vacuum is like dkv's compaction, which the figures don't include either.
+  await run("ALTER SYSTEM SET autovacuum = off", "SELECT pg_reload_conf()");
+  const table = await createUsersTable(postgres);
+  const dump = `'${postgres.dir.replaceAll("'", "''")}/users.dump'`;
+  // Like pg_restore, these statements build the indexes last.
+  const restore = [TABLE, `COPY users FROM ${dump}`, ...INDEXES];
+  const workloads: Record<BulkWorkload, string[] | null> = {
+    "delete by prefix": ["DELETE FROM users"],
+    "erase of a tenant": ["DELETE FROM users"],
+    "build of an index": ["CREATE INDEX ON users ((doc->>'name'))"],
+    "split with its trimming": null,
+    restore,
+  };
+  return Object.assign(table, {
+    reserveBytes: () => Promise.resolve(0),
+    save: () => run(`COPY users TO ${dump}`),
+    async measure(name: BulkWorkload) {
+      const statements = workloads[name];
+      if (statements === null) return null;
+      await run("DROP TABLE users");
+      if (name !== "restore") await run(...restore);
+      await table.settle();
+      return await cpuMsOf(table, () => run(...statements));
+    },
+  });
 }

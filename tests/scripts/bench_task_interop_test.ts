@@ -85,6 +85,12 @@ for (
       /default( +[\d.,]+){3}[^]*sign out( +[\d.,]+){3}|PostgreSQL isn't installed/,
     "scale --only=postgres --records=1000 --rounds=1":
       /insert, bytes written +[1-9][^]*(key: read from the disk, KB +(0\.0*)?[1-9]|fincore isn't installed)|PostgreSQL isn't installed/,
+    "scale --parts=bulk --only=postgres --records=1000 --rounds=2":
+      /reserve, bytes +[1-9].*\ndelete.*\nerase.*\nbuild.*\nrestore, CPU µs +\d|PostgreSQL isn't installed/,
+    "scale --parts=bulk --only=dkv --records=1000 --rounds=1":
+      /reserve, bytes +[1-9].*(\n(delete|erase|build|split|restore).*µs +[1-9].*){5}/,
+    "scale --parts=bulk --only=other --against=. --workloads=restore --records=1000 --rounds=1":
+      /other\S*\ninsert.*\ndisk, bytes +([4-9]\d\d|\d,\d+)\b.*\n.*\nrestore, CPU µs +[1-9]/,
     "stall --parts=reads --megabytes=1 --rounds=1":
       /(once +dkv( +[\d.,]+){6}[^]*){3}/,
     "shards --parts=rate --seconds=0.2 --rounds=1":
