@@ -2,8 +2,8 @@
  * Restores a backup into a group. `dkv restore` sends the backup through the log as "restore
  * steps": `begin`, many `load` steps with blocks of versions (`restore_block.ts`), with messages
  * (`restore_messages.ts`) or with leases, and `commit`. After the versions, further `load` steps
- * derive the entries of indexes (`indexes/derivation.ts`). Clients can't use a database from `begin`
- * until `commit`, so they see all of it or nothing.
+ * derive the entries of indexes (`indexes/derivation.ts`). Clients can't use a database from
+ * `begin` until `commit`, so they see all of it or nothing.
  *
  * ```text
  *   default        begin ─────────── load … load ─────────── commit

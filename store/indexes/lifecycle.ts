@@ -226,8 +226,8 @@ export class IndexLifecycle implements IndexWork {
   }
 
   /**
-   * Makes a step of trimming, which reads no record: it drops a foreign index, or deletes entries of
-   * a dropped index, or else the entries of foreign tenants from `cursor` on. Returns the next
+   * Makes a step of trimming, which reads no record: it drops a foreign index, or deletes entries
+   * of a dropped index, or else the entries of foreign tenants from `cursor` on. Returns the next
    * cursor, or null at the end.
    */
   *trim(isOwned: KeyFilter, cursor: Key): Steps<Key | null> {

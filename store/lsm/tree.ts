@@ -8,8 +8,8 @@
  * and no write waits for a whole merge.
  *
  * Deleted keys make merges due in three more ways: when half of the tree is obsolete, when reads
- * have spent about the time of a merge on skipping such keys (as with the seeks of LevelDB 1.23), and
- * when the owner asks for a _purge_, so that no trace of these keys is left.
+ * have spent about the time of a merge on skipping such keys (as with the seeks of LevelDB 1.23),
+ * and when the owner asks for a _purge_, so that no trace of these keys is left.
  *
  * @see docs/key-index.md
  * @module
