@@ -274,10 +274,12 @@ async function deriveEntries(
 ): Promise<void> {
   const empty = { value: NO_BYTES, messages: [], leases: [] };
   const step = { type: "load", id, ...empty, derivesEntries: true } as const;
-  for (let last: GroupProgress | undefined; last?.lacksEntries ?? true;) {
-    const next = await to.send({ ...step, block: target.blocks++ });
-    onProgress(next.keys - (last ?? next).keys);
-    last = next;
+  const send = () => to.send({ ...step, block: target.blocks++ });
+  let progress = await send();
+  while (progress.lacksEntries) {
+    const { keys } = progress;
+    progress = await send();
+    onProgress(progress.keys - keys);
   }
 }
 

@@ -62,7 +62,7 @@ function replicaWithChanges(mib: number): MaintainedReplica {
   disk.rows.appendVersion(versionAt(1, new Uint8Array(mib * MIB)));
   return {
     disk,
-    merges: { isMerging: false, mergeAhead: () => false, reclaim() {} },
+    merges: { isMerging: false, mergeAhead: () => false, purge() {} },
     isHalted: false,
     guard: (run) => run(),
     removeCompactedRows: () => false,

@@ -35,7 +35,7 @@ function halfEmpty(directory: string, count: number) {
     merges: {
       isMerging: false,
       mergeAhead: () => false,
-      reclaim() {},
+      purge() {},
     },
     isHalted: false,
     guard: (run: () => void) => run(),

@@ -258,7 +258,7 @@ clusterTest(
       ...PATIENT,
       database: "other",
     });
-    const { entries } = await other.indexes.page({
+    const { entries } = await new LowLevel(other).indexes.page({
       prefix: "denokv/",
       name: "rank",
     });

@@ -11,7 +11,7 @@ import { TestClock, testOutputs } from "./outputs.ts";
 
 /** The test changes the clocks and the disk through `node`. */
 function housekeepingOf({ disk, store }: StoredKeys) {
-  const node = { ticks: 0, timeMs: 0, isDiskFull: false };
+  const node = { ticks: 0, wallMs: 0, timeMs: 0, isDiskFull: false };
   const housekeeping = new Housekeeping({
     member: "n1",
     settings: defaultSettings(),
