@@ -445,11 +445,13 @@ export class Store {
    * reason, the rows must not be committed between two steps.
    */
   *applyInSteps(entry: AppliedEntry): Steps<AppliedResult[]> {
+    const { pace } = this.#parts.keys;
     const steps = this.#entrySteps(entry);
     this.#visible.markComplete();
     while (true) {
       while (this.#index.mergeIfBehind()) {
-        if (this.#parts.keys.pace.meter(MERGE_STEP_WORK)) yield* this.#pause();
+        pace.beginCommand(); // A short merge shouldn't pause the entry either.
+        if (pace.meter(MERGE_STEP_WORK)) yield* this.#pause();
       }
       const step = steps.next();
       if (step.done) return step.value;
@@ -512,7 +514,8 @@ export class Store {
       // The previous command may have put a key whose deadline has passed.
       if (expiry.isBatchDue) yield* expiry.deleteOldest();
       this.#visible.markComplete();
-      while (keys.pace.isOverdrawn) yield;
+      keys.pace.beginCommand();
+      if (keys.pace.meter(0)) yield;
       const { origin, id, writeId } = command;
       const at = { index, offset: results.length, timeMs: this.#state.timeMs };
       budget.begin(command);
@@ -531,6 +534,7 @@ export class Store {
       results.push({ origin, id, result });
     }
     if (queues.hasChanged) {
+      keys.pace.beginCommand();
       this.#visible.markComplete();
       yield* queues.endEntry({ index, term, isRestoring: this.isRestoring });
     }

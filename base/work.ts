@@ -33,7 +33,13 @@ export const WORK = {
   encodedByte: 1 / 64,
 } as const;
 
-/** Counts some units of work. If it returns true, the caller must yield before it goes on. */
+/** A step works on at most this many keys, or units of other work: a few milliseconds. */
+export const KEYS_PER_STEP = 1000;
+
+/**
+ * Counts some units of work, and says whether the step is over, by its work or by the node's timer.
+ * A loop that may have to pause writes `if (meter(work)) yield;`.
+ */
 export type Meter = (work: number) => boolean;
 
 /** For work that needn't pause, as in a client. */

@@ -103,7 +103,7 @@ export function* isTrueForAll(
   }
   let result = isTrueFor(compare);
   for (const record of command.mvcc.existing(range)) {
-    while (!command.keys.pace.take(WORK.visit)) yield;
+    if (command.keys.pace.meter(WORK.visit)) yield;
     command.budget.reserve(WORK.comparedKey);
     result = isTrue(compare, record, command);
     if (!result) break;

@@ -7,6 +7,7 @@
  */
 
 import type { Steps } from "../base/scheduler.ts";
+import { WORK } from "../base/work.ts";
 import { deletedBytesOf } from "./delete_cost.ts";
 import type { KeyRecord } from "./key_index/key_index.ts";
 import type { StoreParts } from "./parts.ts";
@@ -47,7 +48,7 @@ export function* deleteBatch(
   let bytes = 0;
   let roomBytes = budget.deleteBytesMax;
   for (const record of records) {
-    while (!keys.pace.take()) yield;
+    if (keys.pace.meter(WORK.row)) yield;
     if (record === null) continue;
     const isFull = mvcc.writtenVersions >= versionsMax ||
       bytes >= limits.queryDeleteBatchBytes || roomBytes <= 0 ||

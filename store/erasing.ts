@@ -6,6 +6,7 @@
  */
 
 import type { Steps } from "../base/scheduler.ts";
+import { WORK } from "../base/work.ts";
 import { MIGRATIONS } from "../proto/formats/bookkeeping.ts";
 import { type BatchParts, deleteBatch } from "./delete_batch.ts";
 import { decodeDefinition } from "./indexes/index_reader.ts";
@@ -34,7 +35,7 @@ export function* eraseQueues(
     if (!name.startsWith(prefix)) break;
     for (let count = 1; count > 0; deleted += count) {
       if (deleted >= MESSAGES_MAX) return { deleted, more: true };
-      while (!pace.take()) yield;
+      if (pace.meter(WORK.row)) yield;
       count = queues.empty(name);
       pace.spend(count);
     }

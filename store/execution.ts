@@ -18,7 +18,7 @@
  */
 
 import type { Steps } from "../base/scheduler.ts";
-import { WORK, workToCount, workToRead } from "../base/work.ts";
+import { KEYS_PER_STEP, WORK, workToCount, workToRead } from "../base/work.ts";
 import type { Tuples } from "../proto/formats/index_entry.ts";
 import type { Index } from "../proto/generated/kvstore.ts";
 import { AWAITS_EXPIRY, type CommandBudget } from "./command_budget.ts";
@@ -54,7 +54,7 @@ import {
   type StoredEntry,
 } from "./range.ts";
 import type { IndexSource } from "./reads/index_query.ts";
-import { KEYS_PER_STEP, PAGE_BYTES, RangeReader } from "./reads/range_read.ts";
+import { PAGE_BYTES, RangeReader } from "./reads/range_read.ts";
 import {
   ENTRY_OVERHEAD_BYTES,
   type ErrorResult,
@@ -92,8 +92,6 @@ export interface Selected {
  * of this size, and counts that much against the size limit of the result.
  */
 const COUNTED_KEY_BYTES = 16;
-/** A command pauses after this many comparisons, checks and changes: a few milliseconds of work. */
-const ACTIONS_PER_STEP = 1000;
 /** Testing this many keys against a range takes about as long as deleting a key. */
 const RANGE_TESTS_PER_KEY = 100;
 /**
@@ -144,8 +142,6 @@ export class Execution {
     readonly deletes: { range: KeyRange; count: number }[];
   } | null = null;
   #bytesLeft: number;
-  /** The number of comparisons, checks and changes so far. */
-  #actions = 0;
   /** The entries and records that queries have met while keys have expired. */
   #queriedKeys = 0;
 
@@ -179,15 +175,6 @@ export class Execution {
     if (duplicate === null) return null;
     const text = `Transaction writes a key twice: ${JSON.stringify(duplicate)}`;
     return errorResult("DUPLICATE_KEY", text);
-  }
-
-  /**
-   * Call before each comparison, check or change, and yield if it returns true. The count is for
-   * this command alone, so that a log entry of many small transactions doesn't pay for pauses.
-   */
-  mustPause(): boolean {
-    return ++this.#actions % ACTIONS_PER_STEP === 0 ||
-      this.keys.pace.isOverdrawn;
   }
 
   /** What a read of an index needs. Such a read is only valid in the first phase. */
@@ -374,7 +361,7 @@ export class Execution {
     const isOwned = this.#store.ownership.currentFilter!;
     const owned: Key[] = [];
     for (const { key, valueBytes } of mvcc.existing(range)) {
-      while (!pace.take()) yield;
+      if (pace.meter(WORK.row)) yield;
       this.budget.reserve(WORK.visit);
       if (!isOwned(key)) continue;
       owned.push(key);
@@ -445,7 +432,7 @@ export class Execution {
         (yield* check.findDuplicate());
     if (refusal !== null) return refusal;
     for (const selection of this.#selections) {
-      if (this.mustPause()) yield;
+      if (this.keys.pace.meter(WORK.lookup)) yield;
       const isRange = "countOnly" in selection;
       const error = isRange ? this.#checkRevision(selection.revision) : null;
       if (error !== null) return error;
@@ -567,7 +554,7 @@ export class Execution {
       reverse: false,
       bytesMax: PAGE_BYTES,
     });
-    this.#spendOn(entries);
+    this.keys.pace.spend(workOn(entries));
     return { entries, count: 0, more: false, revision };
   }
 
@@ -601,18 +588,13 @@ export class Execution {
       });
       const read = { source: this.mvcc, at: { revision }, keysOnly };
       const page = yield* readEntries(metas, read);
-      this.#spendOn(page);
       entries.push(...page);
+      if (this.keys.pace.meter(workOn(page))) yield;
       if (!more || entries.length === limit) {
         return { entries, count: 0, more, revision };
       }
       range = rangeAfter(range, { entries: page, reverse });
-      if (this.keys.pace.isOverdrawn) yield;
     }
-  }
-
-  #spendOn(entries: readonly StoredEntry[]): void {
-    this.keys.pace.spend(entries.length + sumBytes(entries) * WORK.readByte);
   }
 
   #newReader(): RangeReader {
@@ -636,6 +618,11 @@ export class Execution {
       : { revision: operation.revision };
     return { operation, at };
   }
+}
+
+/** The work of reading these entries. */
+function workOn(entries: readonly StoredEntry[]): number {
+  return entries.length * WORK.row + sumBytes(entries) * WORK.readByte;
 }
 
 export function responseTooLarge(

@@ -305,7 +305,7 @@ export class Expiry {
     const revision = mvcc.revision + 1;
     visible.markComplete();
     for (const record of found) {
-      while (!keys.pace.take(WORK.visit)) yield;
+      if (keys.pace.meter(WORK.visit)) yield;
       if (allowance.isExceeded) return false;
       if (record === null) continue;
       if (this.isPaused) return false;

@@ -211,7 +211,7 @@ export class Keys {
     const isOwned = this.#ownership.currentFilter;
     let deleted = 0;
     for (const record of this.#mvcc.existing(range)) {
-      while (!this.pace.take()) yield;
+      if (this.pace.meter(WORK.row)) yield;
       if (isOwned !== null && !isOwned(record.key)) continue;
       deleted++;
       this.deleteRecord(record, revision, options);

@@ -5,6 +5,7 @@
  * @module
  */
 
+import { WORK } from "../base/work.ts";
 import { bookkeepingKey, MIGRATIONS } from "../proto/formats/bookkeeping.ts";
 import { type BatchParts, deleteBatch } from "./delete_batch.ts";
 import { eraseIndexes, eraseKeys, eraseQueues } from "./erasing.ts";
@@ -73,7 +74,7 @@ function queueKind(parts: QueueParts): StateKind {
         if (isOwned(name)) continue;
         for (let count = 1; count > 0; deleted += count) {
           if (deleted >= DELETES_MAX) return name;
-          while (!pace.take()) yield;
+          if (pace.meter(WORK.row)) yield;
           count = queues.discard(name);
           pace.spend(count);
         }

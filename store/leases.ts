@@ -28,6 +28,7 @@ import type { LogPosition } from "./command.ts";
 import type { LeaseRow, Rows } from "./rows.ts";
 import type { Digest } from "./digest.ts";
 import { SegmentedMap } from "../base/segmented_map.ts";
+import { WORK } from "../base/work.ts";
 import type { StoreLimits } from "./limits.ts";
 
 /**
@@ -86,7 +87,7 @@ export interface LeasesNeeds {
   readonly rows: Pick<Rows, "putLease" | "removeLease">;
   readonly limits: Pick<StoreLimits, "leasesMax">;
   readonly digest: Digest;
-  readonly pace: Pick<Pace, "take">;
+  readonly pace: Pick<Pace, "meter">;
   /** The number of shards with which the database was created; undefined if it has none. */
   readonly shardBase?: number | undefined;
 }
@@ -298,7 +299,7 @@ export class Leases {
     const position = first === undefined ? undefined : this.#positionOf(first);
     if (position === undefined) return undefined;
     for (const key of keys) {
-      while (!this.#store.pace.take()) yield;
+      if (this.#store.pace.meter(WORK.row)) yield;
       if (this.#positionOf(key) !== position) return undefined;
     }
     return position;

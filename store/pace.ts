@@ -9,10 +9,10 @@
 
 import type { Steps } from "../base/scheduler.ts";
 import { StepTimer } from "../base/step_timer.ts";
-import type { Meter } from "../base/work.ts";
+import { KEYS_PER_STEP, type Meter } from "../base/work.ts";
 
 export interface StepLimits {
-  /** How many keys a step deletes or compares. */
+  /** How many units of work (`base/work.ts`) one command does in a step. */
   readonly keysPerStep: number;
   /**
    * How many changes of an unfinished command are kept in memory for watchers. If the command makes
@@ -21,61 +21,51 @@ export interface StepLimits {
   readonly eventsKeptMax: number;
 }
 
-/** The limits that nodes use. With them, a step takes about a millisecond. */
+/** The limits that nodes use. With them, a step of a command takes about a millisecond. */
 export const STEP_LIMITS: StepLimits = {
-  keysPerStep: 500,
+  keysPerStep: KEYS_PER_STEP / 2,
   eventsKeptMax: 10_000,
 };
 
-/** See {@linkcode Pace.isOverdrawn}. */
+/**
+ * How much more the commands of a step may do together than one command alone. A log entry with
+ * hundreds of small commands shouldn't pause, because a pause costs more than such a command.
+ */
 const OVERDRAFT_KEYS = 5000;
 
-/**
- * Counts how many more keys the current step may delete or compare before it must pause. A step
- * also ends when its reads have taken too long.
- */
+/** The meter of the log entries that a store applies. All their commands share it. */
 export class Pace {
   readonly #timer: StepTimer;
-  #keysLeft = Infinity;
+  #keysPerStep = Infinity;
+  /** The work of the current step. */
+  #spent = 0;
+  /** The step is over when its work reaches this. */
+  #end = Infinity;
 
   constructor(timer: StepTimer = new StepTimer()) {
     this.#timer = timer;
   }
 
-  /** Begins a step that may work on this many keys. */
+  /** Begins a step in which each command may work on this many keys. */
   beginStep(keys: number): void {
-    this.#keysLeft = keys;
+    this.#keysPerStep = this.#end = keys;
+    this.#spent = 0;
   }
 
-  /** Counts work that takes as long as the work on this many keys: see `base/work.ts`. */
-  spend(keys: number): void {
-    this.#keysLeft -= keys;
+  /** Lets the next command do the work of a whole step, as far as the overdraft reaches. */
+  beginCommand(): void {
+    this.#end = Math.min(this.#spent, OVERDRAFT_KEYS) + this.#keysPerStep;
   }
 
-  /**
-   * True if the step has done far more than it may. Puts usually don't pause, because a pause costs
-   * more than they do. But the put of a record with thousands of index entries takes milliseconds,
-   * so whoever makes a series of puts must yield while this is true.
-   */
-  get isOverdrawn(): boolean {
-    return this.#keysLeft < -OVERDRAFT_KEYS || this.#timer.isUp;
+  /** Counts work in code that can't yield. The next call of {@linkcode meter} includes it. */
+  spend(work: number): void {
+    this.#spent += work;
   }
 
-  /** Like {@linkcode spend}, and returns {@linkcode isOverdrawn}. */
   readonly meter: Meter = (work) => {
-    this.spend(work);
-    return this.isOverdrawn;
+    this.#spent += work;
+    return this.#spent >= this.#end || this.#timer.isUp;
   };
-
-  /**
-   * Counts the work on one key; call it before that work. If it returns false, the step is used up:
-   * the caller must yield, and then call it again.
-   */
-  take(work = 1): boolean {
-    const hasRoom = this.#keysLeft > 0 && !this.#timer.isUp;
-    this.#keysLeft -= work;
-    return hasRoom;
-  }
 }
 
 /**

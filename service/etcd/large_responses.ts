@@ -18,14 +18,11 @@ import {
 import { encode, varintBytes, Writer } from "../../base/protobuf.ts";
 import { AssertionError } from "../../base/errors.ts";
 import type { Steps } from "../../base/scheduler.ts";
+import { KEYS_PER_STEP } from "../../base/work.ts";
 import * as etcd from "../../proto/generated/etcd.ts";
 import type { WatchEvent } from "../../store.ts";
 import type { EntryMeta, RangeQuery, StoredEntry } from "../../store/range.ts";
-import {
-  KEYS_PER_STEP,
-  PAGE_BYTES,
-  type RangeReader,
-} from "../../store/reads/range_read.ts";
+import { PAGE_BYTES, type RangeReader } from "../../store/reads/range_read.ts";
 import {
   type OperationResult,
   type ResultOf,

@@ -66,11 +66,11 @@ type Claims = Map<Key, Key>;
 
 /** What a step of a build needs from the store. */
 export interface BuildNeeds {
-  readonly mvcc: Pick<Mvcc, "visit" | "existing" | "values" | "timer">;
+  readonly mvcc: Pick<Mvcc, "visit" | "existing" | "values">;
   readonly expired: ExpiredKeys;
   readonly definitions: Pick<Definitions, "isForeign">;
   readonly writer: Pick<IndexWriter, "add" | "put" | "addEntries">;
-  readonly pace: Pick<Pace, "take" | "spend">;
+  readonly pace: Pick<Pace, "meter">;
   readonly budget: Pick<
     CommandBudget,
     "meter" | "reserve" | "work" | "refusal"
@@ -88,7 +88,7 @@ export function* buildStep(
   const { mvcc, pace, budget, expired, definitions, writer } = store;
   if (budget.work >= STEP.work) return stored;
   const index = activeIndexOf(stored);
-  const { records: found, next } = yield* nextRecords(stored, mvcc);
+  const { records: found, next } = yield* nextRecords(stored, store);
   const records = found.filter(({ key }) => !definitions.isForeign(key));
   // An expired record must not make the build fail, so the store deletes such records first.
   const obstacles = records.filter((record) =>
@@ -107,7 +107,7 @@ export function* buildStep(
       cursor = key;
       break;
     }
-    while (!pace.take()) yield;
+    if (pace.meter(WORK.row)) yield;
     const own = indexForKey(index, key);
     const value = values[at]!;
     if (budget.meter(workToRead(value.length))) yield;
@@ -141,7 +141,7 @@ export function* buildStep(
 /** The records for a step, and the key at which the next step begins; null if no key is left. */
 export function* nextRecords(
   { index, cursor }: Pick<StoredIndex, "index" | "cursor">,
-  mvcc: Pick<Mvcc, "existing" | "timer">,
+  { mvcc, pace }: BuildNeeds,
 ): Steps<{ records: KeyRecord[]; next: Key | null }> {
   const records: KeyRecord[] = [];
   let bytes = 0;
@@ -150,7 +150,7 @@ export function* nextRecords(
     const range: KeyRange = { ...buildRange(index), start };
     start = null;
     for (const record of mvcc.existing(range)) {
-      if (mvcc.timer.isUp) yield;
+      if (pace.meter(WORK.visit)) yield;
       const isFull = visited++ === LIMITS.indexBuildStepRecords ||
         bytes >= STEP.valueBytes;
       if (isFull) return { records, next: record.key };
@@ -175,7 +175,7 @@ function* checkRecord(
     revision: number;
     claims: Claims;
   },
-  { mvcc, writer, expired }: BuildNeeds,
+  { mvcc, pace, writer, expired }: BuildNeeds,
 ): Steps<readonly Tuple[] | ErrorResult | null> {
   if (isUnindexable(tuples)) {
     if (!index.tenantPrefix) return unindexableError(index, key, tuples);
@@ -186,7 +186,7 @@ function* checkRecord(
   const unique = tuples.filter((tuple) => mustBeUnique(index, tuple));
   const duplicates: Tuple[] = [];
   for (const tuple of unique) {
-    if (mvcc.timer.isUp) yield;
+    if (pace.meter(WORK.lookup)) yield;
     const otherKey = claims.get(index.entryPrefix + tuple) ??
       ownerOf(mvcc, index, { tuple, isIgnored: (owner) => owner === key });
     if (otherKey === null) continue;
@@ -198,7 +198,7 @@ function* checkRecord(
     claims.getOrInsert(index.entryPrefix + tuple, key);
   }
   for (const tuple of duplicates) {
-    if (mvcc.timer.isUp) yield;
+    if (pace.meter(0)) yield;
     writer.add(duplicateFlawKey(index, tuple), revision);
   }
   return tuples;

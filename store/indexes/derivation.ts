@@ -84,7 +84,7 @@ export class Derivation {
         break;
       }
       const value = values[at]!;
-      while (!pace.take(workToRead(value.length))) yield;
+      if (pace.meter(workToRead(value.length))) yield;
       const all = yield* tuplesIn(indexes, { key, value }, pace.meter);
       for (const [number, tuples] of all.entries()) {
         if (isUnindexable(tuples)) continue;
@@ -105,7 +105,7 @@ export class Derivation {
     let visited = 0;
     let bytes = 0;
     for (const record of mvcc.existing({ start, end: null })) {
-      while (!pace.take(WORK.visit)) yield;
+      if (pace.meter(WORK.visit)) yield;
       const isFull = visited++ === STEP_VISITS || bytes >= STEP.valueBytes ||
         records.length === LIMITS.indexBuildStepRecords;
       if (isFull) return { records, next: record.key };

@@ -13,7 +13,13 @@
 import { LIMITS } from "../../base/limits.ts";
 import { encode, NO_BYTES } from "../../base/protobuf.ts";
 import type { Steps } from "../../base/scheduler.ts";
-import { type Meter, stepsOf, WORK, workToRead } from "../../base/work.ts";
+import {
+  KEYS_PER_STEP,
+  type Meter,
+  stepsOf,
+  WORK,
+  workToRead,
+} from "../../base/work.ts";
 import { isUnindexable } from "../../proto/formats/index_entry.ts";
 import type { StoredIndex } from "../../proto/generated/entry.ts";
 import { type Index, writeIndex } from "../../proto/generated/kvstore.ts";
@@ -56,7 +62,6 @@ export type Prediction = () => Steps<GrowthOf>;
 const NO_GROWTH: Growth = { added: 0, addedBytes: 0, net: 0 };
 export const noGrowth: GrowthOf = () => NO_GROWTH;
 
-const WORK_PER_STEP = 1000;
 /** The most that the store lets one write or transaction add. */
 const LARGEST = {
   keys: LIMITS.derivedBytesMax / ENTRY_OVERHEAD_BYTES,
@@ -113,7 +118,7 @@ class Predictor {
 
   constructor({ keys, definitions }: GrowthNeeds) {
     this.#keys = keys;
-    this.#isStepOver = stepsOf(WORK_PER_STEP, keys.timer);
+    this.#isStepOver = stepsOf(KEYS_PER_STEP, keys.timer);
     this.#definitions = definitions;
   }
 

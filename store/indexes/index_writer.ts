@@ -19,7 +19,7 @@ import type { Key } from "../range.ts";
 export interface IndexWriterNeeds {
   readonly mvcc: Pick<Mvcc, "record" | "find" | "change" | "changeEntry">;
   readonly digest: Digest;
-  readonly pace: Pick<Pace, "spend" | "take">;
+  readonly pace: Pick<Pace, "spend" | "meter">;
 }
 
 export class IndexWriter {
@@ -43,7 +43,7 @@ export class IndexWriter {
   /** Like {@linkcode addEntry}, for a batch. It sorts `keys`, so that neighbours share pages. */
   *addEntries(keys: Key[], revision: number): Steps<void> {
     for (const key of keys.sort()) {
-      while (!this.#pace.take(0)) yield;
+      if (this.#pace.meter(0)) yield;
       this.addEntry(key, revision);
     }
   }
@@ -56,7 +56,7 @@ export class IndexWriter {
   /** Deletes entries and flaws that a walk has found. */
   *deleteFound(records: readonly KeyRecord[], revision: number): Steps<void> {
     for (const record of records) {
-      while (!this.#pace.take(0)) yield;
+      if (this.#pace.meter(0)) yield;
       if (hasRow(record)) this.delete(record.key, revision);
       else this.deleteEntry(record.key, revision);
     }

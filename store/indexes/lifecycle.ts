@@ -275,7 +275,7 @@ export class IndexLifecycle implements IndexWork {
    */
   *#pauseBuilds(reason: string, revision: number): Steps<void> {
     for (const stored of this.#definitions.runningBuilds()) {
-      while (!this.#store.pace.take()) yield;
+      if (this.#store.pace.meter(WORK.row)) yield;
       const message =
         `The build of the ${
           describeIndex(stored.index)
@@ -406,9 +406,7 @@ export class IndexLifecycle implements IndexWork {
       }
       bytes += key.length;
       if (typeof item !== "string") records.push(item);
-      while (!pace.take(typeof item === "string" ? WORK.row : WORK.visit)) {
-        yield;
-      }
+      if (pace.meter(typeof item === "string" ? WORK.row : WORK.visit)) yield;
     }
     yield* writer.deleteFound(records, revision);
     return next;

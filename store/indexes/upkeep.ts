@@ -196,10 +196,11 @@ export class IndexUpkeep {
           ? this.#entriesAmong(oldTuples![at]!, { index, key, revision })
           : [];
         for (const tuple of tuplesWithout(had, tuples)) {
-          if (this.#mvcc.timer.isUp) yield;
+          if (meter(0)) yield;
           this.#writer.deleteEntry(entryKeyOf(index, tuple, key), revision);
           if (index.unique && this.#mayHaveFlaws(index)) {
             this.#deleteRepairedFlaw(index, { tuple, revision });
+            if (meter(WORK.lookup)) yield;
           }
         }
         if (tuples.length > 1) this.#definitions.markMultikey(index, revision);

@@ -32,7 +32,7 @@ import type { IndexUpkeep, RecordEntries } from "./upkeep.ts";
 
 /** What {@linkcode WriteCheck} needs from the store. */
 export interface WriteCheckNeeds {
-  readonly mvcc: Pick<Mvcc, "find" | "visit" | "existing" | "timer">;
+  readonly mvcc: Pick<Mvcc, "find" | "visit" | "existing">;
   readonly expired: Pick<ExpiredKeys, "isInTheWay">;
   readonly indexUpkeep: Pick<IndexUpkeep, "storedTuples">;
   readonly budget: Pick<CommandBudget, "meter" | "reserve" | "reserveBytes">;
@@ -76,7 +76,7 @@ export class WriteCheck {
     const { mvcc, indexUpkeep, budget } = this.#store;
     const { meter } = budget;
     for (const put of this.#announced) {
-      if (mvcc.timer.isUp) yield;
+      if (meter(0)) yield;
       const { key, indexes } = put;
       const tuples: (readonly Tuple[])[] = [];
       for (const found of yield* tuplesIn(indexes, put, meter)) {

@@ -128,7 +128,7 @@ export const ATOMIC_WRITE: CommandDefinition<AtomicWrite, "atomicWrite"> = {
     const overlay: Overlay = new Map();
     const failedChecks: number[] = [];
     for (const [at, check] of checks.entries()) {
-      if (store.keys.pace.isOverdrawn) yield;
+      if (store.keys.pace.meter(WORK.lookup)) yield;
       const key = entryKey(database, check.key);
       overlay.set(key, null);
       const record = store.expired.findAlive(key);

@@ -7,6 +7,7 @@
 import { utf8Bytes } from "../../base/bytes.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
+import { WORK } from "../../base/work.ts";
 import { isBookkeeping } from "../../proto/formats/bookkeeping.ts";
 import { rulesOf } from "../../proto/formats/index_entry.ts";
 import type { AdvanceIndexes } from "../../proto/generated/entry.ts";
@@ -50,14 +51,14 @@ export const CREATE_INDEXES: CommandDefinition<
     parts: indexes.map((index) => accessOf(index, { creates: true })),
   }),
 
-  *apply({ indexes }, { store: { mvcc, indexLifecycle } }) {
+  *apply({ indexes }, { store: { mvcc, keys, indexLifecycle } }) {
     const created = yield* indexLifecycle.create(indexes);
     if ("code" in created) return created;
     const reader = new IndexReader(mvcc);
     const present = {
       revision: mvcc.revision,
       *count(range: KeyRange) {
-        if (mvcc.timer.isUp) yield;
+        if (keys.pace.meter(WORK.lookup)) yield;
         return mvcc.count(range, 0);
       },
     };

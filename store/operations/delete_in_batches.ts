@@ -96,7 +96,7 @@ function* deleteIfSmall(
     if (budget.refusal !== null) return null;
   }
   for (const [at, record] of found.entries()) {
-    while (!keys.pace.take()) yield;
+    if (keys.pace.meter(WORK.row)) yield;
     keys.deleteRecord(record, firstRevision, {
       oldTuples: tuples[at],
       deleteId,

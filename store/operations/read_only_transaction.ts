@@ -7,7 +7,7 @@
 
 import { DkvError } from "../../base/errors.ts";
 import type { Steps } from "../../base/scheduler.ts";
-import { workToCount } from "../../base/work.ts";
+import { KEYS_PER_STEP, workToCount } from "../../base/work.ts";
 import type { Compare, QueryRequest } from "../../proto/generated/kvstore.ts";
 import type { TransactRequest } from "../command.ts";
 import { comparedRange, isTrueFor, isTrueOfCount } from "../compare.ts";
@@ -23,7 +23,6 @@ import {
 } from "../range.ts";
 import { resultBytes, type ResultOf, sumBytes } from "../result.ts";
 import { isUnchanged, queryIndex } from "../reads/index_query.ts";
-import { KEYS_PER_STEP } from "../reads/range_read.ts";
 import type { View } from "../reads/view.ts";
 
 const BYTES_PER_STEP = 1024 * 1024;

@@ -7,6 +7,7 @@
  */
 
 import type { Steps } from "../../base/scheduler.ts";
+import { WORK } from "../../base/work.ts";
 import type { Revoke } from "../../proto/generated/entry.ts";
 import { unknownLease } from "../leases.ts";
 import type { StoreParts } from "../parts.ts";
@@ -46,7 +47,7 @@ function* countForeign(lease: bigint, store: StoreParts): Steps<number> {
   if (isOwned === null || leases.get(lease)?.position !== undefined) return 0;
   let count = 0;
   for (const key of leases.keys(lease).take(limits.transactionWorkMax)) {
-    while (!keys.pace.take()) yield;
+    if (keys.pace.meter(WORK.row)) yield;
     if (!isOwned(key)) count++;
   }
   return count;

@@ -19,6 +19,7 @@
 import { LIMITS } from "../../base/limits.ts";
 import { encode, NO_BYTES } from "../../base/protobuf.ts";
 import type { Steps } from "../../base/scheduler.ts";
+import { WORK } from "../../base/work.ts";
 import { writeMessageNote } from "../../proto/generated/entry.ts";
 import type { Pace } from "../pace.ts";
 import { keptBytesOf } from "./head.ts";
@@ -164,7 +165,7 @@ export class KeptMessages {
   *trim(queue: QueueIndex): Steps<void> {
     for (let count = 0; count < TRIMS_PER_ENTRY_MAX; count++) {
       if (this.trimAtMs(queue) > this.#writer.nowMs) return;
-      while (!this.#pace.take()) yield;
+      if (this.#pace.meter(WORK.row)) yield;
       this.#discard(queue.oldestKept!);
     }
   }
@@ -186,7 +187,7 @@ export class KeptMessages {
     const changed = new Set<QueueIndex>();
     for (let count = 0; count < LIMITS.keptResultsMax; count++) {
       if (!this.hasExcessResults(queue)) break;
-      while (!this.#pace.take()) yield;
+      if (this.#pace.meter(WORK.row)) yield;
       const oldest = heads.resultsOf(queue).heads.minKey()!;
       changed.add(heads.queue(oldest.queue)!);
       this.#discard(oldest);

@@ -232,7 +232,7 @@ export class Queues {
     if (!this.#keys.hasEndedBookkeeping) return;
     this.writer.begin();
     for (const { key } of this.#keys.takeEndedBookkeeping()) {
-      while (!this.#keys.pace.take()) yield;
+      if (this.#keys.pace.meter(WORK.row)) yield;
       const base = baseOfKey(key);
       const kind = key[base.length];
       if (kind === KIND.listener) {
@@ -263,7 +263,7 @@ export class Queues {
     for (let count = 0; count < TIMERS_PER_ENTRY_MAX; count++) {
       const due = index.heads.firstDue(nowMs);
       if (due === undefined) break;
-      while (!pace.take()) yield;
+      if (pace.meter(WORK.row)) yield;
       const queue = this.#changes.open(due.queue);
       if (due instanceof QueueIndex) {
         queue.state.wakeAtMs = 0;
@@ -283,7 +283,7 @@ export class Queues {
     this.writer.begin();
     for (let count = 0; count < max.count && bytes < max.bytes; count++) {
       if (mvcc.nextTimerMs > nowMs) break;
-      while (!this.#keys.pace.take()) yield;
+      if (this.#keys.pace.meter(WORK.row)) yield;
       bytes += this.schedules.occur(mvcc.nextTimer);
     }
   }
@@ -327,7 +327,7 @@ export class Queues {
       if (declaration !== undefined) {
         (declarations ??= new Set()).add(declaration);
       }
-      while (!this.#keys.pace.take()) yield;
+      if (this.#keys.pace.meter(WORK.row)) yield;
       if (this.#kept.trimAtMs(queue) <= nowMs) yield* this.#kept.trim(queue);
       if (queue === declaration) continue;
       if (this.#kept.hasExcessResults(queue)) {
@@ -379,7 +379,7 @@ export class Queues {
 
   *#serveEach(queues: Iterable<QueueIndex>, entry: Entry): Steps<void> {
     for (const queue of queues) {
-      while (!this.#keys.pace.take()) yield;
+      if (this.#keys.pace.meter(WORK.row)) yield;
       yield* this.#serve(queue, entry);
     }
   }
@@ -418,7 +418,7 @@ export class Queues {
   ): Steps<void> {
     let signalled = "";
     for (const assignment of assignments) {
-      if (this.#keys.pace.isOverdrawn) yield;
+      if (this.#keys.pace.meter(0)) yield;
       this.messages.deliver(queue, assignment);
       if (assignment.holder === signalled) continue;
       signalled = assignment.holder;
@@ -441,12 +441,12 @@ export class Queues {
     const { pace } = this.#keys;
     this.schedules.unplanned.load();
     for (const base of basesIn(() => this.writer.mvcc)) {
-      while (!pace.take()) yield;
+      if (pace.meter(WORK.row)) yield;
       this.#index.open(queueOf(base));
     }
     this.writer.begin();
     for (const name of this.#index.heads.names("")) {
-      while (!pace.take()) yield;
+      if (pace.meter(WORK.row)) yield;
       const queue = this.#changes.open(name);
       this.messages.endRestoredDeliveries(queue);
       this.listeners.removeAll(queue);

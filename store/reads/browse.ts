@@ -24,6 +24,7 @@ import type {
   LockQueue,
 } from "../../proto/generated/kvstore.ts";
 import type { Steps } from "../../base/scheduler.ts";
+import { KEYS_PER_STEP } from "../../base/work.ts";
 import { folderOf, folderRange } from "../../proto/formats/folder.ts";
 import type { ScanPart } from "../mvcc.ts";
 import {
@@ -33,7 +34,7 @@ import {
   keyAfter,
   type KeyRange,
 } from "../range.ts";
-import { KEYS_PER_STEP, PAGE_BYTES } from "./range_read.ts";
+import { PAGE_BYTES } from "./range_read.ts";
 import type { View } from "./view.ts";
 
 /** A key, or a folder: all keys with a prefix. */

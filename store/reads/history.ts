@@ -11,12 +11,13 @@ import {
   isLease,
 } from "../../proto/formats/deadline.ts";
 import type { Steps } from "../../base/scheduler.ts";
+import { KEYS_PER_STEP } from "../../base/work.ts";
 import type { Store } from "../../store.ts";
 import { VISITED_KEYS_MAX } from "./browse.ts";
 import type { Change } from "../key_history.ts";
 import type { KeyFilter } from "../ownership.ts";
 import { isSame, type Key, type KeyRange, type StoredEntry } from "../range.ts";
-import { KEYS_PER_STEP, PAGE_BYTES } from "./range_read.ts";
+import { PAGE_BYTES } from "./range_read.ts";
 import { entryBytes } from "../result.ts";
 
 /** A put, or a delete, whose `entry` is null. */

@@ -14,7 +14,13 @@
 
 import { LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
-import { type Meter, WORK, workToCount, workToRead } from "../../base/work.ts";
+import {
+  KEYS_PER_STEP,
+  type Meter,
+  WORK,
+  workToCount,
+  workToRead,
+} from "../../base/work.ts";
 import {
   charactersOf,
   checksumOf,
@@ -47,7 +53,7 @@ import {
 } from "../indexes/layout.ts";
 import { isRefusal } from "../rows.ts";
 import { readEntries } from "../values.ts";
-import { KEYS_PER_STEP, type RangeSource } from "./range_read.ts";
+import type { RangeSource } from "./range_read.ts";
 
 /** The state that a query reads. */
 export interface IndexSource

@@ -7,7 +7,7 @@
 
 import { DkvError } from "../../base/errors.ts";
 import type { Steps } from "../../base/scheduler.ts";
-import { stepsOf } from "../../base/work.ts";
+import { KEYS_PER_STEP, stepsOf } from "../../base/work.ts";
 import { QUEUE_KEYS } from "../../proto/formats/bookkeeping.ts";
 import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import type { LeaseInfo, Store } from "../../store.ts";
@@ -16,7 +16,6 @@ import type { LeasedPage } from "../key_index/leased_keys.ts";
 import { isQueueKey } from "../queues/keys.ts";
 import { printable } from "../validate.ts";
 import { type Key, NO_END } from "../range.ts";
-import { KEYS_PER_STEP } from "./range_read.ts";
 
 export type LeaseSource = Pick<
   Store,

@@ -15,7 +15,7 @@
  */
 import { LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
-import { workToCount } from "../../base/work.ts";
+import { KEYS_PER_STEP, workToCount } from "../../base/work.ts";
 import type { Mvcc } from "../mvcc.ts";
 import {
   type EntryMeta,
@@ -31,8 +31,6 @@ import { ENTRY_OVERHEAD_BYTES } from "../result.ts";
 import { readEntries, readValues } from "../values.ts";
 import { type SortedPart, SortingPass } from "./sort.ts";
 
-/** A step of a read visits this many keys, which takes some milliseconds at worst. */
-export const KEYS_PER_STEP = 1000;
 /** A page ends with the entry that reaches this size. */
 export const PAGE_BYTES = 256 * 1024;
 /** The memory of a string in an array, besides its characters. */

@@ -10,6 +10,7 @@ import { prefixEnd } from "../../base/latin1.ts";
 import { MIB } from "../../base/limits.ts";
 import { NO_BYTES } from "../../base/protobuf.ts";
 import type { Steps } from "../../base/scheduler.ts";
+import { KEYS_PER_STEP } from "../../base/work.ts";
 import { isBookkeeping } from "../../proto/formats/bookkeeping.ts";
 import { EVERY_TENANT, tenantPrefixOf } from "../../proto/formats/tenant.ts";
 import type { ScanTenantsRequest } from "../../proto/generated/kvstore.ts";
@@ -23,7 +24,6 @@ import {
 import { endOfGap } from "../tenant_gap.ts";
 import { readEntries } from "../values.ts";
 import { VISITED_KEYS_MAX } from "./browse.ts";
-import { KEYS_PER_STEP } from "./range_read.ts";
 import type { View } from "./view.ts";
 
 const PAGE_MAX = { entries: 1000, bytes: 1 * MIB } as const;

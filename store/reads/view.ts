@@ -11,7 +11,7 @@
 
 import type { Steps } from "../../base/scheduler.ts";
 import type { StepTimer } from "../../base/step_timer.ts";
-import { stepsOf } from "../../base/work.ts";
+import { KEYS_PER_STEP, stepsOf } from "../../base/work.ts";
 import { expiryOf } from "../key_index/deadline_order.ts";
 import { slotsOf } from "../key_slots.ts";
 import type { KeyHistory } from "../key_history.ts";
@@ -42,7 +42,7 @@ import { isIndexKey } from "../indexes/layout.ts";
 import type { SomeValues } from "../rows.ts";
 import { readEntries } from "../values.ts";
 import type { IndexSource } from "./index_query.ts";
-import { KEYS_PER_STEP, RangeReader, type RangeSource } from "./range_read.ts";
+import { RangeReader, type RangeSource } from "./range_read.ts";
 import type { VisibleKeys } from "./visible_keys.ts";
 import type { Index, IndexInfo } from "../../proto/generated/kvstore.ts";
 

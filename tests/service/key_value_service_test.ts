@@ -21,8 +21,8 @@ import {
   transact,
 } from "../store/requests.ts";
 import { allSteps } from "../../base/scheduler.ts";
+import { KEYS_PER_STEP } from "../../base/work.ts";
 import { STEP_LIMITS } from "../../store/pace.ts";
-import { KEYS_PER_STEP } from "../../store/reads/range_read.ts";
 import { runCycle } from "../cluster/group/cycle.ts";
 import { QUEUE } from "../store/queues/queue_model.ts";
 

@@ -8,6 +8,7 @@ import type { Request } from "../../store/command.ts";
 import type { KeyRange } from "../../store/range.ts";
 import { Watchers } from "../../store/watch.ts";
 import { allSteps } from "../../base/scheduler.ts";
+import { STEP_LIMITS } from "../../store/pace.ts";
 import { View } from "../../store/reads/view.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 import { listPage } from "./list_page.ts";
@@ -95,7 +96,7 @@ const ENTRIES: Record<
   },
   "a transaction of many puts": {
     requests: [
-      transact(...Array.from({ length: 2000 }, (_, at) => put(`k${at}`))),
+      transact(...Array.from({ length: 100 }, (_, at) => put(`k${at}`))),
     ],
   },
   "a revoked lease": { requests: [{ type: "revoke", lease: 1n }] },
@@ -158,6 +159,31 @@ for (
     }
   });
 }
+
+Deno.test("store/steps: small commands share a step, which is bounded nevertheless", () => {
+  const pausesOf = (requests: Request[]) => {
+    const store = filledStore(false);
+    const commands = requests.map((request, id) => ({
+      origin: 1,
+      id,
+      caller: ANONYMOUS,
+      writeId: null,
+      request,
+    }));
+    const batch = { timeMs: 1, commands };
+    const steps = store.applyInSteps({ index: 2, term: 1, batch });
+    for (let pauses = 0;; pauses++) {
+      store.pace.beginStep(STEP_LIMITS.keysPerStep);
+      if (steps.next().done) return pauses;
+    }
+  };
+  // Each put is about 8 units of work.
+  const puts = (length: number) =>
+    Array.from({ length }, (_, at) => put(`k${at}`, "v".repeat(4096)));
+  assertEquals(pausesOf(puts(256)), 0);
+  assertGreater(pausesOf([transact(...puts(256))]), 0);
+  assertGreater(pausesOf(puts(1000)), 0);
+});
 
 Deno.test("store/steps: no changes are kept without a watcher, so a new watcher reads the history", () => {
   const store = filledStore(false);

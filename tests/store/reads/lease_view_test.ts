@@ -1,8 +1,8 @@
 import { assert, assertEquals } from "@std/assert";
 import { allSteps } from "../../../base/scheduler.ts";
+import { KEYS_PER_STEP } from "../../../base/work.ts";
 import { Store } from "../../../store.ts";
 import { LeaseView } from "../../../store/reads/lease_view.ts";
-import { KEYS_PER_STEP } from "../../../store/reads/range_read.ts";
 import { emptyStore, TEST_LIMITS } from "../fake_rows.ts";
 import { applyEntry, del, grant, put } from "../requests.ts";
 

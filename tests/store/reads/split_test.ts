@@ -5,6 +5,7 @@ import fc from "fast-check";
 import { Budget } from "../../../base/budget.ts";
 import { DkvError } from "../../../base/errors.ts";
 import { allSteps } from "../../../base/scheduler.ts";
+import { KEYS_PER_STEP } from "../../../base/work.ts";
 import {
   INITIAL_WIDTH,
   positionOfLatin1,
@@ -21,7 +22,6 @@ import {
 } from "../../../store/range.ts";
 import { browse, rangeBelow } from "../../../store/reads/browse.ts";
 import { HistoryView } from "../../../store/reads/history.ts";
-import { KEYS_PER_STEP } from "../../../store/reads/range_read.ts";
 import { View } from "../../../store/reads/view.ts";
 import { Watchers, type WatchOptions } from "../../../store/watch.ts";
 import { FakeRows, TEST_LIMITS } from "../fake_rows.ts";
