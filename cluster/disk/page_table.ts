@@ -162,13 +162,13 @@ export function verifyPageCount(sql: Statements, path: string): void {
  */
 export function* verifyPages({ page }: Statements, path: string): Steps<void> {
   const [lastId] = page.idMax.get()!;
-  const isStepOver = stepsOf(STEP_BYTES);
+  const meter = stepsOf(STEP_BYTES);
   for (let after = Number.MIN_SAFE_INTEGER; after < lastId;) {
     const row = page.after.get(after);
     if (row === undefined) return;
     const [id, stored] = row;
     after = id;
-    if (isStepOver(verified(id, stored, path).length)) yield;
+    if (meter(verified(id, stored, path).length)) yield;
   }
 }
 

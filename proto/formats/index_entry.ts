@@ -105,7 +105,7 @@ export function* tuplesOf(
     const count = isUnindexable(tuples)
       ? CLIENT_LIMITS.indexEntriesPerRecordMax
       : tuples.length;
-    if (record.isStepOver(count * WORK.visit)) yield;
+    if (record.meter(count * WORK.visit)) yield;
   }
   return all;
 }

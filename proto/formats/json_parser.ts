@@ -43,7 +43,7 @@ export function* parseInSteps(
   const starts: number[] = [];
   const ends: string[] = [];
   while (true) {
-    if (tokens.isStepOver()) yield;
+    if (tokens.meter(WORK.jsonPart)) yield;
     if (ends.at(-1) === "}") members.push(tokens.name());
     const end = tokens.skip("{") ? "}" : tokens.skip("[") ? "]" : null;
     if (end === null) members.push(tokens.scalar());
@@ -54,7 +54,7 @@ export function* parseInSteps(
       continue;
     }
     while (ends.length > 0 && !tokens.skip(",")) {
-      if (tokens.isStepOver()) yield;
+      if (tokens.meter(WORK.jsonPart)) yield;
       const bracket = ends.pop()!;
       tokens.expect(bracket);
       const own = members.splice(starts.pop()!);
@@ -110,7 +110,7 @@ class Tokens {
   readonly #text: string;
   readonly #meter: Meter;
   #at = 0;
-  /** The work since the last call of {@linkcode isStepOver}. */
+  /** The work since the last call of {@linkcode meter}. */
   #work = 0;
 
   constructor(text: string, meter: Meter) {
@@ -118,9 +118,9 @@ class Tokens {
     this.#meter = meter;
   }
 
-  /** Call once for each part of the text, and yield if it returns true. */
-  isStepOver(): boolean {
-    const work = this.#work + WORK.jsonPart;
+  /** A {@linkcode Meter} that also reports the work of the methods that can't yield. */
+  meter(moreWork: number): boolean {
+    const work = this.#work + moreWork;
     this.#work = 0;
     return this.#meter(work);
   }

@@ -100,7 +100,7 @@ export class RecordFields {
   /** The column that begins at each array or object. Most records need none. */
   #columns: Map<unknown, Column> | undefined;
   #asked: { names: Set<string>; values: Set<string> } | undefined;
-  /** The work since the last call of {@linkcode isStepOver}. */
+  /** The work since the last call of {@linkcode meter}. */
   #work = 0;
 
   constructor(rules: readonly EntryRules[], meter: Meter) {
@@ -108,8 +108,8 @@ export class RecordFields {
     this.#meter = meter;
   }
 
-  /** Reports the work so far. The caller must yield if it returns true. */
-  isStepOver(moreWork = 0): boolean {
+  /** A {@linkcode Meter} that also reports the work of the methods that can't yield. */
+  meter(moreWork: number): boolean {
     const work = this.#work + moreWork;
     this.#work = 0;
     return this.#meter(work);
@@ -119,7 +119,7 @@ export class RecordFields {
   *parse(value: Uint8Array): Steps<"record" | "other" | "tooManyParts"> {
     // Most other values are recognized by their first byte, which saves the cost of an exception.
     if (!mayBeRecord(value)) return "other";
-    if (this.isStepOver(value.length * WORK.parsedByte)) yield;
+    if (this.meter(value.length * WORK.parsedByte)) yield;
     try {
       const text = decoder.decode(value);
       const parts = countParts(text);
@@ -131,7 +131,7 @@ export class RecordFields {
           size <= WRAPPER_FIELDS_MAX || names.has(name);
         this.#record = yield* parseInSteps(text, { meter: this.#meter, keeps });
       } else {
-        if (this.isStepOver(parts * WORK.jsonPart)) yield;
+        if (this.meter(parts * WORK.jsonPart)) yield;
         this.#record = JSON.parse(text);
       }
     } catch (error) {
@@ -160,7 +160,7 @@ export class RecordFields {
     const found = new Set(hasImpliedNull(column) ? [NULL] : []);
     for (const value of column.values) {
       const encoded = this.#encode(value, collation);
-      if (this.isStepOver()) yield;
+      if (this.meter(0)) yield;
       if (encoded === null) return column[form] = null;
       found.add(encoded);
       if (
@@ -182,7 +182,7 @@ export class RecordFields {
       column.matches = new Set(hasImpliedNull(column) ? [NULL] : []);
       for (const value of column.values) {
         const encoded = this.#encode(value, {});
-        if (this.isStepOver()) yield;
+        if (this.meter(0)) yield;
         if (encoded !== null && asked.has(encoded)) column.matches.add(encoded);
       }
     }
@@ -237,7 +237,7 @@ export class RecordFields {
     this.#work += WORK.lookup;
     while (arrays.length > 0) {
       for (const value of arrays.pop()!) {
-        if (this.isStepOver(WORK.visit)) yield;
+        if (this.meter(WORK.visit)) yield;
         if (Array.isArray(value)) {
           arrays.push(value);
           isInArray = true;
@@ -251,7 +251,7 @@ export class RecordFields {
     const asked = this.#askedFor().names;
     const fields = new Map<string, { contents: unknown[] }>();
     for (const value of values) {
-      if (this.isStepOver(WORK.visit)) yield;
+      if (this.meter(WORK.visit)) yield;
       if (!isObject(value)) continue;
       const names = Object.keys(value);
       this.#work += names.length * WORK.jsonPart;

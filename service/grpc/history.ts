@@ -17,6 +17,7 @@ import { commandBytesMaxOf } from "../../base/config.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { afterChange } from "../../base/outcome.ts";
 import type { Steps } from "../../base/scheduler.ts";
+import { KEYS_PER_STEP, stepsOf, WORK } from "../../base/work.ts";
 import { findMoment } from "../../cluster/backup/moment.ts";
 import { startOfHistory } from "../../cluster/group/compaction.ts";
 import { checkCount, checkRevision, printable } from "../../store/validate.ts";
@@ -338,12 +339,13 @@ function* versionSteps(
   query: api.VersionsRequest,
 ): Steps<api.VersionsResponse> {
   const versions: api.KeyVersion[] = [];
+  const meter = stepsOf(VERSIONS_PER_STEP, timer);
   for (const version of history.versionsOf(query)) {
     const isFull = versions.length === PAGE_KEYS ||
       versionBytes({ versions }) >= PAGE_BYTES;
     if (isFull) return { versions, more: true };
     versions.push({ ...version, timeMs: timeOf(timeline, version.revision) });
-    if (versions.length % VERSIONS_PER_STEP === 0 || timer.isUp) yield;
+    if (meter(1)) yield;
   }
   return { versions, more: false };
 }
@@ -451,8 +453,9 @@ async function previewUndo(
     options,
     function* ({ history, keys }) {
       const changed: Difference[] = [];
+      const meter = stepsOf(KEYS_PER_STEP, keys.timer);
       for (const difference of wanted) {
-        if (keys.timer.isUp) yield;
+        if (meter(WORK.lookup)) yield;
         const { key } = difference;
         if (history.hasChanged({ key, revision })) changed.push(difference);
       }
@@ -495,11 +498,11 @@ function* countConflicts(
   changed: readonly Difference[],
 ): Steps<number> {
   let conflicts = 0;
+  const meter = stepsOf(PAGE_BYTES, keys.timer);
   for (const difference of changed) {
-    if (keys.timer.isUp) yield;
     const now = keys.get(difference.key);
     if (!isSame(now, difference.from)) conflicts++;
-    if (now !== null && entryBytes(now) > PAGE_BYTES / PAGE_KEYS) yield;
+    if (meter(now === null ? 0 : entryBytes(now))) yield;
   }
   return conflicts;
 }

@@ -9,7 +9,7 @@
 
 import { KIB, LIMITS, MIB } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
-import { WORK, workToRead } from "../../base/work.ts";
+import { type Meter, WORK, workToRead } from "../../base/work.ts";
 import {
   isUnindexable,
   type Tuple,
@@ -70,7 +70,7 @@ export interface BuildNeeds {
   readonly expired: ExpiredKeys;
   readonly definitions: Pick<Definitions, "isForeign">;
   readonly writer: Pick<IndexWriter, "add" | "put" | "addEntries">;
-  readonly pace: Pick<Pace, "meter">;
+  readonly pace: Pick<Pace, "meter" | "spend">;
   readonly budget: Pick<
     CommandBudget,
     "meter" | "reserve" | "work" | "refusal"
@@ -88,7 +88,7 @@ export function* buildStep(
   const { mvcc, pace, budget, expired, definitions, writer } = store;
   if (budget.work >= STEP.work) return stored;
   const index = activeIndexOf(stored);
-  const { records: found, next } = yield* nextRecords(stored, store);
+  const { records: found, next } = yield* nextRecords(stored, mvcc, pace.meter);
   const records = found.filter(({ key }) => !definitions.isForeign(key));
   // An expired record must not make the build fail, so the store deletes such records first.
   const obstacles = records.filter((record) =>
@@ -141,7 +141,8 @@ export function* buildStep(
 /** The records for a step, and the key at which the next step begins; null if no key is left. */
 export function* nextRecords(
   { index, cursor }: Pick<StoredIndex, "index" | "cursor">,
-  { mvcc, pace }: BuildNeeds,
+  mvcc: Pick<Mvcc, "existing">,
+  meter: Meter,
 ): Steps<{ records: KeyRecord[]; next: Key | null }> {
   const records: KeyRecord[] = [];
   let bytes = 0;
@@ -150,7 +151,7 @@ export function* nextRecords(
     const range: KeyRange = { ...buildRange(index), start };
     start = null;
     for (const record of mvcc.existing(range)) {
-      if (pace.meter(WORK.visit)) yield;
+      if (meter(0)) yield;
       const isFull = visited++ === LIMITS.indexBuildStepRecords ||
         bytes >= STEP.valueBytes;
       if (isFull) return { records, next: record.key };

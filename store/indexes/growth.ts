@@ -107,18 +107,18 @@ function changesIndexes(
 class Predictor {
   readonly #keys: GrowthNeeds["keys"];
   readonly #definitions: GrowthNeeds["definitions"];
-  readonly #isStepOver: Meter;
   #work = 0;
   /** The definitions that an earlier record of the request marks as having arrays. */
   readonly #marked = new Set<StoredIndex>();
-  readonly #meter: Meter = (work) => {
-    this.#work += work;
-    return this.#isStepOver(work);
-  };
+  readonly #meter: Meter;
 
   constructor({ keys, definitions }: GrowthNeeds) {
     this.#keys = keys;
-    this.#isStepOver = stepsOf(KEYS_PER_STEP, keys.timer);
+    const meter = stepsOf(KEYS_PER_STEP, keys.timer);
+    this.#meter = (work) => {
+      this.#work += work;
+      return meter(work);
+    };
     this.#definitions = definitions;
   }
 
@@ -178,7 +178,7 @@ class Predictor {
     const active = activeIndexOf(stored);
     let added = 1;
     let bytes = 0;
-    const { records } = yield* nextRecords(stored, this.#keys);
+    const { records } = yield* nextRecords(stored, this.#keys, this.#meter);
     for (const { key } of records) {
       if (bytes >= STEP.entryBytes) break;
       const record = { key, value: yield* this.#valueOf(key) };
@@ -239,7 +239,7 @@ class Predictor {
 
   /** Empty if the key doesn't exist. */
   *#valueOf(key: Key): Steps<Uint8Array> {
-    if (this.#keys.timer.isUp) yield;
+    if (this.#meter(0)) yield;
     const record = this.#keys.find(key);
     if (record === undefined) return NO_BYTES;
     const { value } = this.#keys.read(record.position);

@@ -84,11 +84,11 @@ export class ObsoleteRows {
           dueRevision <= revision;
         if (isDue && position >= from) window.offer(position);
       };
-      const isStepOver = this.#stepMeter();
+      const meter = this.#stepMeter();
       for (let page = this.#log.first; page < end; page++) {
         const { lastRevision, bytes } = this.#readPage(page, offer);
         if (lastRevision > revision + 1) break;
-        if (isStepOver(bytes)) yield null;
+        if (meter(bytes)) yield null;
       }
       yield* window.ascending();
       from = window.end;
@@ -101,7 +101,7 @@ export class ObsoleteRows {
    */
   dropRemoved(revision: number): boolean {
     const log = this.#log;
-    const isStepOver = this.#stepMeter();
+    const meter = this.#stepMeter();
     this.#removedRevision = revision;
     this.#file.changed();
     while (log.first < log.end) {
@@ -109,7 +109,7 @@ export class ObsoleteRows {
       if (lastRevision > revision) break;
       for (const keyBytes of entries) this.#onEntryDropped(keyBytes);
       log.dropBefore(log.first + 1);
-      if (isStepOver(bytes)) return true;
+      if (meter(bytes)) return true;
     }
     return false;
   }

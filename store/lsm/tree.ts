@@ -16,6 +16,7 @@
  */
 
 import type { Steps } from "../../base/scheduler.ts";
+import { KEYS_PER_STEP, stepsOf, WORK } from "../../base/work.ts";
 import { type Key, NO_END } from "../range.ts";
 import { encoded } from "./encoded_key.ts";
 import type { TreeFigures } from "./memory.ts";
@@ -337,8 +338,9 @@ export class Tree implements TreeFigures {
    * frees.
    */
   *#dropFrozen(): Steps<void> {
+    const meter = stepsOf(KEYS_PER_STEP, this.#context.file.rows.timer);
     while (this.#log.first < this.#activePage) {
-      if (this.#context.file.rows.timer.isUp) yield;
+      if (meter(WORK.row)) yield;
       this.#log.dropBefore(this.#log.first + 1);
     }
     this.#frozen = null;

@@ -7,7 +7,12 @@
 
 import { DkvError } from "../../base/errors.ts";
 import type { Steps } from "../../base/scheduler.ts";
-import { KEYS_PER_STEP, workToCount } from "../../base/work.ts";
+import {
+  KEYS_PER_STEP,
+  type Meter,
+  stepsOf,
+  workToCount,
+} from "../../base/work.ts";
 import type { Compare, QueryRequest } from "../../proto/generated/kvstore.ts";
 import type { TransactRequest } from "../command.ts";
 import { comparedRange, isTrueFor, isTrueOfCount } from "../compare.ts";
@@ -58,8 +63,7 @@ class SnapshotQuery implements Query {
   readonly #options: QueryOptions;
   /** How much the response may still grow. */
   #bytesLeft: number;
-  /** The share of the current step that has been used, from 0. At 1, the query yields. */
-  #used = 0;
+  readonly #stepMeter: Meter;
   /** The work of all steps so far. */
   #work = 0;
 
@@ -67,12 +71,13 @@ class SnapshotQuery implements Query {
     this.#options = options;
     this.revision = options.view.revision;
     this.#bytesLeft = options.responseBytesMax;
+    this.#stepMeter = stepsOf(KEYS_PER_STEP, options.view.timer);
   }
 
   *isTrue(compare: Compare): Steps<boolean> {
     if (compare.queried !== undefined) {
       const { view } = this.#options;
-      return yield* isUnchanged(compare.queried, view, this.#isStepOver);
+      return yield* isUnchanged(compare.queried, view, this.#meter);
     }
     let isTrue = isTrueFor(compare);
     const holds = (entry: StoredEntry) =>
@@ -81,7 +86,7 @@ class SnapshotQuery implements Query {
     const scan = { ...scanOf(comparedRange(compare)), keysOnly };
     if (compare.count !== undefined) {
       const count = yield* this.#counted(this.#options.view.count(scan.range));
-      if (this.#isStepOver(RANGE_WORK + workToCount(count))) yield;
+      if (this.#meter(RANGE_WORK + workToCount(count))) yield;
       return isTrueOfCount(compare, count);
     }
     yield* this.#scan(scan, (page) => page.every(holds));
@@ -101,10 +106,10 @@ class SnapshotQuery implements Query {
 
   *queryIndex(request: QueryRequest): Steps<ResultOf<"query">> {
     const { view } = this.#options;
-    const result = yield* queryIndex(request, view, this.#isStepOver);
+    const result = yield* queryIndex(request, view, this.#meter);
     const bytes = resultBytes(result);
     this.#spend(bytes);
-    this.#count(0, bytes);
+    if (this.#meter(workOf(0, bytes))) yield;
     return result;
   }
 
@@ -117,7 +122,6 @@ class SnapshotQuery implements Query {
     // The search for a missing key takes time, too.
     let workMin = isOneKey(range) ? 1 : RANGE_WORK;
     while (true) {
-      yield* this.#pace();
       const { entries, more } = yield* this.#counted(
         this.#options.view.page(range, {
           limit: Math.min(left, KEYS_PER_STEP),
@@ -126,7 +130,8 @@ class SnapshotQuery implements Query {
           reverse,
         }),
       );
-      this.#count(Math.max(workMin, entries.length), sumBytes(entries));
+      const keys = Math.max(workMin, entries.length);
+      if (this.#meter(workOf(keys, sumBytes(entries)))) yield;
       workMin = 0;
       left -= entries.length;
       if (!visit(entries) || !more || left === 0) return more;
@@ -145,13 +150,12 @@ class SnapshotQuery implements Query {
     const { count, more, bytes, pages } = yield* this.#counted(
       view.newReader().select({ operation, at }),
     );
-    if (this.#isStepOver(RANGE_WORK + Math.min(count, KEYS_PER_STEP))) yield;
+    if (this.#meter(RANGE_WORK + Math.min(count, KEYS_PER_STEP))) yield;
     this.#spend(bytes);
     const entries: StoredEntry[] = [];
     for (const page of pages()) {
       entries.push(...page);
-      this.#count(page.length, sumBytes(page));
-      yield* this.#pace();
+      if (this.#meter(workOf(page.length, sumBytes(page)))) yield;
     }
     return { entries, count, more, revision };
   }
@@ -171,15 +175,13 @@ class SnapshotQuery implements Query {
     while (true) {
       const step = steps.next();
       if (step.done) return step.value;
-      const { isUp } = this.#options.view.timer;
-      if (this.#isStepOver(isUp ? 0 : KEYS_PER_STEP)) yield;
+      if (!this.#options.view.timer.isUp) this.#count(KEYS_PER_STEP);
+      yield;
     }
   }
 
-  #count(keys: number, bytes: number): void {
-    const share = Math.max(keys / KEYS_PER_STEP, bytes / BYTES_PER_STEP);
-    this.#used += share;
-    this.#work += share * KEYS_PER_STEP;
+  #count(work: number): void {
+    this.#work += work;
     const { workMax = Infinity, view } = this.#options;
     // Expired keys add work that the client can't avoid.
     if (this.#work <= workMax || view.hiddenUntilMs !== undefined) return;
@@ -191,15 +193,13 @@ class SnapshotQuery implements Query {
     );
   }
 
-  /** Counts the work on some keys. If it returns true, the caller must yield. */
-  readonly #isStepOver = (keys: number): boolean => {
-    this.#count(keys, 0);
-    if (this.#used < 1 && !this.#options.view.timer.isUp) return false;
-    this.#used = 0;
-    return true;
+  readonly #meter: Meter = (work) => {
+    this.#count(work);
+    return this.#stepMeter(work);
   };
+}
 
-  *#pace(): Steps<void> {
-    if (this.#isStepOver(0)) yield;
-  }
+/** The work of reading entries: their number, or about their KiB if that is more. */
+function workOf(keys: number, bytes: number): number {
+  return Math.max(keys, bytes / BYTES_PER_STEP * KEYS_PER_STEP);
 }

@@ -24,7 +24,7 @@ import type {
   LockQueue,
 } from "../../proto/generated/kvstore.ts";
 import type { Steps } from "../../base/scheduler.ts";
-import { KEYS_PER_STEP } from "../../base/work.ts";
+import { KEYS_PER_STEP, stepsOf } from "../../base/work.ts";
 import { folderOf, folderRange } from "../../proto/formats/folder.ts";
 import type { ScanPart } from "../mvcc.ts";
 import {
@@ -104,11 +104,12 @@ export function* browse(
   let bytes = 0;
   /** The work so far, in units of visiting one short key. */
   let work = 0;
-  let stepEnd = KEYS_PER_STEP;
+  const meter = stepsOf(KEYS_PER_STEP, view.timer);
   const isFull = () =>
     nodes.length >= PAGE_NODES || bytes >= PAGE_BYTES ||
     work >= VISITED_KEYS_MAX;
   while (rest !== null && !isFull()) {
+    const before = work;
     const part = view.scan(rest, { at: view.point, keysMax });
     rest = part.rest;
     work += part.visited;
@@ -130,7 +131,7 @@ export function* browse(
         }
         bytes += (folder ?? meta.key).length;
       }
-      if (folder === null && !isFull() && work < stepEnd + KEYS_PER_STEP) {
+      if (folder === null && !isFull() && work < before + 2 * KEYS_PER_STEP) {
         continue;
       }
       rest = from(
@@ -138,9 +139,7 @@ export function* browse(
       );
       break;
     }
-    if (work < stepEnd && !view.timer.isUp) continue;
-    stepEnd = work + KEYS_PER_STEP;
-    yield;
+    if (meter(work - before)) yield;
   }
   return { nodes, next: rest?.start ?? "" };
 }
@@ -163,12 +162,13 @@ function* measureFolder(
   const keys = yield* view.count(range);
   const wanted = Math.min(keys, SAMPLE_KEYS);
   let rest: KeyRange | null = { ...range, start: firstKey };
+  const meter = stepsOf(KEYS_PER_STEP, view.timer);
   let sampled = 0;
   let sum = 0;
   let skipped = 0;
   while (rest !== null && sampled < wanted && skipped < SKIPPED_KEYS_MAX) {
-    if (skipped >= KEYS_PER_STEP || view.timer.isUp) yield;
     const keysMax = Math.min(SAMPLE_KEYS + skipped, KEYS_PER_STEP);
+    if (meter(keysMax)) yield;
     const part: ScanPart = view.scan(rest, { at: view.point, keysMax });
     for (const { valueBytes } of part.metas) sum += valueBytes;
     sampled += part.count;

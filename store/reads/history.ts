@@ -11,7 +11,7 @@ import {
   isLease,
 } from "../../proto/formats/deadline.ts";
 import type { Steps } from "../../base/scheduler.ts";
-import { KEYS_PER_STEP } from "../../base/work.ts";
+import { KEYS_PER_STEP, stepsOf, WORK } from "../../base/work.ts";
 import type { Store } from "../../store.ts";
 import { VISITED_KEYS_MAX } from "./browse.ts";
 import type { Change } from "../key_history.ts";
@@ -191,6 +191,7 @@ export class HistoryView {
     const through = this.#store().ranges.pointOf(query.revision).revision;
     const after = Math.max(1, this.#store().compactRevision);
     const filter = this.#filterSince(after);
+    const meter = stepsOf(KEYS_PER_STEP, this.#store().timer);
     let found = NO_CHANGE;
     // Neighbouring keys were mostly deleted together, so the row of one key serves for the others.
     let change = NO_CHANGE;
@@ -203,7 +204,7 @@ export class HistoryView {
       );
       for (const key of keys) {
         for (let at = through;; at--) {
-          if (this.#store().timer.isUp) yield;
+          if (meter(WORK.lookup)) yield;
           const { keyHistory, compactRevision } = this.#store();
           at = keyHistory.deletedAt(key, at);
           if (at <= compactRevision) break;
@@ -263,6 +264,7 @@ export class HistoryView {
     const counts = { created: 0, changed: 0, deleted: 0 };
     const page = (next: Key) => ({ differences, counts, toRevision, next });
     let rest: KeyRange | null = query.range;
+    const meter = stepsOf(KEYS_PER_STEP, this.#store().timer);
     let pageBytes = 0;
     let stepBytes = 0;
     for (let steps = 0; rest !== null; steps++) {
@@ -279,7 +281,7 @@ export class HistoryView {
       });
       for (const key of part.keys) {
         if (steps >= STEPS_MAX) return page(key);
-        if (this.#store().timer.isUp) yield;
+        if (meter(WORK.lookup)) yield;
         const difference = {
           key,
           from: this.#entryAt(key, from),
@@ -325,11 +327,10 @@ export class HistoryView {
       .map((revision) => this.#store().ranges.pointOf(revision).revision);
     const filter = this.#filterSince(Math.min(from, toRevision));
     const differences: Difference[] = [];
+    const meter = stepsOf(PAGE_BYTES, this.#store().timer);
     let totalBytes = 0;
-    let stepBytes = 0;
     for (const key of new Set(query.keys)) {
       if (filter !== null && !filter(key)) continue;
-      if (this.#store().timer.isUp) yield;
       const difference = {
         key,
         from: this.#entryAt(key, from),
@@ -344,10 +345,7 @@ export class HistoryView {
           `The old and new values of the keys have more than ${query.bytesMax} bytes`;
         throw new DkvError("REQUEST_TOO_LARGE", text);
       }
-      stepBytes += differenceBytes(difference) + readCostBytes(difference);
-      if (stepBytes < PAGE_BYTES) continue;
-      stepBytes = 0;
-      yield;
+      if (meter(differenceBytes(difference) + readCostBytes(difference))) yield;
     }
     return { differences, toRevision, next: "" };
   }
@@ -361,6 +359,7 @@ export class HistoryView {
   *replacedBy(query: WriteQuery): Steps<Replaced[]> {
     const { revision, bytesMax } = query;
     const replaced: Replaced[] = [];
+    const meter = stepsOf(PAGE_BYTES, this.#store().timer);
     let bytes = 0;
     for (const key of yield* this.#keysWrittenBy(query)) {
       const from = this.#entryAt(key, revision - 1);
@@ -371,9 +370,7 @@ export class HistoryView {
         const size = `more than ${bytesMax} bytes`;
         throw tooLargeToUndo("REQUEST_TOO_LARGE", { revision, size });
       }
-      if (ownBytes > PAGE_BYTES / KEYS_PER_STEP || this.#store().timer.isUp) {
-        yield;
-      } else if (replaced.length % KEYS_PER_STEP === 0) yield;
+      if (meter(Math.max(ownBytes, PAGE_BYTES / KEYS_PER_STEP))) yield;
     }
     return replaced;
   }

@@ -7,6 +7,7 @@
 
 import { LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
+import { stepsOf } from "../../base/work.ts";
 import { declarationOf } from "../../proto/formats/tenant.ts";
 import type {
   IndexInfo,
@@ -38,6 +39,7 @@ export function* listIndexes(
   { view, permissions }: IndexListOptions,
 ): Steps<ListIndexesResponse> {
   const indexes: IndexInfo[] = [];
+  const meter = stepsOf(DEFINITIONS_PER_STEP, view.timer);
   let bytes = 0;
   const declaration = declarationOf(prefix);
   const sources = declaration === null ? [prefix] : [prefix, declaration];
@@ -60,7 +62,7 @@ export function* listIndexes(
         if (!view.owns(found.index.prefix)) continue;
         if (!permissions.isAllowed(recordsAccess(found.index))) continue;
         if (bytes >= LIMITS.listPageBytes) return { indexes, cursor: key };
-        if (view.timer.isUp) yield;
+        if (meter(1)) yield;
         indexes.push(yield* view.indexInfo(found));
         bytes += value.length + (source === prefix ? 0 : prefix.length);
       }

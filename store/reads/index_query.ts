@@ -165,7 +165,7 @@ export function* isUnchanged(
     (range.index.fields.length > 0 ? rangesOf(range, range.index) : []);
   if (meter(workToFind(ranges))) yield;
   if (walk === null) return false;
-  const knownCount = yield* walk.knownCount();
+  const knownCount = yield* walk.knownCount(meter);
   if (meter(workToCount(knownCount ?? 0))) yield;
   if (knownCount !== null) {
     if (knownCount !== queried.count) return false;
@@ -264,12 +264,12 @@ class EntryWalk {
   }
 
   /** The number of records, if the key index can tell it without visiting them; otherwise null. */
-  *knownCount(): Steps<number | null> {
+  *knownCount(meter: Meter): Steps<number | null> {
     const source = this.#source;
     if (!this.#hasEntryPerRecord) return null;
     let sum = 0;
     for (const range of this.#ranges) {
-      if (source.timer.isUp) yield;
+      if (meter(0)) yield;
       const count = source.countIfCurrent(range, source.point);
       if (count === null) return null;
       sum += count;
@@ -278,7 +278,7 @@ class EntryWalk {
   }
 
   *count(meter: Meter): Steps<number> {
-    const known = yield* this.knownCount();
+    const known = yield* this.knownCount(meter);
     if (meter(workToCount(known ?? 0))) yield;
     if (known !== null) return known;
     let count = 0;

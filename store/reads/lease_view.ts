@@ -132,15 +132,15 @@ export class LeaseView {
    */
   *ids(): Steps<bigint[]> {
     const ids: bigint[] = [];
-    const isStepOver = stepsOf(KEYS_PER_STEP, this.#source().ranges.timer);
+    const meter = stepsOf(KEYS_PER_STEP, this.#source().ranges.timer);
     for (const lease of this.#ownedIds()) {
       const pages = this.#mayReadAll ? [] : this.#pagesOf(lease, Infinity)();
       for (const { keys, next } of pages) {
         this.#checkReadable(keys);
-        if (isStepOver(keys.length) || next !== NO_END) yield;
+        if (meter(keys.length) || next !== NO_END) yield;
       }
       ids.push(lease);
-      if (isStepOver(1)) yield;
+      if (meter(1)) yield;
     }
     return ids;
   }
@@ -151,11 +151,11 @@ export class LeaseView {
    */
   *idsWithoutListeners(): Steps<bigint[]> {
     const ids: bigint[] = [];
-    const isStepOver = stepsOf(KEYS_PER_STEP, this.#source().ranges.timer);
+    const meter = stepsOf(KEYS_PER_STEP, this.#source().ranges.timer);
     for (const lease of this.#ownedIds()) {
       const [first = ""] = this.#source().leases.keys(lease, QUEUE_KEYS);
       if (!isQueueKey(first)) ids.push(lease);
-      if (isStepOver(1)) yield;
+      if (meter(1)) yield;
     }
     return ids;
   }

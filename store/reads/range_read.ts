@@ -117,7 +117,7 @@ export class RangeReader {
         selected?.push(meta);
         bytes += sizeOf(meta, keysOnly ? 0 : meta.valueBytes);
       }
-      if (this.#isStepOver()) yield;
+      if (this.#meter(0)) yield;
     }
     const pages = () => {
       const selected = this.#selected?.get(query);
@@ -146,7 +146,9 @@ export class RangeReader {
     return this.#source().timer.isUp;
   }
 
-  #isStepOver(): boolean {
+  /** A `Meter` that also counts the keys that scans have visited. A pause forgets entries. */
+  #meter(keys: number): boolean {
+    this.#visited += keys;
     if (this.#visited < this.#keysPerStep && !this.isTimeUp) return false;
     this.forget();
     this.#visited = 0;
@@ -156,15 +158,14 @@ export class RangeReader {
   *#count({ operation: { range }, at }: RangeQuery): Steps<number> {
     const known = this.#source().countIfCurrent(range, at);
     if (known !== null) {
-      if (this.#isStepOver()) yield;
+      if (this.#meter(0)) yield;
       this.#visited += Math.floor(workToCount(known));
       return known;
     }
     const steps = this.#source().countIfHiding?.(range, at);
     if (steps) {
       const shown = yield* steps;
-      this.#visited += this.#keysPerStep;
-      if (this.#isStepOver()) yield;
+      if (this.#meter(this.#keysPerStep)) yield;
       return shown;
     }
     let count = 0;
@@ -173,8 +174,7 @@ export class RangeReader {
       const part = this.#source().scan(rest, { at, keysMax, countOnly: true });
       count += part.count;
       rest = part.rest;
-      this.#visited += part.visited;
-      if (this.#isStepOver()) yield;
+      if (this.#meter(part.visited)) yield;
     }
     return count;
   }
@@ -290,7 +290,7 @@ export class RangeReader {
       : limit + 1;
     for (const some of this.#scan(query, scannedMax)) {
       yield* pass.add(some);
-      if (this.#isStepOver()) yield;
+      if (this.#meter(0)) yield;
     }
     return yield* pass.finish();
   }

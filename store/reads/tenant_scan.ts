@@ -10,7 +10,7 @@ import { prefixEnd } from "../../base/latin1.ts";
 import { MIB } from "../../base/limits.ts";
 import { NO_BYTES } from "../../base/protobuf.ts";
 import type { Steps } from "../../base/scheduler.ts";
-import { KEYS_PER_STEP } from "../../base/work.ts";
+import { KEYS_PER_STEP, stepsOf } from "../../base/work.ts";
 import { isBookkeeping } from "../../proto/formats/bookkeeping.ts";
 import { EVERY_TENANT, tenantPrefixOf } from "../../proto/formats/tenant.ts";
 import type { ScanTenantsRequest } from "../../proto/generated/kvstore.ts";
@@ -45,20 +45,20 @@ export function* scanTenants(
   });
   const metas: EntryMeta[] = [];
   let bytes = 0;
-  for (let stepEnd = KEYS_PER_STEP; walk.next !== null;) {
+  const meter = stepsOf(KEYS_PER_STEP, view.timer);
+  while (walk.next !== null) {
     if (
       metas.length === entriesMax || bytes >= PAGE_MAX.bytes ||
       walk.visited >= VISITED_KEYS_MAX
     ) break;
+    const before = walk.visited;
     const meta = walk.advance();
     if (meta !== null) {
       metas.push(meta);
       bytes += meta.key.length + (isNames ? 0 : meta.valueBytes);
       if (isNames) walk.skipTenant(meta.key);
     }
-    if (walk.visited < stepEnd && !view.timer.isUp) continue;
-    stepEnd = walk.visited + KEYS_PER_STEP;
-    yield;
+    if (meter(walk.visited - before)) yield;
   }
   const entries = isNames
     ? metas.map(nameEntry)

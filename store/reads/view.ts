@@ -11,7 +11,7 @@
 
 import type { Steps } from "../../base/scheduler.ts";
 import type { StepTimer } from "../../base/step_timer.ts";
-import { KEYS_PER_STEP, stepsOf } from "../../base/work.ts";
+import { KEYS_PER_STEP, stepsOf, WORK } from "../../base/work.ts";
 import { expiryOf } from "../key_index/deadline_order.ts";
 import { slotsOf } from "../key_slots.ts";
 import type { KeyHistory } from "../key_history.ts";
@@ -185,9 +185,10 @@ export class View implements RangeSource, IndexSource {
   /** Cuts the keys that the view lacks off the beginning of a range. Null if no key is left. */
   *#fromFirstShown(range: KeyRange, reverse: boolean): Steps<KeyRange | null> {
     const filter = this.#filterIn(range);
+    const meter = stepsOf(KEYS_PER_STEP, this.timer);
     let keysMax = 1;
     for (let rest: KeyRange | null = range; rest !== null;) {
-      if (keysMax === KEYS_PER_STEP || this.timer.isUp) yield;
+      if (meter(keysMax)) yield;
       const options = { at: this.point, keysMax, reverse, filter };
       const part: ScanPart = this.#source().ranges.scan(rest, options);
       const first = part.metas.find((meta) => !this.#isHidden(meta));
@@ -223,14 +224,14 @@ export class View implements RangeSource, IndexSource {
   *#countHidden(range: KeyRange): Steps<number | null> {
     const source = this.#source();
     const positions = new Set<number>();
-    const isStepOver = stepsOf(KEYS_PER_STEP, this.timer);
+    const meter = stepsOf(KEYS_PER_STEP, this.timer);
     const options = { at: this.point, keysMax: 1 };
     for (const key of this.#mayBeHidden(range)) {
       const [meta] = isWithin(range, key)
         ? source.ranges.scan(rangeOf(key), options).metas
         : [];
       if (meta && this.#isHidden(meta)) positions.add(meta.position);
-      if (isStepOver(slotsOf(key))) yield;
+      if (meter(slotsOf(key))) yield;
       // After a snapshot, the iteration would go on in the pages of the replaced store.
       if (positions.size > HIDDEN_COUNTED_MAX || this.#source() !== source) {
         return null;
@@ -293,11 +294,12 @@ export class View implements RangeSource, IndexSource {
     isWanted: (key: Key) => boolean,
     visit: (meta: EntryMeta) => void,
   ): Steps<void> {
+    const meter = stepsOf(KEYS_PER_STEP, this.timer);
     let last: LeasedKey | undefined;
     while (true) {
       const page = this.#source().ranges.leasedAfter(last, KEYS_PER_STEP);
       for (const { key, lease } of page) {
-        if (this.timer.isUp) yield;
+        if (meter(WORK.lookup)) yield;
         const meta = isWanted(key) ? this.find(key) : null;
         if (meta?.lease === lease) visit(meta);
       }

@@ -165,7 +165,7 @@ function searchSpies(counts: Counts): Disposable[] {
     ),
     observe(
       RecordFields.prototype,
-      "isStepOver",
+      "meter",
       () => counts.add("jsonParts", 1),
     ),
   ];
