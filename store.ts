@@ -46,7 +46,7 @@ import type { CommandContext } from "./store/operations/definition.ts";
 import { commandOf } from "./store/operations/table.ts";
 import { advanceCensus, contentsOf } from "./store/own_contents.ts";
 import { type InitialShard, Ownership } from "./store/ownership.ts";
-import { continued, isSteps, Pace, type Work } from "./store/pace.ts";
+import { andThen, isSteps, type MaybeSteps, Pace } from "./store/pace.ts";
 import type { StoreParts } from "./store/parts.ts";
 import type { StoreLimits } from "./store/limits.ts";
 import {
@@ -649,7 +649,7 @@ export class Store {
     return budget.refusal ?? earlier;
   }
 
-  #applyRequest(command: Command, at: LogPosition): Work<Result> {
+  #applyRequest(command: Command, at: LogPosition): MaybeSteps<Result> {
     const { request, caller, deferReads = false } = command;
     const footprint = commandOf(request).footprint(request);
     const { users } = this;
@@ -663,17 +663,16 @@ export class Store {
     if (misplaced !== null) return misplaced;
     const context = { store: this.#parts, at, footprint, deferReads };
     if (hasManyLookups(footprint)) {
-      return continued(
+      return andThen(
         this.refusalInSteps(footprint, caller, access),
         (refusal) => refusal ?? this.#run(request, context),
-        null,
       );
     }
     return this.refusalOf(footprint, caller, access) ??
       this.#run(request, context);
   }
 
-  #run(request: Request, context: CommandContext): Work<Result> {
+  #run(request: Request, context: CommandContext): MaybeSteps<Result> {
     return this.#parts.expired.exist
       ? this.#runAmongExpired(request, context)
       : commandOf(request).apply(request, context);

@@ -36,7 +36,7 @@ import type { Keys, KeyWrite } from "./keys.ts";
 import type { Mvcc, ScanPart } from "./mvcc.ts";
 import type { StoreLimits } from "./limits.ts";
 import { hasOneShardKey, type Ownership } from "./ownership.ts";
-import type { Work } from "./pace.ts";
+import type { MaybeSteps } from "./pace.ts";
 import type { QueueChange, Queues } from "./queues/queues.ts";
 import {
   isOneKey,
@@ -281,7 +281,7 @@ export class Execution {
    * first change. Returns a function that reads them. Call that function in the second phase, when
    * it sees the changes of the transaction's earlier operations.
    */
-  select(selection: Selection): () => Work<Selected> {
+  select(selection: Selection): () => MaybeSteps<Selected> {
     this.#selections.push(this.#afterChanges(selection));
     return () => this.#read(selection);
   }
@@ -327,7 +327,7 @@ export class Execution {
    * Like {@linkcode Execution.select}, for the entries that a write replaces or deletes. `range` is
    * false if the request doesn't ask for them.
    */
-  selectPrevious(range: KeyRange | false): () => Work<Selected> {
+  selectPrevious(range: KeyRange | false): () => MaybeSteps<Selected> {
     if (!range) return selectNothing;
     const selection = scanOf(range);
     this.#selections.push(selection);
@@ -532,7 +532,7 @@ export class Execution {
   }
 
   /** The reads need no size limit: `checkAnnounced` has already checked that their entries fit. */
-  #read(selection: Selection): Work<Selected> {
+  #read(selection: Selection): MaybeSteps<Selected> {
     if (this.#deferReads) return this.#readAtOnce(selection);
     if ("countOnly" in selection) return this.#readRange(selection);
     return isOneKey(selection.range)

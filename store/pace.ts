@@ -69,26 +69,32 @@ export class Pace {
 }
 
 /**
- * A result, or a generator that computes it in steps. Small requests return their result directly,
- * which saves the cost of a generator.
+ * A result, or a generator that computes it in steps. Small requests return their result directly:
+ * with a generator in each layer, a put would take about 2 µs longer.
  */
-export type Work<T extends object> = T | Steps<T>;
+export type MaybeSteps<T extends object | null> = T | Steps<T>;
 
-export function isSteps<T extends object>(work: Work<T>): work is Steps<T> {
+export function isSteps<T extends object | null>(
+  work: MaybeSteps<T>,
+): work is Steps<T> {
   // With results of many shapes, V8 reads a missing property faster than it evaluates `in`.
-  return (work as Partial<Steps<T>>)[Symbol.iterator] !== undefined;
+  return (work as Partial<Steps<T>> | null)?.[Symbol.iterator] !== undefined;
 }
 
-/**
- * Calls `next` with the result of `work`: at once if there is a result, otherwise after the last
- * step. `context` is passed on to `next`, so that the caller needn't allocate a closure.
- */
-export function andThen<T extends object, U extends object, Context>(
-  work: Work<T>,
-  next: (result: T, context: Context) => Work<U>,
-  context: Context,
-): Work<U> {
-  return isSteps(work) ? continued(work, next, context) : next(work, context);
+/** Calls `next` with the result of `work`: at once, or after the last step. */
+export function andThen<T extends object | null, U extends object | null>(
+  work: MaybeSteps<T>,
+  next: (result: T) => MaybeSteps<U>,
+): MaybeSteps<U> {
+  return isSteps(work) ? continued(work, next) : next(work);
+}
+
+function* continued<T, U extends object | null>(
+  steps: Steps<T>,
+  next: (result: T) => MaybeSteps<U>,
+): Steps<U> {
+  const rest = next(yield* steps);
+  return isSteps(rest) ? yield* rest : rest;
 }
 
 /** Runs the steps, and converts their result. */
@@ -97,14 +103,4 @@ export function* mapSteps<T, U>(
   convert: (result: T) => U,
 ): Steps<U> {
   return convert(yield* steps);
-}
-
-/** Like {@linkcode andThen}, for steps with any result. */
-export function* continued<T, U extends object, Context>(
-  steps: Steps<T>,
-  next: (result: T, context: Context) => Work<U>,
-  context: Context,
-): Steps<U> {
-  const rest = next(yield* steps, context);
-  return isSteps(rest) ? yield* rest : rest;
 }

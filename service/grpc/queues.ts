@@ -17,7 +17,7 @@ import {
   checkQueue,
   readQueue,
 } from "../../store/operations/queue.ts";
-import { isSteps, type Work } from "../../store/pace.ts";
+import { isSteps, type MaybeSteps } from "../../store/pace.ts";
 import { checkCount } from "../../store/validate.ts";
 import { headAtCursor } from "../../store/queues/head.ts";
 import { ITEMS_MAX, type Viewer } from "../../store/queues/reader.ts";
@@ -164,7 +164,7 @@ function* schedulesOf(queue: Key, views: Views): Steps<api.QueueSchedule[]> {
 /** Reads one queue. */
 function inspect<Result extends object>(
   options: CallOptions & { service: KeyValueService; queue: Key },
-  read: (views: Views) => Work<Result>,
+  read: (views: Views) => MaybeSteps<Result>,
   messagesOf: (result: Result) => readonly api.QueueMessage[] = () => [],
 ): Promise<Result> {
   const { service, queue } = options;

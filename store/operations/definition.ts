@@ -9,7 +9,7 @@ import type { Steps } from "../../base/scheduler.ts";
 import type { Compare, QueryRequest } from "../../proto/generated/kvstore.ts";
 import type { Execution, Selected } from "../execution.ts";
 import type { Footprint, Selection } from "../footprint.ts";
-import { andThen, type Work } from "../pace.ts";
+import { andThen, type MaybeSteps } from "../pace.ts";
 import type { StoreParts } from "../parts.ts";
 import type { ErrorResult, OperationResult, Result } from "../result.ts";
 import type { LogPosition } from "../command.ts";
@@ -37,7 +37,7 @@ interface Definition<Request> {
  * The second phase of an operation: changes the keys and returns the result. It must not fail,
  * because earlier operations of its transaction have made their changes already.
  */
-export type PreparedChange = () => Work<OperationResult>;
+export type PreparedChange = () => MaybeSteps<OperationResult>;
 
 /** An operation on keys, which can be part of a transaction. */
 export interface OperationDefinition<Request> extends Definition<Request> {
@@ -50,7 +50,7 @@ export interface OperationDefinition<Request> extends Definition<Request> {
   apply(
     request: Request,
     execution: Execution,
-  ): Work<ErrorResult | PreparedChange>;
+  ): MaybeSteps<ErrorResult | PreparedChange>;
   /**
    * Runs the operation in steps and without a log entry. Only operations that never write have it.
    */
@@ -77,7 +77,7 @@ export interface CommandDefinition<Request, Type extends Result["type"]>
    * Makes the change. If it returns an error, nothing was changed. All replicas must get the same
    * result.
    */
-  apply(request: Request, context: CommandContext): Work<Result>;
+  apply(request: Request, context: CommandContext): MaybeSteps<Result>;
 }
 
 /** A command that is being applied, and the store that it changes. */
@@ -107,7 +107,7 @@ export function defineRead<Request>(read: {
     footprint: (request) => ({ type: "return", selection: select(request) }),
     apply(request, execution) {
       const selected = execution.select(select(request));
-      return () => andThen(selected(), respond, null);
+      return () => andThen(selected(), respond);
     },
     *query(request, query) {
       return respond(yield* query.select(select(request)));

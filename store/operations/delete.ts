@@ -10,7 +10,7 @@ import type { Steps } from "../../base/scheduler.ts";
 import type { DeleteRequest } from "../../proto/generated/kvstore.ts";
 import type { Execution, Selected } from "../execution.ts";
 import { withPrevious } from "../footprint.ts";
-import { andThen, mapSteps, type Work } from "../pace.ts";
+import { andThen, mapSteps, type MaybeSteps } from "../pace.ts";
 import { isOneKey, targetOf } from "../range.ts";
 import {
   type ErrorResult,
@@ -60,7 +60,7 @@ function* prepareAmongForeign(
 function changeOf(
   request: DeleteRequest,
   execution: Execution,
-  readPrevious: () => Work<Selected>,
+  readPrevious: () => MaybeSteps<Selected>,
 ): PreparedChange {
   const { keys, mvcc, revision } = execution;
   const range = targetOf(request);
@@ -72,12 +72,12 @@ function changeOf(
       { type: "delete", revision: mvcc.revision, deleted, previous },
       deferred,
     );
-  const deleteAfter = (previous: Selected): Work<OperationResult> =>
+  const deleteAfter = (previous: Selected): MaybeSteps<OperationResult> =>
     isOneKey(range)
       ? resultOf(previous, Number(execution.delete(range.start)))
       : mapSteps(
         keys.deleteRange(range, revision, { deleteId: request.deleteId }),
         (deleted) => resultOf(previous, deleted),
       );
-  return () => andThen(readPrevious(), deleteAfter, null);
+  return () => andThen(readPrevious(), deleteAfter);
 }

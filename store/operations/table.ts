@@ -15,7 +15,7 @@ import type { Operation } from "../../proto/generated/kvstore.ts";
 import { Execution } from "../execution.ts";
 import { findDuplicateWrite } from "../duplicate_writes.ts";
 import type { Footprint } from "../footprint.ts";
-import { isSteps, type Work } from "../pace.ts";
+import { isSteps, type MaybeSteps } from "../pace.ts";
 import type { ErrorResult, Result, ResultOf } from "../result.ts";
 import { ATOMIC_WRITE } from "./atomic_write.ts";
 import { CHANGE_CATALOGUE } from "./change_catalogue.ts";
@@ -246,14 +246,14 @@ function asCommand<Type extends Operation["type"] & Result["type"]>(
       const isPlain = typeof work === "function" && !execution.hasChecksLeft &&
         !execution.changesQueues;
       return isPlain
-        ? work() as Work<Result>
+        ? work() as MaybeSteps<Result>
         : checkThenChange(work, execution);
     },
   };
 }
 
 /** What the first phase of an operation returns. */
-type Preparation = Work<ErrorResult | PreparedChange>;
+type Preparation = MaybeSteps<ErrorResult | PreparedChange>;
 
 function* check(
   work: Preparation,

@@ -22,7 +22,7 @@ import type {
 import type { Keys } from "../keys.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Ownership } from "../ownership.ts";
-import { isSteps, type Work } from "../pace.ts";
+import { isSteps, type MaybeSteps } from "../pace.ts";
 import type { Key } from "../range.ts";
 import type { StoreState } from "../rows.ts";
 import { Capacities } from "./capacities.ts";
@@ -66,7 +66,7 @@ const NEW_QUEUE_WORK = 12;
 /** One operation of a transaction. What `change` returns is copied into `result`. */
 export interface QueueChange {
   readonly result: object;
-  readonly change: (queues: Queues) => Work<object>;
+  readonly change: (queues: Queues) => MaybeSteps<object>;
 }
 
 /** What {@linkcode Queues} needs from the store. */
