@@ -11,13 +11,7 @@ import type { StepTimer } from "./base/step_timer.ts";
 import { WORK } from "./base/work.ts";
 import { deadlineOf } from "./proto/formats/deadline.ts";
 import type { WriteId } from "./proto/generated/kvstore.ts";
-import {
-  hasManyLookups,
-  refusalInSteps,
-  refusalOf,
-  type Rules,
-  usesData,
-} from "./store/authorization.ts";
+import { refusalOf, usesData } from "./store/authorization.ts";
 import type { Caller } from "./store/caller.ts";
 import { Catalogue, type CatalogueReader, DEFAULT } from "./store/catalogue.ts";
 import type { Command, CommandBatch } from "./proto/generated/entry.ts";
@@ -598,46 +592,20 @@ export class Store {
     footprint: Footprint,
     caller: Caller,
     options: CheckOptions = { users: this.users, database: DEFAULT },
-  ): ErrorResult | null {
-    const rules = this.#rulesFor(caller, options);
-    if ("type" in rules) return rules;
-    return refusalOf(footprint, rules) ??
-      this.#refusalOfHidden(footprint, options);
-  }
-
-  /** Like {@linkcode refusalOf}, but pauses between the leases that a write uses. */
-  *refusalInSteps(
-    footprint: Footprint,
-    caller: Caller,
-    options: CheckOptions,
-  ): Steps<ErrorResult | null> {
-    const rules = this.#rulesFor(caller, options);
-    if ("type" in rules) return rules;
-    return (yield* refusalInSteps(footprint, { rules, timer: this.timer })) ??
-      this.#refusalOfHidden(footprint, options);
-  }
-
-  #rulesFor(
-    caller: Caller,
-    { users, database, isApplying = false }: CheckOptions,
-  ): Rules | ErrorResult {
+  ): MaybeSteps<ErrorResult | null> {
+    const { users, database, isApplying = false } = options;
     const privileges = users.privilegesOf(caller);
     if ("type" in privileges) return privileges;
-    return {
+    const check = refusalOf(footprint, {
       privileges: privileges.in(database),
       leases: this.#leases,
       keys: this.#visible,
       isApplying,
-    };
-  }
-
-  #refusalOfHidden(
-    footprint: Footprint,
-    { database }: CheckOptions,
-  ): ErrorResult | null {
+      timer: this.timer,
+    });
     return this.isRestoring && usesData(footprint)
-      ? restoringError(database)
-      : null;
+      ? andThen(check, (refusal) => refusal ?? restoringError(database))
+      : check;
   }
 
   /** See `Sessions.admit`. The entries of a result are read from the history, which is work. */
@@ -662,14 +630,8 @@ export class Store {
     const misplaced = this.ownership.refusalOfWrite(request, footprint, caller);
     if (misplaced !== null) return misplaced;
     const context = { store: this.#parts, at, footprint, deferReads };
-    if (hasManyLookups(footprint)) {
-      return andThen(
-        this.refusalInSteps(footprint, caller, access),
-        (refusal) => refusal ?? this.#run(request, context),
-      );
-    }
-    return this.refusalOf(footprint, caller, access) ??
-      this.#run(request, context);
+    const check = this.refusalOf(footprint, caller, access);
+    return andThen(check, (refusal) => refusal ?? this.#run(request, context));
   }
 
   #run(request: Request, context: CommandContext): MaybeSteps<Result> {

@@ -15,8 +15,7 @@ import type { Request } from "../store/command.ts";
 import type { WriteId } from "../proto/generated/kvstore.ts";
 import type { Footprint } from "../store/footprint.ts";
 import { DkvError } from "../base/errors.ts";
-import type { Steps } from "../base/scheduler.ts";
-import { hasManyLookups, usesData } from "../store/authorization.ts";
+import { usesData } from "../store/authorization.ts";
 import { type CatalogueReader, DEFAULT } from "../store/catalogue.ts";
 import { restoringError, SUPERSEDED } from "../store/restore.ts";
 import { rangeOf } from "../store/range.ts";
@@ -26,6 +25,7 @@ import type { Store } from "../store.ts";
 import type { KnownUsers } from "../cluster/known_users.ts";
 import type { CallLimits } from "../base/call.ts";
 import type { Settings } from "../base/config.ts";
+import { andThen, atOnce, isSteps, type MaybeSteps } from "../store/pace.ts";
 import type { ReadCallback } from "../cluster/group/pending_reads.ts";
 import type { ReadAdmission } from "../cluster/group/read_gate.ts";
 import { wrongShardText } from "./wrong_shard.ts";
@@ -55,7 +55,7 @@ export interface AdmittingReplica {
   readonly id: string;
   readonly store: Pick<
     Store,
-    "users" | "sessions" | "refusalOf" | "refusalInSteps" | "restoredBy"
+    "users" | "sessions" | "refusalOf" | "restoredBy"
   >;
   readonly isClosed: boolean;
   readonly divergence: DkvError | null;
@@ -80,13 +80,17 @@ export class Admission implements ReadAdmission {
    * @throws {DkvError} AUTH_REQUIRED, AUTH_TOKEN_INVALID, PERMISSION_DENIED
    */
   check(access: Footprint, caller: Caller): void {
-    const refusal = this.refusalOf(access, caller);
+    const refusal = atOnce(this.refusalOf(access, caller));
     if (refusal !== null) throw new DkvError(refusal.code, refusal.message);
   }
 
-  /** False if the caller may not do this, or if this node doesn't know about its permission yet. */
+  /**
+   * False if the caller may not do this, or if this node doesn't know about its permission yet.
+   * Also false for a write whose check needs more than one step.
+   */
   isAllowed(access: Footprint, caller: Caller): boolean {
-    return this.refusalOf(access, caller) === null;
+    const check = this.refusalOf(access, caller);
+    return (isSteps(check) ? check.next().value : check) === null;
   }
 
   /**
@@ -96,12 +100,12 @@ export class Admission implements ReadAdmission {
    */
   refusalOfUnauthenticated(caller: Caller): DkvError | null {
     const refusal = isUnverified(caller) &&
-      this.refusalOf({ type: "look" }, caller);
+      atOnce(this.refusalOf({ type: "look" }, caller));
     return refusal ? new DkvError(refusal.code, refusal.message) : null;
   }
 
   /** The error if the caller may not do this, as far as this node knows; otherwise null. */
-  refusalOf(access: Footprint, caller: Caller): ErrorResult | null {
+  refusalOf(access: Footprint, caller: Caller): MaybeSteps<ErrorResult | null> {
     // A closed replica must not read its store, not even the users.
     if (this.#group.isClosed) {
       const text = "The node is stopping, or no longer has this database";
@@ -123,28 +127,10 @@ export class Admission implements ReadAdmission {
       caller.type !== "trusted" && !isRootCertificate(caller);
     if (isUnprotected) return errorResult("AUTH_REQUIRED", UNPROTECTED);
     const of = { users: known ?? store.users, database };
-    return store.refusalOf(access, caller, of) ??
-      (this.#isHidden() && usesData(access) ? restoringError(database) : null);
-  }
-
-  /** Like {@linkcode refusalOf}, for a write, whose check may search thousands of leases. */
-  *refusalInSteps(
-    footprint: Footprint,
-    caller: Caller,
-  ): Steps<ErrorResult | null> {
-    if (!hasManyLookups(footprint)) return this.refusalOf(footprint, caller);
-    const refusal = this.refusalOf({ type: "inspectData" }, caller);
-    if (refusal !== null) return refusal;
-    const { store } = this.#group;
-    const { database, users } = this.#options;
-    const of = { users: users ?? store.users, database };
-    return yield* store.refusalInSteps(footprint, caller, of);
-  }
-
-  /** Like {@linkcode isAllowed}, for a write. Also false if the check needs more than one step. */
-  isAllowedAtOnce(footprint: Footprint, caller: Caller): boolean {
-    if (!hasManyLookups(footprint)) return this.isAllowed(footprint, caller);
-    return this.refusalInSteps(footprint, caller).next().value === null;
+    const check = store.refusalOf(access, caller, of);
+    return this.#isHidden() && usesData(access)
+      ? andThen(check, (refusal) => refusal ?? restoringError(database))
+      : check;
   }
 
   /**

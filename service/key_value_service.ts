@@ -366,7 +366,7 @@ export class KeyValueService {
     }
     // If this node knows the permission, propose at once. In `default`, every replica checks it
     // again when it applies the write.
-    if (this.admission.isAllowedAtOnce(footprint, waiter.caller)) {
+    if (this.admission.isAllowed(footprint, waiter.caller)) {
       try {
         const prepared = this.#prepare(request, footprint, waiter);
         return this.#writes.add(prepared, footprint, waiter);

@@ -25,6 +25,7 @@ import {
 } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import type { Steps } from "../base/scheduler.ts";
+import { isSteps } from "../store/pace.ts";
 import type { Recheck, WriteWaiter } from "../cluster/group/proposals.ts";
 import type { Result, Store } from "../store.ts";
 import type { Request } from "../store/command.ts";
@@ -55,7 +56,7 @@ export interface WrittenReplica {
 export interface WriteQueueOptions {
   readonly admission: Pick<
     Admission,
-    "check" | "isAllowedAtOnce" | "refusalInSteps" | "timeoutOf"
+    "check" | "isAllowed" | "refusalOf" | "timeoutOf"
   >;
   readonly quota: Pick<
     QuotaCheck,
@@ -212,11 +213,12 @@ export class WriteQueue {
 
   async #refusalOf(write: CheckedWrite): Promise<DkvError | null> {
     const { footprint, waiter: { caller } } = write;
-    const steps = this.#options.admission.refusalInSteps(footprint, caller);
-    const first = steps.next();
-    const refusal = first.done
-      ? first.value
-      : await this.#read(() => steps, write);
+    let refusal = this.#options.admission.refusalOf(footprint, caller);
+    if (isSteps(refusal)) {
+      const steps = refusal;
+      const first = steps.next();
+      refusal = first.done ? first.value : await this.#read(() => steps, write);
+    }
     return refusal && new DkvError(refusal.code, refusal.message);
   }
 
@@ -239,7 +241,7 @@ export class WriteQueue {
   async #checkInTurn(write: Write): Promise<void> {
     const { footprint, waiter } = write;
     await this.#aheadOf(waiter);
-    if (!this.#options.admission.isAllowedAtOnce(footprint, waiter.caller)) {
+    if (!this.#options.admission.isAllowed(footprint, waiter.caller)) {
       await this.#checkPermissions(write);
     }
     await this.#checkRoom(write);

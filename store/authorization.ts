@@ -14,6 +14,7 @@
 
 import type { Steps } from "../base/scheduler.ts";
 import type { StepTimer } from "../base/step_timer.ts";
+import { KEYS_PER_STEP, stepsOf, WORK } from "../base/work.ts";
 import { isBookkeeping } from "../proto/formats/bookkeeping.ts";
 import { entryRange } from "../proto/formats/denokv_keys.ts";
 import {
@@ -25,6 +26,7 @@ import {
   someOf,
   type StoreAccess,
 } from "./footprint.ts";
+import type { MaybeSteps } from "./pace.ts";
 import type { Privileges } from "./privileges.ts";
 import type { Leases } from "./leases.ts";
 import { type Key, overlap, rangeOf } from "./range.ts";
@@ -59,36 +61,33 @@ export interface Rules {
    * leases. It still checks that a revocation deletes no key that the user may not write.
    */
   readonly isApplying: boolean;
+  readonly timer: StepTimer;
 }
 
-/** The error if the user may not do this, otherwise null. */
+/**
+ * The error if the user may not do this, otherwise null. The check may pause between the leases
+ * that a write uses, so it never pauses for a read, or for a write with at most one lease.
+ */
 export function refusalOf(
   footprint: Footprint,
   rules: Rules,
-): ErrorResult | null {
-  const refusal = findIn(footprint, refusalOfIndexKeys);
-  if (refusal !== null || rules.privileges.isRoot) return refusal;
-  return findIn(footprint, (access) => refusalOfAccess(access, rules));
-}
-
-/** True if the check of a write may search several leases, and so must run in steps. */
-export function hasManyLookups(footprint: Footprint): boolean {
-  if (footprint.type !== "all" && footprint.type !== "either") return false;
-  let lookups = 0;
-  return someOf(footprint, (access) => needsLookup(access) && ++lookups > 1);
-}
-
-/** Like {@linkcode refusalOf}, but pauses between two lookups if the step's time is up. */
-export function* refusalInSteps(
-  footprint: Footprint,
-  { rules, timer }: { rules: Rules; timer: StepTimer },
-): Steps<ErrorResult | null> {
+): MaybeSteps<ErrorResult | null> {
   const reserved = findIn(footprint, refusalOfIndexKeys);
   if (reserved !== null || rules.privileges.isRoot) return reserved;
-  const own = withEachLeaseOnce(rules);
-  for (const access of accessesOf(footprint)) {
-    if (timer.isUp && needsLookup(access)) yield;
-    const refusal = refusalOfAccess(access, own);
+  return footprint.type === "all" || footprint.type === "either"
+    ? refusalOfEach(accessesOf(footprint), withEachLeaseOnce(rules))
+    : refusalOfAccess(footprint, rules);
+}
+
+function* refusalOfEach(
+  accesses: readonly Access[],
+  rules: Rules,
+): Steps<ErrorResult | null> {
+  const meter = stepsOf(KEYS_PER_STEP, rules.timer);
+  let lookups = 0;
+  for (const access of accesses) {
+    if (needsLookup(access) && lookups++ > 0 && meter(WORK.lookup)) yield;
+    const refusal = refusalOfAccess(access, rules);
     if (refusal !== null) return refusal;
   }
   return null;

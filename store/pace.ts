@@ -7,7 +7,7 @@
  * @module
  */
 
-import type { Steps } from "../base/scheduler.ts";
+import { allSteps, type Steps } from "../base/scheduler.ts";
 import { StepTimer } from "../base/step_timer.ts";
 import { KEYS_PER_STEP, type Meter } from "../base/work.ts";
 
@@ -95,6 +95,11 @@ function* continued<T, U extends object | null>(
 ): Steps<U> {
   const rest = next(yield* steps);
   return isSteps(rest) ? yield* rest : rest;
+}
+
+/** The result of `work`, without a pause. Only for work with a small bound. */
+export function atOnce<T extends object | null>(work: MaybeSteps<T>): T {
+  return isSteps(work) ? allSteps(work) : work;
 }
 
 /** Runs the steps, and converts their result. */

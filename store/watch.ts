@@ -45,6 +45,7 @@ import { endOf, type Key, type KeyRange, type StoredEntry } from "./range.ts";
 import { RangeIndex } from "./range_index.ts";
 import type { DatabaseUsers } from "./users.ts";
 import { assert, DkvError } from "../base/errors.ts";
+import { atOnce, type MaybeSteps } from "./pace.ts";
 import type { Footprint } from "./footprint.ts";
 import type { StoreLimits } from "./limits.ts";
 import type { WatchEvent } from "./mvcc.ts";
@@ -135,7 +136,7 @@ export interface WatchedStore {
     footprint: Footprint,
     caller: Caller,
     users?: DatabaseUsers,
-  ): ErrorResult | null;
+  ): MaybeSteps<ErrorResult | null>;
 }
 
 export type WatchLimits =
@@ -649,7 +650,7 @@ export class Watchers {
     for (const watcher of this.#all()) {
       const { range, caller } = watcher.options;
       const access = { type: "read", range } as const;
-      const refusal = this.#store.refusalOf(access, caller, of);
+      const refusal = atOnce(this.#store.refusalOf(access, caller, of));
       if (refusal === null) continue;
       this.#cancel(watcher, new DkvError(refusal.code, refusal.message));
     }

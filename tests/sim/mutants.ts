@@ -1246,8 +1246,8 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 2,
     what: "replicas apply requests that their callers have no permission for",
     file: "store.ts",
-    find: "return this.refusalOf(footprint, caller, access) ??",
-    replace: "return (access && null) ??",
+    find: "const check = this.refusalOf(footprint, caller, access);",
+    replace: "const check = access && null;",
   },
   {
     name: "replica-returns",

@@ -12,7 +12,7 @@ import type { Request } from "../../store/command.ts";
 import type { Permission } from "../../proto/generated/entry.ts";
 import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
 import { prefixRange } from "../../store/indexes/layout.ts";
-import { Pace } from "../../store/pace.ts";
+import { atOnce, Pace } from "../../store/pace.ts";
 import type { KeyRange } from "../../store/range.ts";
 import { Privileges } from "../../store/privileges.ts";
 import {
@@ -221,10 +221,10 @@ Deno.test("authorization: the role for backups allows backups, and no change", (
   const world = new World();
   const refusalOf = (footprint: Footprint) => {
     const { store } = world;
-    return store.refusalOf(footprint, ANN, {
+    return atOnce(store.refusalOf(footprint, ANN, {
       users: store.users,
       database: "default",
-    })?.code;
+    }))?.code;
   };
   for (const key of KEYS) world.do(put(key, "1"));
   world.do(grant(1n, 60_000));

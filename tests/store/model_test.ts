@@ -11,6 +11,7 @@ import type {
 import { IndexMemory } from "../../store/lsm/memory.ts";
 import type { KeyRange, StoredEntry } from "../../store/range.ts";
 import { DkvError } from "../../base/errors.ts";
+import { atOnce } from "../../store/pace.ts";
 import { EMPTY_STATE, Store } from "../../store.ts";
 import {
   catalogueChanges,
@@ -589,7 +590,7 @@ Deno.test("store: a restore yields the model, despite an interrupted one, retrie
     const steps = restoreSteps(pair, { id: "repeated", revision: 2e14 });
     for (const [at, step] of steps.entries()) {
       assertEquals(
-        store.refusalOf({ type: "read", range: ALL }, ANONYMOUS)?.code,
+        atOnce(store.refusalOf({ type: "read", range: ALL }, ANONYMOUS))?.code,
         "DATABASE_RESTORING",
       );
       assertEquals([step, late[0]!, step].map(apply), [

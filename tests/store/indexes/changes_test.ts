@@ -9,6 +9,7 @@ import {
 } from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
+import { atOnce } from "../../../store/pace.ts";
 import { translateError } from "../../../cluster/disk/errors.ts";
 import { BOOKKEEPING } from "../../../proto/formats/bookkeeping.ts";
 import type { Index, WriteId } from "../../../proto/generated/kvstore.ts";
@@ -405,7 +406,7 @@ Deno.test("indexes: their number, and the size of their entries, are limited", (
 Deno.test("indexes: not even root can read their keys", () => {
   const { store } = emptyStore();
   for (const range of [...INDEX_KEYS, { start: BOOKKEEPING, end: null }]) {
-    const refusal = store.refusalOf({ type: "read", range }, TRUSTED);
+    const refusal = atOnce(store.refusalOf({ type: "read", range }, TRUSTED));
     assertEquals(refusal?.code, "MALFORMED");
   }
 });

@@ -25,7 +25,7 @@ import { TRUSTED } from "../../../store/caller.ts";
 import type { Request, TransactRequest } from "../../../store/command.ts";
 import type { Footprint } from "../../../store/footprint.ts";
 import { checkRequest } from "../../../store/operations/table.ts";
-import { STEP_LIMITS } from "../../../store/pace.ts";
+import { atOnce, STEP_LIMITS } from "../../../store/pace.ts";
 import { listIndexes } from "../../../store/reads/index_list.ts";
 import { queryIndex } from "../../../store/reads/index_query.ts";
 import { query } from "../../../store/operations/read_only_transaction.ts";
@@ -438,7 +438,7 @@ Deno.test("index queries: not even root can name the keys of an index", () => {
   for (const range of ranges) {
     for (const type of ["read", "delete"] as const) {
       assertEquals(
-        store.refusalOf({ type, range }, TRUSTED)?.code,
+        atOnce(store.refusalOf({ type, range }, TRUSTED))?.code,
         "MALFORMED",
       );
     }
