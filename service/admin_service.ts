@@ -107,19 +107,19 @@ export interface AdminServiceOptions
     GroupFacts {
   /** The `quotaKeys` of a group's store, which the quota checks. The number may be a little old. */
   readonly quotaKeysOf: (group: string) => number;
-  /** The history of a group, if it is known. Absent in tests without a node. */
-  readonly historyOf?: (group: string) => GroupHistory | undefined;
+  /** The history of a group, if it is known. */
+  readonly historyOf: (group: string) => GroupHistory | undefined;
   /** What a quota of bytes counts in this node's replica of `default`. */
   readonly defaultBytes: () => number;
-  /** Whether a shard should be split. Absent in tests without a node. */
-  readonly splitAdviceOn?: (group: string) => SplitAdvice | null;
+  /** Whether a shard should be split. */
+  readonly splitAdviceOn: (group: string) => SplitAdvice | null;
   readonly audit: Audit;
-  /** False if this node's disk has no room for a new replica. Absent in tests without a node. */
-  readonly hasDiskHeadroom?: () => boolean;
-  /** Raises the cluster version, or throws UPGRADE_REQUIRED. Absent in tests without a node. */
-  readonly finalize?: () => void;
-  /** Starts a verification of this node's files. Absent in tests without a node. */
-  readonly verify?: () => void;
+  /** False if this node's disk has no room for a new replica. */
+  readonly hasDiskHeadroom: () => boolean;
+  /** Raises the cluster version, or throws UPGRADE_REQUIRED. */
+  readonly finalize: () => void;
+  /** Starts a verification of this node's files. */
+  readonly verify: () => void;
   /** All nodes and groups, as far as this node knows. */
   readonly state: () => ClusterState;
 }
@@ -298,7 +298,7 @@ export class AdminService {
   /** Starts a verification of this node's files. It works without a majority. */
   async startVerification(options: CallOptions): Promise<void> {
     await this.administer("verify the files of a node", options);
-    this.#options.verify?.();
+    this.#options.verify();
   }
 
   /** Throws unless the caller may read a backup. Works without a majority. */
@@ -322,7 +322,7 @@ export class AdminService {
     const action = "finalize the upgrade";
     return this.#options.audit.run(action, options, async () => {
       await this.admit({ type: "administer", action }, options);
-      this.#options.finalize?.();
+      this.#options.finalize();
       // From now on, every log entry carries the new version. So any command brings it into the
       // log, also a command without an effect.
       await afterChange(
@@ -543,7 +543,7 @@ export class AdminService {
   #historyOf({ name, groups }: Database, caller: Caller) {
     if (!this.mayCount(caller, name)) return undefined;
     const ids = name === DEFAULT ? [DEFAULT] : groups;
-    const known = ids.flatMap((id) => this.#options.historyOf?.(id) ?? []);
+    const known = ids.flatMap((id) => this.#options.historyOf(id) ?? []);
     if (known.length < ids.length) return undefined;
     return extentOf(known, this.#group.clock.wallMs);
   }
@@ -568,7 +568,7 @@ export class AdminService {
     { id, database }: GroupPlacement,
     { shard, caller }: { shard: number; caller: Caller },
   ): Pick<Shard, "splitAdvice" | "hotShardKey"> {
-    const advice = this.#options.splitAdviceOn?.(id);
+    const advice = this.#options.splitAdviceOn(id);
     if (!advice) return {};
     // The keys with a shard key such as `{ann}` can be anywhere, so naming the shard key takes the
     // permission to read all keys.
@@ -708,7 +708,7 @@ export class AdminService {
    */
   #checkRoomForRestore(): void {
     if (this.#group.store.restoring.length > 0) return;
-    if (this.#options.hasDiskHeadroom?.() === false) {
+    if (!this.#options.hasDiskHeadroom()) {
       throw refusalError("noDiskHeadroom");
     }
   }

@@ -58,6 +58,11 @@ export function servicesOf(
     readQueue: new ReadQueue(new NodeResources()),
   });
   const admin = new AdminService(group, {
+    historyOf: () => undefined,
+    splitAdviceOn: () => null,
+    hasDiskHeadroom: () => true,
+    finalize: () => {},
+    verify: () => {},
     ...shared,
     nodes: [],
     mayReach: () => true,
