@@ -1,7 +1,7 @@
 /**
  * The replicated state: keys with all their versions, leases, client sessions, users and roles, and
- * the catalogue of databases. {@linkcode Store.apply} is deterministic, so that all replicas end up
- * with the same state.
+ * the catalogue of databases. {@linkcode Store.applyInSteps} is deterministic, so that all replicas
+ * end up with the same state.
  *
  * @module
  */
@@ -422,7 +422,7 @@ export class Store {
 
   /**
    * Like {@linkcode applyInSteps}, but applies the whole log entry without pausing, and also
-   * returns its events.
+   * returns its events. Nodes never call it: it is for tests and their models.
    */
   apply(entry: AppliedEntry): Applied {
     this.pace.beginStep(Infinity);
