@@ -13,6 +13,7 @@ import { CLUSTER_VERSION_MAX } from "../../base/version.ts";
 import { Logger } from "../../base/log.ts";
 import { checkCause } from "./checks/elections.ts";
 import { Scheduler } from "../../base/scheduler.ts";
+import { STEP_LIMITS } from "../../store/pace.ts";
 import { Bootstrap, type FinalDecision } from "../../cluster/bootstrap.ts";
 import { NodeHost } from "../../cluster/host.ts";
 import { NodeMetrics } from "../../cluster/metrics.ts";
@@ -340,9 +341,10 @@ export class Process implements Clock {
     }, {
       clock: this,
       scheduler: new Scheduler(this),
-      // Each process has its own pace, and the replicas must still agree.
+      // Each process has its own pace, and the replicas must still agree. With tiny steps,
+      // almost every entry pauses and then crashes, so some processes need the real size.
       stepLimits: {
-        keysPerStep: random.pick([1, 1, 2]),
+        keysPerStep: random.pick([1, 2, STEP_LIMITS.keysPerStep]),
         eventsKeptMax: random.pick([0, 100]),
       },
       files: this.files,
