@@ -50,7 +50,7 @@ export type StepOf<Type> = Extract<RestoreStep, { type: Type }>;
 
 /** What {@linkcode Restore} needs from the store. */
 export interface RestoreNeeds extends DerivationNeeds {
-  readonly rows: Pick<Rows, "clearKeys" | "appendBlocks">;
+  readonly rows: Pick<Rows, "clearKeys" | "appendBlocks" | "scanVersions">;
   readonly state:
     & Mutable<Pick<StoreState, "restore" | "sequence">>
     & Pick<StoreState, "appliedIndex">;
@@ -288,7 +288,7 @@ export class Restore {
   }
 
   *#deriveEntries(): Steps<void> {
-    const { entryCursor: start = "" } = this.state!;
+    const { entryCursor: start = 1 } = this.state!;
     if (start === null) return;
     this.#derivation ??= new Derivation(this.#store);
     const entryCursor = yield* this.#derivation.step(start);

@@ -410,10 +410,10 @@ export interface RestoreState {
    */
   readonly obsoleteRows: number;
   /**
-   * The record at which the derivation of index entries goes on; null after its last step. Absent
-   * before its first step.
+   * The row position at which the derivation of index entries goes on; null after its last step.
+   * Absent before its first step.
    */
-  readonly entryCursor?: Key | null;
+  readonly entryCursor?: number | null;
   /** The number of keys whose leases have been loaded. Leases come after all keys. */
   readonly leasedKeys: number;
 }

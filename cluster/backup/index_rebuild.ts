@@ -32,7 +32,6 @@ import type { PageRows } from "../../store/lsm/page_file.ts";
 import { Mvcc, recordOf } from "../../store/mvcc.ts";
 import { filterOf } from "../../store/ownership.ts";
 import { Pace } from "../../store/pace.ts";
-import type { Key } from "../../store/range.ts";
 import { EMPTY_STATE, type StoreState } from "../../store/rows.ts";
 import type { SqliteRows } from "../disk/sqlite.ts";
 import { decodeEvents } from "../disk/timeline_block.ts";
@@ -150,11 +149,12 @@ class Rebuild {
     const state = { ...this.#state };
     const derivation = new Derivation({
       mvcc: new Mvcc({ rows, state, index: this.#index, timer }),
+      rows,
       digest: new Digest(0),
       pace: new Pace(),
       ownership: { historyFilter: filterOf(state.shard?.range) },
     });
-    for (let start: Key | null = ""; start !== null; this.#limitMemory()) {
+    for (let start: number | null = 1; start !== null; this.#limitMemory()) {
       start = allSteps(derivation.step(start));
     }
   }

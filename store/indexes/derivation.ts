@@ -3,7 +3,8 @@
  * has loaded a backup, or after a damaged key index was rebuilt from the rows.
  *
  * Unlike a build, a derivation parses each record once for all its indexes, and checks nothing,
- * because the definitions and flaws among the rows already say what the checks have found.
+ * because the definitions and flaws among the rows already say what the checks have found. It reads
+ * the records in the order of their rows. In the order of their keys, each would take a whole block.
  *
  * @module
  */
@@ -18,6 +19,7 @@ import type { Mvcc } from "../mvcc.ts";
 import type { Ownership } from "../ownership.ts";
 import type { Pace } from "../pace.ts";
 import type { Key } from "../range.ts";
+import type { Rows, VersionMeta } from "../rows.ts";
 import { readValues } from "../values.ts";
 import { STEP } from "./build.ts";
 import { Definitions } from "./definitions.ts";
@@ -29,12 +31,15 @@ import {
 } from "./entries.ts";
 import { IndexWriter } from "./index_writer.ts";
 
-/** A step passes this many keys at most, whether or not an index covers them. */
-const STEP_VISITS = 10_000;
+/** A step passes this many positions at most, whether or not they have records. */
+const STEP_POSITIONS = 10_000;
+/** How many rows one scan reads. They are few, because a key can have megabytes. */
+const SCAN_ROWS = 32;
 
 /** What {@linkcode Derivation} needs from the store. */
 export interface DerivationNeeds {
   readonly mvcc: Mvcc;
+  readonly rows: Pick<Rows, "scanVersions">;
   readonly digest: Digest;
   readonly pace: Pace;
   readonly ownership: Pick<Ownership, "historyFilter">;
@@ -64,10 +69,10 @@ export class Derivation {
   }
 
   /**
-   * Adds the entries of the next records from `start` on, in the current revision. Returns the
-   * start of the next step, which is the same on all replicas, or null after the last step.
+   * Adds the entries of the next records from a row position on, in the current revision. Returns
+   * the position for the next step, or null after the last step.
    */
-  *step(start: Key): Steps<Key | null> {
+  *step(start: number): Steps<number | null> {
     if (!this.isNeeded) return null;
     const { mvcc, pace } = this.#store;
     const { revision } = mvcc;
@@ -78,9 +83,9 @@ export class Derivation {
     });
     const entries: Key[] = [];
     let bytes = 0;
-    for (const [at, { key, indexes }] of records.entries()) {
+    for (const [at, { key, position, indexes }] of records.entries()) {
       if (bytes >= STEP.entryBytes) {
-        next = key;
+        next = position;
         break;
       }
       const value = values[at]!;
@@ -98,24 +103,46 @@ export class Derivation {
     return next;
   }
 
-  *#nextRecords(start: Key): Steps<{ records: Covered[]; next: Key | null }> {
+  /** Only current records count for the limits, because replicas differ in their other rows. */
+  *#nextRecords(
+    start: number,
+  ): Steps<{ records: Covered[]; next: number | null }> {
     const { mvcc, pace } = this.#store;
-    const definitions = this.#definitions;
+    const end = Math.min(start + STEP_POSITIONS, mvcc.nextPosition);
     const records: Covered[] = [];
-    let visited = 0;
     let bytes = 0;
-    for (const record of mvcc.existing({ start, end: null })) {
-      if (pace.meter(WORK.visit)) yield;
-      const isFull = visited++ === STEP_VISITS || bytes >= STEP.valueBytes ||
+    for (const row of this.#rowsFrom(start)) {
+      if (row.position >= end) break;
+      if (pace.meter(WORK.lookup + row.key.length * WORK.readByte)) yield;
+      const record = this.#coveredAt(row);
+      if (record === null) continue;
+      const isFull = bytes >= STEP.valueBytes ||
         records.length === LIMITS.indexBuildStepRecords;
-      if (isFull) return { records, next: record.key };
-      bytes += record.key.length;
-      const indexes = definitions.covering(record.key)
-        ?.filter((index) => definitions.hasEntriesOf(index, record));
-      if (!indexes?.length) continue;
-      records.push({ ...record, indexes });
-      bytes += record.valueBytes;
+      if (isFull) return { records, next: row.position };
+      records.push(record);
+      bytes += record.key.length + record.valueBytes;
     }
-    return { records, next: null };
+    return { records, next: end < mvcc.nextPosition ? end : null };
+  }
+
+  *#rowsFrom(position: number): Generator<VersionMeta> {
+    for (;;) {
+      const rows = this.#store.rows.scanVersions(position, SCAN_ROWS);
+      if (rows.length === 0) return;
+      yield* rows;
+      position = rows.at(-1)!.position + 1;
+    }
+  }
+
+  /** Null unless a row is the current version of a record that has entries. */
+  #coveredAt({ key, position }: VersionMeta): Covered | null {
+    const definitions = this.#definitions;
+    const covering = definitions.covering(key);
+    const record = covering && this.#store.mvcc.find(key);
+    if (record?.position !== position) return null;
+    const indexes = covering!.filter((index) =>
+      definitions.hasEntriesOf(index, record)
+    );
+    return indexes.length > 0 ? { ...record, indexes } : null;
   }
 }
