@@ -6,7 +6,7 @@
  */
 
 import type { Key } from "../range.ts";
-import type { Version } from "./version.ts";
+import type { Horizon, Version } from "./version.ts";
 
 /** The keys from `start` to `end` (exclusive; `NO_END` for no bound). */
 export interface Span {
@@ -64,8 +64,8 @@ export interface Walk extends Span {
   readonly withPresent: boolean;
   /** False for a walk that reads each page once, and would push useful pages out of the cache. */
   readonly fillsCache: boolean;
-  /** A merge would drop the deleted keys of a layer that has no later revision. */
-  readonly forgottenRevision: number;
+  /** Tells which deleted keys a merge would drop. Null in the walk of a merge. */
+  readonly horizon: Horizon | null;
 }
 
 /** Is true for all keys up to some key, and false for all later keys. */

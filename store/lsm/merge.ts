@@ -59,12 +59,15 @@ export class Merge {
   /** The weight that the merge must consume to keep up with the writes; negative if it is ahead. */
   debt = 0;
   readonly #context: MergeContext;
+  /** The horizon when this object was created. */
+  readonly #firstHorizon: Horizon;
   /** The weight that this object has dropped. A start forgets it. */
   #droppedWeight = 0;
 
   constructor(inputs: readonly (Run | Memtable)[], context: MergeContext) {
     this.inputs = inputs;
     this.#context = context;
+    this.#firstHorizon = { ...context.horizon };
   }
 
   /** About how much weight is left to consume. */
@@ -97,6 +100,7 @@ export class Merge {
         root,
         weight: (this.output?.weight ?? 0) + kept,
       });
+      this.output.mergedAt = this.#firstHorizon;
     }
     for (const input of this.inputs) {
       if (input instanceof Run) {
@@ -118,7 +122,7 @@ export class Merge {
       changedFrom: 0,
       withPresent: true,
       fillsCache: false,
-      forgottenRevision: -1,
+      horizon: null,
     };
     const walks = this.inputs.map((layer) => ({
       layer,

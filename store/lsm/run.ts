@@ -34,6 +34,7 @@ import {
 import type { PageBatch, PageFile } from "./page_file.ts";
 import { SortedPage } from "./sorted_page.ts";
 import { isSelected, readAddedKeys, StoredItem } from "./stored_item.ts";
+import type { Horizon } from "./version.ts";
 
 /** A run as the manifest describes it. */
 export interface RunState {
@@ -54,6 +55,8 @@ export class Run implements Layer {
   readonly root: Child;
   readonly weight: number;
   skippedWeight = 0;
+  /** The horizon at which the merge that wrote this run began; null after a start. */
+  mergedAt: Horizon | null = null;
   readonly #file: PageFile;
 
   constructor(file: PageFile, { root, weight }: RunState) {
@@ -96,8 +99,7 @@ export class Run implements Layer {
 
   *walk(walk: Walk): Generator<Item, undefined> {
     if (!selectsAny(walk, this.root)) return;
-    const isPast = walk.withPresent &&
-      this.root.revision <= walk.forgottenRevision;
+    const isPast = walk.withPresent && this.#mayShrinkAt(walk.horizon);
     for (const { page } of this.#leaves(this.root, walk)) {
       const leaf = new SortedPage(
         this.#file.read(page, walk.fillsCache ? "leaf" : "once"),
@@ -111,6 +113,16 @@ export class Run implements Layer {
         } else if (isPast) this.skippedWeight += UNSELECTED_WEIGHT;
       }
     }
+  }
+
+  /**
+   * True if a merge may drop the deleted keys of this run. A compaction keeps the deletes of its own
+   * revision, so a second merge at the same horizon would be in vain, and so would all later ones.
+   */
+  #mayShrinkAt(horizon: Horizon | null): boolean {
+    if (horizon === null || this.root.revision > horizon.revision) return false;
+    return horizon.revision !== this.mergedAt?.revision ||
+      horizon.deletePosition !== this.mergedAt.deletePosition;
   }
 
   bisect(test: KeyTest): void {

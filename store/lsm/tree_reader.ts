@@ -190,7 +190,7 @@ export class TreeReader {
       changedFrom,
       withPresent,
       fillsCache: true,
-      forgottenRevision: this.context.horizon.revision,
+      horizon: this.context.horizon,
     };
     const walks: LayerWalk[] = [];
     if (start >= end) return walks;

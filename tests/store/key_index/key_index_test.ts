@@ -4,7 +4,15 @@ import { allSteps } from "../../../base/scheduler.ts";
 import { KeyIndex } from "../../../store/key_index/key_index.ts";
 import { Store } from "../../../store.ts";
 import { emptyStore, TEST_LIMITS } from "../fake_rows.ts";
-import { ALL, applyEntry, applyOne, compact, del, put } from "../requests.ts";
+import {
+  ALL,
+  applyEntry,
+  applyOne,
+  compact,
+  del,
+  put,
+  transact,
+} from "../requests.ts";
 
 Deno.test("key index: a paused iteration ends when a restore removes all pages", () => {
   const { store, rows } = emptyStore();
@@ -67,4 +75,22 @@ Deno.test("key index: the entries of a dropped index count as obsolete, although
   applyOne(store, { type: "dropIndex", index: INDEX });
   endHistory(store);
   assertLess(rows.pages.pages.size, 0.7 * size);
+});
+
+Deno.test("key index: reads don't repeat a merge that can't drop the keys of the last delete", () => {
+  const { store, rows } = emptyStore();
+  const keys = Array.from({ length: 200 }, (_, at) => `task/${at}`);
+  applyEntry(store, keys.map((key) => put(key)));
+  applyOne(store, transact(...keys.filter((_, at) => at % 2 > 0).map(del)));
+  // A compaction keeps the deletes of its own revision.
+  applyOne(store, compact(store.revision));
+  while (store.compactor.removeCompacted(1000));
+  const poll = () => {
+    for (let round = 0; round < 100; round++) {
+      assertEquals([...store.ranges.existing(ALL)].length, 100);
+      while (store.merges.mergeAhead());
+    }
+    return rows.pages.bytesWritten;
+  };
+  assertEquals(poll(), poll());
 });
