@@ -29,6 +29,7 @@ import {
   settingBytes,
 } from "./backup.ts";
 import { type PreparedBlock, preparedBlocks } from "./prepare.ts";
+import { RenamedRecords } from "./renamed_records.ts";
 import { isWithin, type Key } from "../../store/range.ts";
 import { INDEX_KEYS } from "../../store/indexes/layout.ts";
 
@@ -146,11 +147,13 @@ function withSwappedKeys(
     ...group,
     blocks: null,
     async *versions() {
+      const records = new RenamedRecords();
       for await (const page of group.versions()) {
-        yield page.map((version) => ({
-          ...version,
-          key: swappedKey(version.key, names),
-        }));
+        yield page.map((version) => {
+          const key = swappedKey(version.key, names);
+          records.check(version, key !== version.key);
+          return { ...version, key };
+        });
       }
     },
     async *messages() {

@@ -1,4 +1,4 @@
-import { assert, assertEquals } from "@std/assert";
+import { assert, assertEquals, assertRejects } from "@std/assert";
 import { setImmediate } from "node:timers/promises";
 import { DkvError } from "../../../base/errors.ts";
 import {
@@ -6,10 +6,16 @@ import {
   type BackupGroup,
   PAGE_BYTES,
 } from "../../../cluster/backup/backup.ts";
-import { restoreBackup } from "../../../cluster/backup/restore.ts";
+import {
+  onlyDatabase,
+  restoreBackup,
+} from "../../../cluster/backup/restore.ts";
 import { UNLIMITED } from "../../../store/catalogue.ts";
 import type { StepOf } from "../../../store/restore.ts";
 import { placeBlocks } from "../../../store/restore_block.ts";
+import { emptyStore } from "../../store/fake_rows.ts";
+import { applyEntry, put } from "../../store/requests.ts";
+import { restoreInto } from "./replica.ts";
 
 const GROUP: BackupGroup = {
   id: "g1",
@@ -28,13 +34,10 @@ const GROUP: BackupGroup = {
   },
 };
 
-/** Restores databases with the same contents, and passes their blocks to `load`. */
-function restore(
-  { names, group }: { names: string[]; group: BackupGroup },
-  load: (step: StepOf<"load">) => unknown,
-): Promise<void> {
+/** A backup of databases with the same contents. */
+function backupOf(names: string[], group: BackupGroup): Backup {
   const settings = { isSharded: false, replicas: 3, quota: UNLIMITED };
-  const backup: Backup = {
+  return {
     clusterId: "c",
     wallTimeMs: 0,
     isAuthEnabled: false,
@@ -42,7 +45,14 @@ function restore(
     warnings: [],
     databases: names.map((name) => ({ ...settings, name, groups: [group] })),
   };
-  return restoreBackup(backup, {
+}
+
+/** Restores databases with the same contents, and passes their blocks to `load`. */
+function restore(
+  { names, group }: { names: string[]; group: BackupGroup },
+  load: (step: StepOf<"load">) => unknown,
+): Promise<void> {
+  return restoreBackup(backupOf(names, group), {
     revision: 10,
     enablesAuthentication: false,
     onProgress() {},
@@ -95,4 +105,31 @@ Deno.test("backup/restore: blocks are full, and an overtaken one repeats only th
   assertEquals(loaded.flat(), keys);
   assertEquals(loaded.length, keys.length / 4);
   assert(calls > loaded.length && calls <= loaded.length + 4, `${calls} calls`);
+});
+
+Deno.test("backup/restore: another name must not move unchecked records into an index", async () => {
+  const { store, rows } = emptyStore();
+  const prefix = "denokv/default/";
+  const index = { prefix, name: "n", fields: ["n"], unique: true };
+  applyEntry(store, [
+    { type: "createIndexes", indexes: [index] },
+    put("denokv/orders/a", '{"n":1}'),
+    put("denokv/orders/b", '{"n":1}'),
+  ]);
+  const whole = backupOf(["orders"], {
+    ...GROUP,
+    async *versions() {
+      yield rows.scanVersions(1, Infinity)
+        .map(({ position }) => rows.readVersion(position));
+    },
+    async *leases() {},
+  });
+  const database = whole.databases[0]!;
+  const renamed = onlyDatabase(whole, { database, as: "default" });
+  const target = emptyStore().store;
+  await assertRejects(
+    () => restoreInto(target, renamed),
+    DkvError,
+    "its own name",
+  );
 });
