@@ -402,6 +402,11 @@ export class Store {
     return this.#parts.messageIndex.heads.exemptResults.bytes;
   }
 
+  /** The size of the entries of indexes. They have no rows, but a quota of bytes counts them. */
+  get entryBytes(): number {
+    return this.#index.entryBytes;
+  }
+
   /** About how much disk space the replaced and deleted versions take. Differs between replicas. */
   get historyBytes(): number {
     return this.#mvcc.historyBytes;

@@ -317,7 +317,8 @@ export class HostedReplica {
 
   /** The size of the data, as a quota of bytes counts it. */
   get quotaBytes(): number {
-    return Math.max(0, this.disk.rows.usedBytes - this.group.store.exemptBytes);
+    const { entryBytes, exemptBytes } = this.group.store;
+    return Math.max(0, this.disk.rows.usedBytes - exemptBytes) + entryBytes;
   }
 
   /** True while the replica runs although its key index has failed its last check. */

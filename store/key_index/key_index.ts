@@ -97,6 +97,7 @@ interface Manifest {
   readonly sums: { readonly keys: number; readonly derived: number };
   /** The share of the entries in `totals` and `sums`. A rescue checks the rows by the rest. */
   readonly entries: KeySummary;
+  readonly entryBytes: number;
   readonly unpurged: Unpurged;
   readonly fault: string | null;
 }
@@ -111,6 +112,7 @@ const EMPTY_MANIFEST: Manifest = {
   historyBytes: 0,
   sums: { keys: 0, derived: 0 },
   entries: { count: 0, sum: 0 },
+  entryBytes: 0,
   unpurged: PURGED,
   fault: null,
 };
@@ -139,6 +141,7 @@ export class KeyIndex {
   #fault: string | null = null;
   #failedChecks = 0;
   #historyBytes = 0;
+  #entryBytes = 0;
   #writtenVersions = 0;
 
   private constructor() {}
@@ -179,6 +182,11 @@ export class KeyIndex {
   /** About how much the rows of replaced versions and of deletes take, until their removal. */
   get historyBytes(): number {
     return this.#historyBytes;
+  }
+
+  /** The length of the keys of all entries that exist now. */
+  get entryBytes(): number {
+    return this.#entryBytes;
   }
 
   /** The versions that this object has added. Differences are equal on all replicas. */
@@ -360,6 +368,7 @@ export class KeyIndex {
       this.#obsoleteRows.addEntry(key.length, revision);
     }
     this.#totals.keys += sign;
+    this.#entryBytes += sign * key.length;
     this.#entries.count += sign;
     this.#entries.sum = this.#entries.sum + sign * hashOfVersion(summed) | 0;
   }
@@ -497,6 +506,9 @@ export class KeyIndex {
       records.filter(({ lease }) => test(lease)).map(({ key }) => key);
     const { keys, dataKeys } = this.#totals;
     assertSame("keys", keys, records.length);
+    const entryBytes = records.filter((record) => !hasRow(record))
+      .reduce((sum, { key }) => sum + key.length, 0);
+    assertSame("bytes of entries", this.#entryBytes, entryBytes);
     assertSame(
       "counts",
       [dataKeys, keys - dataKeys],
@@ -525,6 +537,7 @@ export class KeyIndex {
     this.#totals = { ...manifest.totals };
     this.#historyBytes = manifest.historyBytes;
     this.#entries = { ...manifest.entries };
+    this.#entryBytes = manifest.entryBytes;
     this.#unpurged = { ...manifest.unpurged };
     this.#obsoleteRows = new ObsoleteRows(file, {
       ...manifest.obsoleteRows,
@@ -566,6 +579,7 @@ export class KeyIndex {
       historyBytes: this.#historyBytes,
       sums: { keys: this.#sums.keys.total, derived: this.#sums.derived.total },
       entries: this.#entries,
+      entryBytes: this.#entryBytes,
       unpurged: this.#unpurged,
       fault: this.#fault,
     };

@@ -90,6 +90,29 @@ clusterTest(
     await main.put("d", value);
     await small.delete("a");
 
+    // Each record has a kilobyte, and its entries, which have no rows, a hundred times as much.
+    await databases.create("tagged", { quota: { bytes: 1_000_000 } });
+    await using tagged = await connect(cluster.addresses, {
+      database: "tagged",
+    });
+    const posts = tagged.collection("post/", undefined, {
+      indexes: { tags: {} },
+    });
+    const tags = Array.from({ length: 100 }, (_, at) => at);
+    const countedBytes = async () =>
+      (await databases.list()).databases.find(({ name }) => name === "tagged")
+        ?.shards[0]?.bytes ?? 0;
+    for (const id of "abcde") await posts.put(id.repeat(900), { tags });
+    await eventually(
+      "the entries count",
+      async () => await countedBytes() > 450_000,
+    );
+    await tagged.delete({ prefix: "post/" });
+    await eventually(
+      "they have made room",
+      async () => await countedBytes() < 450_000,
+    );
+
     await databases.setQuota("small", { requestsPerSecond: 5 });
     const reads = async () => {
       for (let at = 0; at < 1000; at++) await small.get("c");
