@@ -4,7 +4,7 @@
  *
  * Unlike a build, a derivation parses each record once for all its indexes, and checks nothing,
  * because the definitions and flaws among the rows already say what the checks have found. It reads
- * the records in the order of their rows. In the order of their keys, each would take a whole block.
+ * the records in the order of their rows. In the order of their keys, each would read a block.
  *
  * @module
  */

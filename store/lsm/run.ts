@@ -116,8 +116,8 @@ export class Run implements Layer {
   }
 
   /**
-   * True if a merge may drop the deleted keys of this run. A compaction keeps the deletes of its own
-   * revision, so a second merge at the same horizon would be in vain, and so would all later ones.
+   * True if a merge may drop the deleted keys of this run. A compaction keeps the deletes of its
+   * own revision, so without the second condition, reads would make the same merge due for ever.
    */
   #mayShrinkAt(horizon: Horizon | null): boolean {
     if (horizon === null || this.root.revision > horizon.revision) return false;
