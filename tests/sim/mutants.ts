@@ -2091,8 +2091,8 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--groups 1 --indexes",
     what: "a unique index gets ready over duplicates",
     file: "store/indexes/build.ts",
-    find: "otherKey !== null",
-    replace: "false",
+    find: "otherKey === null",
+    replace: "true",
   },
   {
     name: "build-skips-tenant",
