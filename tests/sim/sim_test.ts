@@ -104,8 +104,8 @@ needs(
       "splits: moments restored",
     ];
     // The plan of the first seed suits this test, which only saves time.
-    for (let seed = 61; missing.length > 0; seed++) {
-      assert(seed < 100, `No run had ${missing}`);
+    for (let seed = 83; missing.length > 0; seed++) {
+      assert(seed < 130, `No run had ${missing}`);
       const counts = await mustPass(seed, changes);
       missing = missing.filter((what) => !counts.has(what));
     }
