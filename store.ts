@@ -402,7 +402,7 @@ export class Store {
     return this.#parts.messageIndex.heads.exemptResults.bytes;
   }
 
-  /** The size of the entries of indexes. They have no rows, but a quota of bytes counts them. */
+  /** The size of the entries of indexes, with their history, for a quota of bytes. */
   get entryBytes(): number {
     return this.#index.entryBytes;
   }

@@ -184,7 +184,7 @@ export class KeyIndex {
     return this.#historyBytes;
   }
 
-  /** The length of the keys of all entries that exist now. */
+  /** The length of the keys of all entries that exist, or whose deletes await their removal. */
   get entryBytes(): number {
     return this.#entryBytes;
   }
@@ -368,7 +368,7 @@ export class KeyIndex {
       this.#obsoleteRows.addEntry(key.length, revision);
     }
     this.#totals.keys += sign;
-    this.#entryBytes += sign * key.length;
+    if (exists) this.#entryBytes += key.length;
     this.#entries.count += sign;
     this.#entries.sum = this.#entries.sum + sign * hashOfVersion(summed) | 0;
   }
@@ -506,9 +506,6 @@ export class KeyIndex {
       records.filter(({ lease }) => test(lease)).map(({ key }) => key);
     const { keys, dataKeys } = this.#totals;
     assertSame("keys", keys, records.length);
-    const entryBytes = records.filter((record) => !hasRow(record))
-      .reduce((sum, { key }) => sum + key.length, 0);
-    assertSame("bytes of entries", this.#entryBytes, entryBytes);
     assertSame(
       "counts",
       [dataKeys, keys - dataKeys],
@@ -541,7 +538,10 @@ export class KeyIndex {
     this.#unpurged = { ...manifest.unpurged };
     this.#obsoleteRows = new ObsoleteRows(file, {
       ...manifest.obsoleteRows,
-      onEntryDropped: (keyBytes) => this.#keys.releaseDeleted(keyBytes),
+      onForgotten: ({ count, keyBytes }) => {
+        this.#keys.releaseDeleted(keyBytes, count);
+        this.#entryBytes -= keyBytes;
+      },
     });
     this.#keys = new Tree(
       { file, horizon, stemRule: firstValueEnd },

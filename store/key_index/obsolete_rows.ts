@@ -31,21 +31,36 @@ export interface Removal {
   readonly from: number;
 }
 
+/** How many entries were deleted, and the total length of their keys. */
+export interface DeletedEntries {
+  count: number;
+  keyBytes: number;
+}
+
+/** `keyBytes` is 0 for a row. */
+type RecordVisitor = (
+  position: number,
+  revision: number,
+  keyBytes: number,
+) => void;
+
 export class ObsoleteRows {
   readonly #file: PageFile;
   readonly #log: PageLog;
-  readonly #onEntryDropped: (keyBytes: number) => void;
+  readonly #onForgotten: (entries: DeletedEntries) => void;
+  /** The entries of the current removal, as {@linkcode positions} has counted them. */
+  #dueEntries: DeletedEntries = { count: 0, keyBytes: 0 };
   #removedRevision: number;
 
-  /** `onEntryDropped` gets the length of an entry's key once its delete has left the history. */
+  /** `onForgotten` gets the deleted entries whose history a removal has ended. */
   constructor(
     file: PageFile,
-    { onEntryDropped, ...state }: ObsoleteRowsState & {
-      onEntryDropped: (keyBytes: number) => void;
+    { onForgotten, ...state }: ObsoleteRowsState & {
+      onForgotten: (entries: DeletedEntries) => void;
     },
   ) {
     this.#file = file;
-    this.#onEntryDropped = onEntryDropped;
+    this.#onForgotten = onForgotten;
     this.#log = new PageLog(file, state);
     this.#removedRevision = state.removedRevision;
   }
@@ -61,7 +76,7 @@ export class ObsoleteRows {
     this.#log.endRecord();
   }
 
-  /** Like {@linkcode add}, for a deleted entry. It only tells the merges how much they can drop. */
+  /** Like {@linkcode add}, for a deleted entry, which counts for merges and quotas until then. */
   addEntry(keyBytes: number, revision: number): void {
     this.#log.writer.varint(revision);
     this.#log.writer.varint(0);
@@ -79,10 +94,15 @@ export class ObsoleteRows {
       const window = new PositionWindow(
         Math.ceil(windowBytes / BLOCK_MEMORY_BYTES),
       );
-      const offer = (position: number, dueRevision: number) => {
+      const entries = this.#dueEntries = { count: 0, keyBytes: 0 };
+      const offer: RecordVisitor = (position, dueRevision, keyBytes) => {
         const isDue = dueRevision > this.#removedRevision &&
           dueRevision <= revision;
-        if (isDue && position >= from) window.offer(position);
+        if (!isDue) return;
+        if (position === 0) {
+          entries.count++;
+          entries.keyBytes += keyBytes;
+        } else if (position >= from) window.offer(position);
       };
       const meter = this.#stepMeter();
       for (let page = this.#log.first; page < end; page++) {
@@ -102,12 +122,12 @@ export class ObsoleteRows {
   dropRemoved(revision: number): boolean {
     const log = this.#log;
     const meter = this.#stepMeter();
+    if (revision > this.#removedRevision) this.#onForgotten(this.#dueEntries);
     this.#removedRevision = revision;
     this.#file.changed();
     while (log.first < log.end) {
-      const { lastRevision, bytes, entries } = this.#readPage(log.first);
+      const { lastRevision, bytes } = this.#readPage(log.first);
       if (lastRevision > revision) break;
-      for (const keyBytes of entries) this.#onEntryDropped(keyBytes);
       log.dropBefore(log.first + 1);
       if (meter(bytes)) return true;
     }
@@ -123,24 +143,20 @@ export class ObsoleteRows {
     return (bytes) => meter(Math.max(bytes, leafBytes));
   }
 
-  /**
-   * Visits the rows of a page. Returns the highest revision of its records, its size, and the
-   * lengths of its entries' keys.
-   */
+  /** Visits the records of a page. Returns their highest revision, and the size of the page. */
   #readPage(
     page: number,
-    visit?: (position: number, revision: number) => void,
-  ): { lastRevision: number; bytes: number; entries: number[] } {
+    visit?: RecordVisitor,
+  ): { lastRevision: number; bytes: number } {
     const reader = this.#log.read(page);
-    const entries: number[] = [];
     let lastRevision = 0;
     while (reader.hasMore) {
       const revision = reader.varint();
       const position = reader.varint();
-      if (position === 0) entries.push(reader.varint());
-      else visit?.(position, revision);
+      const keyBytes = position === 0 ? reader.varint() : 0;
+      visit?.(position, revision, keyBytes);
       lastRevision = Math.max(lastRevision, revision);
     }
-    return { lastRevision, bytes: reader.at, entries };
+    return { lastRevision, bytes: reader.at };
   }
 }

@@ -191,10 +191,10 @@ export class Tree implements TreeFigures {
     this.#context.file.changed();
   }
 
-  /** Like {@linkcode release}, for the put of a key and its delete. */
-  releaseDeleted(keyBytes: number): void {
-    this.release(keyBytes);
-    this.release(keyBytes);
+  /** Like {@linkcode release}, for the puts and the deletes of `count` keys of this total length. */
+  releaseDeleted(keyBytes: number, count = 1): void {
+    this.#neededWeight -= 2 * (keyBytes + count * weightOf(0));
+    this.#context.file.changed();
   }
 
   /** Begins a merge if the memtable has reached this size, or if deleted keys cost too much. */

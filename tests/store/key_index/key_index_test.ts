@@ -94,3 +94,27 @@ Deno.test("key index: reads don't repeat a merge that can't drop the keys of the
   };
   assertEquals(poll(), poll());
 });
+
+Deno.test("key index: a quota counts deleted entries exactly until their removal, also across restarts", () => {
+  let { store, rows } = indexedStore();
+  const { entryBytes } = store;
+  const rewrite = (from: number) =>
+    applyEntry(
+      store,
+      Array.from({ length: 200 }, (_, at) =>
+        put(`u/${at}`, `{"n":${(from + at) % 200}}`)),
+    );
+  rewrite(1);
+  const { revision } = store;
+  rewrite(2);
+  assertEquals(store.entryBytes, 3 * entryBytes);
+  for (const [upTo, copies] of [[revision, 2], [store.revision, 1]] as const) {
+    applyOne(store, compact(upTo));
+    while (store.state.physicalPosition < 2) {
+      store.compactor.removeCompacted(50);
+    }
+    store = Store.load(rows, store.state, TEST_LIMITS);
+    while (store.compactor.removeCompacted(50));
+    assertEquals(store.entryBytes, copies * entryBytes);
+  }
+});
