@@ -129,7 +129,10 @@ class Rebuild {
       }
       this.#limitMemory();
     }
-    if (!this.#state.restore?.isLoading) this.#deriveEntries();
+    const { restore } = this.#state;
+    if (!restore?.isLoading || restore.entryCursor === null) {
+      this.#deriveEntries();
+    }
     this.#commit();
     return doubtful;
   }
