@@ -14,7 +14,7 @@ import {
 const RECORDS = 2000;
 
 clusterTest(
-  "sizing: a record of 400 bytes with three indexes takes about 1.2 KB",
+  "sizing: a record of 400 bytes with three indexes takes about 0.9 KB",
   { ...ONE_NODE, settings: PATIENT },
   async (cluster) => {
     await using kv = await connect(cluster.addresses, { timeoutMs: 60_000 });
@@ -30,7 +30,7 @@ clusterTest(
     const id = cluster.ids[0]!;
     await cluster.stop(id);
     const { size } = await Deno.stat(`${cluster.dataDir(id)}/default.db`);
-    assertGreater(size / RECORDS, 1000);
-    assertLess(size / RECORDS, 1400);
+    assertGreater(size / RECORDS, 700);
+    assertLess(size / RECORDS, 1000);
   },
 );
