@@ -1,12 +1,17 @@
 /** Nodes that run out of file descriptors. `prlimit` takes them away while the node is running. */
 
-import { assert, assertEquals } from "@std/assert";
-import { clusterTest, eventually } from "../harness/cluster.ts";
+import { assert, assertEquals, assertGreater } from "@std/assert";
+import {
+  clusterTest,
+  eventually,
+  type TestCluster,
+} from "../harness/cluster.ts";
 import { bytes } from "../harness/load.ts";
 import { openSocket } from "../harness/raw_http2.ts";
 
 const PUT = { key: bytes("a"), value: bytes("1") };
 const WAIT_MS = 20_000;
+const FILES_MAX = 256;
 
 async function limitFiles(pid: number, count: number): Promise<void> {
   const args = ["--pid", `${pid}`, `--nofile=${count}:${count}`];
@@ -14,14 +19,29 @@ async function limitFiles(pid: number, count: number): Promise<void> {
   assert(success, `prlimit ${args.join(" ")}`);
 }
 
+/**
+ * Opens more connections to node1 than it may have files. The node then replaces its server, and
+ * the system refuses the connections that arrive in that moment.
+ */
+async function takeAllFiles(cluster: TestCluster): Promise<Deno.Conn[]> {
+  await limitFiles(cluster.node("node1").pid, FILES_MAX);
+  const connect = () =>
+    openSocket(cluster.address("node1")).catch((error) => {
+      if (error instanceof Deno.errors.ConnectionRefused) return null;
+      if (error instanceof Deno.errors.ConnectionReset) return null;
+      throw error;
+    });
+  const attempts = await Promise.all(Array.from({ length: 600 }, connect));
+  const sockets = attempts.filter((socket) => socket !== null);
+  assertGreater(sockets.length, FILES_MAX / 2);
+  return sockets;
+}
+
 clusterTest(
   "descriptors: more connections than files don't cut a node off from the others",
   {},
   async (cluster) => {
-    await limitFiles(cluster.node("node1").pid, 256);
-    const sockets = await Promise.all(
-      Array.from({ length: 600 }, () => openSocket(cluster.address("node1"))),
-    );
+    const sockets = await takeAllFiles(cluster);
     // The other nodes can connect again, and node1 still votes and acknowledges.
     await cluster.kill("node3");
     await cluster.kill("node2");
@@ -40,10 +60,7 @@ clusterTest(
   "descriptors: clients that never finish a TLS handshake don't keep others out forever",
   { nodes: 1, secure: true },
   async (cluster) => {
-    await limitFiles(cluster.node("node1").pid, 256);
-    const sockets = await Promise.all(
-      Array.from({ length: 600 }, () => openSocket(cluster.address("node1"))),
-    );
+    const sockets = await takeAllFiles(cluster);
     const putOnNewConnection = async () => {
       const options = { tls: cluster.tls, timeoutMs: 1000 };
       await using kv = await cluster.connectTo("node1", options);
