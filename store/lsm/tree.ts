@@ -191,7 +191,7 @@ export class Tree implements TreeFigures {
     this.#context.file.changed();
   }
 
-  /** Like {@linkcode release}, for the puts and the deletes of `count` keys of this total length. */
+  /** Like {@linkcode release}, for the puts and deletes of `count` keys of this total length. */
   releaseDeleted(keyBytes: number, count = 1): void {
     this.#neededWeight -= 2 * (keyBytes + count * weightOf(0));
     this.#context.file.changed();
