@@ -1,9 +1,9 @@
 /** What the file of a node keeps of an erased tenant. */
 
-import { assert } from "@std/assert";
+import { assert, assertRejects } from "@std/assert";
 import { DatabaseSync } from "node:sqlite";
 import { toLatin1 } from "../../../base/latin1.ts";
-import { connect } from "../../../mod.ts";
+import { connect, DkvError } from "../../../mod.ts";
 import { clusterTest, eventually, ONE_NODE } from "../../harness/cluster.ts";
 import { smallerLimits } from "../../harness/limits.ts";
 
@@ -11,7 +11,8 @@ import { smallerLimits } from "../../harness/limits.ts";
 function isInRows(path: string, text: string): boolean {
   using db = new DatabaseSync(path, { readOnly: true });
   const rows = db.prepare(
-    "SELECT data FROM page UNION ALL SELECT value FROM event",
+    `SELECT data FROM page UNION ALL SELECT value FROM event
+     UNION ALL SELECT meta FROM event`,
   ).all();
   return rows.some(({ data }) => toLatin1(data as Uint8Array).includes(text));
 }
@@ -33,5 +34,30 @@ clusterTest(
     await kv.tenants.erase("leaver");
     await eventually("the purge", () => !isInRows(path, "@leaver.example"));
     assert(isInRows(path, "@stayer.example"));
+  },
+);
+
+clusterTest(
+  "tenants: the duplicate values of an erased tenant leave after the next write",
+  { ...ONE_NODE, settings: { historyMs: 1000, tickMs: 10 } },
+  async (cluster) => {
+    using _limits = smallerLimits({ purgeDelayMs: 500 });
+    await using kv = await connect(cluster.addresses);
+    const record = JSON.stringify({ email: "ann@leaver.example" });
+    await kv.put("leaver/member/1", record);
+    await kv.put("leaver/member/2", record);
+    const members = kv.tenants.collection("member/", undefined, {
+      indexes: { email: { unique: true } },
+    });
+    await assertRejects(
+      () => members.of("leaver").by("email").count(),
+      DkvError,
+      "has the same email",
+    );
+    const path = `${cluster.dataDir("node1")}/default.db`;
+    await eventually("a commit", () => isInRows(path, "@leaver.example"));
+    await kv.tenants.erase("leaver");
+    await kv.put("stayer/note", "the next write");
+    await eventually("the purge", () => !isInRows(path, "@leaver.example"));
   },
 );
