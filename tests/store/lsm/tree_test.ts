@@ -374,8 +374,11 @@ Deno.test("tree: a purge leaves no part of a forgotten key, also across restarts
   for (let restartStep = 0; restartStep < 4; restartStep++) {
     const pair = new Pair();
     // Neighbours differ only at their ends, so the fences between them have the whole secret.
-    const secrets = Array.from({ length: 90 }, (_, at) => `m:secret${at}`);
-    const others = Array.from({ length: 400 }, (_, at) => "az"[at % 2]! + at);
+    const secrets = Array.from(
+      { length: 90 },
+      (_, at) => `${at % 2}:secret${at}`,
+    );
+    const others = Array.from({ length: 400 }, (_, at) => `${at % 2}z${at}`);
     for (const key of [...secrets, ...others]) {
       pair.write("put", key);
       pair.keepUp();
