@@ -75,7 +75,7 @@ export interface KeySummary {
   readonly sum: number;
 }
 
-/** What has happened since the trees last dropped all removed versions. */
+/** The removals of rows since the trees last dropped all removed versions. */
 interface Unpurged {
   readonly hasRemovedRows: boolean;
   /** The Unix time at which {@linkcode KeyIndex.purge} first found such rows; otherwise null. */

@@ -4,6 +4,7 @@ import { assertEquals, assertLess } from "@std/assert";
 import { quotaWarningsOf } from "../../client/admin/warnings.ts";
 import { rejectsWith } from "../client/helpers.ts";
 import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
+import { Admin } from "../../client/admin.ts";
 import { connect } from "../../mod.ts";
 
 clusterTest(
@@ -108,6 +109,7 @@ clusterTest(
       async () => await countedBytes() > 450_000,
     );
     await tagged.delete({ prefix: "post/" });
+    await new Admin(tagged).compactAll();
     await eventually(
       "they have made room",
       async () => await countedBytes() < 450_000,

@@ -249,19 +249,13 @@ clusterTest(
     );
     assertEquals(await new LowLevel(copy).indexes.count(BY_RANK), records);
 
-    // The new name changes the key of this record, and so its entry.
+    // Under the new name, this record could come into an index that has never checked it.
     await kv.indexes.create({ prefix: "denokv/", name: "rank" });
     await kv.put("denokv/default/raw", json({ rank: 1 }));
     await dkv.prints(`backup ${file}`);
-    await dkv.run(`restore ${file} --database default --as other`);
-    await using other = await connect(cluster.addresses, {
-      ...PATIENT,
-      database: "other",
-    });
-    const { entries } = await new LowLevel(other).indexes.page({
-      prefix: "denokv/",
-      name: "rank",
-    });
-    assertEquals(entries.map(({ key }) => key), ["denokv/other/raw"]);
+    const { err } = await dkv.run(
+      `restore ${file} --database default --as other`,
+    );
+    assertMatch(err, /would rename "denokv\/default\/raw".*RESTORE_REFUSED/);
   },
 );
