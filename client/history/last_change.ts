@@ -2,8 +2,8 @@
  * Finds the last change of some keys, and the revisions between which it lies in each shard.
  *
  * Shards have no common order, so the times of their last writes decide which write is the last.
- * If that write has a delete id, all shards search for their parts of that delete. So it doesn't
- * matter when a shard has done its part, or what was written there since.
+ * If that write has a delete id, all shards search for their parts of that delete. The search
+ * finds a shard's part whenever the shard has deleted it, and also below later writes.
  *
  * @see docs/decisions.md#a-large-delete-goes-in-batches
  * @module

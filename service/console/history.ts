@@ -176,7 +176,7 @@ function fromText({ revision, atMs }: Span): string {
 
 /**
  * Moves the first moment to just before the last change of the keys up to `until`. For keys in
- * several shards, the second moment moves to the end of that change. False if there is no change.
+ * several shards, the second moment moves to the end of that change. False if no key has changed.
  */
 async function stepBack(
   selection: Selection,

@@ -58,7 +58,7 @@ export class Cluster {
   readonly plan: Plan;
   readonly clock = new Clock();
   readonly trace = new Trace();
-  /** What has happened how often. */
+  /** How often each kind of event has happened. */
   readonly counts = new Map<string, number>();
   readonly config: Config;
   readonly initialMembers: readonly string[];

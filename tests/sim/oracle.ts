@@ -97,7 +97,7 @@ export class Oracle {
   /** In a run with indexes, all commands go through it to `model`. */
   readonly indexes: IndexModel | null;
 
-  /** What has happened how often. */
+  /** How often each kind of event has happened. */
   readonly counts = new Map<string, number>();
   /** True after a log entry that has paused the expiry, until nothing expired is left. */
   hasBacklog = false;

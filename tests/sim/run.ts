@@ -16,7 +16,7 @@ export interface Outcome {
   /** Null if no check failed. */
   readonly error: Error | null;
   readonly simulatedMs: number;
-  /** What has happened how often. */
+  /** How often each kind of event has happened. */
   readonly counts: ReadonlyMap<string, number>;
   /** The last events, formatted. */
   readonly trace: (count: number) => string[];

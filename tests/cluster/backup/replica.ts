@@ -133,7 +133,7 @@ export function append(
   Deno.writeFileSync(path, joinBytes([...marks, ...bytes]), { append: true });
 }
 
-/** The answer to a step of a restore. Without a store, there are no indexes. */
+/** The answer to a step of a restore. Without a store, the answer asks for no derivation. */
 export function progressOf(store?: Store): GroupProgress {
   if (store === undefined) return { lacksEntries: false, keys: 0 };
   const { restore, metrics } = store;

@@ -60,7 +60,7 @@ export class IndexModel implements IndexRules {
   readonly model: Model = new Model({ indexes: this });
   /** The reference store. A test may replace it with a reloaded or a restored copy. */
   store: Store;
-  /** What has happened how often. */
+  /** How often each kind of event has happened. */
   readonly counts = new Map<string, number>();
   /** Each change of the definitions, with its revision. */
   readonly #history: [number, Definitions][] = [[0, new Map()]];

@@ -102,7 +102,7 @@ export class QueueModel {
   /** The store that is compared with the model, and its rows. A restore replaces both. */
   rows: FakeRows = new FakeRows();
   store: Store = Store.load(this.rows, EMPTY_STATE, LIMITS);
-  /** What has happened how often. */
+  /** How often each kind of event has happened. */
   readonly counts = new Map<string, number>();
   readonly #situation = {
     nowMs: 0,
