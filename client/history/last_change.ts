@@ -41,7 +41,8 @@ export async function findLastChange(requests: Requests, search: Search) {
   if (deleteId !== 0) {
     // A time says nothing about how far each shard had come, so it doesn't cut the delete.
     const until = isWide ? undefined : search.until;
-    all = await askShards(requests, { ...search, until, deleteId });
+    all = await askShards(requests, { ...search, until, deleteId })
+      .catch(explainCompacted);
     parts = all.filter(({ revision }) => revision > 0);
     if (parts.length === 0) throw compactedError();
   }
@@ -108,30 +109,22 @@ export function latestOf<Write extends Pick<Part, "timeMs" | "deleteId">>(
  * The periods for the shards that have no part of the change. The history of such a shard must
  * reach back to the beginning of the change. Otherwise, a compaction may have removed its part.
  */
-async function emptyPeriods(
+function emptyPeriods(
   requests: Requests,
   shards: readonly Shard[],
   { range, since, timeoutMs, signal }: Search & { since: Date },
 ): Promise<ShardVisit<Period>[]> {
   const options = { target: range, timeoutMs, signal };
-  try {
-    return await requests.shards.across(
-      shards,
-      options,
-      async (shard, left) => {
-        const moment = justBefore(since);
-        const { revision } = await locate(shard, { ...left, moment });
-        const progress = {
-          fromRevision: revision,
-          toRevision: revision,
-          rest: null,
-        };
-        return { shard, progress };
-      },
-    );
-  } catch (error) {
-    throw hasCode(error, "REVISION_COMPACTED") ? compactedError(error) : error;
-  }
+  return requests.shards.across(shards, options, async (shard, left) => {
+    const moment = justBefore(since);
+    const { revision } = await locate(shard, { ...left, moment });
+    const progress = {
+      fromRevision: revision,
+      toRevision: revision,
+      rest: null,
+    };
+    return { shard, progress };
+  }).catch(explainCompacted);
 }
 
 function unorderedError(reason: string): DkvError {
@@ -141,6 +134,10 @@ function unorderedError(reason: string): DkvError {
       "Name a time before the change instead, as in dkv revert --at TIME",
     { advice: "name a time, or select a prefix in one shard, such as ann/" },
   );
+}
+
+function explainCompacted(error: unknown): never {
+  throw hasCode(error, "REVISION_COMPACTED") ? compactedError(error) : error;
 }
 
 function compactedError(cause?: unknown): DkvError {

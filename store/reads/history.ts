@@ -15,6 +15,7 @@ import { KEYS_PER_STEP, stepsOf, WORK } from "../../base/work.ts";
 import type { Store } from "../../store.ts";
 import { VISITED_KEYS_MAX } from "./browse.ts";
 import type { Change } from "../key_history.ts";
+import { compactedError } from "../mvcc.ts";
 import type { KeyFilter } from "../ownership.ts";
 import { isSame, type Key, type KeyRange, type StoredEntry } from "../range.ts";
 import { PAGE_BYTES } from "./range_read.ts";
@@ -184,13 +185,17 @@ export class HistoryView {
   /**
    * Like {@linkcode lastChange}, for the delete with an id, which later writes may have buried. So
    * the search looks at all deletes that the history has of the range.
+   *
+   * @throws {DkvError} REVISION_COMPACTED if the history begins within the delete, or at its end
    */
   *findDelete(
     query: { range: KeyRange; revision: number; deleteId: number },
   ): Steps<Change> {
     const through = this.#store().ranges.pointOf(query.revision).revision;
-    const after = Math.max(1, this.#store().compactRevision);
-    const filter = this.#filterSince(after);
+    const oldest = Math.max(1, this.#store().compactRevision);
+    const filter = this.#filterSince(oldest);
+    // A compaction keeps the tombstones of its own revision, which prove that a part is gone.
+    const after = oldest - 1;
     const meter = stepsOf(KEYS_PER_STEP, this.#store().timer);
     let found = NO_CHANGE;
     // Neighbouring keys were mostly deleted together, so the row of one key serves for the others.
@@ -207,11 +212,15 @@ export class HistoryView {
           if (meter(WORK.lookup)) yield;
           const { keyHistory, compactRevision } = this.#store();
           at = keyHistory.deletedAt(key, at);
-          if (at <= compactRevision) break;
+          if (at === 0 || at < compactRevision) break;
           if (at !== change.revision) change = keyHistory.changeOf(key, at);
           if (change.deleteId === query.deleteId) found = joined(found, change);
         }
       }
+    }
+    const { compactRevision } = this.#store();
+    if (found.revision > 0 && found.firstRevision <= compactRevision) {
+      throw compactedError(found.firstRevision - 1, compactRevision);
     }
     return found;
   }

@@ -72,6 +72,7 @@ clusterTest(
     await revertsEachKindOfDelete(shop);
     await revertsAmongOtherWrites(cluster, shop);
     await refusesPart(cluster, shop);
+    await refusesEarlyPart(cluster, shop);
     await revertsAcrossSplits(cluster, shop);
   },
 );
@@ -195,6 +196,28 @@ async function refusesPart(cluster: TestCluster, shop: Shop): Promise<void> {
   const history = new History(kv.tenants.of(shop.large.slice(0, -1)));
   const { since } = (await history.lastChange({ prefix: "" }))!;
   assertEquals((await history.revert({ prefix: "", since })).reverted, KEYS);
+}
+
+/** One shard has ended its part, and was compacted up to it, before another shard begins. */
+async function refusesEarlyPart(cluster: TestCluster, shop: Shop) {
+  const { database, kv, small, revertLast } = shop;
+  for (const folder of small) await kv.put(`${folder}a`, "");
+  const deletePart = async (folder: string) => {
+    const shard = { database: database.partOf(folder) };
+    const range = { start: btoa(folder), end: btoa(`${folder}z`) };
+    const request = { range, deleteId: 7 };
+    await cluster.call("node1", "KeyValue.Delete", request, shard);
+    return await new History(kv).lastChange({ prefix: folder });
+  };
+  const { revision } = (await deletePart(small[0]!))!;
+  await cluster.call("node1", "KeyValue.Compact", { revision }, {
+    database: database.partOf(small[0]!),
+  });
+  await passedMoment(kv);
+  await deletePart(small[1]!);
+  const { code, out, err } = await revertLast();
+  assert(code > 1 && err.includes("restore a backup"), out + err);
+  assertEquals(await kv.count({ prefix: small[1]! }), 0);
 }
 
 /** Writes keys with a prefix, and returns them. */
