@@ -544,11 +544,11 @@ export class KeyIndex {
       },
     });
     this.#keys = new Tree(
-      { file, horizon, stemRule: firstValueEnd },
+      { file, horizon, prefixExtractor: firstValueEnd },
       manifest.keys,
     );
     this.#derived = new Tree(
-      { file, horizon, stemRule: () => 0 },
+      { file, horizon, prefixExtractor: () => 0 },
       manifest.derived,
     );
     yield* this.#keys.replay();
@@ -651,7 +651,7 @@ export function savedRenewals(rows: PageRows): KeyIndex["renewed"] {
   const manifest = manifestOf(rows);
   const { lastId, horizon, derived, sums } = manifest;
   const file = new PageFile(rows, { lastId, save: () => manifest });
-  const tree = new Tree({ file, horizon, stemRule: () => 0 }, derived);
+  const tree = new Tree({ file, horizon, prefixExtractor: () => 0 }, derived);
   allSteps(tree.replay());
   return new RenewedDeadlines(new DerivedKeys(tree, sums.derived));
 }
@@ -665,9 +665,9 @@ function spanOf(range: KeyRange): Span {
 }
 
 /**
- * The stem (`../lsm/bloom_filter.ts`) of an index entry ends with the first zero among its values.
- * Texts, ids and positive numbers end like that (`proto/formats/index_value.ts`), so the search for
- * such a value skips the runs that lack it.
+ * The prefix (`../lsm/bloom_filter.ts`) of an index entry ends with the first zero among its
+ * values. Texts, ids and positive numbers end like that (`proto/formats/index_value.ts`), so the
+ * search for such a value skips the runs that lack it.
  */
 function firstValueEnd(key: Key): number {
   return key.charCodeAt(0) === 0xff

@@ -153,7 +153,7 @@ export class KeySum {
     const isSame = (found: Version | null) =>
       found !== null && hashOfVersion(found) === hashOfVersion(newest);
     if (!isSame(reader.at(key))) return false;
-    if (reader.context.stemRule(key) === 0) return true;
+    if (reader.context.prefixExtractor(key) === 0) return true;
     let isListed = false;
     reader.visit({ start: key, end: keyAfter(key) }, EVERY_KEY, (found) => {
       isListed = isSame(found);

@@ -3,8 +3,8 @@
  * a key are in one cache line (Putze, Sanders and Singler, "Cache-, Hash- and Space-Efficient Bloom
  * Filters", 2007). About one absent key in 300 passes.
  *
- * A second filter has the _stems_ of the keys: prefixes by which the owner of a tree often reads
- * ranges. The bits are part of the file format.
+ * A second filter has those prefixes of the keys by which the owner of a tree often reads ranges:
+ * a _prefix Bloom filter_, as in RocksDB and Pebble. The bits are part of the file format.
  *
  * @module
  */
@@ -12,10 +12,10 @@
 import type { Key } from "../range.ts";
 
 /**
- * The length of a key's stem; 0 if it has none. All keys that begin with a stem must have that
- * stem.
+ * The length of a key's prefix; 0 if it has none. All keys that begin with a prefix must have that
+ * prefix.
  */
-export type StemRule = (key: Key) => number;
+export type PrefixExtractor = (key: Key) => number;
 
 const BITS_PER_KEY = 13;
 const PROBES = 7;

@@ -14,7 +14,7 @@ import { PageBuilder } from "./sorted_page.ts";
 /** The height of a _segment_: a branch whose children are leaves, which have the height 0. */
 export const SEGMENT_HEIGHT = 1;
 /** The ids of a segment's two Bloom filters are this far above the id of the segment. */
-export const FILTER_OFFSETS = { keys: 1, stems: 2 } as const;
+export const FILTER_OFFSETS = { keys: 1, prefixes: 2 } as const;
 
 /** A reference to a leaf or a branch, with the summary of all items below it. */
 export interface Child extends Summary {

@@ -80,8 +80,8 @@ export interface Layer {
    */
   skippedWeight: number;
   find(key: Key): Item | null;
-  /** False if the layer has no key in a span whose keys share a stem (`bloom_filter.ts`). */
-  mayHaveStem(span: Span, stemHash: number): boolean;
+  /** False if the layer has no key in a span whose keys share a prefix (`bloom_filter.ts`). */
+  mayHavePrefix(span: Span, prefixHash: number): boolean;
   /** The {@linkcode Summary.addedKeys} of the items in a span, which must not be empty. */
   count(span: Span): number;
   /** The layer must not change during the walk. */

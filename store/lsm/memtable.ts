@@ -99,7 +99,7 @@ export class Memtable implements Layer {
     return item === 0 ? null : new ArenaItem(this.#arena, item, key);
   }
 
-  mayHaveStem(): boolean {
+  mayHavePrefix(): boolean {
     return true;
   }
 

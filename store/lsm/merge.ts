@@ -17,7 +17,7 @@
 import { MIB } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { type Key, NO_END } from "../range.ts";
-import type { StemRule } from "./bloom_filter.ts";
+import type { PrefixExtractor } from "./bloom_filter.ts";
 import type { Memtable } from "./memtable.ts";
 import { MergedItem } from "./merged_item.ts";
 import { MergedWalk } from "./merged_walk.ts";
@@ -30,7 +30,7 @@ import { type Horizon, weightOf } from "./version.ts";
 /** The file and the rules that all merges of a tree use. */
 export interface MergeContext {
   readonly file: PageFile;
-  readonly stemRule: StemRule;
+  readonly prefixExtractor: PrefixExtractor;
   /** May advance between two steps. */
   readonly horizon: Horizon;
 }
@@ -78,9 +78,12 @@ export class Merge {
 
   /** Makes the next segment. Returns the weight of the versions that it has dropped. */
   *writeSegment(): Steps<number> {
-    const { file, stemRule } = this.#context;
+    const { file, prefixExtractor } = this.#context;
     const batch = new PageBatch(file);
-    const writer = new SegmentWriter(batch, { fence: this.boundary, stemRule });
+    const writer = new SegmentWriter(batch, {
+      fence: this.boundary,
+      prefixExtractor,
+    });
     const progress = {
       batch,
       writer,

@@ -82,7 +82,7 @@ export class Run implements Layer {
     return at < 0 ? null : new StoredItem(this.#file, key, leaf.valueAt(at));
   }
 
-  mayHaveStem({ start, end }: Span, stemHash: number): boolean {
+  mayHavePrefix({ start, end }: Span, prefixHash: number): boolean {
     let node = this.root;
     while (node.height > SEGMENT_HEIGHT) {
       const branch = this.#open(node);
@@ -90,7 +90,7 @@ export class Run implements Layer {
       if (branch.hasKeyBefore(end, at + 1)) return true; // The span has several segments.
       node = readChild(branch.valueAt(at));
     }
-    return !this.#lacks(node, FILTER_OFFSETS.stems, stemHash);
+    return !this.#lacks(node, FILTER_OFFSETS.prefixes, prefixHash);
   }
 
   count(span: Span): number {
@@ -243,5 +243,5 @@ export class Run implements Layer {
 /** The page of a node, and its filters. */
 function pagesOf({ page, height }: Child): number[] {
   if (height !== SEGMENT_HEIGHT) return [page];
-  return [page, page + FILTER_OFFSETS.keys, page + FILTER_OFFSETS.stems];
+  return [page, page + FILTER_OFFSETS.keys, page + FILTER_OFFSETS.prefixes];
 }

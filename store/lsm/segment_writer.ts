@@ -5,7 +5,7 @@
  */
 
 import type { Key } from "../range.ts";
-import { filterOf, type StemRule } from "./bloom_filter.ts";
+import { filterOf, type PrefixExtractor } from "./bloom_filter.ts";
 import { type FencedChild, writeBranch } from "./branch.ts";
 import { encoded } from "./encoded_key.ts";
 import type { PageBatch } from "./page_file.ts";
@@ -15,11 +15,11 @@ import { isPut } from "./version.ts";
 
 export class SegmentWriter {
   readonly #batch: PageBatch;
-  readonly #stemRule: StemRule;
+  readonly #prefixExtractor: PrefixExtractor;
   readonly #builder = new PageBuilder();
   readonly #leaves: FencedChild[] = [];
   readonly #keyHashes: number[] = [];
-  readonly #stemHashes: number[] = [];
+  readonly #prefixHashes: number[] = [];
   /** The fence and the summary of the leaf in `#builder`. */
   #fence: Key;
   #summary = { revision: 0, effectiveItems: 0, addedKeys: 0 };
@@ -28,11 +28,14 @@ export class SegmentWriter {
   /** `fence` must sort after all earlier keys of the run, and not after the segment's first key. */
   constructor(
     batch: PageBatch,
-    { fence, stemRule }: { fence: Key; stemRule: StemRule },
+    { fence, prefixExtractor }: {
+      fence: Key;
+      prefixExtractor: PrefixExtractor;
+    },
   ) {
     this.#batch = batch;
     this.#fence = fence;
-    this.#stemRule = stemRule;
+    this.#prefixExtractor = prefixExtractor;
   }
 
   /** Adds the item of the next key. */
@@ -64,16 +67,16 @@ export class SegmentWriter {
     this.#endLeaf();
     const segment = writeBranch(this.#batch, this.#leaves);
     this.#batch.add(filterOf(this.#keyHashes));
-    this.#batch.add(filterOf(this.#stemHashes));
+    this.#batch.add(filterOf(this.#prefixHashes));
     return segment;
   }
 
   #addToFilters(key: Key): void {
     this.#keyHashes.push(encoded(key).hash);
-    const stemBytes = this.#stemRule(key);
-    if (stemBytes === 0) return;
-    const hash = encoded(key).hashOfFirst(stemBytes);
-    if (hash !== this.#stemHashes.at(-1)) this.#stemHashes.push(hash);
+    const prefixBytes = this.#prefixExtractor(key);
+    if (prefixBytes === 0) return;
+    const hash = encoded(key).hashOfFirst(prefixBytes);
+    if (hash !== this.#prefixHashes.at(-1)) this.#prefixHashes.push(hash);
   }
 
   #endLeaf(): void {

@@ -180,8 +180,8 @@ export class TreeReader {
     selection: Selection,
   ): LayerWalk[] {
     const { reverse, changedFrom, withPresent } = selection;
-    const stemHash = this.layers.length > 1
-      ? this.#stemHashOf({ start, end })
+    const prefixHash = this.layers.length > 1
+      ? this.#prefixHashOf({ start, end })
       : null;
     const whole = {
       start,
@@ -200,18 +200,18 @@ export class TreeReader {
         ? whole
         : { ...whole, start: first };
       if (walk !== whole && first >= end) continue;
-      if (stemHash === null || layer.mayHaveStem(walk, stemHash)) {
+      if (prefixHash === null || layer.mayHavePrefix(walk, prefixHash)) {
         walks.push({ layer, items: layer.walk(walk) });
       }
     }
     return walks;
   }
 
-  #stemHashOf({ start, end }: Span): number | null {
-    const stemBytes = this.context.stemRule(start);
-    const hasOneStem = stemBytes > 0 &&
-      end <= prefixEnd(start.slice(0, stemBytes));
-    return hasOneStem ? encoded(start).hashOfFirst(stemBytes) : null;
+  #prefixHashOf({ start, end }: Span): number | null {
+    const prefixBytes = this.context.prefixExtractor(start);
+    const hasOnePrefix = prefixBytes > 0 &&
+      end <= prefixEnd(start.slice(0, prefixBytes));
+    return hasOnePrefix ? encoded(start).hashOfFirst(prefixBytes) : null;
   }
 
   /**

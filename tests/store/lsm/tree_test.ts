@@ -35,8 +35,11 @@ class Pair {
     this.rows.share.release();
     const save = () => ({ lastId: file.lastId, state: this.tree.save() });
     const file: PageFile = new PageFile(this.rows, { lastId, save });
-    const stemRule = (key: Key) => key.indexOf("/") + 1;
-    this.tree = new Tree({ file, horizon: this.horizon, stemRule }, state);
+    const prefixExtractor = (key: Key) => key.indexOf("/") + 1;
+    this.tree = new Tree(
+      { file, horizon: this.horizon, prefixExtractor },
+      state,
+    );
     allSteps(this.tree.replay());
   }
 
@@ -284,7 +287,7 @@ Deno.test("tree: costs hardly grow with the keys, even if only the writes merge"
     };
     assertLess(pair.coldReads(() => pair.visited(ALL, lastChanges)), fewPages);
   });
-  await t.step("absent keys and stems", () => {
+  await t.step("absent keys and prefixes", () => {
     const search = () => {
       for (let at = 100_000; at < 100_000 + count; at += 300) {
         pair.tree.reader.at(`${at}/absent`);
