@@ -42,7 +42,7 @@ export interface Item {
   list(): VersionList;
 }
 
-/** Describes some items, so that counts and walks needn't read them. */
+/** Describes some items, so that counts and iterators needn't read them. */
 export interface Summary {
   /** The number of keys that the items add, less the number that they remove. */
   readonly addedKeys: number;
@@ -56,15 +56,17 @@ export interface Summary {
 }
 
 /** Selects items of a layer. */
-export interface Walk extends Span {
+export interface IteratorOptions extends Span {
   readonly reverse: boolean;
   /** Selects the items with a version at this revision or later. */
   readonly changedFrom: number;
   /** Also selects all effective items: see {@linkcode Summary.effectiveItems}. */
   readonly withPresent: boolean;
-  /** False for a walk that reads each page once, and would push useful pages out of the cache. */
+  /**
+   * False for an iterator that reads each page once, and would push useful pages out of the cache.
+   */
   readonly fillsCache: boolean;
-  /** Tells which deleted keys a merge would drop. Null in the walk of a merge. */
+  /** Tells which deleted keys a merge would drop. Null in the iterator of a merge. */
   readonly horizon: Horizon | null;
 }
 
@@ -84,8 +86,8 @@ export interface Layer {
   mayHavePrefix(span: Span, prefixHash: number): boolean;
   /** The {@linkcode Summary.addedKeys} of the items in a span, which must not be empty. */
   count(span: Span): number;
-  /** The layer must not change during the walk. */
-  walk(walk: Walk): Iterator<Item, undefined> & Iterable<Item>;
+  /** The layer must not change during the iteration. */
+  iterate(options: IteratorOptions): Iterator<Item, undefined> & Iterable<Item>;
   /** Makes a binary search, in which `test` gets the layer's last key that passes, among others. */
   bisect(test: KeyTest): void;
 }
@@ -102,10 +104,13 @@ export function isEffective(flags: number): boolean {
   return (flags & (EXISTS | EXISTED)) !== 0;
 }
 
-/** True if a walk selects at least one of the items of a summary. */
-export function selectsAny(walk: Walk, summary: Summary): boolean {
-  return summary.revision >= walk.changedFrom ||
-    walk.withPresent && summary.effectiveItems > 0;
+/** True if an iterator selects at least one of the items of a summary. */
+export function selectsAny(
+  options: IteratorOptions,
+  summary: Summary,
+): boolean {
+  return summary.revision >= options.changedFrom ||
+    options.withPresent && summary.effectiveItems > 0;
 }
 
 /** The first index below `length` that fails a test which only the first indexes pass. */

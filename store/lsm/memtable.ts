@@ -17,12 +17,12 @@ import {
   firstFailing,
   isEffective,
   type Item,
+  type IteratorOptions,
   type KeyTest,
   type Layer,
   selectsAny,
   type Span,
   type Summary,
-  type Walk,
 } from "./layer.ts";
 import { type Version, weightOf } from "./version.ts";
 
@@ -117,18 +117,21 @@ export class Memtable implements Layer {
     return count;
   }
 
-  *walk(walk: Walk): Generator<Item, undefined> {
-    const start = this.#placeOf(walk.start);
-    const end = this.#placeOfEnd(walk.end, start);
+  *iterate(options: IteratorOptions): Generator<Item, undefined> {
+    const start = this.#placeOf(options.start);
+    const end = this.#placeOfEnd(options.end, start);
     for (let passed = 0; passed <= end.bucket - start.bucket; passed++) {
-      const index = walk.reverse ? end.bucket - passed : start.bucket + passed;
+      const index = options.reverse
+        ? end.bucket - passed
+        : start.bucket + passed;
       const bucket = this.#buckets[index]!;
-      if (!selectsAny(walk, bucket)) continue;
+      if (!selectsAny(options, bucket)) continue;
       const first = index === start.bucket ? start.at : 0;
       const last = (index === end.bucket ? end.at : bucket.size) - 1;
       for (let done = 0; done <= last - first; done++) {
-        const item = bucket.items[walk.reverse ? last - done : first + done]!;
-        if (this.#isSelected(item, walk)) {
+        const item = bucket
+          .items[options.reverse ? last - done : first + done]!;
+        if (this.#isSelected(item, options)) {
           yield new ArenaItem(this.#arena, item);
         }
       }
@@ -143,7 +146,10 @@ export class Memtable implements Layer {
     countPassing(items, size);
   }
 
-  #isSelected(item: number, { withPresent, changedFrom }: Walk): boolean {
+  #isSelected(
+    item: number,
+    { withPresent, changedFrom }: IteratorOptions,
+  ): boolean {
     const arena = this.#arena;
     if (withPresent && isEffective(arena.flagsOf(item))) return true;
     return changedFrom < Infinity &&

@@ -20,7 +20,7 @@ import { type Key, NO_END } from "../range.ts";
 import type { PrefixExtractor } from "./bloom_filter.ts";
 import type { Memtable } from "./memtable.ts";
 import { MergedItem } from "./merged_item.ts";
-import { MergedWalk } from "./merged_walk.ts";
+import { MergingIterator } from "./merging_iterator.ts";
 import { PageBatch, type PageFile } from "./page_file.ts";
 import { Run } from "./run.ts";
 import { SegmentWriter } from "./segment_writer.ts";
@@ -87,14 +87,14 @@ export class Merge {
     const progress = {
       batch,
       writer,
-      walk: this.#walk(),
+      iterator: this.#iterate(),
       lastKey: "",
       consumed: 0,
       kept: 0,
     };
     while (this.#step(progress)) yield;
 
-    const { walk: { item: next }, lastKey, consumed, kept } = progress;
+    const { iterator: { item: next }, lastKey, consumed, kept } = progress;
     const end = next === null ? NO_END : separator(lastKey, next.key);
     const segment = writer.finish();
     if (segment !== null) {
@@ -117,8 +117,8 @@ export class Merge {
     return consumed - kept;
   }
 
-  #walk(): MergedWalk {
-    const walk = {
+  #iterate(): MergingIterator {
+    const options = {
       start: this.boundary,
       end: NO_END,
       reverse: false,
@@ -127,16 +127,16 @@ export class Merge {
       fillsCache: false,
       horizon: null,
     };
-    const walks = this.inputs.map((layer) => ({
+    const iterators = this.inputs.map((layer) => ({
       layer,
-      items: layer.walk(walk),
+      items: layer.iterate(options),
     }));
-    return new MergedWalk(walks, walk);
+    return new MergingIterator(iterators, options);
   }
 
   /** Adds some keys to the segment. Returns false if the segment is complete. */
   #step(progress: SegmentProgress): boolean {
-    const { batch, writer, walk } = progress;
+    const { batch, writer, iterator } = progress;
     const { leafBytes, fanout } = batch.file.sizes;
     const segmentBytes = fanout * leafBytes;
     const stepEnd = progress.consumed + STEP_LEAVES * leafBytes;
@@ -146,9 +146,9 @@ export class Merge {
       const isFull = batch.bytes >= segmentBytes ||
         progress.consumed >= CONSUMED_SEGMENTS_MAX * segmentBytes;
       if (isFull && progress.consumed >= consumedMin) return false;
-      if (walk.item === null) return false;
-      const items = [walk.item];
-      while (walk.advance()) items.push(walk.item);
+      if (iterator.item === null) return false;
+      const items = [iterator.item];
+      while (iterator.advance()) items.push(iterator.item);
       const merged = new MergedItem(items, batch, this.#context.horizon);
       if (merged.keptCount > 0) writer.add(merged);
       progress.lastKey = items[0]!.key;
@@ -166,7 +166,7 @@ export class Merge {
 interface SegmentProgress {
   readonly batch: PageBatch;
   readonly writer: SegmentWriter;
-  readonly walk: MergedWalk;
+  readonly iterator: MergingIterator;
   lastKey: Key;
   /** The weights of the versions that the merge has read for the segment, and has kept. */
   consumed: number;

@@ -25,11 +25,11 @@ import { encoded } from "./encoded_key.ts";
 import {
   firstFailing,
   type Item,
+  type IteratorOptions,
   type KeyTest,
   type Layer,
   selectsAny,
   type Span,
-  type Walk,
 } from "./layer.ts";
 import type { PageBatch, PageFile } from "./page_file.ts";
 import { SortedPage } from "./sorted_page.ts";
@@ -97,18 +97,18 @@ export class Run implements Layer {
     return this.#count(this.root, span);
   }
 
-  *walk(walk: Walk): Generator<Item, undefined> {
-    if (!selectsAny(walk, this.root)) return;
-    const isPast = walk.withPresent && this.#mayShrinkAt(walk.horizon);
-    for (const { page } of this.#leaves(this.root, walk)) {
+  *iterate(options: IteratorOptions): Generator<Item, undefined> {
+    if (!selectsAny(options, this.root)) return;
+    const isPast = options.withPresent && this.#mayShrinkAt(options.horizon);
+    for (const { page } of this.#leaves(this.root, options)) {
       const leaf = new SortedPage(
-        this.#file.read(page, walk.fillsCache ? "leaf" : "once"),
+        this.#file.read(page, options.fillsCache ? "leaf" : "once"),
       );
-      const first = leaf.countBefore(walk.start);
-      const last = leaf.countBefore(walk.end) - 1;
+      const first = leaf.countBefore(options.start);
+      const last = leaf.countBefore(options.end) - 1;
       for (let done = 0; done <= last - first; done++) {
-        const at = walk.reverse ? last - done : first + done;
-        if (isSelected(leaf.valueAt(at), walk)) {
+        const at = options.reverse ? last - done : first + done;
+        if (isSelected(leaf.valueAt(at), options)) {
           yield new StoredItem(this.#file, leaf.keyAt(at), leaf.valueAt(at));
         } else if (isPast) this.skippedWeight += UNSELECTED_WEIGHT;
       }
@@ -173,17 +173,17 @@ export class Run implements Layer {
       !mayContain(this.#file.read(page + filterOffset, "inner"), hash);
   }
 
-  *#leaves(node: Child, walk: Walk): Generator<Child> {
+  *#leaves(node: Child, options: IteratorOptions): Generator<Child> {
     const branch = this.#open(node);
-    const first = branch.lastUpTo(walk.start);
-    const last = branch.countBefore(walk.end) - 1;
+    const first = branch.lastUpTo(options.start);
+    const last = branch.countBefore(options.end) - 1;
     for (let done = 0; done <= last - first; done++) {
       const child = readChild(
-        branch.valueAt(walk.reverse ? last - done : first + done),
+        branch.valueAt(options.reverse ? last - done : first + done),
       );
-      if (!selectsAny(walk, child)) continue;
+      if (!selectsAny(options, child)) continue;
       if (child.height === 0) yield child;
-      else yield* this.#leaves(child, walk);
+      else yield* this.#leaves(child, options);
     }
   }
 

@@ -14,8 +14,8 @@ import {
   EXISTS,
   isEffective,
   type Item,
+  type IteratorOptions,
   type VersionList,
-  type Walk,
 } from "./layer.ts";
 import type { PageBatch, PageFile } from "./page_file.ts";
 import { isPut, readVersion, type Version, writeVersion } from "./version.ts";
@@ -57,11 +57,14 @@ export function readAddedKeys(item: ByteReader): number {
   return addedKeysOf(item.varint());
 }
 
-/** True if a walk selects an item, without decoding the item. */
-export function isSelected(item: ByteReader, walk: Walk): boolean {
+/** True if an iterator selects an item, without decoding the item. */
+export function isSelected(
+  item: ByteReader,
+  options: IteratorOptions,
+): boolean {
   const flags = item.varint();
-  return walk.withPresent && isEffective(flags) ||
-    item.varint() >= walk.changedFrom;
+  return options.withPresent && isEffective(flags) ||
+    item.varint() >= options.changedFrom;
 }
 
 export function writeChunk(

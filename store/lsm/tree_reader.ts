@@ -11,9 +11,9 @@ import type { StepTimer } from "../../base/step_timer.ts";
 import { slotsOf } from "../key_slots.ts";
 import { type Key, keyAfter } from "../range.ts";
 import { encoded } from "./encoded_key.ts";
-import type { Layer, Span, Walk } from "./layer.ts";
+import type { IteratorOptions, Layer, Span } from "./layer.ts";
 import type { MergeContext } from "./merge.ts";
-import { type LayerWalk, MergedWalk } from "./merged_walk.ts";
+import { type LayerIterator, MergingIterator } from "./merging_iterator.ts";
 import { Run } from "./run.ts";
 import { isPut, type Version, weightOf } from "./version.ts";
 
@@ -24,7 +24,10 @@ export interface OpenLayer {
 }
 
 /** Selects the keys that exist now, or the keys that have changed from a revision on, or both. */
-export type Selection = Pick<Walk, "reverse" | "changedFrom" | "withPresent">;
+export type Selection = Pick<
+  IteratorOptions,
+  "reverse" | "changedFrom" | "withPresent"
+>;
 
 /** Selects the keys that exist now, in ascending order. */
 export const PRESENT: Selection = {
@@ -99,7 +102,7 @@ export class TreeReader {
   /** Counts the keys that existed at a revision. It visits each item that has changed since. */
   countAt(span: Span, revision: number): number {
     let count = this.count(span);
-    for (const { items } of this.#walks(span, changedAfter(revision))) {
+    for (const { items } of this.#iterators(span, changedAfter(revision))) {
       for (const item of items) {
         const version = item.at(revision);
         const existedThen = version === null ? item.existed : isPut(version);
@@ -175,10 +178,10 @@ export class TreeReader {
     return this.context.file.rows.timer;
   }
 
-  #walks(
+  #iterators(
     { start, end }: Span,
     selection: Selection,
-  ): LayerWalk[] {
+  ): LayerIterator[] {
     const { reverse, changedFrom, withPresent } = selection;
     const prefixHash = this.layers.length > 1
       ? this.#prefixHashOf({ start, end })
@@ -192,19 +195,19 @@ export class TreeReader {
       fillsCache: true,
       horizon: this.context.horizon,
     };
-    const walks: LayerWalk[] = [];
-    if (start >= end) return walks;
+    const iterators: LayerIterator[] = [];
+    if (start >= end) return iterators;
     this.#timer.add(this.layers.length * ESTIMATED_MS.search);
     for (const { layer, start: first } of this.layers) {
-      const walk = first === "" || first <= start
+      const options = first === "" || first <= start
         ? whole
         : { ...whole, start: first };
-      if (walk !== whole && first >= end) continue;
-      if (prefixHash === null || layer.mayHavePrefix(walk, prefixHash)) {
-        walks.push({ layer, items: layer.walk(walk) });
+      if (options !== whole && first >= end) continue;
+      if (prefixHash === null || layer.mayHavePrefix(options, prefixHash)) {
+        iterators.push({ layer, items: layer.iterate(options) });
       }
     }
-    return walks;
+    return iterators;
   }
 
   #prefixHashOf({ start, end }: Span): number | null {
@@ -224,20 +227,23 @@ export class TreeReader {
     selection: Selection,
     visit: Visitor,
   ): Span | null {
-    const walk = new MergedWalk(this.#walks(span, selection), selection);
+    const iterator = new MergingIterator(
+      this.#iterators(span, selection),
+      selection,
+    );
     let skipped = 0;
-    for (let item = walk.item; item !== null; item = walk.item) {
+    for (let item = iterator.item; item !== null; item = iterator.item) {
       const { newest } = item;
       if (item.exists || newest.modRevision >= selection.changedFrom) {
         if (!visit(newest)) return null;
         skipped = 0;
-        walk.skipKey();
+        iterator.skipKey();
       } else if (skipped >= this.context.file.sizes.skippedKeysMax) {
         return restFrom(span, item.key, selection);
       } else {
         skipped += Math.min(slotsOf(item), SKIPPED_SLOTS_MAX);
         this.#timer.add(ESTIMATED_MS.skip);
-        walk.skipKey().skippedWeight += weightOf(item.key.length);
+        iterator.skipKey().skippedWeight += weightOf(item.key.length);
       }
     }
     return null;
@@ -246,8 +252,8 @@ export class TreeReader {
   /** Cuts the keys that aren't selected off the beginning of a span. Null if no key is left. */
   #fromFirstSelected(span: Span, selection: Selection): Span | null {
     const { reverse } = selection;
-    const changed = this.#walks(span, { ...selection, withPresent: false });
-    const firstChanged = new MergedWalk(changed, selection).item?.key;
+    const changed = this.#iterators(span, { ...selection, withPresent: false });
+    const firstChanged = new MergingIterator(changed, selection).item?.key;
     const count = this.count(span);
     const firstExisting = count === 0
       ? undefined

@@ -1,5 +1,5 @@
 /**
- * Walks through several layers at once, key by key.
+ * Iterates over several layers at once, key by key.
  *
  * @module
  */
@@ -8,33 +8,35 @@ import type { Key } from "../range.ts";
 import type { Item, Layer } from "./layer.ts";
 
 /** The selected items of one layer. */
-export interface LayerWalk {
+export interface LayerIterator {
   readonly layer: Layer;
-  readonly items: ReturnType<Layer["walk"]>;
+  readonly items: ReturnType<Layer["iterate"]>;
 }
 
 /** The next item of one layer, and the items after it. */
 interface Head {
   key: Key;
   item: Item;
-  readonly rest: LayerWalk;
+  readonly rest: LayerIterator;
   /** 0 for the newest layer. */
   readonly age: number;
 }
 
-export class MergedWalk {
+export class MergingIterator {
   /** In the order in which their items come. A tree has too few layers for a heap to be faster. */
   readonly #heads: Head[] = [];
   readonly #reverse: boolean;
 
-  /** `walks` has a walk of each layer, the newest layer first, all in the same direction. */
+  /**
+   * `iterators` has an iterator of each layer, the newest layer first, all in the same direction.
+   */
   constructor(
-    walks: readonly LayerWalk[],
+    iterators: readonly LayerIterator[],
     { reverse }: { reverse: boolean },
   ) {
     this.#reverse = reverse;
-    for (let age = 0; age < walks.length; age++) {
-      const rest = walks[age]!;
+    for (let age = 0; age < iterators.length; age++) {
+      const rest = iterators[age]!;
       const item = rest.items.next().value;
       if (item === undefined) continue;
       this.#heads.unshift({ key: item.key, item, rest, age });
