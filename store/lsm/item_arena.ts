@@ -179,6 +179,6 @@ export class ArenaItem implements Item {
     for (; older !== 0; older = arena.previousOf(older)) {
       versions.push(arena.read(older, this.key));
     }
-    return { versions, chunks: [] };
+    return { versions, overflows: [] };
   }
 }

@@ -15,16 +15,19 @@ export interface Span {
 }
 
 /** A page with consecutive versions of one key, the newest first. */
-export interface Chunk {
+export interface OverflowPage {
   readonly page: number;
   readonly count: number;
   readonly oldestRevision: number;
 }
 
-/** The versions of one key, the newest first: some in memory, and then the older ones in chunks. */
+/**
+ * The versions of one key, the newest first: some in memory, and then the older ones in overflow
+ * pages.
+ */
 export interface VersionList {
   readonly versions: readonly Version[];
-  readonly chunks: readonly Chunk[];
+  readonly overflows: readonly OverflowPage[];
 }
 
 /** The versions of one key in one layer. */

@@ -14,7 +14,7 @@ export interface TreeSizes {
   readonly leafBytes: number;
   /** The number of children of a branch, and so of leaves in a segment. */
   readonly fanout: number;
-  /** An item with more versions moves the older versions into chunks. */
+  /** An item with more versions moves the older versions into overflow pages. */
   readonly inlineVersionsMax: number;
   /** After this many deleted keys in a row, a visit searches for the next key by counts. */
   readonly skippedKeysMax: number;

@@ -1,46 +1,49 @@
 /**
  * Joins the items that several layers have for one key, and drops the versions that nobody can read
- * any more. Chunks that lose no version are taken over without being read.
+ * any more. Overflow pages that lose no version are taken over without being read.
  *
  * @module
  */
 
 import type { Key } from "../range.ts";
-import type { Chunk, Item } from "./layer.ts";
+import type { Item, OverflowPage } from "./layer.ts";
 import type { PageBatch } from "./page_file.ts";
-import { type NewItem, readChunk, writeChunk } from "./stored_item.ts";
+import { type NewItem, readOverflow, writeOverflow } from "./stored_item.ts";
 import { type Horizon, isForgottenDelete, type Version } from "./version.ts";
 
-/** A chunk has up to this many times the versions that an item keeps inline. */
-const CHUNK_FACTOR = 8;
+/** An overflow page has up to this many times the versions that an item keeps inline. */
+const OVERFLOW_FACTOR = 8;
 
 export class MergedItem implements NewItem {
   readonly existed: boolean;
   /** Empty if nothing is left of the key. */
   readonly versions: Version[] = [];
-  readonly chunks: Chunk[] = [];
+  readonly overflows: OverflowPage[] = [];
   /** The numbers of versions in the joined items, and in the result. */
   inputCount = 0;
   keptCount = 0;
   readonly #batch: PageBatch;
   readonly #horizon: Horizon;
-  /** Kept versions that will form the next chunk. */
+  /** Kept versions that will form the next overflow page. */
   readonly #pending: Version[] = [];
   /** True once the version that was current at the horizon has come. All later ones are dropped. */
   #isComplete = false;
 
-  /** `items` begins with the newest layer. `batch` gets the chunks that are written and freed. */
+  /**
+   * `items` begins with the newest layer. `batch` gets the overflow pages that are written and
+   * freed.
+   */
   constructor(items: readonly Item[], batch: PageBatch, horizon: Horizon) {
     this.existed = items[items.length - 1]!.existed;
     this.#batch = batch;
     this.#horizon = horizon;
     for (const item of items) {
-      const { versions, chunks } = item.list();
+      const { versions, overflows } = item.list();
       this.inputCount += versions.length;
       for (const version of versions) this.#addVersion(version);
-      for (const chunk of chunks) this.#addChunk(chunk, item.key);
+      for (const overflow of overflows) this.#addOverflow(overflow, item.key);
     }
-    this.#endChunk();
+    this.#endOverflow();
   }
 
   #addVersion(version: Version): void {
@@ -50,32 +53,34 @@ export class MergedItem implements NewItem {
     if (!this.existed && isForgottenDelete(version, this.#horizon)) return;
     this.keptCount++;
     const { inlineVersionsMax } = this.#batch.file.sizes;
-    if (this.versions.length < inlineVersionsMax && this.chunks.length === 0) {
+    if (
+      this.versions.length < inlineVersionsMax && this.overflows.length === 0
+    ) {
       this.versions.push(version);
     } else if (
-      this.#pending.push(version) === CHUNK_FACTOR * inlineVersionsMax
+      this.#pending.push(version) === OVERFLOW_FACTOR * inlineVersionsMax
     ) {
-      this.#endChunk();
+      this.#endOverflow();
     }
   }
 
-  #addChunk(chunk: Chunk, key: Key): void {
-    this.inputCount += chunk.count;
-    if (chunk.oldestRevision > this.#horizon.revision) {
-      this.#endChunk();
-      this.chunks.push(chunk);
-      this.keptCount += chunk.count;
+  #addOverflow(overflow: OverflowPage, key: Key): void {
+    this.inputCount += overflow.count;
+    if (overflow.oldestRevision > this.#horizon.revision) {
+      this.#endOverflow();
+      this.overflows.push(overflow);
+      this.keptCount += overflow.count;
       return;
     }
-    this.#batch.remove(chunk.page);
+    this.#batch.remove(overflow.page);
     if (this.#isComplete) return;
-    for (const version of readChunk(this.#batch.file, chunk, key)) {
+    for (const version of readOverflow(this.#batch.file, overflow, key)) {
       this.#addVersion(version);
     }
   }
 
-  #endChunk(): void {
+  #endOverflow(): void {
     if (this.#pending.length === 0) return;
-    this.chunks.push(writeChunk(this.#batch, this.#pending.splice(0)));
+    this.overflows.push(writeOverflow(this.#batch, this.#pending.splice(0)));
   }
 }

@@ -143,7 +143,7 @@ export class Run implements Layer {
   /**
    * Frees the pages that have only keys before `consumed.end`. An earlier call must have done that
    * up to `consumed.start`. Branches keep their references to the freed pages, so nothing before
-   * `consumed.end` may be read afterwards. Chunks stay, because the merge takes them over.
+   * `consumed.end` may be read afterwards. Overflow pages stay, because the merge takes them over.
    */
   free(consumed: Span, batch: PageBatch): void {
     const freeBelow = (node: Child, nodeEnd: Key) => {

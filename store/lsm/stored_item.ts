@@ -1,6 +1,7 @@
 /**
  * An item (`layer.ts`) in a leaf of a run. It begins with its flags and its newest version. An item
- * with a history goes on with its other versions, and then with the references to its chunks.
+ * with a history goes on with its other versions, and then with the references to its overflow
+ * pages.
  *
  * @module
  */
@@ -9,12 +10,12 @@ import type { Key } from "../range.ts";
 import { ByteReader, ByteWriter } from "./buffers.ts";
 import {
   addedKeysOf,
-  type Chunk,
   EXISTED,
   EXISTS,
   isEffective,
   type Item,
   type IteratorOptions,
+  type OverflowPage,
   type VersionList,
 } from "./layer.ts";
 import type { PageBatch, PageFile } from "./page_file.ts";
@@ -30,10 +31,10 @@ export interface NewItem extends VersionList {
 
 export function writeItem(
   writer: ByteWriter,
-  { existed, versions, chunks }: NewItem,
+  { existed, versions, overflows }: NewItem,
 ): void {
   const newest = versions[0]!;
-  const hasHistory = versions.length + chunks.length > 1;
+  const hasHistory = versions.length + overflows.length > 1;
   writer.varint(
     (isPut(newest) ? EXISTS : 0) | (existed ? EXISTED : 0) |
       (hasHistory ? HAS_HISTORY : 0),
@@ -44,8 +45,8 @@ export function writeItem(
   for (let at = 1; at < versions.length; at++) {
     writeVersion(writer, versions[at]!);
   }
-  writer.varint(chunks.length);
-  for (const { page, count, oldestRevision } of chunks) {
+  writer.varint(overflows.length);
+  for (const { page, count, oldestRevision } of overflows) {
     writer.varint(page);
     writer.varint(count);
     writer.varint(oldestRevision);
@@ -67,10 +68,10 @@ export function isSelected(
     item.varint() >= options.changedFrom;
 }
 
-export function writeChunk(
+export function writeOverflow(
   batch: PageBatch,
   versions: readonly Version[],
-): Chunk {
+): OverflowPage {
   const writer = new ByteWriter();
   for (const version of versions) writeVersion(writer, version);
   return {
@@ -80,9 +81,9 @@ export function writeChunk(
   };
 }
 
-export function readChunk(
+export function readOverflow(
   file: PageFile,
-  { page }: Chunk,
+  { page }: OverflowPage,
   key: Key,
 ): Version[] {
   const reader = new ByteReader(file.read(page, "leaf"));
@@ -113,26 +114,28 @@ export class StoredItem implements Item {
   at(revision: number): Version | null {
     if (this.newest.modRevision <= revision) return this.newest;
     const isOldEnough = ({ modRevision }: Version) => modRevision <= revision;
-    const { versions, chunks } = this.list();
+    const { versions, overflows } = this.list();
     const inline = versions.find(isOldEnough);
     if (inline !== undefined) return inline;
-    const chunk = chunks.find(({ oldestRevision }) =>
+    const overflow = overflows.find(({ oldestRevision }) =>
       oldestRevision <= revision
     );
-    return chunk
-      ? readChunk(this.#file, chunk, this.key).find(isOldEnough)!
+    return overflow
+      ? readOverflow(this.#file, overflow, this.key).find(isOldEnough)!
       : null;
   }
 
   *since(revision: number): Iterable<Version> {
     const isNewEnough = ({ modRevision }: Version) => modRevision >= revision;
     if (!isNewEnough(this.newest)) return;
-    const { versions, chunks } = this.list();
-    for (let at = chunks.length - 1; at >= 0; at--) {
-      const nextRevision = chunks[at - 1]?.oldestRevision ??
+    const { versions, overflows } = this.list();
+    for (let at = overflows.length - 1; at >= 0; at--) {
+      const nextRevision = overflows[at - 1]?.oldestRevision ??
         versions.at(-1)!.modRevision;
       if (nextRevision <= revision) continue;
-      yield* readChunk(this.#file, chunks[at]!, this.key).filter(isNewEnough)
+      yield* readOverflow(this.#file, overflows[at]!, this.key).filter(
+        isNewEnough,
+      )
         .reverse();
     }
     yield* versions.filter(isNewEnough).reverse();
@@ -140,19 +143,19 @@ export class StoredItem implements Item {
 
   list(): VersionList {
     const versions = [this.newest];
-    const chunks: Chunk[] = [];
-    if (this.#history === null) return { versions, chunks };
+    const overflows: OverflowPage[] = [];
+    if (this.#history === null) return { versions, overflows };
     const reader = new ByteReader(this.#history.data, this.#history.at);
     for (const count = reader.varint(); versions.length < count;) {
       versions.push(readVersion(reader, this.key));
     }
-    for (const count = reader.varint(); chunks.length < count;) {
-      chunks.push({
+    for (const count = reader.varint(); overflows.length < count;) {
+      overflows.push({
         page: reader.varint(),
         count: reader.varint(),
         oldestRevision: reader.varint(),
       });
     }
-    return { versions, chunks };
+    return { versions, overflows };
   }
 }

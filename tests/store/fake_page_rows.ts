@@ -10,7 +10,9 @@ import { StepTimer } from "../../base/step_timer.ts";
 import { IndexMemory, MemoryShare } from "../../store/lsm/memory.ts";
 import type { PageRows } from "../../store/lsm/page_file.ts";
 
-/** A budget with which a few dozen writes cause merges, chunks, high trees and cache misses. */
+/**
+ * A budget with which a few dozen writes cause merges, overflow pages, high trees and cache misses.
+ */
 export function tinyMemory(bytesMax = 6000): IndexMemory {
   return new IndexMemory(bytesMax, {
     leafBytes: 64,
