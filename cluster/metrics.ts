@@ -430,7 +430,7 @@ function writeStore(
   mayCount: boolean,
 ): void {
   const { sessions, keys, leases } = main.counts;
-  const { layers, unmergedWeight } = memory.keyIndexes.figures;
+  const { layers, unmergedBytes } = memory.keyIndexes.figures;
   const watchers = [main, ...others]
     .reduce((sum, { counts }) => sum + counts.watchers, 0);
   text.add({
@@ -452,7 +452,7 @@ function writeStore(
     ],
     dkv_key_index_merge_debt_bytes: [
       "About how much the running merges of all key indexes have yet to read, before compression.",
-      unmergedWeight,
+      unmergedBytes,
     ],
     dkv_key_index_merged_bytes_total: [
       "The size of the pages that merges of key indexes have written.",

@@ -13,7 +13,7 @@ import type { Mutable } from "../base/protobuf.ts";
 import type { StepTimer } from "../base/step_timer.ts";
 import type { KeyIndex } from "./key_index/key_index.ts";
 import { changedAfter } from "./lsm/tree_reader.ts";
-import { weightOf } from "./lsm/version.ts";
+import { logicalBytesOf } from "./lsm/version.ts";
 import { isWithin, type Key, type KeyRange } from "./range.ts";
 import type { Rows, VersionMeta } from "./rows.ts";
 
@@ -122,7 +122,7 @@ function changedKeys(
   let areFew = true;
   index.visit(range, changedAfter(revision - 1), ({ key }) => {
     keys.push(key);
-    weight += weightOf(key.length);
+    weight += logicalBytesOf(key.length);
     areFew = weight <= KEYS_WEIGHT_MAX &&
       (keys.length <= KEYS_MIN || !timer.isUp);
     return areFew;

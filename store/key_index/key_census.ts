@@ -8,7 +8,7 @@
 
 import type { StepTimer } from "../../base/step_timer.ts";
 import type { IndexCounts } from "../../proto/generated/kvstore.ts";
-import { weightOf } from "../lsm/version.ts";
+import { logicalBytesOf } from "../lsm/version.ts";
 import { type Key, type KeyRange, NO_END } from "../range.ts";
 import { KeySampler, type RankedKeys } from "./key_sampler.ts";
 
@@ -130,7 +130,7 @@ export class KeyCensus {
       search.next = key;
       const weightMax = this.#index.timer.isUp ? STEP_WEIGHT_MIN : STEP_WEIGHT;
       if (weight >= weightMax) return this.#sampleRest(search);
-      weight += weightOf(key.length);
+      weight += logicalBytesOf(key.length);
       this.#tally(key, 1);
     }
     search.next = NO_END;

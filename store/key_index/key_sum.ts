@@ -23,12 +23,14 @@ import { changedAfter, PRESENT, type TreeReader } from "../lsm/tree_reader.ts";
 import {
   bareVersion,
   hashOfVersion,
+  logicalBytesOf,
   type Version,
-  weightOf,
 } from "../lsm/version.ts";
 import { type Key, keyAfter, NO_END } from "../range.ts";
 
-/** A step of a check reads keys of the weight of this many leaves, in about a millisecond. */
+/**
+ * A step of a check reads keys of the logical bytes of this many leaves, in about a millisecond.
+ */
 const STEP_LEAVES = 2;
 /** Selects every key that a layer has, deleted keys included. */
 const EVERY_KEY = { ...changedAfter(-1), reverse: true };
@@ -131,14 +133,14 @@ export class KeySum {
   #lookUpBefore(end: Key): Span | null {
     const { reader } = this.#options;
     const { file } = reader.context;
-    let weightLeft = STEP_LEAVES * file.sizes.leafBytes;
+    let bytesLeft = STEP_LEAVES * file.sizes.leafBytes;
     let span: Span | null = { start: "", end };
     reader.visit(span, EVERY_KEY, (newest) => {
-      if (weightLeft <= 0) span = { start: keyAfter(newest.key), end };
+      if (bytesLeft <= 0) span = { start: keyAfter(newest.key), end };
       else if (!this.#isFound(newest)) span = null;
       else {
-        weightLeft -= weightOf(newest.key.length);
-        if (file.rows.timer.isUp) weightLeft = 0;
+        bytesLeft -= logicalBytesOf(newest.key.length);
+        if (file.rows.timer.isUp) bytesLeft = 0;
         return true;
       }
       return false;

@@ -77,13 +77,13 @@ export interface IteratorOptions extends Span {
 export type KeyTest = (key: Key) => boolean;
 
 export interface Layer {
-  /** The weight of all its versions (`version.ts`). */
-  readonly weight: number;
+  /** The logical bytes of all its versions (`version.ts`). */
+  readonly logicalBytes: number;
   /**
-   * The weight of the deleted keys that reads have passed, and wouldn't after a merge of this layer
-   * with the newer layers. It isn't stored.
+   * The logical bytes of the deleted keys that reads have passed, and wouldn't after a merge of
+   * this layer with the newer layers. It isn't stored.
    */
-  skippedWeight: number;
+  skippedBytes: number;
   find(key: Key): Item | null;
   /** False if the layer has no key in a span whose keys share a prefix (`bloom_filter.ts`). */
   mayHavePrefix(span: Span, prefixHash: number): boolean;

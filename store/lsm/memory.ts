@@ -52,8 +52,8 @@ const TIGHT_CACHE_PART = 1 / 8;
 export interface TreeFigures {
   /** The most layers that a read of one tree may have to search. */
   readonly layers: number;
-  /** The weight (`version.ts`) that the running merges have yet to consume. */
-  readonly unmergedWeight: number;
+  /** The logical bytes (`version.ts`) that the running merges have yet to consume. */
+  readonly unmergedBytes: number;
 }
 
 export class IndexMemory {
@@ -118,10 +118,10 @@ export class IndexMemory {
 }
 
 export function joinFigures(parts: Iterable<TreeFigures>): TreeFigures {
-  const all = { layers: 0, unmergedWeight: 0 };
-  for (const { layers, unmergedWeight } of parts) {
+  const all = { layers: 0, unmergedBytes: 0 };
+  for (const { layers, unmergedBytes } of parts) {
     all.layers = Math.max(all.layers, layers);
-    all.unmergedWeight += unmergedWeight;
+    all.unmergedBytes += unmergedBytes;
   }
   return all;
 }

@@ -24,11 +24,11 @@ import {
   type Span,
   type Summary,
 } from "./layer.ts";
-import { type Version, weightOf } from "./version.ts";
+import { logicalBytesOf, type Version } from "./version.ts";
 
 /** A full bucket is divided into two halves. */
 const BUCKET_ITEMS_MAX = 256;
-/** About how much memory an item takes besides the weight of its versions. */
+/** About how much memory an item takes besides the logical bytes of its versions. */
 const ITEM_BYTES = 40;
 
 class Bucket implements Summary {
@@ -60,8 +60,8 @@ interface Place {
 export class Memtable implements Layer {
   /** About how much memory the memtable takes. Its log is smaller. */
   bytes = 0;
-  weight = 0;
-  skippedWeight = 0;
+  logicalBytes = 0;
+  skippedBytes = 0;
   /** The number of versions of the key that has the most. */
   longestHistory = 0;
   readonly #arena = new ItemArena();
@@ -90,8 +90,8 @@ export class Memtable implements Layer {
     );
     bucket.tally(arena.flagsOf(item), 1);
     bucket.revision = version.modRevision;
-    this.bytes += weightOf(key.length);
-    this.weight += weightOf(key.length);
+    this.bytes += logicalBytesOf(key.length);
+    this.logicalBytes += logicalBytesOf(key.length);
   }
 
   find(key: Key): Item | null {

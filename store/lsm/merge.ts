@@ -25,7 +25,7 @@ import { PageBatch, type PageFile } from "./page_file.ts";
 import { Run } from "./run.ts";
 import { SegmentWriter } from "./segment_writer.ts";
 import { separator } from "./sorted_page.ts";
-import { type Horizon, weightOf } from "./version.ts";
+import { type Horizon, logicalBytesOf } from "./version.ts";
 
 /** The file and the rules that all merges of a tree use. */
 export interface MergeContext {
@@ -35,7 +35,7 @@ export interface MergeContext {
   readonly horizon: Horizon;
 }
 
-/** A step consumes the weight of this many leaves, which takes about half a millisecond. */
+/** A step consumes the logical bytes of this many leaves, which takes about half a millisecond. */
 const STEP_LEAVES = 12;
 /**
  * A segment ends early when the merge has consumed this many times its size. Otherwise, a merge
@@ -56,13 +56,16 @@ export class Merge {
   output: Run | null = null;
   /** `NO_END` when the merge is complete. */
   boundary: Key = "";
-  /** The weight that the merge must consume to keep up with the writes; negative if it is ahead. */
+  /**
+   * The logical bytes that the merge must consume to keep up with the writes; negative if it is
+   * ahead.
+   */
   debt = 0;
   readonly #context: MergeContext;
   /** The horizon when this object was created. */
   readonly #firstHorizon: Horizon;
-  /** The weight that this object has dropped. A start forgets it. */
-  #droppedWeight = 0;
+  /** The logical bytes that this object has dropped. A start forgets it. */
+  #droppedBytes = 0;
 
   constructor(inputs: readonly (Run | Memtable)[], context: MergeContext) {
     this.inputs = inputs;
@@ -70,13 +73,16 @@ export class Merge {
     this.#firstHorizon = { ...context.horizon };
   }
 
-  /** About how much weight is left to consume. */
-  get remainingWeight(): number {
-    const all = this.inputs.reduce((sum, { weight }) => sum + weight, 0);
-    return all - (this.output?.weight ?? 0) - this.#droppedWeight;
+  /** About how many logical bytes are left to consume. */
+  get remainingBytes(): number {
+    const all = this.inputs.reduce(
+      (sum, { logicalBytes }) => sum + logicalBytes,
+      0,
+    );
+    return all - (this.output?.logicalBytes ?? 0) - this.#droppedBytes;
   }
 
-  /** Makes the next segment. Returns the weight of the versions that it has dropped. */
+  /** Makes the next segment. Returns the logical bytes of the versions that it has dropped. */
   *writeSegment(): Steps<number> {
     const { file, prefixExtractor } = this.#context;
     const batch = new PageBatch(file);
@@ -101,7 +107,7 @@ export class Merge {
       const root = this.output?.rootWith(segment, batch) ?? segment.child;
       this.output = new Run(file, {
         root,
-        weight: (this.output?.weight ?? 0) + kept,
+        weight: (this.output?.logicalBytes ?? 0) + kept,
       });
       this.output.mergedAt = this.#firstHorizon;
     }
@@ -112,7 +118,7 @@ export class Merge {
     }
     batch.apply();
     this.boundary = end;
-    this.#droppedWeight += consumed - kept;
+    this.#droppedBytes += consumed - kept;
     file.rows.share.memory.mergedBytes += batch.bytes;
     return consumed - kept;
   }
@@ -152,10 +158,10 @@ export class Merge {
       const merged = new MergedItem(items, batch, this.#context.horizon);
       if (merged.keptCount > 0) writer.add(merged);
       progress.lastKey = items[0]!.key;
-      const weight = weightOf(progress.lastKey.length);
-      progress.consumed += merged.inputCount * weight;
-      progress.kept += merged.keptCount * weight;
-      this.debt -= merged.inputCount * weight;
+      const logicalBytes = logicalBytesOf(progress.lastKey.length);
+      progress.consumed += merged.inputCount * logicalBytes;
+      progress.kept += merged.keptCount * logicalBytes;
+      this.debt -= merged.inputCount * logicalBytes;
       if (batch.file.rows.timer.isUp) break;
     }
     return true;
@@ -168,7 +174,7 @@ interface SegmentProgress {
   readonly writer: SegmentWriter;
   readonly iterator: MergingIterator;
   lastKey: Key;
-  /** The weights of the versions that the merge has read for the segment, and has kept. */
+  /** The logical bytes of the versions that the merge has read for the segment, and has kept. */
   consumed: number;
   kept: number;
 }

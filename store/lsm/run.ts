@@ -36,10 +36,10 @@ import { SortedPage } from "./sorted_page.ts";
 import { isSelected, readAddedKeys, StoredItem } from "./stored_item.ts";
 import type { Horizon } from "./version.ts";
 
-/** A run as the manifest describes it. */
+/** A run as the manifest describes it. The names of its fields are part of the file format. */
 export interface RunState {
   readonly root: Child;
-  /** The weight of all its versions (`version.ts`). */
+  /** The logical bytes of all its versions (`version.ts`). */
   readonly weight: number;
 }
 
@@ -48,13 +48,13 @@ const CHILDREN_MIN = 3;
 /** With more children, the fences of a branch take at most the size of this many leaves. */
 const FENCE_LEAVES_MAX = 4;
 
-/** Passing an item without decoding it takes as long as merging this much weight. */
-const UNSELECTED_WEIGHT = 4;
+/** Passing an item without decoding it takes as long as merging this many logical bytes. */
+const UNSELECTED_BYTES = 4;
 
 export class Run implements Layer {
   readonly root: Child;
-  readonly weight: number;
-  skippedWeight = 0;
+  readonly logicalBytes: number;
+  skippedBytes = 0;
   /** The horizon at which the merge that wrote this run began; null after a start. */
   mergedAt: Horizon | null = null;
   readonly #file: PageFile;
@@ -62,11 +62,11 @@ export class Run implements Layer {
   constructor(file: PageFile, { root, weight }: RunState) {
     this.#file = file;
     this.root = root;
-    this.weight = weight;
+    this.logicalBytes = weight;
   }
 
   get state(): RunState {
-    return { root: this.root, weight: this.weight };
+    return { root: this.root, weight: this.logicalBytes };
   }
 
   find(key: Key): Item | null {
@@ -110,7 +110,7 @@ export class Run implements Layer {
         const at = options.reverse ? last - done : first + done;
         if (isSelected(leaf.valueAt(at), options)) {
           yield new StoredItem(this.#file, leaf.keyAt(at), leaf.valueAt(at));
-        } else if (isPast) this.skippedWeight += UNSELECTED_WEIGHT;
+        } else if (isPast) this.skippedBytes += UNSELECTED_BYTES;
       }
     }
   }

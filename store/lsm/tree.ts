@@ -26,9 +26,9 @@ import { emptyLog, type LogState, PageLog } from "./page_log.ts";
 import { Run, type RunState } from "./run.ts";
 import { type OpenLayer, TreeReader } from "./tree_reader.ts";
 import {
+  logicalBytesOf,
   readVersion,
   type Version,
-  weightOf,
   writeVersion,
 } from "./version.ts";
 
@@ -39,14 +39,14 @@ interface MergeState {
   readonly boundary: Key;
 }
 
-/** A tree as the manifest describes it. */
+/** A tree as the manifest describes it. The names of its fields are part of the file format. */
 export interface TreeState {
   readonly log: LogState;
   /** The first page of the log that belongs to the memtable which takes the writes. */
   readonly activePage: number;
   /** The newest first. */
   readonly parts: readonly (RunState | MergeState)[];
-  /** The weight of all stored versions, and of the versions that haven't been released. */
+  /** The logical bytes of all stored versions, and of the versions that haven't been released. */
   readonly storedWeight: number;
   readonly neededWeight: number;
   /** True from {@linkcode Tree.purge} until the merge of all layers begins. */
@@ -54,14 +54,15 @@ export interface TreeState {
 }
 
 /**
- * A run is merged with the newer runs once these have this many times its weight. A higher ratio
- * writes less, and leaves more runs to search. Under load, four runs of about the same weight are
- * merged. In spare time, the runs are merged until each is four times as large as all newer runs.
+ * A run is merged with the newer runs once these have this many times its logical bytes. A higher
+ * ratio writes less, and leaves more runs to search. Under load, four runs of about the same
+ * logical bytes are merged. In spare time, the runs are merged until each is four times as large as
+ * all newer runs.
  */
 const TIER_RATIO = { busy: 2.5, spare: 1 / 4 } as const;
-/** All layers are merged at this much obsolete weight for each unit of needed weight. */
+/** All layers are merged at this many obsolete bytes for each needed byte. */
 const OBSOLETE_RATIO = { usual: 1, reclaiming: 1 / 16 } as const;
-/** The weight that each running merge must consume for each unit of weight that is written. */
+/** The logical bytes that each running merge must consume for each byte that is written. */
 const MERGE_SPEED = 3;
 /**
  * Each commit adds a page to the log, which a start must read. So a page counts as this part of a
@@ -98,8 +99,8 @@ export class Tree implements TreeFigures {
   #merges: Merge[] = [];
   /** The segment that a merge is collecting. There is only one at a time, to bound the memory. */
   #segment: Steps<void> | null = null;
-  #storedWeight: number;
-  #neededWeight: number;
+  #storedBytes: number;
+  #neededBytes: number;
   #obsoleteRatio: number = OBSOLETE_RATIO.usual;
   #isPurgeDue: boolean;
   /**
@@ -114,8 +115,8 @@ export class Tree implements TreeFigures {
     this.reader = new TreeReader(context);
     this.#log = new PageLog(context.file, state.log);
     this.#activePage = state.activePage;
-    this.#storedWeight = state.storedWeight;
-    this.#neededWeight = state.neededWeight;
+    this.#storedBytes = state.storedWeight;
+    this.#neededBytes = state.neededWeight;
     this.#isPurgeDue = state.isPurgeDue;
     this.#parts = state.parts.map((part) =>
       "root" in part ? new Run(context.file, part) : this.#resume(part)
@@ -148,8 +149,8 @@ export class Tree implements TreeFigures {
       log: this.#log.flush(),
       activePage: this.#activePage,
       parts,
-      storedWeight: this.#storedWeight,
-      neededWeight: this.#neededWeight,
+      storedWeight: this.#storedBytes,
+      neededWeight: this.#neededBytes,
       isPurgeDue: this.#isPurgeDue || this.#dueRuns === Infinity,
     };
   }
@@ -163,8 +164,8 @@ export class Tree implements TreeFigures {
     return this.reader.layers.length;
   }
 
-  get unmergedWeight(): number {
-    return this.#merges.reduce((sum, merge) => sum + merge.remainingWeight, 0);
+  get unmergedBytes(): number {
+    return this.#merges.reduce((sum, merge) => sum + merge.remainingBytes, 0);
   }
 
   /**
@@ -179,21 +180,21 @@ export class Tree implements TreeFigures {
     writer.copy(encoded(key).view, 0, key.length);
     writeVersion(writer, version);
     this.#log.endRecord();
-    const weight = weightOf(key.length);
-    this.#storedWeight += weight;
-    this.#neededWeight += weight;
-    for (const merge of this.#merges) merge.debt += MERGE_SPEED * weight;
+    const logicalBytes = logicalBytesOf(key.length);
+    this.#storedBytes += logicalBytes;
+    this.#neededBytes += logicalBytes;
+    for (const merge of this.#merges) merge.debt += MERGE_SPEED * logicalBytes;
   }
 
   /** Notes that a version with a key of this length is now behind the horizon. */
   release(keyBytes: number): void {
-    this.#neededWeight -= weightOf(keyBytes);
+    this.#neededBytes -= logicalBytesOf(keyBytes);
     this.#context.file.changed();
   }
 
   /** Like {@linkcode release}, for the puts and deletes of `count` keys of this total length. */
   releaseDeleted(keyBytes: number, count = 1): void {
-    this.#neededWeight -= 2 * (keyBytes + count * weightOf(0));
+    this.#neededBytes -= 2 * (keyBytes + count * logicalBytesOf(0));
     this.#context.file.changed();
   }
 
@@ -256,19 +257,19 @@ export class Tree implements TreeFigures {
   /** Only when no merge runs, because a merge may be dropping the obsolete versions already. */
   get #isTooObsolete(): boolean {
     if (this.isMerging) return false;
-    return this.#isPurgeDue || this.#storedWeight - this.#neededWeight >
-        this.#obsoleteRatio * this.#neededWeight + this.#segmentBytes;
+    return this.#isPurgeDue || this.#storedBytes - this.#neededBytes >
+        this.#obsoleteRatio * this.#neededBytes + this.#segmentBytes;
   }
 
   /** The number of runs up to the oldest run whose skipped keys outweigh a merge of these runs. */
   get #muchSkippedRuns(): number {
     let count = 0;
-    let weight = this.#segmentBytes;
+    let logicalBytes = this.#segmentBytes;
     for (let at = 0; at < this.#parts.length; at++) {
       const run = this.#parts[at];
       if (!(run instanceof Run)) break;
-      weight += run.weight;
-      if (run.skippedWeight >= weight) count = at + 1;
+      logicalBytes += run.logicalBytes;
+      if (run.skippedBytes >= logicalBytes) count = at + 1;
     }
     return count;
   }
@@ -310,8 +311,8 @@ export class Tree implements TreeFigures {
     );
     // After a restart, only the log of a merged memtable may be left to free.
     if (merge.boundary !== NO_END) {
-      const droppedWeight = yield* merge.writeSegment();
-      this.#storedWeight -= droppedWeight;
+      const droppedBytes = yield* merge.writeSegment();
+      this.#storedBytes -= droppedBytes;
       this.#partsChanged();
     }
     if (merge.boundary === NO_END) yield* this.#endMerge(merge);
@@ -389,10 +390,10 @@ function leadingRuns(parts: readonly (Run | Merge)[]): Run[] {
 /** The runs up to the oldest run that the newer runs outweigh by a ratio; otherwise none. */
 function fullTier(runs: readonly Run[], ratio: number): Run[] {
   let count = 0;
-  let newerWeight = 0;
-  for (const [at, { weight }] of runs.entries()) {
-    if (newerWeight >= ratio * weight) count = at + 1;
-    newerWeight += weight;
+  let newerBytes = 0;
+  for (const [at, { logicalBytes }] of runs.entries()) {
+    if (newerBytes >= ratio * logicalBytes) count = at + 1;
+    newerBytes += logicalBytes;
   }
   return runs.slice(0, count);
 }

@@ -15,7 +15,7 @@ import type { IteratorOptions, Layer, Span } from "./layer.ts";
 import type { MergeContext } from "./merge.ts";
 import { type LayerIterator, MergingIterator } from "./merging_iterator.ts";
 import { Run } from "./run.ts";
-import { isPut, type Version, weightOf } from "./version.ts";
+import { isPut, logicalBytesOf, type Version } from "./version.ts";
 
 /** A layer, of which a merge has consumed the keys before `start`. */
 export interface OpenLayer {
@@ -45,7 +45,7 @@ export function changedAfter(revision: number): Selection {
 export type Visitor = (newest: Version) => boolean;
 
 /** How far {@linkcode TreeReader.existing} reads ahead: little at first, and then ever more. */
-const READ_AHEAD_WEIGHT = { first: 1, max: 16 * KIB, factor: 16 } as const;
+const READ_AHEAD_BYTES = { first: 1, max: 16 * KIB, factor: 16 } as const;
 
 /**
  * About how long it takes to find a span in one cached layer, and to skip a deleted key. The prices
@@ -130,24 +130,24 @@ export class TreeReader {
    * up, each key takes a search of its own, so the caller should pause.
    */
   *existing({ start, end }: Span): Generator<Version, undefined> {
-    const { first, max, factor } = READ_AHEAD_WEIGHT;
+    const { first, max, factor } = READ_AHEAD_BYTES;
     for (
-      let weightMax: number = first;;
-      weightMax = Math.min(factor * weightMax, max)
+      let bytesMax: number = first;;
+      bytesMax = Math.min(factor * bytesMax, max)
     ) {
       const found: Version[] = [];
-      let weight = 0;
+      let logicalBytes = 0;
       let hasRoom = true;
       this.visit({ start, end }, PRESENT, (version) => {
         found.push(version);
-        weight += weightOf(version.key.length);
-        hasRoom = weight < weightMax && !this.#timer.isUp;
+        logicalBytes += logicalBytesOf(version.key.length);
+        hasRoom = logicalBytes < bytesMax && !this.#timer.isUp;
         return hasRoom;
       });
       yield* found;
       if (hasRoom) return;
       start = keyAfter(found.at(-1)!.key);
-      weightMax = weight;
+      bytesMax = logicalBytes;
     }
   }
 
@@ -243,7 +243,7 @@ export class TreeReader {
       } else {
         skipped += Math.min(slotsOf(item), SKIPPED_SLOTS_MAX);
         this.#timer.add(ESTIMATED_MS.skip);
-        iterator.skipKey().skippedWeight += weightOf(item.key.length);
+        iterator.skipKey().skippedBytes += logicalBytesOf(item.key.length);
       }
     }
     return null;

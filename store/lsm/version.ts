@@ -29,8 +29,11 @@ const VERSION_BYTES = 32;
 const wholeLease = new BigInt64Array(1);
 const leaseParts = new Uint16Array(wholeLease.buffer);
 
-/** The size of a version before any compression. Trees measure runs and merges by this weight. */
-export function weightOf(keyBytes: number): number {
+/**
+ * The size of a version before any compression. Trees measure runs and merges in these logical
+ * bytes.
+ */
+export function logicalBytesOf(keyBytes: number): number {
   return keyBytes + VERSION_BYTES;
 }
 

@@ -740,7 +740,7 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/store/lsm/tree_test.ts",
     what: "reads that skip deleted keys make no merge due",
     file: "store/lsm/tree_reader.ts",
-    find: ".skippedWeight += weightOf(item.key.length)",
+    find: ".skippedWeight += logicalBytesOf(item.key.length)",
     replace: "",
   },
   {
