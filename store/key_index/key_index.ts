@@ -38,7 +38,7 @@ import {
   hashOfVersion,
   hasRow,
   type Horizon,
-  isForgottenDelete,
+  isObsoleteTombstone,
   isPut,
   type Version,
 } from "../lsm/version.ts";
@@ -184,7 +184,7 @@ export class KeyIndex {
     return this.#historyBytes;
   }
 
-  /** The length of the keys of all entries that exist, or whose deletes await their removal. */
+  /** The length of the keys of all entries that exist, or whose tombstones await their removal. */
   get entryBytes(): number {
     return this.#entryBytes;
   }
@@ -221,8 +221,8 @@ export class KeyIndex {
   }
 
   /**
-   * The last put or delete of a key up to a revision; by default, the newest. Undefined if there is
-   * none, or if a compaction removes it.
+   * The last put or tombstone of a key up to a revision; by default, the newest. Undefined if there
+   * is none, or if a compaction removes it.
    */
   get(key: Key, revision = Infinity): KeyRecord | undefined {
     const version = this.#keys.reader.at(
@@ -230,7 +230,7 @@ export class KeyIndex {
       Math.max(revision, this.#horizon.revision),
     );
     if (version === null || version.modRevision > revision) return undefined;
-    return isForgottenDelete(version, this.#horizon)
+    return isObsoleteTombstone(version, this.#horizon)
       ? undefined
       : this.#recordOf(version);
   }
@@ -238,7 +238,7 @@ export class KeyIndex {
   /** Like {@linkcode get}, but needs no search if a key's newest version is old enough. */
   asOf(newest: KeyRecord, revision: number): KeyRecord | undefined {
     if (newest.modRevision > revision) return this.get(newest.key, revision);
-    return isForgottenDelete(newest, this.#horizon) ? undefined : newest;
+    return isObsoleteTombstone(newest, this.#horizon) ? undefined : newest;
   }
 
   /** The row positions of a key's versions from a revision on, in ascending order. */
@@ -260,7 +260,7 @@ export class KeyIndex {
 
   /**
    * Visits the newest version of each selected key of a range, in order. Among the changes of
-   * compacted revisions, it may meet deletes that {@linkcode asOf} no longer shows.
+   * compacted revisions, it may meet tombstones that {@linkcode asOf} no longer shows.
    */
   visit(range: KeyRange, selection: Selection, visit: Visitor): void {
     this.#keys.reader.visit(
@@ -342,7 +342,7 @@ export class KeyIndex {
     if (existed) this.#sums.keys.subtract(old);
     if (isPut(record)) this.#sums.keys.add(record);
     if (existed) this.#addObsolete(old, record.modRevision);
-    // A compaction keeps the deletes of its own revision, because a watch may start there.
+    // A compaction keeps the tombstones of its own revision, because a watch may start there.
     if (!isPut(record)) {
       this.#addObsolete(record, record.modRevision + 1);
     }
@@ -403,7 +403,7 @@ export class KeyIndex {
     this.#file.changed();
   }
 
-  /** Call for each removed row, in ascending order. A delete is forgotten only with its row. */
+  /** Call for each removed row, in ascending order. A tombstone is forgotten only with its row. */
   rowRemoved(
     { position, version, lease, keyBytes, valueBytes }: VersionView,
   ): void {
@@ -464,7 +464,7 @@ export class KeyIndex {
   }
 
   /**
-   * Begins to merge all but tiny memtables, so that an idle replica leaves the budget to others.
+   * Begins to flush all but tiny memtables, so that an idle replica leaves the budget to others.
    */
   flushMemtables(): void {
     this.#keys.plan(this.#file.sizes.leafBytes);

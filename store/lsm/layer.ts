@@ -69,7 +69,7 @@ export interface IteratorOptions extends Span {
    * False for an iterator that reads each page once, and would push useful pages out of the cache.
    */
   readonly fillsCache: boolean;
-  /** Tells which deleted keys a merge would drop. Null in the iterator of a merge. */
+  /** Tells which tombstones a merge would drop. Null in the iterator of a merge. */
   readonly horizon: Horizon | null;
 }
 
@@ -80,7 +80,7 @@ export interface Layer {
   /** The logical bytes of all its versions (`version.ts`). */
   readonly logicalBytes: number;
   /**
-   * The logical bytes of the deleted keys that reads have passed, and wouldn't after a merge of
+   * The logical bytes of the tombstones that reads have passed, and wouldn't after a merge of
    * this layer with the newer layers. It isn't stored.
    */
   skippedBytes: number;

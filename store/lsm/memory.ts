@@ -16,7 +16,7 @@ export interface TreeSizes {
   readonly fanout: number;
   /** An item with more versions moves the older versions into overflow pages. */
   readonly inlineVersionsMax: number;
-  /** After this many deleted keys in a row, a visit searches for the next key by counts. */
+  /** After this many tombstones in a row, a visit searches for the next key by counts. */
   readonly skippedKeysMax: number;
 }
 
@@ -30,18 +30,18 @@ const SIZES: TreeSizes = {
 
 /** The budget of a store that doesn't belong to a node, such as the store of a backup. */
 const DEFAULT_BYTES = 32 * MIB;
-/** The share of the budget at which the larger memtables are written to the disk. */
+/** The share of the budget at which the larger memtables are flushed. */
 const MEMTABLES_PART = 1 / 5;
 /** No memtable grows beyond this size, which a start replays in a few tenths of a second. */
 const MEMTABLE_BYTES_MAX = 32 * MIB;
 /**
- * However large the budget is, the memtables of a node are written to the disk at this total size.
+ * However large the budget is, the memtables of a node are flushed at this total size.
  * A start replays them all, and the node may have far less memory by then.
  */
 const ALL_MEMTABLES_BYTES_MAX = 64 * MIB;
 /**
- * The memtables also stay within this part of the disk's room. While a memtable is merged, it is on
- * the disk twice, as a log and as a run, which could take the room that a compaction needs.
+ * The memtables also stay within this part of the disk's room. While a memtable is flushed, it is
+ * on the disk twice, as a log and as a run, which could take the room that a compaction needs.
  */
 const DISK_ROOM = { part: 1 / 6, bytesMin: 4 * MIB } as const;
 const TREES_PER_REPLICA = 2;
@@ -87,7 +87,7 @@ export class IndexMemory {
   }
 
   /**
-   * A memtable of this size must be written to the disk. While the memtables together have room,
+   * A memtable of this size must be flushed. While the memtables together have room,
    * one busy replica may take all of that room. Otherwise, each tree may keep an equal part.
    */
   get memtableBytesMax(): number {

@@ -1,5 +1,5 @@
 /**
- * A merge turns a full memtable, or several neighbouring runs, into one run.
+ * A merge turns several neighbouring runs into one run. A _flush_ does the same with a memtable.
  *
  * ```text
  *   inputs    · · · · · · · │ k  m  p  t        reads take the keys from the boundary on from here,

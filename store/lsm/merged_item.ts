@@ -9,7 +9,7 @@ import type { Key } from "../range.ts";
 import type { Item, OverflowPage } from "./layer.ts";
 import type { PageBatch } from "./page_file.ts";
 import { type NewItem, readOverflow, writeOverflow } from "./stored_item.ts";
-import { type Horizon, isForgottenDelete, type Version } from "./version.ts";
+import { type Horizon, isObsoleteTombstone, type Version } from "./version.ts";
 
 /** An overflow page has up to this many times the versions that an item keeps inline. */
 const OVERFLOW_FACTOR = 8;
@@ -49,8 +49,8 @@ export class MergedItem implements NewItem {
   #addVersion(version: Version): void {
     if (this.#isComplete) return;
     this.#isComplete = version.modRevision <= this.#horizon.revision;
-    // While an older layer has a put, the delete must stay, or the key would come back.
-    if (!this.existed && isForgottenDelete(version, this.#horizon)) return;
+    // While an older layer has a put, the tombstone must stay, or the key would come back.
+    if (!this.existed && isObsoleteTombstone(version, this.#horizon)) return;
     this.keptCount++;
     const { inlineVersionsMax } = this.#batch.file.sizes;
     if (

@@ -116,7 +116,7 @@ export class Run implements Layer {
   }
 
   /**
-   * True if a merge may drop the deleted keys of this run. A compaction keeps the deletes of its
+   * True if a merge may drop the tombstones of this run. A compaction keeps the tombstones of its
    * own revision, so without the second condition, reads would make the same merge due for ever.
    */
   #mayShrinkAt(horizon: Horizon | null): boolean {

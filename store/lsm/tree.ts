@@ -7,9 +7,9 @@
  * (after Sears and Ramakrishnan, "bLSM", 2012). So each merge ends before its tier is full again,
  * and no write waits for a whole merge.
  *
- * Deleted keys make merges due in three more ways: when half of the tree is obsolete, when reads
- * have spent about the time of a merge on skipping such keys (as with the seeks of LevelDB 1.23),
- * and when the owner asks for a _purge_, so that no trace of these keys is left.
+ * Tombstones make merges due in three more ways: when half of the tree is obsolete, when reads
+ * have spent about the time of a merge on skipping tombstones (as with the seeks of LevelDB 1.23),
+ * and when the owner asks for a _purge_, so that no trace of deleted keys is left.
  *
  * @see docs/key-index.md
  * @module
@@ -32,7 +32,7 @@ import {
   writeVersion,
 } from "./version.ts";
 
-/** A merge as the manifest describes it. The merge of a memtable has no `runs`. */
+/** A merge as the manifest describes it. A flush has no `runs`. */
 interface MergeState {
   readonly runs: readonly RunState[];
   readonly output: RunState | null;
@@ -69,7 +69,7 @@ const MERGE_SPEED = 3;
  * leaf towards the size of its memtable.
  */
 const LOG_PAGE_LEAVES = 1 / 2;
-/** A memtable is also full at this many versions of one key, which a merge takes in one step. */
+/** A memtable is also full at this many versions of one key, which a flush takes in one step. */
 const KEY_VERSIONS_MAX = 32_768;
 
 /** The state of a new tree, whose log has this number (`page_log.ts`). */
@@ -91,7 +91,7 @@ export class Tree implements TreeFigures {
   readonly #log: PageLog;
   #activePage: number;
   #active = new Memtable();
-  /** A full memtable that is being merged. Its log has the pages before `#activePage`. */
+  /** A full memtable that is being flushed. Its log has the pages before `#activePage`. */
   #frozen: Memtable | null = null;
   /** Everything but the active memtable, the newest first. */
   #parts: (Run | Merge)[];
@@ -105,7 +105,7 @@ export class Tree implements TreeFigures {
   #isPurgeDue: boolean;
   /**
    * How many of the newest runs to merge with the frozen memtable once that is a run; Infinity for
-   * all. Without the memtable, the merge could lack the deletes, and repeat forever.
+   * all. Without the memtable, the merge could lack the tombstones, and repeat forever.
    */
   #dueRuns = 0;
 
@@ -192,13 +192,13 @@ export class Tree implements TreeFigures {
     this.#context.file.changed();
   }
 
-  /** Like {@linkcode release}, for the puts and deletes of `count` keys of this total length. */
+  /** Like {@linkcode release}, for the puts and tombstones of `count` keys of this total length. */
   releaseDeleted(keyBytes: number, count = 1): void {
     this.#neededBytes -= 2 * (keyBytes + count * logicalBytesOf(0));
     this.#context.file.changed();
   }
 
-  /** Begins a merge if the memtable has reached this size, or if deleted keys cost too much. */
+  /** Begins a flush if the memtable has reached this size, or if tombstones cost too much. */
   plan(memtableBytesMax: number): void {
     if (this.#frozen !== null) return;
     const logBytes = (this.#log.end - this.#activePage) * LOG_PAGE_LEAVES *
@@ -206,7 +206,7 @@ export class Tree implements TreeFigures {
     const isFull = this.#active.bytes > 0 &&
       this.#active.bytes + logBytes >= memtableBytesMax;
     const hasLongHistory = this.#active.longestHistory >= KEY_VERSIONS_MAX;
-    // The put of an obsolete delete may be in any run, so only a merge of all drops both.
+    // The put of an obsolete tombstone may be in any run, so only a merge of all drops both.
     const mergesAll = this.#isTooObsolete;
     this.#dueRuns = mergesAll ? Infinity : this.#muchSkippedRuns;
     if (mergesAll) {
@@ -309,7 +309,7 @@ export class Tree implements TreeFigures {
     const merge = this.#merges.reduce((chosen, other) =>
       other.debt > Math.max(0, chosen.debt) ? other : chosen
     );
-    // After a restart, only the log of a merged memtable may be left to free.
+    // After a restart, only the log of a flushed memtable may be left to free.
     if (merge.boundary !== NO_END) {
       const droppedBytes = yield* merge.writeSegment();
       this.#storedBytes -= droppedBytes;
@@ -320,12 +320,12 @@ export class Tree implements TreeFigures {
 
   /** Replaces a complete merge with its output, and begins the merges that are due then. */
   *#endMerge(merge: Merge): Steps<void> {
-    const wasMemtable = merge.inputs[0] === this.#frozen;
-    if (wasMemtable) yield* this.#dropFrozen();
+    const wasFlush = merge.inputs[0] === this.#frozen;
+    if (wasFlush) yield* this.#dropFrozen();
     this.#parts = this.#parts.flatMap((part) =>
       part === merge ? merge.output ?? [] : part
     );
-    if (wasMemtable && this.#dueRuns > 0) {
+    if (wasFlush && this.#dueRuns > 0) {
       const count = this.#dueRuns + (merge.output === null ? 0 : 1);
       this.#beginMerge(leadingRuns(this.#parts).slice(0, count));
       this.#dueRuns = 0;
@@ -335,8 +335,8 @@ export class Tree implements TreeFigures {
   }
 
   /**
-   * Frees the merged memtable and its log. That takes steps, because SQLite reads each page that it
-   * frees.
+   * Frees the flushed memtable and its log. That takes steps, because SQLite reads each page that
+   * it frees.
    */
   *#dropFrozen(): Steps<void> {
     const meter = stepsOf(KEYS_PER_STEP, this.#context.file.rows.timer);

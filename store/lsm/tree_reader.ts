@@ -48,13 +48,13 @@ export type Visitor = (newest: Version) => boolean;
 const READ_AHEAD_BYTES = { first: 1, max: 16 * KIB, factor: 16 } as const;
 
 /**
- * About how long it takes to find a span in one cached layer, and to skip a deleted key. The prices
+ * About how long it takes to find a span in one cached layer, and to skip a tombstone. The prices
  * of `base/work.ts` can't depend on the layers, so this work counts as time of the step instead.
  */
 const ESTIMATED_MS = { search: 0.005, skip: 0.0005 } as const;
 
 /**
- * A long deleted key counts as several keys, but as no more than this: it then has a leaf of its
+ * A long tombstone counts as several keys, but as no more than this: it then has a leaf of its
  * own, and the search by counts reads dozens of such leaves, too.
  */
 const SKIPPED_SLOTS_MAX = 8;
@@ -69,7 +69,7 @@ export class TreeReader {
     this.context = context;
   }
 
-  /** The last put or delete of a key up to a revision; null if there is none. */
+  /** The last put or tombstone of a key up to a revision; null if there is none. */
   at(key: Key, revision = Infinity): Version | null {
     for (const { layer, start } of this.layers) {
       if (start !== "" && key < start) continue;
@@ -218,8 +218,8 @@ export class TreeReader {
   }
 
   /**
-   * Visits keys until it has met too many deleted keys in a row, and then returns the rest of the
-   * span. A layer can't skip these keys by itself, because their puts and their deletes are in
+   * Visits keys until it has met too many tombstones in a row, and then returns the rest of the
+   * span. A layer can't skip these keys by itself, because their puts and their tombstones are in
    * different layers. Returns null if the visit is complete.
    */
   #visitUntilGap(

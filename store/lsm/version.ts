@@ -18,7 +18,7 @@ export type Version = EntryMeta;
 export interface Horizon {
   /** The versions that were replaced at this revision or earlier. */
   readonly revision: number;
-  /** The deletes up to that revision, unless they have a row after this position. */
+  /** The tombstones up to that revision, unless they have a row after this position. */
   readonly deletePosition: number;
 }
 
@@ -45,7 +45,7 @@ export function hasRow({ position }: Version): boolean {
   return position > 0;
 }
 
-/** The put or the delete of a key that has neither a row nor a value. */
+/** The put or the tombstone of a key that has neither a row nor a value. */
 export function bareVersion(
   key: Key,
   { exists, revision }: { exists: boolean; revision: number },
@@ -61,7 +61,10 @@ export function bareVersion(
   };
 }
 
-export function isForgottenDelete(version: Version, horizon: Horizon): boolean {
+export function isObsoleteTombstone(
+  version: Version,
+  horizon: Horizon,
+): boolean {
   return !isPut(version) && version.position <= horizon.deletePosition &&
     version.modRevision <= horizon.revision;
 }

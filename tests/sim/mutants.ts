@@ -678,8 +678,8 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/store/lsm/tree_test.ts",
     what: "a merge drops a delete whose put is in an older run",
     file: "store/lsm/merged_item.ts",
-    find: "!this.existed && isForgottenDelete",
-    replace: "isForgottenDelete",
+    find: "!this.existed && isObsoleteTombstone",
+    replace: "isObsoleteTombstone",
   },
   {
     name: "merge-drops-needed-version",
