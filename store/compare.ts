@@ -14,12 +14,16 @@ import { deadlineOf, isDeadline } from "../proto/formats/deadline.ts";
 import type { Compare, QueriedRange } from "../proto/generated/kvstore.ts";
 import type { CommandBudget } from "./command_budget.ts";
 import type { Access } from "./footprint.ts";
-import type { KeyRecord } from "./key_index/key_index.ts";
 import type { Mvcc } from "./mvcc.ts";
 import { checkCount, checkKey, checkRevision } from "./validate.ts";
 import type { Pace } from "./pace.ts";
 import { recordsAccess } from "./reads/index_query.ts";
-import { keyAfter, type KeyRange, type StoredEntry } from "./range.ts";
+import {
+  keyAfter,
+  type KeyRange,
+  type KeyVersion,
+  type StoredEntry,
+} from "./range.ts";
 
 /** The command that compares. `Execution` explains each member. */
 interface Comparing {
@@ -78,7 +82,7 @@ export function compareAccess(compare: Compare): Access {
 /** Compares the current version of a key; `record` is undefined if the key does not exist. */
 export function isTrue(
   compare: Compare,
-  record: KeyRecord | undefined,
+  record: KeyVersion | undefined,
   { mvcc, budget }: Comparing,
 ): boolean {
   if (compare.value === undefined) return isTrueFor(compare, record);

@@ -9,9 +9,8 @@
 import type { Steps } from "../base/scheduler.ts";
 import { WORK } from "../base/work.ts";
 import { deletedBytesOf } from "./delete_cost.ts";
-import type { KeyRecord } from "./key_index/key_index.ts";
 import type { StoreParts } from "./parts.ts";
-import type { Key } from "./range.ts";
+import type { Key, KeyVersion } from "./range.ts";
 
 export type BatchParts = Pick<
   StoreParts,
@@ -20,7 +19,7 @@ export type BatchParts = Pick<
 
 export interface BatchOptions {
   /** True for a key that the batch leaves alone. */
-  readonly skips?: (record: KeyRecord) => boolean;
+  readonly skips?: (record: KeyVersion) => boolean;
   /** See `KeyChange.firstRevision`. */
   readonly firstRevision?: number;
   /** See `KeyChange.deleteId`. */
@@ -36,7 +35,7 @@ export interface Batch {
 
 /** Deletes the first of these keys in one revision. A null only lets a long search pause. */
 export function* deleteBatch(
-  records: Iterable<KeyRecord | null>,
+  records: Iterable<KeyVersion | null>,
   { mvcc, keys, expired, limits, budget }: BatchParts,
   { skips, firstRevision, deleteId }: BatchOptions = {},
 ): Steps<Batch> {

@@ -12,9 +12,8 @@ import { isUnindexable, type Tuples } from "../proto/formats/index_entry.ts";
 import type { CommandBudget } from "./command_budget.ts";
 import { entriesBytes, ENTRY_OVERHEAD_BYTES } from "./indexes/entries.ts";
 import type { IndexUpkeep } from "./indexes/upkeep.ts";
-import type { KeyRecord } from "./key_index/key_index.ts";
 import type { Pace } from "./pace.ts";
-import type { Key } from "./range.ts";
+import type { Key, KeyVersion } from "./range.ts";
 
 /** A deleted key is also an event for watchers, and may leave a lease or the order of expiry. */
 const KEY_WEIGHT = 2;
@@ -38,7 +37,7 @@ export interface DeleteCostNeeds {
  * fits. Returns the record's tuples, with which `Keys.deleteRecord` needn't parse the record again.
  */
 export function* reserveDelete(
-  record: KeyRecord,
+  record: KeyVersion,
   { indexUpkeep, budget }: DeleteCostNeeds,
   { isKeyFree = false } = {},
 ): Steps<Tuples[] | undefined> {

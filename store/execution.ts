@@ -31,7 +31,6 @@ import {
   scanOf,
   type Selection,
 } from "./footprint.ts";
-import type { KeyRecord } from "./key_index/key_index.ts";
 import type { Keys, KeyWrite } from "./keys.ts";
 import type { Mvcc, ScanPart } from "./mvcc.ts";
 import type { StoreLimits } from "./limits.ts";
@@ -43,6 +42,7 @@ import {
   isWithin,
   type Key,
   type KeyRange,
+  type KeyVersion,
   needsAll,
   needsValues,
   overlap,
@@ -206,7 +206,7 @@ export class Execution {
   }
 
   /** Reads the value of a key in the first phase, unless the budget has no room for that. */
-  readValue({ position, valueBytes }: KeyRecord): Uint8Array | ErrorResult {
+  readValue({ position, valueBytes }: KeyVersion): Uint8Array | ErrorResult {
     this.budget.meter(workToRead(valueBytes));
     return this.budget.refusal ?? this.mvcc.read(position).value;
   }

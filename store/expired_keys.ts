@@ -7,9 +7,8 @@
 
 import { deadlineOf } from "../proto/formats/deadline.ts";
 import { expiryOf } from "./key_index/deadline_order.ts";
-import type { KeyRecord } from "./key_index/key_index.ts";
 import type { Mvcc } from "./mvcc.ts";
-import type { Key } from "./range.ts";
+import type { Key, KeyVersion } from "./range.ts";
 import type { StoreState } from "./rows.ts";
 
 export interface ExpiredKeysNeeds {
@@ -38,12 +37,12 @@ export class ExpiredKeys {
       !state.restore?.isLoading;
   }
 
-  has(record: KeyRecord): boolean {
+  has(record: KeyVersion): boolean {
     return expiryOf(record) <= this.untilMs;
   }
 
   /** The record of a key that exists and hasn't expired. */
-  findAlive(key: Key): KeyRecord | undefined {
+  findAlive(key: Key): KeyVersion | undefined {
     const record = this.#store.mvcc.find(key);
     return record && this.has(record) ? undefined : record;
   }

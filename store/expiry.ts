@@ -33,7 +33,6 @@ import {
 } from "./delete_cost.ts";
 import type { ExpiredKeys } from "./expired_keys.ts";
 import { type Access, accessesOf, type Footprint } from "./footprint.ts";
-import type { KeyRecord } from "./key_index/key_index.ts";
 import { slotsOf } from "./key_slots.ts";
 import type { Keys } from "./keys.ts";
 import type { Leases } from "./leases.ts";
@@ -45,6 +44,7 @@ import {
   isWithin,
   type Key,
   type KeyRange,
+  type KeyVersion,
   rangeOf,
 } from "./range.ts";
 import type { VisibleKeys } from "./reads/visible_keys.ts";
@@ -73,7 +73,7 @@ export interface ExpiryNeeds extends Pick<DeleteCostNeeds, "indexUpkeep"> {
 }
 
 /** The keys to delete, with null for each key that a search has passed. */
-type Found = Iterable<KeyRecord | null>;
+type Found = Iterable<KeyVersion | null>;
 
 export class Expiry {
   /** True if the current log entry says that the disks have no room for deletes. */

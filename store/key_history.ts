@@ -12,11 +12,11 @@ import {
   isDeadline,
   leaseOfDeadline,
 } from "../proto/formats/deadline.ts";
-import type { KeyIndex, KeyRecord } from "./key_index/key_index.ts";
+import type { KeyIndex } from "./key_index/key_index.ts";
 import { changedAfter } from "./lsm/tree_reader.ts";
 import type { Mvcc } from "./mvcc.ts";
 import type { KeyFilter } from "./ownership.ts";
-import type { Key, KeyRange, StoredEntry } from "./range.ts";
+import type { Key, KeyRange, KeyVersion, StoredEntry } from "./range.ts";
 import { EXPIRED, type Rows, type ScannedVersion } from "./rows.ts";
 
 /**
@@ -105,7 +105,7 @@ export class KeyHistory {
     { after, keysMax, filter, timer }: Search & { after: number },
     visit: (
       revisionAt: (revision: number) => number,
-      newest: KeyRecord,
+      newest: KeyVersion,
     ) => void,
   ): KeyRange | null {
     const index = this.#index;
@@ -155,7 +155,7 @@ export class KeyHistory {
     const [a, b] = revisions;
     const after = this.#mvcc.pointOf(Math.min(a, b)).revision;
     const keys: Key[] = [];
-    const putPosition = (record: KeyRecord | undefined) =>
+    const putPosition = (record: KeyVersion | undefined) =>
       record?.version ? record.position : 0;
     const rest = this.visitChanged(range, { ...search, after }, (_, newest) => {
       if (

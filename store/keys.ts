@@ -20,12 +20,11 @@ import {
 import { mayBeRecord } from "../proto/formats/record_fields.ts";
 import { AWAITS_EXPIRY } from "./command_budget.ts";
 import type { ExpiredKeys } from "./expired_keys.ts";
-import type { KeyRecord } from "./key_index/key_index.ts";
 import type { Leases } from "./leases.ts";
 import type { Mvcc, WatchEvent } from "./mvcc.ts";
 import type { Ownership } from "./ownership.ts";
 import type { Pace } from "./pace.ts";
-import type { Key, KeyRange } from "./range.ts";
+import type { Key, KeyRange, KeyVersion } from "./range.ts";
 import type { Renewals } from "./renewals.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
 import type { Digest } from "./digest.ts";
@@ -70,7 +69,7 @@ export class Keys {
   /** How many keys this object has put with a TTL. */
   ttlPuts = 0;
   #events: WatchEvent[] = [];
-  readonly #endedBookkeeping: KeyRecord[] = [];
+  readonly #endedBookkeeping: KeyVersion[] = [];
   readonly #mvcc: KeysNeeds["mvcc"];
   readonly #expired: KeysNeeds["expired"];
   readonly #leases: KeysNeeds["leases"];
@@ -126,7 +125,7 @@ export class Keys {
    * Returns the bookkeeping keys of queues (`queues/keys.ts`) that have expired or lost their
    * lease since the last call. Queues use such keys as timers, and must react when they end.
    */
-  takeEndedBookkeeping(): KeyRecord[] {
+  takeEndedBookkeeping(): KeyVersion[] {
     return this.#endedBookkeeping.splice(0);
   }
 
@@ -225,7 +224,7 @@ export class Keys {
    * index.
    */
   deleteRecord(
-    record: KeyRecord,
+    record: KeyVersion,
     revision: number,
     options: DeleteOptions = {},
   ): void {
@@ -245,7 +244,7 @@ export class Keys {
 
   /** Like {@linkcode deleteRecord}, for a key whose TTL or lease has ended. */
   deleteEnded(
-    record: KeyRecord,
+    record: KeyVersion,
     revision: number,
     options: DeleteOptions,
   ): void {

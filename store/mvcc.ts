@@ -12,7 +12,7 @@ import { assert, DkvError } from "../base/errors.ts";
 import type { Mutable } from "../base/protobuf.ts";
 import { allSteps } from "../base/scheduler.ts";
 import type { StepTimer } from "../base/step_timer.ts";
-import type { KeyIndex, KeyRecord } from "./key_index/key_index.ts";
+import type { KeyIndex } from "./key_index/key_index.ts";
 import type {
   LeasedKey,
   LeasedPage,
@@ -22,12 +22,12 @@ import { fillSlots } from "./key_slots.ts";
 import { PRESENT, type Selection } from "./lsm/tree_reader.ts";
 import type { KeyFilter } from "./ownership.ts";
 import {
-  type EntryMeta,
   entryWith,
   isOneKey,
   type Key,
   keyAfter,
   type KeyRange,
+  type KeyVersion,
   type ReadPoint,
   type StoredEntry,
 } from "./range.ts";
@@ -96,7 +96,7 @@ export interface ListPage {
 
 /** A page whose values haven't been read. */
 export interface FoundPage extends Omit<ListPage, "entries"> {
-  readonly metas: readonly EntryMeta[];
+  readonly metas: readonly KeyVersion[];
   /** True if the page has skipped too many keys. It may then be empty, and `more` is a guess. */
   readonly isCutShort: boolean;
 }
@@ -119,7 +119,7 @@ export interface ScanOptions {
  * values.
  */
 export interface ScanPart {
-  readonly metas: readonly EntryMeta[];
+  readonly metas: readonly KeyVersion[];
   /**
    * How many keys the scan has found. `visited` also counts the keys that it has skipped, because
    * they were deleted or not yet created.
@@ -137,7 +137,7 @@ export interface KeyChange {
    * The result of {@linkcode Mvcc.record} for the key. The caller needs it as well, and a second
    * lookup would cost as much as the rest of the change.
    */
-  readonly record: KeyRecord | undefined;
+  readonly record: KeyVersion | undefined;
   /** Empty for a delete. */
   readonly value: Uint8Array;
   readonly lease: bigint;
@@ -213,25 +213,25 @@ export class Mvcc {
   }
 
   /** Returns the record of a key that has any version. `version` is 0 if the key was deleted. */
-  record(key: Key): KeyRecord | undefined {
+  record(key: Key): KeyVersion | undefined {
     return this.#index.get(key);
   }
 
   /** Returns the record of a key that exists now. */
-  find(key: Key): KeyRecord | undefined {
+  find(key: Key): KeyVersion | undefined {
     return ifPut(this.record(key));
   }
 
   /** Like {@linkcode find}, at a revision that isn't compacted. */
-  findAt(key: Key, revision: number): KeyRecord | undefined {
+  findAt(key: Key, revision: number): KeyVersion | undefined {
     return ifPut(this.#index.get(key, revision));
   }
 
   /** The record that a read finds for a key with this newest version; undefined if it has none. */
   #recordAt(
-    newest: KeyRecord,
+    newest: KeyVersion,
     { revision, position }: ReadPoint,
-  ): KeyRecord | undefined {
+  ): KeyVersion | undefined {
     if (position !== undefined) {
       const next = this.#index.asOf(newest, revision + 1);
       if (next === undefined || next.position <= position) return ifPut(next);
@@ -267,7 +267,7 @@ export class Mvcc {
   }
 
   /** The timer of a schedule that is due next. There must be one. */
-  get nextTimer(): KeyRecord {
+  get nextTimer(): KeyVersion {
     return this.#index.get(this.#index.timers.firstKey)!;
   }
 
@@ -275,7 +275,7 @@ export class Mvcc {
    * Visits the keys of a range that exist now, in order, until `visit` returns false. `visit` must
    * change no key.
    */
-  visit(range: KeyRange, visit: (record: KeyRecord) => boolean): void {
+  visit(range: KeyRange, visit: (record: KeyVersion) => boolean): void {
     this.#index.visit(range, PRESENT, visit);
   }
 
@@ -283,7 +283,7 @@ export class Mvcc {
   visitAt(
     range: KeyRange,
     revision: number,
-    visit: (record: KeyRecord) => boolean,
+    visit: (record: KeyVersion) => boolean,
   ): void {
     this.#index.visit(range, this.#candidatesAt({ revision }), (newest) => {
       const record = this.#recordAt(newest, { revision });
@@ -295,7 +295,7 @@ export class Mvcc {
    * The keys of a range that exist now, for a command. The command may pause between two keys, and
    * may change any key but the later keys of the range.
    */
-  existing(range: KeyRange): Iterable<KeyRecord> {
+  existing(range: KeyRange): Iterable<KeyVersion> {
     return this.#index.existing(range);
   }
 
@@ -377,7 +377,7 @@ export class Mvcc {
    * Adds a version of a backup to the index; the caller appends its row. No row may have a later
    * position or revision. `old` is the result of {@linkcode record} for its key.
    */
-  load(record: KeyRecord, old: KeyRecord | undefined): void {
+  load(record: KeyVersion, old: KeyVersion | undefined): void {
     this.#index.append(record, old);
     this.#state.position = record.position;
   }
@@ -442,7 +442,7 @@ export class Mvcc {
       : this.#readable(options.revision);
     if (options.isPinned) this.#checkKept({ revision });
     const at = { revision };
-    const records: KeyRecord[] = [];
+    const records: KeyVersion[] = [];
     let bytes = 0;
     let more = false;
     let skipped = 0;
@@ -485,11 +485,11 @@ export class Mvcc {
   scan(range: KeyRange, options: ScanOptions): ScanPart {
     const { at, keysMax, reverse = false, countOnly = false, filter } = options;
     this.#checkKept(at);
-    const metas: EntryMeta[] = [];
+    const metas: KeyVersion[] = [];
     let count = 0;
     let visited = 0;
     let rest: KeyRange | null = null;
-    const visit = (newest: KeyRecord): boolean => {
+    const visit = (newest: KeyVersion): boolean => {
       const { key } = newest;
       if (visited === keysMax || visited > 0 && this.timer.isUp) {
         rest = reverse
@@ -523,13 +523,13 @@ export class Mvcc {
   }
 
   /** Returns everything but the value of a key, which must exist at `at`. */
-  metaAt(key: Key, at: ReadPoint): EntryMeta {
+  metaAt(key: Key, at: ReadPoint): KeyVersion {
     this.#checkKept(at);
     return this.#recordAt(this.#index.get(key)!, at)!;
   }
 
   /** Reads the values of entries that a scan at `at` has found. */
-  values(metas: readonly EntryMeta[], at: ReadPoint): SomeValues {
+  values(metas: readonly KeyVersion[], at: ReadPoint): SomeValues {
     this.#checkKept(at);
     return this.#rows.readValues(metas.map(({ position }) => position));
   }
@@ -561,14 +561,14 @@ export class Mvcc {
   }
 }
 
-function ifPut(record: KeyRecord | undefined): KeyRecord | undefined {
+function ifPut(record: KeyVersion | undefined): KeyVersion | undefined {
   return record?.version === 0 ? undefined : record;
 }
 
 export function recordOf(
   row: Omit<VersionMeta, "type">,
   valueBytes: number,
-): KeyRecord {
+): KeyVersion {
   const { key, revision: modRevision, position, version, lease } = row;
   const createRevision = version === 0 ? 0 : row.createRevision;
   return {

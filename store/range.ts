@@ -128,9 +128,13 @@ export function readOf(
   };
 }
 
-/** An entry without its value, and where on the disk to find that value. */
-export interface EntryMeta extends Omit<StoredEntry, "value"> {
-  /** The position of the row that has the value. */
+/**
+ * One version of a key without its value, as the key index has it. For a tombstone,
+ * `createRevision`, `version`, `valueBytes` and `lease` are 0. For a key with a TTL, `lease`
+ * encodes its deadline.
+ */
+export interface KeyVersion extends Omit<StoredEntry, "value"> {
+  /** The position of the row that has the value; 0 for a version without a row. */
   readonly position: number;
   readonly valueBytes: number;
 }
@@ -181,7 +185,7 @@ export function needsValues({ sortTarget }: RangeOperation): boolean {
 }
 
 /** True if an entry passes the operation's filters for its create revision and its mod revision. */
-export function passes(entry: EntryMeta, operation: RangeOperation): boolean {
+export function passes(entry: KeyVersion, operation: RangeOperation): boolean {
   const { modRevision, createRevision } = entry;
   const { modRevisionMin, modRevisionMax } = operation;
   const { createRevisionMin, createRevisionMax } = operation;

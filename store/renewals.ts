@@ -12,7 +12,8 @@
  */
 
 import { deadlineOf, renewalId } from "../proto/formats/deadline.ts";
-import type { KeyIndex, KeyRecord } from "./key_index/key_index.ts";
+import type { KeyVersion } from "./range.ts";
+import type { KeyIndex } from "./key_index/key_index.ts";
 import type { LeaseRow, Rows } from "./rows.ts";
 import type { Digest } from "./digest.ts";
 
@@ -31,7 +32,7 @@ export class Renewals {
   }
 
   /** Gives the newest version of a key another deadline. */
-  add(record: KeyRecord, lease: bigint): void {
+  add(record: KeyVersion, lease: bigint): void {
     const { index, rows, digest } = this.#store;
     const { position } = record;
     index.renew(record, lease);
@@ -49,7 +50,7 @@ export class Renewals {
 }
 
 function rowOf(
-  { position, lease }: Pick<KeyRecord, "position" | "lease">,
+  { position, lease }: Pick<KeyVersion, "position" | "lease">,
 ): LeaseRow {
   return {
     lease: renewalId(position),

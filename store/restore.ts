@@ -25,8 +25,7 @@ import { WORK } from "../base/work.ts";
 import { type Catalogue, DEFAULT } from "./catalogue.ts";
 import { Derivation, type DerivationNeeds } from "./indexes/derivation.ts";
 import { isEntryKey } from "./indexes/layout.ts";
-import type { KeyRecord } from "./key_index/key_index.ts";
-import type { Key } from "./range.ts";
+import type { Key, KeyVersion } from "./range.ts";
 import type { StateKind } from "./state_kind.ts";
 import { malformedRestore, placeBlocks } from "./restore_block.ts";
 import { restoreMessage } from "./restore_messages.ts";
@@ -317,7 +316,7 @@ export class Restore {
   *#install(data: Uint8Array, state: RestoreState): Steps<ErrorResult | null> {
     const { rows, mvcc, compactor } = this.#store;
     let { lastRevision, obsoleteRows } = state;
-    const records: KeyRecord[] = [];
+    const records: KeyVersion[] = [];
     const visit = (row: VersionView) => {
       const { revision } = row;
       if (revision < lastRevision || revision >= state.revision) {
@@ -364,9 +363,9 @@ export class Restore {
    *
    * @throws {DkvError} MALFORMED
    */
-  *#index(records: readonly KeyRecord[]): Steps<number> {
+  *#index(records: readonly KeyVersion[]): Steps<number> {
     const { mvcc, pace } = this.#store;
-    const newest = new Map<Key, KeyRecord | undefined>();
+    const newest = new Map<Key, KeyVersion | undefined>();
     for (const { key } of records) {
       if (pace.meter(WORK.row)) yield;
       newest.set(key, mvcc.record(key));

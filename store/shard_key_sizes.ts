@@ -8,12 +8,12 @@
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
 import { shardKeyOf } from "../proto/formats/shard_key.ts";
 import { VERSION_OVERHEAD_BYTES } from "./block_meta.ts";
-import type { KeyIndex, KeyRecord } from "./key_index/key_index.ts";
+import type { KeyIndex } from "./key_index/key_index.ts";
 import { KeySampler } from "./key_index/key_sampler.ts";
 import { fillSlots } from "./key_slots.ts";
 import type { Ownership } from "./ownership.ts";
 import type { MessageIndex } from "./queues/message_index.ts";
-import type { Key } from "./range.ts";
+import type { Key, KeyVersion } from "./range.ts";
 
 /** An estimate looks at this many keys and this many queues at most, so that it stays short. */
 const SAMPLES_MAX = 1000;
@@ -46,7 +46,7 @@ export class ShardKeySizes {
   readonly #store: ShardKeySizesNeeds;
   readonly #sampler: KeySampler;
   /** The sampled keys, the newest first. */
-  #sampled: KeyRecord[] = [];
+  #sampled: KeyVersion[] = [];
   /** Changes with each split, after which the sampled keys may belong to another shard. */
   #trimmedRevision = 0;
 
@@ -102,7 +102,7 @@ export class ShardKeySizes {
 }
 
 /** Scales the sizes of sampled records, so that their sum estimates the size of `keys` keys. */
-function samplesOf(records: readonly KeyRecord[], keys: number): Sample[] {
+function samplesOf(records: readonly KeyVersion[], keys: number): Sample[] {
   return records.map(({ key, valueBytes }) => {
     const bytes = key.length + valueBytes + VERSION_OVERHEAD_BYTES;
     return { key, bytes: bytes * keys / records.length };

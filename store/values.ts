@@ -6,8 +6,8 @@
 
 import type { Steps } from "../base/scheduler.ts";
 import {
-  type EntryMeta,
   entryWith,
+  type KeyVersion,
   type ReadPoint,
   type StoredEntry,
 } from "./range.ts";
@@ -16,13 +16,13 @@ import type { SomeValues } from "./rows.ts";
 /** The state in which a search has found the entries. */
 interface Origin {
   readonly source: {
-    values(metas: readonly EntryMeta[], at: ReadPoint): SomeValues;
+    values(metas: readonly KeyVersion[], at: ReadPoint): SomeValues;
   };
   readonly at: ReadPoint;
 }
 
 export function* readValues(
-  metas: readonly EntryMeta[],
+  metas: readonly KeyVersion[],
   { source, at }: Origin,
 ): Steps<Uint8Array[]> {
   const values = source.values(metas, at);
@@ -37,7 +37,7 @@ export function* readValues(
 
 /** With `keysOnly`, the entries get empty values, which needs no read. */
 export function* readEntries(
-  metas: readonly EntryMeta[],
+  metas: readonly KeyVersion[],
   options: Origin & { readonly keysOnly?: boolean },
 ): Steps<StoredEntry[]> {
   const values = options.keysOnly ? [] : yield* readValues(metas, options);

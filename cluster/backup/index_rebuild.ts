@@ -22,9 +22,9 @@ import {
 import { Digest } from "../../store/digest.ts";
 import { Derivation } from "../../store/indexes/derivation.ts";
 import { ALL_DISCARDED, definitionsRange } from "../../store/indexes/layout.ts";
+import type { KeyVersion } from "../../store/range.ts";
 import {
   KeyIndex,
-  type KeyRecord,
   savedRenewals,
   savedSummary,
 } from "../../store/key_index/key_index.ts";
@@ -166,7 +166,7 @@ class Rebuild {
    * All versions, oldest first. An unfinished compaction brings no key back, because it removes a
    * delete only after the older versions of its key.
    */
-  *#versions(): Generator<KeyRecord> {
+  *#versions(): Generator<KeyVersion> {
     for (let from = 1;;) {
       const page = this.#rows.scanVersions(from, SCAN_VERSIONS);
       if (page.length === 0) return;
@@ -206,12 +206,12 @@ class Rebuild {
   }
 
   /** The lease or last deadline of a version; null if the old index can't tell. */
-  #oldLeaseOf(record: KeyRecord): bigint | null {
+  #oldLeaseOf(record: KeyVersion): bigint | null {
     return unlessDamaged(() => this.#oldRenewals?.leaseOf(record) ?? null);
   }
 
   /** True if a version may have a renewal that neither the old index nor the timeline shows. */
-  #isDoubtful(record: KeyRecord): boolean {
+  #isDoubtful(record: KeyVersion): boolean {
     const { lease, position } = record;
     if (!isDeadline(lease) || position > this.#coveredPosition) return false;
     if (this.#oldLeaseOf(record) !== null) return false;

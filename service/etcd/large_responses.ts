@@ -21,7 +21,7 @@ import type { Steps } from "../../base/scheduler.ts";
 import { KEYS_PER_STEP } from "../../base/work.ts";
 import * as etcd from "../../proto/generated/etcd.ts";
 import type { WatchEvent } from "../../store.ts";
-import type { EntryMeta, RangeQuery, StoredEntry } from "../../store/range.ts";
+import type { KeyVersion, RangeQuery, StoredEntry } from "../../store/range.ts";
 import { PAGE_BYTES, type RangeReader } from "../../store/reads/range_read.ts";
 import {
   type OperationResult,
@@ -226,7 +226,7 @@ function nested<Part extends Parts[number]>(
 }
 
 /** The exact size of an existing key as an element of a list of `KeyValue` messages. */
-function keyValueBytes(meta: EntryMeta, valueBytes: number): number {
+function keyValueBytes(meta: KeyVersion, valueBytes: number): number {
   const { key, createRevision, modRevision, version, lease } = meta;
   const leaseBits = lease === 0n
     ? 0

@@ -18,10 +18,9 @@ import {
 import type { StoredIndex } from "../../proto/generated/entry.ts";
 import type { CommandBudget } from "../command_budget.ts";
 import type { ExpiredKeys } from "../expired_keys.ts";
-import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Pace } from "../pace.ts";
-import type { Key, KeyRange } from "../range.ts";
+import type { Key, KeyRange, KeyVersion } from "../range.ts";
 import type { ErrorResult } from "../result.ts";
 import { endOfGap } from "../tenant_gap.ts";
 import { readValues } from "../values.ts";
@@ -143,8 +142,8 @@ export function* nextRecords(
   { index, cursor }: Pick<StoredIndex, "index" | "cursor">,
   mvcc: Pick<Mvcc, "existing">,
   meter: Meter,
-): Steps<{ records: KeyRecord[]; next: Key | null }> {
-  const records: KeyRecord[] = [];
+): Steps<{ records: KeyVersion[]; next: Key | null }> {
+  const records: KeyVersion[] = [];
   let bytes = 0;
   let visited = 0;
   for (let start: Key | null = cursor; start !== null;) {

@@ -14,10 +14,9 @@ import {
   writeStoredIndex,
 } from "../../proto/generated/entry.ts";
 import type { Index } from "../../proto/generated/kvstore.ts";
-import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Ownership } from "../ownership.ts";
-import type { Key } from "../range.ts";
+import type { Key, KeyVersion } from "../range.ts";
 import { type Coverage, coveragesOf } from "./coverage.ts";
 import { type ActiveIndex, activeIndexOf, indexForKey } from "./entries.ts";
 import { decodeDefinition } from "./index_reader.ts";
@@ -38,7 +37,7 @@ export interface DefinitionsNeeds {
  */
 export function hasEntries(
   { state, cursor, createRevision }: StoredIndex,
-  { key, modRevision }: KeyRecord,
+  { key, modRevision }: KeyVersion,
 ): boolean {
   return state === "ready" || key < cursor || modRevision > createRevision;
 }
@@ -154,7 +153,7 @@ export class Definitions {
   }
 
   /** See {@linkcode hasEntries}. */
-  hasEntriesOf(index: ActiveIndex, record: KeyRecord): boolean {
+  hasEntriesOf(index: ActiveIndex, record: KeyVersion): boolean {
     return hasEntries(this.withId(index.id)!, record);
   }
 

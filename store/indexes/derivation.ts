@@ -14,11 +14,10 @@ import type { Steps } from "../../base/scheduler.ts";
 import { WORK, workToRead } from "../../base/work.ts";
 import { isUnindexable } from "../../proto/formats/index_entry.ts";
 import type { Digest } from "../digest.ts";
-import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Ownership } from "../ownership.ts";
 import type { Pace } from "../pace.ts";
-import type { Key } from "../range.ts";
+import type { Key, KeyVersion } from "../range.ts";
 import type { Rows, VersionMeta } from "../rows.ts";
 import { readValues } from "../values.ts";
 import { STEP } from "./build.ts";
@@ -46,7 +45,7 @@ export interface DerivationNeeds {
 }
 
 /** A record, and the indexes in which it has entries. */
-interface Covered extends KeyRecord {
+interface Covered extends KeyVersion {
   readonly indexes: readonly ActiveIndex[];
 }
 

@@ -17,9 +17,8 @@
 
 import type { Tuple } from "../../proto/formats/index_entry.ts";
 import { isDeclaration } from "../../proto/formats/tenant.ts";
-import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
-import type { Key } from "../range.ts";
+import type { Key, KeyVersion } from "../range.ts";
 import type { ErrorResult } from "../result.ts";
 import {
   type ActiveIndex,
@@ -55,7 +54,7 @@ export function unindexableFlawKey(index: ActiveIndex, key: Key): Key {
 function firstFlaw(
   place: IndexPlace,
   keys: KeysAt,
-): KeyRecord | undefined {
+): KeyVersion | undefined {
   if (!place.tenantPrefix && !isDeclaration(place.index.prefix)) {
     return undefined;
   }
@@ -106,8 +105,8 @@ function firstKeys(
   prefix: Key,
   limit: number,
   { mvcc, revision }: KeysAt,
-): KeyRecord[] {
-  const records: KeyRecord[] = [];
+): KeyVersion[] {
+  const records: KeyVersion[] = [];
   mvcc.visitAt(
     prefixRange(prefix),
     revision,

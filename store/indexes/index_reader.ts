@@ -16,9 +16,8 @@ import {
 } from "../../proto/generated/entry.ts";
 import type { Index, IndexInfo } from "../../proto/generated/kvstore.ts";
 import { decodeRow } from "../decode_row.ts";
-import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
-import type { Key, KeyRange } from "../range.ts";
+import type { Key, KeyRange, KeyVersion } from "../range.ts";
 import { describeIndex } from "./entries.ts";
 import { errorOfFlaw, stateOf } from "./flaws.ts";
 import { declaringIndexOf, type FoundIndex, inherit } from "./inheritance.ts";
@@ -168,7 +167,7 @@ export class IndexReader {
     return found;
   }
 
-  #decode({ key, position }: KeyRecord): StoredIndex {
+  #decode({ key, position }: KeyVersion): StoredIndex {
     const cached = this.#cached.get(key);
     if (cached?.position === position) return cached.stored;
     const stored = decodeDefinition(this.#mvcc.read(position).value);

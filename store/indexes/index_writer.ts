@@ -9,11 +9,10 @@ import { NO_BYTES } from "../../base/protobuf.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { workToWrite } from "../../base/work.ts";
 import type { Digest } from "../digest.ts";
-import type { KeyRecord } from "../key_index/key_index.ts";
 import { hasRow } from "../lsm/version.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Pace } from "../pace.ts";
-import type { Key } from "../range.ts";
+import type { Key, KeyVersion } from "../range.ts";
 
 /** What {@linkcode IndexWriter} needs from the store. */
 export interface IndexWriterNeeds {
@@ -54,7 +53,7 @@ export class IndexWriter {
   }
 
   /** Deletes entries and flaws that a walk has found. */
-  *deleteFound(records: readonly KeyRecord[], revision: number): Steps<void> {
+  *deleteFound(records: readonly KeyVersion[], revision: number): Steps<void> {
     for (const record of records) {
       if (this.#pace.meter(0)) yield;
       if (hasRow(record)) this.delete(record.key, revision);
@@ -95,7 +94,7 @@ export class IndexWriter {
     type: "put" | "delete",
     { key, record, value, revision }: {
       key: Key;
-      record: KeyRecord | undefined;
+      record: KeyVersion | undefined;
       value: Uint8Array;
       revision: number;
     },

@@ -29,10 +29,9 @@ import type {
   StoredIndex,
 } from "../../proto/generated/entry.ts";
 import type { Index, IndexCounts } from "../../proto/generated/kvstore.ts";
-import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { KeyFilter } from "../ownership.ts";
-import type { Key } from "../range.ts";
+import type { Key, KeyVersion } from "../range.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
 import { type BuildNeeds, buildStep } from "./build.ts";
 import { coveragesOf } from "./coverage.ts";
@@ -243,7 +242,7 @@ export class IndexLifecycle implements IndexWork {
   }
 
   /** The entries and flaws of foreign tenants, and the first key of each range that is skipped. */
-  *#foreignEntries(isOwned: KeyFilter, from: Key): Generator<KeyRecord | Key> {
+  *#foreignEntries(isOwned: KeyFilter, from: Key): Generator<KeyVersion | Key> {
     const { mvcc } = this.#store;
     for (let start = from;;) {
       const [first] = mvcc.existing({ start, end: ALL_ENTRIES.end });
@@ -388,11 +387,11 @@ export class IndexLifecycle implements IndexWork {
    * Returns the first key that the step hasn't reached; null if there is none.
    */
   *#deleteSome(
-    found: Iterable<KeyRecord | Key>,
+    found: Iterable<KeyVersion | Key>,
     revision: number,
   ): Steps<Key | null> {
     const { writer, pace } = this.#store;
-    const records: KeyRecord[] = [];
+    const records: KeyVersion[] = [];
     let next: Key | null = null;
     let count = 0;
     let bytes = 0;

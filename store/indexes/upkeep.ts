@@ -21,10 +21,9 @@ import {
 } from "../../proto/formats/index_entry.ts";
 import type { StoredIndex } from "../../proto/generated/entry.ts";
 import type { Index, IndexInfo } from "../../proto/generated/kvstore.ts";
-import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Pace } from "../pace.ts";
-import type { Key } from "../range.ts";
+import type { Key, KeyVersion } from "../range.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
 import type { Definitions } from "./definitions.ts";
 import {
@@ -53,7 +52,7 @@ export interface RecordEntries {
 interface RecordChange {
   readonly entries: RecordEntries;
   /** The version that the change has replaced or deleted, if any. */
-  readonly old: KeyRecord | undefined;
+  readonly old: KeyVersion | undefined;
   readonly revision: number;
 }
 
@@ -144,7 +143,7 @@ export class IndexUpkeep {
 
   /** Reads a stored version of a record, and returns its tuples in each of these indexes. */
   *storedTuples(
-    { key, position, valueBytes }: KeyRecord,
+    { key, position, valueBytes }: KeyVersion,
     { indexes, meter }: { indexes: readonly ActiveIndex[]; meter: Meter },
   ): Steps<Tuples[]> {
     if (meter(workToRead(valueBytes))) yield;
@@ -155,7 +154,7 @@ export class IndexUpkeep {
   /** Notes that a record gets these entries. `old` is the version that it replaces, if any. */
   replace(
     entries: RecordEntries,
-    old: KeyRecord | undefined,
+    old: KeyVersion | undefined,
     revision: number,
   ): void {
     this.#changes.push({ entries, old, revision });
@@ -163,7 +162,7 @@ export class IndexUpkeep {
 
   /** Notes that a key loses its entries, if it has any. */
   remove(
-    old: KeyRecord,
+    old: KeyVersion,
     revision: number,
     { oldTuples }: Pick<RecordEntries, "oldTuples">,
   ): void {

@@ -8,8 +8,7 @@
 import { QUEUE_KEYS } from "../../proto/formats/bookkeeping.ts";
 import { deadlineOf } from "../../proto/formats/deadline.ts";
 import type { Span } from "../lsm/layer.ts";
-import type { Version } from "../lsm/version.ts";
-import type { Key } from "../range.ts";
+import type { Key, KeyVersion } from "../range.ts";
 import {
   type DerivedKeys,
   encodeNumber,
@@ -30,7 +29,7 @@ export interface DuePeriod {
 
 /** The Unix time at which a key expires; Infinity if never. A schedule's timer is never deleted. */
 export function expiryOf(
-  { key, lease }: Pick<Version, "key" | "lease">,
+  { key, lease }: Pick<KeyVersion, "key" | "lease">,
 ): number {
   return lease === 0n || key.startsWith(QUEUE_KEYS)
     ? Infinity
@@ -89,7 +88,7 @@ export class DeadlineOrder {
     return this.#derived.reader.count(this.#spanOf(period));
   }
 
-  add(version: Version): void {
+  add(version: KeyVersion): void {
     const key = this.#derivedKeyOf(version);
     this.#derived.add(key);
     if (key > this.#start) return;
@@ -97,13 +96,13 @@ export class DeadlineOrder {
     this.#firstDeadlineMs = firstNumberOf(key);
   }
 
-  delete(version: Version): void {
+  delete(version: KeyVersion): void {
     const key = this.#derivedKeyOf(version);
     this.#derived.delete(key);
     if (key === this.#start) this.#firstDeadlineMs = null;
   }
 
-  #derivedKeyOf({ lease, position, key }: Version): Key {
+  #derivedKeyOf({ lease, position, key }: KeyVersion): Key {
     return this.#span.start + encodeNumber(deadlineOf(lease)) +
       encodeNumber(position) + key;
   }

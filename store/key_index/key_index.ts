@@ -40,9 +40,15 @@ import {
   type Horizon,
   isObsoleteTombstone,
   isPut,
-  type Version,
 } from "../lsm/version.ts";
-import { endOf, type Key, keyAfter, type KeyRange, NO_END } from "../range.ts";
+import {
+  endOf,
+  type Key,
+  keyAfter,
+  type KeyRange,
+  type KeyVersion,
+  NO_END,
+} from "../range.ts";
 import type { VersionView } from "../rows.ts";
 import { DeadlineOrder } from "./deadline_order.ts";
 import { DerivedKeys, KINDS } from "./derived_keys.ts";
@@ -55,12 +61,6 @@ import {
 } from "./leased_keys.ts";
 import { ObsoleteRows, type ObsoleteRowsState } from "./obsolete_rows.ts";
 import { RenewedDeadlines } from "./renewed_deadlines.ts";
-
-/**
- * What the index knows of one version of a key. For a delete, `createRevision`, `version` and
- * `lease` are 0. For a key with a TTL, `lease` encodes its deadline after the last renewal.
- */
-export type KeyRecord = Version;
 
 /** Sums over the keys that exist now. */
 export interface KeyTotals {
@@ -224,7 +224,7 @@ export class KeyIndex {
    * The last put or tombstone of a key up to a revision; by default, the newest. Undefined if there
    * is none, or if a compaction removes it.
    */
-  get(key: Key, revision = Infinity): KeyRecord | undefined {
+  get(key: Key, revision = Infinity): KeyVersion | undefined {
     const version = this.#keys.reader.at(
       key,
       Math.max(revision, this.#horizon.revision),
@@ -236,7 +236,7 @@ export class KeyIndex {
   }
 
   /** Like {@linkcode get}, but needs no search if a key's newest version is old enough. */
-  asOf(newest: KeyRecord, revision: number): KeyRecord | undefined {
+  asOf(newest: KeyVersion, revision: number): KeyVersion | undefined {
     if (newest.modRevision > revision) return this.get(newest.key, revision);
     return isObsoleteTombstone(newest, this.#horizon) ? undefined : newest;
   }
@@ -271,7 +271,7 @@ export class KeyIndex {
   }
 
   /** The keys of a range that exist. The caller may change the keys that it has received. */
-  existing(range: KeyRange): IteratorObject<KeyRecord, undefined> {
+  existing(range: KeyRange): IteratorObject<KeyVersion, undefined> {
     return this.#keys.reader.existing(spanOf(range)).map((newest) =>
       this.#recordOf(newest)
     );
@@ -292,7 +292,7 @@ export class KeyIndex {
       : this.#leased.of(lease, keyAfter(last));
     const keys = new Set(attached);
     let slots = 0;
-    const correct = ({ key }: Version) => {
+    const correct = ({ key }: KeyVersion) => {
       const isOver = slots >= keysMax || slots > 0 && this.timer.isUp;
       slots += slotsOf(key);
       if (isOver) next = key;
@@ -328,7 +328,7 @@ export class KeyIndex {
   // ---------------------------------------------------------------- writes
 
   /** Adds the next version of a key. `old` must be its current record; undefined if it has none. */
-  append(record: KeyRecord, old: KeyRecord | undefined): void {
+  append(record: KeyVersion, old: KeyVersion | undefined): void {
     const existed = old !== undefined && isPut(old);
     // `assert` with a condition would build the message for every version.
     if (old !== undefined && record.modRevision <= old.modRevision) {
@@ -374,7 +374,7 @@ export class KeyIndex {
   }
 
   /** Gives the current record of a key with a TTL another deadline. */
-  renew(record: KeyRecord, lease: bigint): void {
+  renew(record: KeyVersion, lease: bigint): void {
     const renewed = { ...record, lease };
     this.#listOf(record)!.delete(record);
     this.#listOf(renewed)!.add(renewed);
@@ -585,13 +585,13 @@ export class KeyIndex {
     };
   }
 
-  #recordOf(version: Version): KeyRecord {
+  #recordOf(version: KeyVersion): KeyVersion {
     const lease = this.#renewed.leaseOf(version);
     return lease === version.lease ? version : { ...version, lease };
   }
 
   /** Where a record is listed because of its deadline or its lease; null if it has neither. */
-  #listOf({ key, lease }: KeyRecord): DeadlineOrder | LeasedKeys | null {
+  #listOf({ key, lease }: KeyVersion): DeadlineOrder | LeasedKeys | null {
     if (lease === 0n) return null;
     if (isDeadline(lease)) {
       // The only keys of queues that have deadlines are the timers of schedules.
@@ -601,7 +601,7 @@ export class KeyIndex {
   }
 
   #addObsolete(
-    { key, valueBytes, position }: KeyRecord,
+    { key, valueBytes, position }: KeyVersion,
     revision: number,
   ): void {
     this.#historyBytes += ROW_BYTES + key.length + valueBytes;

@@ -20,13 +20,8 @@ import { hasCode } from "../../base/errors.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import type { Span } from "../lsm/layer.ts";
 import { changedAfter, PRESENT, type TreeReader } from "../lsm/tree_reader.ts";
-import {
-  bareVersion,
-  hashOfVersion,
-  logicalBytesOf,
-  type Version,
-} from "../lsm/version.ts";
-import { type Key, keyAfter, NO_END } from "../range.ts";
+import { bareVersion, hashOfVersion, logicalBytesOf } from "../lsm/version.ts";
+import { type Key, keyAfter, type KeyVersion, NO_END } from "../range.ts";
 
 /**
  * A step of a check reads keys of the logical bytes of this many leaves, in about a millisecond.
@@ -38,7 +33,7 @@ const EVERY_KEY = { ...changedAfter(-1), reverse: true };
 export interface KeySumOptions {
   readonly reader: TreeReader;
   /** Turns a stored version into the version that writes add to the sum. */
-  readonly summed: (stored: Version) => Version;
+  readonly summed: (stored: KeyVersion) => KeyVersion;
 }
 
 /** A check in progress. */
@@ -50,7 +45,7 @@ interface Check {
 }
 
 /** What a sum has of a key whose delete doesn't know the version that it deletes. */
-export function onlyKey(key: Key): Version {
+export function onlyKey(key: Key): KeyVersion {
   return bareVersion(key, { exists: true, revision: 0 });
 }
 
@@ -71,12 +66,12 @@ export class KeySum {
   }
 
   /** Call with each put. */
-  add(version: Version): void {
+  add(version: KeyVersion): void {
     this.#change(version.key, hashOfVersion(version));
   }
 
   /** Call with each put that a write replaces or deletes. */
-  subtract(version: Version): void {
+  subtract(version: KeyVersion): void {
     this.#change(version.key, -hashOfVersion(version));
   }
 
@@ -149,10 +144,10 @@ export class KeySum {
   }
 
   /** True if the reads that trust the Bloom filters find the version that a walk has found. */
-  #isFound(newest: Version): boolean {
+  #isFound(newest: KeyVersion): boolean {
     const { reader } = this.#options;
     const { key } = newest;
-    const isSame = (found: Version | null) =>
+    const isSame = (found: KeyVersion | null) =>
       found !== null && hashOfVersion(found) === hashOfVersion(newest);
     if (!isSame(reader.at(key))) return false;
     if (reader.context.prefixExtractor(key) === 0) return true;

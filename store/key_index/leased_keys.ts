@@ -4,15 +4,14 @@
  * @module
  */
 
-import type { Version } from "../lsm/version.ts";
-import { type Key, keyAfter } from "../range.ts";
+import { type Key, keyAfter, type KeyVersion } from "../range.ts";
 import { type DerivedKeys, KINDS, spanBelow } from "./derived_keys.ts";
 
 const LEASE_DIGITS = 16;
 /** The bytes before the key itself: the kind, and the lease in hexadecimal digits. */
 const HEAD_BYTES = 1 + LEASE_DIGITS;
 
-export type LeasedKey = Pick<Version, "key" | "lease">;
+export type LeasedKey = Pick<KeyVersion, "key" | "lease">;
 
 /** Selects a part of a lease's keys. */
 export interface LeasedQuery {
@@ -59,11 +58,11 @@ export class LeasedKeys {
       .map(({ key, lease }) => ({ key: key.slice(HEAD_BYTES), lease }));
   }
 
-  add({ key, lease }: Version): void {
+  add({ key, lease }: KeyVersion): void {
     this.#derived.add(headOf(lease) + key, lease);
   }
 
-  delete({ key, lease }: Version): void {
+  delete({ key, lease }: KeyVersion): void {
     this.#derived.delete(headOf(lease) + key);
   }
 }

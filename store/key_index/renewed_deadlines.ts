@@ -6,8 +6,7 @@
  */
 
 import { isDeadline } from "../../proto/formats/deadline.ts";
-import type { Version } from "../lsm/version.ts";
-import type { Key } from "../range.ts";
+import type { Key, KeyVersion } from "../range.ts";
 import {
   type DerivedKeys,
   encodeNumber,
@@ -17,7 +16,7 @@ import {
 } from "./derived_keys.ts";
 
 /** A version, as far as its deadline goes. */
-type Expiring = Pick<Version, "position" | "lease">;
+type Expiring = Pick<KeyVersion, "position" | "lease">;
 
 export class RenewedDeadlines {
   readonly #derived: DerivedKeys;

@@ -14,11 +14,11 @@
  * @module
  */
 
-import type { Key } from "../range.ts";
+import type { Key, KeyVersion } from "../range.ts";
 import { ByteReader, ByteWriter } from "./buffers.ts";
 import type { EncodedKey } from "./encoded_key.ts";
 import { EXISTED, EXISTS, type Item, type VersionList } from "./layer.ts";
-import { isPut, readVersion, type Version, writeVersion } from "./version.ts";
+import { isPut, readVersion, writeVersion } from "./version.ts";
 
 /** The offsets of the fields. All fields but `key` and `body` have 32 bits. */
 const ITEM = {
@@ -46,7 +46,7 @@ export class ItemArena {
   }
 
   /** Returns the number of versions that the item now has. */
-  addVersion(item: number, version: Version): number {
+  addVersion(item: number, version: KeyVersion): number {
     const count = this.#get(item + ITEM.count) + 1;
     const previous = this.newestOf(item);
     let jump = previous;
@@ -101,7 +101,7 @@ export class ItemArena {
     return this.#get(version + VERSION.previous);
   }
 
-  read(version: number, key: Key): Version {
+  read(version: number, key: Key): KeyVersion {
     return readVersion(
       new ByteReader(this.#data.view, version + VERSION.body),
       key,
@@ -140,7 +140,7 @@ export class ArenaItem implements Item {
   readonly key: Key;
   readonly existed: boolean;
   readonly exists: boolean;
-  readonly newest: Version;
+  readonly newest: KeyVersion;
   readonly #arena: ItemArena;
   readonly #item: number;
 
@@ -153,7 +153,7 @@ export class ArenaItem implements Item {
     this.#item = item;
   }
 
-  at(revision: number): Version | null {
+  at(revision: number): KeyVersion | null {
     if (this.newest.modRevision <= revision) return this.newest;
     const found = this.#arena.previousOf(
       this.#arena.oldestAfter(this.#item, revision),
@@ -161,7 +161,7 @@ export class ArenaItem implements Item {
     return found === 0 ? null : this.#arena.read(found, this.key);
   }
 
-  *since(revision: number): Iterable<Version> {
+  *since(revision: number): Iterable<KeyVersion> {
     for (let last = revision - 1; last < this.newest.modRevision;) {
       const version = this.#arena.read(
         this.#arena.oldestAfter(this.#item, last),

@@ -5,8 +5,8 @@
  * @module
  */
 
-import type { Key } from "../range.ts";
-import type { Horizon, Version } from "./version.ts";
+import type { Key, KeyVersion } from "../range.ts";
+import type { Horizon } from "./version.ts";
 
 /** The keys from `start` to `end` (exclusive; `NO_END` for no bound). */
 export interface Span {
@@ -26,7 +26,7 @@ export interface OverflowPage {
  * pages.
  */
 export interface VersionList {
-  readonly versions: readonly Version[];
+  readonly versions: readonly KeyVersion[];
   readonly overflows: readonly OverflowPage[];
 }
 
@@ -37,11 +37,11 @@ export interface Item {
   readonly existed: boolean;
   /** True if the newest version is a put. */
   readonly exists: boolean;
-  readonly newest: Version;
+  readonly newest: KeyVersion;
   /** The last version up to a revision; null if all versions of the item are later. */
-  at(revision: number): Version | null;
+  at(revision: number): KeyVersion | null;
   /** The versions from a revision on, the oldest first. */
-  since(revision: number): Iterable<Version>;
+  since(revision: number): Iterable<KeyVersion>;
   list(): VersionList;
 }
 

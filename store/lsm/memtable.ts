@@ -7,7 +7,7 @@
  */
 
 import { assert } from "../../base/errors.ts";
-import { type Key, NO_END } from "../range.ts";
+import { type Key, type KeyVersion, NO_END } from "../range.ts";
 import { encoded, type EncodedKey } from "./encoded_key.ts";
 import { ArenaItem, ItemArena } from "./item_arena.ts";
 import { ItemHashes } from "./item_hashes.ts";
@@ -24,7 +24,7 @@ import {
   type Span,
   type Summary,
 } from "./layer.ts";
-import { logicalBytesOf, type Version } from "./version.ts";
+import { logicalBytesOf } from "./version.ts";
 
 /** A full bucket is divided into two halves. */
 const BUCKET_ITEMS_MAX = 256;
@@ -73,7 +73,7 @@ export class Memtable implements Layer {
   #fences = new Int32Array(0);
 
   /** Adds the next version of a key. `existed` says whether the key existed before that version. */
-  add(version: Version, existed: boolean): void {
+  add(version: KeyVersion, existed: boolean): void {
     const { key } = version;
     const arena = this.#arena;
     const known = this.#itemOf(key);

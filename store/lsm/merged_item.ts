@@ -5,11 +5,11 @@
  * @module
  */
 
-import type { Key } from "../range.ts";
+import type { Key, KeyVersion } from "../range.ts";
 import type { Item, OverflowPage } from "./layer.ts";
 import type { PageBatch } from "./page_file.ts";
 import { type NewItem, readOverflow, writeOverflow } from "./stored_item.ts";
-import { type Horizon, isObsoleteTombstone, type Version } from "./version.ts";
+import { type Horizon, isObsoleteTombstone } from "./version.ts";
 
 /** An overflow page has up to this many times the versions that an item keeps inline. */
 const OVERFLOW_FACTOR = 8;
@@ -17,7 +17,7 @@ const OVERFLOW_FACTOR = 8;
 export class MergedItem implements NewItem {
   readonly existed: boolean;
   /** Empty if nothing is left of the key. */
-  readonly versions: Version[] = [];
+  readonly versions: KeyVersion[] = [];
   readonly overflows: OverflowPage[] = [];
   /** The numbers of versions in the joined items, and in the result. */
   inputCount = 0;
@@ -25,7 +25,7 @@ export class MergedItem implements NewItem {
   readonly #batch: PageBatch;
   readonly #horizon: Horizon;
   /** Kept versions that will form the next overflow page. */
-  readonly #pending: Version[] = [];
+  readonly #pending: KeyVersion[] = [];
   /** True once the version that was current at the horizon has come. All later ones are dropped. */
   #isComplete = false;
 
@@ -46,7 +46,7 @@ export class MergedItem implements NewItem {
     this.#endOverflow();
   }
 
-  #addVersion(version: Version): void {
+  #addVersion(version: KeyVersion): void {
     if (this.#isComplete) return;
     this.#isComplete = version.modRevision <= this.#horizon.revision;
     // While an older layer has a put, the tombstone must stay, or the key would come back.

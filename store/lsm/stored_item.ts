@@ -6,7 +6,7 @@
  * @module
  */
 
-import type { Key } from "../range.ts";
+import type { Key, KeyVersion } from "../range.ts";
 import { ByteReader, ByteWriter } from "./buffers.ts";
 import {
   addedKeysOf,
@@ -19,7 +19,7 @@ import {
   type VersionList,
 } from "./layer.ts";
 import type { PageBatch, PageFile } from "./page_file.ts";
-import { isPut, readVersion, type Version, writeVersion } from "./version.ts";
+import { isPut, readVersion, writeVersion } from "./version.ts";
 
 /** A flag next to `EXISTS` and `EXISTED`. */
 const HAS_HISTORY = 4;
@@ -70,7 +70,7 @@ export function isSelected(
 
 export function writeOverflow(
   batch: PageBatch,
-  versions: readonly Version[],
+  versions: readonly KeyVersion[],
 ): OverflowPage {
   const writer = new ByteWriter();
   for (const version of versions) writeVersion(writer, version);
@@ -85,9 +85,9 @@ export function readOverflow(
   file: PageFile,
   { page }: OverflowPage,
   key: Key,
-): Version[] {
+): KeyVersion[] {
   const reader = new ByteReader(file.read(page, "leaf"));
-  const versions: Version[] = [];
+  const versions: KeyVersion[] = [];
   while (reader.hasMore) versions.push(readVersion(reader, key));
   return versions;
 }
@@ -96,7 +96,7 @@ export class StoredItem implements Item {
   readonly key: Key;
   readonly existed: boolean;
   readonly exists: boolean;
-  readonly newest: Version;
+  readonly newest: KeyVersion;
   readonly #file: PageFile;
   /** Stands after the newest version; null if the item has no other. */
   readonly #history: ByteReader | null;
@@ -111,9 +111,10 @@ export class StoredItem implements Item {
     this.#history = flags & HAS_HISTORY ? value : null;
   }
 
-  at(revision: number): Version | null {
+  at(revision: number): KeyVersion | null {
     if (this.newest.modRevision <= revision) return this.newest;
-    const isOldEnough = ({ modRevision }: Version) => modRevision <= revision;
+    const isOldEnough = ({ modRevision }: KeyVersion) =>
+      modRevision <= revision;
     const { versions, overflows } = this.list();
     const inline = versions.find(isOldEnough);
     if (inline !== undefined) return inline;
@@ -125,8 +126,9 @@ export class StoredItem implements Item {
       : null;
   }
 
-  *since(revision: number): Iterable<Version> {
-    const isNewEnough = ({ modRevision }: Version) => modRevision >= revision;
+  *since(revision: number): Iterable<KeyVersion> {
+    const isNewEnough = ({ modRevision }: KeyVersion) =>
+      modRevision >= revision;
     if (!isNewEnough(this.newest)) return;
     const { versions, overflows } = this.list();
     for (let at = overflows.length - 1; at >= 0; at--) {

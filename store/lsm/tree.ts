@@ -17,7 +17,7 @@
 
 import type { Steps } from "../../base/scheduler.ts";
 import { KEYS_PER_STEP, stepsOf, WORK } from "../../base/work.ts";
-import { type Key, NO_END } from "../range.ts";
+import { type Key, type KeyVersion, NO_END } from "../range.ts";
 import { encoded } from "./encoded_key.ts";
 import type { TreeFigures } from "./memory.ts";
 import { Memtable } from "./memtable.ts";
@@ -25,12 +25,7 @@ import { Merge, type MergeContext } from "./merge.ts";
 import { emptyLog, type LogState, PageLog } from "./page_log.ts";
 import { Run, type RunState } from "./run.ts";
 import { type OpenLayer, TreeReader } from "./tree_reader.ts";
-import {
-  logicalBytesOf,
-  readVersion,
-  type Version,
-  writeVersion,
-} from "./version.ts";
+import { logicalBytesOf, readVersion, writeVersion } from "./version.ts";
 
 /** A merge as the manifest describes it. A flush has no `runs`. */
 interface MergeState {
@@ -172,7 +167,7 @@ export class Tree implements TreeFigures {
    * Adds the next version of a key, whose revision must be the highest in the tree. `existed` says
    * whether the key existed before; all counts rely on it.
    */
-  add(version: Version, existed: boolean): void {
+  add(version: KeyVersion, existed: boolean): void {
     const { key } = version;
     this.#active.add(version, existed);
     const { writer } = this.#log;

@@ -9,13 +9,13 @@ import { prefixEnd } from "../../base/latin1.ts";
 import { KIB } from "../../base/limits.ts";
 import type { StepTimer } from "../../base/step_timer.ts";
 import { slotsOf } from "../key_slots.ts";
-import { type Key, keyAfter } from "../range.ts";
+import { type Key, keyAfter, type KeyVersion } from "../range.ts";
 import { encoded } from "./encoded_key.ts";
 import type { IteratorOptions, Layer, Span } from "./layer.ts";
 import type { MergeContext } from "./merge.ts";
 import { type LayerIterator, MergingIterator } from "./merging_iterator.ts";
 import { Run } from "./run.ts";
-import { isPut, logicalBytesOf, type Version } from "./version.ts";
+import { isPut, logicalBytesOf } from "./version.ts";
 
 /** A layer, of which a merge has consumed the keys before `start`. */
 export interface OpenLayer {
@@ -42,7 +42,7 @@ export function changedAfter(revision: number): Selection {
 }
 
 /** Gets the newest version of a key, and returns false to end a visit. It must change no key. */
-export type Visitor = (newest: Version) => boolean;
+export type Visitor = (newest: KeyVersion) => boolean;
 
 /** How far {@linkcode TreeReader.existing} reads ahead: little at first, and then ever more. */
 const READ_AHEAD_BYTES = { first: 1, max: 16 * KIB, factor: 16 } as const;
@@ -70,7 +70,7 @@ export class TreeReader {
   }
 
   /** The last put or tombstone of a key up to a revision; null if there is none. */
-  at(key: Key, revision = Infinity): Version | null {
+  at(key: Key, revision = Infinity): KeyVersion | null {
     for (const { layer, start } of this.layers) {
       if (start !== "" && key < start) continue;
       const version = layer.find(key)?.at(revision);
@@ -80,7 +80,7 @@ export class TreeReader {
   }
 
   /** The versions of a key from a revision on, the oldest first. */
-  *since(key: Key, revision: number): Generator<Version> {
+  *since(key: Key, revision: number): Generator<KeyVersion> {
     for (const { layer, start } of this.layers.toReversed()) {
       const isOlder = layer instanceof Run && layer.root.revision < revision;
       if (key < start || isOlder) continue;
@@ -129,13 +129,13 @@ export class TreeReader {
    * The iterator reads ahead, so it may miss a change of the next few keys. Once the step's time is
    * up, each key takes a search of its own, so the caller should pause.
    */
-  *existing({ start, end }: Span): Generator<Version, undefined> {
+  *existing({ start, end }: Span): Generator<KeyVersion, undefined> {
     const { first, max, factor } = READ_AHEAD_BYTES;
     for (
       let bytesMax: number = first;;
       bytesMax = Math.min(factor * bytesMax, max)
     ) {
-      const found: Version[] = [];
+      const found: KeyVersion[] = [];
       let logicalBytes = 0;
       let hasRoom = true;
       this.visit({ start, end }, PRESENT, (version) => {

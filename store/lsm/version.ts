@@ -4,15 +4,9 @@
  * @module
  */
 
-import type { EntryMeta, Key } from "../range.ts";
+import type { Key, KeyVersion } from "../range.ts";
 import type { ByteReader, ByteWriter } from "./buffers.ts";
 import { encoded, finalMix, mix } from "./encoded_key.ts";
-
-/**
- * Everything about a version but its value. For a delete, `createRevision`, `version`, `valueBytes`
- * and `lease` are 0. For a version without a row, `position` is 0.
- */
-export type Version = EntryMeta;
 
 /** Says which versions nobody can read any more. */
 export interface Horizon {
@@ -37,11 +31,11 @@ export function logicalBytesOf(keyBytes: number): number {
   return keyBytes + VERSION_BYTES;
 }
 
-export function isPut({ version }: Version): boolean {
+export function isPut({ version }: KeyVersion): boolean {
   return version > 0;
 }
 
-export function hasRow({ position }: Version): boolean {
+export function hasRow({ position }: KeyVersion): boolean {
   return position > 0;
 }
 
@@ -49,7 +43,7 @@ export function hasRow({ position }: Version): boolean {
 export function bareVersion(
   key: Key,
   { exists, revision }: { exists: boolean; revision: number },
-): Version {
+): KeyVersion {
   return {
     key,
     modRevision: revision,
@@ -62,7 +56,7 @@ export function bareVersion(
 }
 
 export function isObsoleteTombstone(
-  version: Version,
+  version: KeyVersion,
   horizon: Horizon,
 ): boolean {
   return !isPut(version) && version.position <= horizon.deletePosition &&
@@ -70,7 +64,7 @@ export function isObsoleteTombstone(
 }
 
 /** A 32-bit hash of the key and all numbers of a version. It is part of the file format. */
-export function hashOfVersion(version: Version): number {
+export function hashOfVersion(version: KeyVersion): number {
   let hash = mix(encoded(version.key).hash, version.modRevision);
   hash = mix(mix(hash, version.position), version.version);
   hash = mix(mix(hash, version.createRevision), version.valueBytes);
@@ -82,7 +76,7 @@ export function hashOfVersion(version: Version): number {
 }
 
 /** Writes a version without its key. The revision comes first, so that searches read no more. */
-export function writeVersion(writer: ByteWriter, version: Version): void {
+export function writeVersion(writer: ByteWriter, version: KeyVersion): void {
   writer.varint(version.modRevision);
   writer.varint(version.position);
   writer.varint(version.version);
@@ -95,7 +89,7 @@ export function writeVersion(writer: ByteWriter, version: Version): void {
   for (const part of leaseParts) writer.varint(part);
 }
 
-export function readVersion(reader: ByteReader, key: Key): Version {
+export function readVersion(reader: ByteReader, key: Key): KeyVersion {
   const modRevision = reader.varint();
   const position = reader.varint();
   const version = reader.varint();

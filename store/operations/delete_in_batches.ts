@@ -14,9 +14,8 @@ import { SENT_BACK } from "../command_budget.ts";
 import { type Batch, type BatchOptions, deleteBatch } from "../delete_batch.ts";
 import { reserveDelete } from "../delete_cost.ts";
 import { all } from "../footprint.ts";
-import type { KeyRecord } from "../key_index/key_index.ts";
 import type { StoreParts } from "../parts.ts";
-import { targetOf } from "../range.ts";
+import { type KeyVersion, targetOf } from "../range.ts";
 import { checkRevision, refuseWriteId } from "../validate.ts";
 import type { CommandDefinition } from "./definition.ts";
 
@@ -46,7 +45,7 @@ export const DELETE_IN_BATCHES: CommandDefinition<DeleteOperation, "delete"> = {
     const given = request.batch!.sinceRevision;
     const sinceRevision = Math.min(given || Infinity, mvcc.revision);
     const isOwned = store.ownership.currentFilter;
-    const skips = (record: KeyRecord) =>
+    const skips = (record: KeyVersion) =>
       record.modRevision > sinceRevision || store.expired.has(record) ||
       isOwned?.(record.key) === false;
     const { deleteId } = request;
@@ -74,12 +73,12 @@ export const DELETE_IN_BATCHES: CommandDefinition<DeleteOperation, "delete"> = {
 
 /** Deletes all of a few keys that fit into a transaction. Otherwise, it returns null. */
 function* deleteIfSmall(
-  records: Iterable<KeyRecord>,
+  records: Iterable<KeyVersion>,
   store: StoreParts,
   { skips, firstRevision, deleteId }: Required<BatchOptions>,
 ): Steps<Batch | null> {
   const { keys, budget, limits } = store;
-  const found: KeyRecord[] = [];
+  const found: KeyVersion[] = [];
   let visited = 0;
   let bytes = 0;
   for (const record of records) {

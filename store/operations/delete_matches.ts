@@ -17,9 +17,13 @@ import {
   prefixRange,
   recordKeyOfEntry,
 } from "../indexes/layout.ts";
-import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
-import { type Key, keyAfter, type KeyRange } from "../range.ts";
+import {
+  type Key,
+  keyAfter,
+  type KeyRange,
+  type KeyVersion,
+} from "../range.ts";
 import { workToEncode, workToFind } from "../reads/index_query.ts";
 import { refuseWriteId } from "../validate.ts";
 import { checkNames } from "./change_indexes.ts";
@@ -82,7 +86,7 @@ function* recordsIn(
   ranges: readonly KeyRange[],
   place: IndexPlace,
   mvcc: Mvcc,
-): Generator<KeyRecord | null> {
+): Generator<KeyVersion | null> {
   for (const range of ranges) {
     let entry = firstKeyIn(range, mvcc);
     while (entry !== null) {

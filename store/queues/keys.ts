@@ -26,10 +26,9 @@ import {
   pathOf,
   QUEUE_KEYS,
 } from "../../proto/formats/bookkeeping.ts";
-import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Keys } from "../keys.ts";
 import type { Mvcc } from "../mvcc.ts";
-import type { KeyRange } from "../range.ts";
+import type { KeyRange, KeyVersion } from "../range.ts";
 import type { StoreState } from "../rows.ts";
 import { decodeRow } from "../decode_row.ts";
 
@@ -98,8 +97,8 @@ export function firstKeys(
   mvcc: Pick<Mvcc, "visit">,
   range: KeyRange,
   limit = Infinity,
-): KeyRecord[] {
-  const records: KeyRecord[] = [];
+): KeyVersion[] {
+  const records: KeyVersion[] = [];
   if (limit > 0) mvcc.visit(range, (record) => records.push(record) < limit);
   return records;
 }

@@ -31,7 +31,6 @@ import {
   type ScheduleRequest,
   writeScheduleRequest,
 } from "../../proto/generated/kvstore.ts";
-import type { KeyRecord } from "../key_index/key_index.ts";
 import type { Mvcc } from "../mvcc.ts";
 import {
   baseOf,
@@ -48,7 +47,7 @@ import {
 } from "./keys.ts";
 import type { QueueChanges } from "./changes.ts";
 import { isWaiting, type Messages } from "./messages.ts";
-import type { Key } from "../range.ts";
+import type { Key, KeyVersion } from "../range.ts";
 import { UnplannedTimers } from "./unplanned_timers.ts";
 import { decodeRow } from "../decode_row.ts";
 
@@ -212,7 +211,7 @@ export class Schedules {
    * Lets a schedule occur whose timer has expired, or marks the timer as overdue if there is no
    * room. Returns the size of the schedule, as a measure of the work.
    */
-  occur({ key: timer, position, lease }: KeyRecord): number {
+  occur({ key: timer, position, lease }: KeyVersion): number {
     const writer = this.#writer;
     const stored = decodeRow(
       readScheduleTimer,

@@ -28,11 +28,11 @@ import { KEYS_PER_STEP, stepsOf } from "../../base/work.ts";
 import { folderOf, folderRange } from "../../proto/formats/folder.ts";
 import type { ScanPart } from "../mvcc.ts";
 import {
-  type EntryMeta,
   isWithin,
   type Key,
   keyAfter,
   type KeyRange,
+  type KeyVersion,
 } from "../range.ts";
 import { PAGE_BYTES } from "./range_read.ts";
 import type { View } from "./view.ts";
@@ -144,7 +144,7 @@ export function* browse(
   return { nodes, next: rest?.start ?? "" };
 }
 
-function keyNode({ key, valueBytes: bytes, lease }: EntryMeta): TreeNode {
+function keyNode({ key, valueBytes: bytes, lease }: KeyVersion): TreeNode {
   return { key, isFolder: false, keys: 1, bytes, isEstimate: false, lease };
 }
 

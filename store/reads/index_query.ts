@@ -37,8 +37,8 @@ import type {
 } from "../../proto/generated/kvstore.ts";
 import type { ScanOptions, ScanPart } from "../mvcc.ts";
 import {
-  type EntryMeta,
   type KeyRange,
+  type KeyVersion,
   rangeOf,
   type ReadPoint,
 } from "../range.ts";
@@ -112,7 +112,7 @@ export function* queryIndex(
   const walk = new EntryWalk(source, stored, request);
   if (meter(workToFind(walk.selection.ranges))) yield;
   const limit = Math.min(request.limit || Infinity, LIMITS.listPageEntries);
-  const records: EntryMeta[] = [];
+  const records: KeyVersion[] = [];
   const positions: string[] = [];
   let bytes = 0;
   let more = false;
@@ -211,7 +211,7 @@ function isCutShort({ visited, rest }: Part, keysMax: number): boolean {
 }
 
 /** Gets a record and the position of its entry, and returns false to end the walk. */
-type Visitor = (record: EntryMeta, position: string) => boolean;
+type Visitor = (record: KeyVersion, position: string) => boolean;
 
 /** The fields have the same meaning as in `QueriedRange`. */
 type Bounds =
@@ -342,7 +342,7 @@ class EntryWalk {
   }
 
   /** False if the walk remembers that the record belongs at another entry. */
-  #mayBelongAt(record: EntryMeta, position: string): boolean {
+  #mayBelongAt(record: KeyVersion, position: string): boolean {
     const seen = this.#seen;
     if (seen === null) return true;
     const known = seen.get(record.position);
@@ -362,7 +362,7 @@ class EntryWalk {
    * records, only the value of the record can tell.
    */
   *#firstPositionOf(
-    record: EntryMeta,
+    record: KeyVersion,
     meter: Meter,
   ): Steps<string | undefined> {
     if (meter(workToRead(record.valueBytes))) yield;
@@ -378,7 +378,7 @@ class EntryWalk {
   }
 
   /** Undefined if the record has expired and is hidden. */
-  #recordOf(entry: string): EntryMeta | undefined {
+  #recordOf(entry: string): KeyVersion | undefined {
     const source = this.#source;
     const key = recordKeyOfEntry(entry, this.#place);
     const options = { at: source.point, keysMax: 1 };

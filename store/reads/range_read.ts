@@ -18,9 +18,9 @@ import type { Steps } from "../../base/scheduler.ts";
 import { KEYS_PER_STEP, workToCount } from "../../base/work.ts";
 import type { Mvcc } from "../mvcc.ts";
 import {
-  type EntryMeta,
   type Key,
   type KeyRange,
+  type KeyVersion,
   needsAll,
   passes,
   type RangeQuery,
@@ -59,7 +59,7 @@ export interface Selection {
 }
 
 /** The size of an entry in a response. */
-export type SizeOf = (meta: EntryMeta, valueBytes: number) => number;
+export type SizeOf = (meta: KeyVersion, valueBytes: number) => number;
 
 /**
  * Reads the ranges of one request. All steps throw `DkvError` DATA_CORRUPT, and UNREACHABLE if the
@@ -78,7 +78,7 @@ export class RangeReader {
    * The entries that `select` has found for each query, so that a small read needn't search the
    * index again for its pages. Null after {@linkcode forget}.
    */
-  #selected: Map<RangeQuery, EntryMeta[]> | null = new Map();
+  #selected: Map<RangeQuery, KeyVersion[]> | null = new Map();
   readonly #source: () => RangeSource;
   readonly #keysPerStep: number;
   /** Keys visited in the current step of `select`. */
@@ -180,7 +180,7 @@ export class RangeReader {
   }
 
   /** The first `max` entries that pass the filters, by key. */
-  *#scan({ operation, at }: RangeQuery, max: number): Generator<EntryMeta[]> {
+  *#scan({ operation, at }: RangeQuery, max: number): Generator<KeyVersion[]> {
     const reverse = operation.sortTarget === "key" &&
       operation.sortOrder === "descend";
     let rest: KeyRange | null = operation.range;
@@ -203,11 +203,11 @@ export class RangeReader {
   *#look(
     { at }: RangeQuery,
     { keys, max }: { keys: readonly Key[]; max: number },
-  ): Generator<EntryMeta[]> {
+  ): Generator<KeyVersion[]> {
     const end = Math.min(max, keys.length);
     for (let next = 0; next < end;) {
       const stepEnd = Math.min(next + this.#keysPerStep, end);
-      const metas: EntryMeta[] = [];
+      const metas: KeyVersion[] = [];
       do {
         metas.push(this.#source().metaAt(keys[next++]!, at));
       } while (
@@ -225,7 +225,7 @@ export class RangeReader {
   *#sort(
     query: RangeQuery,
     count: number,
-  ): Steps<(max: number) => Generator<EntryMeta[]>> {
+  ): Steps<(max: number) => Generator<KeyVersion[]>> {
     if (this.#sortedKeys + count > this.#keysPerStep) {
       this.isSortingMany = true;
       yield;
@@ -248,9 +248,9 @@ export class RangeReader {
   }
 
   /** The first `max` sorted entries. It yields no entries for the steps in which it sorts. */
-  *#sortInParts(query: RangeQuery, max: number): Generator<EntryMeta[]> {
+  *#sortInParts(query: RangeQuery, max: number): Generator<KeyVersion[]> {
     const keysPerStep = this.#keysPerStep;
-    let after: EntryMeta | undefined;
+    let after: KeyVersion | undefined;
     while (true) {
       const steps = this.#sortPart(query, { max, after });
       let step = steps.next();
@@ -272,10 +272,10 @@ export class RangeReader {
   /** Reads the range once, and finds as many of the next `max` entries as fit into the memory. */
   *#sortPart(
     query: RangeQuery,
-    { max, after }: { max: number; after?: EntryMeta | undefined },
-  ): Steps<SortedPart<EntryMeta>> {
+    { max, after }: { max: number; after?: KeyVersion | undefined },
+  ): Steps<SortedPart<KeyVersion>> {
     const { operation, operation: { sortTarget, sortOrder, limit } } = query;
-    const pass = new SortingPass<EntryMeta>({
+    const pass = new SortingPass<KeyVersion>({
       max,
       after,
       bytesMax: LIMITS.sortBytesMax,
@@ -296,7 +296,7 @@ export class RangeReader {
   }
 
   *#ranksOf(
-    metas: readonly EntryMeta[],
+    metas: readonly KeyVersion[],
     { at, operation: { sortTarget } }: RangeQuery,
   ): Steps<Uint8Array[] | number[]> {
     return sortTarget === "value" || sortTarget === "key"
@@ -309,7 +309,7 @@ export class RangeReader {
    * would keep the values of its last page in memory while the response waits for the client.
    */
   #read(
-    parts: Iterable<EntryMeta[]>,
+    parts: Iterable<KeyVersion[]>,
     { at, operation: { keysOnly } }: RangeQuery,
   ): IteratorObject<StoredEntry[]> {
     return paginate(parts, keysOnly).flatMap((page) =>
@@ -335,9 +335,9 @@ function asPages(
 
 /** Splits each part into one or more pages. */
 function* paginate(
-  parts: Iterable<EntryMeta[]>,
+  parts: Iterable<KeyVersion[]>,
   keysOnly: boolean,
-): Generator<EntryMeta[]> {
+): Generator<KeyVersion[]> {
   for (const metas of parts) {
     let end = 0;
     do {

@@ -16,9 +16,9 @@ import { EVERY_TENANT, tenantPrefixOf } from "../../proto/formats/tenant.ts";
 import type { ScanTenantsRequest } from "../../proto/generated/kvstore.ts";
 import type { ScanPart } from "../mvcc.ts";
 import {
-  type EntryMeta,
   type Key,
   keyAfter,
+  type KeyVersion,
   type StoredEntry,
 } from "../range.ts";
 import { endOfGap } from "../tenant_gap.ts";
@@ -43,7 +43,7 @@ export function* scanTenants(
     declaration: EVERY_TENANT + (prefix ?? ""),
     start,
   });
-  const metas: EntryMeta[] = [];
+  const metas: KeyVersion[] = [];
   let bytes = 0;
   const meter = stepsOf(KEYS_PER_STEP, view.timer);
   while (walk.next !== null) {
@@ -66,7 +66,7 @@ export function* scanTenants(
   return { entries, next: walk.next ?? "" };
 }
 
-function nameEntry({ key }: EntryMeta): StoredEntry {
+function nameEntry({ key }: KeyVersion): StoredEntry {
   return {
     key: tenantPrefixOf(key),
     value: NO_BYTES,
@@ -86,7 +86,7 @@ class TenantWalk {
   readonly #view: View;
   readonly #declaration: Key;
   /** The keys of the last search that are still to come, and the range after them. */
-  #found: Pick<ScanPart, "rest"> & { metas: EntryMeta[] } | null = null;
+  #found: Pick<ScanPart, "rest"> & { metas: KeyVersion[] } | null = null;
 
   constructor(
     view: View,
@@ -98,7 +98,7 @@ class TenantWalk {
   }
 
   /** Takes one small step, and returns the record that it has passed, if any. */
-  advance(): EntryMeta | null {
+  advance(): KeyVersion | null {
     const next = this.next!;
     const { metas, rest } = this.#found ??= this.#search(next);
     const meta = metas.shift();

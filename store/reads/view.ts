@@ -25,12 +25,12 @@ import {
 } from "../mvcc.ts";
 import { hasOneShardKey, type KeyFilter } from "../ownership.ts";
 import {
-  type EntryMeta,
   entryWith,
   isOneKey,
   isWithin,
   type Key,
   type KeyRange,
+  type KeyVersion,
   rangeAfter,
   rangeOf,
   type ReadPoint,
@@ -133,7 +133,7 @@ export class View implements RangeSource, IndexSource {
   }
 
   /** Everything about a key but its value, which is on disk. Null if the key doesn't exist. */
-  find(key: Key): EntryMeta | null {
+  find(key: Key): KeyVersion | null {
     const options = { at: this.point, keysMax: 1 };
     return this.scan(rangeOf(key), options).metas[0] ?? null;
   }
@@ -292,7 +292,7 @@ export class View implements RangeSource, IndexSource {
    */
   *visitLeased(
     isWanted: (key: Key) => boolean,
-    visit: (meta: EntryMeta) => void,
+    visit: (meta: KeyVersion) => void,
   ): Steps<void> {
     const meter = stepsOf(KEYS_PER_STEP, this.timer);
     let last: LeasedKey | undefined;
@@ -362,11 +362,11 @@ export class View implements RangeSource, IndexSource {
     return this.#hidesKeysAt(at) && !isOneKey(range) ? this.count(range) : null;
   }
 
-  metaAt(key: Key, at: ReadPoint): EntryMeta {
+  metaAt(key: Key, at: ReadPoint): KeyVersion {
     return this.#source().ranges.metaAt(key, at);
   }
 
-  values(metas: readonly EntryMeta[], at: ReadPoint): SomeValues {
+  values(metas: readonly KeyVersion[], at: ReadPoint): SomeValues {
     return this.#source().ranges.values(metas, at);
   }
 
@@ -386,7 +386,7 @@ export class View implements RangeSource, IndexSource {
   }
 
   /** True for an expired key. Call only for an entry of the view's revision. */
-  #isHidden(meta: EntryMeta): boolean {
+  #isHidden(meta: KeyVersion): boolean {
     if (this.#expired === null) return false;
     const deadlineMs = expiryOf(meta);
     if (deadlineMs <= this.#expired.finalUntilMs) return true;

@@ -9,7 +9,6 @@
  */
 
 import type { StepTimer } from "../../base/step_timer.ts";
-import type { KeyRecord } from "../key_index/key_index.ts";
 import type {
   LeasedKey,
   LeasedPage,
@@ -24,9 +23,9 @@ import {
   type ScanPart,
 } from "../mvcc.ts";
 import type {
-  EntryMeta,
   Key,
   KeyRange,
+  KeyVersion,
   ReadPoint,
   StoredEntry,
 } from "../range.ts";
@@ -112,12 +111,12 @@ export class VisibleKeys {
     return this.#mvcc.pointOf(this.#visible(revision));
   }
 
-  find(key: Key): KeyRecord | undefined {
+  find(key: Key): KeyVersion | undefined {
     if (!this.#isPaused) return this.#mvcc.find(key);
     return this.#mvcc.findAt(key, this.revision);
   }
 
-  visit(range: KeyRange, visit: (record: KeyRecord) => boolean): void {
+  visit(range: KeyRange, visit: (record: KeyVersion) => boolean): void {
     if (!this.#isPaused) return this.#mvcc.visit(range, visit);
     this.#mvcc.visitAt(range, this.revision, visit);
   }
@@ -139,7 +138,7 @@ export class VisibleKeys {
   }
 
   /** Only for estimates, because it includes the paused command's changes. */
-  existing(range: KeyRange): Iterable<KeyRecord> {
+  existing(range: KeyRange): Iterable<KeyVersion> {
     return this.#mvcc.existing(range);
   }
 
@@ -147,11 +146,11 @@ export class VisibleKeys {
     return this.#mvcc.scan(range, options);
   }
 
-  metaAt(key: Key, at: ReadPoint): EntryMeta {
+  metaAt(key: Key, at: ReadPoint): KeyVersion {
     return this.#mvcc.metaAt(key, at);
   }
 
-  values(metas: readonly EntryMeta[], at: ReadPoint): SomeValues {
+  values(metas: readonly KeyVersion[], at: ReadPoint): SomeValues {
     return this.#mvcc.values(metas, at);
   }
 

@@ -1,10 +1,9 @@
 import { assertEquals } from "@std/assert";
 import { encoded } from "../../../store/lsm/encoded_key.ts";
 import { Memtable } from "../../../store/lsm/memtable.ts";
-import type { Version } from "../../../store/lsm/version.ts";
-import { NO_END } from "../../../store/range.ts";
+import { type KeyVersion, NO_END } from "../../../store/range.ts";
 
-function putOf(key: string, revision: number): Version {
+function putOf(key: string, revision: number): KeyVersion {
   return {
     key,
     modRevision: revision,

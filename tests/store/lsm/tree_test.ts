@@ -8,8 +8,8 @@ import { PageFile } from "../../../store/lsm/page_file.ts";
 import type { RunState } from "../../../store/lsm/run.ts";
 import { emptyTree, Tree, type TreeState } from "../../../store/lsm/tree.ts";
 import { PRESENT, type Selection } from "../../../store/lsm/tree_reader.ts";
-import { isPut, type Version } from "../../../store/lsm/version.ts";
-import { type Key, NO_END } from "../../../store/range.ts";
+import { isPut } from "../../../store/lsm/version.ts";
+import { type Key, type KeyVersion, NO_END } from "../../../store/range.ts";
 import { Random } from "../../sim/random.ts";
 import { FakePageRows } from "../fake_page_rows.ts";
 
@@ -19,7 +19,7 @@ const ALL: Span = { start: "", end: NO_END };
 class Pair {
   readonly rows: FakePageRows;
   readonly horizon = { revision: 0, deletePosition: 0 };
-  readonly model = new Map<Key, Version[]>();
+  readonly model = new Map<Key, KeyVersion[]>();
   revision = 0;
   tree!: Tree;
 
@@ -43,7 +43,7 @@ class Pair {
     allSteps(this.tree.replay());
   }
 
-  at(key: Key, revision = Infinity): Version | undefined {
+  at(key: Key, revision = Infinity): KeyVersion | undefined {
     return this.model.get(key)?.findLast(({ modRevision }) =>
       modRevision <= revision
     );
@@ -97,8 +97,8 @@ class Pair {
     }
   }
 
-  visited(span: Span, selection: Selection, countMax = Infinity): Version[] {
-    const found: Version[] = [];
+  visited(span: Span, selection: Selection, countMax = Infinity): KeyVersion[] {
+    const found: KeyVersion[] = [];
     this.tree.reader.visit(
       span,
       selection,
@@ -135,7 +135,7 @@ function compareReads(pair: Pair, random: Random): void {
   ).sort();
   const existing = keys.filter((key) => pair.exists(key));
 
-  const ifPut = (version?: Version | null) =>
+  const ifPut = (version?: KeyVersion | null) =>
     version && isPut(version) ? version : null;
   assertEquals(ifPut(reader.at(key, revision)), ifPut(pair.at(key, revision)));
   const later =
@@ -162,7 +162,7 @@ function compareReads(pair: Pair, random: Random): void {
     .filter((newest) =>
       withPresent && isPut(newest) || newest.modRevision >= changedFrom
     );
-  const positions = (versions: Version[]) =>
+  const positions = (versions: KeyVersion[]) =>
     versions.map(({ position }) => position).join();
   assertEquals(
     positions(pair.visited(span, { reverse, changedFrom, withPresent })),
