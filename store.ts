@@ -40,7 +40,8 @@ import type { CommandContext } from "./store/operations/definition.ts";
 import { commandOf } from "./store/operations/table.ts";
 import { advanceCensus, contentsOf } from "./store/own_contents.ts";
 import { type InitialShard, Ownership } from "./store/ownership.ts";
-import { andThen, isSteps, type MaybeSteps, Pace } from "./store/pace.ts";
+import { andThen, isSteps, type MaybeSteps } from "./store/maybe_steps.ts";
+import { Pace } from "./store/pace.ts";
 import type { StoreParts } from "./store/parts.ts";
 import type { StoreLimits } from "./store/limits.ts";
 import {

@@ -25,7 +25,12 @@ import type { Store } from "../store.ts";
 import type { KnownUsers } from "../cluster/known_users.ts";
 import type { CallLimits } from "../base/call.ts";
 import type { Settings } from "../base/config.ts";
-import { andThen, atOnce, isSteps, type MaybeSteps } from "../store/pace.ts";
+import {
+  andThen,
+  atOnce,
+  isSteps,
+  type MaybeSteps,
+} from "../store/maybe_steps.ts";
 import type { ReadCallback } from "../cluster/group/pending_reads.ts";
 import type { ReadAdmission } from "../cluster/group/read_gate.ts";
 import { wrongShardText } from "./wrong_shard.ts";

@@ -25,7 +25,7 @@ import {
 } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import type { Steps } from "../base/scheduler.ts";
-import { isSteps } from "../store/pace.ts";
+import { isSteps } from "../store/maybe_steps.ts";
 import type { Recheck, WriteWaiter } from "../cluster/group/proposals.ts";
 import type { Result, Store } from "../store.ts";
 import type { Request } from "../store/command.ts";

@@ -26,7 +26,7 @@ import {
   someOf,
   type StoreAccess,
 } from "./footprint.ts";
-import type { MaybeSteps } from "./pace.ts";
+import type { MaybeSteps } from "./maybe_steps.ts";
 import type { Privileges } from "./privileges.ts";
 import type { Leases } from "./leases.ts";
 import { type Key, overlap, rangeOf } from "./range.ts";

@@ -35,7 +35,7 @@ import type { Keys, KeyWrite } from "./keys.ts";
 import type { Mvcc, ScanPart } from "./mvcc.ts";
 import type { StoreLimits } from "./limits.ts";
 import { hasOneShardKey, type Ownership } from "./ownership.ts";
-import type { MaybeSteps } from "./pace.ts";
+import type { MaybeSteps } from "./maybe_steps.ts";
 import type { QueueChange, Queues } from "./queues/queues.ts";
 import {
   isOneKey,

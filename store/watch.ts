@@ -45,7 +45,7 @@ import { endOf, type Key, type KeyRange, type StoredEntry } from "./range.ts";
 import { RangeIndex } from "./range_index.ts";
 import type { DatabaseUsers } from "./users.ts";
 import { assert, DkvError } from "../base/errors.ts";
-import { atOnce, type MaybeSteps } from "./pace.ts";
+import { atOnce, type MaybeSteps } from "./maybe_steps.ts";
 import type { Footprint } from "./footprint.ts";
 import type { StoreLimits } from "./limits.ts";
 import type { WatchEvent } from "./mvcc.ts";

@@ -9,7 +9,7 @@ import type { Steps } from "../../base/scheduler.ts";
 import type { Compare, QueryRequest } from "../../proto/generated/kvstore.ts";
 import type { Execution, Selected } from "../execution.ts";
 import type { Footprint, Selection } from "../footprint.ts";
-import { andThen, type MaybeSteps } from "../pace.ts";
+import { andThen, type MaybeSteps } from "../maybe_steps.ts";
 import type { StoreParts } from "../parts.ts";
 import type { ErrorResult, OperationResult, Result } from "../result.ts";
 import type { LogPosition } from "../command.ts";

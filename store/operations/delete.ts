@@ -10,7 +10,7 @@ import type { Steps } from "../../base/scheduler.ts";
 import type { DeleteRequest } from "../../proto/generated/kvstore.ts";
 import type { Execution, Selected } from "../execution.ts";
 import { withPrevious } from "../footprint.ts";
-import { andThen, mapSteps, type MaybeSteps } from "../pace.ts";
+import { andThen, mapSteps, type MaybeSteps } from "../maybe_steps.ts";
 import { isOneKey, targetOf } from "../range.ts";
 import {
   type ErrorResult,

@@ -36,7 +36,7 @@ import { setsAny, setsKeep, setsRateLimit } from "../queues/settings.ts";
 import type { Key } from "../range.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
 import type { CommandDefinition, OperationDefinition } from "./definition.ts";
-import { isSteps, mapSteps } from "../pace.ts";
+import { isSteps, mapSteps } from "../maybe_steps.ts";
 import { GRANT } from "./grant.ts";
 import { checkCount, checkLease, printable } from "../validate.ts";
 

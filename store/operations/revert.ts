@@ -9,7 +9,8 @@ import type { Steps } from "../../base/scheduler.ts";
 import { WORK } from "../../base/work.ts";
 import type { Revert } from "../../proto/generated/entry.ts";
 import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
-import { isSteps, type Pace } from "../pace.ts";
+import { isSteps } from "../maybe_steps.ts";
+import type { Pace } from "../pace.ts";
 import { errorResult } from "../result.ts";
 import type { CommandDefinition } from "./definition.ts";
 

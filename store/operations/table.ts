@@ -15,7 +15,7 @@ import type { Operation } from "../../proto/generated/kvstore.ts";
 import { Execution } from "../execution.ts";
 import { findDuplicateWrite } from "../duplicate_writes.ts";
 import type { Footprint } from "../footprint.ts";
-import { isSteps, type MaybeSteps } from "../pace.ts";
+import { isSteps, type MaybeSteps } from "../maybe_steps.ts";
 import type { ErrorResult, Result, ResultOf } from "../result.ts";
 import { ATOMIC_WRITE } from "./atomic_write.ts";
 import { CHANGE_CATALOGUE } from "./change_catalogue.ts";

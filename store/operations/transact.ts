@@ -22,7 +22,7 @@ import {
 } from "../compare.ts";
 import type { Footprint } from "../footprint.ts";
 import type { Execution } from "../execution.ts";
-import { isSteps } from "../pace.ts";
+import { isSteps } from "../maybe_steps.ts";
 import { isUnchanged } from "../reads/index_query.ts";
 import type { ErrorResult, OperationResult } from "../result.ts";
 import type { OperationDefinition, PreparedChange } from "./definition.ts";

@@ -30,7 +30,7 @@ import {
 import type { Undo } from "../../proto/generated/entry.ts";
 import type { Operation } from "../../proto/generated/kvstore.ts";
 import { Checkpoints } from "../checkpoints.ts";
-import { isSteps } from "../pace.ts";
+import { isSteps } from "../maybe_steps.ts";
 import type { StoreParts } from "../parts.ts";
 import {
   type Content,

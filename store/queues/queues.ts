@@ -22,7 +22,7 @@ import type {
 import type { Keys } from "../keys.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Ownership } from "../ownership.ts";
-import { isSteps, type MaybeSteps } from "../pace.ts";
+import { isSteps, type MaybeSteps } from "../maybe_steps.ts";
 import type { Key } from "../range.ts";
 import type { StoreState } from "../rows.ts";
 import { Capacities } from "./capacities.ts";

@@ -12,7 +12,8 @@ import type { Request } from "../../store/command.ts";
 import type { Permission } from "../../proto/generated/entry.ts";
 import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
 import { prefixRange } from "../../store/indexes/layout.ts";
-import { atOnce, Pace } from "../../store/pace.ts";
+import { atOnce } from "../../store/maybe_steps.ts";
+import { Pace } from "../../store/pace.ts";
 import type { KeyRange } from "../../store/range.ts";
 import { Privileges } from "../../store/privileges.ts";
 import {

@@ -11,7 +11,7 @@ import type {
 import { IndexMemory } from "../../store/lsm/memory.ts";
 import type { KeyRange, StoredEntry } from "../../store/range.ts";
 import { DkvError } from "../../base/errors.ts";
-import { atOnce } from "../../store/pace.ts";
+import { atOnce } from "../../store/maybe_steps.ts";
 import { EMPTY_STATE, Store } from "../../store.ts";
 import {
   catalogueChanges,

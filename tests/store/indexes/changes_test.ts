@@ -9,7 +9,7 @@ import {
 } from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
-import { atOnce } from "../../../store/pace.ts";
+import { atOnce } from "../../../store/maybe_steps.ts";
 import { translateError } from "../../../cluster/disk/errors.ts";
 import { BOOKKEEPING } from "../../../proto/formats/bookkeeping.ts";
 import type { Index, WriteId } from "../../../proto/generated/kvstore.ts";
