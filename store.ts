@@ -41,7 +41,7 @@ import { commandOf } from "./store/operations/table.ts";
 import { advanceCensus, contentsOf } from "./store/own_contents.ts";
 import { type InitialShard, Ownership } from "./store/ownership.ts";
 import { andThen, isSteps, type MaybeSteps } from "./store/maybe_steps.ts";
-import { Pace } from "./store/pace.ts";
+import { StepBudget } from "./store/step_budget.ts";
 import type { StoreParts } from "./store/parts.ts";
 import type { StoreLimits } from "./store/limits.ts";
 import {
@@ -196,7 +196,7 @@ export class Store {
    * Sets how many keys {@linkcode applyInSteps} may delete or compare before it pauses. All log
    * entries share that allowance until the next step begins.
    */
-  readonly pace: Pick<Pace, "beginStep">;
+  readonly stepBudget: Pick<StepBudget, "beginStep">;
   /** Tells whether the reads of the current step have taken too long. */
   readonly timer: StepTimer;
   readonly #parts: StoreParts;
@@ -221,8 +221,14 @@ export class Store {
     const { limits, initialShard, loader = new StoreLoader() } = options;
     const state = this.#state = { ...options.state };
     const timer = this.timer = rows.pages.timer;
-    const pace = this.pace = new Pace(timer);
-    const base = { rows, limits, state, pace, digest: new Digest(state.hash) };
+    const stepBudget = this.stepBudget = new StepBudget(timer);
+    const base = {
+      rows,
+      limits,
+      state,
+      stepBudget,
+      digest: new Digest(state.hash),
+    };
     const budget = new CommandBudget(base);
     while (loader.step(rows));
     const shardBase = (state.shard ?? initialShard)?.range.base;
@@ -431,7 +437,7 @@ export class Store {
    * returns its events. Nodes never call it: it is for tests and their models.
    */
   apply(entry: AppliedEntry): Applied {
-    this.pace.beginStep(Infinity);
+    this.stepBudget.beginStep(Infinity);
     const results = allSteps(this.applyInSteps(entry));
     this.takeQueueSignals();
     return { results, events: this.takeEvents() };
@@ -445,13 +451,13 @@ export class Store {
    * reason, the rows must not be committed between two steps.
    */
   *applyInSteps(entry: AppliedEntry): Steps<AppliedResult[]> {
-    const { pace } = this.#parts.keys;
+    const { stepBudget } = this.#parts.keys;
     const steps = this.#entrySteps(entry);
     this.#visible.markComplete();
     while (true) {
       while (this.#index.mergeIfBehind()) {
-        pace.beginCommand(); // A short merge shouldn't pause the entry either.
-        if (pace.meter(MERGE_STEP_WORK)) yield* this.#pause();
+        stepBudget.beginCommand(); // A short merge shouldn't pause the entry either.
+        if (stepBudget.meter(MERGE_STEP_WORK)) yield* this.#pause();
       }
       const step = steps.next();
       if (step.done) return step.value;
@@ -514,8 +520,8 @@ export class Store {
       // The previous command may have put a key whose deadline has passed.
       if (expiry.isBatchDue) yield* expiry.deleteOldest();
       this.#visible.markComplete();
-      keys.pace.beginCommand();
-      if (keys.pace.meter(0)) yield;
+      keys.stepBudget.beginCommand();
+      if (keys.stepBudget.meter(0)) yield;
       const { origin, id, writeId } = command;
       const at = { index, offset: results.length, timeMs: this.#state.timeMs };
       budget.begin(command);
@@ -534,7 +540,7 @@ export class Store {
       results.push({ origin, id, result });
     }
     if (queues.hasChanged) {
-      keys.pace.beginCommand();
+      keys.stepBudget.beginCommand();
       this.#visible.markComplete();
       yield* queues.endEntry({ index, term, isRestoring: this.isRestoring });
     }

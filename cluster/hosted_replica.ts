@@ -40,7 +40,7 @@ import type {
 } from "../replicate/message.ts";
 import type { GroupId } from "../store/catalogue.ts";
 import type { InitialShard } from "../store/ownership.ts";
-import type { StepLimits } from "../store/pace.ts";
+import type { StepLimits } from "../store/step_budget.ts";
 import type { Handover } from "../store/rows.ts";
 
 /**

@@ -21,7 +21,7 @@ import type { Steps } from "../base/scheduler.ts";
 import type { Meter } from "../base/work.ts";
 import type { Command } from "../proto/generated/entry.ts";
 import type { StoreLimits } from "./limits.ts";
-import type { Pace } from "./pace.ts";
+import type { StepBudget } from "./step_budget.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
 import type { StoreState } from "./rows.ts";
 
@@ -59,7 +59,7 @@ export interface CommandBudgetNeeds {
     | "smallWriteWorkMax"
   >;
   readonly state: Mutable<Pick<StoreState, "work">>;
-  readonly pace: Pick<Pace, "meter">;
+  readonly stepBudget: Pick<StepBudget, "meter">;
 }
 
 /**
@@ -118,7 +118,7 @@ export class CommandBudget {
   /** Counts work that the command does now. Also true if the command must stop. */
   readonly meter: Meter = (work) => {
     this.reserve(work);
-    return this.#store.pace.meter(work) || this.#refusal !== null;
+    return this.#store.stepBudget.meter(work) || this.#refusal !== null;
   };
 
   /** Counts work that the command will do later. */

@@ -16,7 +16,7 @@ import type { CommandBudget } from "./command_budget.ts";
 import type { Access } from "./footprint.ts";
 import type { Mvcc } from "./mvcc.ts";
 import { checkCount, checkKey, checkRevision } from "./validate.ts";
-import type { Pace } from "./pace.ts";
+import type { StepBudget } from "./step_budget.ts";
 import { recordsAccess } from "./reads/index_query.ts";
 import {
   keyAfter,
@@ -28,7 +28,7 @@ import {
 /** The command that compares. `Execution` explains each member. */
 interface Comparing {
   readonly mvcc: Pick<Mvcc, "read" | "existing">;
-  readonly keys: { readonly pace: Pace };
+  readonly keys: { readonly stepBudget: StepBudget };
   readonly budget: Pick<CommandBudget, "meter" | "reserve">;
   count(range: KeyRange): number;
 }
@@ -107,7 +107,7 @@ export function* isTrueForAll(
   }
   let result = isTrueFor(compare);
   for (const record of command.mvcc.existing(range)) {
-    if (command.keys.pace.meter(WORK.visit)) yield;
+    if (command.keys.stepBudget.meter(WORK.visit)) yield;
     command.budget.reserve(WORK.comparedKey);
     result = isTrue(compare, record, command);
     if (!result) break;

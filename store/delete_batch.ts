@@ -47,7 +47,7 @@ export function* deleteBatch(
   let bytes = 0;
   let roomBytes = budget.deleteBytesMax;
   for (const record of records) {
-    if (keys.pace.meter(WORK.row)) yield;
+    if (keys.stepBudget.meter(WORK.row)) yield;
     if (record === null) continue;
     const isFull = mvcc.writtenVersions >= versionsMax ||
       bytes >= limits.queryDeleteBatchBytes || roomBytes <= 0 ||

@@ -12,7 +12,7 @@ import { isUnindexable, type Tuples } from "../proto/formats/index_entry.ts";
 import type { CommandBudget } from "./command_budget.ts";
 import { entriesBytes, ENTRY_OVERHEAD_BYTES } from "./indexes/entries.ts";
 import type { IndexUpkeep } from "./indexes/upkeep.ts";
-import type { Pace } from "./pace.ts";
+import type { StepBudget } from "./step_budget.ts";
 import type { Key, KeyVersion } from "./range.ts";
 
 /** A deleted key is also an event for watchers, and may leave a lease or the order of expiry. */
@@ -63,14 +63,14 @@ export function* reserveDelete(
 export class DeleteAllowance {
   work = 0;
   #bytes = 0;
-  readonly #pace: Pick<Pace, "meter">;
+  readonly #stepBudget: Pick<StepBudget, "meter">;
   readonly #limits: { workMax: number; bytesMax: number };
 
   constructor(
-    pace: Pick<Pace, "meter">,
+    stepBudget: Pick<StepBudget, "meter">,
     limits: { workMax: number; bytesMax: number },
   ) {
-    this.#pace = pace;
+    this.#stepBudget = stepBudget;
     this.#limits = limits;
   }
 
@@ -81,7 +81,7 @@ export class DeleteAllowance {
 
   readonly meter: Meter = (work) => {
     this.reserve(work);
-    return this.#pace.meter(work);
+    return this.#stepBudget.meter(work);
   };
 
   reserve(work: number): void {

@@ -24,7 +24,7 @@ const INDEXES_MAX = 32;
 /** Empties the tenant's queues. Their listeners go on listening. */
 export function* eraseQueues(
   prefix: Key,
-  { messageIndex, queues, keys: { pace } }: Pick<
+  { messageIndex, queues, keys: { stepBudget } }: Pick<
     StoreParts,
     "messageIndex" | "queues" | "keys"
   >,
@@ -35,9 +35,9 @@ export function* eraseQueues(
     if (!name.startsWith(prefix)) break;
     for (let count = 1; count > 0; deleted += count) {
       if (deleted >= MESSAGES_MAX) return { deleted, more: true };
-      if (pace.meter(WORK.row)) yield;
+      if (stepBudget.meter(WORK.row)) yield;
       count = queues.empty(name);
-      pace.spend(count);
+      stepBudget.spend(count);
     }
   }
   return { deleted, more: false };

@@ -266,7 +266,7 @@ export class Execution {
     } else (this.#deletes ??= []).push(range);
     if (this.#announced === null) return;
     const count = isOneKey(range) ? 1 : this.mvcc.count(range, 0);
-    this.keys.pace.spend(workToCount(count));
+    this.keys.stepBudget.spend(workToCount(count));
     this.#announced.deletes.push({ range, count });
   }
 
@@ -357,11 +357,11 @@ export class Execution {
    * they are too large. It takes steps, because it may have to pass any number of other keys.
    */
   *readOwned(range: KeyRange): Steps<Selected | ErrorResult> {
-    const { mvcc, keys: { pace } } = this;
+    const { mvcc, keys: { stepBudget } } = this;
     const isOwned = this.#store.ownership.currentFilter!;
     const owned: Key[] = [];
     for (const { key, valueBytes } of mvcc.existing(range)) {
-      if (pace.meter(WORK.row)) yield;
+      if (stepBudget.meter(WORK.row)) yield;
       this.budget.reserve(WORK.visit);
       if (!isOwned(key)) continue;
       owned.push(key);
@@ -432,7 +432,7 @@ export class Execution {
         (yield* check.findDuplicate());
     if (refusal !== null) return refusal;
     for (const selection of this.#selections) {
-      if (this.keys.pace.meter(WORK.lookup)) yield;
+      if (this.keys.stepBudget.meter(WORK.lookup)) yield;
       const isRange = "countOnly" in selection;
       const error = isRange ? this.#checkRevision(selection.revision) : null;
       if (error !== null) return error;
@@ -526,7 +526,7 @@ export class Execution {
       }
       left -= part.count;
       rest = part.rest;
-      if (this.keys.pace.meter(part.visited)) yield;
+      if (this.keys.stepBudget.meter(part.visited)) yield;
     }
     return bytes;
   }
@@ -554,7 +554,7 @@ export class Execution {
       reverse: false,
       bytesMax: PAGE_BYTES,
     });
-    this.keys.pace.spend(workOn(entries));
+    this.keys.stepBudget.spend(workOn(entries));
     return { entries, count: 0, more: false, revision };
   }
 
@@ -570,7 +570,7 @@ export class Execution {
       const keys = operation.revision === 0 && page.length > 0
         ? page.length
         : KEYS_PER_STEP;
-      if (this.keys.pace.meter(keys + workToRead(sumBytes(page)))) yield;
+      if (this.keys.stepBudget.meter(keys + workToRead(sumBytes(page)))) yield;
     }
     return { entries, count, more, revision: this.mvcc.revision };
   }
@@ -589,7 +589,7 @@ export class Execution {
       const read = { source: this.mvcc, at: { revision }, keysOnly };
       const page = yield* readEntries(metas, read);
       entries.push(...page);
-      if (this.keys.pace.meter(workOn(page))) yield;
+      if (this.keys.stepBudget.meter(workOn(page))) yield;
       if (!more || entries.length === limit) {
         return { entries, count: 0, more, revision };
       }

@@ -285,8 +285,8 @@ export class Expiry {
   }
 
   #allow(workMax: number): DeleteAllowance {
-    const { keys: { pace }, budget, limits } = this.#store;
-    return new DeleteAllowance(pace, {
+    const { keys: { stepBudget }, budget, limits } = this.#store;
+    return new DeleteAllowance(stepBudget, {
       workMax,
       bytesMax: Math.min(limits.derivedBytesMax, budget.deleteBytesMax),
     });
@@ -305,7 +305,7 @@ export class Expiry {
     const revision = mvcc.revision + 1;
     visible.markComplete();
     for (const record of found) {
-      if (keys.pace.meter(WORK.visit)) yield;
+      if (keys.stepBudget.meter(WORK.visit)) yield;
       if (allowance.isExceeded) return false;
       if (record === null) continue;
       if (this.isPaused) return false;

@@ -23,7 +23,7 @@ import type { ExpiredKeys } from "./expired_keys.ts";
 import type { Leases } from "./leases.ts";
 import type { Mvcc, WatchEvent } from "./mvcc.ts";
 import type { Ownership } from "./ownership.ts";
-import type { Pace } from "./pace.ts";
+import type { StepBudget } from "./step_budget.ts";
 import type { Key, KeyRange, KeyVersion } from "./range.ts";
 import type { Renewals } from "./renewals.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
@@ -58,14 +58,14 @@ export interface KeysNeeds {
   readonly renewals: Pick<Renewals, "add">;
   readonly indexUpkeep: IndexUpkeep;
   readonly ownership: Pick<Ownership, "currentFilter">;
-  readonly pace: Pace;
+  readonly stepBudget: StepBudget;
   readonly digest: Digest;
   readonly state: Pick<StoreState, "timeMs" | "wallTimeMs">;
 }
 
 export class Keys {
   /** Limits how many keys the current step of a log entry may delete or compare. */
-  readonly pace: Pace;
+  readonly stepBudget: StepBudget;
   /** How many keys this object has put with a TTL. */
   ttlPuts = 0;
   #events: WatchEvent[] = [];
@@ -86,7 +86,7 @@ export class Keys {
     this.#renewals = parts.renewals;
     this.#indexes = parts.indexUpkeep;
     this.#ownership = parts.ownership;
-    this.pace = parts.pace;
+    this.stepBudget = parts.stepBudget;
     this.#digest = parts.digest;
     this.#state = parts.state;
   }
@@ -210,7 +210,7 @@ export class Keys {
     const isOwned = this.#ownership.currentFilter;
     let deleted = 0;
     for (const record of this.#mvcc.existing(range)) {
-      if (this.pace.meter(WORK.row)) yield;
+      if (this.stepBudget.meter(WORK.row)) yield;
       if (isOwned !== null && !isOwned(record.key)) continue;
       deleted++;
       this.deleteRecord(record, revision, options);
@@ -285,6 +285,8 @@ export class Keys {
     if (event.lease !== 0n) digest.bigint(event.lease);
     digest.bytes(event.value);
     this.#events.push(event);
-    this.pace.spend((event.key.length + event.value.length) * WORK.writtenByte);
+    this.stepBudget.spend(
+      (event.key.length + event.value.length) * WORK.writtenByte,
+    );
   }
 }

@@ -56,7 +56,7 @@ function indexKind(
 }
 
 function queueKind(parts: QueueParts): StateKind {
-  const { messageIndex, queues, keys: { pace } } = parts;
+  const { messageIndex, queues, keys: { stepBudget } } = parts;
   return {
     quotaKeys() {
       const { totals, exemptResults } = messageIndex.heads;
@@ -74,9 +74,9 @@ function queueKind(parts: QueueParts): StateKind {
         if (isOwned(name)) continue;
         for (let count = 1; count > 0; deleted += count) {
           if (deleted >= DELETES_MAX) return name;
-          if (pace.meter(WORK.row)) yield;
+          if (stepBudget.meter(WORK.row)) yield;
           count = queues.discard(name);
-          pace.spend(count);
+          stepBudget.spend(count);
         }
       }
       return null;

@@ -18,7 +18,7 @@ import { positionOfLatin1 } from "../proto/formats/shard_layout.ts";
 import { assert } from "../base/errors.ts";
 import { isDeclaration } from "../proto/formats/tenant.ts";
 import type { KeyIndex } from "./key_index/key_index.ts";
-import type { Pace } from "./pace.ts";
+import type { StepBudget } from "./step_budget.ts";
 import { endOf, type Key, type KeyRange, rangeOf } from "./range.ts";
 import { covering } from "./privileges.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
@@ -87,7 +87,7 @@ export interface LeasesNeeds {
   readonly rows: Pick<Rows, "putLease" | "removeLease">;
   readonly limits: Pick<StoreLimits, "leasesMax">;
   readonly digest: Digest;
-  readonly pace: Pick<Pace, "meter">;
+  readonly stepBudget: Pick<StepBudget, "meter">;
   /** The number of shards with which the database was created; undefined if it has none. */
   readonly shardBase?: number | undefined;
 }
@@ -299,7 +299,7 @@ export class Leases {
     const position = first === undefined ? undefined : this.#positionOf(first);
     if (position === undefined) return undefined;
     for (const key of keys) {
-      if (this.#store.pace.meter(WORK.row)) yield;
+      if (this.#store.stepBudget.meter(WORK.row)) yield;
       if (this.#positionOf(key) !== position) return undefined;
     }
     return position;

@@ -255,7 +255,7 @@ export class Restore {
   }
 
   *#load(step: StepOf<"load">, timeMs: number): Steps<Result> {
-    const { leases, digest, pace } = this.#store;
+    const { leases, digest, stepBudget } = this.#store;
     const state = this.state;
     if (state?.id !== step.id) return SUPERSEDED;
     if (step.block < state.blocks) return DONE;
@@ -277,7 +277,7 @@ export class Restore {
     let error = yield* this.#install(step.value, state);
     for (const row of step.messages) error ??= restoreMessage(row, this.#store);
     for (const lease of step.leases) {
-      if (error === null && pace.meter(WORK.row)) yield;
+      if (error === null && stepBudget.meter(WORK.row)) yield;
       error ??= yield* this.#loadLease(lease, timeMs);
     }
     if (error !== null) return error;
@@ -364,10 +364,10 @@ export class Restore {
    * @throws {DkvError} MALFORMED
    */
   *#index(records: readonly KeyVersion[]): Steps<number> {
-    const { mvcc, pace } = this.#store;
+    const { mvcc, stepBudget } = this.#store;
     const newest = new Map<Key, KeyVersion | undefined>();
     for (const { key } of records) {
-      if (pace.meter(WORK.row)) yield;
+      if (stepBudget.meter(WORK.row)) yield;
       newest.set(key, mvcc.record(key));
     }
     let obsoleteRows = 0;

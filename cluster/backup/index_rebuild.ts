@@ -31,7 +31,7 @@ import {
 import type { PageRows } from "../../store/lsm/page_file.ts";
 import { Mvcc, recordOf } from "../../store/mvcc.ts";
 import { filterOf } from "../../store/ownership.ts";
-import { Pace } from "../../store/pace.ts";
+import { StepBudget } from "../../store/step_budget.ts";
 import { EMPTY_STATE, type StoreState } from "../../store/rows.ts";
 import type { SqliteRows } from "../disk/sqlite.ts";
 import { decodeEvents } from "../disk/timeline_block.ts";
@@ -154,7 +154,7 @@ class Rebuild {
       mvcc: new Mvcc({ rows, state, index: this.#index, timer }),
       rows,
       digest: new Digest(0),
-      pace: new Pace(),
+      stepBudget: new StepBudget(),
       ownership: { historyFilter: filterOf(state.shard?.range) },
     });
     for (let start: number | null = 1; start !== null; this.#limitMemory()) {

@@ -10,7 +10,7 @@ import { DkvError, hasCode } from "../../base/errors.ts";
 import { readJson } from "../../base/files.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { checkDirectoryFormat } from "../../base/version.ts";
-import { STEP_LIMITS } from "../../store/pace.ts";
+import { STEP_LIMITS } from "../../store/step_budget.ts";
 import { corruptError, NodeDamageError } from "../disk/errors.ts";
 import { allSteps } from "../../base/scheduler.ts";
 import { Journal } from "../disk/journal.ts";
@@ -375,7 +375,7 @@ export function replay(
     }
     const steps = store.applyInSteps(toAppliedEntry(entry));
     for (let isApplied = false; !isApplied;) {
-      store.pace.beginStep(STEP_LIMITS.keysPerStep);
+      store.stepBudget.beginStep(STEP_LIMITS.keysPerStep);
       isApplied = steps.next().done === true;
       store.takeEvents();
     }

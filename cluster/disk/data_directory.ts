@@ -55,7 +55,7 @@ import { SetAsideFiles } from "./set_aside_files.ts";
 import { removeOldSnapshots, SnapshotWorkers } from "./snapshots.ts";
 import { openBriefly, type SqliteRows } from "./sqlite.ts";
 import { ValueCache } from "./value_cache.ts";
-import { cancelWork, newCancelFlag } from "./worker_pace.ts";
+import { cancelWork, newCancelFlag } from "./worker_throttle.ts";
 
 /**
  * A file up to this size is verified in the main thread, which takes a few milliseconds. A worker

@@ -16,7 +16,7 @@ import { PAGE_BYTES } from "./schema.ts";
 import { metaOf, SqliteRows } from "./sqlite.ts";
 import type { Configuration, SnapshotMeta } from "../../replicate/message.ts";
 import { verifyLiveFile } from "./verify.ts";
-import { type CancelFlag, pauseAfterSteps } from "./worker_pace.ts";
+import { type CancelFlag, pauseAfterSteps } from "./worker_throttle.ts";
 
 interface CopyRequest {
   readonly source: string;

@@ -16,7 +16,7 @@ import type { ObsoleteFiles } from "./obsolete_files.ts";
 import { randomHex } from "../../base/random.ts";
 import type { Configuration, SnapshotMeta } from "../../replicate/message.ts";
 import type { WorkerRequest, WorkerResult } from "./snapshot_worker.ts";
-import type { CancelFlag } from "./worker_pace.ts";
+import type { CancelFlag } from "./worker_throttle.ts";
 
 const FILE_REGEXP = /^(outgoing|incoming)-[0-9a-f]+\.db/;
 /**

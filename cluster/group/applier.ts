@@ -21,7 +21,7 @@ import type { ReplicaStatus } from "../../replicate/status.ts";
 import { type AppliedResult, Store } from "../../store.ts";
 import type { StoreLoader } from "../../store/store_loader.ts";
 import type { InitialShard } from "../../store/ownership.ts";
-import { STEP_LIMITS, type StepLimits } from "../../store/pace.ts";
+import { STEP_LIMITS, type StepLimits } from "../../store/step_budget.ts";
 import { Watchers } from "../../store/watch.ts";
 import { toAppliedEntry } from "../disk/applied_entry.ts";
 import type { LargeEntries } from "../disk/large_entries.ts";
@@ -29,7 +29,7 @@ import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import type { GroupOutputs } from "./group_options.ts";
 import type { Job, Jobs } from "./jobs.ts";
 import type { LogClock } from "./log_clock.ts";
-import type { Pacing } from "./pacing.ts";
+import type { ThriftySends } from "./thrifty_sends.ts";
 import type { Proposals } from "./proposals.ts";
 import { MessageWaiters } from "./message_waiters.ts";
 import { QueueSignals } from "./queue_signals.ts";
@@ -70,7 +70,7 @@ export interface ApplierOptions {
   readonly largeEntries: LargeEntries;
   readonly jobs: Pick<Jobs, "run" | "isScheduled">;
   readonly logClock: Pick<LogClock, "set">;
-  readonly pacing: Pick<Pacing, "flush" | "clientsWait">;
+  readonly thriftySends: Pick<ThriftySends, "flush" | "clientsWait">;
   readonly proposals: Pick<
     Proposals,
     "settle" | "requeueBefore" | "settleSubmittedUnknown"
@@ -236,12 +236,13 @@ export class Applier {
 
   /** One step of a job. Returns true if the same job has more to do. */
   #applyStep(job: Job): boolean {
-    const { disk, jobs, largeEntries, outputs, pacing, step } = this.#options;
+    const { disk, jobs, largeEntries, outputs, thriftySends, step } =
+      this.#options;
     // A step that the scheduler runs is outside any Ready cycle. Request a cycle, which serves the
     // reads that have waited for these entries, and starts the next job.
     if (jobs.isScheduled(job)) outputs.wake();
     if (job !== this.#job) return false; // A snapshot has replaced the paused entry.
-    this.#store.pace.beginStep(this.#stepLimits.keysPerStep);
+    this.#store.stepBudget.beginStep(this.#stepLimits.keysPerStep);
     let count = 0;
     let bytes = 0;
     for (const entry of this.#committed) {
@@ -254,7 +255,7 @@ export class Applier {
       this.#committed.splice(0, count);
       disk.saveStoreState(this.#store.state);
       step({ type: "applied", index: this.#store.appliedIndex });
-      pacing.flush();
+      thriftySends.flush();
       if (job === "resume") this.#afterPause();
     }
     if (this.isPaused) largeEntries.notePause(disk.rows, outputs.wake);
@@ -293,7 +294,7 @@ export class Applier {
     if (done && entry.type === "configuration") {
       disk.saveConfiguration(entry.configuration, index);
       // Each node lists the members from its own state, and the operator may ask any node next.
-      this.#options.pacing.clientsWait();
+      this.#options.thriftySends.clientsWait();
     }
     if (done) disk.rows.endEntry(store.state);
     // A watcher that has lost its permission in this step must not get the events of the step.
@@ -301,14 +302,14 @@ export class Applier {
       this.watchers.checkPermissions();
       outputs.usersChanged();
       // The user's next request may go to another node.
-      this.#options.pacing.clientsWait();
+      this.#options.thriftySends.clientsWait();
     }
     const isNewCatalogue = store.catalogue.epoch !== epoch;
     if (isNewCatalogue) outputs.catalogueChanged();
     // The clients of a shard that splits wait until the other nodes have applied the split, and the
     // catalogue's change that follows. So the leader must not hold back these commits.
     if (isNewCatalogue || store.ownership.shard?.handover?.index === index) {
-      this.#options.pacing.clientsWait();
+      this.#options.thriftySends.clientsWait();
     }
     this.watchers.publish(store.takeEvents(), this.#stepLimits.eventsKeptMax);
     if (!done) return false;

@@ -53,7 +53,7 @@ import {
   type LeaderParts,
 } from "./group_parts.ts";
 import type { Leadership } from "./leadership.ts";
-import { sendsEntries } from "./pacing.ts";
+import { sendsEntries } from "./thrifty_sends.ts";
 import type { Quiescence } from "./quiescence.ts";
 import type { SnapshotRequests } from "./snapshot_requests.ts";
 import type { StateCheck } from "./state_check.ts";
@@ -286,7 +286,7 @@ export class Group {
     this.detours.tick();
     if (this.quiescence.tick()) return this.#onQuiescentTick();
     this.#parts.clock.tickGiven();
-    this.#parts.pacing.tick();
+    this.#parts.thriftySends.tick();
     this.#inbox.push({ type: "tick" });
     this.#out.wake();
   }
@@ -332,12 +332,12 @@ export class Group {
     if (isRequest && this.stateCheck.isOutvoted(message.from)) return;
     const clientsWait = message.type === "forward" ||
       message.type === "appendReply" && message.awaitsCommit;
-    if (clientsWait) this.#parts.pacing.clientsWait();
+    if (clientsWait) this.#parts.thriftySends.clientsWait();
     switch (message.type) {
       case "forward":
         return this.#input({ type: "forward", message });
       case "readIndex":
-        this.#parts.pacing.readerWaits();
+        this.#parts.thriftySends.readerWaits();
         break;
       case "forwardRefused":
         if (message.origin !== this.#origin) return;
@@ -435,7 +435,7 @@ export class Group {
    * network before {@linkcode endCycle}, which may take long.
    */
   beginCycle(): boolean {
-    const { applier, changes, leaderChanges, pacing, requests, syncs } =
+    const { applier, changes, leaderChanges, thriftySends, requests, syncs } =
       this.#parts;
     this.#hasUrgentMessages = false;
     syncs.finish();
@@ -455,8 +455,8 @@ export class Group {
     requests.startReadRound();
     requests.submitted();
     const { committed } = applier;
-    if (pacing.willApply(committed)) this.#hasUrgentMessages = true;
-    pacing.flush();
+    if (thriftySends.willApply(committed)) this.#hasUrgentMessages = true;
+    thriftySends.flush();
     return this.#hasUrgentMessages;
   }
 
@@ -586,7 +586,7 @@ export class Group {
     if (role === "leader") {
       // Followers submit the writes that the last leader has lost as soon as they see a commit of
       // the new term, so don't delay that commit index.
-      this.#parts.pacing.clientsWait();
+      this.#parts.thriftySends.clientsWait();
     }
   }
 

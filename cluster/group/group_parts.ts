@@ -7,7 +7,7 @@
  * | `requests.ts`           | forwards, repeats and times out the writes and reads of clients   |
  * | `detours.ts`            | finds other nodes for requests while the leader is unreachable    |
  * | `batcher.ts`            | on the leader, puts proposals into log entries                    |
- * | `pacing.ts`             | on the leader, delays the messages that no client waits for       |
+ * | `thrifty_sends.ts`      | on the leader, delays the messages that no client waits for       |
  * | `syncs.ts`              | writes entries, and holds back messages until they are durable    |
  * | `applier.ts`            | applies committed entries and snapshots to the store              |
  * | `leader_duties.ts`      | proposes what no client asks for, such as expiry and compaction   |
@@ -55,7 +55,7 @@ import { Leadership } from "./leadership.ts";
 import { LogClock, newestTimeMs } from "./log_clock.ts";
 import { Lookahead } from "./lookahead.ts";
 import { type ChangeInput, MembershipChanges } from "./membership_changes.ts";
-import { Pacing } from "./pacing.ts";
+import { ThriftySends } from "./thrifty_sends.ts";
 import { PendingReads } from "./pending_reads.ts";
 import { Proposals } from "./proposals.ts";
 import { Quiescence } from "./quiescence.ts";
@@ -146,7 +146,7 @@ export function createParts(
   const given = { ...options, ...hooks, ...basics, store };
   const clock = new GroupClock(given);
   const holds = new HistoryHolds(given);
-  const early = { clock, holds, pacing: new Pacing(given) };
+  const early = { clock, holds, thriftySends: new ThriftySends(given) };
   const startRevision = disk.storeState.revision;
   const shared = { ...given, ...early, startRevision };
   const applier = new Applier(shared, loader);

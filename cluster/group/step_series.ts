@@ -20,7 +20,7 @@ export interface StepSeriesOptions {
 }
 
 /** Makes a series pause between its steps. */
-export interface StepPace {
+export interface StepThrottle {
   /** True while the next step must wait. The series asks again on each tick. */
   readonly isPausing: boolean;
   stepBegan?(): void;
@@ -31,21 +31,21 @@ export interface StepPace {
 export class StepSeries {
   readonly #options: StepSeriesOptions;
   readonly #nextStep: () => Request | null;
-  readonly #pace: StepPace | undefined;
+  readonly #throttle: StepThrottle | undefined;
   #isInFlight = false;
 
   /**
    * `nextStep` returns the command for the next step, or null if there is nothing to do now.
-   * Without a `pace`, each step begins as soon as the previous step has ended.
+   * Without a `throttle`, each step begins as soon as the previous step has ended.
    */
   constructor(
     options: StepSeriesOptions,
     nextStep: () => Request | null,
-    pace?: StepPace,
+    throttle?: StepThrottle,
   ) {
     this.#options = options;
     this.#nextStep = nextStep;
-    this.#pace = pace;
+    this.#throttle = throttle;
   }
 
   /** True if a step would have something to do. A quiescent group must then wake up. */
@@ -56,14 +56,16 @@ export class StepSeries {
   /** Call on each tick. Proposes steps until a step fails, a pause begins, or none is due. */
   tick(): void {
     const { core, propose } = this.#options;
-    if (this.#isInFlight || !core.canPropose || this.#pace?.isPausing) return;
+    if (this.#isInFlight || !core.canPropose || this.#throttle?.isPausing) {
+      return;
+    }
     const step = this.#nextStep();
     if (step === null) return;
     this.#isInFlight = true;
-    this.#pace?.stepBegan?.();
+    this.#throttle?.stepBegan?.();
     propose(step, (outcome) => {
       this.#isInFlight = false;
-      this.#pace?.stepEnded?.();
+      this.#throttle?.stepEnded?.();
       if (!(outcome instanceof Error) && outcome.type === "done") this.tick();
     });
   }

@@ -16,7 +16,7 @@ import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import type { GroupClock } from "./group_clock.ts";
 import type { GroupOutputs } from "./group_options.ts";
-import type { Pacing } from "./pacing.ts";
+import type { ThriftySends } from "./thrifty_sends.ts";
 
 /**
  * The most fsyncs that may be in progress, and the most messages that may wait for the next fsync.
@@ -50,7 +50,7 @@ export interface SyncsOptions {
     | "afterSync"
   >;
   readonly clock: Pick<GroupClock, "ticks">;
-  readonly pacing: Pick<Pacing, "flush">;
+  readonly thriftySends: Pick<ThriftySends, "flush">;
   readonly outputs: Pick<GroupOutputs, "wake">;
   /** Sends a message that has waited for the disk. */
   readonly send: (message: Message) => void;
@@ -116,7 +116,7 @@ export class Syncs {
    * core write more, so this repeats until nothing is left.
    */
   begin(): void {
-    const { disk, clock, outputs, pacing } = this.#options;
+    const { disk, clock, outputs, thriftySends } = this.#options;
     while (this.isDue) {
       this.#mustSync = false;
       const sync: PendingSync = {
@@ -134,7 +134,7 @@ export class Syncs {
         if (this.#syncs.includes(sync)) outputs.wake();
       });
       this.#syncs.push(sync);
-      if (this.finish()) pacing.flush();
+      if (this.finish()) thriftySends.flush();
     }
   }
 

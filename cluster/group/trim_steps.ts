@@ -11,9 +11,9 @@ import type { GroupOutputs } from "./group_options.ts";
 import type { Leadership } from "./leadership.ts";
 import type { LogClock } from "./log_clock.ts";
 import {
-  type StepPace,
   StepSeries,
   type StepSeriesOptions,
+  type StepThrottle,
 } from "./step_series.ts";
 
 /** The pause after a step is this many times as long as the step: steps get a fifth of the time. */
@@ -40,7 +40,7 @@ export function trimSteps(options: TrimStepsOptions): StepSeries {
     const mustWait = handover !== null &&
       !options.outputs.isSplitFinished(handover.group);
     return mustWait ? null : { type: "trimShard", shardsMin };
-  }, new TrimPace(options));
+  }, new TrimThrottle(options));
 }
 
 /**
@@ -48,7 +48,7 @@ export function trimSteps(options: TrimStepsOptions): StepSeries {
  * the CPU time of the shard's nodes, and programs would run several times slower. An idle shard
  * pauses, too, because the other half of the split is on the same nodes, and may be busy.
  */
-class TrimPace implements StepPace {
+class TrimThrottle implements StepThrottle {
   readonly #options: Pick<TrimStepsOptions, "settings" | "logClock">;
   /** The log time at which the latest step was proposed. */
   #beganMs = 0;

@@ -24,7 +24,7 @@ import {
   type PlacedReplica,
 } from "../../store/catalogue.ts";
 import type { StoreLoader } from "../../store/store_loader.ts";
-import type { StepLimits } from "../../store/pace.ts";
+import type { StepLimits } from "../../store/step_budget.ts";
 import type { Handover } from "../../store/rows.ts";
 import type { ReplicaFiles } from "../disk/data_directory.ts";
 import type { HostedReplica } from "../hosted_replica.ts";

@@ -25,7 +25,7 @@ import { Store } from "../../store.ts";
 import type { GroupId } from "../../store/catalogue.ts";
 import { StoreLoader } from "../../store/store_loader.ts";
 import { childState } from "../../store/ownership.ts";
-import { STEP_LIMITS, type StepLimits } from "../../store/pace.ts";
+import { STEP_LIMITS, type StepLimits } from "../../store/step_budget.ts";
 import type { StoreState } from "../../store/rows.ts";
 import { toAppliedEntry } from "../disk/applied_entry.ts";
 import type { ReplicaFiles } from "../disk/data_directory.ts";
@@ -214,7 +214,7 @@ export class Standby {
     const { keysPerStep } = this.#options.stepLimits ?? STEP_LIMITS;
     while (this.#index < this.#source.appliedIndex && !this.isAtSplit) {
       const end = this.#source.appliedIndex + 1;
-      store.pace.beginStep(keysPerStep);
+      store.stepBudget.beginStep(keysPerStep);
       for (const entry of disk.entries(this.#index + 1, end, STEP_BYTES)) {
         if (!this.isAtSplit) yield* this.#apply(store, { entry, keysPerStep });
       }
@@ -241,7 +241,7 @@ export class Standby {
       store.takeEvents();
       largeEntries.notePause(rows, this.#onTurn);
       yield;
-      store.pace.beginStep(keysPerStep);
+      store.stepBudget.beginStep(keysPerStep);
     }
     store.takeEvents();
     store.takeQueueSignals();

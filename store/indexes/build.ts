@@ -19,7 +19,7 @@ import type { StoredIndex } from "../../proto/generated/entry.ts";
 import type { CommandBudget } from "../command_budget.ts";
 import type { ExpiredKeys } from "../expired_keys.ts";
 import type { Mvcc } from "../mvcc.ts";
-import type { Pace } from "../pace.ts";
+import type { StepBudget } from "../step_budget.ts";
 import type { Key, KeyRange, KeyVersion } from "../range.ts";
 import type { ErrorResult } from "../result.ts";
 import { endOfGap } from "../tenant_gap.ts";
@@ -69,7 +69,7 @@ export interface BuildNeeds {
   readonly expired: ExpiredKeys;
   readonly definitions: Pick<Definitions, "isForeign">;
   readonly writer: Pick<IndexWriter, "add" | "put" | "addEntries">;
-  readonly pace: Pick<Pace, "meter" | "spend">;
+  readonly stepBudget: Pick<StepBudget, "meter" | "spend">;
   readonly budget: Pick<
     CommandBudget,
     "meter" | "reserve" | "work" | "refusal"
@@ -84,10 +84,14 @@ export function* buildStep(
   revision: number,
   store: BuildNeeds,
 ): Steps<StoredIndex> {
-  const { mvcc, pace, budget, expired, definitions, writer } = store;
+  const { mvcc, stepBudget, budget, expired, definitions, writer } = store;
   if (budget.work >= STEP.work) return stored;
   const index = activeIndexOf(stored);
-  const { records: found, next } = yield* nextRecords(stored, mvcc, pace.meter);
+  const { records: found, next } = yield* nextRecords(
+    stored,
+    mvcc,
+    stepBudget.meter,
+  );
   const records = found.filter(({ key }) => !definitions.isForeign(key));
   // An expired record must not make the build fail, so the store deletes such records first.
   const obstacles = records.filter((record) =>
@@ -106,7 +110,7 @@ export function* buildStep(
       cursor = key;
       break;
     }
-    if (pace.meter(WORK.row)) yield;
+    if (stepBudget.meter(WORK.row)) yield;
     const own = indexForKey(index, key);
     const value = values[at]!;
     if (budget.meter(workToRead(value.length))) yield;
@@ -175,7 +179,7 @@ function* checkRecord(
     revision: number;
     claims: Claims;
   },
-  { mvcc, pace, writer, expired }: BuildNeeds,
+  { mvcc, stepBudget, writer, expired }: BuildNeeds,
 ): Steps<readonly Tuple[] | ErrorResult | null> {
   if (isUnindexable(tuples)) {
     if (!index.tenantPrefix) return unindexableError(index, key, tuples);
@@ -186,7 +190,7 @@ function* checkRecord(
   const unique = tuples.filter((tuple) => mustBeUnique(index, tuple));
   const duplicates: Tuple[] = [];
   for (const tuple of unique) {
-    if (pace.meter(WORK.lookup)) yield;
+    if (stepBudget.meter(WORK.lookup)) yield;
     const otherKey = claims.get(index.entryPrefix + tuple) ??
       ownerOf(mvcc, index, { tuple, isIgnored: (owner) => owner === key });
     if (otherKey === null) continue;
@@ -198,7 +202,7 @@ function* checkRecord(
     claims.getOrInsert(index.entryPrefix + tuple, key);
   }
   for (const tuple of duplicates) {
-    if (pace.meter(0)) yield;
+    if (stepBudget.meter(0)) yield;
     writer.add(duplicateFlawKey(index, tuple), revision);
   }
   return tuples;

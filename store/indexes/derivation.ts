@@ -16,7 +16,7 @@ import { isUnindexable } from "../../proto/formats/index_entry.ts";
 import type { Digest } from "../digest.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Ownership } from "../ownership.ts";
-import type { Pace } from "../pace.ts";
+import type { StepBudget } from "../step_budget.ts";
 import type { Key, KeyVersion } from "../range.ts";
 import type { Rows, VersionMeta } from "../rows.ts";
 import { readValues } from "../values.ts";
@@ -40,7 +40,7 @@ export interface DerivationNeeds {
   readonly mvcc: Mvcc;
   readonly rows: Pick<Rows, "scanVersions">;
   readonly digest: Digest;
-  readonly pace: Pace;
+  readonly stepBudget: StepBudget;
   readonly ownership: Pick<Ownership, "historyFilter">;
 }
 
@@ -73,7 +73,7 @@ export class Derivation {
    */
   *step(start: number): Steps<number | null> {
     if (!this.isNeeded) return null;
-    const { mvcc, pace } = this.#store;
+    const { mvcc, stepBudget } = this.#store;
     const { revision } = mvcc;
     let { records, next } = yield* this.#nextRecords(start);
     const values = yield* readValues(records, {
@@ -88,8 +88,8 @@ export class Derivation {
         break;
       }
       const value = values[at]!;
-      if (pace.meter(workToRead(value.length))) yield;
-      const all = yield* tuplesIn(indexes, { key, value }, pace.meter);
+      if (stepBudget.meter(workToRead(value.length))) yield;
+      const all = yield* tuplesIn(indexes, { key, value }, stepBudget.meter);
       for (const [number, tuples] of all.entries()) {
         if (isUnindexable(tuples)) continue;
         bytes += entriesBytes(key, tuples);
@@ -106,13 +106,13 @@ export class Derivation {
   *#nextRecords(
     start: number,
   ): Steps<{ records: Covered[]; next: number | null }> {
-    const { mvcc, pace } = this.#store;
+    const { mvcc, stepBudget } = this.#store;
     const end = Math.min(start + STEP_POSITIONS, mvcc.nextPosition);
     const records: Covered[] = [];
     let bytes = 0;
     for (const row of this.#rowsFrom(start)) {
       if (row.position >= end) break;
-      if (pace.meter(WORK.lookup + row.key.length * WORK.readByte)) yield;
+      if (stepBudget.meter(WORK.lookup + row.key.length * WORK.readByte)) yield;
       const record = this.#coveredAt(row);
       if (record === null) continue;
       const isFull = bytes >= STEP.valueBytes ||

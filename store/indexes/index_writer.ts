@@ -11,25 +11,25 @@ import { workToWrite } from "../../base/work.ts";
 import type { Digest } from "../digest.ts";
 import { hasRow } from "../lsm/version.ts";
 import type { Mvcc } from "../mvcc.ts";
-import type { Pace } from "../pace.ts";
+import type { StepBudget } from "../step_budget.ts";
 import type { Key, KeyVersion } from "../range.ts";
 
 /** What {@linkcode IndexWriter} needs from the store. */
 export interface IndexWriterNeeds {
   readonly mvcc: Pick<Mvcc, "record" | "find" | "change" | "changeEntry">;
   readonly digest: Digest;
-  readonly pace: Pick<Pace, "spend" | "meter">;
+  readonly stepBudget: Pick<StepBudget, "spend" | "meter">;
 }
 
 export class IndexWriter {
   readonly #mvcc: IndexWriterNeeds["mvcc"];
   readonly #digest: Digest;
-  readonly #pace: IndexWriterNeeds["pace"];
+  readonly #stepBudget: IndexWriterNeeds["stepBudget"];
 
-  constructor({ mvcc, digest, pace }: IndexWriterNeeds) {
+  constructor({ mvcc, digest, stepBudget }: IndexWriterNeeds) {
     this.#mvcc = mvcc;
     this.#digest = digest;
-    this.#pace = pace;
+    this.#stepBudget = stepBudget;
   }
 
   // ---------------------------------------------------------------- entries
@@ -42,7 +42,7 @@ export class IndexWriter {
   /** Like {@linkcode addEntry}, for a batch. It sorts `keys`, so that neighbours share pages. */
   *addEntries(keys: Key[], revision: number): Steps<void> {
     for (const key of keys.sort()) {
-      if (this.#pace.meter(0)) yield;
+      if (this.#stepBudget.meter(0)) yield;
       this.addEntry(key, revision);
     }
   }
@@ -55,7 +55,7 @@ export class IndexWriter {
   /** Deletes entries and flaws that a walk has found. */
   *deleteFound(records: readonly KeyVersion[], revision: number): Steps<void> {
     for (const record of records) {
-      if (this.#pace.meter(0)) yield;
+      if (this.#stepBudget.meter(0)) yield;
       if (hasRow(record)) this.delete(record.key, revision);
       else this.deleteEntry(record.key, revision);
     }
@@ -87,7 +87,7 @@ export class IndexWriter {
     this.#mvcc.changeEntry(key, change);
     this.#digest.number(Number(change.exists));
     this.#digest.text(key);
-    this.#pace.spend(workToWrite(key.length));
+    this.#stepBudget.spend(workToWrite(key.length));
   }
 
   #change(
@@ -102,6 +102,6 @@ export class IndexWriter {
     const change = { type, key, record, value, lease: 0n, revision };
     this.#digest.number(this.#mvcc.change(change).version);
     this.#digest.text(key);
-    this.#pace.spend(workToWrite(key.length + value.length));
+    this.#stepBudget.spend(workToWrite(key.length + value.length));
   }
 }

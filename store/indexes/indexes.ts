@@ -22,7 +22,7 @@ import type { Digest } from "../digest.ts";
 import type { ExpiredKeys } from "../expired_keys.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Ownership } from "../ownership.ts";
-import type { Pace } from "../pace.ts";
+import type { StepBudget } from "../step_budget.ts";
 import type { StoreState } from "../rows.ts";
 import { Definitions } from "./definitions.ts";
 import { IndexWriter } from "./index_writer.ts";
@@ -31,12 +31,12 @@ import { IndexUpkeep } from "./upkeep.ts";
 
 /** Loads the indexes of a store from its keys. */
 export function loadIndexes(
-  { mvcc, digest, pace, budget, state, expired, ownership }: {
+  { mvcc, digest, stepBudget, budget, state, expired, ownership }: {
     readonly ownership: Pick<Ownership, "historyFilter">;
     readonly expired: ExpiredKeys;
     readonly mvcc: Mvcc;
     readonly digest: Digest;
-    readonly pace: Pace;
+    readonly stepBudget: StepBudget;
     readonly budget: CommandBudget;
     readonly state: Pick<StoreState, "restore">;
   },
@@ -45,9 +45,9 @@ export function loadIndexes(
   indexUpkeep: IndexUpkeep;
   indexLifecycle: IndexLifecycle;
 } {
-  const writer = new IndexWriter({ mvcc, digest, pace });
+  const writer = new IndexWriter({ mvcc, digest, stepBudget });
   const definitions = new Definitions({ mvcc, writer, ownership });
-  const parts = { mvcc, pace, budget, writer, definitions, expired };
+  const parts = { mvcc, stepBudget, budget, writer, definitions, expired };
   const indexLifecycle = new IndexLifecycle(parts);
   indexLifecycle.load({ isRestoring: state.restore?.isLoading ?? false });
   return {

@@ -194,7 +194,7 @@ export class IndexLifecycle implements IndexWork {
   *drop({ index, id, state }: StoredIndex): Steps<void> {
     const revision = this.#store.mvcc.revision + 1;
     this.#definitions.delete(index, revision);
-    this.#store.pace.spend(this.#tableWork);
+    this.#store.stepBudget.spend(this.#tableWork);
     // The entries of a failed index were discarded when it failed. Its id may be in use again.
     if (state === "failed") return;
     const isDone = yield* this.#deleteEntries(id, revision);
@@ -274,7 +274,7 @@ export class IndexLifecycle implements IndexWork {
    */
   *#pauseBuilds(reason: string, revision: number): Steps<void> {
     for (const stored of this.#definitions.runningBuilds()) {
-      if (this.#store.pace.meter(WORK.row)) yield;
+      if (this.#store.stepBudget.meter(WORK.row)) yield;
       const message =
         `The build of the ${
           describeIndex(stored.index)
@@ -390,7 +390,7 @@ export class IndexLifecycle implements IndexWork {
     found: Iterable<KeyVersion | Key>,
     revision: number,
   ): Steps<Key | null> {
-    const { writer, pace } = this.#store;
+    const { writer, stepBudget } = this.#store;
     const records: KeyVersion[] = [];
     let next: Key | null = null;
     let count = 0;
@@ -405,7 +405,9 @@ export class IndexLifecycle implements IndexWork {
       }
       bytes += key.length;
       if (typeof item !== "string") records.push(item);
-      if (pace.meter(typeof item === "string" ? WORK.row : WORK.visit)) yield;
+      if (stepBudget.meter(typeof item === "string" ? WORK.row : WORK.visit)) {
+        yield;
+      }
     }
     yield* writer.deleteFound(records, revision);
     return next;

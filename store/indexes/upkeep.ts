@@ -22,7 +22,7 @@ import {
 import type { StoredIndex } from "../../proto/generated/entry.ts";
 import type { Index, IndexInfo } from "../../proto/generated/kvstore.ts";
 import type { Mvcc } from "../mvcc.ts";
-import type { Pace } from "../pace.ts";
+import type { StepBudget } from "../step_budget.ts";
 import type { Key, KeyVersion } from "../range.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
 import type { Definitions } from "./definitions.ts";
@@ -73,23 +73,23 @@ export interface IndexUpkeepNeeds {
     | "declarationFor"
   >;
   readonly writer: Pick<IndexWriter, "addEntry" | "deleteEntry" | "delete">;
-  readonly pace: Pick<Pace, "meter">;
+  readonly stepBudget: Pick<StepBudget, "meter">;
 }
 
 export class IndexUpkeep {
   readonly #mvcc: IndexUpkeepNeeds["mvcc"];
   readonly #definitions: IndexUpkeepNeeds["definitions"];
   readonly #writer: IndexUpkeepNeeds["writer"];
-  readonly #pace: IndexUpkeepNeeds["pace"];
+  readonly #stepBudget: IndexUpkeepNeeds["stepBudget"];
   #changes: RecordChange[] = [];
   /** The results of `#isReadyForAll`. Each change of a definition makes a new object. */
   readonly #readyForAll = new WeakMap<StoredIndex, boolean>();
 
-  constructor({ mvcc, definitions, writer, pace }: IndexUpkeepNeeds) {
+  constructor({ mvcc, definitions, writer, stepBudget }: IndexUpkeepNeeds) {
     this.#mvcc = mvcc;
     this.#definitions = definitions;
     this.#writer = writer;
-    this.#pace = pace;
+    this.#stepBudget = stepBudget;
   }
 
   get hasIndexes(): boolean {
@@ -180,7 +180,7 @@ export class IndexUpkeep {
 
   /** Changes the entries of all noted records. */
   *finish(): Steps<void> {
-    const { meter } = this.#pace;
+    const { meter } = this.#stepBudget;
     const changes = this.#changes;
     this.#changes = [];
     for (const { entries, old, revision } of changes) {

@@ -128,7 +128,7 @@ export const ATOMIC_WRITE: CommandDefinition<AtomicWrite, "atomicWrite"> = {
     const overlay: Overlay = new Map();
     const failedChecks: number[] = [];
     for (const [at, check] of checks.entries()) {
-      if (store.keys.pace.meter(WORK.lookup)) yield;
+      if (store.keys.stepBudget.meter(WORK.lookup)) yield;
       const key = entryKey(database, check.key);
       overlay.set(key, null);
       const record = store.expired.findAlive(key);
@@ -257,7 +257,7 @@ function* commit(
   const revision = mvcc.revision + 1;
   for (const [key, pending] of overlay) {
     if (pending === null) continue;
-    if (keys.pace.meter(WORK.row)) yield;
+    if (keys.stepBudget.meter(WORK.row)) yield;
     const { value } = pending;
     const lease = leaseOf(pending);
     if (value === null) keys.delete(key, revision);

@@ -58,7 +58,7 @@ export const CREATE_INDEXES: CommandDefinition<
     const present = {
       revision: mvcc.revision,
       *count(range: KeyRange) {
-        if (keys.pace.meter(WORK.lookup)) yield;
+        if (keys.stepBudget.meter(WORK.lookup)) yield;
         return mvcc.count(range, 0);
       },
     };

@@ -95,7 +95,7 @@ function* deleteIfSmall(
     if (budget.refusal !== null) return null;
   }
   for (const [at, record] of found.entries()) {
-    if (keys.pace.meter(WORK.row)) yield;
+    if (keys.stepBudget.meter(WORK.row)) yield;
     keys.deleteRecord(record, firstRevision, {
       oldTuples: tuples[at],
       deleteId,

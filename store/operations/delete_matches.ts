@@ -61,13 +61,13 @@ export const DELETE_MATCHES: CommandDefinition<
 
   *apply({ range }, { store }) {
     const { mvcc, keys, indexReader } = store;
-    keys.pace.spend(workToEncode(range));
+    keys.stepBudget.spend(workToEncode(range));
     let matches;
     try {
       const found = indexReader.findReady(range.index, mvcc.revision);
       const ranges = rangesOf(range, found.index)
         .map((positions) => entriesAt(found, positions));
-      keys.pace.spend(workToFind(ranges));
+      keys.stepBudget.spend(workToFind(ranges));
       matches = recordsIn(ranges, found, mvcc);
     } catch (error) {
       return refusalOfQuery(error);

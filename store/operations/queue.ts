@@ -568,7 +568,7 @@ export const SCHEDULE: OperationDefinition<api.ScheduleRequest> = {
     }),
 
   apply(request, execution) {
-    const { mvcc, queues, keys: { pace } } = execution;
+    const { mvcc, queues, keys: { stepBudget } } = execution;
     const { message: { queue }, name, everyMs, cron } = request;
     // A new definition is compared with the stored definition.
     const isRemoval = everyMs === 0 && cron === "";
@@ -578,7 +578,7 @@ export const SCHEDULE: OperationDefinition<api.ScheduleRequest> = {
     return execution.changeQueues({ type: "schedule", count: 0 }, {
       work: queues.workToChange(queue) + reading,
       change({ schedules }) {
-        pace.spend(reading);
+        stepBudget.spend(reading);
         return { count: Number(schedules.declare(request)) };
       },
     });

@@ -10,7 +10,7 @@ import { WORK } from "../../base/work.ts";
 import type { Revert } from "../../proto/generated/entry.ts";
 import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
 import { isSteps } from "../maybe_steps.ts";
-import type { Pace } from "../pace.ts";
+import type { StepBudget } from "../step_budget.ts";
 import { errorResult } from "../result.ts";
 import type { CommandDefinition } from "./definition.ts";
 
@@ -23,7 +23,7 @@ export function defineRevert(
     check: (revert, limits) => transact.check(transactionOf(revert), limits),
     footprint: (revert) => transact.footprint(transactionOf(revert)),
     *apply(revert, context) {
-      const { mvcc, keyHistory, keys: { pace } } = context.store;
+      const { mvcc, keyHistory, keys: { stepBudget } } = context.store;
       const { toRevision = mvcc.revision } = revert;
       // Replicas forget compacted deletes at different times, and would disagree about the keys.
       if (toRevision < mvcc.compactRevision) {
@@ -41,7 +41,10 @@ export function defineRevert(
         const isSpared = !keyHistory.hasOnlyExpired(key, toRevision);
         return { key, relation: isSpared ? "less" : "equal", version: 0 };
       };
-      const spared = yield* sparing(transactionOf(revert), { adapt, pace });
+      const spared = yield* sparing(transactionOf(revert), {
+        adapt,
+        stepBudget,
+      });
       const work = transact.apply(spared, context);
       return isSteps(work) ? yield* work : work;
     },
@@ -59,12 +62,12 @@ function transactionOf({ transaction }: Revert): Operation {
  */
 function* sparing(
   operation: Operation,
-  keys: { adapt: (compare: Compare) => Compare; pace: Pace },
+  keys: { adapt: (compare: Compare) => Compare; stepBudget: StepBudget },
 ): Steps<Operation> {
   if (operation.type !== "transact") return operation;
   const compares: Compare[] = [];
   for (const compare of operation.compares) {
-    if (keys.pace.meter(WORK.lookup)) yield;
+    if (keys.stepBudget.meter(WORK.lookup)) yield;
     compares.push(keys.adapt(compare));
   }
   const then: Operation[] = [];

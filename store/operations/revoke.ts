@@ -47,7 +47,7 @@ function* countForeign(lease: bigint, store: StoreParts): Steps<number> {
   if (isOwned === null || leases.get(lease)?.position !== undefined) return 0;
   let count = 0;
   for (const key of leases.keys(lease).take(limits.transactionWorkMax)) {
-    if (keys.pace.meter(WORK.row)) yield;
+    if (keys.stepBudget.meter(WORK.row)) yield;
     if (!isOwned(key)) count++;
   }
   return count;

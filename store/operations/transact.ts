@@ -77,7 +77,7 @@ export function defineTransact(
       if (typeof succeeded !== "boolean") return succeeded;
       const changes: PreparedChange[] = [];
       for (const operation of succeeded ? request.then : request.else) {
-        if (execution.keys.pace.meter(WORK.lookup)) yield;
+        if (execution.keys.stepBudget.meter(WORK.lookup)) yield;
         const work = definitionOf(operation).apply(operation, execution);
         const change = isSteps(work) ? yield* work : work;
         if (typeof change !== "function") return change;
@@ -107,7 +107,7 @@ function* areAllTrue(
 ): Steps<boolean | ErrorResult> {
   const { mvcc, budget: { meter } } = execution;
   for (const compare of compares) {
-    if (execution.keys.pace.meter(WORK.lookup)) yield;
+    if (execution.keys.stepBudget.meter(WORK.lookup)) yield;
     let holds;
     if (compare.queried !== undefined) {
       try {
@@ -138,7 +138,7 @@ function* makeAll(
 ): Steps<OperationResult> {
   const made: OperationResult[] = [];
   for (const change of changes) {
-    if (execution.keys.pace.meter(WORK.lookup)) yield;
+    if (execution.keys.stepBudget.meter(WORK.lookup)) yield;
     const work = change();
     made.push(isSteps(work) ? yield* work : work);
     if (execution.keys.hasUpkeep) yield* execution.keys.finishUpkeep();

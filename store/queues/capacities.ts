@@ -14,7 +14,7 @@ import type { Steps } from "../../base/scheduler.ts";
 import { WORK } from "../../base/work.ts";
 import type { ListenerCapacity } from "../../proto/generated/entry.ts";
 import type { Capacity } from "../../proto/generated/kvstore.ts";
-import type { Pace } from "../pace.ts";
+import type { StepBudget } from "../step_budget.ts";
 import { acceptsSuspect } from "./hand_out.ts";
 import type { ListenerLoad } from "./listener_loads.ts";
 import type { MessageIndex, QueueIndex } from "./message_index.ts";
@@ -32,7 +32,7 @@ export interface CapacitiesNeeds {
   readonly index: Pick<MessageIndex, "lines">;
   readonly settings: Pick<Settings, "of">;
   readonly topics: Pick<Topics, "add">;
-  readonly pace: Pace;
+  readonly stepBudget: StepBudget;
 }
 
 /** Undefined unless the listener with this name has set a capacity. */
@@ -76,7 +76,7 @@ export class Capacities {
   }
 
   #others({ state }: QueueIndex, name: string): ListenerCapacity[] {
-    this.#parts.pace.spend(state.capacities.length * WORK.visit);
+    this.#parts.stepBudget.spend(state.capacities.length * WORK.visit);
     return state.capacities.filter(({ holder }) => holder !== name);
   }
 
@@ -88,7 +88,7 @@ export class Capacities {
     const { isPaused } = this.#parts.settings.of(declaration);
     const capacities: ListenerCapacity[] = [];
     for (const old of state.capacities) {
-      if (this.#parts.pace.meter(WORK.visit)) yield;
+      if (this.#parts.stepBudget.meter(WORK.visit)) yield;
       const listener = listeners.find(old.holder);
       const isExhausted = !isPaused && listener?.prefetch === 0 &&
         this.#hasMessageFor(declaration, listener);
@@ -108,7 +108,7 @@ export class Capacities {
     const { lines } = this.#parts.index;
     let passed = 0;
     for (let queue = lines.first(path); queue; queue = lines.after(queue)) {
-      this.#parts.pace.spend(WORK.visit);
+      this.#parts.stepBudget.spend(WORK.visit);
       if (
         listeners.heldOfTenant(listener, queue.queue) >= listener.tenantPlaces
       ) continue;

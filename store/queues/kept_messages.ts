@@ -21,7 +21,7 @@ import { encode, NO_BYTES } from "../../base/protobuf.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { WORK } from "../../base/work.ts";
 import { writeMessageNote } from "../../proto/generated/entry.ts";
-import type { Pace } from "../pace.ts";
+import type { StepBudget } from "../step_budget.ts";
 import { keptBytesOf } from "./head.ts";
 import type { QueueWriter } from "./keys.ts";
 import {
@@ -55,7 +55,7 @@ export interface KeptMessagesNeeds {
   readonly index: MessageIndex;
   readonly writer: Pick<QueueWriter, "nowMs">;
   readonly settings: Pick<Settings, "of">;
-  readonly pace: Pace;
+  readonly stepBudget: StepBudget;
 }
 
 /** True if an enqueue with the id of this message is a duplicate at the Unix time `nowMs`. */
@@ -73,13 +73,13 @@ export class KeptMessages {
   readonly #index: MessageIndex;
   readonly #writer: KeptMessagesNeeds["writer"];
   readonly #settings: KeptMessagesNeeds["settings"];
-  readonly #pace: Pace;
+  readonly #stepBudget: StepBudget;
 
   constructor(parts: KeptMessagesNeeds) {
     this.#index = parts.index;
     this.#writer = parts.writer;
     this.#settings = parts.settings;
-    this.#pace = parts.pace;
+    this.#stepBudget = parts.stepBudget;
   }
 
   /** Keeps a running message as completed, keeps only its result or its id, or removes it. */
@@ -105,7 +105,7 @@ export class KeptMessages {
       keptUntilMs: isKept ? nowMs + (keep?.ageMs ?? LIMITS.keptResultAgeMs) : 0,
       keepIdMs: keep !== null && head.idFollowsKeep ? 0 : head.keepIdMs,
     } as const;
-    this.#pace.spend(workOn(head));
+    this.#stepBudget.spend(workOn(head));
     if (!isKept) return index.update(head, completed, NO_PARTS);
     // A job that has succeeded earlier has stored its result already.
     const note = head.hasSucceeded ? undefined : encode(writeMessageNote, {
@@ -128,7 +128,7 @@ export class KeptMessages {
     if (!isWithinKeepId(head, this.#writer.nowMs)) {
       return this.#index.remove(head);
     }
-    this.#pace.spend(workOn(head));
+    this.#stepBudget.spend(workOn(head));
     this.#index.update(head, { keptUntilMs: 0, isResultOnly: false }, NO_PARTS);
   }
 
@@ -165,7 +165,7 @@ export class KeptMessages {
   *trim(queue: QueueIndex): Steps<void> {
     for (let count = 0; count < TRIMS_PER_ENTRY_MAX; count++) {
       if (this.trimAtMs(queue) > this.#writer.nowMs) return;
-      if (this.#pace.meter(WORK.row)) yield;
+      if (this.#stepBudget.meter(WORK.row)) yield;
       this.#discard(queue.oldestKept!);
     }
   }
@@ -187,7 +187,7 @@ export class KeptMessages {
     const changed = new Set<QueueIndex>();
     for (let count = 0; count < LIMITS.keptResultsMax; count++) {
       if (!this.hasExcessResults(queue)) break;
-      if (this.#pace.meter(WORK.row)) yield;
+      if (this.#stepBudget.meter(WORK.row)) yield;
       const oldest = heads.resultsOf(queue).heads.minKey()!;
       changed.add(heads.queue(oldest.queue)!);
       this.#discard(oldest);

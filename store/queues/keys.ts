@@ -180,7 +180,7 @@ export class QueueWriter {
   put(key: Key, value: Uint8Array = NO_BYTES, lease = 0n): void {
     if (this.mvcc.record(key)?.modRevision === this.#revision) this.begin();
     this.#keys.put({ key, value, lease }, this.#revision);
-    this.#keys.pace.spend(WORK.row);
+    this.#keys.stepBudget.spend(WORK.row);
   }
 
   /** Deletes a key. Returns false if the key doesn't exist. */

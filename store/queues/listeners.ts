@@ -53,7 +53,7 @@ type Delivery = Pick<FinishRequest, "queue" | "lease" | "id" | "delivery">;
 export interface ListenersNeeds {
   readonly index: MessageIndex;
   readonly writer: QueueWriter;
-  readonly keys: Pick<Keys, "pace" | "hasUpkeep" | "finishUpkeep">;
+  readonly keys: Pick<Keys, "stepBudget" | "hasUpkeep" | "finishUpkeep">;
   readonly changes: Pick<QueueChanges, "open">;
   readonly capacities: Pick<Capacities, "set" | "remove">;
   readonly declarations: Pick<Declarations, "declare" | "isForeign">;
@@ -300,7 +300,7 @@ export class Listeners {
       .sort((a, b) => a.delivery - b.delivery);
     let count = 0;
     for (const head of held) {
-      if (this.#keys.pace.meter(WORK.visit)) yield;
+      if (this.#keys.stepBudget.meter(WORK.visit)) yield;
       const reason = reasonOf(head);
       if (!reason) continue;
       const home = this.#changes.open(head.queue);
@@ -327,7 +327,7 @@ export class Listeners {
     this.#writer.put(baseOf(queue.queue) + KIND.listener + name, value, lease);
     const cached = queue.cachedListeners;
     if (cached === undefined) return;
-    this.#keys.pace.spend(cached.length * WORK.visit);
+    this.#keys.stepBudget.spend(cached.length * WORK.visit);
     const listeners = cached.filter((listener) => listener.name !== name);
     listeners.push(limitsOf(name, stored));
     listeners.sort((a, b) => compareTexts(a.name, b.name));
@@ -337,7 +337,9 @@ export class Listeners {
   #remove(queue: QueueIndex, name: string): void {
     this.#writer.delete(baseOf(queue.queue) + KIND.listener + name);
     this.#capacities.remove(queue, name);
-    this.#keys.pace.spend((queue.cachedListeners?.length ?? 0) * WORK.visit);
+    this.#keys.stepBudget.spend(
+      (queue.cachedListeners?.length ?? 0) * WORK.visit,
+    );
     queue.cachedListeners = queue.cachedListeners
       ?.filter((listener) => listener.name !== name);
   }

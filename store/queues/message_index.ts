@@ -24,7 +24,7 @@ import {
 } from "../../proto/generated/entry.ts";
 import { decodeRow } from "../decode_row.ts";
 import type { Digest } from "../digest.ts";
-import type { Pace } from "../pace.ts";
+import type { StepBudget } from "../step_budget.ts";
 import type { Key } from "../range.ts";
 import type { MessageRows, StoreState } from "../rows.ts";
 import type { Head, MessageState } from "./head.ts";
@@ -64,7 +64,7 @@ export function workOn({ bodyBytes, noteBytes }: Head): number {
 export interface MessageIndexParts {
   readonly rows: { readonly messages: MessageRows };
   readonly digest: Digest;
-  readonly pace: Pick<Pace, "spend">;
+  readonly stepBudget: Pick<StepBudget, "spend">;
   readonly state:
     & Pick<StoreState, "appliedIndex" | "revision" | "restore">
     & Mutable<Pick<StoreState, "sequence">>;
@@ -77,7 +77,7 @@ export class MessageIndex {
   readonly lines: TenantLines;
   /** True while a transaction has made only a part of its changes of queues. */
   isInTransaction = false;
-  readonly #pace: MessageIndexParts["pace"];
+  readonly #stepBudget: MessageIndexParts["stepBudget"];
   readonly #rows: MessageRows;
   readonly #digest: Digest;
   readonly #state: MessageIndexParts["state"];
@@ -85,10 +85,10 @@ export class MessageIndex {
 
   /** `heads` is what a `StoreLoader` has loaded from the same rows. */
   constructor(
-    { rows, digest, state, pace }: MessageIndexParts,
+    { rows, digest, state, stepBudget }: MessageIndexParts,
     heads: MessageHeads,
   ) {
-    this.#pace = pace;
+    this.#stepBudget = stepBudget;
     this.#rows = rows.messages;
     this.#digest = digest;
     this.#state = state;
@@ -125,7 +125,7 @@ export class MessageIndex {
       "A closed queue has changed",
     );
     this.#heads.fileState(queue);
-    this.#pace.spend(workToWrite(queue.queue.length));
+    this.#stepBudget.spend(workToWrite(queue.queue.length));
     this.#rows.putQueue(queue.queue, () => encode(writeQueueState, state));
     const digest = this.#digest;
     digest.tag("queueState");
@@ -204,14 +204,14 @@ export class MessageIndex {
     if (body !== undefined) this.#writePart(number, "body", body);
     if (note !== undefined) this.#writePart(number, "note", note);
     this.#rows.putHead(head);
-    this.#pace.spend(WORK.message + head.queue.length * WORK.writtenByte);
+    this.#stepBudget.spend(WORK.message + head.queue.length * WORK.writtenByte);
     this.#digestHead(head);
     if (isTransient !== true) this.#log(number, head, body, note);
   }
 
   #writePart(number: number, part: "body" | "note", data: Uint8Array): void {
     this.#rows.putPart(number, part, data);
-    this.#pace.spend(data.length * WORK.writtenByte);
+    this.#stepBudget.spend(data.length * WORK.writtenByte);
     this.#digest.tag(part === "body" ? "messageBody" : "messageNote");
     this.#digest.bytes(data);
   }
@@ -246,7 +246,7 @@ export class MessageIndex {
   remove(head: Head): void {
     this.#heads.remove(head);
     this.#rows.remove(head);
-    this.#pace.spend(workOn(head));
+    this.#stepBudget.spend(workOn(head));
     this.#digest.tag("messageRemoval");
     this.#digest.number(head.number);
     this.#log(head.number, null, undefined, undefined);
@@ -278,14 +278,14 @@ export class MessageIndex {
   /** Reads the body of a message; null if it has none. Throws `DkvError` DATA_CORRUPT. */
   body(head: Head): MessageBody | null {
     if (head.bodyBytes === 0) return null;
-    this.#pace.spend(workToRead(head.bodyBytes));
+    this.#stepBudget.spend(workToRead(head.bodyBytes));
     return decodeRow(readMessageBody, this.#rows.readPart(head.number, "body"));
   }
 
   /** Reads the note of a message; null if it has none. Throws `DkvError` DATA_CORRUPT. */
   note(head: Head): MessageNote | null {
     if (head.noteBytes === 0) return null;
-    this.#pace.spend(workToRead(head.noteBytes));
+    this.#stepBudget.spend(workToRead(head.noteBytes));
     return decodeRow(readMessageNote, this.#rows.readPart(head.number, "note"));
   }
 }

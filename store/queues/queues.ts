@@ -99,11 +99,17 @@ export class Queues {
   readonly #capacities: Capacities;
 
   constructor(store: QueuesNeeds, observer?: MessageObserver) {
-    const { pace } = this.#keys = store.keys;
+    const { stepBudget } = this.#keys = store.keys;
     const index = this.#index = store.messageIndex;
     const writer = this.writer = new QueueWriter(store);
     const settings = this.#settings = new Settings({ index, writer });
-    const parts = { index, writer, settings, pace, ownership: store.ownership };
+    const parts = {
+      index,
+      writer,
+      settings,
+      stepBudget,
+      ownership: store.ownership,
+    };
     const changes = this.#changes = new QueueChanges(index, observer);
     const kept = this.#kept = new KeptMessages(parts);
     const messages = this.messages = new Messages({ ...parts, changes, kept });
@@ -132,7 +138,7 @@ export class Queues {
     this.writer.begin(revision);
     this.#index.isInTransaction = true;
     for (const { result, change } of changes) {
-      if (keys.pace.meter(WORK.lookup)) yield;
+      if (keys.stepBudget.meter(WORK.lookup)) yield;
       const work = change(this);
       Object.assign(result, isSteps(work) ? yield* work : work);
       if (keys.hasUpkeep) yield* keys.finishUpkeep();
@@ -169,7 +175,9 @@ export class Queues {
     const queue = this.#index.heads.queue(request.queue);
     if (queue === undefined) return { count: 0 };
     if (request.action !== "runSchedule") {
-      if (request.id === "") this.#keys.pace.spend(PAGE_MESSAGES * WORK.visit);
+      if (request.id === "") {
+        this.#keys.stepBudget.spend(PAGE_MESSAGES * WORK.visit);
+      }
       return changeMessages(request, queue, this.messages);
     }
     return { count: Number(this.schedules.runNow(queue.queue, request.id)) };
@@ -232,7 +240,7 @@ export class Queues {
     if (!this.#keys.hasEndedBookkeeping) return;
     this.writer.begin();
     for (const { key } of this.#keys.takeEndedBookkeeping()) {
-      if (this.#keys.pace.meter(WORK.row)) yield;
+      if (this.#keys.stepBudget.meter(WORK.row)) yield;
       const base = baseOfKey(key);
       const kind = key[base.length];
       if (kind === KIND.listener) {
@@ -258,12 +266,12 @@ export class Queues {
    */
   *runTimers(): Steps<void> {
     const index = this.#index;
-    const { pace } = this.#keys;
+    const { stepBudget } = this.#keys;
     const { nowMs } = this.writer;
     for (let count = 0; count < TIMERS_PER_ENTRY_MAX; count++) {
       const due = index.heads.firstDue(nowMs);
       if (due === undefined) break;
-      if (pace.meter(WORK.row)) yield;
+      if (stepBudget.meter(WORK.row)) yield;
       const queue = this.#changes.open(due.queue);
       if (due instanceof QueueIndex) {
         queue.state.wakeAtMs = 0;
@@ -283,7 +291,7 @@ export class Queues {
     this.writer.begin();
     for (let count = 0; count < max.count && bytes < max.bytes; count++) {
       if (mvcc.nextTimerMs > nowMs) break;
-      if (this.#keys.pace.meter(WORK.row)) yield;
+      if (this.#keys.stepBudget.meter(WORK.row)) yield;
       bytes += this.schedules.occur(mvcc.nextTimer);
     }
   }
@@ -327,7 +335,7 @@ export class Queues {
       if (declaration !== undefined) {
         (declarations ??= new Set()).add(declaration);
       }
-      if (this.#keys.pace.meter(WORK.row)) yield;
+      if (this.#keys.stepBudget.meter(WORK.row)) yield;
       if (this.#kept.trimAtMs(queue) <= nowMs) yield* this.#kept.trim(queue);
       if (queue === declaration) continue;
       if (this.#kept.hasExcessResults(queue)) {
@@ -379,7 +387,7 @@ export class Queues {
 
   *#serveEach(queues: Iterable<QueueIndex>, entry: Entry): Steps<void> {
     for (const queue of queues) {
-      if (this.#keys.pace.meter(WORK.row)) yield;
+      if (this.#keys.stepBudget.meter(WORK.row)) yield;
       yield* this.#serve(queue, entry);
     }
   }
@@ -418,7 +426,7 @@ export class Queues {
   ): Steps<void> {
     let signalled = "";
     for (const assignment of assignments) {
-      if (this.#keys.pace.meter(0)) yield;
+      if (this.#keys.stepBudget.meter(0)) yield;
       this.messages.deliver(queue, assignment);
       if (assignment.holder === signalled) continue;
       signalled = assignment.holder;
@@ -438,15 +446,15 @@ export class Queues {
    * messages.
    */
   *restored(): Steps<void> {
-    const { pace } = this.#keys;
+    const { stepBudget } = this.#keys;
     this.schedules.unplanned.load();
     for (const base of basesIn(() => this.writer.mvcc)) {
-      if (pace.meter(WORK.row)) yield;
+      if (stepBudget.meter(WORK.row)) yield;
       this.#index.open(queueOf(base));
     }
     this.writer.begin();
     for (const name of this.#index.heads.names("")) {
-      if (pace.meter(WORK.row)) yield;
+      if (stepBudget.meter(WORK.row)) yield;
       const queue = this.#changes.open(name);
       this.messages.endRestoredDeliveries(queue);
       this.listeners.removeAll(queue);

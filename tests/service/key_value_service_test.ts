@@ -22,7 +22,7 @@ import {
 } from "../store/requests.ts";
 import { allSteps } from "../../base/scheduler.ts";
 import { KEYS_PER_STEP } from "../../base/work.ts";
-import { STEP_LIMITS } from "../../store/pace.ts";
+import { STEP_LIMITS } from "../../store/step_budget.ts";
 import { runCycle } from "../cluster/group/cycle.ts";
 import { QUEUE } from "../store/queues/queue_model.ts";
 

@@ -13,7 +13,7 @@ import { CLUSTER_VERSION_MAX } from "../../base/version.ts";
 import { Logger } from "../../base/log.ts";
 import { checkCause } from "./checks/elections.ts";
 import { Scheduler } from "../../base/scheduler.ts";
-import { STEP_LIMITS } from "../../store/pace.ts";
+import { STEP_LIMITS } from "../../store/step_budget.ts";
 import { Bootstrap, type FinalDecision } from "../../cluster/bootstrap.ts";
 import { NodeHost } from "../../cluster/host.ts";
 import { NodeMetrics } from "../../cluster/metrics.ts";

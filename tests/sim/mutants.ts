@@ -187,7 +187,7 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/store/command_budget_test.ts",
     what: "the deletes of a transaction count in its budget",
     file: "store/execution.ts",
-    find: "this.keys.pace.spend(workToCount(count));",
+    find: "this.keys.stepBudget.spend(workToCount(count));",
     replace: "this.budget.meter(100 * count);",
   },
   {
@@ -259,7 +259,7 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/costs/costs_slow_test.ts",
     what: "a transaction changes all its queues in one step",
     file: "store/queues/queues.ts",
-    find: "if (keys.pace.meter(WORK.lookup)) yield;",
+    find: "if (keys.stepBudget.meter(WORK.lookup)) yield;",
     replace: "",
   },
   {

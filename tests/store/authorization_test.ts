@@ -13,7 +13,7 @@ import type { Permission } from "../../proto/generated/entry.ts";
 import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
 import { prefixRange } from "../../store/indexes/layout.ts";
 import { atOnce } from "../../store/maybe_steps.ts";
-import { Pace } from "../../store/pace.ts";
+import { StepBudget } from "../../store/step_budget.ts";
 import type { KeyRange } from "../../store/range.ts";
 import { Privileges } from "../../store/privileges.ts";
 import {
@@ -385,7 +385,7 @@ Deno.test("authorization: the check of a lease looks at one key per permitted ra
   const base = emptyBase(TEST_LIMITS);
   const index = allSteps(KeyIndex.open(base.rows.pages));
   const leases = new Leases(
-    { ...base, index, pace: new Pace() },
+    { ...base, index, stepBudget: new StepBudget() },
     new LeaseIndex(),
   );
   let position = 0;

@@ -78,7 +78,7 @@ function apply(
     batch: { timeMs: 0, commands: [command] },
   });
   while (true) {
-    store.pace.beginStep(stepWork);
+    store.stepBudget.beginStep(stepWork);
     const { value } = steps.next();
     if (value) return value[0]!.result;
   }

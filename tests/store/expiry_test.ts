@@ -92,7 +92,7 @@ class Site {
       batch,
     });
     while (true) {
-      store.pace.beginStep(1);
+      store.stepBudget.beginStep(1);
       const { value } = steps.next();
       if (value) return value.map(({ result }) => result);
     }

@@ -55,7 +55,7 @@ Deno.test("key slots: the changes of a paused command go to the history", () => 
     batch: { timeMs: 1, commands: [command] },
   });
   for (let isDone = false; !isDone;) {
-    store.pace.beginStep(50);
+    store.stepBudget.beginStep(50);
     isDone = steps.next().done!;
     watchers.publish(store.takeEvents(), 2 * KEYS.length);
   }

@@ -22,7 +22,7 @@ import { accessesOf } from "../../store/footprint.ts";
 import { IndexMemory } from "../../store/lsm/memory.ts";
 import { query } from "../../store/operations/read_only_transaction.ts";
 import { commandOf } from "../../store/operations/table.ts";
-import { STEP_LIMITS } from "../../store/pace.ts";
+import { STEP_LIMITS } from "../../store/step_budget.ts";
 import { readOf } from "../../store/range.ts";
 import { browse } from "../../store/reads/browse.ts";
 import { HistoryView } from "../../store/reads/history.ts";
@@ -128,7 +128,7 @@ class Twins {
     const steps = begin(this.slow);
     for (let count = 1;; count++) {
       this.#reads = 0;
-      this.slow.pace.beginStep(STEP_LIMITS.keysPerStep);
+      this.slow.stepBudget.beginStep(STEP_LIMITS.keysPerStep);
       const { done, value } = this.slow.timer.step(() => steps.next());
       if (this.readMs > 0) assertLessOrEqual(this.#reads, STEP_READS_MAX);
       if (!done) continue;

@@ -670,7 +670,7 @@ Deno.test("restore: a shard reads the keys of a lease in steps, to find its shar
   });
   let count = 0;
   do {
-    store.pace.beginStep(10);
+    store.stepBudget.beginStep(10);
     count++;
   } while (!steps.next().done);
   assert(count >= 10, `${count} steps`);

@@ -8,7 +8,7 @@ import type { Request } from "../../store/command.ts";
 import type { KeyRange } from "../../store/range.ts";
 import { Watchers } from "../../store/watch.ts";
 import { allSteps } from "../../base/scheduler.ts";
-import { STEP_LIMITS } from "../../store/pace.ts";
+import { STEP_LIMITS } from "../../store/step_budget.ts";
 import { View } from "../../store/reads/view.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 import { listPage } from "./list_page.ts";
@@ -137,7 +137,7 @@ for (
       const steps = store.applyInSteps({ index: 2, term: 1, batch });
       const last = store.revision;
       const advance = () => {
-        store.pace.beginStep(keysPerStep);
+        store.stepBudget.beginStep(keysPerStep);
         const step = steps.next();
         watchers.publish(store.takeEvents(), heldMax);
         while (watchers.deliverHistory());
@@ -173,7 +173,7 @@ Deno.test("store/steps: small commands share a step, which is bounded neverthele
     const batch = { timeMs: 1, commands };
     const steps = store.applyInSteps({ index: 2, term: 1, batch });
     for (let pauses = 0;; pauses++) {
-      store.pace.beginStep(STEP_LIMITS.keysPerStep);
+      store.stepBudget.beginStep(STEP_LIMITS.keysPerStep);
       if (steps.next().done) return pauses;
     }
   };
@@ -200,7 +200,7 @@ Deno.test("store/steps: no changes are kept without a watcher, so a new watcher 
   const steps = store.applyInSteps({ index: 2, term: 1, batch });
   let seen: string[] | undefined;
   for (let isDone = false; !isDone;) {
-    store.pace.beginStep(10);
+    store.stepBudget.beginStep(10);
     isDone = steps.next().done!;
     const events = store.takeEvents();
     watchers.publish(events);
@@ -234,7 +234,7 @@ Deno.test("store/steps: a revocation checks the permissions in its request befor
     term: 1,
     batch: { timeMs: 1, commands },
   });
-  store.pace.beginStep(1);
+  store.stepBudget.beginStep(1);
   const refusal = steps.next().value?.[0]?.result;
   assertEquals(refusal?.type === "error" && refusal.code, "PERMISSION_DENIED");
   assertEquals(store.revision, revision);

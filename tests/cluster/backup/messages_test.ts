@@ -237,7 +237,11 @@ directoryTest(
       batch: { timeMs: 0, commands },
     });
     let waits = 0;
-    for (store.pace.beginStep(2); !steps.next().done; store.pace.beginStep(2)) {
+    for (
+      store.stepBudget.beginStep(2);
+      !steps.next().done;
+      store.stepBudget.beginStep(2)
+    ) {
       assertEquals(section.next().value, null);
       waits++;
     }

@@ -608,7 +608,7 @@ Deno.test("backup/section: has nothing of a delete that pauses meanwhile", async
     batch: { timeMs: 0, commands },
   });
   do {
-    store.pace.beginStep(2);
+    store.stepBudget.beginStep(2);
     steps.next();
   } while (store.takeEvents().length === 0);
   assertEquals(store.isPaused, true);

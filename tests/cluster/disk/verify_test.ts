@@ -15,7 +15,7 @@ import {
   cancelWork,
   newCancelFlag,
   pauseAfterSteps,
-} from "../../../cluster/disk/worker_pace.ts";
+} from "../../../cluster/disk/worker_throttle.ts";
 import { readMessageHead } from "../../../proto/generated/entry.ts";
 import { directoryTest } from "../../harness/needs.ts";
 import { versionAt } from "./sqlite_rows.ts";

@@ -343,7 +343,7 @@ Deno.test("indexes: puts with many entries and deletes of large values pause", (
     const batch = { timeMs: 0, commands };
     const steps = store.applyInSteps({ index, term: 1, batch });
     for (let pauses = 0;; pauses++) {
-      store.pace.beginStep(500);
+      store.stepBudget.beginStep(500);
       if (steps.next().done) return pauses;
     }
   };

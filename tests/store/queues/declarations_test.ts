@@ -401,7 +401,7 @@ Deno.test("declarations: the end of a restore pauses between the queues of tenan
     manyTenants(50).filter((tenant) => shard.status(tenant).ready > 0).length;
   for (let isDone = false; !isDone;) {
     const before = ready();
-    store.pace.beginStep(10);
+    store.stepBudget.beginStep(10);
     isDone = steps.next().done === true;
     assert(ready() - before <= 10);
   }

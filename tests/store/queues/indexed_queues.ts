@@ -8,7 +8,7 @@
 import { NO_BYTES } from "../../../base/protobuf.ts";
 import { Digest } from "../../../store/digest.ts";
 import { StoreLoader } from "../../../store/store_loader.ts";
-import { Pace } from "../../../store/pace.ts";
+import { StepBudget } from "../../../store/step_budget.ts";
 import { EMPTY_HEAD, type Head } from "../../../store/queues/head.ts";
 import { MessageIndex } from "../../../store/queues/message_index.ts";
 import { EMPTY_STATE } from "../../../store/rows.ts";
@@ -30,7 +30,7 @@ export class IndexedQueues {
     const loader = new StoreLoader();
     while (loader.step(rows));
     return new MessageIndex(
-      { rows, digest, state: this.#state, pace: new Pace() },
+      { rows, digest, state: this.#state, stepBudget: new StepBudget() },
       loader.messages,
     );
   }

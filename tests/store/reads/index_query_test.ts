@@ -26,7 +26,7 @@ import type { Request, TransactRequest } from "../../../store/command.ts";
 import type { Footprint } from "../../../store/footprint.ts";
 import { checkRequest } from "../../../store/operations/table.ts";
 import { atOnce } from "../../../store/maybe_steps.ts";
-import { STEP_LIMITS } from "../../../store/pace.ts";
+import { STEP_LIMITS } from "../../../store/step_budget.ts";
 import { listIndexes } from "../../../store/reads/index_list.ts";
 import { queryIndex } from "../../../store/reads/index_query.ts";
 import { query } from "../../../store/operations/read_only_transaction.ts";
@@ -104,10 +104,10 @@ function* applyPausing(
   const command = { origin: 1, id: 1, caller: TRUSTED, writeId: null, request };
   const batch = { timeMs: 0, wallTimeMs: 0, commands: [command] };
   const entry = { index: store.appliedIndex + 1, term: 1, batch };
-  store.pace.beginStep(keysPerStep);
+  store.stepBudget.beginStep(keysPerStep);
   for (const _ of store.applyInSteps(entry)) {
     yield;
-    store.pace.beginStep(keysPerStep);
+    store.stepBudget.beginStep(keysPerStep);
   }
 }
 

@@ -44,14 +44,14 @@ const ANNOUNCED_BYTES_MIN = 16 * 1024;
  */
 const CLIENTS_WAIT_TICKS = BUSY_TICKS + 1;
 
-export interface PacingOptions {
+export interface ThriftySendsOptions {
   readonly core: Pick<ReplicaStatus, "role" | "commit" | "lastIndex">;
   /** Gives an input to the core, and performs its effects. */
   readonly step: (input: Input) => void;
 }
 
-export class Pacing {
-  readonly #options: PacingOptions;
+export class ThriftySends {
+  readonly #options: ThriftySendsOptions;
   /** For this many more ticks, nothing is held back, because a follower's clients are waiting. */
   #clientsWaitTicks = 0;
   /** A follower that lacks this commit index gets a message for it, even without new entries. */
@@ -65,7 +65,7 @@ export class Pacing {
   /** The index of the last entry at the last flush. */
   #flushedIndex: Index = 0;
 
-  constructor(options: PacingOptions) {
+  constructor(options: ThriftySendsOptions) {
     this.#options = options;
   }
 

@@ -33,7 +33,7 @@ export const STEP_LIMITS: StepLimits = {
 const OVERDRAFT_KEYS = 5000;
 
 /** The meter of the log entries that a store applies. All their commands share it. */
-export class Pace {
+export class StepBudget {
   readonly #timer: StepTimer;
   #keysPerStep = Infinity;
   /** The work of the current step. */
