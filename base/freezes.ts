@@ -1,10 +1,10 @@
 /**
  * Notices when the whole process was frozen: by SIGSTOP, with its container, or with its virtual
  * machine. To the main thread, a freeze during an fsync looks just like a hanging disk. So a second
- * thread, the witness, counts the time in which it runs. A hanging disk or a busy
- * event loop doesn't stop the witness, and a freeze does.
+ * thread, the watchdog, counts the time in which it runs. A hanging disk or a busy
+ * event loop doesn't stop the watchdog, and a freeze does.
  *
- * A freeze concerns the whole process, so all nodes in a process share one witness. The witness
+ * A freeze concerns the whole process, so all nodes in a process share one watchdog. The watchdog
  * also tells other nodes that this process is slow rather than frozen: see `pulse.ts`.
  *
  * A handler for SIGCONT would cost less than a thread, but would miss paused containers and virtual
@@ -21,19 +21,19 @@ import {
   SLOTS,
   STEP_MS,
   UNREAD_TARGETS,
-} from "./freeze_witness.ts";
+} from "./watchdog_state.ts";
 import type { PulseTarget } from "./pulse.ts";
 
-/** A shorter freeze goes unnoticed. The witness's count may lag by two of its steps. */
+/** A shorter freeze goes unnoticed. The watchdog's count may lag by two of its steps. */
 const FREEZE_MS_MIN = 2.5 * STEP_MS;
 /** How often the main thread looks for a freeze, if no measurement makes it look earlier. */
 const CHECK_MS = 1000;
 
-/** The witness thread, and the main thread's last reading of the witness's count. */
-class Witness {
+/** The watchdog thread, and the main thread's last reading of the watchdog's count. */
+class Watchdog {
   readonly #shared = new Int32Array(new SharedArrayBuffer(4 * SLOTS));
   readonly #worker = new Worker(
-    new URL("./witness/freeze_worker.ts", import.meta.url),
+    new URL("./watchdog/freeze_worker.ts", import.meta.url),
     { type: "module" },
   );
   readonly #timer = setInterval(runningMs, CHECK_MS);
@@ -43,7 +43,7 @@ class Witness {
 
   constructor() {
     this.#worker.postMessage(this.#shared);
-    // A node works without the witness, and then just notices no freezes.
+    // A node works without the watchdog, and then just notices no freezes.
     this.#worker.onerror = (event) => {
       event.preventDefault();
       Atomics.store(this.#shared, HAS_STARTED, 0);
@@ -79,7 +79,7 @@ class Witness {
 }
 
 /** Null while nobody watches for freezes. */
-let witness: Witness | null = null;
+let watchdog: Watchdog | null = null;
 const listeners = new Set<(frozenMs: number) => void>();
 /** The total duration of all freezes so far. */
 let totalFrozenMs = 0;
@@ -93,7 +93,7 @@ let thawMs = -Infinity;
  */
 export function runningMs(): number {
   const nowMs = performance.now();
-  const frozenMs = witness?.takeFrozenMs(nowMs) ?? 0;
+  const frozenMs = watchdog?.takeFrozenMs(nowMs) ?? 0;
   if (frozenMs > 0) {
     totalFrozenMs += frozenMs;
     thawMs = nowMs;
@@ -108,19 +108,19 @@ export function lastThawMs(): number {
   return thawMs;
 }
 
-/** Has the witness send pulses. It works only while somebody uses {@linkcode watchFreezes}. */
+/** Has the watchdog send pulses. It works only while somebody uses {@linkcode watchFreezes}. */
 export function addPulseTarget(target: PulseTarget): void {
-  witness?.addPulseTarget(target);
+  watchdog?.addPulseTarget(target);
 }
 
 /** Calls `onFreeze` after each freeze of half a second or more, with the approximate duration. */
 export function watchFreezes(onFreeze: (frozenMs: number) => void): Cancel {
-  witness ??= new Witness();
+  watchdog ??= new Watchdog();
   listeners.add(onFreeze);
   return () => {
     listeners.delete(onFreeze);
     if (listeners.size > 0) return;
-    witness?.stop();
-    witness = null;
+    watchdog?.stop();
+    watchdog = null;
   };
 }

@@ -4,10 +4,10 @@
  * frozen node. Its event loop stalls for longer than an election timeout, and its heartbeats wait
  * behind large entries for seconds.
  *
- * So pulses come from another thread, the witness of `freezes.ts`, on a connection of their own.
+ * So pulses come from another thread, the watchdog of `freezes.ts`, on a connection of their own.
  *
  * ```text
- *   main thread ── shared memory ──▶ witness ── pulse ──▶ other node
+ *   main thread ── shared memory ──▶ watchdog ── pulse ──▶ other node
  *               ◀─────────────────────       ◀─ answer ──
  * ```
  *
@@ -15,7 +15,7 @@
  * @module
  */
 
-/** Where the witness sends pulses. The main thread posts this object to the witness. */
+/** Where the watchdog sends pulses. The main thread posts this object to the watchdog. */
 export interface PulseTarget {
   /** As `host:port`. */
   readonly address: string;
@@ -45,8 +45,8 @@ const IS_ANSWERED = 2;
 const IS_CLOSED = 3;
 const SLOTS = 4;
 
-/** What the witness has measured in one of its steps. */
-export interface WitnessStep {
+/** What the watchdog has measured in one of its steps. */
+export interface WatchdogStep {
   /** Unix time, the only clock that threads have in common. A jump of it costs a few pulses. */
   readonly wallMs: number;
   /** The length of the step. */
@@ -59,7 +59,7 @@ export interface WitnessStep {
 export class PulseState {
   readonly memory: SharedArrayBuffer;
   readonly #slots: BigInt64Array;
-  /** On the witness: the time since the messages were last seen to be late. */
+  /** On the watchdog: the time since the messages were last seen to be late. */
   #punctualMs = Infinity;
 
   constructor(memory = new SharedArrayBuffer(8 * SLOTS)) {
@@ -87,13 +87,13 @@ export class PulseState {
     return Atomics.load(this.#slots, IS_CLOSED) === 1n;
   }
 
-  /** On the witness: call when the other node has answered a pulse. */
+  /** On the watchdog: call when the other node has answered a pulse. */
   answered(): void {
     Atomics.store(this.#slots, IS_ANSWERED, 1n);
   }
 
-  /** On the witness: call after each step. Returns true if a pulse is due. */
-  step({ wallMs, passedMs, cpuMs }: WitnessStep): boolean {
+  /** On the watchdog: call after each step. Returns true if a pulse is due. */
+  step({ wallMs, passedMs, cpuMs }: WatchdogStep): boolean {
     const dueMs = Number(Atomics.load(this.#slots, TICK_DUE_MS));
     const isStalled = dueMs > 0 && wallMs - dueMs >= STALL_MS_MIN;
     const hasBacklog = Atomics.load(this.#slots, HAS_BACKLOG) === 1n;
@@ -103,7 +103,7 @@ export class PulseState {
     return this.isLate;
   }
 
-  /** On the witness: true while the connection for pulses is needed. */
+  /** On the watchdog: true while the connection for pulses is needed. */
   get isLate(): boolean {
     return this.#punctualMs < LINGER_MS && !this.isClosed;
   }

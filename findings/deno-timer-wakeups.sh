@@ -2,7 +2,7 @@
 # Deno 2.9.3 on Linux: one timer of 200 ms wakes the main thread about twice, because the event loop
 # returns from its wait before the deadline, and waits again. Node 20 wakes once. So an idle server
 # pays for more wake-ups than it has timers, and a thread that only sleeps should use Atomics.wait
-# (base/witness/freeze_worker.ts), which wakes once.
+# (base/watchdog/freeze_worker.ts), which wakes once.
 #
 # Output seen: timer: more than 1.5 wake-ups; Atomics.wait: fewer
 set -eu

@@ -21,7 +21,7 @@ const AREAS: Readonly<Record<string, readonly string[]>> = {
   "base": [],
   "base/http2": [],
   "base/tls": [],
-  "base/witness": ["base/http2"],
+  "base/watchdog": ["base/http2"],
   "proto": [],
   "replicate": [],
   "store": [],

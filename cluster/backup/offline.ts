@@ -46,7 +46,7 @@ interface Newest extends ReplicaCopy {
    * The hosts whose directories have an intact, current log of the group. Any write that these
    * hosts have acknowledged is in the newest copy.
    */
-  readonly witnesses: readonly string[];
+  readonly hostsWithLog: readonly string[];
 }
 
 /**
@@ -231,12 +231,12 @@ class Salvage {
     const damaged = this.#nodes.filter((node) => node.isDamaged(group));
     if (damaged.length === 0) return intact;
     // An intact directory of a damaged host may be an older copy, so it proves nothing.
-    const witnesses =
-      intact?.witnesses.filter((host) =>
+    const hostsWithLog =
+      intact?.hostsWithLog.filter((host) =>
         damaged.every((node) => node.host !== host)
       ) ?? [];
     const isEnough = intact !== null &&
-      this.#absentMajority({ storage: intact.storage, witnesses }, group) ===
+      this.#absentMajority({ storage: intact.storage, hostsWithLog }, group) ===
         null;
     if (isEnough) return intact;
     intact?.[Symbol.dispose]();
@@ -248,11 +248,13 @@ class Salvage {
     open: (node: StoppedNode) => ReplicaCopy | null,
   ): Newest | null {
     let best = null as ReplicaCopy | null;
-    const witnesses: string[] = [];
+    const hostsWithLog: string[] = [];
     for (const node of this.#nodes) {
       const copy = open(node);
       if (copy === null) continue;
-      if (copy.hasLog && !this.#outdated.has(node)) witnesses.push(node.host);
+      if (copy.hasLog && !this.#outdated.has(node)) {
+        hostsWithLog.push(node.host);
+      }
       const isBest = best === null || isNewer(copy, best);
       using older = isBest ? best : copy;
       if (isBest) best = copy;
@@ -260,7 +262,7 @@ class Salvage {
     }
     if (best === null) return null;
     const store = replay(best, this.#initialShard(group));
-    return Object.assign(best, { store, witnesses });
+    return Object.assign(best, { store, hostsWithLog });
   }
 
   #initialShard(group: GroupId): InitialShard | undefined {
@@ -349,14 +351,14 @@ class Salvage {
    * null. They may have acknowledged writes that none of the available copies has.
    */
   #absentMajority(
-    { storage, witnesses }: Pick<Newest, "storage" | "witnesses">,
+    { storage, hostsWithLog }: Pick<Newest, "storage" | "hostsWithLog">,
     group: GroupId,
   ): string | null {
     const { configuration } = storage.configuration;
     const hosts = group === DEFAULT
       ? [configuration.voters, configuration.votersOutgoing]
       : hostsOf(this.#placements.get(group));
-    const absent = new Set(hosts.flat()).difference(new Set(witnesses));
+    const absent = new Set(hosts.flat()).difference(new Set(hostsWithLog));
     const [voters = []] = hosts;
     if (voters.length > 0 && 2 * absent.size <= voters.length) return null;
     return [...absent].sort().join(", ") || "other nodes";

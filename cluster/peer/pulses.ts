@@ -11,13 +11,15 @@ import { encodeForPeer } from "./frame.ts";
 import { PEER_SERVICE } from "./rpc.ts";
 
 export class Pulses {
-  /** Null while the witness thread has no order to send pulses. */
+  /** Null while the watchdog thread has no order to send pulses. */
   #state: PulseState | null = null;
   #tls: PulseTarget["tls"] = null;
   #hasReceived = false;
   #heardMs = -Infinity;
 
-  /** Tells the witness thread where to send pulses. Call regularly, to pass on new certificates. */
+  /**
+   * Tells the watchdog thread where to send pulses. Call regularly, to pass on new certificates.
+   */
   open(
     hello: () => Hello,
     { address, tls }: Pick<PulseTarget, "address" | "tls">,

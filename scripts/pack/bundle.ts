@@ -36,7 +36,7 @@ const MODULE = "mod.ts";
 const CHILD_NODE = "scripts/pack/child_node.ts";
 /** The programs of `dkv`, its workers and `startNode`'s node: all that is loaded by its path. */
 const PROGRAMS: readonly string[] = [
-  "base/witness/freeze_worker.ts",
+  "base/watchdog/freeze_worker.ts",
   "cli/launcher_main.ts",
   "cli/main.ts",
   "cli/node_main.ts",

@@ -3,14 +3,14 @@ import { LINGER_MS, PulseState } from "../../base/pulse.ts";
 
 const STEP_MS = 100;
 
-/** Both threads' views of one state. A step returns true if the witness sends a pulse. */
+/** Both threads' views of one state. A step returns true if the watchdog sends a pulse. */
 function threads() {
-  const main = new PulseState(), witness = new PulseState(main.memory);
+  const main = new PulseState(), watchdog = new PulseState(main.memory);
   let wallMs = Date.UTC(2027, 0);
   const step = ({ overdueMs = 0, cpuMs = 33, hasBacklog = false } = {}) => {
     wallMs += STEP_MS;
     main.report(wallMs - overdueMs, { hasBacklog });
-    return witness.step({ wallMs, passedMs: STEP_MS, cpuMs });
+    return watchdog.step({ wallMs, passedMs: STEP_MS, cpuMs });
   };
   return { main, step };
 }

@@ -63,7 +63,7 @@ export class SimPeers implements Network {
   expectTick = () => {};
   stop = () => Promise.resolve();
 
-  /** Lets the pulses of a node arrive for a while. The simulator has no witness thread. */
+  /** Lets the pulses of a node arrive for a while. The simulator has no watchdog thread. */
   hearPulses(nodeId: string, ms: number): void {
     this.#pulsesUntilMs.set(nodeId, this.#cluster.clock.nowMs + ms);
   }

@@ -1,4 +1,4 @@
-/** Pulses from the real witness thread, over real sockets. */
+/** Pulses from the real watchdog thread, over real sockets. */
 
 import { assertEquals } from "@std/assert";
 import type { Buffer } from "node:buffer";
@@ -25,7 +25,7 @@ const DELAYS: Record<string, (node: TestPeer) => void> = {
 
 for (const [name, delay] of Object.entries(DELAYS)) {
   needs(NODE_NEEDS, `pulses: both nodes learn that one ${name}`, async () => {
-    using _witness = { [Symbol.dispose]: watchFreezes(() => {}) };
+    using _watchdog = { [Symbol.dispose]: watchFreezes(() => {}) };
     await using nodes = await pair();
     const { n1, n2 } = nodes;
     await connected(n1, n2);

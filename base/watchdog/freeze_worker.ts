@@ -1,5 +1,5 @@
 /**
- * The program of the witness thread of `../freezes.ts`. In each step, the witness counts the time
+ * The program of the watchdog thread of `../freezes.ts`. In each step, the watchdog counts the time
  * in which it has run, and sends the pulses that are due (`../pulse.ts`).
  *
  * @module
@@ -11,8 +11,8 @@ import {
   MUST_STOP,
   STEP_MS,
   UNREAD_TARGETS,
-} from "../freeze_witness.ts";
-import { PulseState, type PulseTarget, type WitnessStep } from "../pulse.ts";
+} from "../watchdog_state.ts";
+import { PulseState, type PulseTarget, type WatchdogStep } from "../pulse.ts";
 import { PulseConnection } from "./pulse_connection.ts";
 
 /** With a longer sleep, the first pulse of a stall could come after the election timeout. */
@@ -61,7 +61,7 @@ async function run(): Promise<void> {
 }
 
 /** Returns true if a connection is open, or is about to close. */
-function sendPulses(step: WitnessStep): boolean {
+function sendPulses(step: WatchdogStep): boolean {
   let hasSockets = false;
   for (const receiver of receivers) {
     const { target, state } = receiver;

@@ -1,5 +1,5 @@
 /**
- * The connection on which the witness thread sends pulses to one node (see `../pulse.ts`). The
+ * The connection on which the watchdog thread sends pulses to one node (see `../pulse.ts`). The
  * connection uses Deno's own sockets and dkv's HTTP/2, because grpc-js or `node:tls` in a second
  * thread would cost each node many megabytes.
  *

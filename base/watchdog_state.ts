@@ -1,0 +1,17 @@
+/**
+ * The layout of the memory that the watchdog thread of `freezes.ts` shares with the main thread.
+ *
+ * @module
+ */
+
+/** The slot with the milliseconds for which the watchdog has run. */
+export const AWAKE_MS = 0;
+/** The slot that is 1 once the watchdog counts. */
+export const HAS_STARTED = 1;
+/** The slot that is 1 once the watchdog must end. */
+export const MUST_STOP = 2;
+/** The slot with the number of posted targets of pulses that the watchdog hasn't read yet. */
+export const UNREAD_TARGETS = 3;
+export const SLOTS = 4;
+/** The watchdog updates its count at least this often. */
+export const STEP_MS = 200;
