@@ -73,12 +73,12 @@ export {
   type SchemaIssue,
   type StandardSchema,
   unchecked,
-} from "./collections/json_schema.ts";
+} from "./collections/schema.ts";
 export {
   type MigrateOptions,
   type MigrateResult,
   MigrationError,
-} from "./collections/json_migration.ts";
+} from "./collections/migration.ts";
 export {
   DELETE_RECORD,
   type MigrateFunction,
@@ -86,13 +86,13 @@ export {
 export type {
   CollectionChange,
   CollectionRecord,
-} from "./collections/json_results.ts";
+} from "./collections/results.ts";
 export type {
   JsonBinary,
   JsonDecimal,
   JsonObjectId,
 } from "../proto/formats/json_wrappers.ts";
-export type { RewriteOptions } from "./collections/json_rewrite.ts";
+export type { RewriteOptions } from "./collections/rewrite.ts";
 export type {
   ListenerStatus,
   ListMessagesOptions,
@@ -178,14 +178,14 @@ export type {
   IndexRange,
   IndexValue,
   ValueRange,
-} from "./collections/json_index_types.ts";
+} from "./collections/index_types.ts";
 export type {
   CollectionIndex,
   CollectionTx,
   IndexListOptions,
   IndexPageOptions,
   UniqueIndex,
-} from "./collections/json_records.ts";
+} from "./collections/records.ts";
 export type {
   Collection,
   CollectionMirror,

@@ -14,9 +14,9 @@ import { Cache, type CacheOptions } from "./recipes/cache.ts";
 import { contestOf, WAIT_OPTIONS, win } from "./recipes/candidate.ts";
 import { Election } from "./recipes/election.ts";
 import { LOCAL_OPTIONS } from "./recipes/feed.ts";
-import { declareIndexes } from "./collections/json_index.ts";
-import type { IndexDeclarations } from "./collections/json_index_types.ts";
-import { checkSchema, type StandardSchema } from "./collections/json_schema.ts";
+import { declareIndexes } from "./collections/declared_indexes.ts";
+import type { IndexDeclarations } from "./collections/index_types.ts";
+import { checkSchema, type StandardSchema } from "./collections/schema.ts";
 import {
   Collection,
   type CollectionOptions,

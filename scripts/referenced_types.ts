@@ -25,14 +25,14 @@ export type {
   QueryValue,
   ValidIndexes,
   ValueAt,
-} from "../client/collections/json_index_types.ts";
+} from "../client/collections/index_types.ts";
 export type {
   CollectionReader,
   IndexCountOptions,
   IndexNamed,
   NoReadOptions,
-} from "../client/collections/json_records.ts";
-export type { SchemaResult } from "../client/collections/json_schema.ts";
+} from "../client/collections/records.ts";
+export type { SchemaResult } from "../client/collections/schema.ts";
 export type { KeyReader } from "../client/key_reader.ts";
 export type { KeyValue, NumberLike } from "../client/key_value.ts";
 export type {

@@ -9,9 +9,9 @@ import type { Keyspace } from "../client.ts";
 import {
   type DeclaredIndexes,
   declareIndexes,
-} from "../collections/json_index.ts";
-import { ClientIndexSource, queryOf } from "../collections/json_query.ts";
-import { parseJson } from "../collections/json_schema.ts";
+} from "../collections/declared_indexes.ts";
+import { ClientIndexSource, queryOf } from "../collections/query.ts";
+import { parseJson } from "../collections/schema.ts";
 import { requestsOf } from "../key_reader.ts";
 import type { QueryReadOptions } from "../operation.ts";
 import type { Row } from "./better_auth_filter.ts";

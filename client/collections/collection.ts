@@ -1,5 +1,5 @@
 /**
- * The keys with a prefix as JSON values of one type, with indexes (`json_index.ts`).
+ * The keys with a prefix as JSON values of one type, with indexes (`declared_indexes.ts`).
  *
  * @module
  */
@@ -37,32 +37,28 @@ import { Tx } from "../transaction.ts";
 import { Deadline } from "../transport/deadline.ts";
 import { update } from "../update.ts";
 import { Watch, type WatchOptions } from "../watch.ts";
-import type { DeclaredIndexes } from "./json_index.ts";
-import type { CheckedIndexes } from "./json_index_types.ts";
-import { ClientIndexSource } from "./json_query.ts";
+import type { DeclaredIndexes } from "./declared_indexes.ts";
+import type { CheckedIndexes } from "./index_types.ts";
+import { ClientIndexSource } from "./query.ts";
 import {
   CollectionReader,
   CollectionTx,
   type Definition,
   type Source,
-} from "./json_records.ts";
+} from "./records.ts";
 import {
   migrate,
   type MigrateOptions,
   type MigrateResult,
-} from "./json_migration.ts";
+} from "./migration.ts";
 import {
   type CollectionChange,
   type CollectionRecord,
   toCollectionChange,
   toRecordAtOnce,
-} from "./json_results.ts";
-import {
-  REWRITE_OPTIONS,
-  type RewriteOptions,
-  updated,
-} from "./json_rewrite.ts";
-import { type Stored, toStored } from "./json_schema.ts";
+} from "./results.ts";
+import { REWRITE_OPTIONS, type RewriteOptions, updated } from "./rewrite.ts";
+import { type Stored, toStored } from "./schema.ts";
 import type { MigrateFunction } from "./migration_plan.ts";
 
 /** Options of `Client.collection`. */

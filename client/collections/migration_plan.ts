@@ -8,14 +8,9 @@ import type { Key } from "../keys.ts";
 import type { Operation } from "../operation.ts";
 import type { Entry } from "../result.ts";
 import { compareAndWrite } from "../update.ts";
-import { isEqual } from "./json_difference.ts";
-import {
-  copyOfValue,
-  readOld,
-  type Rewrite,
-  rewritten,
-} from "./json_rewrite.ts";
-import { decode, type InvalidValueError } from "./json_schema.ts";
+import { isEqual } from "./difference.ts";
+import { copyOfValue, readOld, type Rewrite, rewritten } from "./rewrite.ts";
+import { decode, type InvalidValueError } from "./schema.ts";
 
 /** Return this from the callback of `Collection.migrate` to delete a record. */
 export const DELETE_RECORD: unique symbol = Symbol.for("dkv.DELETE_RECORD");

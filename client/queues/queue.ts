@@ -26,7 +26,7 @@ import {
 } from "../arguments.ts";
 import { type Key, toBytes, type Value } from "../keys.ts";
 import type { Requests } from "../requests.ts";
-import { parseJson, type StandardSchema } from "../collections/json_schema.ts";
+import { parseJson, type StandardSchema } from "../collections/schema.ts";
 import { routeOfQueue } from "./listener_route.ts";
 import {
   LISTEN_OPTIONS,

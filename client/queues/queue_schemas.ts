@@ -11,7 +11,7 @@ import {
   parseJson,
   type StandardSchema,
   toStored,
-} from "../collections/json_schema.ts";
+} from "../collections/schema.ts";
 import type { RunContext } from "./handler_run.ts";
 import type { SessionOptions } from "./listener_session.ts";
 import { checkQueueName, type QueueMessage } from "../queue_message.ts";

@@ -9,12 +9,15 @@ import { CALL_OPTIONS, type CallOptions, checkOptions } from "../arguments.ts";
 import type {
   MigrateOptions,
   MigrateResult,
-} from "../collections/json_migration.ts";
+} from "../collections/migration.ts";
 import type { MigrateFunction } from "../collections/migration_plan.ts";
 import { keyOf } from "../keys.ts";
 import type { Requests } from "../requests.ts";
-import { declarationsOf, KnownIndexes } from "../collections/json_index.ts";
-import type { StandardSchema } from "../collections/json_schema.ts";
+import {
+  declarationsOf,
+  KnownIndexes,
+} from "../collections/declared_indexes.ts";
+import type { StandardSchema } from "../collections/schema.ts";
 import { Collection } from "../collections/collection.ts";
 import { TenantIndexes } from "./tenant_indexes.ts";
 import { migrateTenants } from "./tenant_migration.ts";

@@ -20,7 +20,7 @@ import {
   findServing,
   type IndexSupply,
   isBuildError,
-} from "../collections/json_index.ts";
+} from "../collections/declared_indexes.ts";
 
 /** Beyond this number, the client forgets the recent tenants, which costs no request. */
 const RECENT_TENANTS_MAX = 256;

@@ -23,7 +23,7 @@ import {
   type Job,
   migrateRecords,
   type MigrateResult,
-} from "../collections/json_migration.ts";
+} from "../collections/migration.ts";
 import { checkpointKey } from "../collections/migration_checkpoint.ts";
 import { type Key, keyOf, nameOf } from "../keys.ts";
 import type { Requests } from "../requests.ts";

@@ -23,11 +23,8 @@ import { declaredNames } from "../queues/queue_list.ts";
 import { queueSchemasOf } from "../queues/queue_schemas.ts";
 import type { ResultTypes, TypedResults } from "../queues/result_types.ts";
 import type { Requests } from "../requests.ts";
-import type { IndexDeclarations } from "../collections/json_index_types.ts";
-import {
-  checkSchema,
-  type StandardSchema,
-} from "../collections/json_schema.ts";
+import type { IndexDeclarations } from "../collections/index_types.ts";
+import { checkSchema, type StandardSchema } from "../collections/schema.ts";
 import type { CollectionOptions } from "../collections/collection.ts";
 import { TenantQueues } from "./tenant_queues.ts";
 import { requestsOfTenant } from "./tenant_requests.ts";

@@ -14,7 +14,7 @@ import {
   InvalidValueError,
   parseJson,
   type StandardSchema,
-} from "../../client/collections/json_schema.ts";
+} from "../../client/collections/schema.ts";
 import { toBytes } from "../../client/keys.ts";
 import { encodeExtendedJson } from "../../proto/formats/extended_json.ts";
 

@@ -2029,7 +2029,7 @@ export const MUTANTS: readonly Mutant[] = [
     name: "migration-passes-a-failed-record",
     test: "tests/client/collections/named_migration_slow_test.ts",
     what: "a migration goes on after a record has failed, and uses up its name",
-    file: "client/collections/json_migration.ts",
+    file: "client/collections/migration.ts",
     find: "if (onError === undefined) throw new Failure(key, cause);",
     replace: 'if (!onError) return { outcome: "skipped", writes: [] };',
   },
@@ -2235,7 +2235,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "page-before-moves-record",
-    test: "tests/client/collections/json_query_slow_test.ts",
+    test: "tests/client/collections/query_slow_test.ts",
     what: "on the way back, a record with an array is on another page",
     file: "proto/formats/index_selection.ts",
     find: "this.reverse !== this.isTurned",

@@ -2,7 +2,7 @@
 
 import { assertEquals } from "@std/assert";
 import { connect } from "../../../client/client.ts";
-import type { StandardSchema } from "../../../client/collections/json_schema.ts";
+import type { StandardSchema } from "../../../client/collections/schema.ts";
 import { clusterTest, ONE_NODE } from "../../harness/cluster.ts";
 import { rejectsWith } from "../helpers.ts";
 

@@ -8,13 +8,13 @@
 
 import { deepStrictEqual, ok, rejects } from "node:assert/strict";
 import { toBytes } from "../../../client/keys.ts";
-import { updated } from "../../../client/collections/json_rewrite.ts";
+import { updated } from "../../../client/collections/rewrite.ts";
 import {
   InvalidValueError,
   parseJson,
   type StandardSchema,
   toStored,
-} from "../../../client/collections/json_schema.ts";
+} from "../../../client/collections/schema.ts";
 
 export interface Account {
   logins: number;

@@ -21,7 +21,7 @@ import { list } from "../list.ts";
 import type { Requests } from "../requests.ts";
 import type { Entry } from "../result.ts";
 import { ShardWalk } from "../shard_walk.ts";
-import { REWRITE_OPTIONS, type RewriteOptions } from "./json_rewrite.ts";
+import { REWRITE_OPTIONS, type RewriteOptions } from "./rewrite.ts";
 import {
   Failure,
   type MigrationCall,

@@ -29,7 +29,7 @@ import {
 import type { Shards } from "../shards.ts";
 import type { Deadline } from "../transport/deadline.ts";
 import { keepRequestAlive } from "../transport/worker_requests.ts";
-import type { IndexOptions } from "./json_index_types.ts";
+import type { IndexOptions } from "./index_types.ts";
 
 /**
  * An index of a collection, with the defaults filled in. Its prefix is the collection's own.

@@ -1,5 +1,5 @@
 /**
- * Follows the unknown fields of array elements (`json_unknown_fields.ts`) when a program removes,
+ * Follows the unknown fields of array elements (`unknown_fields.ts`) when a program removes,
  * inserts, sorts or copies elements. A field is recognized by its name and its value, so a
  * misspelled field doesn't pass for a stored field.
  *
@@ -12,7 +12,7 @@ import {
   type Path,
   UnencodableError,
 } from "../../proto/formats/extended_json.ts";
-import { fieldOf, partAt } from "./json_difference.ts";
+import { fieldOf, partAt } from "./difference.ts";
 
 /** A stored value, and the schema's output for that value; null if the schema refuses it. */
 interface OldValue {

@@ -20,13 +20,13 @@ import {
   isEqual,
   partAt,
   withFields,
-} from "./json_difference.ts";
-import { movedFields, rebuiltField } from "./json_moved_fields.ts";
+} from "./difference.ts";
+import { movedFields, rebuiltField } from "./moved_fields.ts";
 import {
   InvalidValueError,
   type StandardSchema,
   validateSafely,
-} from "./json_schema.ts";
+} from "./schema.ts";
 
 /** The value of a record before a write. @internal */
 export interface OldVersions {

@@ -23,7 +23,7 @@ import type { Requests } from "../requests.ts";
 import type { Entry } from "../result.ts";
 import type { Tx } from "../transaction.ts";
 import type { Match } from "../transaction_query.ts";
-import type { Declaration, DeclaredIndexes } from "./json_index.ts";
+import type { Declaration, DeclaredIndexes } from "./declared_indexes.ts";
 
 /** A query, with the options of its read. @internal */
 export type Query = QueryOperation & GetOptions;

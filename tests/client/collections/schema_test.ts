@@ -1,15 +1,15 @@
-/** The rules for values, with Zod. `json_schema_interop_test.ts` has other libraries. */
+/** The rules for values, with Zod. `schema_interop_test.ts` has other libraries. */
 
 import { assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { z } from "zod";
 import { toBytes } from "../../../client/keys.ts";
-import { updated } from "../../../client/collections/json_rewrite.ts";
+import { updated } from "../../../client/collections/rewrite.ts";
 import {
   InvalidValueError,
   parseJson,
   type StandardSchema,
   toStored,
-} from "../../../client/collections/json_schema.ts";
+} from "../../../client/collections/schema.ts";
 import { RULES, type Schemas } from "./schema_rules.ts";
 
 /** `object` either removes unknown fields, or lets them through. */

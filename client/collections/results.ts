@@ -7,11 +7,7 @@
 
 import { isError, isPromise } from "../../base/realms.ts";
 import type { Change } from "../result.ts";
-import {
-  parseJson,
-  type StandardSchema,
-  type StoredJson,
-} from "./json_schema.ts";
+import { parseJson, type StandardSchema, type StoredJson } from "./schema.ts";
 
 /** A key of a collection, and its value. */
 export interface CollectionRecord<Value> {

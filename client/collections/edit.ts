@@ -14,7 +14,7 @@ import {
   type Path,
 } from "../../proto/formats/extended_json.ts";
 import { type Container, membersOf } from "../../proto/formats/json_text.ts";
-import { fieldOf, isEqual } from "./json_difference.ts";
+import { fieldOf, isEqual } from "./difference.ts";
 
 /** The part at `path` changes from `old` to `next`. */
 interface Edit<Part = unknown> {

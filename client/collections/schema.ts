@@ -29,8 +29,8 @@ import {
   partAt,
   setField,
   typeOf,
-} from "./json_difference.ts";
-import { editJson } from "./json_edit.ts";
+} from "./difference.ts";
+import { editJson } from "./edit.ts";
 
 /** The part of a Standard Schema that {@linkcode Collection} uses. */
 export interface StandardSchema<Input = unknown, Output = Input> {

@@ -15,17 +15,13 @@ import {
   partAt,
   setField,
   withFields,
-} from "./json_difference.ts";
+} from "./difference.ts";
 import {
   InvalidValueError,
   type StandardSchema,
   validateSafely,
-} from "./json_schema.ts";
-import {
-  hasField,
-  type OldVersions,
-  removedFields,
-} from "./json_unknown_fields.ts";
+} from "./schema.ts";
+import { hasField, type OldVersions, removedFields } from "./unknown_fields.ts";
 
 interface Write {
   readonly schema: StandardSchema;

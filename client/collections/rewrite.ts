@@ -6,8 +6,8 @@
  * @module
  */
 
-import { deepCopy } from "./json_difference.ts";
-import { checkNotRounded } from "./json_rounding.ts";
+import { deepCopy } from "./difference.ts";
+import { checkNotRounded } from "./rounding.ts";
 import {
   checkUnchanged,
   decode,
@@ -21,9 +21,9 @@ import {
   toStored,
   validateSafely,
   withDefaults,
-} from "./json_schema.ts";
-import { checkNotStripped } from "./json_stripped_fields.ts";
-import { type OldVersions, withUnknownFields } from "./json_unknown_fields.ts";
+} from "./schema.ts";
+import { checkNotStripped } from "./stripped_fields.ts";
+import { type OldVersions, withUnknownFields } from "./unknown_fields.ts";
 
 /** Options of the writes of a collection that start from the stored value. */
 export interface RewriteOptions {

@@ -9,8 +9,8 @@
 import type { Path } from "../../proto/formats/extended_json.ts";
 import { encodeValue } from "../../proto/formats/index_value.ts";
 import { membersOf } from "../../proto/formats/json_text.ts";
-import { differences, partAt } from "./json_difference.ts";
-import { InvalidValueError } from "./json_schema.ts";
+import { differences, partAt } from "./difference.ts";
+import { InvalidValueError } from "./schema.ts";
 
 /**
  * Checks the numbers, bare or in strings, that the program has left as they were in `input`, and

@@ -32,12 +32,8 @@ import type { Entry } from "../result.ts";
 import type { Tx } from "../transaction.ts";
 import type { Deadline } from "../transport/deadline.ts";
 import type { Tracing } from "../transport/tracing.ts";
-import type { DeclaredIndexes } from "./json_index.ts";
-import type {
-  IndexEquals,
-  IndexRange,
-  IndexValues,
-} from "./json_index_types.ts";
+import type { DeclaredIndexes } from "./declared_indexes.ts";
+import type { IndexEquals, IndexRange, IndexValues } from "./index_types.ts";
 import {
   FILTER,
   type IndexSource,
@@ -45,19 +41,15 @@ import {
   queryOf,
   TxIndexSource,
   type UncheckedQuery,
-} from "./json_query.ts";
-import { type CollectionRecord, toRecord } from "./json_results.ts";
-import {
-  REWRITE_OPTIONS,
-  type RewriteOptions,
-  updated,
-} from "./json_rewrite.ts";
+} from "./query.ts";
+import { type CollectionRecord, toRecord } from "./results.ts";
+import { REWRITE_OPTIONS, type RewriteOptions, updated } from "./rewrite.ts";
 import {
   parseJson,
   type StandardSchema,
   type Stored,
   toStored,
-} from "./json_schema.ts";
+} from "./schema.ts";
 
 /**
  * Reads in a transaction take no options, because the transaction sets their revision and timeout.
