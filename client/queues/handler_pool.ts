@@ -1,6 +1,6 @@
 /**
- * Decides when the handlers of a listener start: a handler needs a free place of `concurrency`, and
- * a lease that is certain. `shared_pool.ts` adds the rules of a listener for all tenants.
+ * Decides when the handlers of a listener start: a handler needs a free credit of `concurrency`,
+ * and a lease that is certain. `shared_pool.ts` adds the rules of a listener for all tenants.
  *
  * @module
  */
@@ -26,7 +26,7 @@ export class HandlerPool {
   /** Also counts the jobs of sessions that have ended. */
   readonly totals = new JobCounts();
   protected readonly concurrency: number;
-  /** The number of running handlers, with or without a place. */
+  /** The number of running handlers, with or without a credit. */
   #runs = 0;
 
   constructor(concurrency: number) {
@@ -40,7 +40,7 @@ export class HandlerPool {
     return this.#runs === 0;
   }
 
-  /** True if the handlers of sessions that have ended take all places. */
+  /** True if the handlers of sessions that have ended take all credits. */
   get isClogged(): boolean {
     let count = this.totals.running;
     for (const { counts } of this.sessions) count -= counts.running;
@@ -62,9 +62,9 @@ export class HandlerPool {
   close(): void {}
 
   /** Starts handlers for the waiting messages, as far as `concurrency` and the leases allow. */
-  readonly dispatch = (): void => this.fillPlaces();
+  readonly dispatch = (): void => this.startJobs();
 
-  protected fillPlaces(): void {
+  protected startJobs(): void {
     for (const session of this.sessions) {
       while (this.totals.running < this.concurrency && session.hasWaiting) {
         // Closing the session gives the suspect back to the store (`isolation.ts`).

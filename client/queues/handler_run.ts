@@ -112,7 +112,7 @@ interface Holder {
   readonly doubt: unknown;
 }
 
-/** Follows the calls of one run, so that a job that waits for the store can give up its place. */
+/** Follows the calls of one run, so that a job that waits for the store can give up its credit. */
 export interface StoreWaits {
   /** Settles like `call`. */
   readonly observe: <Result>(call: Promise<Result>) => Promise<Result>;
@@ -190,7 +190,7 @@ export class HandlerRun {
   hasCompleted = false;
   /** True if a commit has thrown, but may have completed the message. */
   mayHaveCompleted = false;
-  /** True while a commit is in flight that frees the message's place in the store. */
+  /** True while a commit is in flight that frees the message's credit in the store. */
   isCompleting = false;
   /** True if completions have `goesOn`, so that the store waits for the run's end. */
   keepsKey = false;

@@ -17,7 +17,7 @@
  */
 
 /**
- * Only a `running` job takes a place of `concurrency`. The handler of a `stalled` job waits for a
+ * Only a `running` job takes a credit of `concurrency`. The handler of a `stalled` job waits for a
  * call that gets no answer (`shared_pool.ts`). The handler of a `refused` job has thrown, and will
  * run again (`refused_messages.ts`).
  */

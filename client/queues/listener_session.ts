@@ -62,7 +62,7 @@ export interface SessionOptions {
   readonly stopping: AbortSignal;
   /** Called when a refused message may run again, and when a message is no longer held. */
   readonly onChange: () => void;
-  /** Called once for each call of `handle`, when the run needs its place no longer. */
+  /** Called once for each call of `handle`, when the run needs its credit no longer. */
   readonly onHandlerEnd: (held: Held) => void;
   readonly onHandlerError: (error: unknown, message: QueueMessage) => void;
   /** Called when a call of the session itself has failed. */

@@ -93,9 +93,9 @@ export interface ListenOptions {
    */
   readonly leaseTtlMs?: number;
   /**
-   * For how many milliseconds an aborted handler keeps its message, its `orderingKey` and its place
-   * of `concurrency`. A handler that hasn't settled by then is left behind, and `onError` says so.
-   * Default: 5000.
+   * For how many milliseconds an aborted handler keeps its message, its `orderingKey` and its
+   * credit of `concurrency`. A handler that hasn't settled by then is left behind, and `onError`
+   * says so. Default: 5000.
    */
   readonly graceMs?: number;
   /**

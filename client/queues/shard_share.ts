@@ -1,5 +1,5 @@
 /**
- * One shard's part of a listener for all tenants (`places.ts`). It tells the shard its capacity,
+ * One shard's part of a listener for all tenants (`credits.ts`). It tells the shard its capacity,
  * one request at a time, and notes whether the shard has a backlog, and whether the shard answers.
  *
  * @module
@@ -12,7 +12,7 @@ import type * as api from "../../proto/generated/kvstore_client.ts";
 import { backoffMs, isOutage } from "../transport/retry.ts";
 import type { Finish } from "./listener_finishes.ts";
 import type { ListenerSession } from "./listener_session.ts";
-import type { Share } from "./places.ts";
+import type { Share } from "./credits.ts";
 
 /**
  * A shard gives no answer if a wait has lasted this many ticks of `shared_pool.ts`. With a clock
@@ -24,7 +24,7 @@ export const SILENCE_TICKS = 5;
 let lastVersion = 0;
 
 export class ShardShare implements Share {
-  places = 0;
+  credits = 0;
   used = 0;
   wanted = 0;
   hasNewJob = false;
@@ -33,15 +33,15 @@ export class ShardShare implements Share {
   /** The capacity that the shard should have. */
   capacity: api.Capacity = {
     version: ++lastVersion,
-    places: 0,
-    tenantPlaces: 0,
+    credits: 0,
+    tenantCredits: 0,
   };
   readonly #session: ListenerSession;
   /** The capacity that the shard has accepted last; null until the first stream is open. */
   #confirmed: api.Capacity | null = null;
   /** For how long the shard has left a request unanswered; null without a request. */
   #requestTicks: number | null = null;
-  /** For how long the shard has had a backlog and a free place, and has sent nothing. */
+  /** For how long the shard has had a backlog and a free credit, and has sent nothing. */
   #idleTicks = 0;
   /** The session's oldest finish at the last tick, and for how long it has been the oldest. */
   #finish: Finish | undefined;
@@ -69,7 +69,7 @@ export class ShardShare implements Share {
   }
 
   get #awaitsJob(): boolean {
-    return this.wanted > 0 && this.places > this.used;
+    return this.wanted > 0 && this.credits > this.used;
   }
 
   /**
@@ -89,7 +89,7 @@ export class ShardShare implements Share {
     if (this.#finishTicks === SILENCE_TICKS) this.probe();
     if (this.#requestTicks !== null) this.#requestTicks++;
     this.#idleTicks = this.#awaitsJob ? this.#idleTicks + 1 : 0;
-    // Other shards may now take the places. This shard reports its backlog again when it receives
+    // Other shards may now take the credits. This shard reports its backlog again when it receives
     // its lower capacity.
     if (this.#idleTicks >= SILENCE_TICKS) this.wanted = 0;
   }
@@ -104,28 +104,28 @@ export class ShardShare implements Share {
     if (messages.length > 0) this.hasNewJob = true;
     else if (this.wanted > 0 && !exhausted) {
       // Another listener was quicker. If all idle listeners stayed, they would all chase each job.
-      this.places = Math.min(this.places, this.used);
+      this.credits = Math.min(this.credits, this.used);
     }
-    // The size of the backlog is unknown, so the places double with each round trip.
+    // The size of the backlog is unknown, so the credits double with each round trip.
     const { waitingForStore } = this.#session.counts;
     this.wanted = exhausted
-      ? Math.max(1, 2 * (exhausted.places - waitingForStore))
+      ? Math.max(1, 2 * (exhausted.credits - waitingForStore))
       : 0;
   }
 
-  /** Tells the shard its places, if they have changed. Jobs that wait for the store get more. */
+  /** Tells the shard its credits, if they have changed. Jobs that wait for the store get more. */
   publish(concurrency: number): void {
     const waiting = Math.min(
       this.#session.counts.waitingForStore,
       CLIENT_LIMITS.listenerStalledJobsMax,
     );
-    const places = this.places && this.places + waiting;
-    const tenantPlaces = waiting && concurrency;
+    const credits = this.credits && this.credits + waiting;
+    const tenantCredits = waiting && concurrency;
     if (
-      places !== this.capacity.places ||
-      tenantPlaces !== this.capacity.tenantPlaces
+      credits !== this.capacity.credits ||
+      tenantCredits !== this.capacity.tenantCredits
     ) {
-      this.capacity = { version: ++lastVersion, places, tenantPlaces };
+      this.capacity = { version: ++lastVersion, credits, tenantCredits };
     }
     if (this.#requestTicks === null && this.#confirmed !== null) {
       void this.#send();

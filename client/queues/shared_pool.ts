@@ -1,16 +1,16 @@
 /**
  * The handlers of a listener for all tenants, which has a session for each shard.
  *
- * Without `prefetch`, the pool divides its places among the shards (`places.ts`). It never waits
- * for a shard to give up a place, because that shard may be down. If a job then arrives without a
- * free handler, the pool gives the job back at once. With `prefetch`, each shard has all places.
+ * Without `prefetch`, the pool divides its credits among the shards (`credits.ts`). It never waits
+ * for a shard to give up a credit, because that shard may be down. If a job then arrives without a
+ * free handler, the pool gives the job back at once. With `prefetch`, each shard has all credits.
  *
- * A job that waits for the store has no place, so one tenant's trouble doesn't stop the other
+ * A job that waits for the store has no credit, so one tenant's trouble doesn't stop the other
  * tenants (`job_state.ts`). When a stalled job gets its answer, the job goes on at once, even above
- * `concurrency`. If it waited for a place, the jobs in all places could wait for ever for a lock or
- * a connection that the stalled job holds.
+ * `concurrency`. If it waited for a credit, the jobs with all credits could wait for ever for a
+ * lock or a connection that the stalled job holds.
  *
- * @see docs/decisions.md#a-listener-moves-its-places-between-shards
+ * @see docs/decisions.md#a-listener-moves-its-credits-between-shards
  * @module
  */
 
@@ -24,7 +24,7 @@ import {
 import { HandlerPool, type PoolStream } from "./handler_pool.ts";
 import type { StoreWaits } from "./handler_run.ts";
 import type { Held, ListenerSession } from "./listener_session.ts";
-import { dividePlaces, sum } from "./places.ts";
+import { divideCredits, sum } from "./credits.ts";
 import { ShardShare, SILENCE_TICKS } from "./shard_share.ts";
 import { SuspectGate } from "./suspect_gate.ts";
 import { claimTurn } from "./turn_budget.ts";
@@ -63,8 +63,8 @@ export class SharedPool extends HandlerPool {
       capacity,
       receive: (response) => {
         share.receive(response, capacity);
-        // Divides the places before the new job starts. Otherwise, a quick job could end before its
-        // shard receives a lower capacity, and the shard would hand out another job.
+        // Divides the credits before the new job starts. Otherwise, a quick job could end before
+        // its shard receives a lower capacity, and the shard would hand out another job.
         if (!this.#options.hasPrefetch) this.#divide();
         this.dispatch();
       },
@@ -86,8 +86,10 @@ export class SharedPool extends HandlerPool {
     return share;
   }
 
-  /** How many places new jobs may fill. Each running job can stall, so it counts for that limit. */
-  get #places(): number {
+  /**
+   * How many credits new jobs may take. Each running job can stall, so it counts for that limit.
+   */
+  get #credits(): number {
     const jobsMax = Math.max(
       CLIENT_LIMITS.listenerStalledJobsMax,
       this.concurrency,
@@ -100,7 +102,7 @@ export class SharedPool extends HandlerPool {
 
   // ---------------------------------------------------------------- starting jobs
 
-  protected override fillPlaces(): void {
+  protected override startJobs(): void {
     this.#settleSoon();
     while (this.totals.running < this.concurrency) {
       const nowMs = performance.now();
@@ -128,11 +130,11 @@ export class SharedPool extends HandlerPool {
 
   /**
    * The list whose first message starts next. Refused jobs take turns with new jobs, or slow
-   * handlers that are refused again and again would keep all places.
+   * handlers that are refused again and again would keep all credits.
    */
   #nextLine(nowMs: number): Held[] | undefined {
     const retries = this.#firstLine("retries", nowMs);
-    if (retries && !this.#hasRetried || this.totals.running >= this.#places) {
+    if (retries && !this.#hasRetried || this.totals.running >= this.#credits) {
       return retries;
     }
     const waiting = this.#firstLine("waiting", nowMs);
@@ -181,9 +183,9 @@ export class SharedPool extends HandlerPool {
     return waiting + running >= this.concurrency;
   }
 
-  // ---------------------------------------------------------------- dividing places
+  // ---------------------------------------------------------------- dividing credits
 
-  /** Waits for the end of the iteration, by which quick handlers have freed their places. */
+  /** Waits for the end of the iteration, by which quick handlers have freed their credits. */
   #settleSoon(): void {
     if (this.#isSettling) return;
     this.#isSettling = true;
@@ -198,18 +200,18 @@ export class SharedPool extends HandlerPool {
     });
   }
 
-  /** The number of places for which the shards may hand out jobs, or have done so. */
+  /** The number of credits for which the shards may hand out jobs, or have done so. */
   get #free(): number {
     return this.#suspects.isShut(performance.now())
       ? 0
-      : this.#places - this.totals.running;
+      : this.#credits - this.totals.running;
   }
 
   /**
-   * How many waiting jobs of a session need a free place. The commit that completes a job brings
-   * the next job, often before its own response. That job gets the place of the completed job.
+   * How many waiting jobs of a session need a free credit. The commit that completes a job brings
+   * the next job, often before its own response. That job gets the credit of the completed job.
    */
-  #unplacedOf(session: ListenerSession): number {
+  #uncreditedOf(session: ListenerSession): number {
     if (session.waiting.length === 0) return 0;
     const completing = sum(
       this.#calling.keys(),
@@ -225,13 +227,13 @@ export class SharedPool extends HandlerPool {
   #giveBackSurplus(): void {
     let free = Math.max(0, this.#free);
     for (const session of this.sessions) {
-      const unplaced = this.#unplacedOf(session);
-      const kept = Math.min(unplaced, free);
+      const uncredited = this.#uncreditedOf(session);
+      const kept = Math.min(uncredited, free);
       free -= kept;
-      if (kept === unplaced) continue;
+      if (kept === uncredited) continue;
       // Otherwise, the shard could hand the same jobs out again.
-      this.#shareOf(session).places = 0;
-      for (const held of session.waiting.splice(kept - unplaced)) {
+      this.#shareOf(session).credits = 0;
+      for (const held of session.waiting.splice(kept - uncredited)) {
         session.giveBack(held);
       }
     }
@@ -247,15 +249,15 @@ export class SharedPool extends HandlerPool {
       const { hasPrefetch } = this.#options;
       const starting = hasPrefetch || !this.#mayStart(session, nowMs)
         ? 0
-        : this.#unplacedOf(session);
+        : this.#uncreditedOf(session);
       share.used = session.counts.running + starting;
       share.turn = session.turn;
-      if (hasPrefetch) share.places = this.concurrency;
+      if (hasPrefetch) share.credits = this.concurrency;
       return share;
     });
     if (!this.#options.hasPrefetch) {
       const running = sum(open, ({ counts }) => counts.running);
-      dividePlaces(shares, this.#free + running);
+      divideCredits(shares, this.#free + running);
     }
     for (const share of shares) {
       share.hasNewJob = false;

@@ -79,23 +79,23 @@ import client_batch_ts from "../../client/batch.ts" with { type: "text" };
 import client_clear_ts from "../../client/clear.ts" with { type: "text" };
 import client_client_ts from "../../client/client.ts" with { type: "text" };
 import client_collections_collection_ts from "../../client/collections/collection.ts" with { type: "text" };
-import client_collections_json_difference_ts from "../../client/collections/json_difference.ts" with { type: "text" };
-import client_collections_json_edit_ts from "../../client/collections/json_edit.ts" with { type: "text" };
-import client_collections_json_index_ts from "../../client/collections/json_index.ts" with { type: "text" };
-import client_collections_json_migration_ts from "../../client/collections/json_migration.ts" with { type: "text" };
-import client_collections_json_moved_fields_ts from "../../client/collections/json_moved_fields.ts" with { type: "text" };
-import client_collections_json_query_ts from "../../client/collections/json_query.ts" with { type: "text" };
-import client_collections_json_records_ts from "../../client/collections/json_records.ts" with { type: "text" };
-import client_collections_json_results_ts from "../../client/collections/json_results.ts" with { type: "text" };
-import client_collections_json_rewrite_ts from "../../client/collections/json_rewrite.ts" with { type: "text" };
-import client_collections_json_rounding_ts from "../../client/collections/json_rounding.ts" with { type: "text" };
-import client_collections_json_schema_ts from "../../client/collections/json_schema.ts" with { type: "text" };
-import client_collections_json_stripped_fields_ts from "../../client/collections/json_stripped_fields.ts" with { type: "text" };
-import client_collections_json_unknown_fields_ts from "../../client/collections/json_unknown_fields.ts" with { type: "text" };
+import client_collections_declared_indexes_ts from "../../client/collections/declared_indexes.ts" with { type: "text" };
+import client_collections_difference_ts from "../../client/collections/difference.ts" with { type: "text" };
+import client_collections_edit_ts from "../../client/collections/edit.ts" with { type: "text" };
+import client_collections_migration_ts from "../../client/collections/migration.ts" with { type: "text" };
 import client_collections_migration_batches_ts from "../../client/collections/migration_batches.ts" with { type: "text" };
 import client_collections_migration_checkpoint_ts from "../../client/collections/migration_checkpoint.ts" with { type: "text" };
 import client_collections_migration_cursor_ts from "../../client/collections/migration_cursor.ts" with { type: "text" };
 import client_collections_migration_plan_ts from "../../client/collections/migration_plan.ts" with { type: "text" };
+import client_collections_moved_fields_ts from "../../client/collections/moved_fields.ts" with { type: "text" };
+import client_collections_query_ts from "../../client/collections/query.ts" with { type: "text" };
+import client_collections_records_ts from "../../client/collections/records.ts" with { type: "text" };
+import client_collections_results_ts from "../../client/collections/results.ts" with { type: "text" };
+import client_collections_rewrite_ts from "../../client/collections/rewrite.ts" with { type: "text" };
+import client_collections_rounding_ts from "../../client/collections/rounding.ts" with { type: "text" };
+import client_collections_schema_ts from "../../client/collections/schema.ts" with { type: "text" };
+import client_collections_stripped_fields_ts from "../../client/collections/stripped_fields.ts" with { type: "text" };
+import client_collections_unknown_fields_ts from "../../client/collections/unknown_fields.ts" with { type: "text" };
 import client_condition_ts from "../../client/condition.ts" with { type: "text" };
 import client_contenders_ts from "../../client/contenders.ts" with { type: "text" };
 import client_databases_ts from "../../client/databases.ts" with { type: "text" };
@@ -126,6 +126,7 @@ import client_prefix_ts from "../../client/prefix.ts" with { type: "text" };
 import client_query_delete_ts from "../../client/query_delete.ts" with { type: "text" };
 import client_queue_limits_ts from "../../client/queue_limits.ts" with { type: "text" };
 import client_queue_message_ts from "../../client/queue_message.ts" with { type: "text" };
+import client_queues_credits_ts from "../../client/queues/credits.ts" with { type: "text" };
 import client_queues_delivery_ages_ts from "../../client/queues/delivery_ages.ts" with { type: "text" };
 import client_queues_handler_errors_ts from "../../client/queues/handler_errors.ts" with { type: "text" };
 import client_queues_handler_pool_ts from "../../client/queues/handler_pool.ts" with { type: "text" };
@@ -136,7 +137,6 @@ import client_queues_listener_finishes_ts from "../../client/queues/listener_fin
 import client_queues_listener_lease_ts from "../../client/queues/listener_lease.ts" with { type: "text" };
 import client_queues_listener_route_ts from "../../client/queues/listener_route.ts" with { type: "text" };
 import client_queues_listener_session_ts from "../../client/queues/listener_session.ts" with { type: "text" };
-import client_queues_places_ts from "../../client/queues/places.ts" with { type: "text" };
 import client_queues_queue_ts from "../../client/queues/queue.ts" with { type: "text" };
 import client_queues_queue_list_ts from "../../client/queues/queue_list.ts" with { type: "text" };
 import client_queues_queue_listener_ts from "../../client/queues/queue_listener.ts" with { type: "text" };
@@ -325,23 +325,23 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/clear.ts": client_clear_ts,
   "client/client.ts": client_client_ts,
   "client/collections/collection.ts": client_collections_collection_ts,
-  "client/collections/json_difference.ts": client_collections_json_difference_ts,
-  "client/collections/json_edit.ts": client_collections_json_edit_ts,
-  "client/collections/json_index.ts": client_collections_json_index_ts,
-  "client/collections/json_migration.ts": client_collections_json_migration_ts,
-  "client/collections/json_moved_fields.ts": client_collections_json_moved_fields_ts,
-  "client/collections/json_query.ts": client_collections_json_query_ts,
-  "client/collections/json_records.ts": client_collections_json_records_ts,
-  "client/collections/json_results.ts": client_collections_json_results_ts,
-  "client/collections/json_rewrite.ts": client_collections_json_rewrite_ts,
-  "client/collections/json_rounding.ts": client_collections_json_rounding_ts,
-  "client/collections/json_schema.ts": client_collections_json_schema_ts,
-  "client/collections/json_stripped_fields.ts": client_collections_json_stripped_fields_ts,
-  "client/collections/json_unknown_fields.ts": client_collections_json_unknown_fields_ts,
+  "client/collections/declared_indexes.ts": client_collections_declared_indexes_ts,
+  "client/collections/difference.ts": client_collections_difference_ts,
+  "client/collections/edit.ts": client_collections_edit_ts,
+  "client/collections/migration.ts": client_collections_migration_ts,
   "client/collections/migration_batches.ts": client_collections_migration_batches_ts,
   "client/collections/migration_checkpoint.ts": client_collections_migration_checkpoint_ts,
   "client/collections/migration_cursor.ts": client_collections_migration_cursor_ts,
   "client/collections/migration_plan.ts": client_collections_migration_plan_ts,
+  "client/collections/moved_fields.ts": client_collections_moved_fields_ts,
+  "client/collections/query.ts": client_collections_query_ts,
+  "client/collections/records.ts": client_collections_records_ts,
+  "client/collections/results.ts": client_collections_results_ts,
+  "client/collections/rewrite.ts": client_collections_rewrite_ts,
+  "client/collections/rounding.ts": client_collections_rounding_ts,
+  "client/collections/schema.ts": client_collections_schema_ts,
+  "client/collections/stripped_fields.ts": client_collections_stripped_fields_ts,
+  "client/collections/unknown_fields.ts": client_collections_unknown_fields_ts,
   "client/condition.ts": client_condition_ts,
   "client/contenders.ts": client_contenders_ts,
   "client/databases.ts": client_databases_ts,
@@ -372,6 +372,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/query_delete.ts": client_query_delete_ts,
   "client/queue_limits.ts": client_queue_limits_ts,
   "client/queue_message.ts": client_queue_message_ts,
+  "client/queues/credits.ts": client_queues_credits_ts,
   "client/queues/delivery_ages.ts": client_queues_delivery_ages_ts,
   "client/queues/handler_errors.ts": client_queues_handler_errors_ts,
   "client/queues/handler_pool.ts": client_queues_handler_pool_ts,
@@ -382,7 +383,6 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/queues/listener_lease.ts": client_queues_listener_lease_ts,
   "client/queues/listener_route.ts": client_queues_listener_route_ts,
   "client/queues/listener_session.ts": client_queues_listener_session_ts,
-  "client/queues/places.ts": client_queues_places_ts,
   "client/queues/queue.ts": client_queues_queue_ts,
   "client/queues/queue_list.ts": client_queues_queue_list_ts,
   "client/queues/queue_listener.ts": client_queues_queue_listener_ts,

@@ -2999,7 +2999,7 @@ export interface ListenerCapacity {
   readonly holder: string;
   /** As the listener has set it. */
   readonly capacity: imported.Capacity;
-  /** True if the last hand-out left messages that the listener would get with more places. */
+  /** True if the last hand-out left messages that the listener would get with more credits. */
   readonly isExhausted: boolean;
 }
 

@@ -6371,15 +6371,15 @@ export interface Capacity {
    * Replaces `concurrency` in this shard: 0 to 11,000. The listener keeps the messages that it
    * holds.
    */
-  readonly places: number;
+  readonly credits: number;
   /** The listener gets no message of a tenant while it holds this many; 0 for no limit. */
-  readonly tenantPlaces: number;
+  readonly tenantCredits: number;
 }
 
 export function readCapacity(reader: pb.Reader): Capacity {
   let $version: Capacity["version"] = 0;
-  let $places: Capacity["places"] = 0;
-  let $tenantPlaces: Capacity["tenantPlaces"] = 0;
+  let $credits: Capacity["credits"] = 0;
+  let $tenantCredits: Capacity["tenantCredits"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -6387,28 +6387,28 @@ export function readCapacity(reader: pb.Reader): Capacity {
         break;
       }
       case 16: {
-        $places = reader.int64("places");
+        $credits = reader.int64("credits");
         break;
       }
       case 24: {
-        $tenantPlaces = reader.int64("tenantPlaces");
+        $tenantCredits = reader.int64("tenantCredits");
         break;
       }
       default: reader.skipUnknown(tag, 3);
     }
   }
-  return { version: $version, places: $places, tenantPlaces: $tenantPlaces };
+  return { version: $version, credits: $credits, tenantCredits: $tenantCredits };
 }
 
 export function writeCapacity(writer: pb.Writer, message: Capacity): void {
   if (message.version !== 0) {
     writer.int64(1, message.version);
   }
-  if (message.places !== 0) {
-    writer.int64(2, message.places);
+  if (message.credits !== 0) {
+    writer.int64(2, message.credits);
   }
-  if (message.tenantPlaces !== 0) {
-    writer.int64(3, message.tenantPlaces);
+  if (message.tenantCredits !== 0) {
+    writer.int64(3, message.tenantCredits);
   }
 }
 

@@ -506,11 +506,11 @@ function checkCapacity(queue: Key, capacity: api.Capacity): void {
   if (!isDeclaration(queue)) {
     throw malformed("Only a listener for all tenants has a capacity");
   }
-  const placesMax = LIMITS.listenerConcurrencyMax +
+  const creditsMax = LIMITS.listenerConcurrencyMax +
     LIMITS.listenerStalledJobsMax;
   checkCount("version", capacity.version);
-  checkBetween("places", capacity.places, [0, placesMax]);
-  checkBetween("places of a tenant", capacity.tenantPlaces, [0, placesMax]);
+  checkBetween("credits", capacity.credits, [0, creditsMax]);
+  checkBetween("credits of a tenant", capacity.tenantCredits, [0, creditsMax]);
 }
 
 export const SET_CAPACITY: OperationDefinition<api.SetCapacityRequest> = {

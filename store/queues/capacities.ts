@@ -1,7 +1,7 @@
 /**
  * The capacities of a declaration's listeners. A listener for all tenants divides its handlers
- * among the shards (`client/queues/places.ts`), and tells each shard how many messages it wants.
- * The shard tells the listener when that capacity is "exhausted": more places would bring more
+ * among the shards (`client/queues/credits.ts`), and tells each shard how many messages it wants.
+ * The shard tells the listener when that capacity is "exhausted": more credits would bring more
  * messages.
  *
  * A capacity can change with every job. So it is a part of the declaration's `QueueState`. In the
@@ -110,7 +110,7 @@ export class Capacities {
     for (let queue = lines.first(path); queue; queue = lines.after(queue)) {
       this.#parts.stepBudget.spend(WORK.visit);
       if (
-        listeners.heldOfTenant(listener, queue.queue) >= listener.tenantPlaces
+        listeners.heldOfTenant(listener, queue.queue) >= listener.tenantCredits
       ) continue;
       if (
         acceptsSuspect(listeners, listener) || !queue.unsuspected().next().done

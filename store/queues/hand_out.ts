@@ -213,7 +213,7 @@ class Plan {
       if (listener === undefined) break;
       const head = backlog.peek(listener);
       if (head === undefined) {
-        if (listener.tenantPlaces === Infinity) break;
+        if (listener.tenantCredits === Infinity) break;
         // Other listeners may take the tenants that this listener has passed.
         listeners.setAside(listener);
         continue;
@@ -231,9 +231,9 @@ class Plan {
 
   /** Gives a listener the next messages, at most `countMax`, and stops before a suspect. */
   #assignBatch(listener: ListenerLoad, countMax: number): void {
-    const { name: holder, held, places, prefetch } = listener;
-    const room: Room = held < places ? "handler" : "prefetch";
-    const free = places + (room === "prefetch" ? prefetch : 0) - held;
+    const { name: holder, held, credits, prefetch } = listener;
+    const room: Room = held < credits ? "handler" : "prefetch";
+    const free = credits + (room === "prefetch" ? prefetch : 0) - held;
     let count = 0;
     for (; count < countMax && count < free; count++) {
       const head = this.#backlog.peek(listener);
@@ -265,7 +265,7 @@ class Plan {
     const endMs = state.drainingSinceMs + DRAIN_MS;
     const isAlone = head.losses >= ALWAYS_ISOLATED_LOSSES_MIN;
     if (this.#nowMs < endMs) state.wakeAtMs = endMs;
-    else if (!isAlone || listener.held < listener.places) {
+    else if (!isAlone || listener.held < listener.credits) {
       // An isolated suspect needs a free handler, or it could be blamed before it has started. The
       // wait for that handler holds nothing up, because all handlers are busy meanwhile.
       return this.#assignSuspect(listener, { head, isAlone });

@@ -31,9 +31,9 @@ export interface ListenerLoad extends ListenerLimits {
   /** How many messages it holds, including the messages that are planned for it. */
   readonly held: number;
   /** How many messages it gets for its handlers: `concurrency`, unless it has set a capacity. */
-  readonly places: number;
+  readonly credits: number;
   /** How many messages of one tenant it may hold; usually Infinity. */
-  readonly tenantPlaces: number;
+  readonly tenantCredits: number;
   /** True if the listener isolates a suspect. It then gets no further message. */
   readonly isIsolating: boolean;
 }
@@ -104,9 +104,9 @@ export class ListenerLoads {
     return this.#byName.get(name);
   }
 
-  /** How many running messages of a tenant's queue count against the listener's `tenantPlaces`. */
-  heldOfTenant({ name, tenantPlaces }: ListenerLoad, queue: Key): number {
-    if (tenantPlaces === Infinity) return 0;
+  /** How many running messages of a tenant's queue count against the listener's `tenantCredits`. */
+  heldOfTenant({ name, tenantCredits }: ListenerLoad, queue: Key): number {
+    if (tenantCredits === Infinity) return 0;
     if (!this.#heldByTenant.has(name)) {
       this.#heldByTenant.set(name, new Map());
       for (const head of this.heldBy(name)) this.#countForTenant(head, 1);
@@ -126,7 +126,7 @@ export class ListenerLoads {
   setCapacity(holder: string, capacity: Capacity | null): void {
     if (capacity === null) this.#capacities.delete(holder);
     else this.#capacities.set(holder, capacity);
-    if (!capacity?.tenantPlaces) this.#heldByTenant.delete(holder);
+    if (!capacity?.tenantCredits) this.#heldByTenant.delete(holder);
     this.#markChanged(holder);
   }
 
@@ -172,10 +172,10 @@ export class ListenerLoads {
 
   /** Call `#move` next, which sorts the entry in again. */
   #resize(entry: Entry, capacity: Capacity | undefined): void {
-    const places = capacity?.places ?? entry.concurrency;
-    if (places !== entry.places) this.#setOf(entry)?.delete(entry);
-    entry.places = places;
-    entry.tenantPlaces = capacity?.tenantPlaces || Infinity;
+    const credits = capacity?.credits ?? entry.concurrency;
+    if (credits !== entry.credits) this.#setOf(entry)?.delete(entry);
+    entry.credits = credits;
+    entry.tenantCredits = capacity?.tenantCredits || Infinity;
   }
 
   #replace(limits: readonly ListenerLimits[]): void {
@@ -187,8 +187,8 @@ export class ListenerLoads {
         prefetch,
         rank,
         held: 0,
-        places: concurrency,
-        tenantPlaces: Infinity,
+        credits: concurrency,
+        tenantCredits: Infinity,
         isIsolating: false,
         isStale: true,
       }));
@@ -249,8 +249,8 @@ export class ListenerLoads {
   }
 
   #setOf(entry: Entry): SortedSet<Position> | undefined {
-    const { held, places, prefetch, isIsolating } = entry;
-    if (isIsolating || held >= places + prefetch) return undefined;
-    return held < places ? this.#withRoom.handler : this.#withRoom.prefetch;
+    const { held, credits, prefetch, isIsolating } = entry;
+    if (isIsolating || held >= credits + prefetch) return undefined;
+    return held < credits ? this.#withRoom.handler : this.#withRoom.prefetch;
   }
 }

@@ -208,7 +208,7 @@ export class Queues {
       );
     }
     const all = { queue: name, id: "", allThrough: Number.MAX_SAFE_INTEGER };
-    // Waiting messages go before running messages. Otherwise, each step would free the places of
+    // Waiting messages go before running messages. Otherwise, each step would free the credits of
     // the listeners, which would get further jobs, and run them even after the queue is gone.
     for (const action of ["cancel", "clear"] as const) {
       const { count } = this.change({ ...all, action });

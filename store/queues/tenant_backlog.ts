@@ -102,17 +102,17 @@ export class TenantBacklog implements Backlog {
   }
 
   #holdsEnough(listener: ListenerLoad, { queue }: QueueIndex): boolean {
-    const { name, tenantPlaces } = listener;
-    if (tenantPlaces === Infinity) return false;
+    const { name, tenantCredits } = listener;
+    if (tenantCredits === Infinity) return false;
     const planned = this.#planned.get(name + queue) ?? 0;
     return this.#listeners.heldOfTenant(listener, queue) + planned >=
-      tenantPlaces;
+      tenantCredits;
   }
 
-  take({ name, tenantPlaces }: ListenerLoad): void {
+  take({ name, tenantCredits }: ListenerLoad): void {
     const { lines } = this.#index;
     const queue = this.#peeked!;
-    if (tenantPlaces !== Infinity) {
+    if (tenantCredits !== Infinity) {
       const key = name + queue.queue;
       this.#planned.set(key, (this.#planned.get(key) ?? 0) + 1);
     }

@@ -2109,7 +2109,7 @@ export const MUTANTS: readonly Mutant[] = [
     what:
       "a listener for all tenants takes its whole concurrency from each shard",
     file: "store/queues/listener_loads.ts",
-    find: "capacity?.places ?? entry.concurrency",
+    find: "capacity?.credits ?? entry.concurrency",
     replace: "entry.concurrency",
   },
   {
@@ -2122,10 +2122,10 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "this.#messages.release(home, head, reason)",
   },
   {
-    name: "shard-keeps-places",
-    test: "tests/client/queues/places_test.ts",
+    name: "shard-keeps-credits",
+    test: "tests/client/queues/credits_test.ts",
     what: "a shard with a backlog starves the other shards",
-    file: "client/queues/places.ts",
+    file: "client/queues/credits.ts",
     find: "Math.min(...busy.map(claimOf))",
     replace: "Infinity",
   },
@@ -2134,21 +2134,21 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/store/queues/declarations_test.ts",
     what: "a listener takes ever more jobs of a tenant whose jobs are refused",
     file: "store/queues/listener_loads.ts",
-    find: "capacity?.tenantPlaces || Infinity",
+    find: "capacity?.tenantCredits || Infinity",
     replace: "Infinity",
   },
   {
-    name: "refused-job-keeps-place",
+    name: "refused-job-keeps-credit",
     test: "tests/client/tenants/tenant_queues_slow_test.ts",
     what: "the refused jobs of one tenant stop the other tenants",
     file: "client/queues/shard_share.ts",
-    find: "this.places && this.places + waiting",
-    replace: "this.places",
+    find: "this.credits && this.credits + waiting",
+    replace: "this.credits",
   },
   {
-    name: "answer-waits-for-place",
+    name: "answer-waits-for-credit",
     test: "tests/torture/torture_slow_test.ts",
-    what: "a stalled job gets the store's answer only when a place is free",
+    what: "a stalled job gets the store's answer only when a credit is free",
     file: "client/queues/shared_pool.ts",
     find: "if (!isOver) this.#noteAnswer(",
     replace:
@@ -2157,7 +2157,8 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "silent-shard-starts-jobs",
     test: "tests/client/queues/listener_session_test.ts",
-    what: "the prefetched jobs of a silent shard take its stalled jobs' places",
+    what:
+      "the prefetched jobs of a silent shard take its stalled jobs' credits",
     file: "client/queues/shared_pool.ts",
     find: "this.#shareOf(held.session).probe();",
     replace: "",

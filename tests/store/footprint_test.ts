@@ -235,7 +235,7 @@ const OPERATIONS: Omit<Kinds<Operation>, "transact"> = {
     type: constant("setCapacity"),
     queue,
     lease,
-    capacity: constant({ version: 1, places: 1, tenantPlaces: 1 }),
+    capacity: constant({ version: 1, credits: 1, tenantCredits: 1 }),
   }),
   stopListening: record({
     type: constant("stopListening"),

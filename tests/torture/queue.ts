@@ -47,7 +47,7 @@ const FREEZE_MS = { min: 1200, max: 3000 };
 const TENANTS = Array.from({ length: 24 }, (_, at) => `tenant${at}`);
 /** The database of the jobs that share connections. */
 const RENDERS = { name: "renders", shards: 4 };
-/** Long enough for running jobs to stall, so that the jobs of other shards take their places. */
+/** Long enough for running jobs to stall, so that the jobs of other shards take their credits. */
 const OUTAGE_MS = 2500;
 
 /** With `splits`, the workload runs in a shard that is split this often meanwhile. */

@@ -29,7 +29,7 @@ export interface RunEvent {
 type Run = RunEvent & { endMs: number };
 
 export class Runs {
-  /** How often a chore has started while all places of its listener were taken. */
+  /** How often a chore has started while all credits of its listener were taken. */
   crowdedStarts = 0;
   readonly #runs = new Map<string, Run>();
 

@@ -94,7 +94,7 @@ let working = 0;
 
 const chores = await client.tenants.queue("chores").listen(
   (_, { tenant, transaction }) => {
-    // After a stall, more chores may work than there are places, but then no chore may start.
+    // After a stall, more chores may work than there are credits, but then no chore may start.
     if (working >= CHORE_HANDLERS) console.log("crowded");
     return transaction(async (tx) => {
       const done = Number((await tx.get("chores"))?.text() ?? 0);

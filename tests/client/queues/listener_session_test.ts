@@ -181,7 +181,7 @@ needs(
 
 needs(
   NODE_NEEDS,
-  "listener: stalled jobs give up their places, go on at once with their answers, and count again",
+  "listener: stalled jobs give up their credits, go on at once with their answers, and count again",
   async () => {
     const queue = new FakeQueue(["writer", "reader", "healthy", "last"]);
     using node = await serveFake(queue.serve);
@@ -195,7 +195,7 @@ needs(
         if (tenant === "last") return void events.push("last starts");
         if (tenant === "healthy") {
           outage.resolve();
-          // This job keeps the only place until the stalled jobs have their answers.
+          // This job keeps the only credit until the stalled jobs have their answers.
           await eventually("the answers", () => answered() === 2);
           return;
         }

@@ -70,7 +70,7 @@ function setCapacity(capacity: Partial<api.Capacity>, lease = 1n): Request {
     type: "setCapacity",
     queue: DECLARED,
     lease,
-    capacity: { version: 1, places: 0, tenantPlaces: 0, ...capacity },
+    capacity: { version: 1, credits: 0, tenantCredits: 0, ...capacity },
   });
 }
 
@@ -129,7 +129,7 @@ class Shard {
     return tenants;
   }
 
-  /** The tenants of the jobs that a listener holds, and "…" if more places would bring more. */
+  /** The tenants of the jobs that a listener holds, and "…" if more credits would bring more. */
   load(lease = 1n): string {
     const exhausted = this.store.queues.exhaustedCapacity(DECLARED, lease);
     return this.jobs(lease).map(({ tenant }) => tenant).join("") +
@@ -164,8 +164,8 @@ Deno.test("declarations: a listener gets as many jobs as its newest capacity all
   const { revision } = shard.store.state;
   assertEquals(shard.load(), "…");
   shard.apply(
-    setCapacity({ version: 3, places: 2 }),
-    setCapacity({ version: 2, places: 9 }),
+    setCapacity({ version: 3, credits: 2 }),
+    setCapacity({ version: 2, credits: 9 }),
   );
   assertEquals(shard.load(), "ab…");
   shard.restart();
@@ -185,7 +185,7 @@ Deno.test("declarations: a listener passes a tenant of which it holds enough, an
   const shard = new Shard();
   shard.apply(
     listen(2),
-    setCapacity({ places: 9, tenantPlaces: 2 }),
+    setCapacity({ credits: 9, tenantCredits: 2 }),
     ...send("aaaaaaab"),
   );
   assertEquals(shard.load(), "aba");
@@ -416,8 +416,8 @@ function randomRequest(random: Random, shard: Shard): Request {
   if (random.chance(100)) {
     const capacity = {
       version: random.below(9),
-      places: random.below(5),
-      tenantPlaces: random.below(3),
+      credits: random.below(5),
+      tenantCredits: random.below(3),
     };
     return setCapacity(capacity, lease);
   }

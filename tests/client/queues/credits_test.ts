@@ -1,19 +1,19 @@
-/** The division of a listener's places, against shards that answer at once. */
+/** The division of a listener's credits, against shards that answer at once. */
 
 import { assert, assertEquals } from "@std/assert";
 import type { Mutable } from "../../../base/protobuf.ts";
 import {
-  dividePlaces,
+  divideCredits,
   type Share,
   sum,
-} from "../../../client/queues/places.ts";
+} from "../../../client/queues/credits.ts";
 import { Random } from "../../sim/random.ts";
 
 type Shard = Mutable<Share> & { ready: number; starts: number };
 
 function newShards(length: number): Shard[] {
   const empty = {
-    places: 0,
+    credits: 0,
     used: 0,
     wanted: 0,
     hasNewJob: false,
@@ -29,21 +29,21 @@ function settle(shards: Shard[], total: number): void {
   for (let before = ""; before !== (before = JSON.stringify(shards));) {
     for (const shard of shards) {
       shard.hasNewJob = false;
-      for (; shard.ready > 0 && shard.used < shard.places; shard.ready--) {
+      for (; shard.ready > 0 && shard.used < shard.credits; shard.ready--) {
         shard.used++;
         shard.starts++;
         shard.hasNewJob = true;
         shard.turn = sum(shards, ({ starts }) => starts);
       }
-      shard.wanted = shard.ready && Math.max(1, 2 * shard.places);
+      shard.wanted = shard.ready && Math.max(1, 2 * shard.credits);
     }
-    dividePlaces(shards, total);
+    divideCredits(shards, total);
   }
 }
 
-Deno.test("places: a job waits only while all handlers are busy, and none arrives without a handler", () => {
+Deno.test("credits: a job waits only while all handlers are busy, and none arrives without a handler", () => {
   for (let seed = 0; seed < 60; seed++) {
-    const random = new Random(seed, "places");
+    const random = new Random(seed, "credits");
     const shards = newShards(random.between(1, 8));
     const total = random.pick([1, 2, 5, 20]);
     for (let step = 0; step < 200; step++) {
@@ -61,7 +61,7 @@ Deno.test("places: a job waits only while all handlers are busy, and none arrive
   }
 });
 
-Deno.test("places: shards with a backlog get equal turns, also beside a shard that had all places", () => {
+Deno.test("credits: shards with a backlog get equal turns, also beside a shard that had all credits", () => {
   for (const total of [1, 3, 8, 20]) {
     const shards = newShards(8);
     for (const shard of shards) {
@@ -75,15 +75,15 @@ Deno.test("places: shards with a backlog get equal turns, also beside a shard th
     const starts = shards.map(({ starts }) => starts);
     assert(
       Math.min(...starts) >= 0.6 * Math.max(...starts),
-      `${total} places: ${starts}`,
+      `${total} credits: ${starts}`,
     );
   }
 });
 
-Deno.test("places: a place stays in its shard while no other shard has a backlog", () => {
+Deno.test("credits: a credit stays in its shard while no other shard has a backlog", () => {
   const shards = newShards(8);
   const shard = shards[5]!;
   for (shard.ready = 3; shard.starts < 3; shard.used = 0) settle(shards, 1);
   settle(shards, 1);
-  assertEquals([shard.places, sum(shards, ({ places }) => places)], [1, 1]);
+  assertEquals([shard.credits, sum(shards, ({ credits }) => credits)], [1, 1]);
 });

@@ -1,8 +1,8 @@
 /**
- * Divides the places of a listener's `concurrency` among the shards. A shard hands out a job only
- * for a place of its own, so no job waits in a busy listener while another listener is idle.
+ * Divides the credits of a listener's `concurrency` among the shards. A shard hands out a job only
+ * for a credit of its own, so no job waits in a busy listener while another listener is idle.
  *
- * A place stays in its shard until another shard has a backlog, so the next job of the same shard
+ * A credit stays in its shard until another shard has a backlog, so the next job of the same shard
  * needs no request. Shards with a backlog get equal parts, and take turns for the remainder.
  *
  * @module
@@ -10,15 +10,17 @@
 
 /** One shard's part of a listener. */
 export interface Share {
-  /** The shard hands out jobs while fewer than this many places are used. */
-  places: number;
-  /** The places of the shard's jobs. They exceed `places` if they should move when the jobs end. */
+  /** The shard hands out jobs while fewer than this many credits are used. */
+  credits: number;
+  /**
+   * The credits of the shard's jobs. They exceed `credits` if they should move when the jobs end.
+   */
   readonly used: number;
-  /** Up to how many places the shard may collect from idle shards; 0 unless it has a backlog. */
+  /** Up to how many credits the shard may collect from idle shards; 0 unless it has a backlog. */
   readonly wanted: number;
   /** True if a job has arrived since the last division. */
   readonly hasNewJob: boolean;
-  /** Among equal shards with a backlog, the lowest turn gets the next place. */
+  /** Among equal shards with a backlog, the lowest turn gets the next credit. */
   readonly turn: number;
   /**
    * The same for shards without a backlog. It is random, so that idle listeners cover all shards.
@@ -26,15 +28,15 @@ export interface Share {
   readonly rank: number;
 }
 
-const claimOf = ({ places, used }: Share) => Math.max(places, used);
-const spareOf = ({ places, used }: Share) => Math.max(0, places - used);
-const lackOf = ({ places, used, wanted }: Share) =>
-  Math.max(places, used + 1, wanted) - Math.max(places, used);
+const claimOf = ({ credits, used }: Share) => Math.max(credits, used);
+const spareOf = ({ credits, used }: Share) => Math.max(0, credits - used);
+const lackOf = ({ credits, used, wanted }: Share) =>
+  Math.max(credits, used + 1, wanted) - Math.max(credits, used);
 const byNeed = (a: Share, b: Share) =>
   claimOf(a) - claimOf(b) || (a.wanted > 0 ? a.turn - b.turn : a.rank - b.rank);
 
-/** Changes the `places` of the shares, so that no new job raises their use above `total`. */
-export function dividePlaces(shares: readonly Share[], total: number): void {
+/** Changes the `credits` of the shares, so that no new job raises their use above `total`. */
+export function divideCredits(shares: readonly Share[], total: number): void {
   const busy = shares.filter(({ wanted }) => wanted > 0);
   const idle = shares.filter(({ wanted }) => wanted === 0);
   const free = () => total - sum(shares, claimOf);
@@ -47,22 +49,22 @@ export function dividePlaces(shares: readonly Share[], total: number): void {
   deal(busy, free());
 }
 
-/** Takes up to `count` unused places, first from the shares that have the most. */
+/** Takes up to `count` unused credits, first from the shares that have the most. */
 function takeSpare(shares: Share[], count: number): void {
   if (count <= 0) return;
   for (const share of shares.sort((a, b) => spareOf(b) - spareOf(a))) {
     const taken = Math.min(spareOf(share), count);
-    share.places -= taken;
+    share.credits -= taken;
     count -= taken;
   }
 }
 
-/** Gives out `count` places in equal parts. The neediest shares get the remainder. */
+/** Gives out `count` credits in equal parts. The neediest shares get the remainder. */
 function deal(shares: Share[], count: number): void {
   if (count <= 0) return;
   for (const [at, share] of shares.sort(byNeed).entries()) {
     const part = Math.ceil(count / (shares.length - at));
-    if (part > 0) share.places = claimOf(share) + part;
+    if (part > 0) share.credits = claimOf(share) + part;
     count -= part;
   }
 }
@@ -70,10 +72,10 @@ function deal(shares: Share[], count: number): void {
 /** Each share gives up half of its lead over the smallest claim, as its jobs end. */
 function level(shares: readonly Share[], claimMin: number): void {
   for (const share of shares) {
-    // A place that moved on before its job arrived would never be used.
+    // A credit that moved on before its job arrived would never be used.
     if (spareOf(share) > 0 && !share.hasNewJob) continue;
-    share.places = Math.min(
-      share.places,
+    share.credits = Math.min(
+      share.credits,
       Math.floor((claimOf(share) + claimMin) / 2),
     );
   }
