@@ -23,9 +23,7 @@ import { changedAfter, PRESENT, type TreeReader } from "../lsm/tree_reader.ts";
 import { bareVersion, hashOfVersion, logicalBytesOf } from "../lsm/version.ts";
 import { type Key, keyAfter, type KeyVersion, NO_END } from "../range.ts";
 
-/**
- * A step of a check reads keys of the logical bytes of this many leaves, in about a millisecond.
- */
+/** A step of a check reads the keys of about this many leaves, in about a millisecond. */
 const STEP_LEAVES = 2;
 /** Selects every key that a layer has, deleted keys included. */
 const EVERY_KEY = { ...changedAfter(-1), reverse: true };

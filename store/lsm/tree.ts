@@ -49,9 +49,9 @@ export interface TreeState {
 }
 
 /**
- * A run is merged with the newer runs once these have this many times its logical bytes. A higher
+ * A run is merged with the newer runs once these have this many times its size. A higher
  * ratio writes less, and leaves more runs to search. Under load, four runs of about the same
- * logical bytes are merged. In spare time, the runs are merged until each is four times as large as
+ * size are merged. In spare time, the runs are merged until each is four times as large as
  * all newer runs.
  */
 const TIER_RATIO = { busy: 2.5, spare: 1 / 4 } as const;

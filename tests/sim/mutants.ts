@@ -269,7 +269,7 @@ export const MUTANTS: readonly Mutant[] = [
     file: "store/lsm/run.ts",
     find: "return this.#count(this.root, span);",
     replace:
-      "return this.walk({ ...span, reverse: false, changedFrom: 0, withPresent: true, " +
+      "return this.iterate({ ...span, reverse: false, changedFrom: 0, withPresent: true, " +
       "fillsCache: true }).reduce((sum, item) => sum + +item.exists - +item.existed, 0);",
   },
   {
@@ -696,11 +696,11 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "items[0]!.existed",
   },
   {
-    name: "merge-leaks-chunks",
+    name: "merge-leaks-overflow-pages",
     test: "tests/store/lsm/tree_test.ts",
-    what: "a merge doesn't free the chunks that it drops",
+    what: "a merge doesn't free the overflow pages that it drops",
     file: "store/lsm/merged_item.ts",
-    find: "this.#batch.remove(chunk.page);",
+    find: "this.#batch.remove(overflow.page);",
     replace: "",
   },
   {
@@ -740,7 +740,7 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/store/lsm/tree_test.ts",
     what: "reads that skip deleted keys make no merge due",
     file: "store/lsm/tree_reader.ts",
-    find: ".skippedWeight += logicalBytesOf(item.key.length)",
+    find: ".skippedBytes += logicalBytesOf(item.key.length)",
     replace: "",
   },
   {

@@ -232,11 +232,15 @@ export class Meter implements Disposable {
 
   #spyOnTombstones(): void {
     this.#spies.use(
-      wrap(Run.prototype, "walk", (walk, args) =>
-        walk(...args).map((item) => {
-          if (!item.exists) this.#cost.tombstones++;
-          return item;
-        })),
+      wrap(
+        Run.prototype,
+        "iterate",
+        (iterate, args) =>
+          iterate(...args).map((item) => {
+            if (!item.exists) this.#cost.tombstones++;
+            return item;
+          }),
+      ),
     );
   }
 }
