@@ -431,7 +431,10 @@ needs(["read"], "style: subfolders import in one direction", () => {
 
 needs(["read"], "style: modules do not import each other in a circle", () => {
   // Imports of types count as well: a reader must understand all modules of a cycle together.
-  const graph = modules().map(({ path, text }) =>
+  const scripts = sources().filter(({ path }) =>
+    /^scripts\/.*\.ts$/.test(path)
+  );
+  const graph = [...modules(), ...scripts].map(({ path, text }) =>
     [path, importsOf(path, text)] as const
   );
   assertEquals(cycleIn(new Map(graph)), []);

@@ -8,15 +8,8 @@
  */
 
 import protobuf from "protobufjs";
-import {
-  BYTES,
-  type Kind,
-  type Property,
-  SCALARS,
-  type Schema,
-  valuesOf,
-  VARINT,
-} from "./schema.ts";
+import { BYTES, SCALARS, VARINT } from "./scalars.ts";
+import { type Kind, type Property, type Schema, valuesOf } from "./schema.ts";
 
 export function enumCodec(
   enumeration: protobuf.Enum,

@@ -6,7 +6,8 @@
 
 import protobuf from "protobufjs";
 import { enumCodec, memberReaders, messageCodec } from "./codecs.ts";
-import { type Property, SCALARS, Schema, valuesOf } from "./schema.ts";
+import { SCALARS } from "./scalars.ts";
+import { type Property, Schema, valuesOf } from "./schema.ts";
 import type { Target } from "./targets.ts";
 
 const COMMENT_COLUMNS_MAX = 100;

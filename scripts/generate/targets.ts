@@ -5,7 +5,7 @@
  * @module
  */
 
-import type { Scalar } from "./schema.ts";
+import type { Scalar } from "./scalars.ts";
 
 /** Regular expressions are matched against `Message.fieldName` and `Message.oneofName`. */
 export interface Target {

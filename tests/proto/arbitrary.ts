@@ -6,10 +6,10 @@
 
 import fc from "fast-check";
 import protobuf from "protobufjs";
+import type { Scalar } from "../../scripts/generate/scalars.ts";
 import {
   type Kind,
   type Property,
-  type Scalar,
   type Schema,
   valuesOf,
 } from "../../scripts/generate/schema.ts";
