@@ -882,7 +882,7 @@ function spaceOf(host: NodeHost): Space {
     sizeOf: (group) => {
       const replica = host.replicas.get(group);
       return {
-        bytes: replica?.disk.rows.bytes ?? 0,
+        bytes: replica?.disk.rows.file.bytes ?? 0,
         usedBytes: replica?.quotaBytes ?? 0,
       };
     },

@@ -202,7 +202,7 @@ export class DiskMaintenance {
   get isFreeingSpace(): boolean {
     const all = this.#options.replicas();
     return this.#isFull &&
-      !all.some(({ disk }) => disk.rows.isCommitPostponed) &&
+      !all.some(({ disk }) => disk.rows.commits.isPostponed) &&
       all.some(isFreeingSpace);
   }
 
@@ -300,12 +300,14 @@ export class DiskMaintenance {
     const { memoryBytesMax = Infinity } = this.#options;
     const bytesMax = UNCOMMITTED_PART * memoryBytesMax;
     const bytes = all.reduce(
-      (sum, { disk }) => sum + disk.rows.changedBytes,
+      (sum, { disk }) => sum + disk.rows.commits.changedBytes,
       0,
     );
     if (bytes <= bytesMax) return;
     for (const { disk } of all) {
-      if (disk.rows.changedBytes > bytesMax / all.length) disk.requestCommit();
+      if (disk.rows.commits.changedBytes > bytesMax / all.length) {
+        disk.requestCommit();
+      }
     }
   }
 
@@ -329,9 +331,9 @@ export class DiskMaintenance {
       disk.commit({ inBackground: true });
       return false;
     }
-    const freeBytes = disk.rows.freeBytes;
+    const freeBytes = disk.rows.file.freeBytes;
     disk.makeSpace();
-    return this.#isFull && disk.rows.freeBytes < freeBytes;
+    return this.#isFull && disk.rows.file.freeBytes < freeBytes;
   }
 
   /**
@@ -340,7 +342,7 @@ export class DiskMaintenance {
    */
   get #pendingBytes(): number {
     return this.#options.replicas().reduce(
-      (sum, { disk }) => sum + disk.rows.pendingBytes,
+      (sum, { disk }) => sum + disk.rows.commits.pendingBytes,
       this.#options.dormant?.().totals.pendingBytes ?? 0,
     );
   }
@@ -350,7 +352,7 @@ export class DiskMaintenance {
     // The file of an opening replica isn't counted yet, but its space must stay reserved.
     let dataBytes = this.#options.dormant?.().totals.fileBytes ?? 0;
     for (const replica of all) {
-      replica.guard(() => dataBytes += replica.disk.rows.bytes);
+      replica.guard(() => dataBytes += replica.disk.rows.file.bytes);
     }
     files.reserve.provideFor(dataBytes, {
       mayShrink: () => !isReplicaOpening(),
@@ -385,29 +387,32 @@ export class DiskMaintenance {
 function isFreeingSpace({ disk, merges }: MaintainedReplica): boolean {
   return hasCompactedRows(disk.storeState) || merges.isMerging ||
     disk.full &&
-      (disk.rows.isWalPinned || disk.rows.freeBytes >= RETURNED_BYTES_MIN);
+      (disk.rows.commits.isWalPinned ||
+        disk.rows.file.freeBytes >= RETURNED_BYTES_MIN);
 }
 
 function* defragment(replica: MaintainedReplica): Steps<void> {
   const { disk } = replica;
   yield* repeat(replica, () => {
-    if (disk.rows.isCommitOverdue) disk.makeSpace();
+    if (disk.rows.commits.isOverdue) disk.makeSpace();
     // The commit has failed, because the disk is full. More deletions would only add to the open
     // transaction, which SQLite can't write.
-    if (disk.rows.isCommitOverdue) return false;
+    if (disk.rows.commits.isOverdue) return false;
     return replica.removeCompactedRows();
   });
   replica.guard(() => replica.merges.purge());
   yield* repeat(replica, () => {
-    if (disk.rows.isCommitOverdue || disk.rows.hasWalBacklog) disk.makeSpace();
+    if (disk.rows.commits.isOverdue || disk.rows.commits.hasWalBacklog) {
+      disk.makeSpace();
+    }
     return mergeInBackground(replica.merges, disk);
   });
   // The first checkpoint after a reader has left only empties the write-ahead log.
   replica.guard(() => disk.makeSpace());
   yield* repeat(replica, () => {
-    const before = disk.rows.freeBytes;
+    const before = disk.rows.file.freeBytes;
     if (before > 0) disk.makeSpace();
-    return disk.rows.freeBytes < before;
+    return disk.rows.file.freeBytes < before;
   });
 }
 

@@ -31,7 +31,9 @@ export interface DiskSpace {
 }
 
 interface SizedReplica {
-  readonly disk: { readonly rows: { readonly bytes: number } };
+  readonly disk: {
+    readonly rows: { readonly file: { readonly bytes: number } };
+  };
   readonly copies: readonly CopyProgress[];
   /** Runs a function that reads the file, and deals with its errors. */
   guard(read: () => void): void;
@@ -66,7 +68,7 @@ export function copyLacksBytesOf(
   let largestBytes = largestFileBytes;
   for (const replica of awake) {
     replica.guard(() => {
-      largestBytes = Math.max(largestBytes, replica.disk.rows.bytes);
+      largestBytes = Math.max(largestBytes, replica.disk.rows.file.bytes);
     });
   }
   // A copy that is under way uses the room as intended, and gives the room back.

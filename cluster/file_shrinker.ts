@@ -11,7 +11,7 @@ import { MIB } from "../base/limits.ts";
 import type { Scheduler, Steps } from "../base/scheduler.ts";
 import type { ReplicaStorage } from "./disk/replica_storage.ts";
 import { PAGE_BYTES } from "./disk/schema.ts";
-import { SHRINK_BYTES_MAX } from "./disk/sqlite.ts";
+import { SHRINK_BYTES_MAX } from "./disk/commits.ts";
 
 /** How often the files are measured: every five seconds by default. */
 const REVIEW_TICKS = 100;
@@ -105,7 +105,7 @@ function review(
   // During a removal of compacted rows, SQLite would move pages that are about to be freed.
   const waitsForRemoval = storeState.physicalPosition > 0 && !isDiskTight;
   const isDue = !waitsForRemoval &&
-    rows.unusedBytes >= keptBytes + RETURNED_BYTES_MIN;
+    rows.file.unusedBytes >= keptBytes + RETURNED_BYTES_MIN;
   plan.appendedBytes = appendedBytes;
   plan.keptBytes = isDue ? keptBytes : null;
 }
@@ -113,16 +113,16 @@ function review(
 /** The work of one tick: frees the pages for one commit, or else shrinks the write-ahead log. */
 function* shrink(disk: ReplicaStorage, plan: Plan): Steps<void> {
   const { rows } = disk;
-  const hasSurplus = () => rows.freeBytes > (plan.keptBytes ?? Infinity);
-  if (rows.hasWalBacklog || !hasSurplus()) {
+  const hasSurplus = () => rows.file.freeBytes > (plan.keptBytes ?? Infinity);
+  if (rows.commits.hasWalBacklog || !hasSurplus()) {
     disk.commit({ inBackground: true });
-    const outcome = rows.shrinkWal();
+    const outcome = rows.commits.shrinkWal();
     const hasEnded = outcome === "empty" && !hasSurplus();
     if (hasEnded || outcome === "blocked") plan.keptBytes = null;
-    if (rows.hasWalBacklog) return;
+    if (rows.commits.hasWalBacklog) return;
   }
   for (let bytes = 0; bytes < SHRINK_BYTES_MAX && hasSurplus(); yield) {
-    rows.shrink(STEP_PAGES);
+    rows.commits.shrink(STEP_PAGES);
     bytes += STEP_PAGES * PAGE_BYTES;
   }
   disk.commit({ inBackground: true });

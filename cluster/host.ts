@@ -237,7 +237,7 @@ export class NodeHost<N extends Network = Network> {
       main: replicas.main.summary,
       readiness: this.health.readiness,
       diskBytes: replicas.all.reduce(
-        (sum, { disk }) => sum + disk.rows.bytes,
+        (sum, { disk }) => sum + disk.rows.file.bytes,
         0,
       ),
       writeRefusal: this.maintenance.writeRefusal ??
@@ -290,8 +290,8 @@ export class NodeHost<N extends Network = Network> {
         ...diskSpaceOf(this.replicas.dormancy, this.#disk),
         isFull: this.maintenance.writeRefusal !== null,
         isSlow: this.#slowDisk.isSlow,
-        bytes: main.disk.rows.bytes,
-        freeBytes: main.disk.rows.freeBytes,
+        bytes: main.disk.rows.file.bytes,
+        freeBytes: main.disk.rows.file.freeBytes,
         logBytes: main.disk.logBytes,
       },
       memory: this.memory,

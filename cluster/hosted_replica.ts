@@ -267,17 +267,18 @@ export class HostedReplica {
   settle(): DormantState | null {
     const { group, disk, disk: { rows } } = this;
     const isHealthy = group.stateCheck.verdict === "same" &&
-      (rows.damage ?? rows.failure) === null;
+      (rows.file.damage ?? rows.file.failure) === null;
     const isCopying = this.incoming.isBusy || this.#outgoing.size > 0;
     if (!isHealthy || isCopying || !group.settle()) return null;
     disk.requestCommit();
     if (
-      disk.isCommitDue || disk.full || rows.unusedBytes >= RETURNED_BYTES_MIN
+      disk.isCommitDue || disk.full ||
+      rows.file.unusedBytes >= RETURNED_BYTES_MIN
     ) return null;
     return {
       headBytes: this.headBytes,
-      fileBytes: rows.bytes,
-      pendingBytes: rows.pendingBytes,
+      fileBytes: rows.file.bytes,
+      pendingBytes: rows.commits.pendingBytes,
       dueWallMs: group.store.dueWallMs,
       leaderNode: nodeOfMember(group.core.leader!),
       followerNodes: this.quiescentFollowerNodes,

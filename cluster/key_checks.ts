@@ -229,7 +229,7 @@ export class KeyChecks {
       let hasMore = false;
       if (group.store === store) {
         replica.guard(() =>
-          hasMore = !disk.rows.probe(() => steps.next()).done
+          hasMore = !disk.rows.file.probe(() => steps.next()).done
         );
       }
       if (hasMore) return true;

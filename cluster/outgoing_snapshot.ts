@@ -57,7 +57,9 @@ export interface OutgoingSnapshotOptions {
     readonly stateCheck: { readonly isDiverged: boolean };
     readonly snapshots: Pick<SnapshotRequests, "prepare" | "keepLog" | "ended">;
   };
-  readonly disk: { readonly rows: { bytes: number } };
+  readonly disk: {
+    readonly rows: { readonly file: { readonly bytes: number } };
+  };
   /** True if this node refuses writes for lack of space, which it does before any write fails. */
   readonly isDiskFull: () => boolean;
   /** True if the replica's file is known to be damaged. */
@@ -179,7 +181,7 @@ export class OutgoingSnapshot {
   }
 
   get #bytes(): number {
-    return this.#attempt.file?.bytes ?? this.#options.disk.rows.bytes;
+    return this.#attempt.file?.bytes ?? this.#options.disk.rows.file.bytes;
   }
 
   get #isPaused(): boolean {

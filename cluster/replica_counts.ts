@@ -25,7 +25,9 @@ export interface ReplicaCountsOptions {
     | "state"
     | "historyBytes"
   >;
-  readonly rows: Pick<SqliteRows, "damage" | "failure" | "searchTimeline">;
+  readonly rows: Pick<SqliteRows, "searchTimeline"> & {
+    readonly file: Pick<SqliteRows["file"], "damage" | "failure">;
+  };
   /** True once the file may be closed. */
   readonly isHalted: () => boolean;
   /** Gives a dormant replica its ticks again. */
@@ -87,7 +89,9 @@ export class ReplicaCounts {
     try {
       return read();
     } catch (error) {
-      if (error !== rows.damage && error !== rows.failure) throw error;
+      if (error !== rows.file.damage && error !== rows.file.failure) {
+        throw error;
+      }
       rouse();
       return undefined;
     }

@@ -77,7 +77,7 @@ export class ReplicaList {
   storeCatalogue(): boolean {
     const { mainDisk } = this.#options;
     mainDisk.commit();
-    return !mainDisk.rows.isCommitPostponed;
+    return !mainDisk.rows.commits.isPostponed;
   }
 
   /** Adds a replica durably. Returns false if the disk is full. */

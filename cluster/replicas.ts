@@ -348,7 +348,7 @@ export class Replicas {
 
   #tick(replica: HostedReplica): void {
     const { group, disk } = replica;
-    const fault = disk.rows.damage ?? disk.rows.failure;
+    const fault = disk.rows.file.damage ?? disk.rows.file.failure;
     // A client's read that finds a fault only fails itself. The replica stops here.
     if (fault !== null) throw fault;
     replica.tick();
@@ -480,7 +480,7 @@ export class Replicas {
   close(): void {
     for (const { disk } of this.#slots.values()) {
       try {
-        if (disk?.rows.damage === null) disk.close();
+        if (disk?.rows.file.damage === null) disk.close();
       } catch (error) {
         // The journal has the entries, and the next start finds the damage.
         if (!hasCode(error, "DATA_CORRUPT")) throw error;
@@ -611,7 +611,7 @@ export class Replicas {
    */
   isDamage(error: unknown): boolean {
     const slot = this.#slots.values().find(({ disk, damage }) =>
-      error === (damage ?? disk?.rows.damage)
+      error === (damage ?? disk?.rows.file.damage)
     );
     if (slot?.replica) this.dormancy.rouse(slot.replica);
     return slot !== undefined;

@@ -221,13 +221,13 @@ class Rebuild {
   /** Keeps the memtables and the open transaction small. */
   #limitMemory(): void {
     do {
-      if (this.#rows.isCommitOverdue) this.#commit();
+      if (this.#rows.commits.isOverdue) this.#commit();
     } while (this.#index.mergeIfBehind());
   }
 
   #commit(): void {
-    this.#rows.commit();
-    if (!this.#rows.isCommitPostponed) return;
+    this.#rows.commits.commit();
+    if (!this.#rows.commits.isPostponed) return;
     const text = "No space left next to the backup to rebuild a key index";
     throw new DkvError("DISK_FULL", text);
   }

@@ -284,7 +284,7 @@ export class DataDirectory implements ReplicaFiles {
   }
 
   verify(storage: ReplicaStorage, done: (error: unknown) => void): void {
-    if (storage.rows.bytes > VERIFY_AT_ONCE_BYTES) {
+    if (storage.rows.file.bytes > VERIFY_AT_ONCE_BYTES) {
       this.#verified = this.#verified.then(() =>
         this.workers.verify(storage.path)
       ).then(() => done(null), (error) => {

@@ -10,9 +10,9 @@
  */
 
 import { LIMITS } from "../../base/limits.ts";
-import type { SqliteRows } from "./sqlite.ts";
+import type { Commits } from "./commits.ts";
 
-type File = Pick<SqliteRows, "entryBytes" | "onTransactionEnd">;
+type File = Pick<Commits, "entryBytes" | "onTransactionEnd">;
 
 export class LargeEntries {
   /** The files with a large entry, each with the function that continues the entry. */

@@ -33,13 +33,8 @@ import type {
   SnapshotMeta,
   Term,
 } from "../../replicate/message.ts";
-import {
-  metaOf,
-  openBriefly,
-  type SqliteFile,
-  SqliteRows,
-  type SqliteRowsOptions,
-} from "./sqlite.ts";
+import type { SqliteFile, SqliteRowsOptions } from "./connection.ts";
+import { metaOf, openBriefly, SqliteRows } from "./sqlite.ts";
 import { EMPTY_STATE, type StoreState } from "../../store/rows.ts";
 import { corruptError, translateError, translateErrors } from "./errors.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
@@ -314,7 +309,7 @@ export class ReplicaStorage implements LogStorage {
 
   /** True if something was written since the last commit. */
   get dirty(): boolean {
-    return this.rows.dirty || this.#journal.dirty;
+    return this.rows.file.isDirty || this.#journal.dirty;
   }
 
   /**
@@ -352,14 +347,16 @@ export class ReplicaStorage implements LogStorage {
     if (this.#failure !== null) throw this.#failure;
     this.sync();
     if (this.isInEntry) return;
-    if (!this.rows.dirty && (inBackground || !this.#isSyncingRows)) return;
+    if (!this.rows.file.isDirty && (inBackground || !this.#isSyncingRows)) {
+      return;
+    }
     this.#markFrame();
     const beganMs = runningMs();
     if (inBackground && !this.#isSyncingRows) {
       this.#isSyncingRows = true;
-      this.rows.commit((error) => this.#onRowsSynced(error));
-      if (this.rows.isCommitPostponed) this.#isSyncingRows = false;
-    } else this.rows.commit();
+      this.rows.commits.commit((error) => this.#onRowsSynced(error));
+      if (this.rows.commits.isPostponed) this.#isSyncingRows = false;
+    } else this.rows.commits.commit();
     this.#options.commitTimes?.observe((runningMs() - beganMs) / 1000);
     this.#afterCommit();
   }
@@ -370,14 +367,14 @@ export class ReplicaStorage implements LogStorage {
    */
   commitSoon(): void {
     const { commitCalls = 1 } = this.#options;
-    if (this.rows.dirty && ++this.#commitCalls >= commitCalls) {
+    if (this.rows.file.isDirty && ++this.#commitCalls >= commitCalls) {
       this.#isCommitWanted = true;
     }
   }
 
   /** Makes a commit of the changed rows due now. */
   requestCommit(): void {
-    if (this.rows.dirty) this.#isCommitWanted = true;
+    if (this.rows.file.isDirty) this.#isCommitWanted = true;
   }
 
   /**
@@ -393,16 +390,16 @@ export class ReplicaStorage implements LogStorage {
   get isCommitOverdue(): boolean {
     if (this.isInEntry) return false;
     return this.#uncommittedBytes >= LATE_COMMITS * this.#commitBytes ||
-      this.rows.isCommitOverdue;
+      this.rows.commits.isOverdue;
   }
 
   /** True if the node should commit this replica when it has time. */
   get isCommitDue(): boolean {
     if (this.#failure !== null) return true;
     if (this.isInEntry) return false;
-    return this.rows.dirty &&
+    return this.rows.file.isDirty &&
       (this.#isCommitWanted || this.#uncommittedBytes >= this.#commitBytes ||
-        this.rows.isCommitOverdue);
+        this.rows.commits.isOverdue);
   }
 
   /** Commits and closes the SQLite file. */
@@ -420,7 +417,7 @@ export class ReplicaStorage implements LogStorage {
 
   /** True if a file cannot grow because the disk is full. Writes then use the reserve. */
   get full(): boolean {
-    return this.rows.full || this.#journal.full;
+    return this.rows.commits.full || this.#journal.full;
   }
 
   /**
@@ -428,7 +425,7 @@ export class ReplicaStorage implements LogStorage {
    * nearly used up, too.
    */
   get exhausted(): boolean {
-    return this.rows.exhausted || this.#journal.exhausted;
+    return this.rows.commits.exhausted || this.#journal.exhausted;
   }
 
   /**
@@ -441,8 +438,8 @@ export class ReplicaStorage implements LogStorage {
     if (this.isInEntry) return;
     // Save the mark only together with other changes. Saving it changes a page, so each call on a
     // full disk would use up more of the reserve.
-    if (this.rows.dirty) this.#markFrame();
-    this.rows.checkpoint();
+    if (this.rows.file.isDirty) this.#markFrame();
+    this.rows.commits.checkpoint();
     this.#afterCommit();
     this.#run(() => this.#journal.trim());
     this.#run(() => this.#journal.reserve());
@@ -497,7 +494,7 @@ export class ReplicaStorage implements LogStorage {
   }
 
   #afterCommit(): void {
-    if (this.rows.isCommitPostponed) return;
+    if (this.rows.commits.isPostponed) return;
     this.#uncommittedBytes = 0;
     this.#isCommitWanted = false;
     this.#commitCalls = 0;
@@ -559,8 +556,8 @@ export class ReplicaStorage implements LogStorage {
     const { frame } = this.#journal;
     this.#start = { ...EMPTY_START, frame, voidFrame: frame };
     this.rows.save("start", this.#start);
-    this.rows.commit();
-    if (!this.rows.isCommitPostponed) return;
+    this.rows.commits.commit();
+    if (!this.rows.commits.isPostponed) return;
     throw new DkvError("DISK_FULL", `No space left to create ${this.path}`);
   }
 

@@ -96,7 +96,7 @@ async function copy(
   const rows = new SqliteRows({ path: target });
   try {
     const meta = metaOf(rows, bootstrap);
-    rows.toSingleFile();
+    rows.commits.toSingleFile();
     return meta;
   } finally {
     rows.abandon();

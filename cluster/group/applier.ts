@@ -229,8 +229,9 @@ export class Applier {
   /** True while the paused entry waits for its turn, or the next entry for disk space. */
   get #mustWait(): boolean {
     const { core, disk: { rows }, largeEntries, outputs } = this.#options;
-    if (this.isPaused) return largeEntries.mustWait(rows);
-    return rows.isCommitPostponed && rows.changedBytes >= POSTPONED_BYTES_MAX ||
+    if (this.isPaused) return largeEntries.mustWait(rows.commits);
+    return rows.commits.isPostponed &&
+        rows.commits.changedBytes >= POSTPONED_BYTES_MAX ||
       core.role !== "leader" && outputs.mustFreeSpaceFirst();
   }
 
@@ -258,7 +259,7 @@ export class Applier {
       thriftySends.flush();
       if (job === "resume") this.#afterPause();
     }
-    if (this.isPaused) largeEntries.notePause(disk.rows, outputs.wake);
+    if (this.isPaused) largeEntries.notePause(disk.rows.commits, outputs.wake);
     if (this.isStoppedAtSplit || this.#mustWait) return false;
     return this.#committed.length > 0 && job === this.#job;
   }
@@ -269,7 +270,7 @@ export class Applier {
    */
   #afterPause(): void {
     const { disk, largeEntries } = this.#options;
-    if (disk.isCommitDue || largeEntries.has(disk.rows)) {
+    if (disk.isCommitDue || largeEntries.has(disk.rows.commits)) {
       disk.commit({ inBackground: true });
     }
     for (const run of this.#postponed.splice(0)) run();
@@ -286,7 +287,7 @@ export class Applier {
     }
     const { revision } = store.users;
     const { epoch } = store.catalogue;
-    if (this.#paused === null) disk.rows.beginEntry();
+    if (this.#paused === null) disk.rows.commits.beginEntry();
     const steps = this.#paused ?? store.applyInSteps(toAppliedEntry(entry));
     const { done, value: results } = steps.next();
     this.#paused = done ? null : steps;

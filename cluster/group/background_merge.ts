@@ -16,13 +16,13 @@ export function mergeInBackground(
 ): boolean {
   const { rows } = disk;
   // During a long entry, no commit could take the written pages out of the memory.
-  if (disk.isInEntry || rows.isCommitOverdue || rows.isCommitPostponed) {
+  if (disk.isInEntry || rows.commits.isOverdue || rows.commits.isPostponed) {
     return false;
   }
   // An idle replica makes no commit that would continue the checkpoints after a reader has left.
-  if (rows.hasWalBacklog) rows.shrinkWal();
-  const hasMerged = !rows.hasWalBacklog && merges.mergeAhead();
+  if (rows.commits.hasWalBacklog) rows.commits.shrinkWal();
+  const hasMerged = !rows.commits.hasWalBacklog && merges.mergeAhead();
   // Without this request, the merge would wait up to half a minute for the next regular commit.
-  if (hasMerged && rows.hasWalBacklog) disk.requestCommit();
+  if (hasMerged && rows.commits.hasWalBacklog) disk.requestCommit();
   return hasMerged;
 }

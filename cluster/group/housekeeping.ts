@@ -147,12 +147,13 @@ export class Housekeeping {
     let stepsLeft = rowRemoval.stepsInTick(store());
     jobs.run("removeRows", () => {
       const isDiskFull = outputs.writeRefusal() !== null;
-      if (isDiskFull && disk.rows.isWalPinned) return false;
+      if (isDiskFull && disk.rows.commits.isWalPinned) return false;
       if (isDiskFull && disk.isCommitOverdue) disk.makeSpace();
       // Too many changes of the rows are uncommitted. A later tick continues after the commit.
-      if (disk.rows.isCommitOverdue) return false;
+      if (disk.rows.commits.isOverdue) return false;
       if (
-        disk.isInEntry && disk.rows.entryBytes >= LIMITS.largeEntryBytes / 2
+        disk.isInEntry &&
+        disk.rows.commits.entryBytes >= LIMITS.largeEntryBytes / 2
       ) return false;
       const hasMore = rowRemoval.step(store(), { isDiskFull });
       disk.saveStoreState(store().state);

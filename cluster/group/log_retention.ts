@@ -63,7 +63,7 @@ export interface RetainedLog extends
     "beforeNewest" | "outdatedIndex" | "firstIndex" | "logBytes"
   > {
   readonly storeState: { readonly appliedIndex: Index };
-  readonly rows: { readonly bytes: number };
+  readonly rows: { readonly file: { readonly bytes: number } };
 }
 
 /** The last entry that no responding follower needs, unless that follower lags too far. */
@@ -124,7 +124,7 @@ export class LogRetention {
     const bytesMax = Math.min(LIMITS.catchUpBytesMax, spaceBytes);
     const usual = disk.beforeNewest({ entriesMax, bytesMax });
     const keepsMore = progress.values().some(({ match }) => match < usual) &&
-      disk.rows.bytes >= LARGE_REPLICA_BYTES;
+      disk.rows.file.bytes >= LARGE_REPLICA_BYTES;
     const forLagging = keepsMore
       ? disk.beforeNewest({ entriesMax: Infinity, bytesMax })
       : usual;
@@ -141,7 +141,7 @@ export class LogRetention {
     // again.
     const isCopied = this.#held.size > 0 || keptAfter < Infinity;
     const logBytesMax = isCopied && !isTight
-      ? Math.max(LIMITS.logBytesMax, disk.rows.bytes)
+      ? Math.max(LIMITS.logBytesMax, disk.rows.file.bytes)
       : LIMITS.logBytesMax;
     const tightBytes = isCopied ? TIGHT_LAG_BYTES_MAX : TIGHT_BYTES;
     // The groups of a node share one journal, which frees its space from the oldest end. So the old

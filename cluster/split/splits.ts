@@ -210,7 +210,7 @@ export class Splits {
       return new DkvError("DATA_CORRUPT", text);
     }
     // Besides the copy, both shards need space to delete the keys that they no longer own.
-    const neededBytes = 2 * disk.rows.bytes + LIMITS.diskHeadroomBytes;
+    const neededBytes = 2 * disk.rows.file.bytes + LIMITS.diskHeadroomBytes;
     if (disk.full || spareBytes < neededBytes) {
       const freeBytes = disk.full ? 0 : Math.max(0, spareBytes);
       return new DkvError(

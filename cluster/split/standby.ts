@@ -77,12 +77,12 @@ export class Standby {
     this.#options = options;
     this.#source = parent.group.store;
     this.#index = this.#source.appliedIndex;
-    const { bytes } = parent.disk.rows;
+    const { bytes } = parent.disk.rows.file;
     logger.info("copying the shard for its split", { child, bytes });
     // The worker copies the rows as of their last commit. That commit needn't be durable: after a
     // crash, the parent gets the same rows from its log.
     parent.disk.commit({ inBackground: true });
-    if (parent.disk.rows.isCommitPostponed) this.#giveUp(this.#noSpace());
+    if (parent.disk.rows.commits.isPostponed) this.#giveUp(this.#noSpace());
     else files.copy(parent.disk, (copy) => this.#onCopied(copy));
   }
 
@@ -131,7 +131,9 @@ export class Standby {
     const { largeEntries } = this.#options.files;
     this.#schedule(() => {
       if (steps.next().done) return false;
-      if (largeEntries.mustWait(this.#copy!.rows)) this.#waiting = steps;
+      if (largeEntries.mustWait(this.#copy!.rows.commits)) {
+        this.#waiting = steps;
+      }
       return this.#waiting === null;
     }, "apply");
   }
@@ -235,11 +237,11 @@ export class Standby {
   ): Steps<void> {
     const { rows } = this.#copy!;
     const { largeEntries } = this.#options.files;
-    rows.beginEntry();
+    rows.commits.beginEntry();
     const steps = store.applyInSteps(toAppliedEntry(entry));
     while (!steps.next().done) {
       store.takeEvents();
-      largeEntries.notePause(rows, this.#onTurn);
+      largeEntries.notePause(rows.commits, this.#onTurn);
       yield;
       store.stepBudget.beginStep(keysPerStep);
     }
@@ -248,14 +250,14 @@ export class Standby {
     rows.endEntry(store.state);
     this.#index = entry.index;
     this.#uncommittedBytes += entryBytes(entry);
-    if (largeEntries.has(rows) || rows.isCommitOverdue) {
+    if (largeEntries.has(rows.commits) || rows.commits.isOverdue) {
       this.#commit(this.#copy!);
     }
   }
 
   #commit({ rows }: ReplicaCopy): void {
-    rows.commit();
-    if (rows.isCommitPostponed) throw this.#noSpace();
+    rows.commits.commit();
+    if (rows.commits.isPostponed) throw this.#noSpace();
     this.#uncommittedBytes = 0;
   }
 

@@ -101,8 +101,8 @@ Deno.test("dormancy: without room to copy a dormant replica, no failure is toler
       figures.failuresTolerated,
       statusFacts.space.nodesWithoutCopyRoom,
     ]);
-  assertGreater(disk.rows.bytes, main.disk.rows.bytes);
-  machine.spareBytes = 64 * MIB + disk.rows.bytes - 1;
+  assertGreater(disk.rows.file.bytes, main.disk.rows.file.bytes);
+  machine.spareBytes = 64 * MIB + disk.rows.file.bytes - 1;
   runFor(1000);
   assertEquals(views(), hosts.map(() => [0, [machine.name]]));
   for (const { redundancy, health } of hosts) {

@@ -51,7 +51,7 @@ Deno.test("replica counts: read neither an unchanged nor a closed file", () => {
 Deno.test("replica counts: leave damage to the replica's tick, and hide no other error", () => {
   const replica = new FakeReplica();
   replica.keysAt(1);
-  replica.error = replica.rows.damage;
+  replica.error = replica.rows.file.damage;
   assertEquals([replica.keysAt(2), replica.isRoused], [1, true]);
   assertEquals(replica.counts.largestShardKey(), undefined);
   replica.error = new TypeError();

@@ -831,7 +831,9 @@ export class WatchClient {
       cancel: (error, compactRevision) => {
         if (session !== this.#session) return;
         // The node deletes the replica, or stops it.
-        if (error.code === "SHUTTING_DOWN" || replica.disk.rows.damage) return;
+        if (error.code === "SHUTTING_DOWN" || replica.disk.rows.file.damage) {
+          return;
+        }
         const isDeleted = replica.catalogue.group(group.id) === null;
         if (error.code === "DATABASE_NOT_FOUND" && isDeleted) return;
         const isAlone = error.code === "NO_LEADER" &&

@@ -10,7 +10,8 @@ import { DatabaseSync } from "node:sqlite";
 import { crc32 } from "node:zlib";
 import { countIndexPages } from "./checks/key_index.ts";
 import type { OpenOptions } from "../../cluster/disk/data_directory.ts";
-import { type SqliteFile, SqliteRows } from "../../cluster/disk/sqlite.ts";
+import type { SqliteFile } from "../../cluster/disk/connection.ts";
+import { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import { assert } from "../../base/errors.ts";
 import { ReplicaStorage } from "../../cluster/disk/replica_storage.ts";
 import { decodeFrame } from "../../cluster/disk/journal_frame.ts";
@@ -28,6 +29,7 @@ import type { SimFiles } from "./directory.ts";
 import type { Random } from "./random.ts";
 import { must } from "./violation.ts";
 import { FIRST_FRAME_AT, readSalt } from "../../cluster/disk/journal_salt.ts";
+import { committedImage } from "../harness/image.ts";
 
 /** The contents of a disk. Replaced as a whole by each change. */
 export interface DiskContents {
@@ -97,7 +99,7 @@ export class SimDisk extends ReplicaStorage {
 
   /** The committed file, as a worker or the next process reads it. */
   image(): Uint8Array {
-    const image = this.rows.image();
+    const image = committedImage(this.rows);
     return this.isRotten ? edited(image, rot) : image;
   }
 
@@ -155,7 +157,7 @@ export class SimDisk extends ReplicaStorage {
 
   override commit(): void {
     this.sync();
-    if (!this.rows.dirty || this.isInEntry) return;
+    if (!this.rows.file.isDirty || this.isInEntry) return;
     this.#files.write(() => {
       super.commit();
       this.written = {

@@ -852,7 +852,7 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/cluster/group/background_merge_test.ts",
     what: "merges fill the write-ahead log while a reader holds it",
     file: "cluster/group/background_merge.ts",
-    find: "!rows.hasWalBacklog && ",
+    find: "!rows.commits.hasWalBacklog && ",
     replace: "",
   },
   {

@@ -11,6 +11,7 @@ import { EMPTY_STATE, type Result, type StoreLimits } from "../../store.ts";
 import { Digest } from "../../store/digest.ts";
 import { Sessions } from "../../store/sessions.ts";
 import { outcome } from "./requests.ts";
+import { committedImage } from "../harness/image.ts";
 
 /** The sessions of one replica. The result of a write tells how many writes were applied. */
 class Replica implements Disposable {
@@ -27,7 +28,7 @@ class Replica implements Disposable {
   }
 
   restart(): void {
-    this.rows.commit();
+    this.rows.commits.commit();
     this.sessions = new Sessions(this);
   }
 
@@ -90,7 +91,7 @@ Deno.test("sessions: 1,000 new clients a second can write, and retry for a minut
   replica.sessions.isFull = true;
   const second = { ...sent.at(-1)!.writeId, sequence: 2 };
   assertEquals(replica.apply([second]).map(outcome), ["ok"], "On a full disk");
-  const { usedBytes, bytes } = replica.rows;
+  const { usedBytes, file: { bytes } } = replica.rows;
   assertLess(
     Math.abs(usedBytes - emptyBytes),
     bytes / 5,
@@ -133,7 +134,7 @@ Deno.test("sessions: replicas agree, whatever they have cached or committed", ()
       for (const entry of entries) {
         const [expected, ...others] = [restarting, running, small].map(
           (replica) => {
-            if (entry.commits) replica.rows.commit();
+            if (entry.commits) replica.rows.commits.commit();
             const results = replica.apply(entry.writeIds, entry);
             return {
               results,
@@ -157,8 +158,8 @@ Deno.test("sessions: a damaged id in the index doesn't make a retry pass for a n
   using replica = new Replica();
   const writeIds = replica.newClients(9);
   replica.apply(writeIds);
-  replica.rows.commit();
-  const intact = replica.rows.image();
+  replica.rows.commits.commit();
+  const intact = committedImage(replica.rows);
   for (const { client } of writeIds) {
     for (const byte of [0, 255]) {
       const image = intact.with(Buffer.from(intact).lastIndexOf(client), byte);

@@ -26,6 +26,7 @@ import {
 } from "../../store/requests.ts";
 import { savedKeys } from "./contents.ts";
 import { Replica } from "./replica.ts";
+import { committedImage } from "../../harness/image.ts";
 
 const HOUR_MS = 3_600_000;
 const NO_MANIFEST = "UPDATE state SET crc = crc + 1 WHERE name = 'index'";
@@ -57,7 +58,7 @@ function busyReplica({ hasTimeline }: { hasTimeline: boolean }): Replica {
   store.compactor.removeCompacted(300);
   assertGreater(store.state.physicalPosition, 1);
   rows.save("store", store.state);
-  rows.commit();
+  rows.commits.commit();
   return replica;
 }
 
@@ -69,7 +70,7 @@ function recordsIn({ pages }: SqliteRows) {
 
 /** Rebuilds the index once without each of its pages, and returns the reported losses. */
 function lossesOf({ rows }: Replica): Set<string | null> {
-  const [image, expected] = [rows.image(), recordsIn(rows)];
+  const [image, expected] = [committedImage(rows), recordsIn(rows)];
   using cleanup = new DisposableStack();
   const open = () =>
     cleanup.adopt(
@@ -137,8 +138,8 @@ Deno.test("index rebuild: derives the entries of ready and unfinished indexes, a
       .toArray();
   const rebuild = () => {
     replica.rows.save("store", replica.store.state);
-    replica.rows.commit();
-    const image = replica.rows.image();
+    replica.rows.commits.commit();
+    const image = committedImage(replica.rows);
     const rebuilt = new SqliteRows({ path: ":memory:", image });
     rebuilt.pages.clear();
     const { loss, lacksEntries } = rebuildKeyIndex(rebuilt, replica.rows.pages);
@@ -168,7 +169,7 @@ needs(
     using old = busyReplica({ hasTimeline: false });
     const directoryOf = ({ rows }: Replica, sql = "") => {
       const directory = Deno.makeTempDirSync({ dir: dir.path });
-      Deno.writeFileSync(`${directory}/default.db`, rows.image());
+      Deno.writeFileSync(`${directory}/default.db`, committedImage(rows));
       using db = new DatabaseSync(`${directory}/default.db`);
       db.exec(sql);
       return directory;

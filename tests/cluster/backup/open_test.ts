@@ -56,6 +56,7 @@ import {
 import { filesIn } from "../../versions/frozen.ts";
 import { keysIn, keysOf, savedKeys } from "./contents.ts";
 import { append, encoded, ENTRY_MS, KEYS, Replica } from "./replica.ts";
+import { committedImage } from "../../harness/image.ts";
 
 const expiring = (key: string, ttlMs: number) => ({ ...put(key), ttlMs });
 const key = fc.constantFrom(...KEYS);
@@ -330,7 +331,7 @@ Deno.test("backup/section: changes are void if the timeline has a gap or was pru
   const cursors = [true, false, true, true].map((hasTimeline) => {
     const { state } = replica.store;
     replica.apply([put("a")], { hasTimeline });
-    replica.rows.commit();
+    replica.rows.commits.commit();
     return state;
   });
   const sections = () =>
@@ -498,9 +499,9 @@ Deno.test("backup/section: a pin pauses a removal in progress, except on a full 
 Deno.test("backup/section: damage in the replica's file doesn't reach a backup", () => {
   using replica = new Replica();
   replica.apply([put("some key", "some value")]);
-  replica.rows.commit();
+  replica.rows.commits.commit();
   for (const text of ["some key", "some value"]) {
-    const image = replica.rows.image();
+    const image = committedImage(replica.rows);
     image[toBuffer(image).indexOf(text)]! ^= 1;
     const rows = new SqliteRows({ path: ":memory:", image });
     assertThrows(

@@ -243,16 +243,16 @@ needs(
     await idle(checkpointer);
     assertEquals(checkpointer.state, "failed");
     commit(rows);
-    assertEquals([checkpointer.state, rows.full], ["idle", true]);
+    assertEquals([checkpointer.state, rows.commits.full], ["idle", true]);
     // The next commit lets the file grow into the reserve, and frees the space of the log.
     commit(rows);
-    assertEquals([checkpointer.state, rows.full], ["idle", false]);
+    assertEquals([checkpointer.state, rows.commits.full], ["idle", false]);
     assertEquals(Deno.statSync(`${path}-wal`).size, 0);
     for (let commits = 0; commits < 100; commits++) commit(rows);
-    assertEquals(rows.exhausted, false);
+    assertEquals(rows.commits.exhausted, false);
     disks.dropBallast("a");
-    rows.checkpoint();
-    assertEquals(rows.full, false);
+    rows.commits.checkpoint();
+    assertEquals(rows.commits.full, false);
     commitUntilBegun(rows, checkpointer);
     await idle(checkpointer);
     assertEquals([checkpointer.state, problems], ["idle", []]);

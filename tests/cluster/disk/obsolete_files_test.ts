@@ -114,7 +114,7 @@ directoryTest(
     const incoming = new SqliteRows({ path: `${directory}/incoming.db` });
     incoming.save("hard", "new");
     // Without pages in the log, closing the file doesn't cut it to the size of its contents.
-    rows.checkpoint();
+    rows.commits.checkpoint();
     using file = new Watched(path, 2);
     using log = new Watched(`${path}-wal`, 2);
     rows.replaceWith(incoming);

@@ -12,6 +12,7 @@ import { TEST_LIMITS } from "../../store/fake_rows.ts";
 import { listPage } from "../../store/list_page.ts";
 import { ALL, applyEntry, delRange, LIST, put } from "../../store/requests.ts";
 import { StoredKeys } from "./stored_keys.ts";
+import { committedImage } from "../../harness/image.ts";
 
 const DAMAGES = [
   "UPDATE page SET data = CAST(data || x'00' AS BLOB)",
@@ -49,13 +50,13 @@ directoryTest(
         PAGES.map((page) => `${damage} WHERE ${page}`)
       )
     ) {
-      Deno.writeFileSync(path, keys.disk.rows.image());
+      Deno.writeFileSync(path, committedImage(keys.disk.rows));
       using db = new DatabaseSync(path);
       db.exec(sql);
       for (const use of uses) {
         const rows = new SqliteRows({ path });
         assertThrows(() => use(rows), DkvError, "key index", sql);
-        assertEquals(rows.damage?.code, "DATA_CORRUPT");
+        assertEquals(rows.file.damage?.code, "DATA_CORRUPT");
         rows.abandon();
       }
     }
@@ -71,7 +72,10 @@ Deno.test("page table: after a snapshot, no read gets a cached page of the old f
     listPage(store, ALL, LIST).entries.map(({ key }) => key.length);
   sizesIn(old.store);
   old.disk.rows.replaceWith(
-    new SqliteRows({ path: ":memory:", image: leader.disk.rows.image() }),
+    new SqliteRows({
+      path: ":memory:",
+      image: committedImage(leader.disk.rows),
+    }),
   );
   const store = Store.load(old.disk.rows, leader.store.state, TEST_LIMITS);
   assertEquals(sizesIn(store), sizesIn(leader.store));
@@ -100,7 +104,7 @@ Deno.test("page table: records take the space that docs/limits.md states", () =>
     applyEntry(store, [put(`user/${id()}`, value)], 1);
   }
   keys.disk.commit();
-  assertLess(rows.bytes / count, 1350);
+  assertLess(rows.file.bytes / count, 1350);
 });
 
 // The longer keys leave a quarter, and half, of SQLite's pages unused.

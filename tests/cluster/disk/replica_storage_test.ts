@@ -16,6 +16,7 @@ import { eventually } from "../../harness/cluster.ts";
 import { directoryTest } from "../../harness/needs.ts";
 import { versionAt } from "./sqlite_rows.ts";
 import { TestStorage } from "./storage.ts";
+import { committedImage } from "../../harness/image.ts";
 
 const BOOTSTRAP = simpleConfiguration(["a", "b", "c"]);
 
@@ -239,7 +240,7 @@ directoryTest(
   async (directory) => {
     const { disk, isReleased } = withDroppedEntries(`${directory}/group.db`);
     disk.commit({ inBackground: true });
-    assertEquals([disk.rows.dirty, isReleased()], [false, false]);
+    assertEquals([disk.rows.file.isDirty, isReleased()], [false, false]);
     // A later sync may succeed although the first one has lost pages.
     disk.commit();
     assertEquals(isReleased(), false);
@@ -417,8 +418,8 @@ Deno.test("ReplicaStorage: a flipped bit in the name or type of a value is repor
   rows.sessions.put({ place: 1, client: "client", data: Uint8Array.of(1) });
   rows.putSetting({ kind: "user", name: "ada", data: Uint8Array.of(1) });
   rows.putSetting({ kind: "group", name: "g1", data: Uint8Array.of(1) });
-  rows.commit();
-  const intact = rows.image();
+  rows.commits.commit();
+  const intact = committedImage(rows);
   rows.close();
   const read = (image: Uint8Array) => {
     const rows = new SqliteRows({ path: ":memory:", image });

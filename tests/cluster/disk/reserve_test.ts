@@ -63,22 +63,26 @@ smallDiskTest(
       new SqliteRows({ path: path + at, reserve, cacheBytes: 16_384 })
     );
     disks.addBallast("a", 0);
-    for (let round = 1; !files.some((one) => one.isCommitPostponed); round++) {
+    for (
+      let round = 1;
+      !files.some((one) => one.commits.isPostponed);
+      round++
+    ) {
       for (const rows of files) commitRow(rows, ROW_BYTES);
       assertEquals(files.map(countOf), [round, round]);
-      assert(files.every(({ full }) => full));
+      assert(files.every(({ commits }) => commits.full));
     }
-    const rows = files.find((one) => one.isCommitPostponed)!;
+    const rows = files.find((one) => one.commits.isPostponed)!;
     const count = countOf(rows);
     assert(count * ROW_BYTES > RESERVE_BYTES / 8, `${count} commits`);
     const waiting = rows.readVersion(count);
-    assert(!rows.exhausted, "deletes and elections still work");
+    assert(!rows.commits.exhausted, "deletes and elections still work");
     for (let lease = 0n; lease < 10_000n; lease++) rows.removeLease(lease);
-    assert(rows.exhausted, "until they take too much memory");
+    assert(rows.commits.exhausted, "until they take too much memory");
     disks.dropBallast("a");
     // The first round refills the reserve.
-    for (const one of [...files, ...files]) one.checkpoint();
-    assertEquals(files.map(({ full }) => full), [false, false]);
+    for (const one of [...files, ...files]) one.commits.checkpoint();
+    assertEquals(files.map(({ commits }) => commits.full), [false, false]);
     rows.rollback();
     assertEquals(rows.readVersion(count), waiting);
     rows.verify();
@@ -97,15 +101,15 @@ smallDiskTest(
     const release = reserve.release.bind(reserve);
     reserve.release = (bytes) => (attempts++, release(bytes));
     appendRows(rows, count);
-    rows.commit();
+    rows.commits.commit();
     disks.dropBallast("a");
     disks.addBallast("a", RESERVE_BYTES + MIB);
-    for (let round = 0; round < 5; round++) rows.checkpoint();
+    for (let round = 0; round < 5; round++) rows.commits.checkpoint();
     assertEquals(reserve.missingBytes, 0);
-    assert(rows.isCommitPostponed);
+    assert(rows.commits.isPostponed);
     assertEquals(attempts, 2, "one without the reserve, and one with it");
     disks.dropBallast("a");
-    for (let round = 0; round < 2; round++) rows.checkpoint();
+    for (let round = 0; round < 2; round++) rows.commits.checkpoint();
     rows.rollback();
     for (let position = 1; position <= count; position++) {
       assertEquals(rows.readVersion(position).value[0], position % 256);
@@ -143,7 +147,7 @@ smallDiskTest(
       disk.dropEntries(index);
       disk.commit();
     }
-    assert(disk.rows.isCommitPostponed);
+    assert(disk.rows.commits.isPostponed);
     disk.close();
     disks.dropBallast("a");
     segments.crash();
@@ -161,7 +165,7 @@ smallDiskTest(
     for (const _ of positions) commitRow(rows, ROW_BYTES);
     disks.addBallast("a", 0);
     removeAll(rows, positions.slice(0, -10));
-    for (let steps = 0; steps < 10; steps++) rows.checkpoint();
+    for (let steps = 0; steps < 10; steps++) rows.commits.checkpoint();
     assert(fileBytes(path) + fileBytes(`${path}-wal`) < 20 * ROW_BYTES);
     rows.verify();
     rows.close();
@@ -180,7 +184,7 @@ smallDiskTest(
     disks.addBallast("a", 0);
     commitRow(disk.rows, ROW_BYTES);
     for (let attempts = 0; attempts < 1000; attempts++) disk.makeSpace();
-    assertEquals([disk.full, disk.rows.isCommitPostponed], [true, false]);
+    assertEquals([disk.full, disk.rows.commits.isPostponed], [true, false]);
     disk.abandon();
   },
 );
@@ -191,14 +195,14 @@ smallDiskTest(
     const rows = new SqliteRows({ path, reserve });
     const positions = Array.from({ length: 100 }, (_, at) => at + 1);
     for (const _ of positions) commitRow(rows, ROW_BYTES);
-    rows.checkpoint();
+    rows.commits.checkpoint();
     disks.addBallast("a", 0);
     commitRow(rows, ROW_BYTES);
-    rows.checkpoint();
-    assert(rows.full);
+    rows.commits.checkpoint();
+    assert(rows.commits.full);
     removeAll(rows, positions);
-    for (let steps = 0; steps < 10; steps++) rows.checkpoint();
-    assertEquals(rows.full, false);
+    for (let steps = 0; steps < 10; steps++) rows.commits.checkpoint();
+    assertEquals(rows.commits.full, false);
     rows.close();
   },
 );
@@ -211,7 +215,7 @@ smallDiskTest(
     while (disk.rows.pages.bytes < 1.5 * RESERVE_BYTES) keys.add(500);
     while (!store.merges.isMerging) keys.add(1);
     disk.makeSpace();
-    const { bytes } = disk.rows;
+    const { bytes } = disk.rows.file;
     disks.addBallast("a", 0);
     // This reserve has no room for a delete of all keys, so each commit has only a few deletes.
     for (let byte = 1; byte <= 32; byte++) {
@@ -243,9 +247,9 @@ smallDiskTest(
     commitRow(rows, ROW_BYTES);
     for (let round = 0; round < 50; round++) {
       rows.save("hard", String(round % 10).repeat(RESERVE_BYTES / 40));
-      rows.commit();
+      rows.commits.commit();
     }
-    assertEquals(rows.isCommitPostponed, false);
+    assertEquals(rows.commits.isPostponed, false);
     assert(reserve.missingBytes < MIB, `${reserve.missingBytes} bytes used`);
     rows.close();
   },

@@ -33,7 +33,7 @@ export function commitRow(rows: SqliteRows, bytes: number): void {
   const value = crypto.getRandomValues(new Uint8Array(bytes));
   rows.appendVersion(versionAt(position, value));
   rows.save("store", position);
-  rows.commit();
+  rows.commits.commit();
 }
 
 /** Adds rows without a commit, as a log entry does that deletes `count` keys. */

@@ -6,7 +6,7 @@
 
 import { MIB } from "../../../base/limits.ts";
 import { ReplicaStorage } from "../../../cluster/disk/replica_storage.ts";
-import type { SqliteRowsOptions } from "../../../cluster/disk/sqlite.ts";
+import type { SqliteRowsOptions } from "../../../cluster/disk/connection.ts";
 import { simpleConfiguration } from "../../../replicate/members.ts";
 import { EMPTY_STATE, Store } from "../../../store.ts";
 import { IndexMemory } from "../../../store/lsm/memory.ts";

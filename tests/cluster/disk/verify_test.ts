@@ -58,12 +58,12 @@ directoryTest(
       rows.messages.putHead(headOf(number));
       rows.messages.putPart(number, "body", VALUE);
     }
-    rows.commit();
+    rows.commits.commit();
     let removed = 0;
     const walSizes: number[] = [];
     using db = interleaved(path, () => {
       rows.messages.remove(headOf(++removed));
-      rows.checkpoint();
+      rows.commits.checkpoint();
       walSizes.push(fileBytes(`${path}-wal`));
     });
     verifyLiveFile(db, path);
@@ -71,7 +71,7 @@ directoryTest(
     assertEquals(walSizes.at(-1), 0);
 
     rows.messages.putHead(headOf(101));
-    rows.commit();
+    rows.commits.commit();
     const { code } = assertThrows(() => verifyLiveFile(db, path), DkvError);
     assertEquals(code, "DATA_CORRUPT");
   },
@@ -112,7 +112,7 @@ directoryTest(
       for (let count = 0; count < 150; count++) {
         rows.appendVersion(versionAt(++position, VALUE));
       }
-      rows.commit();
+      rows.commits.commit();
       return true;
     };
     write();

@@ -217,12 +217,12 @@ directoryTest(
     using file = new TestFile(`${directory}/file.db`, checkpointer);
     appendRows(file.rows, LONG_ENTRY_ROWS);
     const { fileBytes } = file;
-    file.rows.commit();
+    file.rows.commits.commit();
     file.commit();
     assertEquals([checkpointer.begun, checkpointer.settled], [1, 0]);
     assertEquals(file.fileBytes, fileBytes);
     // The extra room was for that commit only.
-    file.rows.checkpoint();
+    file.rows.commits.checkpoint();
     const { settled } = checkpointer;
     let commits = 0;
     file.commitUntil("a commit waits", () => {
@@ -253,7 +253,7 @@ directoryTest(
     Deno.truncateSync(`${path}-wal`);
     assertThrows(() => rows.readVersion(1), DkvError);
     Deno.writeFileSync(`${path}-wal`, log);
-    const { code } = assertThrows(() => rows.commit(), DkvError);
+    const { code } = assertThrows(() => rows.commits.commit(), DkvError);
     rows.abandon();
     assertCommits(path, 10);
     assertEquals(code, "DISK_FAILED");
@@ -267,7 +267,7 @@ directoryTest(
     const checkpointer = new FakeCheckpointer("idle");
     using file = new TestFile(path, checkpointer);
     appendRows(file.rows, LONG_ENTRY_ROWS);
-    file.rows.commit();
+    file.rows.commits.commit();
     const { walBytes } = file;
     const worker = new DatabaseSync(path);
     // Each commit leaves more than a small remainder.
@@ -295,7 +295,7 @@ directoryTest(
       return checkpointer.settled;
     };
     let settled = begin();
-    rows.checkpoint();
+    rows.commits.checkpoint();
     assertEquals(checkpointer.settled, settled + 1);
 
     using other = new TestFile(

@@ -124,5 +124,5 @@ Deno.test("background merge: a defragmentation frees the index's space of delete
   await clock.finish();
   await done;
   assertLess(disk.rows.pages.bytes, 0.9 * bytes);
-  assertEquals(disk.rows.freeBytes, 0);
+  assertEquals(disk.rows.file.freeBytes, 0);
 });

@@ -1828,7 +1828,7 @@ Deno.test("group: a large entry waits until the one before it is committed or cl
     const rows = new SqliteRows({ path: ":memory:" });
     rows.appendVersion(versionAt(1, new Uint8Array(10_000)));
     rows.endBlocks();
-    largeEntries.notePause(rows, () => {});
+    largeEntries.notePause(rows.commits, () => {});
     return rows;
   });
   const world = new World({}, [], { largeEntries });
@@ -1840,7 +1840,7 @@ Deno.test("group: a large entry waits until the one before it is committed or cl
   }
   const call = world.propose(leader, delRange({ start: "k", end: "l" }));
   world.tick(25);
-  first!.commit();
+  first!.commits.commit();
   world.tick(25);
   assertEquals([call.outcome, world.leader.core.term], [null, term]);
   second!.abandon();

@@ -73,7 +73,7 @@ function keptEntries(
     firstIndex: 1,
     logBytes: entries * ENTRY_BYTES,
     storeState: { appliedIndex: entries },
-    rows: { bytes: replicaBytes },
+    rows: { file: { bytes: replicaBytes } },
     outdatedIndex: before,
     beforeNewest: ({ entriesMax, bytesMax }) =>
       Math.max(entries - entriesMax, before(bytesMax)),

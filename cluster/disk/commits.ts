@@ -1,0 +1,250 @@
+/**
+ * The commits and checkpoints of a replica's SQLite file. One transaction is always open; each
+ * commit ends it and begins the next one. On a full disk, a commit uses the reserve, and is then
+ * postponed.
+ *
+ * @module
+ */
+
+import { isFull } from "./errors.ts";
+import type { OnDurable } from "./journal.ts";
+import type { SqliteMessageRows } from "./message_rows.ts";
+import type { DiskReserve } from "./reserve.ts";
+import { PAGE_BYTES } from "./schema.ts";
+import type { ShrinkOutcome } from "./wal.ts";
+import type { Connection } from "./connection.ts";
+
+/**
+ * On a full disk, a commit is overdue at this size of the redo log. Removing rows changes up to
+ * four times as many bytes of pages, and these pages must fit into the reserve.
+ */
+const FULL_COMMIT_BYTES = 1024 * 1024;
+
+/**
+ * By how much one commit shrinks a file. SQLite may have to move as many used pages from the end of
+ * the file, and these pages need space in the write-ahead log.
+ */
+export const SHRINK_BYTES_MAX = 2 * 1024 * 1024;
+
+/** The changes that the tables keep in memory until a commit. */
+export interface Buffers {
+  readonly messages: Pick<SqliteMessageRows, "pendingBytes" | "committed">;
+  /** The size of the buffered values of keys. */
+  versionBytes(): number;
+  /** Writes all buffers to their tables. */
+  flush(): void;
+}
+
+export class Commits {
+  /** Is called once, when the open transaction has been committed or discarded. */
+  onTransactionEnd: (() => void) | null = null;
+  #isPostponed = false;
+  /** {@linkcode changedBytes} when the current log entry began. */
+  #bytesBeforeEntry = 0;
+  readonly #file: Connection;
+  readonly #buffers: Buffers;
+  readonly #reserve: DiskReserve | undefined;
+
+  constructor(
+    file: Connection,
+    { buffers, reserve }: {
+      buffers: Buffers;
+      reserve: DiskReserve | undefined;
+    },
+  ) {
+    this.#file = file;
+    this.#buffers = buffers;
+    this.#reserve = reserve;
+  }
+
+  /**
+   * True if the last commit failed because the disk and the reserve were full. The transaction is
+   * then still open, with all its changes.
+   */
+  get isPostponed(): boolean {
+    return this.#isPostponed;
+  }
+
+  /** True if the open transaction takes too much memory, or too much space for a full disk. */
+  get isOverdue(): boolean {
+    return this.#file.redo.isFull ||
+      this.changedBytes >= FULL_COMMIT_BYTES && this.full;
+  }
+
+  /** True if the disk is full. Commits then use the reserve. */
+  get full(): boolean {
+    const isReserveInUse = (this.#reserve?.missingBytes ?? 0) > 0;
+    return this.#file.wal.full || this.#isPostponed || isReserveInUse;
+  }
+
+  /**
+   * True if no more rows can be taken: the disk and the reserve have no space for a commit, and the
+   * open transaction has reached its limit in memory.
+   */
+  get exhausted(): boolean {
+    return this.#isPostponed && this.#file.redo.isFull;
+  }
+
+  /**
+   * About how many bytes of disk space the next commit and checkpoint need. New rows count twice,
+   * because they are written to the write-ahead log first, and then to the file.
+   */
+  get pendingBytes(): number {
+    return 2 * (this.changedBytes + this.#buffers.versionBytes()) +
+      this.#file.wal.restBytes;
+  }
+
+  /** About how many bytes of pages the open transaction changes. */
+  get changedBytes(): number {
+    return this.#file.redo.bytes + this.#buffers.messages.pendingBytes;
+  }
+
+  /** Call before each log entry. */
+  beginEntry(): void {
+    this.#bytesBeforeEntry = this.changedBytes;
+  }
+
+  /** The part of {@linkcode changedBytes} since {@linkcode beginEntry}. */
+  get entryBytes(): number {
+    return this.changedBytes - this.#bytesBeforeEntry;
+  }
+
+  /** Like `WriteAheadLog.hasBacklog`, but also true if the next commit fills the log. */
+  get hasWalBacklog(): boolean {
+    return this.#file.wal.hasBacklog ||
+      this.changedBytes >= this.#file.wal.roomBytes;
+  }
+
+  /** True while a reader holds up the checkpoints, so that each commit takes more disk space. */
+  get isWalPinned(): boolean {
+    return this.#file.wal.isPinned;
+  }
+
+  /**
+   * Commits everything written so far, and starts or makes a checkpoint if one is due. On a full
+   * disk, the commit may be postponed: see {@linkcode isPostponed}.
+   *
+   * Without `onDurable`, the method blocks until the commit is durable. With `onDurable`, it syncs
+   * in the background and calls `onDurable` at once or later, but never for a postponed commit.
+   */
+  commit(onDurable?: OnDurable): void {
+    this.#file.run(() => {
+      const largeBytes = this.#file.redo.isFull ? this.#file.redo.bytes : 0;
+      if (this.#end(onDurable)) {
+        if (this.full) this.#file.wal.truncateUsingReserve(this.#file.bytes);
+        else this.#file.wal.checkpointIfDue(largeBytes);
+        this.#file.sql.begin.run();
+      }
+      this.#reserve?.refill();
+    });
+  }
+
+  /**
+   * Commits, and copies SQLite's write-ahead log into the file if the disk has space for that. It
+   * then gives the space of the log, and some free pages of the file, back to the file system.
+   */
+  checkpoint(): void {
+    this.#file.run(() => {
+      // While a reader holds up the checkpoints, moving pages would only take more space.
+      const isBlocked = this.#isPostponed || this.#file.wal.isPinned;
+      if (!isBlocked && this.#file.freeBytes > 0) {
+        this.#file.sql.shrink.run(SHRINK_BYTES_MAX / PAGE_BYTES);
+      }
+      if (this.#end()) {
+        this.#file.wal.truncateUsingReserve(this.#file.bytes);
+        this.#file.sql.begin.run();
+      }
+      this.#reserve?.refill();
+    });
+  }
+
+  /**
+   * Removes up to `pagesMax` free pages. The file system gets their space after the next commit
+   * and its checkpoint.
+   */
+  shrink(pagesMax: number): void {
+    this.#file.write(() => this.#file.sql.shrink.run(pagesMax));
+  }
+
+  /** See `WriteAheadLog.shrink`. Uncommitted changes block it. */
+  shrinkWal(): ShrinkOutcome {
+    if (this.#file.isDirty) return "blocked";
+    return this.#file.run(() => {
+      if (!this.#tryWriting(() => this.#file.sql.commit.run())) {
+        return "blocked";
+      }
+      this.reset();
+      const outcome = this.#file.wal.shrink();
+      this.#file.sql.begin.run();
+      return outcome;
+    });
+  }
+
+  /** Commits and turns off write-ahead logging, so that this one file contains everything. */
+  toSingleFile(): void {
+    this.#file.run(() => {
+      this.#end();
+      this.#file.db.exec("PRAGMA journal_mode=DELETE");
+    });
+  }
+
+  /** Resets what is tracked for the open transaction, after that transaction has ended. */
+  reset(): void {
+    this.#file.redo.clear();
+    this.#buffers.messages.committed();
+    this.#isPostponed = this.#file.isDirty = false;
+    this.reportEnd();
+  }
+
+  /** Call when the file is closed, which ends its transaction. */
+  reportEnd(): void {
+    this.onTransactionEnd?.();
+    this.onTransactionEnd = null;
+  }
+
+  /**
+   * True while the disk has no room to retry a postponed commit. Each attempt would write the whole
+   * transaction, and block the node meanwhile. But only an attempt frees a write-ahead log that a
+   * reader has held up.
+   */
+  get #isHopeless(): boolean {
+    return this.#isPostponed && !this.#file.wal.isPinned &&
+      this.#reserve?.hasRoomFor(2 * this.#file.redo.bytes) === false;
+  }
+
+  /**
+   * Writes all buffers to their tables, and commits. Returns false if there is no disk space for
+   * the commit: the transaction then stays open.
+   */
+  #end(onDurable?: OnDurable): boolean {
+    if (this.#isHopeless) return false;
+    this.#buffers.flush();
+    while (!this.#tryWriting(() => this.#file.sql.commit.run())) {
+      if (this.#reserve?.release(this.changedBytes)) continue;
+      this.#isPostponed = true;
+      return false;
+    }
+    this.reset();
+    this.#file.wal.sync(onDurable);
+    return true;
+  }
+
+  /**
+   * Runs a statement that writes pages to the disk. If the disk is full, SQLite may roll back the
+   * whole transaction. This method then rebuilds the transaction from the redo log, as it was
+   * before the statement, and returns false.
+   */
+  #tryWriting(run: () => void): boolean {
+    try {
+      run();
+      return true;
+    } catch (error) {
+      if (!isFull(this.#file.path, error)) throw error;
+      if (this.#file.db.isTransaction) this.#file.sql.rollback.run();
+      this.#file.wal.truncate();
+      this.#file.sql.begin.run();
+      this.#file.redo.replay();
+      return false;
+    }
+  }
+}
