@@ -114,7 +114,7 @@ export class DefaultGroup {
 
   /** The names of the databases whose restore hasn't finished. */
   get restoring(): readonly string[] {
-    return this.#group.store.restoring;
+    return this.#group.store.restore.hiddenDatabases;
   }
 
   /** Whether this replica has the same data as the other replicas. */

@@ -279,7 +279,7 @@ export class HostedReplica {
       headBytes: this.headBytes,
       fileBytes: rows.file.bytes,
       pendingBytes: rows.commits.pendingBytes,
-      dueWallMs: group.store.dueWallMs,
+      dueWallMs: group.store.timers.dueWallMs,
       leaderNode: nodeOfMember(group.core.leader!),
       followerNodes: this.quiescentFollowerNodes,
     };
@@ -318,7 +318,7 @@ export class HostedReplica {
 
   /** The size of the data, as a quota of bytes counts it. */
   get quotaBytes(): number {
-    const { entryBytes, exemptBytes } = this.group.store;
+    const { entryBytes, exemptBytes } = this.group.store.usage;
     return Math.max(0, this.disk.rows.usedBytes - exemptBytes) + entryBytes;
   }
 
@@ -345,7 +345,7 @@ export class HostedReplica {
   /** The keys of the group; null unless this replica leads, and while a restore loads the keys. */
   get ledKeys(): LedKeys | null {
     const { store } = this.group;
-    if (!this.isLeader || store.isRestoring) return null;
+    if (!this.isLeader || store.restore.isLoading) return null;
     return {
       database: this.database,
       group: this.group.id,
@@ -357,7 +357,7 @@ export class HostedReplica {
 
   /** About how much memory the heads of messages take. */
   get headBytes(): number {
-    return this.group.store.headBytes;
+    return this.group.store.usage.headBytes;
   }
 
   /** True while the replica has a backlog of keys that its leader deletes in batches. */

@@ -16,15 +16,12 @@ import type { SqliteRows } from "./disk/sqlite.ts";
 export interface ReplicaCountsOptions {
   /** The size of the data, including the history. */
   readonly quotaBytes: () => number;
-  readonly store: () => Pick<
-    Store,
-    | "contents"
-    | "largestShardKey"
-    | "appliedIndex"
-    | "isPaused"
-    | "state"
-    | "historyBytes"
-  >;
+  readonly store: () => Pick<Store, "appliedIndex" | "state" | "isPaused"> & {
+    readonly usage: Pick<
+      Store["usage"],
+      "contents" | "historyBytes" | "largestShardKey"
+    >;
+  };
   readonly rows: Pick<SqliteRows, "searchTimeline"> & {
     readonly file: Pick<SqliteRows["file"], "damage" | "failure">;
   };
@@ -51,7 +48,7 @@ export class ReplicaCounts {
     const store = this.#options.store();
     const isEstimate = this.#contents.countedWidth === 0;
     if (store.appliedIndex !== this.#index || store.isPaused || isEstimate) {
-      this.#contents = this.#read(() => store.contents) ?? this.#contents;
+      this.#contents = this.#read(() => store.usage.contents) ?? this.#contents;
       this.#index = store.appliedIndex;
     }
     return this.#contents;
@@ -60,7 +57,7 @@ export class ReplicaCounts {
   /** The extent of the history. */
   get history(): GroupHistory {
     const { rows, store, quotaBytes } = this.#options;
-    const { state, historyBytes } = store();
+    const { state, usage: { historyBytes } } = store();
     if (state.appliedIndex !== this.#oldest.index) {
       const start = this.#read(() =>
         startOfHistory((isReached) => rows.searchTimeline(isReached), state)
@@ -79,7 +76,7 @@ export class ReplicaCounts {
   }
 
   largestShardKey(): LargestShardKey | undefined {
-    return this.#read(() => this.#options.store().largestShardKey());
+    return this.#read(() => this.#options.store().usage.largestShardKey());
   }
 
   /** Returns undefined if the file can't be read. The replica's next tick deals with the fault. */

@@ -101,12 +101,12 @@ export function summaryOf(
     stateHash: hash,
     hasSameData: group.stateCheck.verdict === "same",
     counts: {
-      ...store.metrics,
+      ...store.usage.metrics,
       ...contents,
       watchers: group.watchers.size,
     },
     indexes,
-    quotaKeys: store.quotaKeys,
+    quotaKeys: store.usage.quotaKeys,
     limits: limitsOf(group, indexes),
   };
 }
@@ -115,7 +115,7 @@ function limitsOf(
   { id, store, budgets }: Group,
   indexes: Contents["indexes"],
 ): LimitUsages {
-  const { leases, sessions } = store.metrics;
+  const { leases, sessions } = store.usage.metrics;
   const { ready = 0, building = 0, failed = 0 } = indexes ?? {};
   return {
     leasesMax: { used: leases, limit: LIMITS.leasesMax },

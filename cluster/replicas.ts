@@ -352,7 +352,7 @@ export class Replicas {
     // A client's read that finds a fault only fails itself. The replica stops here.
     if (fault !== null) throw fault;
     replica.tick();
-    group.store.advanceCensus();
+    group.store.usage.advanceCensus();
     this.#moves.tick(group);
   }
 
@@ -394,7 +394,7 @@ export class Replicas {
         largestShardKey: () => replica.counts.largestShardKey(),
         history: () => replica.counts.history,
         contents: replica.counts.contents,
-        quotaKeys: group.store.quotaKeys,
+        quotaKeys: group.store.usage.quotaKeys,
         configuration: group.configuration,
       }];
     }));

@@ -130,7 +130,7 @@ interface AdministeredReplica {
   readonly configuration: Configuration;
   readonly store: Pick<
     Store,
-    "state" | "users" | "catalogue" | "sessions" | "restoring"
+    "state" | "users" | "catalogue" | "sessions" | "restore"
   >;
   readonly ticks: number;
   readonly clock: { readonly wallMs: number };
@@ -494,7 +494,7 @@ export class AdminService {
     const privileges = this.#privilegesOf(options.caller);
     const mayKnow = (name: string) =>
       name === DEFAULT || privileges?.mayUse(name);
-    const restoring = this.#group.store.restoring.filter(mayKnow);
+    const restoring = this.#group.store.restore.hiddenDatabases.filter(mayKnow);
     const { groups, timeMs } = this.#options.state();
     const loads = new Map(groups.map((group) => [group.id, group]));
     const visible = catalogue.databases().filter((database) =>
@@ -707,7 +707,7 @@ export class AdminService {
    * its timeout. If another restore is unfinished, replacing that restore may free the space.
    */
   #checkRoomForRestore(): void {
-    if (this.#group.store.restoring.length > 0) return;
+    if (this.#group.store.restore.hiddenDatabases.length > 0) return;
     if (!this.#options.hasDiskHeadroom()) {
       throw refusalError("noDiskHeadroom");
     }

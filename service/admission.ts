@@ -58,10 +58,7 @@ export interface AdmissionOptions {
 /** What the admission needs from its replica. `Group` explains each member. */
 export interface AdmittingReplica {
   readonly id: string;
-  readonly store: Pick<
-    Store,
-    "users" | "sessions" | "refusalOf" | "restoredBy"
-  >;
+  readonly store: Pick<Store, "users" | "sessions" | "refusalOf" | "restore">;
   readonly isClosed: boolean;
   readonly divergence: DkvError | null;
 }
@@ -148,7 +145,7 @@ export class Admission implements ReadAdmission {
     const { catalogue, database } = this.#options;
     const { restoreId, isRestoring } = catalogue().database(database) ?? {};
     this.#isVisible = database === DEFAULT ||
-      !isRestoring && restoreId === this.#group.store.restoredBy;
+      !isRestoring && restoreId === this.#group.store.restore.completedId;
     return !this.#isVisible;
   }
 

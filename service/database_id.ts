@@ -22,9 +22,9 @@ export function idOfDatabase(
   return `${name}/${groups[0]?.slice(1)}`;
 }
 
-/** The id of `default`, from the state of its store. */
+/** The id of `default`, from the last restore of its store. */
 export function idOfDefault(
-  { restore }: { readonly restore?: StoreState["restore"] },
+  restore: StoreState["restore"],
 ): string {
   return `${DEFAULT}/${restore?.replacedIndex ?? 0}`;
 }

@@ -94,12 +94,7 @@ export interface ReplicaHandle {
 interface ServedReplica extends ParallelReader {
   readonly store: Pick<
     Store,
-    | "appliedIndex"
-    | "revision"
-    | "state"
-    | "restore"
-    | "eventHistory"
-    | "metrics"
+    "appliedIndex" | "revision" | "state" | "restore" | "eventHistory" | "usage"
   >;
   readonly configuration: Configuration;
   readonly watchers: Pick<Watchers, "add">;
@@ -234,7 +229,7 @@ export class KeyValueService {
 
   /** See `database_id.ts`. */
   get databaseId(): string {
-    return this.#databaseId ?? idOfDefault(this.#group.store);
+    return this.#databaseId ?? idOfDefault(this.#group.store.restore.state);
   }
 
   /** The id of the leader's node; empty if this node doesn't know of a leader. */
@@ -449,8 +444,11 @@ export class KeyValueService {
 
   /** How far this replica is with a restore. */
   get restoreProgress(): { lacksEntries: boolean; keys: number } {
-    const { restore, metrics } = this.#group.store;
-    return { lacksEntries: restore?.entryCursor !== null, keys: metrics.keys };
+    const { restore, usage: { metrics } } = this.#group.store;
+    return {
+      lacksEntries: restore.state?.entryCursor !== null,
+      keys: metrics.keys,
+    };
   }
 
   // ---------------------------------------------------------------- watches

@@ -8,7 +8,7 @@
 import type { Parts } from "../base/bytes.ts";
 import { varintBytes, Writer } from "../base/protobuf.ts";
 import type { Steps } from "../base/scheduler.ts";
-import type { LeaseInfo } from "../store.ts";
+import type { LeaseInfo } from "../store/timers.ts";
 import type { Key } from "../store/range.ts";
 import type { LeaseView } from "../store/reads/lease_view.ts";
 

@@ -46,10 +46,8 @@ export interface QuotaCheckOptions {
     "epoch" | "alarms" | "database"
   >;
   readonly store: () =>
-    & Pick<
-      Store,
-      "has" | "valueBytesOf" | "quotaKeys" | "indexGrowth"
-    >
+    & Pick<Store, "has" | "valueBytesOf">
+    & { readonly usage: Pick<Store["usage"], "quotaKeys" | "indexGrowth"> }
     & { readonly queues: Pick<Store["queues"], "settingsBytes"> };
   /** The size of the data on disk. */
   readonly bytes: () => number;
@@ -137,7 +135,8 @@ export class QuotaCheck {
     }
     const { keys } = this.#limits;
     return this.isOutOfBytes ||
-      keys > 0 && this.#options.store().quotaKeys + KEYS_PER_MESSAGE > keys;
+      keys > 0 &&
+        this.#options.store().usage.quotaKeys + KEYS_PER_MESSAGE > keys;
   }
 
   /** True if the data has reached a quota of bytes. */
@@ -160,7 +159,7 @@ export class QuotaCheck {
   /** The prediction whose result {@linkcode checkWrite} needs; null if it needs none. */
   predictionOf(footprint: Footprint): Prediction | null {
     if (!this.#limitsRoomFor(footprint)) return null;
-    return this.#options.store().indexGrowth(footprint);
+    return this.#options.store().usage.indexGrowth(footprint);
   }
 
   /** The keys that {@linkcode checkWrite} may ask about. */
@@ -265,7 +264,7 @@ export class QuotaCheck {
     const indexKeys = largestSum(footprint, indexKeysOf);
     const added = messageKeys + indexKeys +
       new Set(entries.filter(isNew).map(({ key }) => key)).size;
-    const keys = store.quotaKeys + this.#pendingKeys;
+    const keys = store.usage.quotaKeys + this.#pendingKeys;
     if (added === 0 || keys + added <= limit) return added;
     // The puts alone exceed the limit, but deletes in the same branch of the transaction may make
     // room for them. Count each deleted key once, and not if the transaction also puts it.

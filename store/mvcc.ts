@@ -54,7 +54,9 @@ export interface WatchEvent extends StoredEntry {
    * Events from the history have it only together with `previous`.
    */
   readonly previousPosition: number;
-  /** The entry before the change, if requested. Null in the events that `Store.apply` returns. */
+  /**
+   * The entry before the change, if requested. Null in the events that `Store.takeEvents` returns.
+   */
   readonly previous: StoredEntry | null;
 }
 

@@ -30,6 +30,11 @@ import type { StateKind } from "./state_kind.ts";
 import type { Trimming } from "./trimming.ts";
 import type { Users } from "./users.ts";
 import type { StoreLimits } from "./limits.ts";
+import type { VisibleKeys } from "./reads/visible_keys.ts";
+import type { KeyIndex } from "./key_index/key_index.ts";
+import type { Renewals } from "./renewals.ts";
+import type { EventHistory } from "./event_history.ts";
+import type { QueueReader } from "./queues/reader.ts";
 
 /** What the store provides to its parts. Each part declares the subset that it needs. */
 export interface StoreBase {
@@ -48,6 +53,12 @@ export interface StoreParts extends StoreBase {
   readonly mvcc: Mvcc;
   /** Changes keys. */
   readonly keys: Keys;
+  /** Reads keys without the changes of a paused command. */
+  readonly visible: VisibleKeys;
+  readonly index: KeyIndex;
+  readonly renewals: Renewals;
+  readonly eventHistory: EventHistory;
+  readonly queueReader: QueueReader;
   readonly budget: CommandBudget;
   readonly expired: ExpiredKeys;
   readonly expiry: Expiry;

@@ -66,7 +66,7 @@ export interface RestoreNeeds extends DerivationNeeds {
   readonly users: Pick<Users, "apply" | "restore" | "databaseDeleted">;
   readonly catalogue: Pick<
     Catalogue,
-    "database" | "databases" | "apply" | "createHidden" | "show"
+    "database" | "databases" | "apply" | "createHidden" | "show" | "restoring"
   >;
 }
 
@@ -117,12 +117,25 @@ export class Restore {
     this.#store = store;
   }
 
+  /** The last restore that loaded keys into this store; undefined if there was none. */
   get state(): RestoreState | undefined {
     return this.#store.state.restore;
   }
 
+  /** True while a restore loads keys. Clients can't use them, and leases don't expire. */
   get isLoading(): boolean {
     return this.state?.isLoading ?? false;
+  }
+
+  /** The id of the restore that has loaded all keys of this store; undefined if none has. */
+  get completedId(): string | undefined {
+    return this.isLoading ? undefined : this.state?.id;
+  }
+
+  /** The databases that an unfinished restore hides. Only the group `default` knows them. */
+  get hiddenDatabases(): string[] {
+    const others = this.#store.catalogue.restoring();
+    return [...this.isLoading ? [DEFAULT] : [], ...others];
   }
 
   /**

@@ -126,7 +126,7 @@ export interface Watch {
 export interface WatchedStore {
   readonly revision: number;
   readonly compactRevision: number;
-  readonly isRestoring: boolean;
+  readonly restore: { readonly isLoading: boolean };
   readonly timer: StepTimer;
   readonly state: Pick<StoreState, "removedDeletes" | "position">;
   readonly eventHistory: Pick<EventHistory, "searchCompacted" | "page">;
@@ -367,7 +367,7 @@ export class Watchers {
       if (!areNeeded || sumSlots(this.#held) > heldMax) this.#discardHeld();
     }
     if (events.length > 0 && this.#live.size > 0) this.#publish(events);
-    if (this.#store.isRestoring) {
+    if (this.#store.restore.isLoading) {
       // A restore loads keys without events, so watchers would miss them. The watches end as if
       // their history were compacted, which makes clients read the keys again.
       for (const watcher of this.#all()) {

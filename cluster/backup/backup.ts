@@ -13,7 +13,7 @@ import {
 } from "../../store/catalogue.ts";
 import type { Contents } from "../../store/key_index/key_census.ts";
 import type { SettingRow, VersionRow } from "../../store/rows.ts";
-import type { LeaseInfo } from "../../store.ts";
+import type { LeaseInfo } from "../../store/timers.ts";
 import type { Block } from "../disk/version_block.ts";
 import type { MessageRow, UserRow } from "../../proto/generated/entry.ts";
 

@@ -25,7 +25,7 @@ import {
 } from "../../proto/generated/entry.ts";
 import * as etcd from "../../proto/generated/etcd_snapshot.ts";
 import { type Backup, type BackupVersion, importedBackup } from "./backup.ts";
-import type { LeaseInfo } from "../../store.ts";
+import type { LeaseInfo } from "../../store/timers.ts";
 import { readBucket } from "./bbolt.ts";
 import { damagedBackup, paddingBytes } from "./frame.ts";
 

@@ -170,7 +170,7 @@ class Salvage {
     name: GroupName,
     settings: Settings | null,
   ): Generator<Frame> {
-    if (newest === null || newest.store.isRestoring) {
+    if (newest === null || newest.store.restore.isLoading) {
       const reason = newest === null ? NO_COPY : "its restore had not finished";
       return yield* this.#lost({ ...name, reason }, settings);
     }
@@ -206,7 +206,7 @@ class Salvage {
       (state) => hasSplitOff(state, heir),
     );
     // A copy that stopped in the middle of a restore has an unknown part of the keys.
-    if (store.isRestoring) return false;
+    if (store.restore.isLoading) return false;
     const origin = `${ancestor.name} in ${copy.node.path}`;
     if (!isComplete) {
       const reason = `${NO_COPY}, and ${origin} has only a part of its keys`;
@@ -392,9 +392,9 @@ function framesOf(
 
 /** The data of a store for the section of another shard, which hasn't made that store's splits. */
 function withoutSplits(store: Store): SectionSource["store"] {
-  const { metrics, contents, isPaused, leases, renewals } = store;
+  const { usage, isPaused, leases, renewals } = store;
   const { shard: _, ...state } = store.state;
-  return { state, metrics, contents, isPaused, leases, renewals };
+  return { state, usage, isPaused, leases, renewals };
 }
 
 /** The catalogue's row for a database with one group. */

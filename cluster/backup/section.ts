@@ -43,8 +43,10 @@ export interface SectionSource extends SavedGroup {
   /** The state in memory. It keeps changing between the steps of a section. */
   readonly store: {
     readonly state: StoreState;
-    readonly metrics: { readonly keys: number };
-    readonly contents: Contents;
+    readonly usage: {
+      readonly metrics: { readonly keys: number };
+      readonly contents: Contents;
+    };
     /** True between two steps of a long log entry. */
     readonly isPaused: boolean;
     readonly leases: Pick<Leases, "rows">;
@@ -185,8 +187,8 @@ function begin(
     era,
     shiftMs,
   };
-  const { keys } = store.metrics;
-  const { contents } = store;
+  const { keys } = store.usage.metrics;
+  const { contents } = store.usage;
   return describe("section", {
     group,
     name,

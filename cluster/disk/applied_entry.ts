@@ -9,7 +9,7 @@ import type { Entry } from "../../replicate/message.ts";
 import type { AppliedEntry } from "../../store.ts";
 import { decodeCommandBatch } from "../../store/command.ts";
 
-/** Decodes an entry for {@linkcode Store.apply}. */
+/** Decodes an entry for `Store.applyInSteps`. */
 export function toAppliedEntry(entry: Entry): AppliedEntry {
   const { index, term } = entry;
   if (entry.type === "configuration") {

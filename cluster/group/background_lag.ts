@@ -20,14 +20,13 @@ export interface BackgroundLagOptions {
     Store,
     | "leases"
     | "ranges"
-    | "isRestoring"
-    | "dueWallMs"
-    | "unplannedSchedules"
+    | "restore"
+    | "timers"
     | "sessions"
     | "indexWork"
     | "ownership"
     | "queues"
-    | "isCounted"
+    | "usage"
   >;
   readonly disk: Pick<ReplicaStorage, "rows">;
   readonly clock: Pick<GroupClock, "wallMs">;
@@ -69,13 +68,13 @@ export class BackgroundLag {
   get byWork(): Record<string, number> {
     const { clock: { wallMs }, logClock: { timeMs } } = this.#options;
     const store = this.#options.store();
-    const [unplanned] = store.unplannedSchedules();
+    const [unplanned] = store.timers.unplannedSchedules();
     const lagOf = (nowMs: number, dueMs = Infinity) =>
-      store.isRestoring ? 0 : Math.max(0, nowMs - dueMs);
+      store.restore.isLoading ? 0 : Math.max(0, nowMs - dueMs);
     const lagsMs: Record<string, number> = {
       leases: lagOf(timeMs, store.leases.next?.deadlineMs),
       expiry: lagOf(wallMs, store.ranges.firstDeadlineMs),
-      timers: lagOf(wallMs, store.dueWallMs),
+      timers: lagOf(wallMs, store.timers.dueWallMs),
       schedule_planning: lagOf(wallMs, unplanned?.afterMs),
       sessions: store.sessions.expiryLagMs,
     };
@@ -88,7 +87,7 @@ export class BackgroundLag {
 
   get #unfinished(): Record<string, boolean> {
     const { store, disk, rowRemoval, isReviewingSchedules } = this.#options;
-    const { indexWork, ownership: { shard }, queues, isCounted } = store();
+    const { indexWork, ownership: { shard }, queues, usage } = store();
     return {
       lease_keys: store().leases.ending !== undefined,
       schedule_review: isReviewingSchedules(),
@@ -96,7 +95,7 @@ export class BackgroundLag {
       index_build: indexWork.hasBuilds,
       index_drop: indexWork.hasDiscarded,
       trimming: shard !== null && shard.trimCursor !== null,
-      census: !isCounted,
+      census: !usage.isCounted,
       compaction: rowRemoval.isRunning,
       backup_logs: disk.rows.areBackupLogsTooLong,
     };

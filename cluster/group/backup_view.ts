@@ -45,7 +45,7 @@ export class BackupView {
     if (this.#replica.isClosed || this.#replica.store !== this.store) {
       throw replicaGone();
     }
-    if (!this.store.isRestoring) return;
+    if (!this.store.restore.isLoading) return;
     throw new DkvError("DATABASE_RESTORING", `${name} is being restored`);
   }
 

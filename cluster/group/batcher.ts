@@ -35,10 +35,7 @@ export interface BatcherOptions {
     ReplicaStatus,
     "term" | "canPropose" | "applied" | "commit" | "lastIndex"
   >;
-  readonly store: () => Pick<
-    Store,
-    "clusterVersion" | "isRestoring" | "sessions"
-  >;
+  readonly store: () => Pick<Store, "clusterVersion" | "restore" | "sessions">;
   readonly clock: Pick<
     GroupClock,
     "ticks" | "majorityWallMs" | "entryTimes" | "wrote"
@@ -247,7 +244,7 @@ export class Batcher {
   /** Why the steps of a restore that need headroom are refused; null if they aren't. */
   get #restoreRefusal(): RefusalCode | null {
     const { store, leadership } = this.#options;
-    return store().isRestoring ? leadership.headroomRefusal : null;
+    return store().restore.isLoading ? leadership.headroomRefusal : null;
   }
 
   /** True if the disks lack the kind of space that a write needs. */

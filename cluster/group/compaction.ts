@@ -16,7 +16,7 @@
 import type { Point } from "../disk/timeline_block.ts";
 import type { Boundary } from "../disk/timeline_table.ts";
 import { LIMITS } from "../../base/limits.ts";
-import type { StoreMetrics } from "../../store.ts";
+import type { StoreMetrics } from "../../store/usage.ts";
 import { steadyMs } from "../../store/eras.ts";
 import {
   EMPTY_STATE,
@@ -164,7 +164,7 @@ function withoutTrimming(first: number, shard: ShardState | undefined): number {
 /** The part of the store that {@linkcode RowRemoval} needs. */
 export interface CompactableStore {
   readonly state: StoreState;
-  readonly metrics: StoreMetrics;
+  readonly usage: { readonly metrics: StoreMetrics };
   readonly compactor: {
     removeCompacted(rowsMax: number, pinnedRevision?: number): boolean;
   };
@@ -263,7 +263,7 @@ export class RowRemoval {
   }
 
   /** True if a removal is in progress, or should begin. */
-  isDue({ state, metrics }: CompactableStore): boolean {
+  isDue({ state, usage: { metrics } }: CompactableStore): boolean {
     const rows = compactedRows(state);
     const hasBegun = state.physicalPosition > 0;
     const waitMs = Math.min(WAITING_TIME.perRowMs * rows, this.#waitMsMax);
@@ -285,7 +285,7 @@ export class RowRemoval {
    * How many steps a removal should take in this tick to outpace the writes. Infinity if a client
    * waits, or if enough rows for the next removal have piled up already.
    */
-  stepsInTick({ state, metrics }: CompactableStore): number {
+  stepsInTick({ state, usage: { metrics } }: CompactableStore): number {
     const hasBegun = state.physicalPosition > 0;
     const newRows = hasBegun ? Math.max(0, state.position - this.#position) : 0;
     this.#position = state.position;

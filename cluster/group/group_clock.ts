@@ -34,17 +34,7 @@ export interface GroupClockOptions {
   readonly member: MemberId;
   readonly settings: Pick<Settings, "tickMs">;
   readonly core: Pick<ReplicaStatus, "term" | "configuration">;
-  readonly store: () => Pick<
-    Store,
-    | "timeMs"
-    | "wallTimeMs"
-    | "dueLogMs"
-    | "dueWallMs"
-    | "nextLeaseDeadlineMs"
-    | "hasExpired"
-    | "leaseInfo"
-    | "leaseOfKey"
-  >;
+  readonly store: () => Pick<Store, "timeMs" | "wallTimeMs" | "timers">;
   readonly logClock: Pick<LogClock, "timeMs" | "nextEntryMs" | "wrote">;
   readonly outputs: Pick<
     GroupOutputs,
@@ -118,7 +108,7 @@ export class GroupClock {
   /** How many ticks after the last tick a lease, a key or a timer of a queue ends. */
   get ticksUntilExpiry(): number {
     const { logClock, outputs, settings, store } = this.#options;
-    const { dueLogMs, dueWallMs } = store();
+    const { dueLogMs, dueWallMs } = store().timers;
     const untilWallMs = dueWallMs === Infinity
       ? Infinity
       : dueWallMs - this.wallMs + outputs.sinceTickMs();
@@ -165,10 +155,10 @@ export class GroupClock {
    */
   hasExpired(keys?: readonly (Key | KeyRange)[]): boolean {
     const store = this.#options.store();
-    if (store.dueWallMs === Infinity) return false;
+    if (store.timers.dueWallMs === Infinity) return false;
     const { wallMs } = this;
-    return store.dueWallMs <= wallMs &&
-      (keys === undefined || store.hasExpired(keys, wallMs));
+    return store.timers.dueWallMs <= wallMs &&
+      (keys === undefined || store.timers.hasExpired(keys, wallMs));
   }
 
   /**
@@ -177,12 +167,13 @@ export class GroupClock {
    */
   hasExpiredLease(keys?: readonly (Key | KeyRange)[]): boolean {
     const store = this.#options.store();
-    const deadlineMs = store.nextLeaseDeadlineMs;
+    const deadlineMs = store.timers.nextLeaseDeadlineMs;
     if (deadlineMs === null) return false;
     const timeMs = this.#options.logClock.nextEntryMs;
     const isOver = (key: Key | KeyRange) =>
       typeof key !== "string" ||
-      store.leaseInfo(store.leaseOfKey(key) ?? 0n, timeMs)?.remainingMs === 0;
+      store.timers.leaseInfo(store.timers.leaseOfKey(key) ?? 0n, timeMs)
+          ?.remainingMs === 0;
     return deadlineMs <= timeMs && (keys?.some(isOver) ?? true);
   }
 

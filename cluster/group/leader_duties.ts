@@ -38,11 +38,7 @@ export interface LeaderDutiesOptions {
   >;
   readonly store: () => Pick<
     Store,
-    | "state"
-    | "revision"
-    | "compactRevision"
-    | "isRestoring"
-    | "dueLogMs"
+    "state" | "revision" | "compactRevision" | "restore" | "timers"
   >;
   readonly timeline: Timeline;
   readonly holds: Pick<
@@ -136,7 +132,7 @@ export class LeaderDuties {
   compactHistory(): void {
     const { logClock: { timeMs }, propose } = this.#options;
     const store = this.#options.store();
-    if (store.isRestoring) return;
+    if (store.restore.isLoading) return;
     const { revision, compactRevision, shard } = store.state;
     const next = this.#compaction.next({
       timeMs,
@@ -170,7 +166,7 @@ export class LeaderDuties {
   get #isLogTimeDue(): boolean {
     const { logClock, settings: { historyMs } } = this.#options;
     const store = this.#options.store();
-    return logClock.isEntryDue(store.dueLogMs) ||
+    return logClock.isEntryDue(store.timers.dueLogMs) ||
       logClock.isEntryDueForHistory(historyMs) && hasHistory(store);
   }
 

@@ -78,7 +78,7 @@ export interface LeadershipOptions {
   readonly clock: Pick<GroupClock, "givenTicks">;
   readonly stateCheck: Pick<StateCheck, "isDiverged" | "isOutvoted">;
   readonly store: () => {
-    readonly isRestoring: boolean;
+    readonly restore: { readonly isLoading: boolean };
     readonly indexWork: { readonly isUnfinished: boolean };
   };
   readonly outputs: Pick<
@@ -219,8 +219,8 @@ export class Leadership {
    * always.
    */
   get #hasBulkWork(): boolean {
-    const { isRestoring, indexWork } = this.#options.store();
-    return isRestoring || indexWork.isUnfinished;
+    const { restore, indexWork } = this.#options.store();
+    return restore.isLoading || indexWork.isUnfinished;
   }
 
   /**

@@ -46,12 +46,7 @@ const IMMINENT_MS = 60_000;
 export interface SchedulePlannerOptions extends StepSeriesOptions {
   readonly store: () => Pick<
     Store,
-    | "state"
-    | "revision"
-    | "isRestoring"
-    | "unplannedSchedules"
-    | "cronTimers"
-    | "schedules"
+    "state" | "revision" | "restore" | "timers" | "schedules"
   >;
   readonly clock: Pick<GroupClock, "majorityWallMs">;
   readonly outputs: Pick<GroupOutputs, "log" | "timeZones">;
@@ -121,7 +116,7 @@ export class SchedulePlanner {
    * quiescent group must wake up.
    */
   get isReviewing(): boolean {
-    return !this.#options.store().isRestoring &&
+    return !this.#options.store().restore.isLoading &&
       (this.#isReviewDue || this.#review?.rest !== null ||
         this.#mayHaveOverdue);
   }
@@ -137,7 +132,9 @@ export class SchedulePlanner {
    */
   tick(): void {
     const { core, store, propose } = this.#options;
-    if (this.#isInFlight || !core.canPropose || store().isRestoring) return;
+    if (this.#isInFlight || !core.canPropose || store().restore.isLoading) {
+      return;
+    }
     if (this.#isReviewDue) this.#beginReview();
     const occurrences = [
       ...this.#planOldest(),
@@ -159,14 +156,17 @@ export class SchedulePlanner {
   #planOldest(): PlannedOccurrence[] {
     const plans: PlannedOccurrence[] = [];
     const byTiming = new Map<string, PlannedOccurrence>();
-    visitStep(this.#options.store().unplannedSchedules(), (unplanned) => {
-      const { timer, revision, cron, timeZone, afterMs, localMs } = unplanned;
-      const timing = JSON.stringify([cron, timeZone, afterMs, localMs]);
-      const isNew = !byTiming.has(timing);
-      if (isNew) byTiming.set(timing, this.#plan(unplanned));
-      plans.push({ ...byTiming.get(timing)!, timer, revision });
-      return isNew;
-    });
+    visitStep(
+      this.#options.store().timers.unplannedSchedules(),
+      (unplanned) => {
+        const { timer, revision, cron, timeZone, afterMs, localMs } = unplanned;
+        const timing = JSON.stringify([cron, timeZone, afterMs, localMs]);
+        const isNew = !byTiming.has(timing);
+        if (isNew) byTiming.set(timing, this.#plan(unplanned));
+        plans.push({ ...byTiming.get(timing)!, timer, revision });
+        return isNew;
+      },
+    );
     return plans;
   }
 
@@ -189,7 +189,7 @@ export class SchedulePlanner {
     if (!this.#mayHaveOverdue || this.#options.isFull()) return [];
     if (this.#search === null) {
       const store = this.#options.store();
-      this.#search = store.cronTimers();
+      this.#search = store.timers.cronTimers();
       this.#searchRevision = store.revision;
       this.#hasSeenOverdue = false;
     }
@@ -213,7 +213,7 @@ export class SchedulePlanner {
       version: this.#options.outputs.timeZones().version,
       restoreId: store.state.restore?.id,
       revision: store.revision,
-      rest: store.cronTimers(),
+      rest: store.timers.cronTimers(),
       mustRepeat: false,
     };
   }
@@ -231,7 +231,7 @@ export class SchedulePlanner {
     if (plans.length > 0) review.mustRepeat = true;
     if (hasEnded) {
       const store = this.#options.store();
-      review.rest = review.mustRepeat ? store.cronTimers() : null;
+      review.rest = review.mustRepeat ? store.timers.cronTimers() : null;
       review.mustRepeat = false;
     }
     return plans;

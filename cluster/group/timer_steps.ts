@@ -13,7 +13,7 @@ import { StepSeries, type StepSeriesOptions } from "./step_series.ts";
 export interface TimerStepsOptions extends StepSeriesOptions {
   readonly store: () => Pick<
     Store,
-    "dueWallMs" | "wallTimeMs" | "isPaused" | "expiry"
+    "timers" | "wallTimeMs" | "isPaused" | "expiry"
   >;
   readonly leadership: Pick<Leadership, "lacksDeleteRoom">;
 }
@@ -22,8 +22,8 @@ export interface TimerStepsOptions extends StepSeriesOptions {
 export function timerSteps(options: TimerStepsOptions): StepSeries {
   const { store, leadership } = options;
   const isTimerDue = () => {
-    const { dueWallMs, wallTimeMs, isPaused } = store();
-    return dueWallMs <= wallTimeMs && !isPaused;
+    const { timers, wallTimeMs, isPaused } = store();
+    return timers.dueWallMs <= wallTimeMs && !isPaused;
   };
   // Each entry runs timers before its commands, so `expire` serves both.
   const nextStep = () =>

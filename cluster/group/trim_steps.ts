@@ -22,7 +22,7 @@ const PAUSE_FACTOR = 4;
 const PAUSE_MS_MAX = 1000;
 
 export interface TrimStepsOptions extends StepSeriesOptions {
-  readonly store: () => Pick<Store, "ownership" | "isRestoring">;
+  readonly store: () => Pick<Store, "ownership" | "restore">;
   readonly outputs: Pick<GroupOutputs, "isSplitFinished">;
   readonly leadership: Pick<Leadership, "lacksDeleteRoom">;
   readonly settings: Pick<Settings, "tickMs">;
@@ -32,8 +32,10 @@ export interface TrimStepsOptions extends StepSeriesOptions {
 /** The steps of trimming during one term of leadership. */
 export function trimSteps(options: TrimStepsOptions): StepSeries {
   return new StepSeries(options, () => {
-    const { ownership: { shard }, isRestoring } = options.store();
-    if (shard === null || shard.trimCursor === null || isRestoring) return null;
+    const { ownership: { shard }, restore } = options.store();
+    if (shard === null || shard.trimCursor === null || restore.isLoading) {
+      return null;
+    }
     if (options.leadership.lacksDeleteRoom) return null;
     // Until a majority has the new shard, the parent may have the only copies of its data.
     const { handover, shardsMin } = shard;

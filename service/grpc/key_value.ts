@@ -42,7 +42,7 @@ import {
 import { serveWatch, serveWatchKeys } from "./watch.ts";
 import { browse, findLocks, rangeBelow } from "../../store/reads/browse.ts";
 import { keyAccess } from "../../cluster/group/read_gate.ts";
-import type { LeaseInfo } from "../../store.ts";
+import type { LeaseInfo } from "../../store/timers.ts";
 import { checkKey, checkLease } from "../../store/validate.ts";
 
 export const METHODS = {

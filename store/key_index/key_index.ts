@@ -16,7 +16,6 @@ import type { Mutable } from "../../base/protobuf.ts";
 import { allSteps, type Steps } from "../../base/scheduler.ts";
 import type { StepTimer } from "../../base/step_timer.ts";
 import {
-  BOOKKEEPING,
   bookkeepingKey,
   isBookkeeping,
   QUEUE_KEYS,
@@ -491,35 +490,6 @@ export class KeyIndex {
     else if (this.#failedChecks > failedBefore) return;
     if (fault !== this.#fault) this.#file.changed();
     this.#fault = fault;
-  }
-
-  /** Throws if the parts of the index disagree. For tests: it reads every key. */
-  assertInvariants(): void {
-    const ranges = ["", BOOKKEEPING].map((start) => ({ start, end: null }));
-    const records = ranges.flatMap((range) => this.existing(range).toArray());
-    const assertSame = (what: string, kept: unknown, found: unknown) =>
-      assert(
-        String(kept) === String(found),
-        () => `${what}: ${kept} kept, ${found} found`,
-      );
-    const keysWith = (test: (lease: bigint) => boolean) =>
-      records.filter(({ lease }) => test(lease)).map(({ key }) => key);
-    const { keys, dataKeys } = this.#totals;
-    assertSame("keys", keys, records.length);
-    assertSame(
-      "counts",
-      [dataKeys, keys - dataKeys],
-      ranges.map((range) => this.count(range)),
-    );
-    const expiring = [this.#deadlines, this.#timers].flatMap((order) =>
-      order.due({ untilMs: Infinity }).toArray()
-    );
-    assertSame("deadlines", expiring.sort(), keysWith(isDeadline));
-    const leased = this.#leased.all().map(({ key }) => key).toArray();
-    assertSame("leased keys", leased.sort(), keysWith(isLease));
-    for (const sum of Object.values(this.#sums)) {
-      assertSame("fault", null, allSteps(sum.check()));
-    }
   }
 
   // ---------------------------------------------------------------- private

@@ -10,7 +10,8 @@ import type { Steps } from "../../base/scheduler.ts";
 import { KEYS_PER_STEP, stepsOf } from "../../base/work.ts";
 import { QUEUE_KEYS } from "../../proto/formats/bookkeeping.ts";
 import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
-import type { LeaseInfo, Store } from "../../store.ts";
+import type { LeaseInfo } from "../timers.ts";
+import type { Store } from "../../store.ts";
 import type { Access } from "../footprint.ts";
 import type { LeasedPage } from "../key_index/leased_keys.ts";
 import { isQueueKey } from "../queues/keys.ts";
@@ -21,8 +22,7 @@ export type LeaseSource = Pick<
   Store,
   | "isPaused"
   | "expiry"
-  | "leaseInfo"
-  | "leaseOfKey"
+  | "timers"
   | "leases"
   | "ranges"
   | "revision"
@@ -68,7 +68,7 @@ export class LeaseView {
     if (!isDeadline(lease)) {
       const store = this.#source();
       if (!store.ownership.ownsLease(lease)) return null;
-      return store.leaseInfo(lease, replica.logTimeMs);
+      return store.timers.leaseInfo(lease, replica.logTimeMs);
     }
     // The store keeps only the deadline of a TTL, so the remaining time is reported as the TTL's
     // length.
@@ -90,7 +90,7 @@ export class LeaseView {
    */
   ofKey(key: Key): LeaseInfo {
     const store = this.#source();
-    const lease = store.leaseOfKey(key);
+    const lease = store.timers.leaseOfKey(key);
     if (lease === null || deadlineOf(lease) <= store.expiry.untilMs) {
       throw new DkvError("KEY_NOT_FOUND", `Key not found: ${printable(key)}`);
     }

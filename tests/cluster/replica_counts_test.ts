@@ -8,13 +8,13 @@ class FakeReplica {
   appliedIndex = 1;
   isPaused = false;
   state = EMPTY_STATE;
+  readonly usage = this;
   historyBytes = 0;
   isHalted = false;
   isRoused = false;
   error: Error | null = null;
   readonly rows = {
-    damage: new DkvError("DATA_CORRUPT", "A page"),
-    failure: null,
+    file: { damage: new DkvError("DATA_CORRUPT", "A page"), failure: null },
     searchTimeline: () => ({ before: null, after: null }),
   };
   readonly counts: ReplicaCounts = new ReplicaCounts({

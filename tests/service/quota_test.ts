@@ -56,10 +56,9 @@ class Fixture {
       }),
       store: () =>
         this.store ?? ({
-          quotaKeys: this.keys,
+          usage: { quotaKeys: this.keys, indexGrowth: () => null },
           has: (key) => key === "old",
           valueBytesOf: () => 0,
-          indexGrowth: () => null,
           queues: { settingsBytes: () => 0 },
         }),
       bytes: () => {
@@ -277,7 +276,7 @@ Deno.test("quota: the entries of indexes count as keys, but an update that repla
   assertEquals(write(CREATE), "QUOTA_EXCEEDED");
   fixture.limit({ keys: 7 });
   assertEquals(write(CREATE), "ok");
-  assertEquals(store.quotaKeys, 7);
+  assertEquals(store.usage.quotaKeys, 7);
 
   const append = atomic("r/half", "]}", { function: "append" });
   const rename = (from: string, to: string) =>
@@ -296,7 +295,7 @@ Deno.test("quota: the entries of indexes count as keys, but an update that repla
   ];
   for (const [at, [request, expected]] of cases.entries()) {
     assertEquals(write(request), expected, `Request ${at}`);
-    assertLessOrEqual(store.quotaKeys, 7);
+    assertLessOrEqual(store.usage.quotaKeys, 7);
   }
 });
 

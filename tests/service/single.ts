@@ -66,9 +66,9 @@ export function servicesOf(
     ...shared,
     nodes: [],
     mayReach: () => true,
-    contentsOf: () => group.store.contents,
+    contentsOf: () => group.store.usage.contents,
     defaultBytes: () => 0,
-    quotaKeysOf: () => group.store.quotaKeys,
+    quotaKeysOf: () => group.store.usage.quotaKeys,
     healthOf: () => ({ unavailable: [], lacksMajority: false }),
   });
   return { group, service, admin };

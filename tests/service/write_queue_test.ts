@@ -58,7 +58,7 @@ Deno.test("write queue: writes can't slip past the quota while their index is on
     ...PUTS.map(write),
   ]);
   assertEquals(new Set(outcomes), new Set(["ok", "QUOTA_EXCEEDED"]));
-  assertLess(store.quotaKeys, 1000);
+  assertLess(store.usage.quotaKeys, 1000);
   assertEquals(service.quota.reserved, { keys: 0, bytes: 0 });
 });
 
@@ -141,7 +141,7 @@ Deno.test("write queue: a read of a queue sees all messages of a transaction, or
       // The read has passed the gate. Only then does the transaction begin, and it stops halfway.
       written ??= write(transact(...new Array(count).fill(enqueue(queue))));
       yield;
-      while (store.quotaKeys === 0) {
+      while (store.usage.quotaKeys === 0) {
         paused[0]?.();
         yield;
       }

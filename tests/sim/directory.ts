@@ -28,6 +28,7 @@ import { Crashed, damageIn, type ReplicaFile, SimDisk } from "./disk.ts";
 import type { Process } from "./machine.ts";
 import type { Random } from "./random.ts";
 import { FIRST_FRAME_AT, SALT_BYTES } from "../../cluster/disk/journal_salt.ts";
+import { committedImage } from "../harness/image.ts";
 
 /** The budgets for key indexes. Neighbouring machines differ, so they merge at different times. */
 const INDEX_BYTES = [2000, 4000, 8000];
@@ -195,8 +196,8 @@ export class SimFiles implements ReplicaFiles {
         return done(new DkvError("DATA_CORRUPT", "The file is missing"));
       }
       // A database in memory has no second connection, and can be copied only after a commit.
-      if (disk.rows.dirty) disk.commit();
-      if (disk.rows.dirty) cancel = this.process.after(10, read);
+      if (disk.rows.file.isDirty) disk.commit();
+      if (disk.rows.file.isDirty) cancel = this.process.after(10, read);
       else done(damageIn(disk.image()));
     };
     let cancel = this.process.after(disk.verifyMs, read);
@@ -228,7 +229,7 @@ export class SimFiles implements ReplicaFiles {
     const hardState = { term, vote: null, commit: index };
     const base = { index, term };
     const held = () => ({ base, entries: [], hardState, applied: index });
-    const file = { rows: rows.image(), held };
+    const file = { rows: committedImage(rows), held };
     rows.abandon();
     this.write(() => this.directory.files.set(id, file));
   }

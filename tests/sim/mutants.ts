@@ -519,7 +519,7 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/cluster/group/group_test.ts",
     what: "the large entries of all groups are in memory together",
     file: "cluster/group/applier.ts",
-    find: "largeEntries.mustWait(rows)",
+    find: "largeEntries.mustWait(rows.commits)",
     replace: "false",
   },
   {
@@ -1648,8 +1648,8 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/store/queues/queue_random_test.ts",
     what: "concurrent enqueues all get the same room in a quota",
     file: "service/quota.ts",
-    find: "store.quotaKeys + this.#pendingKeys",
-    replace: "store.quotaKeys",
+    find: "store.usage.quotaKeys + this.#pendingKeys",
+    replace: "store.usage.quotaKeys",
   },
   {
     name: "quota-full-too-late",

@@ -28,6 +28,7 @@ import { IndexModel } from "../store/indexes/index_model.ts";
 import { ReferenceEntry, type ReferenceOutcome } from "./reference.ts";
 import { type Moment, SessionModel } from "./session_model.ts";
 import { following, must } from "./violation.ts";
+import { loadStore } from "../harness/store.ts";
 
 /** A committed command and its expected result. */
 export interface Applied {
@@ -214,7 +215,7 @@ export class Oracle {
     const isNeeded = this.indexes !== null ||
       this.hasBacklog && this.queues === null;
     if (!isNeeded) return null;
-    this.#referenceStore ??= Store.load(new FakeRows(), EMPTY_STATE, LIMITS);
+    this.#referenceStore ??= loadStore(new FakeRows(), EMPTY_STATE, LIMITS);
     return new ReferenceEntry(this.#referenceStore, this.committed);
   }
 

@@ -8,7 +8,7 @@
 import { assert, assertEquals } from "@std/assert";
 import { LIMITS } from "../../base/limits.ts";
 import { toAppliedEntry } from "../../cluster/disk/applied_entry.ts";
-import { EMPTY_STATE, type Result, Store } from "../../store.ts";
+import { EMPTY_STATE, type Result } from "../../store.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import {
   encodeCommand,
@@ -26,12 +26,13 @@ import { anyWrite } from "./denokv_writes.ts";
 import { isSameResult } from "./history.ts";
 import { type Applied, Oracle } from "./oracle.ts";
 import { Random } from "./random.ts";
+import { applyAtOnce, loadStore } from "../harness/store.ts";
 
 const ENTRIES = 300;
 
 class Run {
   readonly oracle = new Oracle({ hasIndexes: true });
-  readonly #store = Store.load(new FakeRows(), EMPTY_STATE, LIMITS);
+  readonly #store = loadStore(new FakeRows(), EMPTY_STATE, LIMITS);
   readonly #random: Random;
   readonly #worker: IndexWorker;
   #timeMs = 0;
@@ -105,7 +106,7 @@ class Run {
     const expected: Applied[] = [];
     oracle.onApplied = (applied) => expected.push(applied);
     oracle.commit(entry);
-    const { results } = this.#store.apply(toAppliedEntry(entry));
+    const { results } = applyAtOnce(this.#store, toAppliedEntry(entry));
     for (const [at, { result }] of results.entries()) {
       assertSameResult(result, expected[at]!);
     }

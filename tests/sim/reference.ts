@@ -13,6 +13,7 @@ import type { Result, Store, WatchEvent } from "../../store.ts";
 import { isIndexKey } from "../../store/indexes/layout.ts";
 import type { Model } from "../store/model.ts";
 import { must } from "./violation.ts";
+import { applyAtOnce } from "../harness/store.ts";
 
 /** What the reference store has done with one command, and with the expired keys in its way. */
 export interface ReferenceOutcome {
@@ -33,7 +34,7 @@ export class ReferenceEntry {
   /** Applies the last entry of a log, after the earlier entries that the store still lacks. */
   constructor(store: Store, log: readonly Entry[]) {
     for (const entry of log.slice(store.appliedIndex, -1)) {
-      store.apply(toAppliedEntry(entry));
+      applyAtOnce(store, toAppliedEntry(entry));
     }
     const { batch, ...entry } = toAppliedEntry(log.at(-1)!);
     const commands = batch?.commands ?? [];
@@ -47,7 +48,7 @@ export class ReferenceEntry {
         }
       },
     });
-    const { results, events } = store.apply({
+    const { results, events } = applyAtOnce(store, {
       ...entry,
       batch: batch && { ...batch, commands: observed },
     });

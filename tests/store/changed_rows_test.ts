@@ -2,7 +2,7 @@ import { assertEquals, assertLess } from "@std/assert";
 import { allSteps } from "../../base/scheduler.ts";
 import { StepTimer } from "../../base/step_timer.ts";
 import { SqliteRows } from "../../cluster/disk/sqlite.ts";
-import { EMPTY_STATE, Store } from "../../store.ts";
+import { EMPTY_STATE } from "../../store.ts";
 import { changedRows } from "../../store/changed_rows.ts";
 import { KeyIndex } from "../../store/key_index/key_index.ts";
 import { IndexMemory } from "../../store/lsm/memory.ts";
@@ -17,6 +17,7 @@ import {
   put,
   transact,
 } from "./requests.ts";
+import { loadStore } from "../harness/store.ts";
 
 Deno.test("changed rows: the scan and the index find the same rows, from any revision or position", () => {
   const { store, rows } = emptyStore();
@@ -80,7 +81,7 @@ Deno.test("changed rows: the scan and the index find the same rows, from any rev
 Deno.test("changed rows: scans if the disk is too slow to read the histories of all keys", () => {
   const sizes = { ...new IndexMemory().sizes, inlineVersionsMax: 1 };
   const rows = new FakeRows(new IndexMemory(1_000_000, sizes));
-  const store = Store.load(rows, EMPTY_STATE, TEST_LIMITS);
+  const store = loadStore(rows, EMPTY_STATE, TEST_LIMITS);
   // One leaf has all keys, and each key has a chunk.
   applyEntry(
     store,

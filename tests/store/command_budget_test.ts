@@ -117,11 +117,11 @@ for (const [name, [request, limit]] of Object.entries(REFUSED)) {
   Deno.test(`command budget: too many ${name} are refused alike on all replicas, without a change`, () => {
     const [first, second] = [1, Infinity].map((stepWork) => {
       const store = filledStore();
-      const before = [store.revision, store.quotaKeys];
+      const before = [store.revision, store.usage.quotaKeys];
       const result = apply(store, request, { stepWork });
       assert(result.type === "error");
       assertMatch(result.message, limit);
-      assertEquals([store.revision, store.quotaKeys], before);
+      assertEquals([store.revision, store.usage.quotaKeys], before);
       return [result, store.state];
     });
     assertEquals(first, second);
@@ -148,9 +148,9 @@ Deno.test("command budget: a hundredth of it deletes 1,000 keys of 100 bytes, bu
   );
   applyEntry(store, keys.map((key) => put(key)));
   assertEquals(outcome(apply(store, delRange(RECORDS))), "REQUEST_TOO_LARGE");
-  assertEquals(store.metrics.keys, 1100);
+  assertEquals(store.usage.metrics.keys, 1100);
   apply(store, delRange({ ...RECORDS, end: keys[1000]! }));
-  assertEquals(store.metrics.keys, 100);
+  assertEquals(store.usage.metrics.keys, 100);
 });
 
 Deno.test("command budget: after an outdated check, only a large write is sent back, and it can be repeated", () => {

@@ -1,7 +1,7 @@
 import { assertEquals, assertGreater } from "@std/assert";
 import { allSteps } from "../../base/scheduler.ts";
 import { leaseOfDeadline } from "../../proto/formats/deadline.ts";
-import { EMPTY_STATE, Store } from "../../store.ts";
+import { EMPTY_STATE } from "../../store.ts";
 import { Compactor } from "../../store/compactor.ts";
 import { KeyIndex } from "../../store/key_index/key_index.ts";
 import { IndexMemory } from "../../store/lsm/memory.ts";
@@ -9,12 +9,13 @@ import { Mvcc } from "../../store/mvcc.ts";
 import { Random } from "../sim/random.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 import { applyEntry, applyOne, bytes, compact, del, put } from "./requests.ts";
+import { assertKeyIndex, loadStore } from "../harness/store.ts";
 
 Deno.test("compactor: removes exactly the obsolete rows, in several windows, between restarts and writes", () => {
   const random = new Random(1);
   // With this budget, a window has 4096 positions.
   const rows = new FakeRows(new IndexMemory(12_000));
-  let store = Store.load(rows, EMPTY_STATE, TEST_LIMITS);
+  let store = loadStore(rows, EMPTY_STATE, TEST_LIMITS);
   const change = () => random.pick([put, put, del])(`k${random.below(500)}`);
   const write = (length: number) =>
     applyEntry(store, Array.from({ length }, change));
@@ -31,7 +32,7 @@ Deno.test("compactor: removes exactly the obsolete rows, in several windows, bet
     for (let step = 1; store.compactor.removeCompacted(400); step++) {
       write(3);
       if (step % 7 > 0) continue;
-      store = Store.load(rows, store.state, TEST_LIMITS);
+      store = loadStore(rows, store.state, TEST_LIMITS);
       restarts++;
     }
     assertEquals(rows.size, kept.length + store.revision - revision);
@@ -39,7 +40,7 @@ Deno.test("compactor: removes exactly the obsolete rows, in several windows, bet
       rowsUpTo(revision),
       kept.sort((a, b) => a.position - b.position),
     );
-    store.assertInvariants();
+    assertKeyIndex(store);
   }
   assertGreater(restarts, 3);
 });

@@ -18,6 +18,7 @@ import {
   put,
   transact,
 } from "./requests.ts";
+import { loadStore } from "../harness/store.ts";
 
 const RANGE = prefixRange("r/");
 
@@ -70,7 +71,7 @@ Deno.test("delete in batches: later writes stay, and the last change is the whol
   const { store, rows } = filled(6);
   const firstRevision = store.revision + 1;
   assertEquals(batchesOf(store, () => put("r/5", "{}")), [2, 2, 1]);
-  const restarted = Store.load(rows, store.state, LIMITS);
+  const restarted = loadStore(rows, store.state, LIMITS);
   const history = new HistoryView(() => restarted, () => null);
   assertEquals(allSteps(history.lastChange({ range: RANGE, revision: 0 })), {
     revision: store.revision,
@@ -93,7 +94,7 @@ Deno.test("delete in batches: its id finds a delete below later writes", () => {
     applyOne(store, { ...delBatch(RANGE), deleteId: later });
   }
   applyOne(store, put("r/0", "{}"));
-  const restarted = Store.load(rows, store.state, LIMITS);
+  const restarted = loadStore(rows, store.state, LIMITS);
   const history = new HistoryView(() => restarted, () => null);
   const find = (deleteId: number) =>
     allSteps(history.findDelete({ range: RANGE, revision: 0, deleteId }));

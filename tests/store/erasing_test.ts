@@ -22,11 +22,12 @@ import {
   put,
   transact,
 } from "./requests.ts";
+import { loadStore } from "../harness/store.ts";
 
 const MAIL = "acme/queue:mail/";
 const UNSET = { rateLimit: null, defaults: null, keep: null };
 
-const newStore = () => Store.load(new FakeRows(), EMPTY_STATE, LIMITS);
+const newStore = () => loadStore(new FakeRows(), EMPTY_STATE, LIMITS);
 const erase = (tenant: string): Request => ({ type: "eraseTenant", tenant });
 
 function succeed(store: Store, ...requests: Request[]): void {
@@ -82,9 +83,10 @@ Deno.test("erase: bounded steps delete jobs, keys and indexes in this order, of 
     fill(store, { tenant, size: 2 });
   }
   succeed(store, put("acme"), put(bookkeepingKey("lock", "acme/l")));
-  const counts =
-    () => [store.quotaKeys, store.contents, [...store.queues.names()]];
-  const [before, others] = [counts(), store.contents];
+  const counts = () => [store.usage.quotaKeys, store.usage.contents, [
+    ...store.queues.names(),
+  ]];
+  const [before, others] = [counts(), store.usage.contents];
   const size = LIMITS.queryDeleteBatchKeys + 500;
   fill(store, { tenant: "acme", size });
   let total = 0;
@@ -93,7 +95,7 @@ Deno.test("erase: bounded steps delete jobs, keys and indexes in this order, of 
     ({ deleted, more } = step(store));
     assertLess(deleted, size);
     assertLess(store.state.position - position, size);
-    const { keys, messages, indexes } = store.contents;
+    const { keys, messages, indexes } = store.usage.contents;
     if (messages > others.messages) assertEquals(keys, others.keys + size);
     if (keys > others.keys) assertEquals(indexes?.ready, 5);
   }
@@ -114,7 +116,7 @@ Deno.test("erase: later steps find what was written meanwhile", () => {
   assert(step(store).more);
   succeed(store, put("acme/"), enqueue(MAIL));
   assertEquals(step(store), { type: "eraseTenant", deleted: 3, more: false });
-  assertEquals(store.quotaKeys, 0);
+  assertEquals(store.usage.quotaKeys, 0);
 });
 
 Deno.test("erase: a running job can't commit, ids are free again, and the listener goes on", () => {
@@ -138,7 +140,7 @@ Deno.test("erase: a running job can't commit, ids are free again, and the listen
   succeed(store, enqueue(queue, { id: "runs", rerun: true }));
   assertEquals(step(store).more, false);
   assertEquals(outcome(applyOne(store, commit)), "MESSAGE_NOT_HELD");
-  assertEquals(store.contents, { keys: 0, messages: 0 });
+  assertEquals(store.usage.contents, { keys: 0, messages: 0 });
   succeed(store, enqueue(queue, { id: "done" }));
   assertEquals(store.queues.message(queue, "done")?.state, "running");
 });
@@ -194,5 +196,5 @@ Deno.test("erase: starts no jobs, pauses no queue, and leaves none behind under 
 Deno.test("erase: a tenant with the name of a queue doesn't take that queue along", () => {
   const store = newStore();
   succeed(store, enqueue("queue:mail/"), erase("queue:mail"));
-  assertEquals(store.contents.messages, 1);
+  assertEquals(store.usage.contents.messages, 1);
 });

@@ -43,6 +43,7 @@ import {
   put,
   transact,
 } from "./requests.ts";
+import { assertKeyIndex, loadStore } from "../harness/store.ts";
 
 const EXPIRE = { type: "expire" } as const;
 const INDEX = { prefix: "r/", name: "n", fields: ["n"], unique: true };
@@ -68,7 +69,7 @@ class Site {
     const { store, rows } = emptyStore(limits);
     this.store = store;
     this.reload = () =>
-      this.store = Store.load(rows, this.store.state, { ...LIMITS, ...limits });
+      this.store = loadStore(rows, this.store.state, { ...LIMITS, ...limits });
   }
 
   entry(...requests: Request[]): Result[] {
@@ -231,8 +232,8 @@ Deno.test("expiry: no command and no read can tell that keys are deleted late", 
           });
         }
         sites[0]!.catchUp();
-        sites[0]!.store.assertInvariants();
-        assertSame(({ store }) => store.metrics.keys);
+        assertKeyIndex(sites[0]!.store);
+        assertSame(({ store }) => store.usage.metrics.keys);
       },
     ),
     { seed: SEED, numRuns: 100 },
@@ -241,11 +242,11 @@ Deno.test("expiry: no command and no read can tell that keys are deleted late", 
 
 Deno.test("expiry: only the first entry and the leader's steps delete a batch", () => {
   const site = new Site().withBacklog();
-  assertEquals(site.store.metrics.keys, 91);
+  assertEquals(site.store.usage.metrics.keys, 91);
   site.entry(del("other"));
-  assertEquals(site.store.metrics.keys, 91);
+  assertEquals(site.store.usage.metrics.keys, 91);
   site.entry(EXPIRE);
-  assertEquals(site.store.metrics.keys, 82);
+  assertEquals(site.store.usage.metrics.keys, 82);
 });
 
 Deno.test("expiry: single keys never wait for the backlog, and a range only for its own keys", () => {
@@ -283,7 +284,7 @@ Deno.test("expiry: writes with TTLs shrink the backlog, without any step of the 
   for (let round = 0; round < 5; round++, site.nowMs += 10) {
     site.entry(...keysBelow(`new${round}/`, 30).map((key) => expiring(key)));
   }
-  assertLessOrEqual(site.store.metrics.keys, 60);
+  assertLessOrEqual(site.store.usage.metrics.keys, 60);
 });
 
 Deno.test("expiry: after the clocks are set back, no key returns, and no new key ends early", () => {
@@ -303,14 +304,17 @@ Deno.test("expiry: without room, keys are hidden, and nothing is written", () =>
     "ok",
     "DISK_FULL",
   ]);
-  assertEquals([site.view.get("old/1"), site.store.metrics.keys], [null, 101]);
-  assertEquals([site.store.dueWallMs, site.store.dueLogMs], [
+  assertEquals([site.view.get("old/1"), site.store.usage.metrics.keys], [
+    null,
+    101,
+  ]);
+  assertEquals([site.store.timers.dueWallMs, site.store.timers.dueLogMs], [
     Infinity,
     Infinity,
   ]);
   site.isExpiryPaused = false;
   site.catchUp();
-  assertEquals(site.store.metrics.keys, 0);
+  assertEquals(site.store.usage.metrics.keys, 0);
 });
 
 Deno.test("expiry: a revert restores a key whose later value awaits its delete", () => {
@@ -350,7 +354,7 @@ for (const isExpired of [false, true]) {
     site.nowMs = 200;
     site.entry();
     assertEquals(
-      site.store.leaseInfo(2n),
+      site.store.timers.leaseInfo(2n),
       null,
       "A small lease waits behind the large one",
     );
@@ -358,7 +362,7 @@ for (const isExpired of [false, true]) {
     const events = [...first, ...site.store.takeEvents()];
     assertEquals([events.length, events.at(-1)!.key], [keys.length, lock]);
     assert(events.every((event) => Boolean(event.isExpired) === isExpired));
-    assertEquals(site.store.metrics.leases, 0);
+    assertEquals(site.store.usage.metrics.leases, 0);
   });
 }
 
@@ -373,9 +377,9 @@ Deno.test("expiry: leases that end together take one revision each, in several e
   const { revision } = site.store;
   site.nowMs = 100;
   site.entry();
-  assertEquals(site.store.metrics.keys, 40);
+  assertEquals(site.store.usage.metrics.keys, 40);
   site.catchUp();
-  assertEquals([site.store.metrics.keys, site.store.revision], [
+  assertEquals([site.store.usage.metrics.keys, site.store.revision], [
     0,
     revision + 3,
   ]);

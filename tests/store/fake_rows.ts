@@ -30,6 +30,7 @@ import type {
 import { FakeMessageRows } from "./fake_message_rows.ts";
 import { FakePageRows } from "./fake_page_rows.ts";
 import { FakeSessionRows } from "./fake_session_rows.ts";
+import { loadStore } from "../harness/store.ts";
 
 /** The defaults for tests. */
 export const TEST_LIMITS: StoreLimits = {
@@ -209,7 +210,7 @@ export function emptyStore(
   const rows = new FakeRows();
   return {
     rows,
-    store: Store.load(rows, EMPTY_STATE, { ...TEST_LIMITS, ...limits }),
+    store: loadStore(rows, EMPTY_STATE, { ...TEST_LIMITS, ...limits }),
   };
 }
 

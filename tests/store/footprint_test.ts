@@ -61,6 +61,7 @@ import {
   put as putRequest,
   transact,
 } from "./requests.ts";
+import { applyAtOnce, loadStore } from "../harness/store.ts";
 
 /** What a value may have beyond its footprint, such as the carry of a sum or a tag of Deno KV. */
 const VALUE_SLACK_BYTES = 24;
@@ -473,7 +474,7 @@ function kindOf(key: string): string | undefined {
 /** A store that checks the rows of each request against its footprint. */
 class WeighedStore {
   readonly #rows = new MeteredRows();
-  readonly store = Store.load(this.#rows, EMPTY_STATE, LIMITS);
+  readonly store = loadStore(this.#rows, EMPTY_STATE, LIMITS);
   /** The kinds of the keys of queues that were written, to show what the requests have reached. */
   readonly kinds = new Set<string | undefined>();
   /** What the footprints of messages have announced for `keysIfUndelivered`, and is unwritten. */
@@ -506,7 +507,7 @@ class WeighedStore {
       }
     ));
     const timeMs = this.#timeMs;
-    const { results } = this.store.apply({
+    const { results } = applyAtOnce(this.store, {
       index: this.store.appliedIndex + 1,
       term: 1,
       batch: { timeMs, wallTimeMs: timeMs, commands, isFull },
@@ -539,8 +540,8 @@ class WeighedStore {
       footprint,
       (access) => this.#allowedBytes(access, isFull),
     );
-    const leasesBefore = this.store.metrics.leases;
-    const growthOf = predicted(this.store.indexGrowth(footprint));
+    const leasesBefore = this.store.usage.metrics.leases;
+    const growthOf = predicted(this.store.usage.indexGrowth(footprint));
     const { versions: all } = this.apply([request], isFull);
     const ofIndexes = all.filter(({ key }) => isIndexKey(key));
     if (request.type === "advanceIndexes") checkIndexStep(ofIndexes, isFull);
@@ -572,7 +573,7 @@ class WeighedStore {
     for (const { name, data } of this.#rows.settings) {
       assertLessOrEqual(name.length + data.length, RECORD_BYTES_MAX);
     }
-    const newLeases = this.store.metrics.leases - leasesBefore;
+    const newLeases = this.store.usage.metrics.leases - leasesBefore;
     assertLessOrEqual(newLeases, Number(request.type === "listen"));
   }
 
@@ -860,7 +861,7 @@ Deno.test("footprints: a restore writes what its steps carry, and a full disk ca
       : run({ ...RESTORE, type: "commit", blocks: blocks.length }, "free");
     assertEquals(endBytes, 0);
     const keys = new Set(blocks.flat().map(({ key }) => key));
-    assertEquals(weighed.store.metrics.keys, isCancelled ? 0 : keys.size);
+    assertEquals(weighed.store.usage.metrics.keys, isCancelled ? 0 : keys.size);
   });
   fc.assert(property, runs(30));
 });

@@ -7,10 +7,11 @@
 import { assert, assertEquals } from "@std/assert";
 import { Session } from "../../client/transport/session.ts";
 import type { WriteId } from "../../proto/generated/kvstore.ts";
-import { EMPTY_STATE, Store } from "../../store.ts";
+import { EMPTY_STATE } from "../../store.ts";
 import { Random } from "../sim/random.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 import { applyEntry, outcome, put } from "./requests.ts";
+import { loadStore } from "../harness/store.ts";
 
 const SEEDS = 40;
 const STEPS = 200;
@@ -29,7 +30,7 @@ class Exchange {
   readonly waiting = new Set<number>();
   readonly inTransit: Attempt[] = [];
   readonly #rows = new FakeRows();
-  #store = Store.load(this.#rows, EMPTY_STATE, TEST_LIMITS);
+  #store = loadStore(this.#rows, EMPTY_STATE, TEST_LIMITS);
   readonly #givenUp: number[] = [];
   /** The writes that must not take effect anymore: they have, or a later write has. */
   readonly #over = new Set<number>();
@@ -69,7 +70,7 @@ class Exchange {
   }
 
   restartStore(): void {
-    this.#store = Store.load(this.#rows, this.#store.state, TEST_LIMITS);
+    this.#store = loadStore(this.#rows, this.#store.state, TEST_LIMITS);
   }
 
   #settle(sequence: number): void {

@@ -10,12 +10,13 @@ import { NO_END } from "../../store/range.ts";
 import { FakeRows } from "./fake_rows.ts";
 import { ALL, applyEntry, applyOne, delRange, grant, put } from "./requests.ts";
 import { watchersOf } from "./watchers.ts";
+import { loadStore } from "../harness/store.ts";
 
 /** Each key takes ten slots. */
 const KEYS = Array.from({ length: 100 }, (_, at) => `${100 + at}`.padEnd(5000));
 
 function storeWith(lease: bigint): Store {
-  const store = Store.load(
+  const store = loadStore(
     new FakeRows(new IndexMemory()),
     EMPTY_STATE,
     LIMITS,
@@ -66,7 +67,7 @@ Deno.test("key slots: the changes of a paused command go to the history", () => 
 
 Deno.test("key slots: expired keys", () => {
   const store = storeWith(leaseOfDeadline(5000));
-  assert(store.hasExpired([{ start: KEYS.at(-1)!, end: null }], 5000));
+  assert(store.timers.hasExpired([{ start: KEYS.at(-1)!, end: null }], 5000));
 });
 
 Deno.test("key slots: the keys of a lease, now and in the past", () => {

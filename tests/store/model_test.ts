@@ -37,6 +37,7 @@ import {
   restoreSteps,
   transact,
 } from "./requests.ts";
+import { applyAtOnce, assertKeyIndex, loadStore } from "../harness/store.ts";
 
 const key = fc.constantFrom("a", "ab", "b", "b\0", "c", "\xff");
 const bound = fc.constantFrom("", "a", "aa", "b", "b\0", "c", "\xff");
@@ -322,8 +323,8 @@ function withStamps(
 class Pair {
   readonly model = new Model(LIMITS);
   readonly rows = new FakeRows();
-  store = Store.load(this.rows, EMPTY_STATE, LIMITS);
-  readonly twin = Store.load(
+  store = loadStore(this.rows, EMPTY_STATE, LIMITS);
+  readonly twin = loadStore(
     new FakeRows(new IndexMemory()),
     EMPTY_STATE,
     LIMITS,
@@ -341,7 +342,7 @@ class Pair {
       }
       case "reload": {
         const before = this.store.state;
-        this.store = Store.load(this.rows, before, LIMITS);
+        this.store = loadStore(this.rows, before, LIMITS);
         return assertEquals(this.store.state, before);
       }
       case "slice":
@@ -379,7 +380,7 @@ class Pair {
     );
     const applyTo = (store: Store) =>
       commands === undefined
-        ? store.apply({ index, term: 1, batch: null })
+        ? applyAtOnce(store, { index, term: 1, batch: null })
         : applyEntry(store, commands, this.#timeMs);
     const { results, events } = applyTo(this.store);
     applyTo(this.twin);
@@ -397,7 +398,7 @@ class Pair {
 
   check(): void {
     const { model, store, twin } = this;
-    store.assertInvariants();
+    assertKeyIndex(store);
     assertEquals(store.revision, model.revision);
     const unremoved = {
       physicalRevision: 0,
@@ -405,14 +406,18 @@ class Pair {
       removedDeletes: [],
     };
     assertEquals({ ...store.state, ...unremoved }, twin.state);
-    assertEquals(store.metrics.keys, model.now.size);
+    assertEquals(store.usage.metrics.keys, model.now.size);
     assertEquals(
       plain(shownCatalogue(store.catalogue)),
       plain(model.catalogue.shown()),
     );
     for (const [lease, { ttlMs, deadlineMs }] of model.leases) {
       const remainingMs = Math.max(0, deadlineMs - model.timeMs);
-      assertEquals(store.leaseInfo(lease), { lease, ttlMs, remainingMs });
+      assertEquals(store.timers.leaseInfo(lease), {
+        lease,
+        ttlMs,
+        remainingMs,
+      });
       const keys = [...model.now.values()].filter((entry) =>
         entry.lease === lease
       );
@@ -421,11 +426,11 @@ class Pair {
         keys.map((entry) => entry.key).sort(),
       );
     }
-    assertEquals(store.metrics.leases, model.leases.size);
+    assertEquals(store.usage.metrics.leases, model.leases.size);
     assertEquals([...store.leases.rows()].length, model.leases.size);
     const deadlines = [...model.leases.values()].map((one) => one.deadlineMs);
     assertEquals(
-      store.nextLeaseDeadlineMs,
+      store.timers.nextLeaseDeadlineMs,
       deadlines.length ? Math.min(...deadlines) : null,
     );
   }
@@ -582,7 +587,7 @@ Deno.test("store: a restore yields the model, despite an interrupted one, retrie
   );
   const property = fc.property(source, source, fc.nat(), (other, pair, cut) => {
     const rows = new FakeRows();
-    let store = Store.load(rows, EMPTY_STATE, LIMITS);
+    let store = loadStore(rows, EMPTY_STATE, LIMITS);
     const apply = (step: RestoreStep) =>
       applyOne(store, { type: "restore", step }).type;
     const late = restoreSteps(other, { id: "interrupted", revision: 2e14 });
@@ -599,10 +604,10 @@ Deno.test("store: a restore yields the model, despite an interrupted one, retrie
         "done",
       ]);
       store.compactor.removeCompacted(2);
-      if (at % 4 === cut % 5) store = Store.load(rows, store.state, LIMITS);
+      if (at % 4 === cut % 5) store = loadStore(rows, store.state, LIMITS);
     }
     while (store.compactor.removeCompacted(3));
-    store.assertInvariants();
+    assertKeyIndex(store);
     const { now, leases } = pair.model;
     assertEquals([rows.size, [...store.leases.rows()].length], [
       now.size,
@@ -612,7 +617,10 @@ Deno.test("store: a restore yields the model, despite an interrupted one, retrie
       assertEquals(plain(store.get(key, 0)), plain(entry));
     }
     for (const lease of leases.keys()) {
-      assertEquals(store.leaseInfo(lease), pair.store.leaseInfo(lease));
+      assertEquals(
+        store.timers.leaseInfo(lease),
+        pair.store.timers.leaseInfo(lease),
+      );
       assertEquals([...store.leases.keys(lease)], [
         ...pair.store.leases.keys(lease),
       ]);

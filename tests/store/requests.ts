@@ -21,7 +21,8 @@ import {
   type Prediction,
 } from "../../store/indexes/growth.ts";
 import { encodeBlocks } from "../../store/restore_block.ts";
-import type { Applied, Result, Store } from "../../store.ts";
+import { type Applied, applyAtOnce } from "../harness/store.ts";
+import type { Result, Store } from "../../store.ts";
 import { ANONYMOUS, type Caller } from "../../store/caller.ts";
 import type { Request, TransactRequest } from "../../store/command.ts";
 import type {
@@ -177,7 +178,7 @@ export function applyEntry(
     return { origin: 1, id, caller, writeId, request };
   });
   const index = store.appliedIndex + 1;
-  return store.apply({
+  return applyAtOnce(store, {
     index,
     term: 1,
     batch: { timeMs, wallTimeMs: timeMs, commands },
@@ -224,7 +225,7 @@ export function restoreSteps(
   const messages = rows.messages.all();
   // Each step derives the entries of at least one record, and further steps do no harm.
   const derivations = Array(
-    store.contents.indexes ? store.ranges.count(ALL, 0) + 1 : 0,
+    store.usage.contents.indexes ? store.ranges.count(ALL, 0) + 1 : 0,
   )
     .fill({ value, leases: [], messages: [], derivesEntries: true });
   const blocks = [

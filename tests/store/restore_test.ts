@@ -51,6 +51,7 @@ import {
   put,
   transact,
 } from "./requests.ts";
+import { assertKeyIndex, loadStore } from "../harness/store.ts";
 
 const REVISION = 2e14;
 const BEGIN = {
@@ -159,13 +160,19 @@ Deno.test("restore: undoing a failed restore spares other restores, and leaves d
     { type: "begin", id: "other", databases: [databaseOf("y")] },
     { type: "cancel", failedId: BEGIN.id },
   );
-  assertEquals([store.has("k"), store.restoring], [false, ["default", "y"]]);
+  assertEquals([store.has("k"), store.restore.hiddenDatabases], [false, [
+    "default",
+    "y",
+  ]]);
   run(store, { ...BEGIN, databases: [databaseOf("x")] }, {
     ...COMMIT,
     databases: ["x"],
   });
   run(store, { type: "cancel", failedId: BEGIN.id });
-  assertEquals([store.catalogue.database("x")?.name, store.restoring], ["x", [
+  assertEquals([
+    store.catalogue.database("x")?.name,
+    store.restore.hiddenDatabases,
+  ], ["x", [
     "y",
   ]]);
 });
@@ -266,7 +273,7 @@ Deno.test("restore: an invalid version discards the loaded keys, which stay hidd
     run(store, BEGIN, load(0, j), load(1, k, k), load(1, k), COMMIT),
     "done,done,MALFORMED,RESTORE_REFUSED,RESTORE_REFUSED",
   );
-  assertEquals([store.metrics.keys, rows.size], [0, 0]);
+  assertEquals([store.usage.metrics.keys, rows.size], [0, 0]);
   assertEquals(outcomeOf(store, put("j")), "DATABASE_RESTORING");
   assertEquals(
     run(store, BEGIN, load(0, k), { ...COMMIT, blocks: 1 }),
@@ -291,14 +298,14 @@ Deno.test("restore: a changed byte in a block is refused, or leaves a file that 
   const valid = encodeBlocks(blocks);
   const restored = (value: Uint8Array) => {
     rows.rollback();
-    const store = Store.load(rows, EMPTY_STATE, TEST_LIMITS);
+    const store = loadStore(rows, EMPTY_STATE, TEST_LIMITS);
     const outcome = run(store, BEGIN, { ...LOAD, value });
     assert(/^done,(done|MALFORMED)$/.test(outcome), outcome);
     run(store, { ...COMMIT, blocks: 1 });
     const { entries } = listPage(store, ALL, LIST);
     while (store.compactor.removeCompacted(3));
     rows.verify();
-    const reloaded = Store.load(rows, store.state, TEST_LIMITS);
+    const reloaded = loadStore(rows, store.state, TEST_LIMITS);
     assertEquals(listPage(reloaded, ALL, LIST).entries, entries);
     for (const { key, value } of entries) {
       assertEquals(value.length, store.valueBytesOf(key));
@@ -370,7 +377,7 @@ Deno.test("restore: invalid steps neither stop a replica nor make replicas diffe
       let { store, rows } = emptyStore();
       for (const [timeMs, one] of [BEGIN, ...steps, COMMIT].entries()) {
         // After an invalid block, the later steps would all be refused.
-        if (store.isRestoring && store.state.restore?.id === "") {
+        if (store.restore.isLoading && store.state.restore?.id === "") {
           assertEquals(run(store, BEGIN), run(twin, BEGIN));
         }
         const { blocks = 0 } = store.state.restore ?? {};
@@ -382,12 +389,16 @@ Deno.test("restore: invalid steps neither stop a replica nor make replicas diffe
           );
         }
         store.compactor.removeCompacted(3);
-        store = Store.load(rows, store.state, TEST_LIMITS);
-        store.assertInvariants();
-        assertEquals([store.state.hash, store.state.restore, store.metrics], [
+        store = loadStore(rows, store.state, TEST_LIMITS);
+        assertKeyIndex(store);
+        assertEquals([
+          store.state.hash,
+          store.state.restore,
+          store.usage.metrics,
+        ], [
           twin.state.hash,
           twin.state.restore,
-          twin.metrics,
+          twin.usage.metrics,
         ]);
       }
     },
@@ -478,7 +489,7 @@ Deno.test("restore: a slow read from before it fails, and doesn't see restored k
   applyEntry(store, [del("k")]);
   run(store, BEGIN, { ...LOAD, value: encodeVersions([versionOf("j", 2)]) });
   for (
-    const { ranges } of [store, Store.load(rows, store.state, TEST_LIMITS)]
+    const { ranges } of [store, loadStore(rows, store.state, TEST_LIMITS)]
   ) {
     assertThrows(
       () => ranges.scan({ start: "", end: null }, { at, keysMax: 9 }),

@@ -256,7 +256,9 @@ const READERS: Record<string, (store: Store) => Steps<unknown>> = {
   *"the prediction for a quota"(store) {
     const request = putAll(5000);
     const footprint = commandOf(request).footprint(request);
-    return accessesOf(footprint).map(yield* store.indexGrowth(footprint)!());
+    return accessesOf(footprint).map(
+      yield* store.usage.indexGrowth(footprint)!(),
+    );
   },
   *"the lookups for a quota"(store) {
     const stored = new KeyLookups(store, [...KEYS]);
@@ -296,7 +298,7 @@ Deno.test("slow disk: the check of a unique value pauses among the duplicates th
     indexes: [declared],
   });
   twins.apply({ type: "advanceIndexes" });
-  assertEquals(twins.slow.contents.indexes?.failed, 1);
+  assertEquals(twins.slow.usage.contents.indexes?.failed, 1);
   const old = { start: "a/", end: "a/new" };
   twins.apply(transact(delRange(old), put("a/new", '{"n":1}')));
 });

@@ -40,6 +40,7 @@ import {
   restoreSteps,
   transact,
 } from "./requests.ts";
+import { applyAtOnce, assertKeyIndex } from "../harness/store.ts";
 
 const CUT = INITIAL_WIDTH / 2;
 const WHOLE = {
@@ -240,7 +241,9 @@ Deno.test("shard: a sample finds the shard key with the most data, in keys or in
   const shard = new Shard();
   // Each call replaces a part of the sample.
   const largest = () =>
-    Array.from({ length: 32 }, () => shard.store.largestShardKey()).at(-1);
+    Array.from({ length: 32 }, () => shard.store.usage.largestShardKey()).at(
+      -1,
+    );
   assertEquals(largest(), undefined);
   // The first key is always in the sample. Its single large value must not decide.
   const large = put("bob/large", "v".repeat(60_000));
@@ -248,7 +251,7 @@ Deno.test("shard: a sample finds the shard key with the most data, in keys or in
   for (let at = 0; at < 1000; at++) {
     shard.apply(STALE, put(`{ann}${at}`, "v".repeat(300)), put(`user${at}`));
   }
-  assertEquals(shard.store.largestShardKey()?.largestShardKey, "ann");
+  assertEquals(shard.store.usage.largestShardKey()?.largestShardKey, "ann");
   assertEquals(largest()?.largestShardKey, "ann");
   assert(largest()!.largestPercent > 85);
 
@@ -270,7 +273,7 @@ Deno.test("split: takes effect once, at the end of its log entry", () => {
     { caller: STALE, request: put(`${MOVED}a`) },
   ].map((command, id) => ({ ...command, origin: 1, id, writeId: null }));
   const batch = { timeMs: 0, commands };
-  const { results } = shard.store.apply({ index: 1, term: 1, batch });
+  const { results } = applyAtOnce(shard.store, { index: 1, term: 1, batch });
   assertEquals(results.map(({ result }) => outcome(result)), ["ok", "ok"]);
   const after = shard.store.ownership.shard!;
   assertEquals(after.splits.map(({ revision }) => revision), [2]);
@@ -296,7 +299,7 @@ Deno.test("split: in both halves, all clients have room for a new session beside
     // Once the sessions are idle, new sessions take their places.
     shard.timeMs += LIMITS.sessionIdleMsMin;
     begin(CURRENT, "later");
-    assertEquals(shard.store.metrics.sessions, 2 * LIMITS.sessionsMax);
+    assertEquals(shard.store.usage.metrics.sessions, 2 * LIMITS.sessionsMax);
   }
 });
 
@@ -541,8 +544,8 @@ Deno.test("trimming: takes several steps for the keys, for the entries of an ind
   shard.apply(TRUSTED, SPLIT);
   const { store } = shard;
   const size = () =>
-    store.metrics.keys +
-    (store.quotaKeys - store.metrics.keys) / KEYS_PER_MESSAGE;
+    store.usage.metrics.keys +
+    (store.usage.quotaKeys - store.usage.metrics.keys) / KEYS_PER_MESSAGE;
   for (let before = size(); shard.trimStep(); before = size()) {
     assert(before - size() < count, `${before - size()} in one step`);
   }
@@ -563,7 +566,7 @@ Deno.test("trimming: deletes the foreign entries and flaws of a declaration in s
   const { store } = shard;
   // Like a key whose TTL ends, this record goes before its entries do.
   shard.apply(TRUSTED, del(`${MOVED}2`));
-  const entries = () => store.contents.indexes!.entries;
+  const entries = () => store.usage.contents.indexes!.entries;
   const read: string[] = [];
   using _spy = observe(
     shard.rows,
@@ -575,9 +578,9 @@ Deno.test("trimming: deletes the foreign entries and flaws of a declaration in s
     assert(before - entries() <= 4, `${before - entries()} in one step`);
   }
   assertEquals(read.filter((key) => key.startsWith(MOVED)), []);
-  store.assertInvariants();
+  assertKeyIndex(store);
   // The definition, two records, three entries and a flaw.
-  assertEquals([entries(), store.metrics.keys], [3, 7]);
+  assertEquals([entries(), store.usage.metrics.keys], [3, 7]);
 });
 
 Deno.test("split: a flaw never counts as an entry of its declaration", () => {
@@ -590,7 +593,7 @@ Deno.test("split: a flaw never counts as an entry of its declaration", () => {
   );
   shard.apply(TRUSTED, SPLIT);
   do {
-    assertEquals(shard.store.contents.indexes, {
+    assertEquals(shard.store.usage.contents.indexes, {
       ready: 0,
       building: 0,
       failed: 1,
@@ -610,20 +613,20 @@ Deno.test("split: a large shard counts its own keys in steps, while the keys cha
   }
   shard.apply(TRUSTED, SPLIT);
   // The first step sees only one user. Further calls don't continue the search.
-  const { contents } = shard.store;
+  const { contents } = shard.store.usage;
   assertEquals(contents.countedWidth, 0);
   assert(Math.abs(contents.keys - count) < count / 2, `${contents.keys} keys`);
-  assertEquals(shard.store.contents, contents);
-  shard.store.advanceCensus();
+  assertEquals(shard.store.usage.contents, contents);
+  shard.store.usage.advanceCensus();
   shard.apply(
     CURRENT,
     del(`${KEPT}0`),
     del(`${KEPT}${count - 1}`),
     put(`${KEPT}new`),
   );
-  shard.store.advanceCensus();
+  shard.store.usage.advanceCensus();
   do {
-    assertEquals(shard.store.contents, {
+    assertEquals(shard.store.usage.contents, {
       keys: count - 1,
       messages: 0,
       countedWidth: CUT,
@@ -741,8 +744,11 @@ Deno.test("split: both shards together behave like a shard that never split", ()
       const shard = pick(2) === 0 ? parent : child;
       if (pick(8) === 0) shard.trimStep();
       if (pick(30) === 0) shard.restart();
-      const sum = addContents(parent.store.contents, child.store.contents);
-      const { keys, messages, indexes } = whole.store.contents;
+      const sum = addContents(
+        parent.store.usage.contents,
+        child.store.usage.contents,
+      );
+      const { keys, messages, indexes } = whole.store.usage.contents;
       assertEquals(sum, { keys, messages, indexes }, `seed ${seed}`);
     }
     while (parent.trimStep());
@@ -750,8 +756,8 @@ Deno.test("split: both shards together behave like a shard that never split", ()
     const halves = [...parent.contents(), ...child.contents()].sort();
     assertEquals(halves, whole.contents(), `seed ${seed}`);
     assertEquals(
-      parent.store.quotaKeys + child.store.quotaKeys,
-      whole.store.quotaKeys,
+      parent.store.usage.quotaKeys + child.store.usage.quotaKeys,
+      whole.store.usage.quotaKeys,
     );
   }
 });

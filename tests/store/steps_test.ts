@@ -22,6 +22,7 @@ import {
   transact,
 } from "./requests.ts";
 import { watchersOf } from "./watchers.ts";
+import { loadStore } from "../harness/store.ts";
 
 const KEYS = Array.from({ length: 30 }, (_, at) => `k${at * 7 % 30}`);
 const OF_KEYS = { start: "k", end: "l" };
@@ -29,7 +30,7 @@ const LATE_MS = 5000;
 
 /** All keys have a lease, or a TTL. Both end before `LATE_MS`. */
 function filledStore(hasTtl: boolean): Store {
-  const store = Store.load(new FakeRows(), EMPTY_STATE, TEST_LIMITS);
+  const store = loadStore(new FakeRows(), EMPTY_STATE, TEST_LIMITS);
   const puts = KEYS.map((key) =>
     hasTtl ? { ...put(key), ttlMs: 1000 } : put(key, "v", 1n)
   );
@@ -45,10 +46,10 @@ function readAll(store: Store) {
   return {
     page: listPage(store, ALL, LIST),
     scan: ranges.scan(ALL, { at: ranges.pointOf(0), keysMax: 5000 }).metas,
-    counts: [store.ranges.count(ALL, 0), store.metrics.keys],
+    counts: [store.ranges.count(ALL, 0), store.usage.metrics.keys],
     single: [...KEYS, "a"].map((
       key,
-    ) => [store.get(key, 0), store.has(key), store.leaseOfKey(key)]),
+    ) => [store.get(key, 0), store.has(key), store.timers.leaseOfKey(key)]),
     visited,
     aliveLater: allSteps(new View(() => store, { expired }).count(ALL)),
     firstDeadlineMs: ranges.firstDeadlineMs,

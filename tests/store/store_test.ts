@@ -9,8 +9,8 @@ import {
 import type { Request } from "../../store/command.ts";
 import type { Operation, WriteId } from "../../proto/generated/kvstore.ts";
 import { AssertionError, DkvError } from "../../base/errors.ts";
+import { type Applied, applyAtOnce, loadStore } from "../harness/store.ts";
 import {
-  type Applied,
   EMPTY_STATE,
   type Result,
   Store,
@@ -54,7 +54,7 @@ class TestStore {
 
   constructor(limits: Partial<StoreLimits> = {}) {
     this.limits = { ...TEST_LIMITS, ...limits };
-    this.store = Store.load(this.rows, START, this.limits);
+    this.store = loadStore(this.rows, START, this.limits);
   }
 
   apply(...commands: (Request | [WriteId, Request])[]): Applied {
@@ -77,7 +77,7 @@ class TestStore {
   }
 
   reload(): void {
-    this.store = Store.load(this.rows, this.store.state, this.limits);
+    this.store = loadStore(this.rows, this.store.state, this.limits);
   }
 }
 
@@ -236,10 +236,10 @@ Deno.test("store: a write whose result would be too large changes nothing", () =
   assertEquals(test.try(all), "REQUEST_TOO_LARGE");
   const reads = [put("d"), get("a"), get("a")];
   assertEquals(test.try(transact(...reads, get("a"))), "REQUEST_TOO_LARGE");
-  assertEquals(test.store.metrics.keys, 3);
+  assertEquals(test.store.usage.metrics.keys, 3);
   assertEquals(test.try(transact(...reads)), "ok");
   assertEquals(test.try({ ...all, returnPrevious: false }), "ok");
-  assertEquals(test.store.metrics.keys, 0);
+  assertEquals(test.store.usage.metrics.keys, 0);
 });
 
 Deno.test("store: the size of a result includes what earlier operations of the transaction change", () => {
@@ -685,7 +685,7 @@ for (const reloads of [false, true]) {
     test.do([write("a", 2), put("k")]);
     test.timeMs = 149;
     test.do([write("a", 3), put("k")]);
-    assertEquals(test.store.metrics.sessions, 2);
+    assertEquals(test.store.usage.metrics.sessions, 2);
     test.timeMs = 150;
     if (reloads) test.reload();
     test.apply();
@@ -731,7 +731,7 @@ Deno.test("store: clients can end their sessions", () => {
     const hash = test.store.state.hash;
     test.do({ type: "endSessions", clients: [client, "unknown"] });
     assertNotEquals(test.store.state.hash, hash);
-    assertEquals(test.store.metrics.sessions, 0);
+    assertEquals(test.store.usage.metrics.sessions, 0);
     assertEquals(test.rows.sessions.all().length, Math.min(at + 1, 3));
   }
 });
@@ -765,7 +765,7 @@ Deno.test("store: log entries must be applied in order", () => {
   const { store } = new TestStore();
   for (const index of [0, 2]) {
     assertThrows(
-      () => store.apply({ index, term: 1, batch: null }),
+      () => applyAtOnce(store, { index, term: 1, batch: null }),
       AssertionError,
     );
   }

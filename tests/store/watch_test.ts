@@ -4,7 +4,7 @@ import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
 import type { Request } from "../../store/command.ts";
 import { DkvError } from "../../base/errors.ts";
-import { EMPTY_STATE, Store, type WatchEvent } from "../../store.ts";
+import { EMPTY_STATE, type WatchEvent } from "../../store.ts";
 import { eventBytes } from "../../store/event_history.ts";
 import {
   isPart,
@@ -27,6 +27,7 @@ import {
   secure,
   transact,
 } from "./requests.ts";
+import { loadStore } from "../harness/store.ts";
 
 /** A consumer with limited room. Checks the order of deliveries. */
 class Consumer {
@@ -103,7 +104,7 @@ const START = { ...EMPTY_STATE, revision: 0 };
 class TestStore {
   readonly rows = new FakeRows();
   readonly model = new Model(START);
-  store = Store.load(this.rows, START, TEST_LIMITS);
+  store = loadStore(this.rows, START, TEST_LIMITS);
   readonly watchers: Watchers;
 
   constructor(watchSliceBytes = 1 << 20, watchersMax = 100) {
@@ -439,7 +440,7 @@ Deno.test("watch: a watch starts before an automatic compaction if it misses no 
       while (test.store.compactor.removeCompacted(100));
       const state = JSON.stringify(test.store.state);
       assert(state.length < 20_000, "the summary of deletes is bounded");
-      test.store = Store.load(test.rows, JSON.parse(state), TEST_LIMITS);
+      test.store = loadStore(test.rows, JSON.parse(state), TEST_LIMITS);
       test.watchers.replaceStore(test.store);
     }
     assertEquals(outcomeOf(quiet), deleted);
@@ -501,7 +502,7 @@ function perform(
     if (consumer !== undefined) consumer.room = step.room;
   } else if ("skipped" in step) {
     test.applyOnly(...step.skipped);
-    test.store = Store.load(test.rows, test.store.state, TEST_LIMITS);
+    test.store = loadStore(test.rows, test.store.state, TEST_LIMITS);
     test.watchers.replaceStore(test.store);
   } else {
     const { key, ...options } = step;

@@ -27,6 +27,7 @@ import {
 import { savedKeys } from "./contents.ts";
 import { Replica } from "./replica.ts";
 import { committedImage } from "../../harness/image.ts";
+import { assertKeyIndex } from "../../harness/store.ts";
 
 const HOUR_MS = 3_600_000;
 const NO_MANIFEST = "UPDATE state SET crc = crc + 1 WHERE name = 'index'";
@@ -64,7 +65,7 @@ function busyReplica({ hasTimeline }: { hasTimeline: boolean }): Replica {
 
 function recordsIn({ pages }: SqliteRows) {
   const index = allSteps(KeyIndex.open(pages));
-  index.assertInvariants();
+  assertKeyIndex(index);
   return index.existing(ALL).toArray();
 }
 

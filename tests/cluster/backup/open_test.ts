@@ -95,7 +95,7 @@ needs(
           for (const requests of entries) {
             for (const replica of [one, other]) replica.apply(requests);
             const leases = Array.from(store.leases.rows(), ({ lease: id }) =>
-              `${id} ${store.leaseInfo(id)!.remainingMs}`);
+              `${id} ${store.timers.leaseInfo(id)!.remainingMs}`);
             if (round > 0) {
               moments.push({ ...store.state, leases });
             }

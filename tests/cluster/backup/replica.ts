@@ -31,6 +31,7 @@ import type { Request } from "../../../store/command.ts";
 import { childState, type InitialShard } from "../../../store/ownership.ts";
 import { applyOne } from "../../store/requests.ts";
 import { keysIn } from "./contents.ts";
+import { applyAtOnce, loadStore } from "../../harness/store.ts";
 
 /** The time from one log entry to the next. */
 export const ENTRY_MS = 10;
@@ -59,7 +60,7 @@ export class Replica implements Disposable {
 
   /** Turns a replica that has just applied a split into a replica of the new shard. */
   becomeChild(): void {
-    this.store = Store.load(this.rows, childState(this.store.state), LIMITS);
+    this.store = loadStore(this.rows, childState(this.store.state), LIMITS);
   }
 
   apply(
@@ -84,7 +85,7 @@ export class Replica implements Disposable {
       clusterVersion: 2,
       commands,
     };
-    this.store.apply({ index, term: 1, batch });
+    applyAtOnce(this.store, { index, term: 1, batch });
     if (hasTimeline) this.rows.endEntry(this.store.state);
   }
 
@@ -136,8 +137,11 @@ export function append(
 /** The answer to a step of a restore. Without a store, the answer asks for no derivation. */
 export function progressOf(store?: Store): GroupProgress {
   if (store === undefined) return { lacksEntries: false, keys: 0 };
-  const { restore, metrics } = store;
-  return { lacksEntries: restore?.entryCursor !== null, keys: metrics.keys };
+  const { restore, usage: { metrics } } = store;
+  return {
+    lacksEntries: restore.state?.entryCursor !== null,
+    keys: metrics.keys,
+  };
 }
 
 /** Restores the database `default` and the users of a backup into an empty store. */

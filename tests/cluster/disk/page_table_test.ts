@@ -13,6 +13,7 @@ import { listPage } from "../../store/list_page.ts";
 import { ALL, applyEntry, delRange, LIST, put } from "../../store/requests.ts";
 import { StoredKeys } from "./stored_keys.ts";
 import { committedImage } from "../../harness/image.ts";
+import { loadStore } from "../../harness/store.ts";
 
 const DAMAGES = [
   "UPDATE page SET data = CAST(data || x'00' AS BLOB)",
@@ -42,7 +43,7 @@ directoryTest(
     const uses = [
       (rows: SqliteRows) => rows.verify(),
       (rows: SqliteRows) =>
-        listPage(Store.load(rows, keys.store.state, TEST_LIMITS), ALL, LIST),
+        listPage(loadStore(rows, keys.store.state, TEST_LIMITS), ALL, LIST),
     ];
     const path = `${directory}/file.db`;
     for (
@@ -77,7 +78,7 @@ Deno.test("page table: after a snapshot, no read gets a cached page of the old f
       image: committedImage(leader.disk.rows),
     }),
   );
-  const store = Store.load(old.disk.rows, leader.store.state, TEST_LIMITS);
+  const store = loadStore(old.disk.rows, leader.store.state, TEST_LIMITS);
   assertEquals(sizesIn(store), sizesIn(leader.store));
 });
 

@@ -24,6 +24,7 @@ import {
   countOf,
 } from "./sqlite_rows.ts";
 import { StoredKeys } from "./stored_keys.ts";
+import { assertKeyIndex } from "../../harness/store.ts";
 
 const ROW_BYTES = 60_000;
 const RESERVE_BYTES = 6 * MIB;
@@ -234,7 +235,7 @@ smallDiskTest(
       fileBytes(path) < bytes - MIB,
       `${fileBytes(path)} of ${bytes} bytes`,
     );
-    store.assertInvariants();
+    assertKeyIndex(store);
   },
 );
 

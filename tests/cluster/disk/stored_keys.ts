@@ -14,6 +14,7 @@ import { Random } from "../../sim/random.ts";
 import { TEST_LIMITS } from "../../store/fake_rows.ts";
 import { applyEntry, put } from "../../store/requests.ts";
 import { journalInMemory } from "./segments_in_memory.ts";
+import { loadStore } from "../../harness/store.ts";
 
 export class StoredKeys implements Disposable {
   readonly journal = journalInMemory();
@@ -29,7 +30,7 @@ export class StoredKeys implements Disposable {
       indexMemory: new IndexMemory(MIB),
       ...options,
     });
-    this.store = Store.load(this.disk.rows, EMPTY_STATE, TEST_LIMITS);
+    this.store = loadStore(this.disk.rows, EMPTY_STATE, TEST_LIMITS);
   }
 
   /** Commits new keys that begin with random hexadecimal digits, and so don't compress. */

@@ -76,7 +76,7 @@ Deno.test("compaction policy: a hold delays the compaction by age and by count, 
 class FakeStore {
   readonly compactor = this;
   state = { ...EMPTY_STATE, revision: 1e6, position: 1e6 };
-  readonly metrics = { keys: 100, sessions: 0, leases: 0 };
+  readonly usage = { metrics: { keys: 100, sessions: 0, leases: 0 } };
   readonly slices: number[] = [];
 
   removeCompacted(rowsMax: number): boolean {
@@ -118,7 +118,7 @@ Deno.test("row removal: waits for a row per key, and for up to three if the hist
 Deno.test("row removal: doesn't wait for more rows for long, since a few can have any size", () => {
   const beginsAtMs = (rows: number) => {
     const store = new FakeStore();
-    store.metrics.keys = 1e6;
+    store.usage.metrics.keys = 1e6;
     store.compact(rows);
     const removal = new RowRemoval(80_000);
     while (!removal.isDue(store) && removal.timeMs < 1e6) removal.timeMs += 10;
@@ -142,10 +142,10 @@ Deno.test("row removal: finishes what it has begun even if no key is left, and c
   const store = new FakeStore();
   const removal = new RowRemoval();
   store.state = { ...store.state, physicalPosition: 7 };
-  store.metrics.keys = 0;
+  store.usage.metrics.keys = 0;
   tick(removal, store);
   assertEquals(store.slices, [125]);
-  store.metrics.keys = 100;
+  store.usage.metrics.keys = 100;
   store.state = new FakeStore().state;
   store.compact(1);
   tick(removal, store);
@@ -170,7 +170,7 @@ Deno.test("row removal: keeps pace with the writes, and hurries if it is behind 
   assert(busyRows > 1.5 * 5000 && busyRows < Infinity, `${busyRows} rows`);
   assertEquals(rowsAfter({}), idleRows);
   assertEquals(
-    rowsAfter({ compactRevision: 4 * store.metrics.keys }),
+    rowsAfter({ compactRevision: 4 * store.usage.metrics.keys }),
     Infinity,
   );
   assertEquals(rowsAfter({ compactRevision: 0 }), idleRows);

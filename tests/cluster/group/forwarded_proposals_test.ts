@@ -12,6 +12,7 @@ import { needs } from "../../harness/needs.ts";
 import { anyOf } from "../../proto/arbitrary.ts";
 import { runs } from "../../store/arbitrary.ts";
 import { emptyStore } from "../../store/fake_rows.ts";
+import { applyAtOnce } from "../../harness/store.ts";
 
 /** Sends a command to a leader, and returns how many it accepts. */
 function accepted(command: Command): number {
@@ -49,7 +50,7 @@ needs(
           count++;
           const index = store.appliedIndex + 1;
           const batch = { timeMs: 0, commands: [command] };
-          const { results } = store.apply({ index, term: 1, batch });
+          const { results } = applyAtOnce(store, { index, term: 1, batch });
           assertEquals(results.length, 1);
         }
       }),

@@ -471,7 +471,7 @@ Deno.test("group: the largest writes of two nodes fit into messages", () => {
 Deno.test("group: sessions of closed clients end with other writes, or soon", () => {
   const { world, leader, follower } = elected();
   const sessions = () =>
-    [...world.groups.values()].map(({ store }) => store.metrics.sessions);
+    [...world.groups.values()].map(({ store }) => store.usage.metrics.sessions);
   const write = (client: string) => {
     const writeId = { client, sequence: 1, doneBelow: 1 };
     world.write(follower, "a", { writeId });
@@ -1080,7 +1080,7 @@ Deno.test("group: leases expire in time although the leader changes", () => {
   world.run();
   assertEquals(granted.outcome, "done");
   let ticks = 0;
-  const isThere = () => world.leader.store.leaseInfo(5n) !== null;
+  const isThere = () => world.leader.store.timers.leaseInfo(5n) !== null;
   while (isThere()) {
     // The leader changes every ten ticks, before it writes log time to the log.
     if (ticks % 10 === 9) {
@@ -1448,7 +1448,7 @@ Deno.test("group: a follower that returns gets all entries that it lacks", () =>
 Deno.test("group: the status names a member that no longer responds, although its connection is open", () => {
   const { world, leader, follower } = elected();
   const silent = () =>
-    memberStatus(summaryOf(leader, leader.store.contents), [], () => true)
+    memberStatus(summaryOf(leader, leader.store.usage.contents), [], () => true)
       .filter(({ connected }) => !connected)
       .map(({ memberId }) => memberId);
   assertEquals(silent(), []);
@@ -1892,7 +1892,7 @@ function nearlyWithoutDeleteRoom() {
     world.deleteRoom.set(member, 1024 * 1024);
   }
   world.tick(30);
-  return { world, leader, keys, left: () => leader.store.metrics.keys };
+  return { world, leader, keys, left: () => leader.store.usage.metrics.keys };
 }
 
 Deno.test("group: with little room, an atomic delete is refused, and batches and leases take smaller steps", () => {

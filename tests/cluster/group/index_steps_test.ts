@@ -46,5 +46,5 @@ Deno.test("index steps: one is in flight at a time, and a tick resumes them afte
   applyOne(store, { type: "dropIndex", index: INDEX });
   steps.tick();
   commitAll();
-  assertEquals([steps.isDue, store.metrics.keys], [false, puts.length]);
+  assertEquals([steps.isDue, store.usage.metrics.keys], [false, puts.length]);
 });

@@ -1,13 +1,13 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { fixedZone, type TimeZones } from "../../../base/time_zone.ts";
 import { SchedulePlanner } from "../../../cluster/group/schedule_planner.ts";
-import { Store } from "../../../store.ts";
 import type { Request } from "../../../store/command.ts";
 import type { Result } from "../../../store/result.ts";
 import { emptyStore, TEST_LIMITS } from "../../store/fake_rows.ts";
 import { messagesIn, QUEUE } from "../../store/queues/queue_model.ts";
 import { ANONYMOUS } from "../../../store/caller.ts";
 import { applyEntry, enqueue, transact } from "../../store/requests.ts";
+import { applyAtOnce, loadStore } from "../../harness/store.ts";
 
 const HOUR_MS = 3_600_000;
 const START_MS = Date.UTC(2030, 0, 1);
@@ -46,7 +46,7 @@ class Leader {
 
   /** Loads the store again from its rows, as a node does that restarts or gets a snapshot. */
   reload(): void {
-    this.store = Store.load(this.#disk.rows, this.store.state, TEST_LIMITS);
+    this.store = loadStore(this.#disk.rows, this.store.state, TEST_LIMITS);
     this.planner = this.#newPlanner();
   }
 
@@ -110,7 +110,7 @@ class Leader {
     ));
     const times = { timeMs: this.#nowMs, wallTimeMs: this.#nowMs };
     const batch = { ...times, commands, isFull };
-    store.apply({ index: store.appliedIndex + 1, term: 1, batch });
+    applyAtOnce(store, { index: store.appliedIndex + 1, term: 1, batch });
   }
 
   #newPlanner(): SchedulePlanner {
@@ -258,7 +258,7 @@ Deno.test("schedule planner: overdue schedules write nothing until there is room
     assert(leader.planner.isReviewing, "the group would not notice the room");
   }
   // More keys could keep a quota of keys used up for ever.
-  assertEquals(leader.store.metrics.keys, 2 * 60);
+  assertEquals(leader.store.usage.metrics.keys, 2 * 60);
   assertEquals(leader.nextHours(), OVERDUE_HOURS);
   assertOccursOnce(leader);
 });
@@ -354,7 +354,7 @@ Deno.test("schedules: one log entry lets only some schedules occur, the longest 
   const nowMs = START_MS + 10 * HOUR_MS;
   applyEntry(leader.store, [], nowMs);
   assertEquals(served(), queues.slice(150));
-  assertEquals(leader.store.dueWallMs, START_MS + 9 * HOUR_MS);
+  assertEquals(leader.store.timers.dueWallMs, START_MS + 9 * HOUR_MS);
   leader.reload();
   leader.settleAt(10);
   assertEquals(served(), queues);

@@ -52,7 +52,7 @@ function trim({ keys, stepMs }: { keys: number; stepMs: number }) {
       next[1](applyOne(store, next[0]));
     }
   }
-  assertEquals(store.metrics.keys, 0);
+  assertEquals(store.usage.metrics.keys, 0);
   return { workMs, pauseMs: logClock.nextEntryMs - workMs };
 }
 

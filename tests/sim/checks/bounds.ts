@@ -18,7 +18,7 @@ const CALLS_PER_CLIENT = 60;
 export function checkBounds(replica: SimReplica, clients: number): void {
   const { cluster: { clock, config, plan }, process } = replica.machine;
   const { id, pending, quiescence, store, watchers } = replica.group!;
-  const { sessions, leases } = store.metrics;
+  const { sessions, leases } = store.usage.metrics;
   const sessionsMax = activeSessionsMax(LIMITS.sessionsMax, store.state.shard);
   const calls = pending.proposals + pending.reads;
   const bytes = pending.proposalBytes;

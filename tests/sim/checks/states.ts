@@ -14,6 +14,7 @@ import { listPage } from "../../store/list_page.ts";
 import type { SimReplica } from "../replica.ts";
 import type { Oracle } from "../oracle.ts";
 import { following, must } from "../violation.ts";
+import { assertKeyIndex } from "../../harness/store.ts";
 
 /** The states of all replicas. */
 export class States {
@@ -71,7 +72,10 @@ export class States {
   }
 
   /** Compares revision, compaction, time and hash with the expected ones at the same index. */
-  compare(replica: SimReplica, { state, metrics, users }: Store): void {
+  compare(
+    replica: SimReplica,
+    { state, usage: { metrics }, users }: Store,
+  ): void {
     const index = state.appliedIndex;
     const expected = this.#oracle.expected[index];
     must(
@@ -130,7 +134,7 @@ export class States {
    */
   compareContents(replica: SimReplica): void {
     const { store } = replica.group!;
-    store.assertInvariants();
+    assertKeyIndex(store);
     if (this.#oracle.checkContents) {
       return this.#oracle.checkContents(store, replica.member);
     }

@@ -137,7 +137,8 @@ export class DatabaseModel {
     );
     for (const [lease, key] of this.#leases) {
       if (
-        !owns(shard.range, key) || shard.store.leaseInfo(lease)?.remainingMs
+        !owns(shard.range, key) ||
+        shard.store.timers.leaseInfo(lease)?.remainingMs
       ) continue;
       if (revoked.includes(lease)) continue;
       this.#leases.delete(lease);
@@ -431,7 +432,7 @@ export class DatabaseModel {
     );
     must(
       !value || isDeadline(value.lease) || this.#leases.has(value.lease) ||
-        store.expiry.isBehind && store.leaseInfo(value.lease) !== null,
+        store.expiry.isBehind && store.timers.leaseInfo(value.lease) !== null,
       "keys end with their lease",
       () => `${key} outlives the lease ${value?.lease} at index ${index}`,
     );

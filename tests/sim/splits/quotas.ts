@@ -27,7 +27,7 @@ export function drawQuota(
   { store }: ShardOracle,
 ): Quota {
   if (random.chance(400)) return UNLIMITED;
-  const keys = Math.max(1, store.quotaKeys + random.between(0, 30));
+  const keys = Math.max(1, store.usage.quotaKeys + random.between(0, 30));
   return { ...UNLIMITED, keys };
 }
 
@@ -57,11 +57,11 @@ export class Quotas {
     const addedMax = addedMin + entriesMaxOf(request.key);
     must(
       isAccepted
-        ? addedMin === 0 || store.quotaKeys + addedMin <= limit
-        : addedMax > 0 && store.quotaKeys + addedMax > limit,
+        ? addedMin === 0 || store.usage.quotaKeys + addedMin <= limit
+        : addedMax > 0 && store.usage.quotaKeys + addedMax > limit,
       "each shard has the whole quota",
       () =>
-        `${replica.member} with ${store.quotaKeys} keys ${
+        `${replica.member} with ${store.usage.quotaKeys} keys ${
           isAccepted ? "accepts" : "refuses"
         } ${request.key}; its limit is ${limit}`,
     );

@@ -21,6 +21,7 @@ import { must } from "../violation.ts";
 import type { DatabaseModel } from "./database_model.ts";
 import { DATA, isIn, LOCKS, owns } from "./keys.ts";
 import { ShardHistory } from "./shard_history.ts";
+import { applyAtOnce } from "../../harness/store.ts";
 
 /** A split of a shard, as its log shows it. */
 interface LoggedSplit {
@@ -105,7 +106,7 @@ export class ShardOracle extends Oracle {
     const { store, history } = this;
     this.committed.push(entry);
     const applied = toAppliedEntry(entry);
-    const { results, events } = store.apply(applied);
+    const { results, events } = applyAtOnce(store, applied);
     const commands = applied.batch?.commands ?? [];
     const changes = events
       .filter(({ key }) => isIn(DATA, key) || isIn(LOCKS, key))
@@ -132,7 +133,7 @@ export class ShardOracle extends Oracle {
       compactRevision,
       timeMs,
       hash,
-      sessions: store.metrics.sessions,
+      sessions: store.usage.metrics.sessions,
       isPermitted: false,
     });
   }
@@ -171,7 +172,7 @@ export class ShardOracle extends Oracle {
     const options = { limits: LIMITS, initialShard: this.#initial };
     let store = new Store(rows, { ...options, state: EMPTY_STATE });
     for (const entry of this.committed) {
-      store.apply(toAppliedEntry(entry));
+      applyAtOnce(store, toAppliedEntry(entry));
       if (!this.#births.includes(entry.index)) continue;
       store = new Store(rows, { ...options, state: childState(store.state) });
     }

@@ -49,6 +49,7 @@ import {
   restoreSteps,
   transact,
 } from "../requests.ts";
+import { applyAtOnce, assertKeyIndex, loadStore } from "../../harness/store.ts";
 
 const UNIQUE: Index = { prefix: "u/", name: "n", fields: ["n"], unique: true };
 const PLAIN: Index = { ...UNIQUE, unique: false };
@@ -158,7 +159,7 @@ Deno.test("indexes: a retry gets the whole violation, also after a restart", () 
   applyEntry(store, [create(UNIQUE), record("a", 1)]);
   const writeId: WriteId = { client: "c", sequence: 1, doneBelow: 0 };
   applyEntry(store, [[writeId, record("b", 1)], del("u/a")]);
-  const restarted = Store.load(rows, store.state, TEST_LIMITS);
+  const restarted = loadStore(rows, store.state, TEST_LIMITS);
   const { results } = applyEntry(restarted, [[writeId, record("b", 1)]]);
   assertEquals(violationOf(results[0]!.result)?.otherKey, "u/a");
 });
@@ -202,7 +203,7 @@ Deno.test("indexes: a build goes on beside writes, after restarts and compaction
     const { revision } = store;
     applyEntry(store, [ADVANCE, { type: "compact", revision, raise: false }]);
     while (store.compactor.removeCompacted(1000));
-    store = Store.load(filled.rows, store.state, TEST_LIMITS);
+    store = loadStore(filled.rows, store.state, TEST_LIMITS);
   }
   const kept = DESCENDING.filter((name) => !["0", "98", "99"].includes(name));
   assertEquals(entriesOf(store, UNIQUE), [...kept, "98"]);
@@ -246,20 +247,20 @@ Deno.test("indexes: a restore derives the entries that a build has, and continue
     ["ok", "ok", "MALFORMED"],
   );
   let blocks = 1;
-  while (restored.restore?.entryCursor !== null) {
+  while (restored.restore.state?.entryCursor !== null) {
     assert(!restored.indexWork.hasBuilds);
     const step = loadStep(blocks++, { derivesEntries: true });
     assertEquals(
       outcomes(restored, step, step, loadStep(blocks, { value })),
       ["ok", "ok", "MALFORMED"],
     );
-    restored = Store.load(target.rows, restored.state, TEST_LIMITS);
+    restored = loadStore(target.rows, restored.state, TEST_LIMITS);
   }
   assertEquals(outcomes(restored, commitStep(blocks)), ["ok"]);
   assertEquals(entriesOf(restored, UNIQUE), entriesOf(store, UNIQUE));
   applyEntry(restored, [del("u/98"), del("u/99")]);
   finishWork(restored);
-  restored.assertInvariants();
+  assertKeyIndex(restored);
   assertEquals(
     entriesOf(restored, UNIQUE),
     DESCENDING.filter((name) => !["0", "98", "99"].includes(name)),
@@ -287,7 +288,7 @@ Deno.test("indexes: a failed build names the records, and starts again after one
   const { state, error } = definitionOf(store, UNIQUE);
   assertEquals([state, error?.code], ["failed", "UNIQUE_VIOLATION"]);
   assertMatch(error!.message, /"u\/1" and "u\/y"; "u\/2" and "u\/z"$/);
-  assertEquals(store.metrics.keys, store.contents.keys + 1);
+  assertEquals(store.usage.metrics.keys, store.usage.contents.keys + 1);
 
   applyEntry(store, [record("x", {}), create(UNIQUE)]);
   assert(!store.indexWork.hasBuilds);
@@ -319,8 +320,8 @@ Deno.test("indexes: without room, a build pauses and a drop goes on", () => {
   const command = { origin: 1, id: 1, writeId: null, caller: TRUSTED };
   const commands = [{ ...command, request: ADVANCE }];
   const batch = { timeMs: 0, commands, isFull: true };
-  store.apply({ index: store.appliedIndex + 1, term: 1, batch });
-  assertEquals(store.metrics.keys, MANY + built + 1);
+  applyAtOnce(store, { index: store.appliedIndex + 1, term: 1, batch });
+  assertEquals(store.usage.metrics.keys, MANY + built + 1);
   finishWork(store);
   assertEquals(entriesOf(store, UNIQUE), DESCENDING);
 });
@@ -374,7 +375,7 @@ Deno.test("indexes: a quota counts the writes beyond a transaction's work only o
     record("flat", 1),
   );
   const footprint = commandOf(request).footprint(request);
-  const growthOf = predicted(store.indexGrowth(footprint));
+  const growthOf = predicted(store.usage.indexGrowth(footprint));
   const bytes = largestSum(footprint, (access) => growthOf(access).addedBytes);
   assertEquals(Math.floor(bytes / LIMITS.derivedBytesMax), 1);
   assertEquals(growthOf(accessesOf(footprint)[0]!).net, elements.length);
@@ -446,7 +447,7 @@ Deno.test("indexes: the entries that were dropped first are deleted first, also 
     entriesRange(definitionOf(store, index).id)
   );
   applyEntry(store, [drop(PLAIN), drop(UNIQUE)]);
-  const loaded = Store.load(rows, store.state, TEST_LIMITS);
+  const loaded = loadStore(rows, store.state, TEST_LIMITS);
   applyOne(loaded, ADVANCE);
   const left = ranges.map((range) => loaded.ranges.count(range, 0));
   assertEquals(left, [MANY - LIMITS.indexDeleteStepEntries, 0]);
@@ -465,8 +466,8 @@ Deno.test("indexes: a restore of rows that lack some records leaves no entry of 
     applyOne(store, { type: "restore", step });
   }
   applyEntry(store, records.slice(0, 40));
-  store.assertInvariants();
-  assertEquals(store.contents.indexes?.entries, 40);
+  assertKeyIndex(store);
+  assertEquals(store.usage.contents.indexes?.entries, 40);
   const query = indexQuery(PLAIN);
   assertEquals(outcomes(store, transact(query)), ["ok"]);
   const result = applyOne(store, {

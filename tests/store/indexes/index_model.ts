@@ -38,6 +38,7 @@ import {
   rowsOf,
   scan,
 } from "./index_scan.ts";
+import { applyAtOnce, loadStore } from "../../harness/store.ts";
 
 /** An index as the model knows it. */
 interface Definition {
@@ -70,7 +71,7 @@ export class IndexModel implements IndexRules {
   #result: Result = { type: "done" };
 
   constructor(rows = new FakeRows()) {
-    this.store = Store.load(rows, EMPTY_STATE, LIMITS);
+    this.store = loadStore(rows, EMPTY_STATE, LIMITS);
   }
 
   /** True while an index is being built, or the store has entries that belong to no index. */
@@ -81,7 +82,7 @@ export class IndexModel implements IndexRules {
       if (state === "building") return true;
       keys += 1 + (state === "ready" ? scan(index, now).length : 0);
     }
-    return this.store.metrics.keys !== keys;
+    return this.store.usage.metrics.keys !== keys;
   }
 
   /** Brings the store to the time of the model. Call it after each `Model.expireKeys`. */
@@ -124,7 +125,7 @@ export class IndexModel implements IndexRules {
     const commands = requests.map((request) => (
       { origin: 1, id: 0, caller: TRUSTED, writeId: null, request }
     ));
-    const { results } = this.store.apply({
+    const { results } = applyAtOnce(this.store, {
       index: this.store.appliedIndex + 1,
       term: 1,
       batch: { timeMs, wallTimeMs, isFull, commands },

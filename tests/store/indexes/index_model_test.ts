@@ -6,7 +6,7 @@
 import { assertEquals } from "@std/assert";
 import { LIMITS } from "../../../base/limits.ts";
 import { allSteps } from "../../../base/scheduler.ts";
-import { EMPTY_STATE, Store } from "../../../store.ts";
+import { EMPTY_STATE } from "../../../store.ts";
 import type { Request } from "../../../store/command.ts";
 import { query } from "../../../store/operations/read_only_transaction.ts";
 import { View } from "../../../store/reads/view.ts";
@@ -26,6 +26,7 @@ import {
 } from "../requests.ts";
 import { answerOf, IndexModel } from "./index_model.ts";
 import { IndexWorker } from "./index_worker.ts";
+import { assertKeyIndex, loadStore } from "../../harness/store.ts";
 
 const RUNS = 12;
 const ACTIONS = 250;
@@ -77,7 +78,7 @@ class Run {
       this.#write(ADVANCE);
     }
     assertEquals(indexes.hasWork, false, "Builds or entries are left");
-    store.assertInvariants();
+    assertKeyIndex(store);
     for (let at = store.compactRevision || 1; at <= store.revision; at++) {
       indexes.checkStore(store, at);
     }
@@ -140,7 +141,7 @@ class Run {
 
   #reload(): void {
     const { state } = this.indexes.store;
-    this.indexes.store = Store.load(this.#rows, state, LIMITS);
+    this.indexes.store = loadStore(this.#rows, state, LIMITS);
   }
 
   /** Continues with a restored copy of the store, which has no history. */
@@ -148,7 +149,7 @@ class Run {
     const source = { rows: this.#rows, store: this.indexes.store };
     const revision = source.store.revision + 1;
     this.#rows = new FakeRows();
-    this.indexes.store = Store.load(this.#rows, EMPTY_STATE, LIMITS);
+    this.indexes.store = loadStore(this.#rows, EMPTY_STATE, LIMITS);
     for (const step of restoreSteps(source, { id: "copy", revision })) {
       const request = { type: "restore", step } as const;
       applyEntry(this.indexes.store, [request], source.store.timeMs);

@@ -6,7 +6,7 @@ import { LIMITS } from "../../../base/limits.ts";
 import { allSteps } from "../../../base/scheduler.ts";
 import { EVERY_TENANT } from "../../../proto/formats/tenant.ts";
 import type { Index } from "../../../proto/generated/kvstore.ts";
-import { EMPTY_STATE, Store } from "../../../store.ts";
+import { EMPTY_STATE } from "../../../store.ts";
 import type { Request } from "../../../store/command.ts";
 import { prefixRange } from "../../../store/indexes/layout.ts";
 import { View } from "../../../store/reads/view.ts";
@@ -28,6 +28,7 @@ import {
 } from "../requests.ts";
 import { answerOf } from "./index_model.ts";
 import { duplicatesOf, type Records, rowsOf, scan } from "./index_scan.ts";
+import { loadStore } from "../../harness/store.ts";
 
 /** "a-b/" sorts before "a/", although "a" sorts before "a-b". */
 const TENANTS = ["a/", "a-b/", "x{a}/"];
@@ -64,7 +65,7 @@ function faultsOf(index: Index, records: Records): string[] {
 
 class World {
   #rows = new FakeRows();
-  store = Store.load(this.#rows, EMPTY_STATE, LIMITS);
+  store = loadStore(this.#rows, EMPTY_STATE, LIMITS);
 
   apply(request: Request): string {
     return outcome(applyOne(this.store, request));
@@ -85,7 +86,7 @@ class World {
     const source = { rows: this.#rows, store: this.store };
     const revision = this.store.revision + 1;
     this.#rows = new FakeRows();
-    this.store = Store.load(this.#rows, EMPTY_STATE, LIMITS);
+    this.store = loadStore(this.#rows, EMPTY_STATE, LIMITS);
     for (const step of restoreSteps(source, { id: "copy", revision })) {
       this.apply({ type: "restore", step });
     }
@@ -167,13 +168,13 @@ Deno.test("inherited indexes: each equals a scan, and has failed only while its 
         );
       }
       assertEquals(
-        world.store.contents.indexes?.entries,
+        world.store.usage.contents.indexes?.entries,
         TENANTS.flatMap((tenant) => scan(indexOf(tenant), world.records()))
           .length,
       );
     }
     for (const tenant of TENANTS) world.apply(delRange(prefixRange(tenant)));
-    assertEquals(world.store.contents.indexes, {
+    assertEquals(world.store.usage.contents.indexes, {
       ready: 1,
       building: 0,
       failed: 0,

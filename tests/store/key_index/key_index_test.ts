@@ -13,6 +13,7 @@ import {
   put,
   transact,
 } from "../requests.ts";
+import { loadStore } from "../../harness/store.ts";
 
 Deno.test("key index: a paused iteration ends when a restore removes all pages", () => {
   const { store, rows } = emptyStore();
@@ -50,7 +51,7 @@ Deno.test("key index: one deleted value leaves the pages after the delay of a pu
     const hasValueAt = (nowMs: number) => {
       store.merges.purge({ nowMs, ms: 1000 });
       while (store.merges.mergeAhead());
-      store = Store.load(rows, store.state, TEST_LIMITS);
+      store = loadStore(rows, store.state, TEST_LIMITS);
       return rows.pages.pages.values().some((page) =>
         toLatin1(page).includes("@example")
       );
@@ -97,7 +98,7 @@ Deno.test("key index: reads don't repeat a merge that can't drop the keys of the
 
 Deno.test("key index: a quota counts deleted entries exactly until their removal, also across restarts", () => {
   let { store, rows } = indexedStore();
-  const { entryBytes } = store;
+  const { entryBytes } = store.usage;
   const rewrite = (from: number) =>
     applyEntry(
       store,
@@ -107,14 +108,14 @@ Deno.test("key index: a quota counts deleted entries exactly until their removal
   rewrite(1);
   const { revision } = store;
   rewrite(2);
-  assertEquals(store.entryBytes, 3 * entryBytes);
+  assertEquals(store.usage.entryBytes, 3 * entryBytes);
   for (const [upTo, copies] of [[revision, 2], [store.revision, 1]] as const) {
     applyOne(store, compact(upTo));
     while (store.state.physicalPosition < 2) {
       store.compactor.removeCompacted(50);
     }
-    store = Store.load(rows, store.state, TEST_LIMITS);
+    store = loadStore(rows, store.state, TEST_LIMITS);
     while (store.compactor.removeCompacted(50));
-    assertEquals(store.entryBytes, copies * entryBytes);
+    assertEquals(store.usage.entryBytes, copies * entryBytes);
   }
 });

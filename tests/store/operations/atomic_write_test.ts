@@ -10,11 +10,12 @@ import {
 } from "../../../proto/formats/denokv_value.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import { denoKvQueuePath } from "../../../proto/formats/queue_path.ts";
-import { EMPTY_STATE, Store } from "../../../store.ts";
+import { EMPTY_STATE } from "../../../store.ts";
 import type { Mutation } from "../../../proto/generated/entry.ts";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { emptyStore, FakeRows } from "../fake_rows.ts";
 import { applyOne, enqueue } from "../requests.ts";
+import { loadStore } from "../../harness/store.ts";
 
 const EMPTY = new Uint8Array(0);
 const TEXT: DenoKvValue = { encoding: "bytes", data: new Uint8Array([1]) };
@@ -71,12 +72,12 @@ Deno.test("denokv atomic write: reads no value that it only checks, replaces or 
   write({ type: "delete", key: "n" });
   write({ type: "set", key: "other", value: TEXT, expireAtMs: 0 });
   write(set(TEXT));
-  assertEquals([store.metrics.keys, rows.valuesRead], [1, 0]);
+  assertEquals([store.usage.metrics.keys, rows.valuesRead], [1, 0]);
 });
 
 Deno.test("denokv atomic write: enqueues get rising versionstamps, and hardly ever a revision", () => {
   const rows = new FakeRows();
-  let store = Store.load(rows, { ...EMPTY_STATE, stampCount: 0xfffc }, LIMITS);
+  let store = loadStore(rows, { ...EMPTY_STATE, stampCount: 0xfffc }, LIMITS);
   const enqueues = [enqueue(denoKvQueuePath("db"))];
   const stamps: string[] = [];
   const revisions = [[], [], [set(TEXT)], [], [], []].map((mutations) => {
@@ -84,7 +85,7 @@ Deno.test("denokv atomic write: enqueues get rising versionstamps, and hardly ev
     const result = applyOne(store, { type: "atomicWrite", ...write });
     assert(result.type === "atomicWrite");
     stamps.push(toVersionstamp(result.revision, result.stampCount));
-    store = Store.load(rows, store.state, LIMITS);
+    store = loadStore(rows, store.state, LIMITS);
     return result.revision;
   });
   // The fifth write finds the two bytes of the count used up.

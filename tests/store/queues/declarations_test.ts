@@ -103,7 +103,11 @@ class Shard {
   /** Lets time pass, and applies the entries that a leader would propose. Returns their number. */
   wait(ms: number): number {
     let entries = 0;
-    for (this.nowMs += ms; this.store.dueWallMs <= this.nowMs; entries++) {
+    for (
+      this.nowMs += ms;
+      this.store.timers.dueWallMs <= this.nowMs;
+      entries++
+    ) {
       this.apply();
     }
     return entries;

@@ -39,7 +39,7 @@ class Jobs {
 
   wait(ms: number): void {
     this.#nowMs += ms;
-    while (this.store.dueWallMs <= this.#nowMs) this.apply();
+    while (this.store.timers.dueWallMs <= this.#nowMs) this.apply();
   }
 
   configure(
@@ -109,7 +109,7 @@ Deno.test("kept results: they stay for an hour, within 10 MB", () => {
   const jobs = new Jobs();
   jobs.run(A, "abcdefghijk", { bytes: LIMITS.messageResultBytesMax });
   jobs.wait(HOUR_MS - 1);
-  assertEquals([jobs.kept(A), jobs.store.quotaKeys], ["cdefghijk", 0]);
+  assertEquals([jobs.kept(A), jobs.store.usage.quotaKeys], ["cdefghijk", 0]);
   jobs.wait(1);
   assertEquals([...jobs.store.queues.names()], []);
 });
@@ -117,7 +117,8 @@ Deno.test("kept results: they stay for an hour, within 10 MB", () => {
 Deno.test("kept results: quotas count only those beyond the allowance of the shard", () => {
   using _ = smallerLimits({ exemptResultsMax: 4, exemptResultBytesMax: MIB });
   const jobs = new Jobs();
-  const counted = () => [jobs.store.quotaKeys, jobs.store.exemptBytes];
+  const counted =
+    () => [jobs.store.usage.quotaKeys, jobs.store.usage.exemptBytes];
   for (const queue of [A, B, C]) jobs.run(queue, "ab", { bytes: MIB });
   assertEquals(counted(), [2, MIB]);
   jobs.restart();

@@ -10,8 +10,8 @@ import { assert, assertEquals } from "@std/assert";
 import { LIMITS } from "../../../base/limits.ts";
 import type { MessageRow } from "../../../proto/generated/entry.ts";
 import type * as api from "../../../proto/generated/kvstore.ts";
+import { type Applied, applyAtOnce, loadStore } from "../../harness/store.ts";
 import {
-  type Applied,
   type AppliedEntry,
   EMPTY_STATE,
   type Result,
@@ -101,7 +101,7 @@ export function messagesIn(
 export class QueueModel {
   /** The store that is compared with the model, and its rows. A restore replaces both. */
   rows: FakeRows = new FakeRows();
-  store: Store = Store.load(this.rows, EMPTY_STATE, LIMITS);
+  store: Store = loadStore(this.rows, EMPTY_STATE, LIMITS);
   /** How often each kind of event has happened. */
   readonly counts = new Map<string, number>();
   readonly #situation = {
@@ -132,7 +132,7 @@ export class QueueModel {
   /** Applies an entry to the store and to the model. Throws if they differ. */
   apply(entry: AppliedEntry): Applied {
     const lastTimeMs = this.store.timeMs;
-    const applied = this.store.apply(entry);
+    const applied = applyAtOnce(this.store, entry);
     const { timeMs, wallTimeMs: nowMs } = this.store;
     const isFull = entry.batch?.isFull ?? false;
     Object.assign(this.#situation, { nowMs, isFull });
@@ -187,7 +187,7 @@ export class QueueModel {
     this.#messages.trim(queues.status(QUEUE, 0).completed);
     this.#handOut.follow(this.#newDeliveries(stored), term);
     if (this.#isUnused) this.#forgetHistory();
-    const timer = Iterator.from(this.store.cronTimers())
+    const timer = Iterator.from(this.store.timers.cronTimers())
       .find((timer) => timer?.timer === TIMER);
     this.#schedule.timerRevision = timer?.revision ?? null;
     this.#compareMessages();
@@ -467,7 +467,7 @@ export class QueueModel {
       { isResultOnly },
     ) => isResultOnly);
     assertEquals(
-      store.quotaKeys,
+      store.usage.quotaKeys,
       KEYS_PER_MESSAGE * unfinished + count("completed", "idOnly") -
         results.length +
         store.ranges.size,

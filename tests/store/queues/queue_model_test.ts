@@ -117,13 +117,20 @@ Deno.test("queues: only a failure reads the value, and no step writes it again",
 Deno.test("queues: a job takes no revision, and leaves no memory", () => {
   const { store } = emptyStore();
   applyOne(store, listen(1n));
-  const before = [store.revision, store.headBytes, store.quotaKeys] as const;
+  const before = [
+    store.revision,
+    store.usage.headBytes,
+    store.usage.quotaKeys,
+  ] as const;
   applyOne(store, transact(enqueue(QUEUE)));
-  assertLess(before[1], store.headBytes);
+  assertLess(before[1], store.usage.headBytes);
   const [held] = messagesIn(store, "running");
   const finish = { ...held!, queue: QUEUE, lease: 1n, errors: [] };
   applyOne(store, transact({ type: "finish", ...finish }));
-  assertEquals([store.revision, store.headBytes, store.quotaKeys], before);
+  assertEquals(
+    [store.revision, store.usage.headBytes, store.usage.quotaKeys],
+    before,
+  );
 });
 
 Deno.test("queues: Deno KV's undelivered message goes to its keys, in one revision", () => {
@@ -230,7 +237,7 @@ function occurrences(
     applyEntry(store, [transact({ type: "schedule", ...schedule })], timeMs);
     const plan = {
       type: "planSchedules",
-      occurrences: store.unplannedSchedules().take(1).toArray()
+      occurrences: store.timers.unplannedSchedules().take(1).toArray()
         .map((timer) => ({
           ...timer,
           ...new CronSchedule(timer, BUILT_IN_ZONES).next(timer.afterMs)!,

@@ -21,6 +21,7 @@ import { outcome, restoreSteps } from "../requests.ts";
 import { QueueModel } from "./queue_model.ts";
 import { QueueWorker } from "./queue_worker.ts";
 import { drawQuota, QuotaModel } from "./quota_model.ts";
+import { applyAtOnce, loadStore } from "../../harness/store.ts";
 
 const START_MS = 3_600_000;
 
@@ -69,7 +70,7 @@ export class QueueRun {
     );
     this.#newRows = newRows;
     this.#rows = newRows();
-    this.#replica = Store.load(this.#rows, EMPTY_STATE, LIMITS);
+    this.#replica = loadStore(this.#rows, EMPTY_STATE, LIMITS);
   }
 
   step(): void {
@@ -98,10 +99,10 @@ export class QueueRun {
     for (const release of releases) release?.();
     const changes = events.map((event) => `${event.modRevision} ${event.key}`);
     assertEquals(new Set(changes).size, changes.length, "One change per key");
-    this.#replica.apply(entry);
+    applyAtOnce(this.#replica, entry);
     assertEquals(this.#replica.state.hash, this.model.store.state.hash);
     if (random.chance(50)) {
-      this.#replica = Store.load(this.#rows, this.#replica.state, LIMITS);
+      this.#replica = loadStore(this.#rows, this.#replica.state, LIMITS);
     }
     if (random.chance(6)) {
       const revision = this.model.store.revision + 1000;
@@ -111,7 +112,8 @@ export class QueueRun {
 
   /** What a leader proposes for the schedules that have waited for room. */
   #planOverdue(): Request {
-    const occurrences = Iterator.from(this.model.store.cronTimers()).toArray()
+    const occurrences = Iterator.from(this.model.store.timers.cronTimers())
+      .toArray()
       .flatMap((timer) => timer?.overdueMs ? timer : []);
     return { type: "planSchedules", occurrences };
   }
@@ -120,15 +122,15 @@ export class QueueRun {
   restore(steps: readonly RestoreStep[]): void {
     const requests = steps.map((step) => ({ type: "restore", step } as const));
     const rows = new FakeRows();
-    const store = Store.load(rows, EMPTY_STATE, LIMITS);
+    const store = loadStore(rows, EMPTY_STATE, LIMITS);
     const entry = this.#entry(store, requests);
-    for (const { result } of store.apply(entry).results) {
+    for (const { result } of applyAtOnce(store, entry).results) {
       assertEquals(outcome(result), "ok");
     }
     this.model.restored({ store, rows });
     this.#rows = this.#newRows();
-    this.#replica = Store.load(this.#rows, EMPTY_STATE, LIMITS);
-    this.#replica.apply(entry);
+    this.#replica = loadStore(this.#rows, EMPTY_STATE, LIMITS);
+    applyAtOnce(this.#replica, entry);
   }
 
   #entry(store: Store, requests: readonly Request[]): AppliedEntry {

@@ -32,7 +32,7 @@ export interface QuotaModelOptions {
 
 /** No quota, a quota of bytes that is used up, or a quota of keys near what `store` uses. */
 export function drawQuota(random: Random, store: Store): api.Quota {
-  const keys = Math.max(1, store.quotaKeys + random.between(-4, 4));
+  const keys = Math.max(1, store.usage.quotaKeys + random.between(-4, 4));
   if (random.chance(500)) return UNLIMITED;
   return {
     ...UNLIMITED,
@@ -70,7 +70,7 @@ export class QuotaModel {
   /** True if another message has no room. A leader writes that into its log entries. */
   get isUsedUp(): boolean {
     const { bytes, keys } = this.#options.quota();
-    const neededKeys = this.#options.store().quotaKeys + KEYS_PER_MESSAGE;
+    const neededKeys = this.#options.store().usage.quotaKeys + KEYS_PER_MESSAGE;
     const { isUsedUp } = this.#check;
     assertEquals(
       isUsedUp,
@@ -91,7 +91,7 @@ export class QuotaModel {
     const isListen = request.type === "listen";
     const addedKeys = Number(isListen) +
       sum(operations, (operation) => this.#keysOf(operation));
-    const usedKeys = store().quotaKeys + this.#reservedKeys;
+    const usedKeys = store().usage.quotaKeys + this.#reservedKeys;
     const lacksKeys = keys > 0 && addedKeys > 0 && usedKeys + addedKeys > keys;
     const lacksBytes = bytes > 0 && (isListen || operations.some(addsBytes));
     let hasRoom = !lacksKeys && !lacksBytes;

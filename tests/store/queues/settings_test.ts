@@ -10,6 +10,7 @@ import type { Request } from "../../../store/command.ts";
 import { NO_SETTINGS } from "../../../store/queues/settings.ts";
 import { emptyStore, TEST_LIMITS } from "../fake_rows.ts";
 import { applyEntry, enqueue, transact } from "../requests.ts";
+import { loadStore } from "../../harness/store.ts";
 
 const queue = "queue:jobs/";
 const NOW_MS = 1_000_000;
@@ -51,7 +52,7 @@ Deno.test("settings: a request changes only the fields that it has, and leaves n
   };
   applyEntry(store, [configure(removal)], NOW_MS);
   assertEquals(store.queues.settings(queue), NO_SETTINGS);
-  assertEquals([store.metrics.keys, rows.messages.queues()], [0, []]);
+  assertEquals([store.usage.metrics.keys, rows.messages.queues()], [0, []]);
 });
 
 Deno.test("settings: defaults fill in what an enqueue lacks, and don't change older messages", () => {
@@ -76,7 +77,7 @@ Deno.test("settings: defaults fill in what an enqueue lacks, and don't change ol
 Deno.test("settings: a pause outlasts a restart, and resuming hands out at once", () => {
   const { store: first, rows } = emptyStore();
   applyEntry(first, [configure({ isPaused: true }), LISTEN], NOW_MS);
-  const store = Store.load(rows, first.state, TEST_LIMITS);
+  const store = loadStore(rows, first.state, TEST_LIMITS);
   applyEntry(store, [send({}, {})], NOW_MS);
   assertEquals(running(store), 0);
   applyEntry(store, [configure({ isPaused: false })], NOW_MS);
@@ -88,14 +89,14 @@ Deno.test("settings: a rate limit outlasts a restart, and asks for a log entry w
   const rateLimit = { count: 2, perMs: 1000 };
   const requests = [configure({ rateLimit }), LISTEN, send({}, {}, {}, {}, {})];
   applyEntry(first, requests, NOW_MS);
-  const store = Store.load(rows, first.state, TEST_LIMITS);
+  const store = loadStore(rows, first.state, TEST_LIMITS);
   applyEntry(store, [send({})], NOW_MS + 999);
-  assertEquals([running(store), store.dueWallMs], [2, NOW_MS + 1000]);
+  assertEquals([running(store), store.timers.dueWallMs], [2, NOW_MS + 1000]);
   applyEntry(store, [], NOW_MS + 1000);
   assertEquals(running(store), 4);
   const removal = configure({ rateLimit: { count: 0, perMs: 0 } });
   applyEntry(store, [removal], NOW_MS + 1000);
-  assertEquals([running(store), store.dueWallMs], [6, Infinity]);
+  assertEquals([running(store), store.timers.dueWallMs], [6, Infinity]);
 });
 
 Deno.test("settings: many due messages and a lowered `keep` are spread over several log entries", () => {
@@ -106,7 +107,7 @@ Deno.test("settings: many due messages and a lowered `keep` are spread over seve
   /** Applies the entries that a leader would propose at a time, and counts them. */
   const catchUp = (nowMs: number) => {
     let entries = 0;
-    for (; store.dueWallMs <= nowMs; entries++) {
+    for (; store.timers.dueWallMs <= nowMs; entries++) {
       applyEntry(store, [], nowMs);
     }
     return entries;

@@ -2,18 +2,19 @@
 
 import { assertEquals } from "@std/assert";
 import { allSteps } from "../../../base/scheduler.ts";
-import { EMPTY_STATE, Store } from "../../../store.ts";
+import { EMPTY_STATE } from "../../../store.ts";
 import type { Key } from "../../../store/range.ts";
 import { HistoryView } from "../../../store/reads/history.ts";
 import { FakeRows, TEST_LIMITS } from "../fake_rows.ts";
 import { ALL, applyEntry, put } from "../requests.ts";
+import { loadStore } from "../../harness/store.ts";
 
 const PAGE_KEYS = 10;
 const KEYS = Array.from({ length: 10 * PAGE_KEYS }, (_, n) => `key${100 + n}`);
 
 /** Writes all keys twice, and reads the first page of the differences between both writes. */
 function firstPage(secondValueOf: (key: Key) => string) {
-  const store = Store.load(new FakeRows(), EMPTY_STATE, TEST_LIMITS);
+  const store = loadStore(new FakeRows(), EMPTY_STATE, TEST_LIMITS);
   applyEntry(store, KEYS.map((key) => put(key, "old")));
   const fromRevision = store.revision;
   applyEntry(store, KEYS.map((key) => put(key, secondValueOf(key))));

@@ -46,6 +46,7 @@ import {
   put,
   transact,
 } from "../requests.ts";
+import { loadStore } from "../../harness/store.ts";
 
 const INDEX: Index = {
   prefix: "r/",
@@ -56,7 +57,7 @@ const INDEX: Index = {
 const REQUEST_LIMITS = { transactionOperationsMax: 128 };
 
 function storeWith(...indexes: Index[]): Store {
-  const store = Store.load(new FakeRows(), EMPTY_STATE, LIMITS);
+  const store = loadStore(new FakeRows(), EMPTY_STATE, LIMITS);
   applyEntry(
     store,
     indexes.map((index) => ({ type: "createIndexes", indexes: [index] })),

@@ -1,10 +1,10 @@
 import { assert, assertEquals } from "@std/assert";
 import { allSteps } from "../../../base/scheduler.ts";
 import { KEYS_PER_STEP } from "../../../base/work.ts";
-import { Store } from "../../../store.ts";
 import { LeaseView } from "../../../store/reads/lease_view.ts";
 import { emptyStore, TEST_LIMITS } from "../fake_rows.ts";
 import { applyEntry, del, grant, put } from "../requests.ts";
+import { loadStore } from "../../harness/store.ts";
 
 const KEYS = Array.from(
   { length: 2.5 * KEYS_PER_STEP },
@@ -31,7 +31,7 @@ Deno.test("lease_view: reads the keys of one moment in steps, even across a snap
   const reads = changes.map(() => view.withKeys(1n, () => 1));
   for (const steps of reads) assert(!steps.next().done);
   for (const [at, steps] of reads.entries()) {
-    replica.store = Store.load(replica.rows, replica.store.state, TEST_LIMITS);
+    replica.store = loadStore(replica.rows, replica.store.state, TEST_LIMITS);
     applyEntry(replica.store, changes[at]!);
     const { bytes, pages } = allSteps(steps);
     assertEquals([bytes, [...pages()].flat()], [KEYS.length, KEYS]);
@@ -42,7 +42,7 @@ Deno.test("lease_view: a TTL has no keys in either pass, even if its key changes
   const { replica: { store }, view } = largeLease();
   applyEntry(store, [{ ...put("brief"), ttlMs: 1000 }], 1);
   const { bytes, pages } = allSteps(
-    view.withKeys(store.leaseOfKey("brief")!, () => 1),
+    view.withKeys(store.timers.leaseOfKey("brief")!, () => 1),
   );
   applyEntry(store, [del("brief")], 1);
   assertEquals([bytes, [...pages()].flat()], [0, []]);

@@ -19,6 +19,7 @@ import { smallerLimits } from "../../harness/limits.ts";
 import { READ_ALL, runs, SORTING } from "../arbitrary.ts";
 import { emptyStore, TEST_LIMITS } from "../fake_rows.ts";
 import { applyEntry, transact } from "../requests.ts";
+import { applyAtOnce, loadStore } from "../../harness/store.ts";
 
 function put(key: string, byte = 0) {
   const value = Uint8Array.of(byte);
@@ -70,7 +71,7 @@ Deno.test("store/range_read: only pages read rows, a few each, all of one revisi
     assert(rows.rowsRead <= 20, `${rows.rowsRead} rows read in one step`);
     entries.push(...page);
     apply(store, put("k1901"), put("k150", 1), remove(rangeOf("k180")));
-    store = Store.load(rows, store.state, TEST_LIMITS);
+    store = loadStore(rows, store.state, TEST_LIMITS);
     rows.rowsRead = 0;
   }
   assertEquals(entries.map(({ key }) => key), KEYS);
@@ -202,7 +203,7 @@ Deno.test("store/range_read: deferred reads see the state in the middle of their
     const request = transact(...some);
     const now = apply(filled().store, request);
     const command = { origin: 1, id: 1, writeId: null, caller: ANONYMOUS };
-    const later = store.apply({
+    const later = applyAtOnce(store, {
       index: store.appliedIndex + 1,
       term: 1,
       batch: {

@@ -26,6 +26,7 @@ import { View } from "../../../store/reads/view.ts";
 import { Watchers, type WatchOptions } from "../../../store/watch.ts";
 import { FakeRows, TEST_LIMITS } from "../fake_rows.ts";
 import { ALL, applyEntry, del, put } from "../requests.ts";
+import { loadStore } from "../../harness/store.ts";
 
 const CUT = INITIAL_WIDTH / 2;
 const SPLIT: Request = {
@@ -228,7 +229,7 @@ Deno.test("split: both shards show only their own keys, at all revisions", () =>
     shard.apply(SPLIT);
     if (isChild) {
       const state = childState(shard.store.state);
-      shard.store = Store.load(shard.rows, state, TEST_LIMITS);
+      shard.store = loadStore(shard.rows, state, TEST_LIMITS);
       shard.watchers.replaceStore(shard.store);
     }
     const live = shard.watch(CURRENT);

@@ -1,0 +1,109 @@
+/**
+ * Creates the parts of a store from its rows, and connects them.
+ *
+ * @module
+ */
+
+import { Catalogue } from "./catalogue.ts";
+import { CommandBudget } from "./command_budget.ts";
+import { Compactor } from "./compactor.ts";
+import { Digest } from "./digest.ts";
+import { EventHistory } from "./event_history.ts";
+import { ExpiredKeys } from "./expired_keys.ts";
+import { Expiry } from "./expiry.ts";
+import { IndexReader } from "./indexes/index_reader.ts";
+import { loadIndexes } from "./indexes/indexes.ts";
+import { KeyHistory } from "./key_history.ts";
+import { Keys } from "./keys.ts";
+import { kindsOf } from "./kinds.ts";
+import { Leases } from "./leases.ts";
+import type { StoreLimits } from "./limits.ts";
+import { Mvcc } from "./mvcc.ts";
+import { type InitialShard, Ownership } from "./ownership.ts";
+import type { StoreParts } from "./parts.ts";
+import type { MessageObserver } from "./queues/changes.ts";
+import { MessageIndex } from "./queues/message_index.ts";
+import { Queues } from "./queues/queues.ts";
+import { QueueReader } from "./queues/reader.ts";
+import { VisibleKeys } from "./reads/visible_keys.ts";
+import { Renewals } from "./renewals.ts";
+import { Restore } from "./restore.ts";
+import type { Rows, StoreState } from "./rows.ts";
+import { Sessions } from "./sessions.ts";
+import { Splitting } from "./splitting.ts";
+import { StepBudget } from "./step_budget.ts";
+import { StoreLoader } from "./store_loader.ts";
+import { Trimming } from "./trimming.ts";
+import { Users } from "./users.ts";
+
+export interface StoreOptions {
+  /** The state that was committed with the rows. */
+  readonly state: StoreState;
+  readonly limits: StoreLimits;
+  /** A loader that may have read some of the rows already. */
+  readonly loader?: StoreLoader | undefined;
+  /** Absent in a database without shards. Ignored once the state has a `shard`. */
+  readonly initialShard?: InitialShard | undefined;
+  readonly messageObserver?: MessageObserver;
+}
+
+/** @throws {DkvError} DATA_CORRUPT */
+export function assembleParts(rows: Rows, options: StoreOptions): StoreParts {
+  const { limits, initialShard, loader = new StoreLoader() } = options;
+  const state = { ...options.state };
+  const { timer } = rows.pages;
+  const stepBudget = new StepBudget(timer);
+  const digest = new Digest(state.hash);
+  const base = { rows, limits, state, stepBudget, digest };
+  const budget = new CommandBudget(base);
+  while (loader.step(rows));
+
+  const shardBase = (state.shard ?? initialShard)?.range.base;
+  const index = loader.keys;
+  index.attach(rows.pages);
+  const leases = new Leases({ ...base, index, shardBase }, loader.leases);
+  const versions = { rows, state, index, timer };
+  const mvcc = new Mvcc(versions);
+  const visible = new VisibleKeys(mvcc);
+  const ownership = new Ownership({ state, leases }, initialShard);
+  const expired = new ExpiredKeys({ mvcc, state });
+  const core = { ...base, mvcc, budget, expired, ownership };
+  const messageIndex = new MessageIndex(base, loader.messages);
+  const parts = {
+    ...core,
+    ...loadIndexes(core),
+    leases,
+    renewals: new Renewals({ ...base, index }),
+    compactor: new Compactor({ ...versions, ownership }),
+    users: new Users(base),
+    catalogue: new Catalogue(base),
+    messageIndex,
+  };
+
+  const keys = new Keys(parts);
+  const queues = new Queues({ ...parts, keys }, options.messageObserver);
+  const kinds = kindsOf({ ...parts, keys, queues, visible });
+  const forReaders = { ...versions, mvcc: visible };
+  const keyHistory = new KeyHistory(forReaders);
+  return {
+    ...parts,
+    index,
+    visible,
+    keys,
+    queues,
+    kinds,
+    keyHistory,
+    eventHistory: new EventHistory({ ...forReaders, keyHistory }),
+    indexReader: new IndexReader(mvcc),
+    queueReader: new QueueReader({
+      keys: visible,
+      index: messageIndex,
+      ownership,
+    }),
+    sessions: new Sessions(parts),
+    expiry: new Expiry({ ...parts, keys, queues, visible }),
+    restore: new Restore({ ...parts, kinds }),
+    splitting: new Splitting(parts),
+    trimming: new Trimming({ ...parts, kinds }),
+  };
+}
