@@ -6,6 +6,10 @@
  * This module compares terms, holds elections and changes roles. It passes the replication of the
  * log on to `replicate/leader.ts` and `replicate/follower.ts`.
  *
+ * A put comes in as a proposal. The leader appends it to its log, and returns effects: write the
+ * entry to the journal, and send it to the followers. Once a majority has reported the entry as
+ * durable, a further effect tells the group to apply the entry to its store (`store.ts`).
+ *
  * The algorithm is Raft as in Diego Ongaro's thesis, "Consensus: Bridging Theory and Practice"
  * (2014), with these refinements from etcd's raft: pre-vote, check-quorum, ignoring vote requests
  * while the leader is alive, and conflict hints in rejected appends. In addition, a follower whose

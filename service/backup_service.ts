@@ -50,7 +50,7 @@ const GROUP_WAIT_MS = 10_000;
 const RETRY_MS = 200;
 
 /** Calls `Cluster.Backup` on another node, and yields the data of its responses. */
-type Relay = (
+export type Relay = (
   call: Pick<Credentials, "token" | "user"> & {
     nodeId: string;
     address: string;

@@ -83,11 +83,10 @@ const AREAS: Readonly<Record<string, readonly string[]>> = {
     "service/grpc",
   ],
   "service/console": ["store", "service/server", "base/http2", "client"],
-  "node.ts": [
+  "service/node": [
     "store",
     "base/tls",
     "cluster",
-    "cluster/disk",
     "cluster/peer",
     "service",
     "service/server",
@@ -96,6 +95,7 @@ const AREAS: Readonly<Record<string, readonly string[]>> = {
     "service/denokv",
     "service/console",
   ],
+  "node.ts": ["base/tls", "cluster", "cluster/peer", "service/node"],
   "client": ["base/http2"],
   "client/adapters": ["client"],
   "cli": ["store", "base/tls", "cluster/backup", "client", "node.ts"],

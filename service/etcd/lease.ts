@@ -18,7 +18,7 @@ import { responseOf, serveRenewals, visibleTo } from "../server/handler.ts";
 import { EtcdError } from "./errors.ts";
 import type { EtcdContext, EtcdHandlers } from "./handler.ts";
 import { encodeList } from "./large_responses.ts";
-import type { LeaseInfo } from "../../store.ts";
+import type { LeaseInfo } from "../../store/timers.ts";
 import { checkLease } from "../../store/validate.ts";
 
 const SECOND_MS = 1000;
