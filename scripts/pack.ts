@@ -45,14 +45,18 @@ const DENO_VERSION = "2.9.3";
 /** What the server imports; `imports.json` pins the versions. */
 const SERVER_PACKAGES: readonly string[] = [
   ...BROWSER_PACKAGES,
+  "@flatten-js/interval-tree",
   "@grpc/grpc-js",
   "@grpc/proto-loader",
   "@peculiar/x509",
   "bcryptjs",
   "croner",
+  "damerau-levenshtein",
   "diff",
   "ipaddr.js",
+  "lru-cache",
   "moment-timezone",
+  "prom-client",
   "protobufjs",
   "reflect-metadata",
   "sorted-btree",
