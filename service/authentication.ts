@@ -43,7 +43,7 @@ import type { Subject } from "../base/tls/subject.ts";
 import type { Audit, AuditEvent } from "./audit.ts";
 import { fromName, toName } from "./names.ts";
 import { type Login, LoginQueue } from "./login_queue.ts";
-import { RecentMap } from "../base/recent_map.ts";
+import { lruMap } from "../base/lru.ts";
 import type { PasswordHasher } from "./passwords.ts";
 import type { DatabaseAccess } from "../proto/generated/entry.ts";
 
@@ -82,12 +82,12 @@ export interface AuthenticationOptions {
 export class Authentication {
   readonly #options: AuthenticationOptions;
   readonly #logins: LoginQueue;
-  readonly #known = new RecentMap<string, KnownToken>(TOKENS_MAX);
+  readonly #known = lruMap<string, KnownToken>(TOKENS_MAX);
   /**
    * The tokens that are too new to be extended. In `#known`, the logins of short-lived programs
    * would take much memory, and push out the extensions of other clients.
    */
-  readonly #new = new RecentMap<string, KnownToken>(NEW_TOKENS_MAX);
+  readonly #new = lruMap<string, KnownToken>(NEW_TOKENS_MAX);
   /** Limits the access tokens that wait until this node knows all users: see `checkToken`. */
   readonly #unknownTokens = new Budget(LIMITS.unknownTokensMax);
   /** The secret that signed all remembered tokens. */
@@ -156,7 +156,7 @@ export class Authentication {
     const { token } = credentials;
     if (token === undefined || !this.isEnabled) return;
     if (this.validCallerOf(credentials)) {
-      return this.#known.get(token)?.signed ?? token;
+      return this.#known.peek(token)?.signed ?? token;
     }
   }
 
@@ -321,7 +321,7 @@ export class Authentication {
       this.#known.clear();
       this.#new.clear();
     }
-    let known = this.#known.get(token) ?? this.#new.get(token);
+    let known = this.#known.peek(token) ?? this.#new.peek(token);
     if (known === undefined) {
       known = readToken(token, tokenSecret);
       this.#new.set(token, known);

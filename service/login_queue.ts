@@ -19,13 +19,14 @@
  * @module
  */
 
+import type { LRUCache } from "lru-cache";
 import { createHmac, randomBytes } from "node:crypto";
 import { Budget } from "../base/budget.ts";
 import { type CallHandle, withoutPort } from "../base/call.ts";
 import { type Clock, SYSTEM_CLOCK } from "../base/clock.ts";
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
-import { RecentMap } from "../base/recent_map.ts";
+import { lruMap } from "../base/lru.ts";
 import { TokenBucket } from "../base/token_bucket.ts";
 import type { PasswordHasher } from "./passwords.ts";
 
@@ -58,19 +59,19 @@ export class LoginQueue {
   readonly #clock: Timers;
   readonly #bytes = new Budget(LIMITS.loginBytesMax);
   /** The lane for each pair of an address and a user name. */
-  readonly #pairs = new RecentMap<string, Lane>(REMEMBERED_MAX);
-  readonly #addresses = new RecentMap<string, Lane>(REMEMBERED_MAX);
-  readonly #names = new RecentMap<string, Lane>(REMEMBERED_MAX);
+  readonly #pairs = lruMap<string, Lane>(REMEMBERED_MAX);
+  readonly #addresses = lruMap<string, Lane>(REMEMBERED_MAX);
+  readonly #names = lruMap<string, Lane>(REMEMBERED_MAX);
   /**
    * The lanes of the pairs that have logged in successfully. They have a map of their own, so that
    * an attacker who tries many names can't push them out of memory.
    */
-  readonly #knownPairs = new RecentMap<string, Lane>(REMEMBERED_MAX);
+  readonly #knownPairs = lruMap<string, Lane>(REMEMBERED_MAX);
   /**
    * Whether recent passwords were correct. The key of the map is an HMAC of name, hash and
    * password, with a secret that only this process has, so the map reveals no password.
    */
-  readonly #verdicts = new RecentMap<string, boolean>(REMEMBERED_MAX);
+  readonly #verdicts = lruMap<string, boolean>(REMEMBERED_MAX);
   readonly #key = randomBytes(32);
 
   constructor(
@@ -93,7 +94,7 @@ export class LoginQueue {
     const bytes = LOGIN_BYTES + login.password.length;
     ofAddress.bytes.check(bytes, "bytes of waiting logins");
     const pair = `${address} ${login.name}`;
-    const ofPair = this.#knownPairs.get(pair) ??
+    const ofPair = this.#knownPairs.peek(pair) ??
       this.#laneOf(this.#pairs, pair);
     const check = () => this.#check(login);
     const checkNew = () =>
@@ -110,7 +111,7 @@ export class LoginQueue {
     return verdict === "correct";
   }
 
-  #laneOf(lanes: RecentMap<string, Lane>, key: string): Lane {
+  #laneOf(lanes: LRUCache<string, Lane>, key: string): Lane {
     const lane = lanes.get(key) ?? new Lane(this.#clock, {
       guesses: lanes === this.#names ? GUESSES_PER_NAME : GUESSES_PER_ADDRESS,
       bytes: this.#bytes.child(LIMITS.loginBytesMax / 2),
@@ -129,7 +130,7 @@ export class LoginQueue {
     const id = createHmac("sha256", this.#key).update(
       JSON.stringify([name, hash, password]),
     ).digest("base64");
-    const known = this.#verdicts.get(id);
+    const known = this.#verdicts.peek(id);
     const isCorrect = known ?? await this.#passwords.verify(password, hash);
     this.#verdicts.set(id, isCorrect);
     return isCorrect ? "correct" : known === undefined ? "wrong" : "wrongAgain";

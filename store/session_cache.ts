@@ -16,7 +16,7 @@
 import { isErrorCode } from "../base/errors.ts";
 import { KIB } from "../base/limits.ts";
 import { encode, type Mutable, Reader } from "../base/protobuf.ts";
-import { RecentMap } from "../base/recent_map.ts";
+import { lruMap } from "../base/lru.ts";
 import { SlidingMap } from "../base/sliding_map.ts";
 import {
   readSession,
@@ -77,8 +77,11 @@ export interface SessionCacheNeeds {
 
 export class SessionCache {
   readonly #store: SessionCacheNeeds;
-  /** The most recently active of the open sessions. Their rows may be missing or outdated. */
-  readonly #cached = new RecentMap<string, Session>();
+  /**
+   * The most recently active of the open sessions. Their rows may be missing or outdated. Only
+   * writes may change its order, or the replicas would differ: read it with `peek`.
+   */
+  readonly #cached = lruMap<string, Session>();
   /** The cached sessions that the current log entry has changed. */
   readonly #dirty = new Set<Session>();
   #bytes = 0;
@@ -98,13 +101,13 @@ export class SessionCache {
 
   /** Finds a session. {@linkcode touch} it before changing it. @throws {DkvError} DATA_CORRUPT */
   find(client: string): Session | undefined {
-    return this.#cached.get(client) ??
+    return this.#cached.peek(client) ??
       sessionOf(this.#store.rows.sessions.get(client));
   }
 
   /** Finds a session that the current command has touched, without reading the disk. */
   findTouched(client: string): Session | undefined {
-    return this.#cached.get(client);
+    return this.#cached.peek(client);
   }
 
   /** The longest-idle session of a phase, unless it was active after the log time `untilMs`. */
@@ -112,7 +115,7 @@ export class SessionCache {
     const earliest = this.#earliest[phase];
     if (earliest.timeMs > untilMs) return undefined;
     const oldest = sessionOf(this.#firstUncachedRow(phase)) ??
-      (phase === "open" ? this.#cached.oldest : undefined);
+      (phase === "open" ? this.#oldest : undefined);
     if (oldest === undefined) return undefined;
     earliest.timeMs = oldest.active.timeMs;
     return earliest.timeMs > untilMs ? undefined : oldest;
@@ -123,7 +126,7 @@ export class SessionCache {
     while (true) {
       const row = this.#store.rows.sessions.firstFrom(earliest.place);
       if (row === undefined || phaseOf(row) !== phase) return undefined;
-      const cached = this.#cached.get(row.client);
+      const cached = this.#cached.peek(row.client);
       if (cached === undefined) return row;
       // All sessions after a cached session are cached, too.
       if (cached.place === row.place) return undefined;
@@ -178,7 +181,7 @@ export class SessionCache {
   #shrink(timeMs: number): void {
     const { rows, limits } = this.#store;
     while (true) {
-      const { oldest } = this.#cached;
+      const oldest = this.#oldest;
       if (oldest === undefined) return;
       const isInUse = timeMs - oldest.active.timeMs < CACHED_MS;
       if (isInUse && this.#bytes <= limits.sessionCacheBytes) return;
@@ -192,6 +195,11 @@ export class SessionCache {
     if (!this.#cached.delete(session.client)) return;
     this.#bytes -= SESSION_BYTES + session.bytes;
     this.#dirty.delete(session);
+  }
+
+  get #oldest(): Session | undefined {
+    const [oldest] = this.#cached.rvalues();
+    return oldest;
   }
 }
 

@@ -27,7 +27,7 @@ import { EtcdError, etcdStatus } from "./errors.ts";
 import { EMPTY_WATCH_RESPONSE } from "./large_responses.ts";
 import { toRange } from "./convert.ts";
 import { interrupted, type Receiver, WatchWriter } from "./watch_writer.ts";
-import { RecentMap } from "../../base/recent_map.ts";
+import { lruMap } from "../../base/lru.ts";
 
 type WatchCall = DuplexStream<etcd.WatchRequest, etcd.WatchResponse>;
 /** Chosen by the client or the node: a number if it is a safe integer, otherwise a bigint. */
@@ -115,7 +115,7 @@ class EtcdWatchStream {
   readonly #writer: WatchWriter;
   readonly #watches = new Map<WatchId, Entry>();
   /** Ids of watches that the node has ended. As in etcd, they stay in use until canceled. */
-  readonly #ended = new RecentMap<WatchId, true>(ENDED_IDS_MAX);
+  readonly #ended = lruMap<WatchId, true>(ENDED_IDS_MAX);
   /** The id of the next watch whose client chooses no id, unless the id is in use. */
   #nextId = 0;
   /**
