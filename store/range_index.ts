@@ -1,34 +1,33 @@
 /**
- * Finds the ranges that contain a key, without looking at the others: an interval tree. It is an
- * AVL tree of the distinct ranges, in which each node knows the highest end below it (Cormen et
- * al., "Introduction to Algorithms", 3rd edition, section 14.3).
+ * Finds the ranges that contain a key, without looking at the others: an interval tree.
  *
  * @module
  */
 
-import { endOf, type Key, type KeyRange, NO_END } from "./range.ts";
+import { Interval, IntervalTree } from "@flatten-js/interval-tree";
+import sortedBtree from "sorted-btree";
+import { endOf, type Key, keyAfter, type KeyRange, NO_END } from "./range.ts";
 
-interface Bounds {
-  readonly start: Key;
-  readonly end: Key;
+/** The library's intervals include their end, and ranges of keys don't. */
+class HalfOpenInterval extends Interval {
+  override not_intersect(other: Interval): boolean {
+    return this.high <= other.low || other.high <= this.low;
+  }
+
+  /** Compares an end with a start. A search skips the subtrees for which the result is true. */
+  override comparable_less_than(end: Key, start: Key): boolean {
+    return end <= start;
+  }
 }
-
-interface Node<T> extends Bounds {
-  /** The values that have this range. A node is removed when it has none left. */
-  readonly values: Set<T>;
-  height: number;
-  /** The highest `end` in this subtree. A search for a key at or after it skips the subtree. */
-  endMax: Key;
-  left: Tree<T>;
-  right: Tree<T>;
-}
-
-type Tree<T> = Node<T> | null;
 
 /** A set of values, each with one range. */
 export class RangeIndex<T> {
   readonly #values = new Set<T>();
-  #root: Tree<T> = null;
+  readonly #tree = new IntervalTree<Set<T>>();
+  /**
+   * The tree can't find the set of one exact range: see findings/interval-tree-iterate-start.sh.
+   */
+  readonly #sets = new sortedBtree.default<Interval, Set<T>>([], compare);
 
   get size(): number {
     return this.#values.size;
@@ -40,12 +39,24 @@ export class RangeIndex<T> {
 
   add(range: KeyRange, value: T): void {
     this.#values.add(value);
-    this.#change(range, (values) => values.add(value));
+    const interval = intervalOf(range);
+    let values = this.#sets.get(interval);
+    if (values === undefined) {
+      values = new Set();
+      this.#sets.set(interval, values);
+      this.#tree.insert(interval, values);
+    }
+    values.add(value);
   }
 
   delete(range: KeyRange, value: T): void {
     this.#values.delete(value);
-    this.#change(range, (values) => values.delete(value));
+    const interval = intervalOf(range);
+    const values = this.#sets.get(interval);
+    values?.delete(value);
+    if (values?.size !== 0) return;
+    this.#sets.delete(interval);
+    this.#tree.remove(interval);
   }
 
   /**
@@ -54,98 +65,15 @@ export class RangeIndex<T> {
    * key.
    */
   at(key: Key): ReadonlySet<T>[] {
-    const found: Set<T>[] = [];
-    collect(this.#root, key, found);
-    return found;
-  }
-
-  #change(range: KeyRange, change: (values: Set<T>) => void): void {
-    const bounds = { start: range.start, end: endOf(range) ?? NO_END };
-    this.#root = update(this.#root, bounds, change);
+    if (this.#tree.isEmpty()) return [];
+    return this.#tree.search(new HalfOpenInterval(key, keyAfter(key)));
   }
 }
 
-function precedes(a: Bounds, b: Bounds): boolean {
-  return a.start === b.start ? a.end < b.end : a.start < b.start;
+function compare(a: Interval, b: Interval): number {
+  return a.less_than(b) ? -1 : Number(b.less_than(a));
 }
 
-function collect<T>(tree: Tree<T>, key: Key, found: Set<T>[]): void {
-  for (; tree !== null && key < tree.endMax; tree = tree.right) {
-    collect(tree.left, key, found);
-    if (key < tree.start) return;
-    if (key < tree.end) found.push(tree.values);
-  }
-}
-
-/** Changes the values of a range, and adds or removes its node as necessary. */
-function update<T>(
-  tree: Tree<T>,
-  bounds: Bounds,
-  change: (values: Set<T>) => void,
-): Tree<T> {
-  const { start, end } = bounds;
-  tree ??= {
-    start,
-    end,
-    values: new Set(),
-    height: 1,
-    endMax: end,
-    left: null,
-    right: null,
-  };
-  const { left, right } = tree;
-  if (precedes(bounds, tree)) {
-    return balance(update(left, bounds, change), tree, right);
-  }
-  if (precedes(tree, bounds)) {
-    return balance(left, tree, update(right, bounds, change));
-  }
-  change(tree.values);
-  if (tree.values.size > 0) return tree;
-  return right === null ? left : balance(left, ...takeFirst(right));
-}
-
-function takeFirst<T>(node: Node<T>): [first: Node<T>, rest: Tree<T>] {
-  if (node.left === null) return [node, node.right];
-  const [first, rest] = takeFirst(node.left);
-  return [first, balance(rest, node, node.right)];
-}
-
-/** Like {@linkcode link}, but rotates if the heights of the subtrees differ by two. */
-function balance<T>(left: Tree<T>, node: Node<T>, right: Tree<T>): Node<T> {
-  if (left !== null && left.height > heightOf(right) + 1) {
-    const { left: outer, right: inner } = left;
-    return inner !== null && inner.height > heightOf(outer)
-      ? link(
-        link(outer, left, inner.left),
-        inner,
-        link(inner.right, node, right),
-      )
-      : link(outer, left, link(inner, node, right));
-  }
-  if (right !== null && right.height > heightOf(left) + 1) {
-    const { left: inner, right: outer } = right;
-    return inner !== null && inner.height > heightOf(outer)
-      ? link(
-        link(left, node, inner.left),
-        inner,
-        link(inner.right, right, outer),
-      )
-      : link(link(left, node, inner), right, outer);
-  }
-  return link(left, node, right);
-}
-
-function heightOf(tree: Tree<unknown>): number {
-  return tree?.height ?? 0;
-}
-
-function link<T>(left: Tree<T>, node: Node<T>, right: Tree<T>): Node<T> {
-  node.left = left;
-  node.right = right;
-  node.height = 1 + Math.max(heightOf(left), heightOf(right));
-  node.endMax = node.end;
-  if (left !== null && left.endMax > node.endMax) node.endMax = left.endMax;
-  if (right !== null && right.endMax > node.endMax) node.endMax = right.endMax;
-  return node;
+function intervalOf(range: KeyRange): Interval {
+  return new HalfOpenInterval(range.start, endOf(range) ?? NO_END);
 }
