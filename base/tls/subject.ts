@@ -41,7 +41,12 @@ export function nodeUri(nodeId: string): string {
  * verified it.
  */
 export function subjectOf(certificate: CertificateNames): Subject {
-  const uri = urisOf(certificate.raw).find((uri) => uri.startsWith(NODE_URI));
+  let uri: string | undefined;
+  try {
+    uri = urisOf(certificate.raw).find((uri) => uri.startsWith(NODE_URI));
+  } catch {
+    return { ...NOBODY, problem: "has extensions that can't be read" };
+  }
   if (uri !== undefined) {
     return { ...NOBODY, nodeId: uri.slice(NODE_URI.length) };
   }

@@ -46,3 +46,9 @@ Deno.test("subject: a certificate without a single user name belongs to nobody",
     assertEquals(subjectOf(names), NOBODY);
   }
 });
+
+Deno.test("subject: a certificate that can't be parsed belongs to nobody, and says why", async () => {
+  const raw = (await certificateWith(["dkv:node:node1"])).raw.subarray(0, 50);
+  const { nodeId, user, problem } = subjectOf({ raw, subject: { CN: "ann" } });
+  assertEquals([nodeId, user, problem === null], [null, null, false]);
+});
