@@ -6,8 +6,8 @@
  */
 
 import { type Config, isLocal, nodeOf } from "../base/config.ts";
-import { NodeResources } from "../base/resources.ts";
-import { Scheduler } from "../base/scheduler.ts";
+import type { NodeResources } from "../base/resources.ts";
+import type { Scheduler } from "../base/scheduler.ts";
 import type { TimeZones } from "../base/time_zone.ts";
 import { mayReach } from "../cluster/environment.ts";
 import type { HostedReplica } from "../cluster/hosted_replica.ts";
@@ -15,7 +15,7 @@ import type { Replicas } from "../cluster/replicas.ts";
 import { replicaStatus, type StatusFacts } from "../cluster/status.ts";
 import type { StatusResponse } from "../proto/generated/kvstore.ts";
 import { AdminService, type AdminServiceOptions } from "./admin_service.ts";
-import { Audit } from "./audit.ts";
+import type { Audit } from "./audit.ts";
 import { BackupService, type Relay } from "./backup_service.ts";
 import { DatabaseRouter } from "./database_router.ts";
 import { KeyValueService } from "./key_value_service.ts";
@@ -23,7 +23,7 @@ import { ReadQueue } from "./read_queue.ts";
 import { ReplicaReader } from "./replica_reader.ts";
 import { RequestBuckets } from "./request_buckets.ts";
 import type { Space } from "./space.ts";
-import { RequestSampler } from "./top.ts";
+import type { RequestSampler } from "./top.ts";
 import { DEFAULT } from "../store/catalogue.ts";
 import type { PeerAddresses } from "../cluster/peer_addresses.ts";
 import type { KnownUsers } from "../cluster/known_users.ts";

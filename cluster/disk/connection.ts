@@ -10,7 +10,7 @@ import type { StepTimer } from "../../base/step_timer.ts";
 import type { IndexMemory } from "../../store/lsm/memory.ts";
 import { translateError } from "./errors.ts";
 import { fileBytes } from "./free_space.ts";
-import { ObsoleteFiles } from "./obsolete_files.ts";
+import type { ObsoleteFiles } from "./obsolete_files.ts";
 import { RedoLog } from "./redo_log.ts";
 import type { DiskReserve } from "./reserve.ts";
 import {

@@ -52,7 +52,7 @@ export interface QuiescenceOptions {
     | "lastIndex"
     | "progress"
   >;
-  readonly store: () => { readonly dueLogMs: number };
+  readonly store: () => { readonly timers: { readonly dueLogMs: number } };
   /** The writes of this node's clients that have no result yet. */
   readonly proposals: { readonly size: number };
   /** The reads of this node's clients that have no result yet. */
@@ -170,7 +170,7 @@ export class Quiescence {
     // would campaign, and without heartbeats, the other followers would soon vote for it.
     const isDown = (id: MemberId) => !this.#options.outputs.isReachable?.(id);
     return !isJoint(configuration) && this.#hasNothingPending &&
-      store().dueLogMs === Infinity && !leadership.needsSuccessor &&
+      store().timers.dueLogMs === Infinity && !leadership.needsSuccessor &&
       [...core.progress()].every(([id, { isActive, match }]) =>
         isActive ? match === lastIndex && isCompared(id) : isDown(id)
       );

@@ -6,7 +6,7 @@
  */
 
 import type { LogFields } from "../../base/log.ts";
-import { NodeCertificate } from "../../base/tls/node_certificate.ts";
+import type { NodeCertificate } from "../../base/tls/node_certificate.ts";
 import { statusOf } from "../../cluster/status.ts";
 import type { ProxyTarget } from "../database_router.ts";
 import { KvConnect } from "../denokv/kv_connect.ts";
@@ -15,7 +15,7 @@ import { addEtcdServices, type EtcdServices } from "../etcd/services.ts";
 import { relayBackup } from "../grpc/cluster.ts";
 import { addGrpcServices, type GrpcServices } from "../grpc/services.ts";
 import type { ProxiedCall } from "../server/proxy.ts";
-import { GrpcServer } from "../server/server.ts";
+import type { GrpcServer } from "../server/server.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import {
   databaseStatus,

@@ -4,7 +4,7 @@ import { assert, assertEquals, assertThrows } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { allSteps } from "../../base/scheduler.ts";
-import { Store, type StoreLimits } from "../../store.ts";
+import type { Store, StoreLimits } from "../../store.ts";
 import type { Request } from "../../store/command.ts";
 import { prefixRange } from "../../store/indexes/layout.ts";
 import { checkRequest } from "../../store/operations/table.ts";

@@ -9,7 +9,7 @@ import {
   MIGRATIONS,
 } from "../../proto/formats/bookkeeping.ts";
 import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
-import { EMPTY_STATE, Store } from "../../store.ts";
+import { EMPTY_STATE, type Store } from "../../store.ts";
 import type { Request } from "../../store/command.ts";
 import { spaceNeedOf } from "../../store/footprint.ts";
 import { checkRequest } from "../../store/operations/table.ts";

@@ -15,7 +15,7 @@ import { allSteps } from "../../base/scheduler.ts";
 import { UNMETERED } from "../../base/work.ts";
 import { bookkeepingKey } from "../../proto/formats/bookkeeping.ts";
 import { revertRequest } from "../../service/grpc/history.ts";
-import { type Result, Store, type StoreLimits } from "../../store.ts";
+import type { Result, Store, StoreLimits } from "../../store.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import type { Request } from "../../store/command.ts";
 import {

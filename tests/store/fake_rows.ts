@@ -13,7 +13,7 @@ import { assert } from "../../base/errors.ts";
 import {
   EMPTY_STATE,
   type Rows,
-  Store,
+  type Store,
   type StoreLimits,
 } from "../../store.ts";
 import type { UserRow } from "../../proto/generated/entry.ts";

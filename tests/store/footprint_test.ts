@@ -14,7 +14,7 @@ import { denoKvQueuePath } from "../../proto/formats/queue_path.ts";
 import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
 import type { RestoreStep } from "../../proto/generated/entry.ts";
 import type { Operation, WriteId } from "../../proto/generated/kvstore.ts";
-import { EMPTY_STATE, Store } from "../../store.ts";
+import { EMPTY_STATE, type Store } from "../../store.ts";
 import { ANONYMOUS } from "../../store/caller.ts";
 import type { Request } from "../../store/command.ts";
 import {

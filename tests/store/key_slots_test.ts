@@ -3,7 +3,7 @@
 import { assert, assertEquals, assertLess } from "@std/assert";
 import { LIMITS } from "../../base/limits.ts";
 import { leaseOfDeadline } from "../../proto/formats/deadline.ts";
-import { EMPTY_STATE, Store } from "../../store.ts";
+import { EMPTY_STATE, type Store } from "../../store.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import { IndexMemory } from "../../store/lsm/memory.ts";
 import { NO_END } from "../../store/range.ts";

@@ -12,7 +12,7 @@ import { IndexMemory } from "../../store/lsm/memory.ts";
 import type { KeyRange, StoredEntry } from "../../store/range.ts";
 import { DkvError } from "../../base/errors.ts";
 import { atOnce } from "../../store/maybe_steps.ts";
-import { EMPTY_STATE, Store } from "../../store.ts";
+import { EMPTY_STATE, type Store } from "../../store.ts";
 import {
   catalogueChanges,
   deletions,

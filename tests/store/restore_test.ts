@@ -12,7 +12,7 @@ import { DkvError } from "../../base/errors.ts";
 import { RowRemoval } from "../../cluster/group/compaction.ts";
 import { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import { Block, blockOf } from "../../cluster/disk/version_block.ts";
-import { Store } from "../../store.ts";
+import type { Store } from "../../store.ts";
 import { encodeBlocks } from "../../store/restore_block.ts";
 import { EMPTY_STATE, EXPIRED } from "../../store/rows.ts";
 import { TRUSTED } from "../../store/caller.ts";

@@ -2,7 +2,7 @@
 
 import { assertEquals, assertGreater } from "@std/assert";
 import { Budget } from "../../base/budget.ts";
-import { EMPTY_STATE, Store, type WatchEvent } from "../../store.ts";
+import { EMPTY_STATE, type Store, type WatchEvent } from "../../store.ts";
 import { ANONYMOUS } from "../../store/caller.ts";
 import type { Request } from "../../store/command.ts";
 import type { KeyRange } from "../../store/range.ts";

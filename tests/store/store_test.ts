@@ -13,7 +13,7 @@ import { type Applied, applyAtOnce, loadStore } from "../harness/store.ts";
 import {
   EMPTY_STATE,
   type Result,
-  Store,
+  type Store,
   type StoreLimits,
 } from "../../store.ts";
 import { rangeOf, readOf } from "../../store/range.ts";

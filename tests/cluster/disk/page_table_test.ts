@@ -4,7 +4,7 @@ import { DkvError } from "../../../base/errors.ts";
 import { MIB } from "../../../base/limits.ts";
 import { StepTimer } from "../../../base/step_timer.ts";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
-import { Store } from "../../../store.ts";
+import type { Store } from "../../../store.ts";
 import { IndexMemory } from "../../../store/lsm/memory.ts";
 import { directoryTest } from "../../harness/needs.ts";
 import { Random } from "../../sim/random.ts";

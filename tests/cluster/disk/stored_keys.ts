@@ -8,7 +8,7 @@ import { MIB } from "../../../base/limits.ts";
 import { ReplicaStorage } from "../../../cluster/disk/replica_storage.ts";
 import type { SqliteRowsOptions } from "../../../cluster/disk/connection.ts";
 import { simpleConfiguration } from "../../../replicate/members.ts";
-import { EMPTY_STATE, Store } from "../../../store.ts";
+import { EMPTY_STATE, type Store } from "../../../store.ts";
 import { IndexMemory } from "../../../store/lsm/memory.ts";
 import { Random } from "../../sim/random.ts";
 import { TEST_LIMITS } from "../../store/fake_rows.ts";

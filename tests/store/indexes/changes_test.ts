@@ -13,7 +13,7 @@ import { atOnce } from "../../../store/maybe_steps.ts";
 import { translateError } from "../../../cluster/disk/errors.ts";
 import { BOOKKEEPING } from "../../../proto/formats/bookkeeping.ts";
 import type { Index, WriteId } from "../../../proto/generated/kvstore.ts";
-import { type Result, Store } from "../../../store.ts";
+import type { Result, Store } from "../../../store.ts";
 import { encodeMeta } from "../../../store/block_meta.ts";
 import type { StepOf } from "../../../store/restore.ts";
 import { encodeBlocks } from "../../../store/restore_block.ts";

@@ -15,7 +15,7 @@ import { LIMITS } from "../../../base/limits.ts";
 import { allSteps } from "../../../base/scheduler.ts";
 import { stepsOf } from "../../../base/work.ts";
 import type * as api from "../../../proto/generated/kvstore.ts";
-import { EMPTY_STATE, type Result, Store } from "../../../store.ts";
+import { EMPTY_STATE, type Result, type Store } from "../../../store.ts";
 import { TRUSTED } from "../../../store/caller.ts";
 import type { Request } from "../../../store/command.ts";
 import type { StoredEntry } from "../../../store/range.ts";

@@ -2,7 +2,7 @@ import { assert, assertEquals, assertLess } from "@std/assert";
 import { toLatin1 } from "../../../base/latin1.ts";
 import { allSteps } from "../../../base/scheduler.ts";
 import { KeyIndex } from "../../../store/key_index/key_index.ts";
-import { Store } from "../../../store.ts";
+import type { Store } from "../../../store.ts";
 import { emptyStore, TEST_LIMITS } from "../fake_rows.ts";
 import {
   ALL,

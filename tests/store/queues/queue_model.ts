@@ -15,7 +15,7 @@ import {
   type AppliedEntry,
   EMPTY_STATE,
   type Result,
-  Store,
+  type Store,
 } from "../../../store.ts";
 import type { Request } from "../../../store/command.ts";
 import { baseOf, KIND } from "../../../store/queues/keys.ts";

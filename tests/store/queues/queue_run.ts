@@ -9,7 +9,7 @@
 import { assertEquals } from "@std/assert";
 import { LIMITS } from "../../../base/limits.ts";
 import type { RestoreStep } from "../../../proto/generated/entry.ts";
-import { type AppliedEntry, EMPTY_STATE, Store } from "../../../store.ts";
+import { type AppliedEntry, EMPTY_STATE, type Store } from "../../../store.ts";
 import { ANONYMOUS } from "../../../store/caller.ts";
 import { UNLIMITED } from "../../../store/catalogue.ts";
 import type { Request } from "../../../store/command.ts";

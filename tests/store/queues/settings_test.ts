@@ -5,7 +5,7 @@ import type {
   ConfigureQueueRequest,
   EnqueueRequest,
 } from "../../../proto/generated/kvstore.ts";
-import { Store } from "../../../store.ts";
+import type { Store } from "../../../store.ts";
 import type { Request } from "../../../store/command.ts";
 import { NO_SETTINGS } from "../../../store/queues/settings.ts";
 import { emptyStore, TEST_LIMITS } from "../fake_rows.ts";

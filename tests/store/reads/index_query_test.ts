@@ -20,7 +20,7 @@ import type {
   QueriedRange,
   QueryRequest,
 } from "../../../proto/generated/kvstore.ts";
-import { EMPTY_STATE, Store } from "../../../store.ts";
+import { EMPTY_STATE, type Store } from "../../../store.ts";
 import { TRUSTED } from "../../../store/caller.ts";
 import type { Request, TransactRequest } from "../../../store/command.ts";
 import type { Footprint } from "../../../store/footprint.ts";

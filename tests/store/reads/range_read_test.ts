@@ -13,7 +13,7 @@ import {
   type RangeQuery,
 } from "../../../store/range.ts";
 import { RangeReader } from "../../../store/reads/range_read.ts";
-import { type OperationResult, Store } from "../../../store.ts";
+import type { OperationResult, Store } from "../../../store.ts";
 import { observe } from "../../costs/counters.ts";
 import { smallerLimits } from "../../harness/limits.ts";
 import { READ_ALL, runs, SORTING } from "../arbitrary.ts";
