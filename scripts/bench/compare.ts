@@ -16,7 +16,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import type { Sample } from "../../cli/load.ts";
 import { cpuMsDuring } from "../../tests/harness/memory.ts";
 import type { Cleanup } from "./cleanup.ts";
-import { deployCheckout, deployDkv, deploySecure } from "./dkv.ts";
+import { deployCheckout, deployDkv } from "./dkv.ts";
 import { deployEtcd } from "./etcd.ts";
 import type { Benchmark, Options } from "./options.ts";
 import { deployValkey } from "./valkey.ts";
@@ -74,21 +74,6 @@ export const compare: Benchmark = {
       workloads: "put 1,put 64,put 256,get 1,get 64,get 256",
       rounds: 7,
     });
-    await measureAll(plan, cleanup);
-  },
-};
-
-export const tls: Benchmark = {
-  usage: `how much TLS and authentication reduce the rate of puts
-  --seconds S      duration of each measurement (1.25)
-  --rounds N       number of rounds (9)
-  --keys N         number of keys (100000)`,
-  async run(options, cleanup) {
-    const stores: Store[] = [
-      { names: ["dkv"], start: deployDkv },
-      { names: ["dkv-tls", "dkv-user"], start: deploySecure },
-    ];
-    const plan = planOf(options, { stores, workloads: "put 256", rounds: 9 });
     await measureAll(plan, cleanup);
   },
 };

@@ -6,54 +6,31 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { subcommandOf } from "../task_arguments.ts";
-import { age } from "./age.ts";
-import { api } from "./api.ts";
 import { auth } from "./auth.ts";
-import { backup } from "./backup.ts";
 import { withCleanup } from "./cleanup.ts";
-import { compare, tls } from "./compare.ts";
-import { copy } from "./copy.ts";
-import { distance } from "./distance.ts";
+import { compare } from "./compare.ts";
 import { failover } from "./failover.ts";
-import { idle } from "./idle.ts";
 import { indexes } from "./indexes.ts";
-import { growth } from "./growth.ts";
 import { BadOption, Options } from "./options.ts";
 import { queue } from "./queue.ts";
-import { replica } from "./replica.ts";
 import { scale } from "./scale.ts";
-import { schedules } from "./schedules.ts";
 import { shards } from "./shards.ts";
 import { size } from "./size.ts";
 import { stall } from "./stall.ts";
 import { summary } from "./summary.ts";
 import { tenants } from "./tenants.ts";
-import { transactions } from "./transactions.ts";
-import { verify } from "./verify.ts";
 
 const BENCHMARKS = new Map(
   Object.entries({
     summary,
     compare,
-    age,
-    api,
-    growth,
     scale,
-    replica,
-    copy,
-    verify,
-    tls,
     shards,
     stall,
     failover,
-    distance,
-    backup,
     queue,
     indexes,
-    transactions,
     tenants,
-    schedules,
-    idle,
     auth,
     size,
   }),

@@ -72,8 +72,6 @@ needs(CLUSTER_NEEDS, "bench: an interrupted run cleans up", async () => {
 
 for (
   const [line, expected] of Object.entries({
-    "age --seconds=0.1 --keys=1024 --workloads=jobs": /jobs( +[\d.,]+){6}/,
-    "transactions --seconds=0.1 --rounds=1": /50 records( +[\d.,]+){3}/,
     "tenants --tenants=200 --signups=10 --rounds=1":
       /job, both( +[\d.,]+){3}[^]*elapsed( +[\d.,]+){3}/,
     "tenants --tenants=100 --signups=10 --rounds=1 --against=.":
@@ -126,14 +124,6 @@ needs(CLUSTER_NEEDS, "bench: scale continues in a kept directory", async () => {
   assertMatch(output, /has read the whole file into the system's cache/);
   // A start replays so few records from the journal, so the reads may need no disk.
   assertMatch(output, /key: cold, ms +\d|fincore isn't installed/);
-});
-
-programTest(["etcd", "h2load"], "bench: api prints its table", async () => {
-  const short = ["--seconds=0.1", "--rounds=1", "--workloads=put 1,get 64"];
-  assertMatch(
-    await succeeds("api", ...short),
-    /put 1( +[\d.,]+){2}[^]*get 64( +[\d.,]+){2}/,
-  );
 });
 
 programTest(
