@@ -38,7 +38,7 @@ export const auth: Benchmark = {
   --seconds S      duration of each measurement (2)
   --rounds N       number of rounds (9)
   --connections N  size of PostgreSQL's pool (10, the driver's default)
-  --out DIR        directory whose README.md gets the table (scripts/bench)`,
+  --out DIR        directory whose benchmarks.md gets the table (docs)`,
   async run(options, cleanup) {
     const connections = options.number("connections", 10);
     for (const { compare } of options.select("parts", PARTS)) {

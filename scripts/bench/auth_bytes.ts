@@ -71,15 +71,10 @@ export async function compareBytes(
     };
   });
   const tables = { "Better Auth, bytes received per request": rows };
-  const conditions = await report.print(tables, [
+  await report.print(tables, [
     `${users} users, each with an account, a session, an API key and a consent to one application,`,
     `in organizations of ${MEMBERS}. One node of dkv; ${postgres.version}.`,
   ]);
-  await report.saveSection(options.out, {
-    name: "auth bytes",
-    conditions,
-    tables,
-  });
 }
 
 async function newSettings(): Promise<object> {

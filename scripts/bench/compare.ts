@@ -1,5 +1,5 @@
 /**
- * Compares dkv with etcd and Valkey, with another checkout, or with itself under TLS. Within a
+ * Compares dkv with etcd and Valkey, or with another checkout. Within a
  * round, all systems run one workload before the next workload starts. Each round starts with a
  * different system.
  *

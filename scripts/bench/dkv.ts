@@ -7,7 +7,6 @@
 
 import { pathToFileURL } from "node:url";
 import { type Client, connect } from "../../client/client.ts";
-import { Users } from "../../client/users.ts";
 import { TestCluster } from "../../tests/harness/cluster.ts";
 import { ETCD_API, GrpcClient } from "../../tests/harness/grpc_client.ts";
 import { ETCD_DIALECT } from "./etcd.ts";
@@ -165,35 +164,6 @@ export const deployCheckout = (wrapper: readonly string[], dir?: string) =>
     const nodes = await openNodes(cluster, { stack, api: ETCD_API });
     const etcd = unarySystem({ ...ETCD_DIALECT, name: `${name}-etcd` }, nodes);
     return { ...await about(cluster, name), systems: [...bulk, etcd], bulk };
-  });
-
-/** TLS, for a client without authentication and for a user with a password. */
-export const deploySecure = (wrapper: readonly string[]) =>
-  deploy(async (stack) => {
-    const cluster = stack.use(
-      await TestCluster.start({ wrapper, secure: true }),
-    );
-    const open = async (options: object) => {
-      const tls = { ca: cluster.tls.ca };
-      return stack.use(await connect(cluster.addresses, { tls, ...options }));
-    };
-    const root = await open({ tls: cluster.tls });
-    const users = new Users(root);
-    await users.addRole("keys");
-    await users.grantPermission("keys", "readWrite", { prefix: "bench/" });
-    await users.add("ann", "secret");
-    await users.grantRole("ann", "keys");
-    const ann = await open({ user: "ann", password: "secret" });
-    const guest = await open({});
-    const systems = [
-      {
-        ...librarySystem(guest, "dkv-tls"),
-        prepare: () => users.disableAuth(),
-      },
-      { ...librarySystem(ann, "dkv-user"), prepare: () => users.enableAuth() },
-    ];
-    const bulk = [librarySystem(root)];
-    return { ...await about(cluster, "With TLS, dkv"), systems, bulk };
   });
 
 async function about(cluster: TestCluster, name = "dkv") {

@@ -63,7 +63,6 @@ interface Setting {
   readonly keys: number;
 }
 
-/** The title of the table that README.md shows. */
 const COLLECTIONS_TITLE = "dkv, operations per second of a collection";
 
 const PARTS = [
@@ -79,8 +78,7 @@ export const indexes: Benchmark = {
   --against DIR    instead, the collections next to another checkout
   --seconds S      duration of each measurement (0.5)
   --rounds N       number of rounds (9)
-  --keys N         number of records for the build (1000000)
-  --out DIR        directory whose README.md gets the table of collections (scripts/bench)`,
+  --keys N         number of records for the build (1000000)`,
   async run(options, cleanup) {
     const seconds = options.number("seconds", 0.5);
     const rounds = options.number("rounds", 9);
@@ -101,14 +99,9 @@ export const indexes: Benchmark = {
       Object.assign(tables, measured);
       console.log(`${name} measured`);
     }
-    const conditions = await report.print(tables, [
+    await report.print(tables, [
       `${rounds} rounds of ${seconds} s.`,
     ]);
-    await report.saveSection(options.out, {
-      name: "indexes",
-      conditions,
-      tables: { [COLLECTIONS_TITLE]: tables[COLLECTIONS_TITLE] ?? [] },
-    });
   },
 };
 

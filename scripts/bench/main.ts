@@ -1,5 +1,5 @@
 /**
- * `deno task bench`: the command line of all benchmarks. See README.md.
+ * `deno task bench`: the command line of all benchmarks. See docs/benchmarks.md.
  *
  * @module
  */

@@ -46,7 +46,7 @@ const RANGES = {
 } as const;
 
 /** With these options, a run doesn't measure everything. */
-const PARTIAL = ["quick", "only", "workloads", "parts"];
+const PARTIAL = ["quick", "only", "workloads", "parts", "against"];
 
 /**
  * The options that a user has given. The constructor and all methods throw {@linkcode BadOption}.
@@ -108,11 +108,11 @@ export class Options {
   }
 
   /**
-   * The directory whose README.md gets the tables, relative to the checkout. By default, only a
+   * The directory whose benchmarks.md gets the tables, relative to the checkout. By default, only a
    * complete run replaces the published tables.
    */
   get out(): string {
     const isPartial = PARTIAL.some((name) => this.#given[name]);
-    return this.text("out") ?? (isPartial ? ".tmp/bench" : "scripts/bench");
+    return this.text("out") ?? (isPartial ? ".tmp/bench" : "docs");
   }
 }

@@ -56,7 +56,7 @@ type Measure = () => Promise<number>;
 const ALONE = { jobs: 200, senders: 1, listeners: 1, concurrency: 1 };
 const MANY = { jobs: 6000, senders: 64, listeners: 8, concurrency: 16 };
 
-/** The title of the table that README.md shows. */
+/** The title of the table that benchmarks.md shows. */
 const RATES_TITLE = "Jobs per second";
 
 const LOADS: Readonly<Record<string, Load>> = {
@@ -395,7 +395,7 @@ export const queue: Benchmark = {
   --strain         instead, the rate with a backlog of a million jobs, and with 100 listeners
   --tenants        instead, the rate of a listener for all tenants on eight shards
   --quick          with few jobs, only to see that it works
-  --out DIR        directory whose README.md gets the table of rates (scripts/bench)`,
+  --out DIR        directory whose benchmarks.md gets the table of rates (docs)`,
   async run(options, cleanup) {
     const setting = {
       cluster: await cleanup.own(() => TestCluster.start()),

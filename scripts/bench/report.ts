@@ -1,6 +1,6 @@
 /**
  * What the reports of all benchmarks share: statistics, tables, the description of the machine, and
- * the generated sections of README.md.
+ * the generated sections of benchmarks.md.
  *
  * @module
  */
@@ -11,6 +11,7 @@ import { closedLoop } from "../../cli/load.ts";
 import { forTerminal, table } from "../../cli/terminal.ts";
 import { ROOT, tempDir } from "../../tests/harness/needs.ts";
 import { outcomeOf } from "../../tests/harness/outcome.ts";
+import { chartOf } from "./chart.ts";
 
 /** The cells of a row by heading. */
 export type Cells = Readonly<Record<string, string | number>>;
@@ -113,9 +114,9 @@ export async function print(
 }
 
 /**
- * Writes tables and the conditions of their run into README.md, between `<!-- name -->` and
- * `<!-- end of name -->`. `out` is the directory of that file, relative to the checkout. Does
- * nothing if the directory has no README.md.
+ * Writes tables and the conditions of their run into benchmarks.md, between `<!-- name -->` and
+ * `<!-- end of name -->`, and draws its chart again. `out` is the directory of that file, relative
+ * to the checkout. Does nothing if the directory has no benchmarks.md.
  */
 export async function saveSection(
   out: string,
@@ -125,13 +126,14 @@ export async function saveSection(
     tables: Tables;
   },
 ): Promise<void> {
-  const page = `${out}/README.md`;
+  const page = `${out}/benchmarks.md`;
   if (!existsSync(ROOT + page)) return;
   const text = (await Deno.readTextFile(ROOT + page)).replace(
     new RegExp(`(?<=<!-- ${name} -->).*(?=<!-- end of ${name} -->)`, "s"),
     () => ["", ...markdownTables(tables), conditions, ""].join("\n\n"),
   );
   await Deno.writeTextFile(ROOT + page, text);
+  await Deno.writeTextFile(`${ROOT}${out}/benchmarks.svg`, chartOf(text));
   await outcomeOf(["fmt", "--quiet", page]);
   console.log(`written: ${page}`);
 }

@@ -135,7 +135,7 @@ export const scale: Benchmark = {
   --parts A,B      after the inserts, any of kills, cached, cold and bulk (all but bulk)
   --workloads A,B  in bulk, any of delete*, erase*, build*, split* and restore (all)
   --keep DIR       keep the nodes' data below DIR; a later run only adds some records; not in bulk
-  --out DIR        write the tables of cold and bulk into DIR/README.md`,
+  --out DIR        write the tables of cold and bulk into DIR/benchmarks.md`,
   async run(options, cleanup) {
     const records = options.number("records", 1_000_000);
     const rounds = options.number("rounds", 5);

@@ -1,6 +1,6 @@
 /**
- * Measures the figures of shards in README.md. CPU time, memory and syncs come from the metrics of
- * the nodes.
+ * Measures the figures of shards in benchmarks.md. CPU time, memory and syncs come from the metrics
+ * of the nodes.
  *
  * @module
  */

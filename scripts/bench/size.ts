@@ -16,8 +16,7 @@ import * as report from "./report.ts";
 export const size: Benchmark = {
   usage:
     `the size of a bundled program that only connects, puts and gets (seconds)
-  --against DIR    also with the client library of another checkout
-  --out DIR        the directory whose README.md gets the table`,
+  --against DIR    also with the client library of another checkout`,
   async run(options) {
     const tables = {
       "A program that only connects, puts and gets": await measure(ROOT),
@@ -28,7 +27,6 @@ export const size: Benchmark = {
       report.printTables({ [`In ${against}`]: await measure(against) });
     }
     const conditions = "Bundled from the source and minified by esbuild.";
-    await report.saveSection(options.out, { name: "size", conditions, tables });
   },
 };
 

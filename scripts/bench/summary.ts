@@ -1,5 +1,5 @@
 /**
- * Measures the comparison with etcd and Valkey that README.md shows, and rewrites its tables.
+ * Measures the comparison with etcd and Valkey that benchmarks.md shows, and rewrites its tables.
  *
  * @module
  */
@@ -22,7 +22,7 @@ import * as report from "./report.ts";
 import { coldRatioOf, medianOf, ratiosOf, type Row, rowOf } from "./results.ts";
 import type { SystemName } from "./system.ts";
 
-/** A row of a table in README.md. */
+/** A row of a table in benchmarks.md. */
 interface Comparison {
   readonly workload: string;
   /** The way to call dkv. */
@@ -70,7 +70,7 @@ interface Setting extends ReturnType<typeof planOf> {
 
 /** What a part of the summary has measured. */
 interface Outcome {
-  /** For README.md. */
+  /** For benchmarks.md. */
   readonly tables: report.Tables;
   /** The same rows, compared with the other checkout. */
   readonly againstOther: readonly report.Cells[];
@@ -78,7 +78,7 @@ interface Outcome {
 }
 
 export const summary: Benchmark = {
-  usage: `the comparison with etcd and Valkey in README.md (about 6 minutes)
+  usage: `the comparison with etcd and Valkey in benchmarks.md (about 6 minutes)
   --against DIR    also compare each row with another checkout (2 minutes more)
   --parts A,B      any of light, rates and failover (all)
   --seconds S      duration of each measurement of a rate (0.5)
@@ -88,7 +88,7 @@ export const summary: Benchmark = {
   --only A,B       only the rates of these systems, such as dkv,dkv-etcd,etcd
   --workloads A,B  only these workloads, such as "get 1,h2load get 1"
   --quick          one short round with fewer keys, under 2 minutes
-  --out DIR        directory whose README.md gets the tables (scripts/bench)`,
+  --out DIR        directory whose benchmarks.md gets the tables (docs)`,
   async run(options, cleanup) {
     const dir = options.text("against");
     const against = dir && resolve(dir);

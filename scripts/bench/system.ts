@@ -16,8 +16,6 @@ export const TITLES = {
   "etcd-txn": "etcd, 64 puts a transaction",
   "valkey": "Valkey, no WAIT",
   "valkey-wait": "Valkey, WAIT 1",
-  "dkv-tls": "dkv, TLS",
-  "dkv-user": "dkv, TLS and a user",
   "dkv-shards": "dkv, shards",
   "dkv-etcd": "dkv, etcd's API",
   "other": "other checkout",

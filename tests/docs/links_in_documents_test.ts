@@ -21,7 +21,13 @@ const NOT_IN_CHECKOUT: readonly string[] = [
 ];
 
 function pages(): string[] {
-  const folders = ["", "docs/", "docs/reference/", "tests/", "scripts/bench/"];
+  const folders = [
+    "",
+    "docs/",
+    "docs/reference/",
+    "tests/",
+    "docs/operations/",
+  ];
   return folders.flatMap((folder) =>
     Array.from(Deno.readDirSync(`${ROOT}${folder}`), ({ name }) => name)
       .filter((name) => name.endsWith(".md") && name !== "CHANGELOG.md")

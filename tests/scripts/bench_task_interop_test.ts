@@ -131,9 +131,9 @@ programTest(
   "bench: summary rewrites its tables",
   async () => {
     await using dir = await tempDir();
-    const readme = `${dir.path}/README.md`;
+    const path = `${dir.path}/benchmarks.md`;
     await Deno.writeTextFile(
-      readme,
+      path,
       "a\n<!-- summary -->\nstale\n<!-- end of summary -->\nb\n",
     );
     const short = [
@@ -145,7 +145,7 @@ programTest(
       "--workloads=get 1,h2load get 1",
     ];
     await succeeds("summary", ...short, "--out", dir.path.slice(ROOT.length));
-    const page = await Deno.readTextFile(readme);
+    const page = await Deno.readTextFile(path);
     assertMatch(page, /^a\n(?!.*stale).*-->\nb\n$/s);
     assertMatch(page, /etcd's API.*\| get 1 +\| +\d.*client library/s);
     // The rate, the warm ratio and the cold ratio.
