@@ -281,4 +281,4 @@ export function isErrorCode(text: string): text is ErrorCode {
  */
 export const MAJORITY_WARNING =
   "A majority of the nodes must keep its data: move a directory away only while the other nodes " +
-  'serve, and don\'t delete it. Otherwise, see "Recover from a lost majority" in docs/operations.md';
+  'serve, and don\'t delete it. Otherwise, see "Recover from a lost majority" in docs/operations/restore.md';

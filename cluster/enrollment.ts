@@ -113,7 +113,7 @@ export class Enrollment {
       logger.warn(
         `${directory} has no data of ${id}, so the node joins as a new member and copies the data ` +
           "from the other nodes. If this is the wrong directory, or its disk isn't mounted: keep both " +
-          'directories, and see "A node has the wrong directory" in docs/operations.md',
+          'directories, and see "A node has the wrong directory" in docs/operations/damage.md',
       );
     } else logger.info("joining the cluster as a new member");
   }

@@ -256,7 +256,7 @@ export class KeyChecks {
       `${
         faultError(replica).message
       }. Its reads may be wrong. It serves clients until ` +
-        "another replica has passed the same check. See docs/operations.md",
+        "another replica has passed the same check. See docs/operations/damage.md",
     );
   }
 }

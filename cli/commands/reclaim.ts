@@ -2,7 +2,7 @@
  * `dkv reclaim`, the way out of a full disk. Deletes and the expiry take space until a compaction,
  * so a full disk stops them. No node compacts early by itself, because that gives up the history.
  *
- * @see docs/operations.md#a-disk-is-full
+ * @see docs/operations/space.md#a-disk-is-full
  * @module
  */
 

@@ -76,12 +76,19 @@ needs(["read"], "documents: the files and tasks that they name exist", () => {
 });
 
 needs(["read"], "documents: the index lists every page in docs/", () => {
-  const index = read("docs/README.md");
+  const index = read("docs/README.md") +
+    read("docs/operations.md").replace(/#[\w-]+\)/g, ")");
   const unlisted = pages().filter((page) =>
     /^docs\/(?!README)/.test(page) &&
     !index.includes(`](${page.slice("docs/".length)})`)
   );
   assertEquals(unlisted, []);
+});
+
+needs(["read"], "documents: the operator's index has every alert", () => {
+  const alertsIn = (path: string) =>
+    new Set(read(path).match(/\bDkv[A-Z]\w+/g));
+  assertEquals(alertsIn("docs/operations.md"), alertsIn("config/alerts.yml"));
 });
 
 needs(["read"], "readme: it has at most 150 lines", () => {

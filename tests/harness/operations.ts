@@ -1,5 +1,5 @@
 /**
- * Runs the commands of docs/operations.md on real nodes with TLS, users and a sharded database, and
+ * Runs the commands of docs/operations/ on real nodes with TLS, users and a sharded database, and
  * compares their output with the page. A test provides the faults, and the page provides the
  * commands:
  *
@@ -40,8 +40,16 @@ export const ANN = { user: "ann", password: "correct horse battery staple" };
 
 export const COMMAND_MS_MAX = 120_000;
 
+/** All pages of the runbook as one text, in which their titles are sections, too. */
 export function readOperationsPage(): string {
-  return Deno.readTextFileSync(`${ROOT}docs/operations.md`);
+  const folder = `${ROOT}docs/operations`;
+  const pages = Array.from(
+    Deno.readDirSync(folder),
+    ({ name }) => `${folder}/${name}`,
+  );
+  return [`${folder}.md`, ...pages.sort()].map((path) =>
+    `#${Deno.readTextFileSync(path)}`
+  ).join("\n");
 }
 
 /**

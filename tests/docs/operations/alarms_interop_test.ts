@@ -1,4 +1,4 @@
-/** The commands of docs/operations.md for etcd's alarms and defragmentation. */
+/** The commands of docs/operations/ for etcd's alarms and defragmentation. */
 
 import { ETCD_API, GrpcClient } from "../../harness/grpc_client.ts";
 import { bytes } from "../../harness/load.ts";

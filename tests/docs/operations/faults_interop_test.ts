@@ -1,4 +1,4 @@
-/** The sections of docs/operations.md about nodes, disks and certificates that fail. */
+/** The sections of docs/operations/ about nodes, disks and certificates that fail. */
 
 import { assertEquals } from "@std/assert";
 import { hasCode } from "../../../base/errors.ts";

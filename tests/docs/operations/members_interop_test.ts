@@ -1,5 +1,5 @@
 /**
- * The section "Members" of docs/operations.md. The first nodes get no `allowedPeers`, edit or
+ * The section "Members" of docs/operations/. The first nodes get no `allowedPeers`, edit or
  * restart.
  */
 

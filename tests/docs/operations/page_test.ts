@@ -1,4 +1,4 @@
-/** No command in docs/operations.md and docs/security.md is left without a test. */
+/** No command in docs/operations/ and docs/security.md is left without a test. */
 
 import { assert, assertEquals } from "@std/assert";
 import { readdirSync } from "node:fs";
@@ -74,8 +74,8 @@ function withoutDrill(page: string): string[] {
 }
 
 needs(["read"], "operations: every command has a drill", () => {
-  for (const name of ["operations", "security"]) {
-    const page = Deno.readTextFileSync(`${ROOT}docs/${name}.md`);
+  const security = Deno.readTextFileSync(`${ROOT}docs/security.md`);
+  for (const page of [readOperationsPage(), security]) {
     assertEquals(
       withoutDrill(page),
       [],

@@ -1,4 +1,4 @@
-/** The commands of docs/operations.md for queues. */
+/** The commands of docs/operations/ for queues. */
 
 import { assertEquals } from "@std/assert";
 import { connect } from "../../../client/client.ts";

@@ -1,4 +1,4 @@
-/** The section "Restore one tenant" of docs/operations.md. */
+/** The section "Restore one tenant" of docs/operations/. */
 
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { randomBytes } from "node:crypto";
