@@ -1,4 +1,8 @@
-/** Copies of SQLite files in memory. */
+/**
+ * Copies of SQLite files in memory.
+ *
+ * @module
+ */
 
 import { assert } from "../../base/errors.ts";
 import { imageOf } from "../../cluster/disk/schema.ts";
