@@ -31,7 +31,7 @@ const GROUPS: readonly Group[] = [
     label: "PostgreSQL",
     table: "Bulk work",
     column: "÷ postgres",
-    rows: /^(insert|restore)/,
+    rows: /^(insert|delete|restore)/,
   },
   {
     label: "PostgreSQL",
@@ -48,7 +48,7 @@ const GROUPS: readonly Group[] = [
 ];
 
 /** In pixels. `equal` is where a ratio of 1 lies, and `doubling` is the length of a factor of 2. */
-const SIZE = { width: 720, line: 22, equal: 540, doubling: 50 } as const;
+const SIZE = { width: 760, line: 22, equal: 610, doubling: 40 } as const;
 const COLORS = { faster: "#1a7f5a", slower: "#c2571a" } as const;
 
 /** dkv's speed divided by the other store's speed. */
