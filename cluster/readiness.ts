@@ -18,7 +18,7 @@ const OTHER_DATA =
   `aside, which may have writes that the others lack, and start it again: it copies their data. ${MAJORITY_WARNING}`;
 const UNDECIDED =
   "the nodes have different data, and no majority has the same. Keep all data directories, and start " +
-  "the nodes that are down. If all are running, see docs/operations.md";
+  "the nodes that are down. If all are running, see docs/operations/damage.md";
 
 /** How the data of a replica compares with the data of the other replicas of its group. */
 export interface DataComparison {

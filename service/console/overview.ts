@@ -215,7 +215,7 @@ function headline(
       `If a machine is lost, run: dkv member replace ${down[0]}`
     : `This node can't reach ${down.join(" or ")}. ` +
       "If they are running, the network has failed: look at their consoles. " +
-      "Otherwise start them. If their disks are lost, see docs/operations.md.";
+      "Otherwise start them. If their disks are lost, see docs/operations/restore.md.";
   const notes = [
     ...down.length > 0 ? [advice] : [],
     ...firstWarningsOf(rows, list),
