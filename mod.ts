@@ -11,6 +11,8 @@
  * console.log(entry?.text(), entry?.version, entry?.modRevision);
  * ```
  *
+ * In the source, `put` is in `client/key_value.ts`, and `node.ts` shows its way through a node.
+ *
  * @module
  */
 

@@ -2,10 +2,11 @@
  * One node of a cluster. It starts and stops its parts in order. A put passes them from the top:
  *
  * ```text
- *   service/node/ports.ts          takes the connection, and decodes the call
- *   service/node/apis.ts           converts it: dkv's own API, etcd's or Deno KV's
- *   service/key_value_service.ts   checks the caller and the quota, and proposes the put
- *   cluster/host.ts                runs a replica of each group that this node belongs to:
+ *   service/node/ports.ts          has the server, with the three APIs (`service/node/apis.ts`)
+ *   service/grpc/pipeline.ts       receives the put from dkv's own client
+ *   service/key_value_service.ts   checks the put and its caller
+ *   service/write_queue.ts         checks the quota, and proposes the put
+ *   cluster/group/group.ts         drives one replica of the host (`cluster/host.ts`):
  *     replicate.ts                 gives the put its place in the log, and sends it to the peers
  *     cluster/disk/journal.ts      syncs the log entry. With a majority, the entry is committed
  *     store.ts                     applies the entry, and returns the result for the client

@@ -188,6 +188,16 @@ export class Store {
     this.timer = rows.pages.timer;
   }
 
+  // ---------------------------------------------------------------- reads
+
+  /**
+   * Reads one key at a revision, 0 for the current one. Throws `DkvError` REVISION_INVALID,
+   * REVISION_FUTURE or REVISION_COMPACTED, and DATA_CORRUPT if the row is damaged.
+   */
+  get(key: Key, revision: number): StoredEntry | null {
+    return this.#visible.get(key, revision);
+  }
+
   get revision(): number {
     return this.#visible.revision;
   }
@@ -233,8 +243,6 @@ export class Store {
   get isPaused(): boolean {
     return this.#visible.isPaused;
   }
-
-  // ---------------------------------------------------------------- reads
 
   /**
    * The state that the disk must commit together with the rows, after each log entry and each
@@ -506,13 +514,5 @@ export class Store {
     return isSnapshot && result.type === "transact"
       ? { ...result, hiddenUntilMs: expiry.untilMs }
       : result;
-  }
-
-  /**
-   * Reads one key at a revision, 0 for the current one. Throws `DkvError` REVISION_INVALID,
-   * REVISION_FUTURE or REVISION_COMPACTED, and DATA_CORRUPT if the row is damaged.
-   */
-  get(key: Key, revision: number): StoredEntry | null {
-    return this.#visible.get(key, revision);
   }
 }
