@@ -9,6 +9,7 @@
  * @module
  */
 
+import { LIMITS } from "../../base/limits.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { Store } from "../../store.ts";
 import type { Request } from "../../store/command.ts";
@@ -38,7 +39,14 @@ export interface LeaderDutiesOptions {
   >;
   readonly store: () => Pick<
     Store,
-    "state" | "revision" | "compactRevision" | "restore" | "timers"
+    | "state"
+    | "revision"
+    | "compactRevision"
+    | "restore"
+    | "timers"
+    | "timeMs"
+    | "usage"
+    | "sessions"
   >;
   readonly timeline: Timeline;
   readonly holds: Pick<
@@ -98,7 +106,7 @@ export class LeaderDuties {
       compactRevision: store().compactRevision,
     });
     return clock.hasExpired() || hasOldHistory && this.#isLogTimeDue ||
-      planner.isReviewing ||
+      this.#hasStaleSessions || planner.isReviewing ||
       series.some((steps) => steps.isDue);
   }
 
@@ -162,12 +170,28 @@ export class LeaderDuties {
       : 0;
   }
 
-  /** True if leases or the history need an entry with the current log time; see `log_clock.ts`. */
+  /**
+   * True if leases, sessions or the history need an entry with the current log time; see
+   * `log_clock.ts`.
+   */
   get #isLogTimeDue(): boolean {
     const { logClock, settings: { historyMs } } = this.#options;
     const store = this.#options.store();
     return logClock.isEntryDue(store.timers.dueLogMs) ||
+      this.#hasStaleSessions ||
       logClock.isEntryDueForHistory(historyMs) && hasHistory(store);
+  }
+
+  /**
+   * Only a log entry ends sessions, and only so many. Without entries, an idle shard would keep
+   * their results for ever, also the values of an erased tenant.
+   */
+  get #hasStaleSessions(): boolean {
+    const { logClock } = this.#options;
+    const { timeMs, sessions, usage } = this.#options.store();
+    const dueMs = timeMs - sessions.expiryLagMs + LIMITS.purgeDelayMs;
+    return logClock.timeMs >= dueMs && usage.metrics.sessions > 0 &&
+      logClock.isEntryDue(dueMs);
   }
 
   /** Gives a new cluster its id. A cluster with TLS also begins with authentication enabled. */

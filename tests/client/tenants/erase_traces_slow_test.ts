@@ -4,8 +4,14 @@ import { assert, assertRejects } from "@std/assert";
 import { DatabaseSync } from "node:sqlite";
 import { toLatin1 } from "../../../base/latin1.ts";
 import { connect, DkvError } from "../../../mod.ts";
-import { clusterTest, eventually, ONE_NODE } from "../../harness/cluster.ts";
+import {
+  clusterTest,
+  eventually,
+  ONE_NODE,
+  TestCluster,
+} from "../../harness/cluster.ts";
 import { smallerLimits } from "../../harness/limits.ts";
+import { CLUSTER_NEEDS, needs } from "../../harness/needs.ts";
 
 /** True if a version or a page of the key index has a text. */
 function isInRows(path: string, text: string): boolean {
@@ -59,5 +65,21 @@ clusterTest(
     await kv.tenants.erase("leaver");
     await kv.put("stayer/note", "the next write");
     await eventually("the purge", () => !isInRows(path, "@leaver.example"));
+  },
+);
+
+needs(
+  CLUSTER_NEEDS,
+  "tenants: the results that sessions keep leave an idle node by themselves",
+  async () => {
+    using _limits = smallerLimits({ purgeDelayMs: 500, sessionTtlMs: 2000 });
+    await using cluster = await TestCluster.start(ONE_NODE);
+    await using kv = await connect(cluster.addresses);
+    // The session exists once the put has returned, and nothing but the leader writes afterwards.
+    await kv.put("leaver/note", "secret");
+    await eventually(
+      "the end of the session",
+      async () => await cluster.metric("node1", "dkv_sessions") === 0,
+    );
   },
 );
