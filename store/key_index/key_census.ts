@@ -12,10 +12,12 @@ import { logicalBytesOf } from "../lsm/version.ts";
 import { type Key, type KeyRange, NO_END } from "../range.ts";
 import { KeySampler, type RankedKeys } from "./key_sampler.ts";
 
-/** One step of the search for foreign keys looks at this weight of keys, in a few milliseconds. */
-const STEP_WEIGHT = 400_000;
-/** On a slow disk, a step may end at this weight, and after one sample. */
-const STEP_WEIGHT_MIN = 40_000;
+/**
+ * One step of the search for foreign keys looks at this many logical bytes, in a few milliseconds.
+ */
+const STEP_BYTES = 400_000;
+/** On a slow disk, a step may end at this size, and after one sample. */
+const STEP_BYTES_MIN = 40_000;
 /** How many of the keys that are still to be searched are sampled for the estimate. */
 const SAMPLES = { perStep: 2, max: 256 } as const;
 
@@ -123,14 +125,14 @@ export class KeyCensus {
   advance(): void {
     const search = this.#search;
     if (search === null || this.isExact) return;
-    let weight = 0;
+    let bytes = 0;
     for (
       const { key } of this.#index.existing({ start: search.next, end: null })
     ) {
       search.next = key;
-      const weightMax = this.#index.timer.isUp ? STEP_WEIGHT_MIN : STEP_WEIGHT;
-      if (weight >= weightMax) return this.#sampleRest(search);
-      weight += logicalBytesOf(key.length);
+      const bytesMax = this.#index.timer.isUp ? STEP_BYTES_MIN : STEP_BYTES;
+      if (bytes >= bytesMax) return this.#sampleRest(search);
+      bytes += logicalBytesOf(key.length);
       this.#tally(key, 1);
     }
     search.next = NO_END;

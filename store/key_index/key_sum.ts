@@ -141,7 +141,7 @@ export class KeySum {
     return span;
   }
 
-  /** True if the reads that trust the Bloom filters find the version that a walk has found. */
+  /** True if the reads that trust the Bloom filters find the version that an iterator has found. */
   #isFound(newest: KeyVersion): boolean {
     const { reader } = this.#options;
     const { key } = newest;
