@@ -842,9 +842,30 @@ export function transactResult(
 
 /** Without a new version, the revision of a response belongs to some other write. */
 function hasNewVersion(result: api.OperationResult): boolean {
-  if (result.type === "delete") return result.deleted > 0;
-  if (result.type === "modify") return !result.isRenewal;
-  return result.type === "put" || result.type === "rename";
+  // Without a default, the compiler asks about each new operation.
+  switch (result.type) {
+    case "put":
+    case "rename":
+      return true;
+    case "delete":
+      return result.deleted > 0;
+    case "modify":
+      return !result.isRenewal;
+    case "get":
+    case "list":
+    case "range":
+    case "query":
+    case "transact":
+    case "enqueue":
+    case "finish":
+    case "changeMessages":
+    case "stopListening":
+    case "schedule":
+    case "report":
+    case "configureQueue":
+    case "setCapacity":
+      return false;
+  }
 }
 
 /**
