@@ -51,8 +51,6 @@ interface Ratio {
 const PAIRS: readonly (readonly [SystemName, SystemName])[] = [
   ["dkv-unary", "etcd"],
   ["dkv-etcd", "etcd"],
-  ["dkv-tls", "dkv"],
-  ["dkv-user", "dkv-tls"],
   ["dkv", "other"],
   ["dkv-etcd", "other-etcd"],
   ["dkv-shards", "other-shards"],

@@ -26,7 +26,7 @@ export const size: Benchmark = {
     if (against) {
       report.printTables({ [`In ${against}`]: await measure(against) });
     }
-    const conditions = "Bundled from the source and minified by esbuild.";
+    console.log("Bundled from the source and minified by esbuild.");
   },
 };
 
