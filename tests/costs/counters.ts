@@ -13,11 +13,14 @@ import { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import { countParts } from "../../proto/formats/json_text.ts";
 import { RecordFields } from "../../proto/formats/record_fields.ts";
 import { QuotaCheck } from "../../service/quota.ts";
+import { KeyIndex } from "../../store/key_index/key_index.ts";
 import { PageFile } from "../../store/lsm/page_file.ts";
 import { TreeReader } from "../../store/lsm/tree_reader.ts";
 
 const NO_WORK = {
-  /** The versions and messages that were read, written or removed, and their size. */
+  /**
+   * The versions, index entries and messages that were read, written or removed, and their size.
+   */
   rows: 0,
   bytes: 0,
   /** The searches in the key index, and the keys that ranges have passed. */
@@ -112,6 +115,12 @@ function rowSpies(counts: Counts): Disposable[] {
         : key.length + value.length;
       if (version === 0) counts.growth.keys--;
       if (version === 1) counts.growth.keys++;
+    }),
+    observe(KeyIndex.prototype, "changeEntry", ([key, { exists }]) => {
+      const sign = exists ? 1 : -1;
+      counts.addRow(key.length);
+      counts.growth.bytes += sign * key.length;
+      counts.growth.keys += sign;
     }),
     observe(
       versions,
