@@ -10,8 +10,6 @@
  * @module
  */
 
-// @ts-types="@types/damerau-levenshtein"
-import editDistance from "damerau-levenshtein";
 import { parseArgs } from "@std/cli/parse-args";
 import { listed } from "../base/text.ts";
 import { UsageError } from "./exit.ts";
@@ -217,11 +215,32 @@ function closestMatch(
 ): string | undefined {
   const distanceMax = word.length <= 3 ? 1 : 2;
   const distances = candidates.map((candidate) =>
-    editDistance(word.toLowerCase(), candidate).steps
+    editDistance(word.toLowerCase(), candidate)
   );
   const least = Math.min(...distances);
   if (least <= distanceMax) return candidates[distances.indexOf(least)];
   return candidates.find((candidate) =>
     word.length >= 2 && candidate.startsWith(word)
   );
+}
+
+/** Counts missing, extra, wrong and swapped characters (Damerau-Levenshtein distance). */
+function editDistance(a: string, b: string): number {
+  // rows[i][j]: distance between the first i + 1 characters of `a` and the first j + 1 of `b`.
+  const rows: number[][] = [];
+  const at = (i: number, j: number) => rows[i]?.[j] ?? Math.max(i, j) + 1;
+  for (let i = 0; i < a.length; i++) {
+    const row: number[] = [];
+    rows.push(row);
+    for (let j = 0; j < b.length; j++) {
+      const isSwapped = a[i] === b[j - 1] && a[i - 1] === b[j];
+      row.push(Math.min(
+        at(i - 1, j) + 1,
+        at(i, j - 1) + 1,
+        at(i - 1, j - 1) + (a[i] === b[j] ? 0 : 1),
+        isSwapped ? at(i - 2, j - 2) + 1 : Infinity,
+      ));
+    }
+  }
+  return at(a.length - 1, b.length - 1);
 }
