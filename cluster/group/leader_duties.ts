@@ -183,7 +183,7 @@ export class LeaderDuties {
   }
 
   /**
-   * Only a log entry ends sessions, and only so many. Without entries, an idle shard would keep
+   * Only a log entry ends sessions, up to a limit. Without entries, an idle shard would keep
    * their results for ever, also the values of an erased tenant.
    */
   get #hasStaleSessions(): boolean {
