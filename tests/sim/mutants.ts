@@ -2060,8 +2060,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "transaction-writes-duplicates",
-    seed: 34,
-    options: "--groups 1 --indexes",
+    test: "tests/store/indexes/changes_test.ts",
     what: "one transaction may give two records the same unique value",
     file: "store/indexes/write_check.ts",
     find: "this.#puts.size > 1 ?",
