@@ -85,7 +85,8 @@ function runsOnNode(args: readonly string[]): boolean {
   const mayUseDefaultCas = has(/^-+certs|dkvs:/i) || DKV_CERT && !DKV_CA;
   // The delete of a range can take long, and catches Ctrl-C.
   const deletesRange = args[0] === "del" && has(/^-+(prefix|from|to)\b/);
-  return Object.hasOwn(KEY_COMMANDS, args[0] ?? "") && !mayAsk && !deletesRange &&
+  return Object.hasOwn(KEY_COMMANDS, args[0] ?? "") && !mayAsk &&
+    !deletesRange &&
     !mayUseDefaultCas && !has(/^-$|^-+file|denokv\//) && canReadCertificates();
 }
 
