@@ -11,6 +11,7 @@
 import { DkvError, hasCode, OutcomeUnknownError } from "../base/errors.ts";
 import { LeftoverError } from "../base/outcome.ts";
 import { counted } from "../base/text.ts";
+import { DELETE_IDS_PER_MS, deleteIdOf } from "../proto/formats/delete_id.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import { deepCopy } from "./deep_copy.ts";
 import type { DeleteOptions, DeleteResult } from "./operation.ts";
@@ -27,10 +28,12 @@ export interface RangeDeleteOptions extends DeleteOptions {
   readonly deleteId?: number | undefined;
 }
 
-/** A random id of 48 bits, which is never 0. Each deleted key's row stores it. @internal */
+let idCounter: number | undefined;
+
+/** The id for a delete that is called now. Each deleted key's row stores it. @internal */
 export function newDeleteId(): number {
-  const [bits = 0n] = crypto.getRandomValues(new BigUint64Array(1));
-  return Number(bits >> 16n) || 1;
+  idCounter ??= Math.floor(Math.random() * DELETE_IDS_PER_MS);
+  return deleteIdOf(Date.now(), idCounter++);
 }
 
 /** What a delete needs from `Requests`. */

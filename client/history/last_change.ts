@@ -144,7 +144,9 @@ function compactedError(cause?: unknown): DkvError {
   return new DkvError(
     "REVISION_COMPACTED",
     "The history of a shard doesn't reach back to the beginning of the last change. " +
-      "Instead, restore a backup, or run dkv revert --last for a prefix in one shard, such as ann/",
+      (cause instanceof DkvError ? `${cause.message}. ` : "") +
+      "Instead, restore a backup, name a time as in dkv revert --at TIME, " +
+      "or run dkv revert --last for a prefix in one shard, such as ann/",
     { cause },
   );
 }

@@ -227,6 +227,7 @@ import proto_formats_bookkeeping_ts from "../../proto/formats/bookkeeping.ts" wi
 import proto_formats_case_folding_ts from "../../proto/formats/case_folding.ts" with { type: "text" };
 import proto_formats_deadline_ts from "../../proto/formats/deadline.ts" with { type: "text" };
 import proto_formats_decimal_ts from "../../proto/formats/decimal.ts" with { type: "text" };
+import proto_formats_delete_id_ts from "../../proto/formats/delete_id.ts" with { type: "text" };
 import proto_formats_denokv_key_ts from "../../proto/formats/denokv_key.ts" with { type: "text" };
 import proto_formats_denokv_key_text_ts from "../../proto/formats/denokv_key_text.ts" with { type: "text" };
 import proto_formats_denokv_keys_ts from "../../proto/formats/denokv_keys.ts" with { type: "text" };
@@ -473,6 +474,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/case_folding.ts": proto_formats_case_folding_ts,
   "proto/formats/deadline.ts": proto_formats_deadline_ts,
   "proto/formats/decimal.ts": proto_formats_decimal_ts,
+  "proto/formats/delete_id.ts": proto_formats_delete_id_ts,
   "proto/formats/denokv_key.ts": proto_formats_denokv_key_ts,
   "proto/formats/denokv_key_text.ts": proto_formats_denokv_key_text_ts,
   "proto/formats/denokv_keys.ts": proto_formats_denokv_keys_ts,

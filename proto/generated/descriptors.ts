@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "e67e3f59e203b83cf86cb8b0f57db31ed2a7573fd830c3a54f5306feadf34457";
+export const SOURCES_HASH: string = "d3e307d338a071a9fd16394cfe4ccc0ef2c6c86bc3341e543e2e85d231d66793";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

@@ -3,6 +3,7 @@
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { Admin } from "../../client/admin.ts";
 import { History } from "../../client/history.ts";
+import { newDeleteId } from "../../client/range_delete.ts";
 import { type Client, connect, DkvError, Users } from "../../mod.ts";
 import {
   clusterTest,
@@ -72,7 +73,8 @@ clusterTest(
     await revertsEachKindOfDelete(shop);
     await revertsAmongOtherWrites(cluster, shop);
     await refusesPart(cluster, shop);
-    await refusesEarlyPart(cluster, shop);
+    await refusesEarlyPart(cluster, shop, { laterWrites: 0 });
+    await refusesEarlyPart(cluster, shop, { laterWrites: 2 });
     await revertsAcrossSplits(cluster, shop);
   },
 );
@@ -198,18 +200,26 @@ async function refusesPart(cluster: TestCluster, shop: Shop): Promise<void> {
   assertEquals((await history.revert({ prefix: "", since })).reverted, KEYS);
 }
 
-/** One shard has ended its part, and was compacted up to it, before another shard begins. */
-async function refusesEarlyPart(cluster: TestCluster, shop: Shop) {
+/** One shard has ended its part, and was compacted, before another shard begins. */
+async function refusesEarlyPart(
+  cluster: TestCluster,
+  shop: Shop,
+  { laterWrites }: { laterWrites: number },
+) {
   const { database, kv, small, revertLast } = shop;
   for (const folder of small) await kv.put(`${folder}a`, "");
+  const deleteId = newDeleteId();
   const deletePart = async (folder: string) => {
     const shard = { database: database.partOf(folder) };
     const range = { start: btoa(folder), end: btoa(`${folder}z`) };
-    const request = { range, deleteId: 7 };
+    const request = { range, deleteId };
     await cluster.call("node1", "KeyValue.Delete", request, shard);
     return await new History(kv).lastChange({ prefix: folder });
   };
-  const { revision } = (await deletePart(small[0]!))!;
+  let { revision } = (await deletePart(small[0]!))!;
+  for (let written = 0; written < laterWrites; written++) {
+    ({ revision } = await kv.put(`${small[0]}later`, ""));
+  }
   await cluster.call("node1", "KeyValue.Compact", { revision }, {
     database: database.partOf(small[0]!),
   });
