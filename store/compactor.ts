@@ -11,7 +11,13 @@ import type { Mutable } from "../base/protobuf.ts";
 import { isIndexKey } from "./indexes/layout.ts";
 import type { KeyIndex } from "./key_index/key_index.ts";
 import type { Ownership } from "./ownership.ts";
-import { type DeletedSpan, spanOf, summarize } from "./removed_deletes.ts";
+import type { Key } from "./range.ts";
+import {
+  type DeletedSpan,
+  spanOf,
+  summarize,
+  withoutNames,
+} from "./removed_deletes.ts";
 import type { Rows, StoreState } from "./rows.ts";
 
 /** What {@linkcode Compactor} needs from the store. */
@@ -74,9 +80,25 @@ export class Compactor {
     this.#state.compactRevision = revision;
     if (!isAutomatic) {
       this.#state.watchableRevision = revision;
-      this.#state.removedDeletes = [];
+      this.#state.removedDeletes = this.#state.removedDeletes.filter((span) =>
+        span.revision >= revision
+      );
     }
     this.#state.revision = Math.max(this.#state.revision, revision);
+  }
+
+  /**
+   * Lets later compactions remove even the names of the keys that were deleted below a prefix. That
+   * takes a revision without changes, because the deletes of the newest revision are never removed.
+   */
+  releaseNames(prefix: Key): void {
+    const state = this.#state;
+    const { revision } = state;
+    state.removedDeletes = withoutNames(state.removedDeletes, {
+      prefix,
+      revision,
+    });
+    state.revision++;
   }
 
   /**

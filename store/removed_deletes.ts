@@ -11,6 +11,7 @@
  *
  * @module
  */
+import { QUEUE_KEYS } from "../proto/formats/bookkeeping.ts";
 import type { Key, KeyRange } from "./range.ts";
 
 /**
@@ -33,10 +34,33 @@ const SPANS_MAX = 256;
  */
 const KEY_BYTES_MAX = 96;
 
-/** The span of a single delete. */
+/** The span of a single delete. No watch needs the keys of queues, which have the ids of jobs. */
 export function spanOf(key: Key, revision: number): DeletedSpan {
+  if (key.startsWith(QUEUE_KEYS)) return spanBelow(QUEUE_KEYS, revision);
   const first = key.slice(0, KEY_BYTES_MAX);
   return { first, last: first, revision };
+}
+
+function spanBelow(prefix: Key, revision: number): DeletedSpan {
+  const first = prefix.slice(0, KEY_BYTES_MAX);
+  return { first, last: first.padEnd(KEY_BYTES_MAX, "\xff"), revision };
+}
+
+/**
+ * Adds one span for all deletes below a prefix up to a revision. The summary then names none of
+ * these keys, not even once their rows are removed.
+ */
+export function withoutNames(
+  summary: readonly DeletedSpan[],
+  { prefix, revision }: { prefix: Key; revision: number },
+): DeletedSpan[] {
+  const all = spanBelow(prefix, revision);
+  const widened = summary.map(({ first, last, revision }) => ({
+    first: first.startsWith(prefix) ? all.first : first,
+    last: last.startsWith(prefix) ? all.last : last,
+    revision,
+  }));
+  return summarize([all, ...widened]);
 }
 
 /**
@@ -44,8 +68,10 @@ export function spanOf(key: Key, revision: number): DeletedSpan {
  * spans are left.
  */
 export function summarize(spans: readonly DeletedSpan[]): DeletedSpan[] {
-  const sorted = spans.toSorted((a, b) =>
-    a.first < b.first ? -1 : Number(a.first > b.first)
+  const sorted = withoutImplied(
+    spans.toSorted((a, b) =>
+      a.first === b.first ? b.revision - a.revision : a.first < b.first ? -1 : 1
+    ),
   );
   const shared = sorted.map(({ first }, at) =>
     at === 0 ? -1 : sharedLength(sorted[at - 1]!.first, first)
@@ -78,6 +104,19 @@ export function mayHaveDelete(
     revision >= fromRevision && last >= start &&
     (range.end === null || first < range.end)
   );
+}
+
+/** Leaves out each of the sorted spans that lies within a span of the same or a later revision. */
+function withoutImplied(sorted: readonly DeletedSpan[]): DeletedSpan[] {
+  let open: DeletedSpan[] = [];
+  return sorted.filter((span) => {
+    open = open.filter(({ last }) => last >= span.first);
+    const isImplied = open.some(({ last, revision }) =>
+      last >= span.last && revision >= span.revision
+    );
+    if (!isImplied) open.push(span);
+    return !isImplied;
+  });
 }
 
 function sharedLength(a: Key, b: Key): number {

@@ -13,9 +13,11 @@ import { tenantPrefixOf } from "../../proto/formats/tenant.ts";
 import type { EraseTenantRequest } from "../../proto/generated/kvstore.ts";
 import { all } from "../footprint.ts";
 import { prefixRange } from "../indexes/layout.ts";
-import { ERASE_PHASES } from "../state_kind.ts";
+import { ERASE_PHASES, type Erased, type StateKind } from "../state_kind.ts";
 import { printable, refuseWriteId } from "../validate.ts";
 import type { CommandDefinition } from "./definition.ts";
+import type { Key } from "../range.ts";
+import type { Steps } from "../../base/scheduler.ts";
 
 export const ERASE_TENANT: CommandDefinition<
   EraseTenantRequest,
@@ -45,16 +47,22 @@ export const ERASE_TENANT: CommandDefinition<
     );
   },
 
-  *apply({ tenant }, { store: { kinds } }) {
-    let deleted = 0;
-    for (const phase of ERASE_PHASES) {
-      for (const { erase } of kinds) {
-        if (erase?.phase !== phase) continue;
-        const step = yield* erase.step(`${tenant}/`);
-        deleted += step.deleted;
-        if (step.more) return { type: "eraseTenant", deleted, more: true };
-      }
-    }
-    return { type: "eraseTenant", deleted, more: false };
+  *apply({ tenant }, { store: { kinds, compactor } }) {
+    const erased = yield* eraseStep(`${tenant}/`, kinds);
+    if (erased.deleted > 0) compactor.releaseNames(`${tenant}/`);
+    return { type: "eraseTenant", ...erased };
   },
 };
+
+function* eraseStep(prefix: Key, kinds: readonly StateKind[]): Steps<Erased> {
+  let deleted = 0;
+  for (const phase of ERASE_PHASES) {
+    for (const { erase } of kinds) {
+      if (erase?.phase !== phase) continue;
+      const step = yield* erase.step(prefix);
+      deleted += step.deleted;
+      if (step.more) return { deleted, more: true };
+    }
+  }
+  return { deleted, more: false };
+}

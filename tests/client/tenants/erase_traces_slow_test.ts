@@ -13,18 +13,21 @@ import {
 import { smallerLimits } from "../../harness/limits.ts";
 import { CLUSTER_NEEDS, needs } from "../../harness/needs.ts";
 
-/** True if a version or a page of the key index has a text. */
+/** True if a row of any table has a text. */
 function isInRows(path: string, text: string): boolean {
-  using db = new DatabaseSync(path, { readOnly: true });
-  const rows = db.prepare(
-    `SELECT data FROM page UNION ALL SELECT value FROM event
-     UNION ALL SELECT meta FROM event`,
+  using db = new DatabaseSync(path, { readOnly: true, readBigInts: true });
+  const tables = db.prepare(
+    "SELECT name FROM sqlite_schema WHERE type = 'table'",
   ).all();
-  return rows.some(({ data }) => toLatin1(data as Uint8Array).includes(text));
+  return tables
+    .flatMap(({ name }) => db.prepare(`SELECT * FROM ${name}`).all())
+    .flatMap((row) => Object.values(row))
+    .map((cell) => cell instanceof Uint8Array ? toLatin1(cell) : String(cell))
+    .some((cell) => cell.includes(text));
 }
 
 clusterTest(
-  "tenants: the indexed values of an erased tenant leave an idle node by themselves",
+  "tenants: the keys and indexed values of an erased tenant leave an idle node by themselves",
   { ...ONE_NODE, settings: { historyMs: 1000, tickMs: 10 } },
   async (cluster) => {
     using _limits = smallerLimits({ purgeDelayMs: 500 });
@@ -33,7 +36,8 @@ clusterTest(
       indexes: { email: { unique: true } },
     });
     for (const tenant of ["leaver", "stayer"]) {
-      await members.of(tenant).put("ann", { email: `ann@${tenant}.example` });
+      const email = `ann@${tenant}.example`;
+      await members.of(tenant).put(email, { email });
     }
     const path = `${cluster.dataDir("node1")}/default.db`;
     await eventually("a commit", () => isInRows(path, "@stayer.example"));
@@ -44,7 +48,7 @@ clusterTest(
 );
 
 clusterTest(
-  "tenants: the duplicate values of an erased tenant leave after the next write",
+  "tenants: the duplicate values of an erased tenant leave an idle node by themselves",
   { ...ONE_NODE, settings: { historyMs: 1000, tickMs: 10 } },
   async (cluster) => {
     using _limits = smallerLimits({ purgeDelayMs: 500 });
@@ -63,7 +67,6 @@ clusterTest(
     const path = `${cluster.dataDir("node1")}/default.db`;
     await eventually("a commit", () => isInRows(path, "@leaver.example"));
     await kv.tenants.erase("leaver");
-    await kv.put("stayer/note", "the next write");
     await eventually("the purge", () => !isInRows(path, "@leaver.example"));
   },
 );
