@@ -43,8 +43,8 @@ export function restoreMessage(
 ): ErrorResult | null {
   if (head === null) return malformed("a message has no head");
   const queue = messageIndex.heads.queue(head.queue);
-  const namesake = head.isSuccessor
-    ? queue?.successorOf(head.id)
+  const namesake = head.isRerun
+    ? queue?.rerunOf(head.id)
     : queue?.find(head.id);
   const problem = namesake === undefined
     ? problemOfHead(head) ?? problemOfParts(head, { body, note })
@@ -65,7 +65,7 @@ export function restoreMessage(
 
 /** Completes the sentence "the message has …"; null if the head is valid. */
 function problemOfHead(head: MessageHead): string | null {
-  const { queue, state, isSuccessor, orderingKey } = head;
+  const { queue, state, isRerun, orderingKey } = head;
   const isQueue = queue.length <= LIMITS.queueBytesMax &&
     queuePartsOf(queue) !== null && !queue.includes("/\0");
   if (!isQueue || isDeclaration(queue)) return "an invalid queue";
@@ -77,8 +77,8 @@ function problemOfHead(head: MessageHead): string | null {
     if (typeof value !== "number" || field === "priority") continue;
     if (!isInRange(value)) return `${value} as its ${field}`;
   }
-  if (isSuccessor && state !== "blocked") {
-    return "a predecessor, but isn't blocked";
+  if (isRerun && state !== "blocked") {
+    return "the mark of a rerun, but isn't blocked";
   }
   if (head.hasSucceeded && state !== "running") {
     return "a final result, but isn't running";
@@ -86,7 +86,7 @@ function problemOfHead(head: MessageHead): string | null {
   if (head.isResultOnly && (state !== "completed" || head.keptUntilMs === 0)) {
     return "only a result, but isn't kept";
   }
-  const isStuck = state === "blocked" && !isSuccessor && orderingKey === "";
+  const isStuck = state === "blocked" && !isRerun && orderingKey === "";
   return isStuck ? "nothing that blocks it" : null;
 }
 

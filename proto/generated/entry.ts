@@ -2206,7 +2206,7 @@ export interface MessageHead {
   /** For a completed message: until when clients can read it; 0 if only its id is kept. */
   readonly keptUntilMs: number;
   /** True if the message is blocked behind the running message with the same id. */
-  readonly isSuccessor: boolean;
+  readonly isRerun: boolean;
   /**
    * True if the sender has chosen the id, and nobody has chosen `keep_id_ms`. In a queue with
    * `keep`, the id is then in use for as long as the message is kept.
@@ -2257,7 +2257,7 @@ export function readMessageHead(reader: pb.Reader): MessageHead {
   let $timeoutMs: MessageHead["timeoutMs"] = 0;
   let $keepIdMs: MessageHead["keepIdMs"] = 0;
   let $keptUntilMs: MessageHead["keptUntilMs"] = 0;
-  let $isSuccessor: MessageHead["isSuccessor"] = false;
+  let $isRerun: MessageHead["isRerun"] = false;
   let $idFollowsKeep: MessageHead["idFollowsKeep"] = false;
   let $hasSucceeded: MessageHead["hasSucceeded"] = false;
   let $hasSharedHolder: MessageHead["hasSharedHolder"] = false;
@@ -2355,7 +2355,7 @@ export function readMessageHead(reader: pb.Reader): MessageHead {
         break;
       }
       case 192: {
-        $isSuccessor = reader.bool();
+        $isRerun = reader.bool();
         break;
       }
       case 208: {
@@ -2385,7 +2385,7 @@ export function readMessageHead(reader: pb.Reader): MessageHead {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 22, 23, 24, 26, 27, 28, 29, 30, 31]);
     }
   }
-  return { number: $number, queue: $queue, id: $id, state: $state, turn: $turn, arrival: $arrival, priority: $priority, orderingKey: $orderingKey, dueAtMs: $dueAtMs, bodyBytes: $bodyBytes, noteBytes: $noteBytes, attempts: $attempts, failures: $failures, losses: $losses, crashes: $crashes, holder: $holder, delivery: $delivery, deliveredAtMs: $deliveredAtMs, isAlone: $isAlone, timeoutMs: $timeoutMs, keepIdMs: $keepIdMs, keptUntilMs: $keptUntilMs, isSuccessor: $isSuccessor, idFollowsKeep: $idFollowsKeep, hasSucceeded: $hasSucceeded, hasSharedHolder: $hasSharedHolder, hasStarted: $hasStarted, isResultOnly: $isResultOnly, enqueuedAtMs: $enqueuedAtMs };
+  return { number: $number, queue: $queue, id: $id, state: $state, turn: $turn, arrival: $arrival, priority: $priority, orderingKey: $orderingKey, dueAtMs: $dueAtMs, bodyBytes: $bodyBytes, noteBytes: $noteBytes, attempts: $attempts, failures: $failures, losses: $losses, crashes: $crashes, holder: $holder, delivery: $delivery, deliveredAtMs: $deliveredAtMs, isAlone: $isAlone, timeoutMs: $timeoutMs, keepIdMs: $keepIdMs, keptUntilMs: $keptUntilMs, isRerun: $isRerun, idFollowsKeep: $idFollowsKeep, hasSucceeded: $hasSucceeded, hasSharedHolder: $hasSharedHolder, hasStarted: $hasStarted, isResultOnly: $isResultOnly, enqueuedAtMs: $enqueuedAtMs };
 }
 
 export function writeMessageHead(writer: pb.Writer, message: MessageHead): void {
@@ -2455,8 +2455,8 @@ export function writeMessageHead(writer: pb.Writer, message: MessageHead): void 
   if (message.keptUntilMs !== 0) {
     writer.int64(23, message.keptUntilMs);
   }
-  if (message.isSuccessor !== false) {
-    writer.boolean(24, message.isSuccessor);
+  if (message.isRerun !== false) {
+    writer.boolean(24, message.isRerun);
   }
   if (message.idFollowsKeep !== false) {
     writer.boolean(26, message.idFollowsKeep);

@@ -64,7 +64,7 @@ function chooseById(
   { action, id }: ChangeMessagesRequest,
   queue: QueueIndex,
 ): Choice {
-  const head = queue.successorOf(id) ?? queue.find(id);
+  const head = queue.rerunOf(id) ?? queue.find(id);
   if (head === undefined) return { heads: [] };
   if (action === "clear") return { heads: [head] };
   const fits = action === "cancel" ? isWaiting(head) : head.state === "dead";

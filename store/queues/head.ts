@@ -74,10 +74,10 @@ export const ORDER = {
     b.priority - a.priority || a.turn - b.turn || a.number - b.number,
   delayed: (a, b) =>
     a.dueAtMs - b.dueAtMs || a.turn - b.turn || a.number - b.number,
-  // Successors come last, because they wait for a message with their id and not for an ordering
+  // Reruns come last, because they wait for a message with their id and not for an ordering
   // key.
   blocked: (a, b) =>
-    Number(a.isSuccessor) - Number(b.isSuccessor) ||
+    Number(a.isRerun) - Number(b.isRerun) ||
     compareTexts(a.orderingKey, b.orderingKey) ||
     a.arrival - b.arrival || a.number - b.number,
   running: (a, b) => a.delivery - b.delivery || a.number - b.number,
@@ -111,7 +111,7 @@ const CURSOR_FIELDS = [
 export function cursorOf(head: MessageHead): string {
   return [
     ...CURSOR_FIELDS.map((field) => head[field].toString(36)),
-    Number(head.isSuccessor),
+    Number(head.isRerun),
     head.state === "blocked" ? head.orderingKey : "",
   ].join(".");
 }
@@ -128,7 +128,7 @@ export function headAtCursor(cursor: string): Head | null {
     head[field] = parseInt(parts.shift()!, 36);
     if (!Number.isSafeInteger(head[field])) return null;
   }
-  head.isSuccessor = parts.shift() === "1";
+  head.isRerun = parts.shift() === "1";
   head.orderingKey = parts.join(".");
   return head;
 }

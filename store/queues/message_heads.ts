@@ -167,8 +167,8 @@ export class MessageHeads {
   /** Changes fields of a message, other than its number, queue and id, and sorts it in again. */
   change(head: Head, change: Partial<Head>, sizes: PartSizes): void {
     const queue = this.#queueOf(head);
-    const { isSuccessor = head.isSuccessor } = change;
-    const changesRole = isSuccessor !== head.isSuccessor;
+    const { isRerun = head.isRerun } = change;
+    const changesRole = isRerun !== head.isRerun;
     if (changesRole) queue.removeId(head);
     this.#unfile(queue, head);
     Object.assign(head, change);

@@ -226,7 +226,7 @@ export class MessageIndex {
         Number(head.hasSucceeded) << 6 | STATE_CODE[head.state] << 3 |
         Number(head.idFollowsKeep) << 2 |
         Number(head.isAlone) << 1 |
-        Number(head.isSuccessor),
+        Number(head.isRerun),
     );
     digest.number(head.turn);
     digest.number(head.arrival);

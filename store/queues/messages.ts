@@ -14,7 +14,7 @@
  * Messages with the same ordering key run one after the other: all but the first are blocked.
  *
  * An enqueue with `rerun` may name the id of a running message. The new message is then blocked as
- * that message's "successor", and replaces it when the delivery ends, however it ends.
+ * that message's "rerun", and replaces it when the delivery ends, however it ends.
  *
  * @module
  */
@@ -114,14 +114,14 @@ export class Messages {
   enqueue(request: EnqueueRequest): EnqueueResponse {
     const { id, rerun = false } = request;
     const queue = this.#index.open(request.queue);
-    const old = id === "" ? undefined : queue.successorOf(id) ?? queue.find(id);
+    const old = id === "" ? undefined : queue.rerunOf(id) ?? queue.find(id);
     if (old !== undefined && !rerun && isIdTaken(old, this.#writer.nowMs)) {
       return { id, isNew: false };
     }
     this.#count(queue, "enqueued");
     const head = this.#newHead(queue, request);
-    head.isSuccessor = old !== undefined &&
-      (old.state === "running" || old.isSuccessor);
+    head.isRerun = old !== undefined &&
+      (old.state === "running" || old.isRerun);
     if (
       old !== undefined && isWaiting(old) &&
       old.orderingKey === head.orderingKey
@@ -130,7 +130,7 @@ export class Messages {
       this.#index.remove(old);
     } else {
       if (old !== undefined && old.state !== "running") this.remove(queue, old);
-      const isBlocked = head.isSuccessor || isKeyTaken(queue, head.orderingKey);
+      const isBlocked = head.isRerun || isKeyTaken(queue, head.orderingKey);
       head.state = isBlocked ? "blocked" : this.#stateUntil(head.dueAtMs);
     }
     this.#index.add(head, this.#bodyOf(queue, request));
@@ -191,7 +191,7 @@ export class Messages {
       timeoutMs: request.timeoutMs ?? defaults?.timeoutMs ?? 0,
       keepIdMs: isChosen ? keepIdMs ?? KEEP_ID_MS : 0,
       keptUntilMs: 0,
-      isSuccessor: false,
+      isRerun: false,
       hasSucceeded: false,
       hasSharedHolder: false,
       hasStarted: false,
@@ -231,11 +231,11 @@ export class Messages {
   }
 
   /**
-   * Removes a message in any state. If the message is running and has a successor, the successor
+   * Removes a message in any state. If the message is running and has a rerun, the rerun
    * takes its place: it would otherwise wait for ever.
    */
   clear(queue: QueueIndex, head: Head): void {
-    if (head.state === "running" && this.#giveWayToSuccessor(queue, head)) {
+    if (head.state === "running" && this.#giveWayToRerun(queue, head)) {
       return;
     }
     this.remove(queue, head);
@@ -262,9 +262,9 @@ export class Messages {
     if (orderingKey === "" || queue.isOrderingKeyTaken(orderingKey)) return;
     const next = queue.firstBlocked(orderingKey);
     if (next === undefined) return;
-    // A successor keeps its turn even if the message that it waits for has another ordering key.
-    const successor = queue.firstSuccessorWith(orderingKey);
-    if (successor !== undefined && successor.arrival < next.arrival) return;
+    // A rerun keeps its turn even if the message that it waits for has another ordering key.
+    const rerun = queue.firstRerunWith(orderingKey);
+    if (rerun !== undefined && rerun.arrival < next.arrival) return;
     this.#index.update(next, { state: this.#stateUntil(next.dueAtMs) });
     this.#changes.messageChanged(queue, next);
   }
@@ -326,7 +326,7 @@ export class Messages {
     });
     const holding = this.#index.heads.holdingQueue(queue, head);
     noteCompletion(holding, head, this.#writer.nowMs);
-    if (this.#giveWayToSuccessor(queue, head)) return;
+    if (this.#giveWayToRerun(queue, head)) return;
     this.#kept.complete(queue, head, { result, deliveredAtMs });
     this.#changes.messageChanged(queue, head);
     this.#unblock(queue, head.orderingKey);
@@ -343,11 +343,11 @@ export class Messages {
   ): void {
     const { errors, giveUp = false, retryAfterMs } = failure;
     this.#count(queue, "failed");
-    // If the waiters went on to the successor, reruns that all fail would keep them for ever.
-    if (queue.successorOf(head.id) && retryAfterMs === undefined) {
+    // If the waiters went on to the rerun, reruns that all fail would keep them for ever.
+    if (queue.rerunOf(head.id) && retryAfterMs === undefined) {
       this.#announceFailure(head, errors);
     }
-    if (this.#giveWayToSuccessor(queue, head)) return;
+    if (this.#giveWayToRerun(queue, head)) return;
     const ended = {
       ...NOT_RUNNING,
       attempts: head.attempts + 1,
@@ -383,7 +383,7 @@ export class Messages {
   /** Makes a running message ready again at its former place, unless it has succeeded. */
   release(queue: QueueIndex, head: Head, reason: Release): void {
     if (head.hasSucceeded) return this.complete(queue, head, {});
-    if (this.#giveWayToSuccessor(queue, head)) return;
+    if (this.#giveWayToRerun(queue, head)) return;
     const ready = { ...NOT_RUNNING, state: "ready" } as const;
     const attempts = head.attempts + 1;
     if (reason === "unstarted") {
@@ -410,40 +410,40 @@ export class Messages {
   }
 
   /**
-   * Call when the delivery of a message ends. If the message has a successor, that successor
+   * Call when the delivery of a message ends. If the message has a rerun, that rerun
    * replaces the message, and the result is true.
    */
-  #giveWayToSuccessor(queue: QueueIndex, head: Head): boolean {
-    const successor = queue.successorOf(head.id);
-    if (successor === undefined) return false;
-    this.#takeOver(queue, successor);
+  #giveWayToRerun(queue: QueueIndex, head: Head): boolean {
+    const rerun = queue.rerunOf(head.id);
+    if (rerun === undefined) return false;
+    this.#takeOver(queue, rerun);
     return true;
   }
 
-  /** Replaces a message with its successor, which then waits like a new message. */
-  #takeOver(queue: QueueIndex, successor: Head): void {
-    const { orderingKey, dueAtMs } = successor;
-    const replaced = queue.find(successor.id);
+  /** Replaces a message with its rerun, which then waits like a new message. */
+  #takeOver(queue: QueueIndex, rerun: Head): void {
+    const { orderingKey, dueAtMs } = rerun;
+    const replaced = queue.find(rerun.id);
     if (replaced !== undefined) this.#index.remove(replaced);
-    // With an ordering key, the successor stays blocked: earlier messages may be waiting for that
+    // With an ordering key, the rerun stays blocked: earlier messages may be waiting for that
     // key.
     const state = orderingKey === "" ? this.#stateUntil(dueAtMs) : "blocked";
-    this.#index.update(successor, { isSuccessor: false, state });
-    this.#changes.messageChanged(queue, successor);
+    this.#index.update(rerun, { isRerun: false, state });
+    this.#changes.messageChanged(queue, rerun);
     this.#unblock(queue, replaced?.orderingKey ?? "");
     this.#unblock(queue, orderingKey);
   }
 
   /**
    * Ends all deliveries of a restored queue, whose listeners belong to the old cluster. A backup
-   * doesn't record deliveries, so a message with a successor was running even if it looks ready.
+   * doesn't record deliveries, so a message with a rerun was running even if it looks ready.
    */
   endRestoredDeliveries(queue: QueueIndex): void {
     for (const head of queue.inOrder("running")) {
       this.release(queue, head, "unstarted");
     }
     for (const head of queue.inOrder("blocked")) {
-      if (head.isSuccessor) this.#takeOver(queue, head);
+      if (head.isRerun) this.#takeOver(queue, head);
     }
   }
 
@@ -512,7 +512,7 @@ export function isWaiting({ state }: Head): boolean {
 function isKeyTaken(queue: QueueIndex, orderingKey: string): boolean {
   if (orderingKey === "") return false;
   return queue.isOrderingKeyTaken(orderingKey) ||
-    queue.firstSuccessorWith(orderingKey) !== undefined;
+    queue.firstRerunWith(orderingKey) !== undefined;
 }
 
 /** The beginning of an error's name and message, without its stack. */

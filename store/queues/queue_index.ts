@@ -77,7 +77,7 @@ export class QueueIndex {
   #listeners: ListenerLoads | undefined;
   readonly #byId = new SegmentedMap<string, Head>();
   /** Created at its first use, like `#occurrences`: each of 100,000 tenants may have a queue. */
-  #successors: SegmentedMap<string, Head> | undefined;
+  #reruns: SegmentedMap<string, Head> | undefined;
   readonly #sets = { ...EMPTY_SETS };
   /** For each NAME, the number of unfinished messages with an id of the form NAME@…. */
   #occurrences: SegmentedMap<string, number> | undefined;
@@ -99,13 +99,13 @@ export class QueueIndex {
 
   /** True if the queue has no message, and keeps no id of a completed message. */
   get isEmpty(): boolean {
-    return this.#byId.size === 0 && !this.#successors?.size;
+    return this.#byId.size === 0 && !this.#reruns?.size;
   }
 
   /** The numbers of messages. `completed` includes the messages of which only the id is kept. */
   get totals(): { unfinished: number; completed: number } {
     const completed = this.count("completed") + this.#sets.bareIds.size;
-    const unfinished = this.#byId.size + (this.#successors?.size ?? 0) -
+    const unfinished = this.#byId.size + (this.#reruns?.size ?? 0) -
       completed;
     return { unfinished, completed };
   }
@@ -129,14 +129,14 @@ export class QueueIndex {
     return this.#keptBytes + this.#resultBytes + this.#unfinishedBytes;
   }
 
-  /** The message with an id, in any state, even if only its id is kept. Never a successor. */
+  /** The message with an id, in any state, even if only its id is kept. Never a rerun. */
   find(id: string): Head | undefined {
     return this.#byId.get(id);
   }
 
   /** The message that was enqueued with `rerun`, and waits for the running message with its id. */
-  successorOf(id: string): Head | undefined {
-    return this.#successors?.get(id);
+  rerunOf(id: string): Head | undefined {
+    return this.#reruns?.get(id);
   }
 
   /**
@@ -250,21 +250,21 @@ export class QueueIndex {
       orderingKey;
   }
 
-  /** The message that has waited longest for an ordering key. Never a successor. */
+  /** The message that has waited longest for an ordering key. Never a rerun. */
   firstBlocked(orderingKey: string): Head | undefined {
     const position = { ...EMPTY_HEAD, orderingKey, arrival: -1 };
     const head = this.#sets.blocked.nextHigherKey(position);
-    return head?.orderingKey === orderingKey && !head.isSuccessor
+    return head?.orderingKey === orderingKey && !head.isRerun
       ? head
       : undefined;
   }
 
-  /** The earliest of the successors that have an ordering key. */
-  firstSuccessorWith(orderingKey: string): Head | undefined {
-    if (!this.#successors?.size) return undefined;
+  /** The earliest of the reruns that have an ordering key. */
+  firstRerunWith(orderingKey: string): Head | undefined {
+    if (!this.#reruns?.size) return undefined;
     const position = {
       ...EMPTY_HEAD,
-      isSuccessor: true,
+      isRerun: true,
       orderingKey,
       arrival: -1,
     };
@@ -279,8 +279,8 @@ export class QueueIndex {
 
   /** Makes a message findable by its id, which must be free. Only for `message_heads.ts`. */
   addId(head: Head): void {
-    const heads = head.isSuccessor
-      ? this.#successors ??= new SegmentedMap()
+    const heads = head.isRerun
+      ? this.#reruns ??= new SegmentedMap()
       : this.#byId;
     const isNew = heads.set(head.id, head);
     assert(isNew, "Two messages of a queue have the same id");
@@ -288,7 +288,7 @@ export class QueueIndex {
 
   /** Reverses {@linkcode addId}. */
   removeId(head: Head): void {
-    (head.isSuccessor ? this.#successors : this.#byId)?.delete(head.id);
+    (head.isRerun ? this.#reruns : this.#byId)?.delete(head.id);
   }
 
   /**

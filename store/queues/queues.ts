@@ -155,7 +155,7 @@ export class Queues {
   workToRemove({ queue, id }: ChangeMessagesRequest): number {
     if (id === "") return PAGE_WORK;
     const heads = this.#index.heads.queue(queue);
-    const head = heads?.successorOf(id) ?? heads?.find(id);
+    const head = heads?.rerunOf(id) ?? heads?.find(id);
     return head === undefined ? WORK.lookup : workOn(head);
   }
 

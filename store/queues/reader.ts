@@ -313,7 +313,7 @@ export class QueueReader {
   /** The number of the last enqueued message with this id; 0 if the queue has none. */
   newestNumber(queue: Key, id: string): number {
     const index = this.#index.heads.queue(queue);
-    return (index?.successorOf(id) ?? index?.find(id))?.number ?? 0;
+    return (index?.rerunOf(id) ?? index?.find(id))?.number ?? 0;
   }
 
   /** The first message with this id and a number from `since` on, even if only its id is kept. */
@@ -322,7 +322,7 @@ export class QueueReader {
     { id, since }: { id: string; since: number },
   ): NumberedMessage | undefined {
     const index = this.#index.heads.queue(queue);
-    const head = [index?.find(id), index?.successorOf(id)]
+    const head = [index?.find(id), index?.rerunOf(id)]
       .find((head) => head !== undefined && head.number >= since);
     return head && { number: head.number, message: this.#read(head) };
   }

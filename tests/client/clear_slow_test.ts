@@ -91,7 +91,7 @@ async function keepsCachesAndListeners(kv: Client): Promise<void> {
   }, quiet);
   await queue.enqueue("running", { id: "a" });
   await eventually("the job runs", () => seen.length === 1);
-  await queue.enqueue("successor", { id: "a", rerun: true });
+  await queue.enqueue("rerun", { id: "a", rerun: true });
 
   await new Admin(kv).clear().finally(cleared.resolve);
   assertEquals(await cache.get("pear"), null);

@@ -431,7 +431,7 @@ Deno.test("restore: refuses a message that the queues couldn't handle, and loads
     rowOf({ priority: 1e9 }),
     rowOf({ dueAtMs: -1 }),
     rowOf({ turn: 2 ** 52 }),
-    rowOf({ isSuccessor: true }),
+    rowOf({ isRerun: true }),
     rowOf({ hasSucceeded: true }),
     rowOf({ state: "blocked" }),
     rowOf({}, { head: null }),

@@ -54,7 +54,7 @@ function described(rows: readonly MessageRow[]): string[] {
   }).sort();
 }
 
-/** The ids of the unfinished messages. A message and its successor count once. */
+/** The ids of the unfinished messages. A message and its rerun count once. */
 function unfinishedIds(rows: readonly MessageRow[]): Set<string> {
   return new Set(
     rows.map(({ head }) => head!).filter(({ state }) => state !== "completed")

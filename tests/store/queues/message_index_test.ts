@@ -11,7 +11,7 @@ type SortKey = (head: MessageHead) => (number | string | boolean)[];
 const SORT_KEYS: Record<MessageState, SortKey> = {
   ready: ({ priority, turn }) => [-priority, turn],
   delayed: ({ dueAtMs, turn }) => [dueAtMs, turn],
-  blocked: (head) => [head.isSuccessor, head.orderingKey, head.arrival],
+  blocked: (head) => [head.isRerun, head.orderingKey, head.arrival],
   running: ({ delivery }) => [delivery],
   dead: ({ turn }) => [turn],
   completed: ({ turn }) => [turn],
@@ -71,8 +71,8 @@ function checkAnswers({ index, rows }: IndexedQueues): void {
   const suspects = ready.filter(({ losses }) => losses >= 2);
   assertEquals(numbers(queue.suspects()), numbers(suspects));
   for (const head of heads) {
-    const { id, isSuccessor } = head;
-    assertEquals(isSuccessor ? queue.successorOf(id) : queue.find(id), head);
+    const { id, isRerun } = head;
+    assertEquals(isRerun ? queue.rerunOf(id) : queue.find(id), head);
   }
   for (const name of HOLDERS) {
     assertEquals(
@@ -91,7 +91,7 @@ function checkAnswers({ index, rows }: IndexedQueues): void {
     assertEquals(
       queue.firstBlocked(key),
       inState("blocked").find((head) =>
-        head.orderingKey === key && !head.isSuccessor
+        head.orderingKey === key && !head.isRerun
       ),
     );
   }
@@ -129,7 +129,7 @@ Deno.test("message_index: answers like a search through its rows, also after a r
       delivery: fc.nat(20),
       keepIdMs: fc.nat(5),
       keptUntilMs: fc.constantFrom(0, 7, 30),
-      isSuccessor: fc.boolean(),
+      isRerun: fc.boolean(),
     }, { noNullPrototype: true }),
   });
   fc.assert(

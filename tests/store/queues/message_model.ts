@@ -22,7 +22,7 @@ export interface Message {
   /** `idOnly` is a completed message that no reader sees, and whose id is still taken. */
   state: api.QueueMessageState | "idOnly";
   /** True while it is blocked behind the running message with its id. */
-  isSuccessor: boolean;
+  isRerun: boolean;
   /** For a dead or completed message: when it ended. */
   dueMs: number;
   /** Its turn among the messages of its ordering key. */
@@ -78,7 +78,7 @@ const ORDERS: Record<Message["state"], Order> = {
   ready: (a, b) => b.priority - a.priority || byTurn(a, b),
   delayed: (a, b) => a.dueMs - b.dueMs || byTurn(a, b),
   blocked: (a, b) =>
-    Number(a.isSuccessor) - Number(b.isSuccessor) ||
+    Number(a.isRerun) - Number(b.isRerun) ||
     a.orderingKey.localeCompare(b.orderingKey) || a.arrival - b.arrival,
   running: (a, b) => a.delivery!.number - b.delivery!.number,
   dead: byTurn,
@@ -115,10 +115,10 @@ export class MessageModel {
       .filter(({ delivery }) => delivery!.lease === lease);
   }
 
-  /** The message with an id, or with `isSuccessor`, its successor. */
-  find(id: string, { isSuccessor = false } = {}): Message | undefined {
+  /** The message with an id, or with `isRerun`, its rerun. */
+  find(id: string, { isRerun = false } = {}): Message | undefined {
     return this.#messages.find((message) =>
-      message.id === id && message.isSuccessor === isSuccessor
+      message.id === id && message.isRerun === isRerun
     );
   }
 
@@ -208,7 +208,7 @@ export class MessageModel {
   /** `id` is the id that the store has returned. Returns false for a duplicate. */
   enqueue(request: api.EnqueueRequest, id: string): boolean {
     const situation = this.#situation;
-    const old = this.find(id, { isSuccessor: true }) ?? this.find(id);
+    const old = this.find(id, { isRerun: true }) ?? this.find(id);
     assert(!old || request.id === id, "The store has chosen an id twice");
     if (old && !request.rerun && this.#isIdTaken(old)) {
       situation.count("duplicate");
@@ -217,7 +217,7 @@ export class MessageModel {
     if (old && request.rerun) situation.count(`rerun when ${old.state}`);
     this.totals.enqueuedTotal++;
     const message = this.#newMessage(request, id);
-    message.isSuccessor = old?.state === "running" || old?.isSuccessor === true;
+    message.isRerun = old?.state === "running" || old?.isRerun === true;
     if (old && old.state !== "running") this.#delete(old);
     if (old && isWaiting(old) && old.orderingKey === message.orderingKey) {
       if (old.state !== "blocked") this.#wait(message);
@@ -229,7 +229,7 @@ export class MessageModel {
     }
     if (old) this.#unblock(old.orderingKey);
     this.#messages.push(message);
-    if (!message.isSuccessor) this.#enter(message);
+    if (!message.isRerun) this.#enter(message);
     return true;
   }
 
@@ -251,7 +251,7 @@ export class MessageModel {
       keepIdMs: request.id === "" ? 0 : keepIdMs,
       number,
       state: "blocked",
-      isSuccessor: false,
+      isRerun: false,
       dueMs: nowMs + request.delayMs,
       arrival: number,
       turn: number,
@@ -266,7 +266,7 @@ export class MessageModel {
 
   /** Cancels, drops or retries. A request for all messages must name a future sequence. */
   change({ action, id }: api.ChangeMessagesRequest): number {
-    const named = this.find(id, { isSuccessor: true }) ?? this.find(id);
+    const named = this.find(id, { isRerun: true }) ?? this.find(id);
     if (action === "clear") return this.#clear(named);
     const chosen = (action === "cancel" ? WAITING : ["dead"] as const)
       .flatMap((state) => this.inState(state))
@@ -316,17 +316,17 @@ export class MessageModel {
 
   /**
    * Gives an ordering key to the message that has waited longest, unless another message has the
-   * key, or an earlier successor will need it.
+   * key, or an earlier rerun will need it.
    */
   #unblock(orderingKey: string): void {
     const first = (state: Message["state"]) =>
       this.inState(state).find((message) =>
-        message.orderingKey === orderingKey && !message.isSuccessor
+        message.orderingKey === orderingKey && !message.isRerun
       );
     const next = first("blocked");
     if (!next || first("ready") || first("delayed") || first("running")) return;
-    const isEarlier = ({ isSuccessor, orderingKey: key, arrival }: Message) =>
-      isSuccessor && key === orderingKey && arrival < next.arrival;
+    const isEarlier = ({ isRerun, orderingKey: key, arrival }: Message) =>
+      isRerun && key === orderingKey && arrival < next.arrival;
     if (this.#messages.some(isEarlier)) return;
     this.#wait(next);
     if (next.arrival < this.#turns) this.#situation.count("unblocked");
@@ -404,14 +404,14 @@ export class MessageModel {
     this.#unblock(message.orderingKey);
   }
 
-  /** Replaces a message whose delivery has ended by its successor. False if it has none. */
+  /** Replaces a message whose delivery has ended by its rerun. False if it has none. */
   #giveWay(message: Message): boolean {
-    const successor = this.find(message.id, { isSuccessor: true });
-    if (successor === undefined) return false;
+    const rerun = this.find(message.id, { isRerun: true });
+    if (rerun === undefined) return false;
     this.#situation.count("succeeded");
     this.#delete(message);
-    successor.isSuccessor = false;
-    this.#enter(successor);
+    rerun.isRerun = false;
+    this.#enter(rerun);
     this.#unblock(message.orderingKey);
     return true;
   }

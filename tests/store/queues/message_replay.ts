@@ -42,7 +42,7 @@ function describe({ head, body }: Omit<MessageRow, "note">): string {
   return [
     head.id,
     head.state === "running" ? "ready" : head.state,
-    head.isSuccessor,
+    head.isRerun,
     head.turn,
     head.arrival,
     head.dueAtMs,
