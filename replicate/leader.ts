@@ -532,11 +532,11 @@ export class Leader {
         configuration: leaveJoint(configuration),
       });
     } else if (!isVoter(configuration, id)) {
-      // Tell a successor to campaign at once, so that the group doesn't wait for an election
+      // Tell a transferee to campaign at once, so that the group doesn't wait for an election
       // timeout.
-      const successor = this.#mostAdvancedVoter();
-      if (successor !== null) {
-        this.#host.outbox.send(successor, { type: "timeoutNow" });
+      const transferee = this.#mostAdvancedVoter();
+      if (transferee !== null) {
+        this.#host.outbox.send(transferee, { type: "timeoutNow" });
       }
       this.#hasResigned = true;
     }

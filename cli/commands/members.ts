@@ -186,7 +186,7 @@ async function replaceStopped(context: Context, [nodeId, moved]: ActionWords) {
   const old = await find(context.monitor, nodeId);
   if (old.isRunning) {
     throw new CommandError(
-      `${nodeId} is still running. Stop it first, or give its successor another id: ` +
+      `${nodeId} is still running. Stop it first, or give its replacement another id: ` +
         typed("member", `replace ${nodeId} NEW_ID ${moved || "HOST:PORT"}`),
     );
   }
@@ -197,7 +197,7 @@ async function replaceStopped(context: Context, [nodeId, moved]: ActionWords) {
   });
 }
 
-/** Removes a node once its successor is ready. */
+/** Removes a node once its replacement is ready. */
 async function replace(context: Context, [old, id, address]: ActionWords) {
   if (id === old) return await replaceStopped(context, [id, address, ""]);
   await find(context.monitor, old);

@@ -166,8 +166,8 @@ function rangeOf(where: Filter, column: string): Selection | undefined {
   const nothing = { queries: [], met };
   if (!met.every(({ value }) => isScalar(value))) return nothing;
   if (low && high && !(compare(low.value, high.value) <= 0)) return nothing;
-  const start = low?.operator === "gt" ? successorOf(low.value) : low?.value;
-  const end = high?.operator === "lte" ? successorOf(high.value) : high?.value;
+  const start = low?.operator === "gt" ? nextValueOf(low.value) : low?.value;
+  const end = high?.operator === "lte" ? nextValueOf(high.value) : high?.value;
   if (low && (start === undefined || compare(start, end) >= 0)) return nothing;
   // `lte` with the highest value of a type gives no bound at all.
   if (start === undefined && end === undefined) return undefined;
@@ -179,7 +179,7 @@ function rangeOf(where: Filter, column: string): Selection | undefined {
 }
 
 /** The next higher value of the same type, if there is one. */
-function successorOf(value: unknown): Scalar | undefined {
+function nextValueOf(value: unknown): Scalar | undefined {
   if (typeof value === "string") return `${value}\0`;
   if (value === false) return true;
   if (isDate(value)) {

@@ -229,14 +229,14 @@ export class Leadership {
    * that programs see a pause instead of DISK_FULL.
    */
   get isHandingOver(): boolean {
-    return this.needsSuccessor &&
+    return this.needsTransferee &&
       this.#ticks - this.#spaceTick < HOLD_TICKS_MAX;
   }
 
   /**
    * True if this replica leads with a full disk, and the other voters may be a majority with room.
    */
-  get needsSuccessor(): boolean {
+  get needsTransferee(): boolean {
     return this.#options.core.role === "leader" && this.#space !== "enough" &&
       !this.#hasNoQuorumWithout(new Set(this.#full).add(this.#options.core.id));
   }
@@ -368,8 +368,8 @@ export class Leadership {
     const standIns = isFull && !this.#isStandIn ? this.#standIns : [];
     const candidates = [...this.#fit, ...standIns]
       .filter((id) => this.#mayTransferTo(id));
-    // A successor that is behind in applying the log makes clients wait. So this leader chooses
-    // such a successor only if it would otherwise refuse the clients' requests.
+    // A transferee that is behind in applying the log makes clients wait. So this leader chooses
+    // such a transferee only if it would otherwise refuse the clients' requests.
     const refusesClients = isFull || this.#options.stateCheck.isDiverged;
     const target = candidates.find((id) => this.keepsUp(id)) ??
       (refusesClients ? candidates[0] : undefined);

@@ -58,7 +58,7 @@ export interface QuiescenceOptions {
   /** The reads of this node's clients that have no result yet. */
   readonly reads: { readonly size: number };
   readonly stateCheck: Pick<StateCheck, "hasCompared">;
-  readonly leadership: Pick<Leadership, "needsSuccessor" | "correctReport">;
+  readonly leadership: Pick<Leadership, "needsTransferee" | "correctReport">;
   readonly outputs: Pick<GroupOutputs, "isReachable" | "rouse" | "send">;
 }
 
@@ -89,7 +89,7 @@ export class Quiescence {
   #checkSpace(): void {
     const { leadership, outputs } = this.#options;
     const report = leadership.correctReport();
-    if (report !== null || leadership.needsSuccessor) this.disturb();
+    if (report !== null || leadership.needsTransferee) this.disturb();
     if (report !== null) outputs.send(report);
   }
 
@@ -170,7 +170,7 @@ export class Quiescence {
     // would campaign, and without heartbeats, the other followers would soon vote for it.
     const isDown = (id: MemberId) => !this.#options.outputs.isReachable?.(id);
     return !isJoint(configuration) && this.#hasNothingPending &&
-      store().timers.dueLogMs === Infinity && !leadership.needsSuccessor &&
+      store().timers.dueLogMs === Infinity && !leadership.needsTransferee &&
       [...core.progress()].every(([id, { isActive, match }]) =>
         isActive ? match === lastIndex && isCompared(id) : isDown(id)
       );

@@ -561,7 +561,7 @@ Deno.test("group: only a full leader hands over to a follower whose disk was lat
   assertEquals(world.leader.core.term, term);
 });
 
-Deno.test("group: a full leader that finds no successor soon refuses writes and accepts deletes", () => {
+Deno.test("group: a full leader that finds no transferee soon refuses writes and accepts deletes", () => {
   const { world, leader, follower, other } = elected();
   for (const { member } of [follower, other]) world.unfit.set(member, STOPPING);
   world.tick(10);
@@ -829,7 +829,7 @@ Deno.test("group: the preferred replica leads only when it has applied the log",
   assertEquals(world.leader.member, follower.member);
 });
 
-Deno.test("group: a follower that is behind in applying is the last choice as a successor", () => {
+Deno.test("group: a follower that is behind in applying is the last choice as a transferee", () => {
   type Cause = (cluster: ReturnType<typeof elected>) => unknown;
   const causes: Record<string, Cause> = {
     stop: ({ leader }) => leader.leadership.resign(() => true),
@@ -837,16 +837,16 @@ Deno.test("group: a follower that is behind in applying is the last choice as a 
     slow: ({ world, leader }) => world.unfit.set(leader.member, "slow disk"),
   };
   for (const [name, cause] of Object.entries(causes)) {
-    const successor = (...behind: ("follower" | "other")[]) => {
+    const transferee = (...behind: ("follower" | "other")[]) => {
       const cluster = withBacklog(behind);
       cause(cluster);
       cluster.world.tick(10);
       return (["leader", "follower", "other"] as const)
         .find((role) => cluster[role] === cluster.world.leader);
     };
-    assertEquals(successor("follower"), "other", name);
-    assertEquals(successor("other"), "follower", name);
-    const stays = successor("follower", "other") === "leader";
+    assertEquals(transferee("follower"), "other", name);
+    assertEquals(transferee("other"), "follower", name);
+    const stays = transferee("follower", "other") === "leader";
     assertEquals(stays, name === "slow", name);
   }
 });
@@ -1645,7 +1645,7 @@ Deno.test("group: a leader doesn't hand over to a replica that is unaware of its
   assertEquals([leader.core.role, leader.core.term], ["leader", term]);
 });
 
-Deno.test("group: a leader that stops prefers a fit successor", () => {
+Deno.test("group: a leader that stops prefers a fit transferee", () => {
   for (const unfit of [0, 1]) {
     const { world, leader } = elected();
     const { followers } = world;
