@@ -19,6 +19,22 @@ export interface Horizon {
 /** About how many bytes a version takes besides its key. */
 const VERSION_BYTES = 32;
 
+/**
+ * Has the fields of a {@linkcode KeyVersion} in their order, and so shares V8's hidden class with
+ * all versions. The nulls make that class accept any number. Otherwise, the first number that isn't
+ * stored as a small integer replaces the class, while optimized code goes on creating the old
+ * class. Each version is then converted at its first use (findings/v8-literal-keeps-old-map.sh).
+ */
+export const VERSION_SHAPE: Record<keyof KeyVersion, null> = {
+  key: null,
+  modRevision: null,
+  position: null,
+  version: null,
+  createRevision: null,
+  valueBytes: null,
+  lease: null,
+};
+
 /** A lease and its four quarters. Splitting a bigint by shifts would allocate at each step. */
 const wholeLease = new BigInt64Array(1);
 const leaseParts = new Uint16Array(wholeLease.buffer);
