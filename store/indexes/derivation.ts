@@ -14,11 +14,11 @@ import type { Steps } from "../../base/scheduler.ts";
 import { WORK, workToRead } from "../../base/work.ts";
 import { isUnindexable } from "../../proto/formats/index_entry.ts";
 import type { Digest } from "../digest.ts";
-import type { Mvcc } from "../mvcc.ts";
+import { type Mvcc, recordOf } from "../mvcc.ts";
 import type { Ownership } from "../ownership.ts";
 import type { StepBudget } from "../step_budget.ts";
 import type { Key, KeyVersion } from "../range.ts";
-import type { Rows, VersionMeta } from "../rows.ts";
+import type { Rows, ScannedVersion } from "../rows.ts";
 import { readValues } from "../values.ts";
 import { STEP } from "./build.ts";
 import { Definitions } from "./definitions.ts";
@@ -45,7 +45,8 @@ export interface DerivationNeeds {
 }
 
 /** A record, and the indexes in which it has entries. */
-interface Covered extends KeyVersion {
+interface Covered {
+  readonly record: KeyVersion;
   readonly indexes: readonly ActiveIndex[];
 }
 
@@ -76,13 +77,14 @@ export class Derivation {
     const { mvcc, stepBudget } = this.#store;
     const { revision } = mvcc;
     let { records, next } = yield* this.#nextRecords(start);
-    const values = yield* readValues(records, {
+    const values = yield* readValues(records.map(({ record }) => record), {
       source: mvcc,
       at: { revision },
     });
     const entries: Key[] = [];
     let bytes = 0;
-    for (const [at, { key, position, indexes }] of records.entries()) {
+    for (const [at, { record, indexes }] of records.entries()) {
+      const { key, position } = record;
       if (bytes >= STEP.entryBytes) {
         next = position;
         break;
@@ -113,18 +115,18 @@ export class Derivation {
     for (const row of this.#rowsFrom(start)) {
       if (row.position >= end) break;
       if (stepBudget.meter(WORK.lookup + row.key.length * WORK.readByte)) yield;
-      const record = this.#coveredAt(row);
-      if (record === null) continue;
+      const covered = this.#coveredAt(row);
+      if (covered === null) continue;
       const isFull = bytes >= STEP.valueBytes ||
         records.length === LIMITS.indexBuildStepRecords;
       if (isFull) return { records, next: row.position };
-      records.push(record);
-      bytes += record.key.length + record.valueBytes;
+      records.push(covered);
+      bytes += row.key.length + row.valueBytes;
     }
     return { records, next: end < mvcc.nextPosition ? end : null };
   }
 
-  *#rowsFrom(position: number): Generator<VersionMeta> {
+  *#rowsFrom(position: number): Generator<ScannedVersion> {
     for (;;) {
       const rows = this.#store.rows.scanVersions(position, SCAN_ROWS);
       if (rows.length === 0) return;
@@ -134,14 +136,19 @@ export class Derivation {
   }
 
   /** Null unless a row is the current version of a record that has entries. */
-  #coveredAt({ key, position }: VersionMeta): Covered | null {
+  #coveredAt(row: ScannedVersion): Covered | null {
     const definitions = this.#definitions;
-    const covering = definitions.covering(key);
-    const record = covering && this.#store.mvcc.find(key);
-    if (record?.position !== position) return null;
-    const indexes = covering!.filter((index) =>
+    const { mvcc } = this.#store;
+    const covering = definitions.covering(row.key);
+    if (covering === null) return null;
+    // Without a history, as after a full backup, each row is current, and needs no lookup.
+    const record = mvcc.historyBytes === 0
+      ? recordOf(row, row.valueBytes)
+      : mvcc.find(row.key);
+    if (record?.position !== row.position) return null;
+    const indexes = covering.filter((index) =>
       definitions.hasEntriesOf(index, record)
     );
-    return indexes.length > 0 ? { ...record, indexes } : null;
+    return indexes.length > 0 ? { record, indexes } : null;
   }
 }
