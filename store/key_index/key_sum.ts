@@ -143,17 +143,7 @@ export class KeySum {
 
   /** True if the reads that trust the Bloom filters find the version that an iterator has found. */
   #isFound(newest: KeyVersion): boolean {
-    const { reader } = this.#options;
-    const { key } = newest;
-    const isSame = (found: KeyVersion | null) =>
-      found !== null && hashOfVersion(found) === hashOfVersion(newest);
-    if (!isSame(reader.at(key))) return false;
-    if (reader.context.prefixExtractor(key) === 0) return true;
-    let isListed = false;
-    reader.visit({ start: key, end: keyAfter(key) }, EVERY_KEY, (found) => {
-      isListed = isSame(found);
-      return false;
-    });
-    return isListed;
+    const found = this.#options.reader.newestByBothFilters(newest.key);
+    return found !== null && hashOfVersion(found) === hashOfVersion(newest);
   }
 }

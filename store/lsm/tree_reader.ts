@@ -79,6 +79,24 @@ export class TreeReader {
     return null;
   }
 
+  /**
+   * Like {@linkcode at}, but also trusts the filter of prefixes, as a visit of the key would. A
+   * check of all keys would spend most of its time on such visits.
+   */
+  newestByBothFilters(key: Key): KeyVersion | null {
+    for (const { layer, start } of this.layers) {
+      const item = key < start ? null : layer.find(key);
+      if (item === null) continue;
+      const prefixBytes = this.context.prefixExtractor(key);
+      const isListed = prefixBytes === 0 || layer.mayHavePrefix(
+        { start: key, end: key },
+        encoded(key).hashOfFirst(prefixBytes),
+      );
+      return isListed ? item.newest : null;
+    }
+    return null;
+  }
+
   /** The versions of a key from a revision on, the oldest first. */
   *since(key: Key, revision: number): Generator<KeyVersion> {
     for (const { layer, start } of this.layers.toReversed()) {
