@@ -17,7 +17,7 @@ import { Journal } from "../../cluster/disk/journal.ts";
 import type { Segment } from "../../cluster/disk/journal_segments.ts";
 import type { ReplicaCopy } from "../../cluster/disk/replica_copy.ts";
 import { SqliteRows } from "../../cluster/disk/sqlite.ts";
-import type { IndexMemory } from "../../store/lsm/memory.ts";
+import { IndexMemory } from "../../store/lsm/memory.ts";
 import { SegmentsInMemory } from "../cluster/disk/segments_in_memory.ts";
 import type { Identity } from "../../cluster/peer/identity.ts";
 import type { MemberId } from "../../replicate/message.ts";
@@ -87,7 +87,9 @@ export class SimFiles implements ReplicaFiles {
     this.directory = directory;
     const { machines, plan } = process.machine.cluster;
     const turn = plan.seed + machines.indexOf(process.machine);
-    this.indexMemory = tinyMemory(INDEX_BYTES[turn % INDEX_BYTES.length]);
+    this.indexMemory = plan.hasTinyKeyIndexes
+      ? tinyMemory(INDEX_BYTES[turn % INDEX_BYTES.length])
+      : new IndexMemory();
     this.largeEntries = new LargeEntries(turn % 2 === 0 ? 0 : 1024);
     const { segments } = directory;
     this.journal = allSteps(Journal.load({

@@ -123,6 +123,8 @@ export interface Plan {
   readonly noticeMs: number;
   /** Small, so that many segments of the journal are started, filled and reused. */
   readonly segmentBytes: number;
+  /** Makes the key indexes merge all the time. Random runs do that, and scripted scenes don't. */
+  readonly hasTinyKeyIndexes?: true;
   readonly safetyMs: number;
   readonly settings: Partial<Settings>;
   /** Smaller limits than the product's, so that the run reaches them. */

@@ -28,7 +28,7 @@ export async function runSeed(
   changes: PlanChanges = {},
 ): Promise<Outcome> {
   const plan = planOf(seed, changes);
-  const cluster = new Cluster(plan);
+  const cluster = new Cluster({ ...plan, hasTinyKeyIndexes: true });
   let error: Error | null = null;
   try {
     using _limits = smallerLimits(plan.limits);
