@@ -43,10 +43,14 @@ export function applyAtOnce(store: Store, entry: AppliedEntry): Applied {
   return { results, events: store.takeEvents() };
 }
 
+export function keyIndexOf({ keyCheck }: Store): KeyIndex {
+  assert(keyCheck instanceof KeyIndex, "The store has no key index");
+  return keyCheck;
+}
+
 /** Throws if the parts of a key index disagree. It reads every key. */
 export function assertKeyIndex(owner: Store | KeyIndex): void {
-  const index = owner instanceof Store ? owner.keyCheck : owner;
-  assert(index instanceof KeyIndex, "The store has no key index");
+  const index = owner instanceof Store ? keyIndexOf(owner) : owner;
   const ranges = ["", BOOKKEEPING].map((start) => ({ start, end: null }));
   const records = ranges.flatMap((range) => index.existing(range).toArray());
   const assertSame = (what: string, kept: unknown, found: unknown) =>

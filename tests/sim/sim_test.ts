@@ -183,14 +183,14 @@ needs(
   ["run"],
   "sim: the task accepts arguments before and after --",
   async () => {
-    const args = "--seed 6 -- --seeds 1 --groups 1 --safety-ms 100".split(" ");
+    const args = "--seed 5 -- --seeds 1 --groups 1 --safety-ms 100".split(" ");
     const { stdout } = await outcomeOf([
       "run",
       "-q",
       "scripts/sim.ts",
       ...args,
     ]);
-    assertMatch(stdout, /^first seed: 6\n\n1 seeds, 0 failures/);
+    assertMatch(stdout, /^first seed: 5\n\n1 seeds, 0 failures/);
   },
 );
 

@@ -14,7 +14,7 @@ import { listPage } from "../../store/list_page.ts";
 import type { SimReplica } from "../replica.ts";
 import type { Oracle } from "../oracle.ts";
 import { following, must } from "../violation.ts";
-import { assertKeyIndex } from "../../harness/store.ts";
+import { assertKeyIndex, keyIndexOf } from "../../harness/store.ts";
 
 /** The states of all replicas. */
 export class States {
@@ -27,6 +27,7 @@ export class States {
     SimReplica,
     { generation: number; index: number }
   >();
+  readonly #comparedProgress = new WeakMap<Store, string>();
 
   constructor(oracle: Oracle) {
     this.#oracle = oracle;
@@ -57,7 +58,7 @@ export class States {
     );
     if (stateCheck.verdict === "minority") checkRefusal(replica.group!);
     // Between two steps, the state is not the state of any index.
-    if (store.isPaused) return this.compareContents(replica);
+    if (store.isPaused) return this.#comparePaused(replica);
     const index = store.appliedIndex;
     const last = this.#applied.get(replica);
     const isSameRun = last?.generation === replica.generation;
@@ -69,6 +70,20 @@ export class States {
     );
     this.#applied.set(replica, { generation: replica.generation, index });
     this.compare(replica, store);
+  }
+
+  /** Most steps of a paused entry only read, and would repeat the last comparison. */
+  #comparePaused(replica: SimReplica): void {
+    const { store } = replica.group!;
+    const { mergedBytes } = replica.disk.rows.pages.share.memory;
+    const progress = [
+      store.appliedIndex,
+      keyIndexOf(store).writtenVersions,
+      mergedBytes,
+    ].join();
+    if (this.#comparedProgress.get(store) === progress) return;
+    this.#comparedProgress.set(store, progress);
+    this.compareContents(replica);
   }
 
   /** Compares revision, compaction, time and hash with the expected ones at the same index. */
