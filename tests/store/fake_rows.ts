@@ -53,15 +53,20 @@ export const TEST_LIMITS: StoreLimits = {
   drainingNodesMax: 2,
 };
 
-/** From this many rows on, tiny pages would make a test several times slower. */
+/** With this budget, the key index merges every few dozen rows, and misses its cache. */
+function smallMemory(): IndexMemory {
+  return new IndexMemory(16 * KIB, {
+    leafBytes: 512,
+    fanout: 8,
+    inlineVersionsMax: 4,
+    skippedKeysMax: 16,
+  });
+}
+
+/** From this many rows on, small pages would make a test several times slower. */
 const BULK_ROWS = 1000;
-/** With this budget, the key index still merges every few hundred rows, and misses its cache. */
-const BULK_MEMORY = new IndexMemory(128 * KIB, {
-  leafBytes: 512,
-  fanout: 8,
-  inlineVersionsMax: 4,
-  skippedKeysMax: 16,
-});
+/** With this budget, the key index still merges every thousand rows. */
+const BULK_MEMORY = new IndexMemory(512 * KIB);
 
 export class FakeRows implements Rows {
   readonly pages: FakePageRows;
@@ -79,9 +84,9 @@ export class FakeRows implements Rows {
   failure: Error | null = null;
   readonly #hasDefaultMemory: boolean;
 
-  /** By default, the key index has a tiny budget, and a small budget from `BULK_ROWS` on. */
+  /** By default, the key index has a small budget, and a larger budget from `BULK_ROWS` on. */
   constructor(memory?: IndexMemory) {
-    this.pages = new FakePageRows(memory);
+    this.pages = new FakePageRows(memory ?? smallMemory());
     this.#hasDefaultMemory = memory === undefined;
   }
 
@@ -206,8 +211,9 @@ export class FakeRows implements Rows {
 
 export function emptyStore(
   limits: Partial<StoreLimits> = {},
+  memory?: IndexMemory,
 ): { store: Store; rows: FakeRows } {
-  const rows = new FakeRows();
+  const rows = new FakeRows(memory);
   return {
     rows,
     store: loadStore(rows, EMPTY_STATE, { ...TEST_LIMITS, ...limits }),

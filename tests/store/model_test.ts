@@ -38,6 +38,7 @@ import {
   transact,
 } from "./requests.ts";
 import { applyAtOnce, assertKeyIndex, loadStore } from "../harness/store.ts";
+import { tinyMemory } from "./fake_page_rows.ts";
 
 const key = fc.constantFrom("a", "ab", "b", "b\0", "c", "\xff");
 const bound = fc.constantFrom("", "a", "aa", "b", "b\0", "c", "\xff");
@@ -322,7 +323,7 @@ function withStamps(
  */
 class Pair {
   readonly model = new Model(LIMITS);
-  readonly rows = new FakeRows();
+  readonly rows = new FakeRows(tinyMemory());
   store = loadStore(this.rows, EMPTY_STATE, LIMITS);
   readonly twin = loadStore(
     new FakeRows(new IndexMemory()),
@@ -586,7 +587,7 @@ Deno.test("store: a restore yields the model, despite an interrupted one, retrie
     },
   );
   const property = fc.property(source, source, fc.nat(), (other, pair, cut) => {
-    const rows = new FakeRows();
+    const rows = new FakeRows(tinyMemory());
     let store = loadStore(rows, EMPTY_STATE, LIMITS);
     const apply = (step: RestoreStep) =>
       applyOne(store, { type: "restore", step }).type;

@@ -4,6 +4,7 @@
  * @module
  */
 
+import { Buffer } from "node:buffer";
 import { allSteps } from "../../base/scheduler.ts";
 import type {
   EnqueueRequest,
@@ -52,7 +53,7 @@ export const LIST = {
 export const CURRENT = { revision: 0, allowStale: false } as const;
 
 export function bytes(text: string): Uint8Array {
-  return Uint8Array.from(text, (character) => character.charCodeAt(0));
+  return new Uint8Array(Buffer.from(text, "latin1"));
 }
 
 export function put(key: string, value = "v", lease = 0n): PutOperation {

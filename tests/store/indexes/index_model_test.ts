@@ -27,6 +27,7 @@ import {
 import { answerOf, IndexModel } from "./index_model.ts";
 import { IndexWorker } from "./index_worker.ts";
 import { assertKeyIndex, loadStore } from "../../harness/store.ts";
+import { tinyMemory } from "../fake_page_rows.ts";
 
 const RUNS = 12;
 const ACTIONS = 250;
@@ -148,7 +149,7 @@ class Run {
   #restore(): void {
     const source = { rows: this.#rows, store: this.indexes.store };
     const revision = source.store.revision + 1;
-    this.#rows = new FakeRows();
+    this.#rows = new FakeRows(tinyMemory());
     this.indexes.store = loadStore(this.#rows, EMPTY_STATE, LIMITS);
     for (const step of restoreSteps(source, { id: "copy", revision })) {
       const request = { type: "restore", step } as const;

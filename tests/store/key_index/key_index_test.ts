@@ -14,9 +14,10 @@ import {
   transact,
 } from "../requests.ts";
 import { loadStore } from "../../harness/store.ts";
+import { tinyMemory } from "../fake_page_rows.ts";
 
 Deno.test("key index: a paused iteration ends when a restore removes all pages", () => {
-  const { store, rows } = emptyStore();
+  const { store, rows } = emptyStore({}, tinyMemory());
   for (let at = 0; at < 100; at++) applyOne(store, put(`k${at}`));
   const index = allSteps(KeyIndex.open(rows.pages));
   const keys = index.existing(ALL);
@@ -30,7 +31,7 @@ const INDEX = { prefix: "u/", name: "n", fields: ["n"], unique: false };
 
 /** A store with an index of 200 records. */
 function indexedStore() {
-  const filled = emptyStore();
+  const filled = emptyStore({}, tinyMemory());
   applyEntry(filled.store, [
     { type: "createIndexes", indexes: [INDEX] },
     ...Array.from({ length: 200 }, (_, at) => put(`u/${at}`, `{"n":${at}}`)),
@@ -79,7 +80,7 @@ Deno.test("key index: the entries of a dropped index count as obsolete, although
 });
 
 Deno.test("key index: reads don't repeat a merge that can't drop the keys of the last delete", () => {
-  const { store, rows } = emptyStore();
+  const { store, rows } = emptyStore({}, tinyMemory());
   const keys = Array.from({ length: 200 }, (_, at) => `task/${at}`);
   applyEntry(store, keys.map((key) => put(key)));
   applyOne(store, transact(...keys.filter((_, at) => at % 2 > 0).map(del)));
