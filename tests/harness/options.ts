@@ -11,7 +11,7 @@ export const NEW_SEED = 1 + Date.now() % 1_000_000;
 
 /**
  * Parses `--name value` for each name in `defaults`, as the type of its default. Exits if a number
- * is invalid.
+ * is invalid, or an option unknown.
  */
 export function optionsOf<
   Options extends Record<string, unknown>,
@@ -21,6 +21,10 @@ export function optionsOf<
   const given = parseArgs(Deno.args.filter((arg) => arg !== "--"), {
     string: names.filter((name) => !isFlag(name)),
     boolean: names.filter(isFlag),
+    unknown(arg) {
+      console.error(`${arg} is not one of --${names.join(", --")}`);
+      Deno.exit(2);
+    },
   });
   const values = names.map((name) => {
     const value = given[name] ?? defaults[name];
