@@ -21,7 +21,8 @@ export function optionsOf<
   const given = parseArgs(Deno.args.filter((arg) => arg !== "--"), {
     string: names.filter((name) => !isFlag(name)),
     boolean: names.filter(isFlag),
-    unknown(arg) {
+    unknown(arg, name) {
+      if (name === undefined) return;
       console.error(`${arg} is not one of --${names.join(", --")}`);
       Deno.exit(2);
     },
