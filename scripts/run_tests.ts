@@ -36,7 +36,7 @@ const JOBS_PER_CORE: Readonly<Record<Suite, number>> = {
 };
 /** How many files share an isolate at most. */
 const BATCH_FILES_MAX: Readonly<Record<Suite, number>> = {
-  ordinary: 64,
+  ordinary: 96,
   slow: 10,
   interop: 1,
 };

@@ -47,7 +47,7 @@ export function writeBatches(
   const batches: string[] = [];
   while (rest.length > 0) {
     // The last batches are smaller, so that all cores finish at about the same time.
-    const count = Math.min(filesMax, 2 + Math.floor(rest.length / 4));
+    const count = Math.min(filesMax, 2 + Math.floor(rest.length / 3));
     const path = `${folder}/batch_${batches.length}.js`;
     Deno.writeTextFileSync(path, sourceOf(rest.splice(0, count)));
     batches.push(path);
