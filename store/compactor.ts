@@ -8,8 +8,9 @@
 
 import { assert } from "../base/errors.ts";
 import type { Mutable } from "../base/protobuf.ts";
-import { isIndexKey } from "./indexes/layout.ts";
+import { isIndexKey, prefixRange } from "./indexes/layout.ts";
 import type { KeyIndex } from "./key_index/key_index.ts";
+import { changedAfter } from "./lsm/tree_reader.ts";
 import type { Ownership } from "./ownership.ts";
 import type { Key } from "./range.ts";
 import {
@@ -24,7 +25,7 @@ import type { Rows, StoreState } from "./rows.ts";
 export interface CompactorNeeds {
   readonly index: Pick<
     KeyIndex,
-    "obsoleteRows" | "forgetReplaced" | "rowRemoved" | "mergeIfBehind"
+    "obsoleteRows" | "forgetReplaced" | "rowRemoved" | "mergeIfBehind" | "visit"
   >;
   readonly rows: Pick<Rows, "removeVersions">;
   readonly state: Mutable<
@@ -89,7 +90,8 @@ export class Compactor {
 
   /**
    * Lets later compactions remove even the names of the keys that were deleted below a prefix. That
-   * takes a revision without changes, because the deletes of the newest revision are never removed.
+   * may take a revision without changes, because the deletes of the newest revision are never
+   * removed.
    */
   releaseNames(prefix: Key): void {
     const state = this.#state;
@@ -98,7 +100,10 @@ export class Compactor {
       prefix,
       revision,
     });
-    state.revision++;
+    this.#index.visit(prefixRange(prefix), changedAfter(revision - 1), () => {
+      state.revision++;
+      return false;
+    });
   }
 
   /**

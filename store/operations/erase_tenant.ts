@@ -49,7 +49,7 @@ export const ERASE_TENANT: CommandDefinition<
 
   *apply({ tenant }, { store: { kinds, compactor } }) {
     const erased = yield* eraseStep(`${tenant}/`, kinds);
-    if (erased.deleted > 0) compactor.releaseNames(`${tenant}/`);
+    if (!erased.more) compactor.releaseNames(`${tenant}/`);
     return { type: "eraseTenant", ...erased };
   },
 };

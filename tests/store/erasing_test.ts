@@ -17,12 +17,15 @@ import { FakeRows } from "./fake_rows.ts";
 import {
   applyEntry,
   applyOne,
+  del,
   enqueue,
   outcome,
   put,
   transact,
 } from "./requests.ts";
 import { loadStore } from "../harness/store.ts";
+import { rangeOf } from "../../store/range.ts";
+import { mayHaveDelete } from "../../store/removed_deletes.ts";
 
 const MAIL = "acme/queue:mail/";
 const UNSET = { rateLimit: null, defaults: null, keep: null };
@@ -197,4 +200,34 @@ Deno.test("erase: a tenant with the name of a queue doesn't take that queue alon
   const store = newStore();
   succeed(store, enqueue("queue:mail/"), erase("queue:mail"));
   assertEquals(store.usage.contents.messages, 1);
+});
+
+Deno.test("erase: compactions remove the names of keys that were deleted before it", () => {
+  for (const isCompactedFirst of [false, true]) {
+    const rows = new FakeRows();
+    const store = loadStore(rows, EMPTY_STATE, LIMITS);
+    const compactAll = () => {
+      const { revision } = store;
+      succeed(store, {
+        type: "compact",
+        revision,
+        raise: false,
+        isAutomatic: true,
+      });
+      while (store.compactor.removeCompacted(100));
+    };
+    for (const key of ["other/kept", "acme/secret1", "acme/secret2"]) {
+      succeed(store, put(key), del(key));
+    }
+    if (isCompactedFirst) compactAll();
+    assertEquals(step(store).deleted, 0);
+    compactAll();
+    const { removedDeletes } = store.state;
+    assertEquals(rows.size, 0);
+    assert(!JSON.stringify(removedDeletes).includes("secret"));
+    const blames = (key: string) =>
+      mayHaveDelete(removedDeletes, { range: rangeOf(key), fromRevision: 2 });
+    const keys = ["acme/secret1", "other/kept", "other/quiet"];
+    assertEquals(keys.map(blames), [true, true, false]);
+  }
 });
