@@ -145,8 +145,8 @@ function compactedError(cause?: unknown): DkvError {
     "REVISION_COMPACTED",
     "The history of a shard doesn't reach back to the beginning of the last change. " +
       (cause instanceof DkvError ? `${cause.message}. ` : "") +
-      "Instead, restore a backup, name a time as in dkv revert --at TIME, " +
-      "or run dkv revert --last for a prefix in one shard, such as ann/",
+      "Instead, restore a backup, or name a time as in dkv revert --at TIME, " +
+      "if need be for a prefix in one shard, such as ann/",
     { cause },
   );
 }

@@ -313,7 +313,8 @@ export function* locateSteps(
  */
 function checkReach({ search, state }: TimelineView, callTimeMs: number): void {
   if (state.compactRevision <= EMPTY_STATE.revision) return;
-  const { oldestMs } = startOfHistory(search, state);
+  // Like the time of the call, this time is not corrected for later jumps of the clocks.
+  const oldestMs = startOfHistory(search, state).first.wallTimeMs;
   if (oldestMs < callTimeMs) return;
   const [oldest, call] = [oldestMs, callTimeMs].map((ms) =>
     new Date(ms).toJSON()
