@@ -54,6 +54,31 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "false",
   },
   {
+    name: "compacted-part-unnoticed",
+    test: "tests/client/range_delete_slow_test.ts",
+    what:
+      "the revert of the last delete misses a shard whose part is compacted",
+    file: "service/grpc/history.ts",
+    find: "if (deleteId) checkReach(timeline, callTimeMsOf(deleteId));",
+    replace: "",
+  },
+  {
+    name: "erased-names-stay",
+    test: "tests/store/erasing_test.ts",
+    what: "the summary of removed deletes names the keys of an erased tenant",
+    file: "store/removed_deletes.ts",
+    find: "return !isImplied;",
+    replace: "return true;",
+  },
+  {
+    name: "replaced-record-gets-entries",
+    test: "tests/store/indexes/index_model_test.ts",
+    what: "a restore derives entries from replaced versions, too",
+    file: "store/indexes/derivation.ts",
+    find: "mvcc.historyBytes === 0",
+    replace: "true",
+  },
+  {
     name: "batch-forgets-its-period",
     test: "tests/store/delete_batch_test.ts",
     what: "the revert of the last change takes back only the last batch",
