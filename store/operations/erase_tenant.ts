@@ -8,16 +8,16 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
+import type { Steps } from "../../base/scheduler.ts";
 import { isBookkeeping } from "../../proto/formats/bookkeeping.ts";
 import { tenantPrefixOf } from "../../proto/formats/tenant.ts";
 import type { EraseTenantRequest } from "../../proto/generated/kvstore.ts";
 import { all } from "../footprint.ts";
 import { prefixRange } from "../indexes/layout.ts";
+import type { Key } from "../range.ts";
 import { ERASE_PHASES, type Erased, type StateKind } from "../state_kind.ts";
 import { printable, refuseWriteId } from "../validate.ts";
 import type { CommandDefinition } from "./definition.ts";
-import type { Key } from "../range.ts";
-import type { Steps } from "../../base/scheduler.ts";
 
 export const ERASE_TENANT: CommandDefinition<
   EraseTenantRequest,
