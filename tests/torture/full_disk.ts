@@ -161,18 +161,11 @@ try {
   await reclaim(restartArgs);
   assertEquals(await users.count(), kept);
   await eventually("writes succeed", () => kv.put("kept", "2"), TIMEOUT_MS);
-  // Freeing half of the space takes longer on a larger disk, so each fifth of that has its own
-  // deadline.
-  for (let fifths = 1; fifths <= 5; fifths++) {
-    const bytes = fifths / 5 * share * diskBytes / 2;
-    const what = `${10 * fifths}% of the data's space is free`;
-    await eventually(
-      what,
-      () => ids.every((id) => freeBytesOf(id) >= bytes),
-      2 * TIMEOUT_MS,
-    );
-    report(what);
-  }
+  await eventually(
+    "half of the data's space is free",
+    () => ids.every((id) => freeBytesOf(id) >= share * diskBytes / 2),
+    2 * TIMEOUT_MS,
+  );
   await cluster.agreed();
 } catch (error) {
   throw withOutput(error, cluster);
