@@ -14,11 +14,11 @@ import type { Steps } from "../../base/scheduler.ts";
 import { WORK, workToRead } from "../../base/work.ts";
 import { isUnindexable } from "../../proto/formats/index_entry.ts";
 import type { Digest } from "../digest.ts";
-import { type Mvcc, recordOf } from "../mvcc.ts";
+import type { Mvcc } from "../mvcc.ts";
 import type { Ownership } from "../ownership.ts";
 import type { StepBudget } from "../step_budget.ts";
 import type { Key, KeyVersion } from "../range.ts";
-import type { Rows, ScannedVersion } from "../rows.ts";
+import type { Rows, VersionMeta } from "../rows.ts";
 import { readValues } from "../values.ts";
 import { STEP } from "./build.ts";
 import { Definitions } from "./definitions.ts";
@@ -45,8 +45,7 @@ export interface DerivationNeeds {
 }
 
 /** A record, and the indexes in which it has entries. */
-interface Covered {
-  readonly record: KeyVersion;
+interface Covered extends KeyVersion {
   readonly indexes: readonly ActiveIndex[];
 }
 
@@ -77,14 +76,13 @@ export class Derivation {
     const { mvcc, stepBudget } = this.#store;
     const { revision } = mvcc;
     let { records, next } = yield* this.#nextRecords(start);
-    const values = yield* readValues(records.map(({ record }) => record), {
+    const values = yield* readValues(records, {
       source: mvcc,
       at: { revision },
     });
     const entries: Key[] = [];
     let bytes = 0;
-    for (const [at, { record, indexes }] of records.entries()) {
-      const { key, position } = record;
+    for (const [at, { key, position, indexes }] of records.entries()) {
       if (bytes >= STEP.entryBytes) {
         next = position;
         break;
@@ -115,18 +113,18 @@ export class Derivation {
     for (const row of this.#rowsFrom(start)) {
       if (row.position >= end) break;
       if (stepBudget.meter(WORK.lookup + row.key.length * WORK.readByte)) yield;
-      const covered = this.#coveredAt(row);
-      if (covered === null) continue;
+      const record = this.#coveredAt(row);
+      if (record === null) continue;
       const isFull = bytes >= STEP.valueBytes ||
         records.length === LIMITS.indexBuildStepRecords;
       if (isFull) return { records, next: row.position };
-      records.push(covered);
-      bytes += row.key.length + row.valueBytes;
+      records.push(record);
+      bytes += record.key.length + record.valueBytes;
     }
     return { records, next: end < mvcc.nextPosition ? end : null };
   }
 
-  *#rowsFrom(position: number): Generator<ScannedVersion> {
+  *#rowsFrom(position: number): Generator<VersionMeta> {
     for (;;) {
       const rows = this.#store.rows.scanVersions(position, SCAN_ROWS);
       if (rows.length === 0) return;
@@ -136,19 +134,14 @@ export class Derivation {
   }
 
   /** Null unless a row is the current version of a record that has entries. */
-  #coveredAt(row: ScannedVersion): Covered | null {
+  #coveredAt({ key, position }: VersionMeta): Covered | null {
     const definitions = this.#definitions;
-    const { mvcc } = this.#store;
-    const covering = definitions.covering(row.key);
-    if (covering === null) return null;
-    // Without a history, as after a full backup, each row is current, and needs no lookup.
-    const record = mvcc.historyBytes === 0
-      ? recordOf(row, row.valueBytes)
-      : mvcc.find(row.key);
-    if (record?.position !== row.position) return null;
-    const indexes = covering.filter((index) =>
+    const covering = definitions.covering(key);
+    const record = covering && this.#store.mvcc.find(key);
+    if (record?.position !== position) return null;
+    const indexes = covering!.filter((index) =>
       definitions.hasEntriesOf(index, record)
     );
-    return indexes.length > 0 ? { record, indexes } : null;
+    return indexes.length > 0 ? { ...record, indexes } : null;
   }
 }

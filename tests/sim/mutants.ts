@@ -71,14 +71,6 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "return true;",
   },
   {
-    name: "replaced-record-gets-entries",
-    test: "tests/store/indexes/index_model_test.ts",
-    what: "a restore derives entries from replaced versions, too",
-    file: "store/indexes/derivation.ts",
-    find: "mvcc.historyBytes === 0",
-    replace: "true",
-  },
-  {
     name: "batch-forgets-its-period",
     test: "tests/store/delete_batch_test.ts",
     what: "the revert of the last change takes back only the last batch",
