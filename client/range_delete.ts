@@ -11,9 +11,7 @@
 import { DkvError, hasCode, OutcomeUnknownError } from "../base/errors.ts";
 import { LeftoverError } from "../base/outcome.ts";
 import { counted } from "../base/text.ts";
-import { DELETE_IDS_PER_MS, deleteIdOf } from "../proto/formats/delete_id.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
-import { deepCopy } from "./deep_copy.ts";
 import type { DeleteOptions, DeleteResult } from "./operation.ts";
 import type { Prefix } from "./prefix.ts";
 import type { Rerouted } from "./rerouting.ts";
@@ -26,14 +24,6 @@ export interface RangeDeleteOptions extends DeleteOptions {
   readonly requiresRead?: boolean;
   /** Deletes with the same id are one change in the history. */
   readonly deleteId?: number | undefined;
-}
-
-let idCounter: number | undefined;
-
-/** The id for a delete that is called now. Each deleted key's row stores it. @internal */
-export function newDeleteId(): number {
-  idCounter ??= Math.floor(Math.random() * DELETE_IDS_PER_MS);
-  return deleteIdOf(Date.now(), idCounter++);
 }
 
 /** What a delete needs from `Requests`. */
@@ -70,19 +60,12 @@ export class RangeDelete {
 
   constructor(sender: Sender, options: Options) {
     this.#sender = sender;
-    // In one shard, the revision that each batch names already connects the batches.
-    const {
-      shardHash,
-      deleteId = shardHash === null ? newDeleteId() : undefined,
-    } = options;
-    this.#options = { ...options, deleteId };
+    this.#options = options;
   }
 
-  async run(keys: api.Range): Promise<DeleteResult> {
+  async run(range: api.Range): Promise<DeleteResult> {
     const { shards } = this.#sender, { shardHash } = this.#options;
     const { connections } = shards.endpoints;
-    // The program may reuse its buffers.
-    const range = deepCopy(keys);
     const among = shardHash === null ? shards.all : [shards.at(shardHash)];
     // Otherwise, a closing client would see no write to wait for between two batches.
     connections.beginWrite();

@@ -14,7 +14,7 @@ export function deleteIdOf(callTimeMs: number, counter: number): number {
   return timeMs * DELETE_IDS_PER_MS + counter % DELETE_IDS_PER_MS;
 }
 
-/** The Unix time in milliseconds at which a delete was called, by the clock of its client. */
+/** The Unix time in milliseconds at which a delete was called, by the clocks of the nodes. */
 export function callTimeMsOf(deleteId: number): number {
   return Math.floor(deleteId / DELETE_IDS_PER_MS);
 }

@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "d3e307d338a071a9fd16394cfe4ccc0ef2c6c86bc3341e543e2e85d231d66793";
+export const SOURCES_HASH: string = "74eec34991e806d3a1ba84b4d2f4d15b2aefe756564d2487b4bd8f2c4de0642c";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

@@ -1199,8 +1199,8 @@ export interface DeleteRequest {
    */
   readonly batch?: DeleteBatch | undefined;
   /**
-   * A number that all parts of one delete of a range share, in all shards: 2048 times the Unix time
-   * of the call in milliseconds, plus a random number below 2048. With this number,
+   * A number that all parts of one delete of a range share, in all shards: 2048 times the `time_ms`
+   * of a status from just before the delete, plus a random number below 2048. With this number,
    * `History.LastChange` finds the parts, unless a compaction has passed that time.
    */
   readonly deleteId?: number | undefined;

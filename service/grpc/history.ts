@@ -321,7 +321,7 @@ function checkReach({ search, state }: TimelineView, callTimeMs: number): void {
   );
   throw new DkvError(
     "REVISION_COMPACTED",
-    `The history begins at ${oldest}, but by its client's clock, the delete was called at ${call}`,
+    `The history begins at ${oldest}, but the delete was called at ${call}`,
   );
 }
 

@@ -3,7 +3,7 @@
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { Admin } from "../../client/admin.ts";
 import { History } from "../../client/history.ts";
-import { newDeleteId } from "../../client/range_delete.ts";
+import { callTimeMsOf, deleteIdOf } from "../../proto/formats/delete_id.ts";
 import { type Client, connect, DkvError, Users } from "../../mod.ts";
 import {
   clusterTest,
@@ -75,6 +75,7 @@ clusterTest(
     await refusesPart(cluster, shop);
     await refusesEarlyPart(cluster, shop, { laterWrites: 0 });
     await refusesEarlyPart(cluster, shop, { laterWrites: 2 });
+    await ignoresOwnClock(cluster, shop);
     await revertsAcrossSplits(cluster, shop);
   },
 );
@@ -208,7 +209,7 @@ async function refusesEarlyPart(
 ) {
   const { database, kv, small, revertLast } = shop;
   for (const folder of small) await kv.put(`${folder}a`, "");
-  const deleteId = newDeleteId();
+  const deleteId = deleteIdOf(Date.now(), 0);
   const deletePart = async (folder: string) => {
     const shard = { database: database.partOf(folder) };
     const range = { start: btoa(folder), end: btoa(`${folder}z`) };
@@ -230,6 +231,27 @@ async function refusesEarlyPart(
   assertEquals(await kv.count({ prefix: small[1]! }), 0);
 }
 
+/** The time in the id of a delete lies between the call and the first batch, by a node's clock. */
+async function ignoresOwnClock(cluster: TestCluster, shop: Shop) {
+  const { database, kv, small } = shop;
+  const { now } = Date;
+  for (const leadMs of [3_600_000, -3_600_000]) {
+    await kv.put(`${small[0]}a`, "");
+    const before = await passedMoment(kv);
+    // The node shares this process, so the clock is wrong only during the call.
+    Date.now = () => now() + leadMs;
+    const deleting = kv.delete(WIDE);
+    Date.now = now;
+    await deleting;
+    const found = await cluster.call("node1", "History.LastChange", {}, {
+      database: database.partOf(small[0]!),
+    });
+    const timeMs = callTimeMsOf(Number(found.deleteId));
+    assert(+before <= timeMs && timeMs <= Number(found.firstTimeMs));
+  }
+  await fill(kv, shop.large);
+}
+
 /** Writes keys with a prefix, and returns them. */
 async function fill(kv: Client, prefix = ANN.prefix): Promise<string[]> {
   const keys = Array.from({ length: KEYS }, (_, at) => `${prefix}${at}`);
@@ -238,7 +260,12 @@ async function fill(kv: Client, prefix = ANN.prefix): Promise<string[]> {
 }
 
 async function keepsLaterWrites(kv: Client): Promise<void> {
-  for (const empty of [() => kv.delete(ANN), () => new Admin(kv).clear()]) {
+  const deletes = [
+    () => kv.delete(ANN),
+    () => Promise.all(["b", "a"].map((prefix) => kv.delete({ prefix }))),
+    () => new Admin(kv).clear(),
+  ];
+  for (const empty of deletes) {
     await fill(kv);
     // After the first write, the store sends the first batch back, but not the small puts.
     using _ = smallerLimits({ uncheckedWorkMax: 0, smallWriteWorkMax: 3 });
@@ -315,7 +342,7 @@ async function endsBeforeClose(
   database: TestDatabase,
 ): Promise<void> {
   const closing = await database.connect();
-  await Promise.all([closing.delete(ANN), closing.close()]);
+  await Promise.all([closing.delete({ prefix: "a" }), closing.close()]);
   assertEquals(await kv.count(ANN), 0);
 }
 

@@ -63,6 +63,14 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "",
   },
   {
+    name: "write-overtakes-delete-id",
+    test: "tests/client/range_delete_slow_test.ts",
+    what: "a delete that waits for its id takes its client's later writes",
+    file: "client/turns.ts",
+    find: "if (this.#allEnded !== null) return true;",
+    replace: "",
+  },
+  {
     name: "erased-names-stay",
     test: "tests/store/erasing_test.ts",
     what: "the summary of removed deletes names the keys of an erased tenant",
