@@ -246,14 +246,21 @@ interface Source {
   readonly text: string;
 }
 
-function sources(dir = ""): Source[] {
+let allSources: readonly Source[] | undefined;
+
+/** The text files of the repository, which are read once for all tests. */
+function sources(): readonly Source[] {
+  return allSources ??= readSources("");
+}
+
+function readSources(dir: string): Source[] {
   const found: Source[] = [];
   for (const entry of Deno.readDirSync(`${ROOT}${dir}`)) {
     const path = `${dir}${entry.name}`;
     if (entry.isDirectory) {
       // Only at the top: tests/replicate/scripts is part of the source.
       if (dir !== "" || !SKIPPED_DIRS.includes(entry.name)) {
-        found.push(...sources(`${path}/`));
+        found.push(...readSources(`${path}/`));
       }
     } else if (entry.isFile && TEXT_REGEXP.test(path)) {
       found.push({ path, text: Deno.readTextFileSync(`${ROOT}${path}`) });
