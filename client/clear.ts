@@ -21,6 +21,7 @@ import { Indexes } from "./indexes.ts";
 import { keyOf } from "./keys.ts";
 import type { DeleteOptions } from "./operation.ts";
 import { queuesOf } from "./queues/queue_list.ts";
+import { newDeleteId } from "./range_delete.ts";
 import type { Requests } from "./requests.ts";
 import { Tenants } from "./tenants/tenants.ts";
 
@@ -34,18 +35,16 @@ export async function clearDatabase(
   requests: Requests,
   { onProgress, ...options }: Omit<DeleteOptions, "returnPrevious">,
 ): Promise<void> {
-  const { keyWrites, deleteIds } = requests.shards;
+  const { keyWrites } = requests.shards;
+  // Both passes over the keys are one change, which `dkv revert --last` takes back as a whole.
+  const deleteId = newDeleteId(requests.shards);
   // This step comes first, so that a user who may not read and write all keys changes nothing.
-  const allKeys = { ...options, prefix: "", requiresRead: true };
-  const deleting = deleteIds.withNewId(options, async (deleteId) => {
-    await requests.withTurn().deleteRange({ ...allKeys, deleteId, onProgress });
-    return deleteId;
-  });
+  const allKeys = { ...options, prefix: "", requiresRead: true, deleteId };
+  const deleting = requests.deleteRange({ ...allKeys, onProgress });
   // A later list would have the leases that the client gets during a long delete.
   const listing = listLeases(requests, options);
   listing.catch(() => {});
-  // Both passes over the keys are one change, which `dkv revert --last` takes back as a whole.
-  const deleteId = await deleting;
+  await deleting;
   const rest = async () => {
     const leases = await listing;
     const queues = [];
@@ -74,7 +73,7 @@ export async function clearDatabase(
     // Until now, handlers of messages and holders of locks could still write keys. But another pass
     // would also delete what the program has written since its call.
     if (requests.shards.keyWrites === keyWrites) {
-      await requests.deleteRange({ ...allKeys, deleteId });
+      await requests.deleteRange(allKeys);
     }
     await requests.deleteRange({ ...options, prefix: keyOf(MIGRATIONS) });
   };

@@ -11,7 +11,9 @@
 import { DkvError, hasCode, OutcomeUnknownError } from "../base/errors.ts";
 import { LeftoverError } from "../base/outcome.ts";
 import { counted } from "../base/text.ts";
+import { DELETE_IDS_PER_MS, deleteIdOf } from "../proto/formats/delete_id.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
+import { deepCopy } from "./deep_copy.ts";
 import type { DeleteOptions, DeleteResult } from "./operation.ts";
 import type { Prefix } from "./prefix.ts";
 import type { Rerouted } from "./rerouting.ts";
@@ -23,7 +25,23 @@ export interface RangeDeleteOptions extends DeleteOptions {
   /** Delete nothing unless the user may also read the range. */
   readonly requiresRead?: boolean;
   /** Deletes with the same id are one change in the history. */
-  readonly deleteId?: number | undefined;
+  readonly deleteId?: (() => number) | undefined;
+}
+
+let idCounter: number | undefined;
+
+/**
+ * The id of a new delete, which each deleted key's row stores. The id is chosen when the first
+ * batch is sent, because by then a node has recently told its time. With this program's clock,
+ * which may be ahead, a revert could miss a part that a compaction has removed.
+ *
+ * @internal
+ */
+export function newDeleteId({ endpoints }: Shards): () => number {
+  idCounter ??= Math.floor(Math.random() * DELETE_IDS_PER_MS);
+  const counter = idCounter++;
+  let id: number | undefined;
+  return () => id ??= deleteIdOf(endpoints.connections.reachedTimeMs, counter);
 }
 
 /** What a delete needs from `Requests`. */
@@ -60,12 +78,19 @@ export class RangeDelete {
 
   constructor(sender: Sender, options: Options) {
     this.#sender = sender;
-    this.#options = options;
+    // In one shard, the revision that each batch names already connects the batches.
+    const {
+      shardHash,
+      deleteId = shardHash === null ? newDeleteId(sender.shards) : undefined,
+    } = options;
+    this.#options = { ...options, deleteId };
   }
 
-  async run(range: api.Range): Promise<DeleteResult> {
+  async run(keys: api.Range): Promise<DeleteResult> {
     const { shards } = this.#sender, { shardHash } = this.#options;
     const { connections } = shards.endpoints;
+    // The program may reuse its buffers.
+    const range = deepCopy(keys);
     const among = shardHash === null ? shards.all : [shards.at(shardHash)];
     // Otherwise, a closing client would see no write to wait for between two batches.
     connections.beginWrite();
@@ -107,8 +132,9 @@ export class RangeDelete {
     const { returnPrevious = false, requiresRead = false } = this.#options;
     const batch = returnPrevious ? undefined : { sinceRevision, requiresRead };
     const { pipeline } = shardHash === null ? shard : shards.at(shardHash);
-    const request = { range, returnPrevious, batch, deleteId };
-    return pipeline.submit({ type: "delete", ...request }, {
+    const request = { type: "delete", range, returnPrevious, batch } as const;
+    return pipeline.submit(request, {
+      finalRequest: deleteId && (() => ({ ...request, deleteId: deleteId() })),
       write: true,
       shardHash,
       targets: [range],

@@ -260,19 +260,9 @@ export class Requests {
 
   /** Deletes a prefix or a range, in all shards that can have its keys. */
   deleteRange(options: Keys & RangeDeleteOptions): Promise<DeleteResult> {
-    // The program may reuse its buffers.
-    const range = deepCopy(this.prefix.range(options));
+    const range = this.prefix.range(options);
     const shardHash = this.#homeHash ?? this.shards.hashOf(range);
-    const scope = { ...options, shardHash };
-    // In one shard, the revision that each batch names already connects the batches.
-    if (shardHash !== null || scope.deleteId !== undefined) {
-      return new RangeDelete(this, scope).run(range);
-    }
-    return this.shards.deleteIds.withNewId(
-      scope,
-      (deleteId) =>
-        new RangeDelete(this.withTurn(), { ...scope, deleteId }).run(range),
-    );
+    return new RangeDelete(this, { ...options, shardHash }).run(range);
   }
 
   /**

@@ -47,7 +47,6 @@ import { type FullTarget, isKey, rangeOf, toBytes } from "./keys.ts";
 import { Owner } from "./owner.ts";
 import { Rerouting } from "./rerouting.ts";
 import { Pipeline } from "./transport/pipeline.ts";
-import { DeleteIds } from "./delete_ids.ts";
 import { Turns } from "./turns.ts";
 import type { UpdateQueues } from "./update_queue.ts";
 
@@ -86,7 +85,6 @@ export class Shards {
   readonly isSharded: boolean;
   /** Keeps the order of the calls that can't be handed to a pipeline yet. */
   readonly turns: Turns = new Turns();
-  readonly deleteIds: DeleteIds;
   /** The updates that run one after the other. */
   readonly updateQueues: UpdateQueues = new Map();
   /** The updates and transactions that try again after a conflict. */
@@ -105,7 +103,6 @@ export class Shards {
 
   constructor(endpoints: Endpoints) {
     this.endpoints = endpoints;
-    this.deleteIds = new DeleteIds(endpoints, this.turns);
     this.isSharded = endpoints.sharding.layout !== null;
     this.#routed = this.layout;
     if (!this.isSharded) {

@@ -7,8 +7,6 @@
  * takes a turn on its keys. While a key has a turn, each later call on the key takes a turn, too,
  * and waits for the turns before it. All other calls go straight to the pipeline.
  *
- * A delete that waits for its id takes a turn on all keys (`delete_ids.ts`).
- *
  * @module
  */
 
@@ -37,23 +35,19 @@ interface LastTurn {
 export class Turns {
   /** By the name of a key. */
   readonly #last = new Map<string, LastTurn>();
-  /** Resolves when the present turns on all keys have ended; null if there are none. */
-  #allEnded: Promise<void> | null = null;
 
   /** For each key with turns, a promise that resolves when its present turns have ended. */
   get pending(): Promise<unknown>[] {
-    const ofKeys = Array.from(this.#last.values(), ({ ended }) => ended);
-    return ofKeys.concat(this.#allEnded ?? []);
+    return Array.from(this.#last.values(), ({ ended }) => ended);
   }
 
   /** True if no key has a turn. */
   get isEmpty(): boolean {
-    return this.#last.size === 0 && this.#allEnded === null;
+    return this.#last.size === 0;
   }
 
   /** True if one of the keys has a turn. Ranges have no turns. */
   isTaken(targets: readonly FullTarget[]): boolean {
-    if (this.#allEnded !== null) return true;
     return !this.isEmpty &&
       targets.some((target) => isKey(target) && this.#last.has(nameOf(target)));
   }
@@ -63,8 +57,8 @@ export class Turns {
     const names = targets.filter(isKey).map(nameOf);
     const earlier = names.map((name) => this.#last.get(name));
     const ready = earlier.some(Boolean)
-      ? Promise.all([this.#allEnded, ...earlier.map((turn) => turn?.ended)])
-      : this.#allEnded;
+      ? Promise.all(earlier.map((turn) => turn?.ended))
+      : null;
     const { promise: ended, resolve } = Promise.withResolvers<void>();
     const positions = earlier.map((turn) => turn ? turn.position + 1 : 0);
     names.forEach((name, at) =>
@@ -85,28 +79,8 @@ export class Turns {
             sum + this.#last.get(name)!.position - positions[at]!,
           0,
         ),
-      end: endAfter(ready, release),
+      // A call that gives up early must not let later calls overtake the earlier calls.
+      end: ready === null ? release : () => void ready.then(release),
     };
   }
-
-  /**
-   * Takes a turn that all later calls wait for. It doesn't wait for the turns on single keys,
-   * because a function of the program may make the call while it has such a turn.
-   */
-  takeAll(): Pick<Turn, "ready" | "end"> {
-    const ready = this.#allEnded;
-    const { promise: ended, resolve } = Promise.withResolvers<void>();
-    this.#allEnded = ended;
-    keepRequestAlive(ended);
-    const release = () => {
-      if (this.#allEnded === ended) this.#allEnded = null;
-      resolve();
-    };
-    return { ready, end: endAfter(ready, release) };
-  }
-}
-
-/** A call that gives up early must not let later calls overtake the earlier calls. */
-function endAfter(ready: Turn["ready"], release: () => void): Turn["end"] {
-  return ready === null ? release : () => void ready.then(release);
 }

@@ -189,6 +189,8 @@ export class Connections {
   #loggingIn: Promise<void> | null = null;
   /** When the client last logged in, by `performance.now()`. */
   #loggedInMs = -Infinity;
+  /** The last Unix time that a node has reported, minus `performance.now()` at its arrival. */
+  #timeOffsetMs = -Infinity;
 
   constructor(
     addresses: readonly string[],
@@ -286,6 +288,19 @@ export class Connections {
       this.#connecting.token = toBase64Url(toBytes(this.#login!.user));
     }
     this.#connecting.mustLogIn = false;
+  }
+
+  /** Call with the Unix time in a node's response. */
+  learnTime(timeMs: number): void {
+    this.#timeOffsetMs = timeMs - performance.now();
+  }
+
+  /**
+   * A Unix time that the clocks of the nodes have reached; -Infinity before the first response.
+   * Unlike the estimate of `ClusterClock`, this time may go back, so that it doesn't stay ahead.
+   */
+  get reachedTimeMs(): number {
+    return performance.now() + this.#timeOffsetMs;
   }
 
   /** Counts a write, which {@linkcode finish} waits for, until `endWrite`. */

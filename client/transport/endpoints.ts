@@ -615,8 +615,11 @@ export class Endpoints {
   }
 
   #refreshPosition(position: LogPosition, endpoint: Endpoint): Promise<void> {
-    const query = (nodeId?: string) =>
-      endpoint.status({ timeoutMs: ATTEMPT_MS, nodeId });
+    const query = async (nodeId?: string) => {
+      const status = await endpoint.status({ timeoutMs: ATTEMPT_MS, nodeId });
+      this.connections.learnTime(status.timeMs);
+      return status;
+    };
     const refreshed = this.positions.refresh(position, query);
     keepRequestAlive(refreshed);
     return refreshed;
@@ -743,6 +746,7 @@ export class Endpoints {
         const status = found.lastStatus!;
         this.pin.id ||= status.databaseId;
         this.positions.learn(status);
+        this.connections.learnTime(status.timeMs);
         this.#current = found;
         found.isWitness = false;
         return found;

@@ -362,11 +362,12 @@ export class Pipeline {
         count > 0 && this.#connections.inFlightBytes > IN_FLIGHT_BYTES_MAX;
       if (isFull) break;
       queue.shift();
+      pending.finalize();
       batch.push(pending);
       pending.isInFlight = true;
       queue.unparkBehind(pending);
       this.#connections.inFlightBytes += pending.bytes;
-      bytes += length;
+      bytes += OPERATION_HEAD_BYTES + pending.encoded.length;
       hasWrite ||= pending.sequence > 0;
     }
     queue.compact();
@@ -452,12 +453,13 @@ export class Pipeline {
 
   #receive(stream: Stream, bytes: Uint8Array): void {
     try {
-      const { header, results, isWitness = false, appliedIndex } =
+      const { header, results, isWitness = false, appliedIndex, timeMs } =
         readPipelineResponse(
           responseReader(bytes),
         );
       stream.endpoint.isWitness = isWitness;
       if (appliedIndex !== undefined) this.#position.learn(appliedIndex);
+      if (timeMs !== undefined) this.#connections.learnTime(timeMs);
       const unsettled = this.#session.unsettled.size;
       for (const result of results) this.#onResult(stream, result);
       const hasWritten = this.#session.unsettled.size < unsettled &&

@@ -100,7 +100,6 @@ import client_condition_ts from "../../client/condition.ts" with { type: "text" 
 import client_contenders_ts from "../../client/contenders.ts" with { type: "text" };
 import client_databases_ts from "../../client/databases.ts" with { type: "text" };
 import client_deep_copy_ts from "../../client/deep_copy.ts" with { type: "text" };
-import client_delete_ids_ts from "../../client/delete_ids.ts" with { type: "text" };
 import client_every_shard_ts from "../../client/every_shard.ts" with { type: "text" };
 import client_history_ts from "../../client/history.ts" with { type: "text" };
 import client_history_diff_ts from "../../client/history/diff.ts" with { type: "text" };
@@ -348,7 +347,6 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/contenders.ts": client_contenders_ts,
   "client/databases.ts": client_databases_ts,
   "client/deep_copy.ts": client_deep_copy_ts,
-  "client/delete_ids.ts": client_delete_ids_ts,
   "client/every_shard.ts": client_every_shard_ts,
   "client/history.ts": client_history_ts,
   "client/history/diff.ts": client_history_diff_ts,

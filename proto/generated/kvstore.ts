@@ -1440,8 +1440,8 @@ export interface DeleteRequest {
    */
   readonly batch?: DeleteBatch | undefined;
   /**
-   * A number that all parts of one delete of a range share, in all shards: 2048 times the `time_ms`
-   * of a status from just before the delete, plus a random number below 2048. With this number,
+   * A number that all parts of one delete of a range share, in all shards: 2048 times a `time_ms`
+   * that a node has just reported, plus a random number below 2048. With this number,
    * `History.LastChange` finds the parts, unless a compaction has passed that time.
    */
   readonly deleteId?: number | undefined;
@@ -3511,6 +3511,11 @@ export interface PipelineResponse {
    * Absent if the client may not use the database.
    */
   readonly appliedIndex?: number | undefined;
+  /**
+   * The Unix time in milliseconds by the clocks of a majority, for the `delete_id` of later
+   * deletes. Absent if the client may not use the database.
+   */
+  readonly timeMs?: number | undefined;
 }
 
 export function writePipelineResponse(writer: pb.Writer, message: PipelineResponse): void {
@@ -3529,6 +3534,9 @@ export function writePipelineResponse(writer: pb.Writer, message: PipelineRespon
   }
   if (message.appliedIndex !== undefined) {
     writer.int64(4, message.appliedIndex);
+  }
+  if (message.timeMs !== undefined) {
+    writer.int64(5, message.timeMs);
   }
 }
 

@@ -1199,8 +1199,8 @@ export interface DeleteRequest {
    */
   readonly batch?: DeleteBatch | undefined;
   /**
-   * A number that all parts of one delete of a range share, in all shards: 2048 times the `time_ms`
-   * of a status from just before the delete, plus a random number below 2048. With this number,
+   * A number that all parts of one delete of a range share, in all shards: 2048 times a `time_ms`
+   * that a node has just reported, plus a random number below 2048. With this number,
    * `History.LastChange` finds the parts, unless a compaction has passed that time.
    */
   readonly deleteId?: number | undefined;
@@ -2630,6 +2630,11 @@ export interface PipelineResponse {
    * Absent if the client may not use the database.
    */
   readonly appliedIndex?: number | undefined;
+  /**
+   * The Unix time in milliseconds by the clocks of a majority, for the `delete_id` of later
+   * deletes. Absent if the client may not use the database.
+   */
+  readonly timeMs?: number | undefined;
 }
 
 export function readPipelineResponse(reader: pb.Reader): PipelineResponse {
@@ -2637,6 +2642,7 @@ export function readPipelineResponse(reader: pb.Reader): PipelineResponse {
   const $results: PipelineResponse["results"][number][] = [];
   let $isWitness: PipelineResponse["isWitness"];
   let $appliedIndex: PipelineResponse["appliedIndex"];
+  let $timeMs: PipelineResponse["timeMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2656,11 +2662,15 @@ export function readPipelineResponse(reader: pb.Reader): PipelineResponse {
         $appliedIndex = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, 4);
+      case 40: {
+        $timeMs = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 5);
     }
   }
   $header ??= reader.absent(readHeader);
-  return { header: $header, results: $results, isWitness: $isWitness, appliedIndex: $appliedIndex };
+  return { header: $header, results: $results, isWitness: $isWitness, appliedIndex: $appliedIndex, timeMs: $timeMs };
 }
 
 /** The result of one operation. The responses in it have no headers. */

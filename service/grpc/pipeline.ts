@@ -678,7 +678,16 @@ class PipelineStream {
       ? service.replica.store.appliedIndex
       : undefined;
     const witness = service.isWitness || undefined;
-    this.#writer.write({ header, results, isWitness: witness, appliedIndex });
+    const timeMs = isShown
+      ? Math.floor(service.replica.clock.wallMs)
+      : undefined;
+    this.#writer.write({
+      header,
+      results,
+      isWitness: witness,
+      appliedIndex,
+      timeMs,
+    });
     return end;
   }
 

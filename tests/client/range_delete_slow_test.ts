@@ -18,6 +18,7 @@ import {
   type TestDatabase,
 } from "../harness/kinds.ts";
 import { smallerLimits } from "../harness/limits.ts";
+import { outcomeOf } from "../harness/outcome.ts";
 import { Proxy } from "../harness/proxy.ts";
 import { passedMoment, rejectsWith } from "./helpers.ts";
 import { DELETE_IN_BATCHES } from "../../store/operations/delete_in_batches.ts";
@@ -231,18 +232,22 @@ async function refusesEarlyPart(
   assertEquals(await kv.count({ prefix: small[1]! }), 0);
 }
 
-/** The time in the id of a delete lies between the call and the first batch, by a node's clock. */
+/** The id of a delete has a recent time that precedes the first batch, by the clock of the node. */
 async function ignoresOwnClock(cluster: TestCluster, shop: Shop) {
   const { database, kv, small } = shop;
-  const { now } = Date;
-  for (const leadMs of [3_600_000, -3_600_000]) {
+  for (const [leadMs, lazy] of [[3_600_000, true], [-3_600_000, false]]) {
     await kv.put(`${small[0]}a`, "");
     const before = await passedMoment(kv);
-    // The node shares this process, so the clock is wrong only during the call.
-    Date.now = () => now() + leadMs;
-    const deleting = kv.delete(WIDE);
-    Date.now = now;
-    await deleting;
+    const options = { database: database.name, ...lazy && { lazy, shards: 3 } };
+    const program = `
+      import { connect } from "./mod.ts";
+      const { now } = Date;
+      Date.now = () => now() + ${leadMs};
+      await using kv = await connect("${cluster.addresses[0]}", ${
+      JSON.stringify(options)
+    });
+      await kv.delete(${JSON.stringify(WIDE)}, { timeoutMs: 60_000 });`;
+    assertEquals((await outcomeOf(["eval", "-q", program])).stderr, "");
     const found = await cluster.call("node1", "History.LastChange", {}, {
       database: database.partOf(small[0]!),
     });

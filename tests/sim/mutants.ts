@@ -63,12 +63,12 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "",
   },
   {
-    name: "write-overtakes-delete-id",
+    name: "delete-id-by-own-clock",
     test: "tests/client/range_delete_slow_test.ts",
-    what: "a delete that waits for its id takes its client's later writes",
-    file: "client/turns.ts",
-    find: "if (this.#allEnded !== null) return true;",
-    replace: "",
+    what: "the id of a delete has the time of its client's clock",
+    file: "client/range_delete.ts",
+    find: "endpoints.connections.reachedTimeMs",
+    replace: "Date.now()",
   },
   {
     name: "erased-names-stay",
