@@ -12,7 +12,6 @@ import {
   type Difference,
   History,
   type Moment,
-  type RevertResult,
   type Version,
 } from "../../client/history.ts";
 import type { Target } from "../../client/keys.ts";
@@ -42,6 +41,8 @@ import { bold, dim, green, note, red, yellow } from "../terminal.ts";
 
 /** How much of a value a line shows. `--json` prints all of it. */
 const SHOWN_CHARACTERS = 60;
+const NO_LAST_CHANGE =
+  "The history has no change of these keys. For a change before the last compaction, restore a backup";
 const NEEDS_ONE_SHARD =
   "Each shard has its own revisions, so this needs a prefix in one shard, such as ann/";
 
@@ -112,8 +113,9 @@ export const diff = command({
     const target = checkedTarget(cli);
     await using client = await connect(cli);
     const diff = await selectedDiff(cli, { client, target });
+    if (diff === null) return notFound(NO_LAST_CHANGE);
     let count = 0;
-    for await (const difference of diff?.list() ?? []) {
+    for await (const difference of diff.list()) {
       await printDifference(cli, difference);
       count++;
     }
@@ -139,14 +141,6 @@ function printDifference(
   }, `${paint(type)}\t${bold(shownKey(key))}\t${values.join(" -> ")}`);
 }
 
-const NOTHING_REVERTED: RevertResult = {
-  reverted: 0,
-  conflicts: 0,
-  skipped: 0,
-  refused: [],
-  leftOut: [],
-};
-
 export const revert = command({
   usage: PERIOD_USAGE,
   about: "undo the changes since a moment",
@@ -162,7 +156,8 @@ export const revert = command({
     const target = checkedTarget(cli);
     await using client = await connect(cli);
     const diff = await selectedDiff(cli, { client, target });
-    const result = await diff?.revert({ dryRun }) ?? NOTHING_REVERTED;
+    if (diff === null) return notFound(NO_LAST_CHANGE);
+    const result = await diff.revert({ dryRun });
     const { reverted, conflicts, skipped, leftOut } = result;
     const refused = result.refused.map(({ keyBytes, error }) => ({
       key: keyBytes,

@@ -78,6 +78,7 @@ clusterTest(
     await refusesEarlyPart(cluster, shop, { laterWrites: 2 });
     await ignoresOwnClock(cluster, shop);
     await revertsAcrossSplits(cluster, shop);
+    await failsWithoutHistory(shop);
   },
 );
 
@@ -200,6 +201,14 @@ async function refusesPart(cluster: TestCluster, shop: Shop): Promise<void> {
   const history = new History(kv.tenants.of(shop.large.slice(0, -1)));
   const { since } = (await history.lastChange({ prefix: "" }))!;
   assertEquals((await history.revert({ prefix: "", since })).reverted, KEYS);
+}
+
+/** After a compaction of all shards, a script must not take the revert for a success. */
+async function failsWithoutHistory({ kv, revertLast }: Shop): Promise<void> {
+  await kv.delete(WIDE);
+  await new Admin(kv).compactAll();
+  const { code, out } = await revertLast();
+  assertEquals([code, out], [1, ""]);
 }
 
 /** One shard has ended its part, and was compacted, before another shard begins. */
