@@ -691,8 +691,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "tombstone-dropped",
-    seed: 37,
-    options: "--groups 1 --only partition --watches 16 --clients 6",
+    test: "tests/store/compactor_test.ts",
     what: "compaction drops a delete that a watch can start at",
     file: "store/key_index/key_index.ts",
     find: "record, record.modRevision + 1",

@@ -23,7 +23,10 @@ Deno.test("compactor: removes exactly the obsolete rows, in several windows, bet
     rows.scanVersions(1, Infinity).filter(({ revision }) => revision <= last);
   while (store.revision < 14_000) write(1000);
   let restarts = 0;
-  for (const revision of [9000, 9001, 14_000]) {
+  // A compaction keeps the tombstone of its own revision, and the next compaction removes it.
+  const ofDelete =
+    rowsUpTo(9000).findLast(({ type }) => type !== "put")!.revision;
+  for (const revision of [ofDelete, ofDelete + 1, 14_000]) {
     const newest = new Map(rowsUpTo(revision).map((row) => [row.key, row]));
     const kept = [...newest.values()].filter((row) =>
       row.type === "put" || row.revision === revision
