@@ -259,7 +259,7 @@ async function ignoresOwnClock(cluster: TestCluster, shop: Shop) {
     assertEquals((await outcomeOf(["eval", "-q", program])).stderr, "");
     const found = await cluster.call("node1", "History.LastChange", {}, {
       database: database.partOf(small[0]!),
-    });
+    }) as { deleteId: string; firstTimeMs: string };
     const timeMs = callTimeMsOf(Number(found.deleteId));
     assert(+before <= timeMs && timeMs <= Number(found.firstTimeMs));
   }
