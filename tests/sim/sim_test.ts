@@ -29,6 +29,26 @@ async function mustPass(seed: number, changes: PlanChanges = {}) {
   return counts;
 }
 
+/** How many seeds may run before a test gives up on an event. */
+const ATTEMPTS_MAX = 60;
+
+/**
+ * Runs seeds until each of the `events` has happened. It begins with `seeds`, whose runs are known
+ * to have these events, which only saves time.
+ */
+async function mustReach(
+  events: readonly string[],
+  { seeds = [1], ...changes }: PlanChanges & { seeds?: readonly number[] },
+): Promise<void> {
+  let missing = events;
+  for (let attempt = 0, seed = 0; missing.length > 0; attempt++) {
+    assert(attempt < ATTEMPTS_MAX, `No run had ${missing}`);
+    seed = seeds[attempt] ?? seed + 1;
+    const counts = await mustPass(seed, changes);
+    missing = missing.filter((event) => !counts.has(event));
+  }
+}
+
 /** Short runs, which show that each fault works. `deno task sim` makes longer runs. */
 const SHORT = { safetyMs: 6000, clients: 1, watches: 1 };
 
@@ -44,12 +64,7 @@ const MIXES: readonly [groups: number, only: Fault[]][] = [
 
 for (const [groups, only] of MIXES) {
   Deno.test(`sim: ${groups} groups with ${only.join(", ")}`, async () => {
-    let missing = only;
-    for (let seed = 1; missing.length > 0; seed++) {
-      assert(seed <= 20, `No run had the faults ${missing}`);
-      const counts = await mustPass(seed, { ...SHORT, groups, only });
-      missing = missing.filter((fault) => !counts.has(fault));
-    }
+    await mustReach(only, { ...SHORT, groups, only });
   });
 }
 
@@ -59,19 +74,15 @@ needs(
   async () => {
     const only = ["crash", "partition", "transfer", "clockJump"] as const;
     const changes = { ...SHORT, clients: 3, groups: 1, hasQueues: true, only };
-    let missing = [
+    const events = [
       "completed",
       "held by pause",
       "held by rate",
       "kept",
       "refused for keys",
       "restored",
-    ];
-    for (let seed = 2; missing.length > 0; seed++) {
-      assert(seed < 20, `No message was ${missing}`);
-      const counts = await mustPass(seed, changes);
-      missing = missing.filter((what) => !counts.has(`messages ${what}`));
-    }
+    ].map((what) => `messages ${what}`);
+    await mustReach(events, { ...changes, seeds: [11, 7] });
     await mustPass(SEED, changes);
   },
 );
@@ -79,14 +90,7 @@ needs(
 Deno.test("sim: indexes with crashes during their builds", async () => {
   const only = ["crash", "partition", "transfer"] as const;
   const changes = { ...SHORT, clients: 2, groups: 1, hasIndexes: true, only };
-  // The plan of the first seed suits this test, which only saves time.
-  for (
-    let seed = 24;
-    !(await mustPass(seed, changes)).has("crashes in builds");
-    seed++
-  ) {
-    assert(seed < 80, "No run had such a crash");
-  }
+  await mustReach(["crashes in builds"], { ...changes, seeds: [24] });
 });
 
 needs(
@@ -95,7 +99,7 @@ needs(
   async () => {
     const only = ["crash", "partition", "transfer"] as const;
     const changes = { ...SHORT, clients: 2, hasSplits: true, only };
-    let missing = [
+    const events = [
       "crashes in splits",
       "splits: writes refused",
       "splits: watches divided",
@@ -103,12 +107,7 @@ needs(
       "splits: reverts",
       "splits: moments restored",
     ];
-    // The plan of the first seed suits this test, which only saves time.
-    for (let seed = 83; missing.length > 0; seed++) {
-      assert(seed < 130, `No run had ${missing}`);
-      const counts = await mustPass(seed, changes);
-      missing = missing.filter((what) => !counts.has(what));
-    }
+    await mustReach(events, { ...changes, seeds: [103, 90] });
   },
 );
 
@@ -120,28 +119,17 @@ Deno.test("sim: full disks pause the expiry, and reads hide the expired keys", a
     isQuiet: true,
     only: ["fullDisk"],
   } as const;
-  let missing = [
+  const events = [
     "late deletes of keys",
     "leases ended late",
     "reads in a backlog",
-  ];
-  // The plan of the first seed suits this test, which only saves time.
-  for (let seed = 47; missing.length > 0; seed++) {
-    assert(seed < 200, `No run had ${missing}`);
-    const counts = await mustPass(seed, changes);
-    missing = missing.filter((what) => !counts.has(`expiry: ${what}`));
-  }
+  ].map((what) => `expiry: ${what}`);
+  await mustReach(events, { ...changes, seeds: [47] });
 });
 
 Deno.test("sim: crashes between the steps of an entry", async () => {
   const changes = { ...SHORT, clients: 4, groups: 1, only: ["crash"] } as const;
-  for (
-    let seed = 1;
-    !(await mustPass(seed, changes)).has("crashes in entries");
-    seed++
-  ) {
-    assert(seed < 60, "No run had such a crash");
-  }
+  await mustReach(["crashes in entries"], changes);
 });
 
 Deno.test("sim: copies of writes arrive after the store has forgotten their clients", async () => {
@@ -152,13 +140,10 @@ Deno.test("sim: copies of writes arrive after the store has forgotten their clie
     only: ["crash", "pause"],
   } as const;
   // Every third seed has late copies and short sessions.
-  for (
-    let seed = 3;
-    !(await mustPass(seed, changes)).has("forgotten writes refused");
-    seed += 3
-  ) {
-    assert(seed < 30, "No run refused a forgotten write");
-  }
+  await mustReach(["forgotten writes refused"], {
+    ...changes,
+    seeds: [3, 6, 9],
+  });
 });
 
 Deno.test("sim: another seed, which finds new bugs over time", async () => {
