@@ -522,7 +522,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "leader-skips-read-index",
-    seed: 19,
+    seed: 25,
     options: "--groups 1 --only partition,suspend",
     what: "a leader serves a linearizable read without asking a majority",
     file: "cluster/group/read_gate.ts",
@@ -648,7 +648,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "read-without-majority",
-    seed: 31,
+    seed: 36,
     options: "--groups 1 --only suspend,partition",
     what: "reads need no confirmation by a majority",
     file: "replicate/read_index.ts",
@@ -979,7 +979,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "no-op-forgotten",
-    seed: 3,
+    seed: 6,
     what: "a write that changed nothing can take effect when retried",
     file: "store.ts",
     find: "sessions.remember(writeId, { result, at });",
@@ -1060,7 +1060,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "log-time-ignored",
-    seed: 85,
+    seed: 88,
     options: "--groups 1 --only partition,crash,transfer",
     what: "a follower ignores the log time in the entries",
     file: "cluster/group/log_clock.ts",
@@ -1069,7 +1069,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "lease-not-renewed",
-    seed: 2,
+    seed: 3,
     what: "a lease is not extended by keep-alives",
     file: "store/leases.ts",
     find: "this.#renew(old, timeMs + ttlMs);",
@@ -1086,7 +1086,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "clock-steps-ignored",
-    seed: 14,
+    seed: 18,
     options: "--only clockJump",
     what: "a time is searched among the stamps of clocks that have jumped",
     file: "store.ts",
@@ -1291,6 +1291,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "listed-before-created",
+    seed: 5,
     options: "--groups 4 --only move,crashInWrite",
     what: "a node lists a replica before its file exists",
     file: "cluster/replicas.ts",
@@ -1334,7 +1335,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "ready-before-vote",
-    seed: 5,
+    seed: 8,
     options: "--groups 1 --only rollout",
     what: "a replacement is ready before it votes in default",
     file: "cluster/health.ts",
@@ -1449,7 +1450,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "only-default-verified",
-    seed: 16,
+    seed: 20,
     options: "--groups 6 --only damage --clients 6 --no-noise",
     what: "a node verifies only the file of default",
     file: "cluster/replicas.ts",
@@ -1737,7 +1738,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "restored-message-overtaken",
-    seed: 4,
+    seed: 7,
     options: "--groups 1 --queues --only crash",
     what:
       "messages that are enqueued after a restore overtake the restored messages",
@@ -1747,6 +1748,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "split-without-stop",
+    seed: 2,
     options: "--splits --only crash --clients 3 --watches 2",
     what:
       "a replica goes past the split entry before its node has the new shard",
@@ -1765,6 +1767,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "trim-takes-own-keys",
+    seed: 2,
     options: "--splits --only crash --clients 3 --watches 2",
     what: "after a split, a shard deletes its own keys, too",
     file: "store/kinds.ts",
@@ -1781,6 +1784,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "watch-misses-split",
+    seed: 2,
     options: "--splits --only crash --clients 3 --watches 2",
     what: "a watch goes on after a split, without the keys of the new shard",
     file: "store/watch.ts",
@@ -2213,7 +2217,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "build-forgotten-at-load",
-    seed: 37,
+    seed: 45,
     options: "--groups 1 --indexes --only crash,crashAll",
     what: "after a restart, writes don't update an index that is being built",
     file: "store/indexes/definitions.ts",
@@ -2223,7 +2227,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "indexes-forgotten-at-load",
-    seed: 4,
+    seed: 5,
     options: "--groups 1 --indexes --only crash",
     what: "after a restart, writes update no index",
     file: "store/indexes/definitions.ts",
@@ -2232,7 +2236,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "discarded-id-used-again",
-    seed: 13,
+    seed: 16,
     options: "--groups 1 --indexes",
     what: "a new index takes over the entries that a dropped index has left",
     file: "store/indexes/lifecycle.ts",
@@ -2241,7 +2245,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "comparison-ignores-record",
-    seed: 12,
+    seed: 13,
     options: "--groups 1 --indexes",
     what: "a change of a field without an index is no conflict for a query",
     file: "store/reads/index_query.ts",
