@@ -210,7 +210,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "deletes-refused-for-work",
     test: "tests/store/command_budget_test.ts",
-    what: "the deletes of a transaction count in its budget",
+    what: "a transaction can delete fewer keys than a single request",
     file: "store/execution.ts",
     find: "this.keys.stepBudget.spend(workToCount(count));",
     replace: "this.budget.meter(100 * count);",

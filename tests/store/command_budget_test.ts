@@ -146,11 +146,14 @@ Deno.test("command budget: a hundredth of it deletes 1,000 keys of 100 bytes, bu
     { length: 1100 },
     (_, at) => `r/${1000 + at}`.padEnd(100),
   );
-  applyEntry(store, keys.map((key) => put(key)));
-  assertEquals(outcome(apply(store, delRange(RECORDS))), "REQUEST_TOO_LARGE");
-  assertEquals(store.usage.metrics.keys, 1100);
-  apply(store, delRange({ ...RECORDS, end: keys[1000]! }));
-  assertEquals(store.usage.metrics.keys, 100);
+  const inTransaction = (range: typeof RECORDS) => transact(delRange(range));
+  for (const deleting of [delRange, inTransaction]) {
+    applyEntry(store, keys.map((key) => put(key)));
+    assertEquals(outcome(apply(store, deleting(RECORDS))), "REQUEST_TOO_LARGE");
+    assertEquals(store.usage.metrics.keys, 1100);
+    apply(store, deleting({ ...RECORDS, end: keys[1000]! }));
+    assertEquals(store.usage.metrics.keys, 100);
+  }
 });
 
 Deno.test("command budget: after an outdated check, only a large write is sent back, and it can be repeated", () => {
