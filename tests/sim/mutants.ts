@@ -1362,8 +1362,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "full-replica-counts",
-    seed: 30,
-    options: "--groups 3 --only transfer --safety-ms 2000",
+    test: "tests/cluster/placement/redundancy_test.ts",
     what: "the status counts a replica on a full disk",
     file: "cluster/placement/redundancy.ts",
     find: "this.#running.get(host)?.isFull",
