@@ -30,7 +30,7 @@ async function mustPass(seed: number, changes: PlanChanges = {}) {
 }
 
 /** How many seeds may run before a test gives up on an event. */
-const ATTEMPTS_MAX = 60;
+const ATTEMPTS_MAX = 9;
 
 /**
  * Runs seeds until each of the `events` has happened. It begins with `seeds`, whose runs are known
