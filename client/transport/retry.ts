@@ -116,7 +116,8 @@ export function afterFailure(error: DkvError, call: FailedCall): RetryDecision {
   // After SESSION_EXPIRED, the next attempt states a newer log index, so the store takes it for a
   // new write. That is safe only if no earlier attempt can have been applied.
   const mayApplyTwice = error.code === "SESSION_EXPIRED" && maybeApplied;
-  const mayRetry = isTransient(error) && !isFinal && !mayApplyTwice;
+  // A node knows only the deadline of the attempt. After its timeout, the call may have time left.
+  const mayRetry = isOutage(error) && !isFinal && !mayApplyTwice;
   if (mayRetry && pauseMs + attemptMs < call.leftMs) {
     return { ...facts, type: "retry", pauseMs };
   }
@@ -191,7 +192,7 @@ export function isTransient(error: DkvError): boolean {
   return shouldAvoidNode(error) || hasClass(error, "busy");
 }
 
-/** True if a call that has used up its retries with this error may succeed if it is made again. */
+/** True if a call or an attempt that has ended with this error may succeed if it is made again. */
 export function isOutage(error: unknown): boolean {
   return error instanceof DkvError &&
     (isTransient(error) || hasClass(error, "timeout"));

@@ -354,7 +354,13 @@ test("a write without a response is sent again to another node", async () => {
 });
 
 for (
-  const code of ["NO_LEADER", "SHUTTING_DOWN", "OUTCOME_UNKNOWN", "OVERLOADED"]
+  const code of [
+    "NO_LEADER",
+    "SHUTTING_DOWN",
+    "OUTCOME_UNKNOWN",
+    "OVERLOADED",
+    "DEADLINE_EXCEEDED",
+  ]
 ) {
   test(`a write that failed with ${code} is sent again`, async () => {
     using node = await FakeNode.start(failing(code));

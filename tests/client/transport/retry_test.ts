@@ -33,7 +33,13 @@ const CASES: Record<string, [ErrorCode, FailedCall, string][]> = {
     ["PERMISSION_DENIED", READ, "PERMISSION_DENIED"],
     ["QUOTA_EXCEEDED", WRITE, "QUOTA_EXCEEDED"],
     ["DISK_FULL", WRITE, "DISK_FULL"],
-    ["DEADLINE_EXCEEDED", WRITE, "DEADLINE_EXCEEDED"],
+  ],
+  "the deadline that a node knows ends only the attempt": [
+    ["DEADLINE_EXCEEDED", READ, "pause 20"],
+    ["DEADLINE_EXCEEDED", WRITE, "pause 20"],
+    ["DEADLINE_EXCEEDED", RESENT, "pause 40, maybe applied"],
+    ["DEADLINE_EXCEEDED", { ...READ, leftMs: 1 }, "DEADLINE_EXCEEDED"],
+    ["DEADLINE_EXCEEDED", { ...WRITE, leftMs: 300 }, "DEADLINE_EXCEEDED"],
   ],
   "a node that can't serve is avoided": [
     ["NO_LEADER", READ, "pause 20, avoid"],
