@@ -7,6 +7,7 @@ import {
   assertEquals,
   assertGreater,
   assertLess,
+  assertMatch,
   assertRejects,
 } from "@std/assert";
 import { Buffer } from "node:buffer";
@@ -138,12 +139,13 @@ clientSteps("client", {
     await rejectsWith("DATABASE_NOT_FOUND", kv.databases.delete("orders"));
     const error = await eventually("the database is gone", async () => {
       try {
-        await orders.put("b", "");
+        // A node that doesn't know of the delete yet would refuse a put for the quota.
+        await orders.delete("b");
       } catch (error) {
         return error as { code: string };
       }
     });
-    assert(["DATABASE_NOT_FOUND", "OUTCOME_UNKNOWN"].includes(error.code));
+    assertMatch(error.code, /^(DATABASE_NOT_FOUND|OUTCOME_UNKNOWN)$/);
   },
 
   "the watches of a database are counted, and end with the database": async (
