@@ -18,6 +18,7 @@ import { LogPositions } from "../../../client/transport/log_positions.ts";
 import { PendingOperation } from "../../../client/transport/pending_operation.ts";
 import { SocketChannel } from "../../../client/transport/socket_channel.ts";
 import { readPipelineRequest } from "../../../proto/generated/kvstore.ts";
+import { IndexLifecycle } from "../../../store/indexes/lifecycle.ts";
 import { Run } from "../../../store/lsm/run.ts";
 import { Mvcc } from "../../../store/mvcc.ts";
 import { newSortedSet, type SortedSet } from "../../../store/queues/head.ts";
@@ -75,6 +76,7 @@ export class Meter implements Disposable {
     this.#spyOnVisits();
     this.#spyOnTombstones();
     this.#ignoreTimers();
+    this.#ignorePagesOfRecounts();
     this.#removeClientTiming();
   }
 
@@ -151,6 +153,21 @@ export class Meter implements Disposable {
         "after",
         (after, [delayMs, run]) => after(delayMs, uncounted(run)),
       ),
+    );
+  }
+
+  /**
+   * After each log entry, also one of the node's own, the next status or tick counts the entries of
+   * the indexes again. So timing decides who reads those pages. The visits still count.
+   */
+  #ignorePagesOfRecounts(): void {
+    this.#spies.use(
+      wrap(IndexLifecycle.prototype, "countsOf", (count, args) => {
+        const before = this.#total.pages;
+        const counts = count(...args);
+        this.#cost.pages -= this.#total.pages - before;
+        return counts;
+      }),
     );
   }
 

@@ -1,6 +1,6 @@
 /** The meter notices each kind of growth. Otherwise, the tests that use it would prove nothing. */
 
-import { assertRejects } from "@std/assert";
+import { assertEquals, assertRejects } from "@std/assert";
 import type { Keyspace } from "../../../client/client.ts";
 import { Flusher } from "../../costs/flusher.ts";
 import { times } from "../../costs/scenario.ts";
@@ -43,3 +43,18 @@ clusterTest("costs: the meter notices growth", ONE_NODE, async (cluster) => {
     await assertRejects(() => meter.compare(comparison), Error, text);
   }
 });
+
+clusterTest(
+  "costs: a status doesn't pay for an earlier write",
+  ONE_NODE,
+  async (cluster) => {
+    using meter = new Meter();
+    using flusher = new Flusher();
+    await using client = await open(cluster);
+    await client.indexes.create({ prefix: "user/", name: "age" });
+    await client.put("user/ann", JSON.stringify({ age: 30 }));
+    flusher.flush();
+    const { cost } = await meter.measure(() => client.status());
+    assertEquals(cost.pages, 0);
+  },
+);
