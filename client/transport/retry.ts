@@ -29,10 +29,11 @@ const BACKOFF = {
 } as const;
 
 /**
- * The time that another attempt of a write needs. With less time, the response would probably come
- * too late, and a write that is known to have failed would end with an unknown outcome.
+ * The time that another attempt needs, for a write or after a timeout. With less time, the response
+ * would probably come too late. A write that is known to have failed would then end with an unknown
+ * outcome, and a node that is only busy would seem unreachable.
  */
-const WRITE_ATTEMPT_MS_MIN = 300;
+const ATTEMPT_MS_MIN = 300;
 
 /**
  * What a refusal of each class depends on. That tells whether another copy of the same write can
@@ -112,7 +113,8 @@ export function afterFailure(error: DkvError, call: FailedCall): RetryDecision {
     : 0;
   const { random } = call;
   const pauseMs = backoffMs(call.attempts, { random }) + random * extraMs;
-  const attemptMs = isWrite && !maybeApplied ? WRITE_ATTEMPT_MS_MIN : 0;
+  const needsTime = isWrite && !maybeApplied || hasClass(error, "timeout");
+  const attemptMs = needsTime ? ATTEMPT_MS_MIN : 0;
   // After SESSION_EXPIRED, the next attempt states a newer log index, so the store takes it for a
   // new write. That is safe only if no earlier attempt can have been applied.
   const mayApplyTwice = error.code === "SESSION_EXPIRED" && maybeApplied;

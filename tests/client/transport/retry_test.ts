@@ -38,7 +38,7 @@ const CASES: Record<string, [ErrorCode, FailedCall, string][]> = {
     ["DEADLINE_EXCEEDED", READ, "pause 20"],
     ["DEADLINE_EXCEEDED", WRITE, "pause 20"],
     ["DEADLINE_EXCEEDED", RESENT, "pause 40, maybe applied"],
-    ["DEADLINE_EXCEEDED", { ...READ, leftMs: 1 }, "DEADLINE_EXCEEDED"],
+    ["DEADLINE_EXCEEDED", { ...READ, leftMs: 300 }, "DEADLINE_EXCEEDED"],
     ["DEADLINE_EXCEEDED", { ...WRITE, leftMs: 300 }, "DEADLINE_EXCEEDED"],
   ],
   "a node that can't serve is avoided": [
