@@ -328,7 +328,7 @@ export class ReadService {
       const limit = Math.min(left, LIMITS.listPageEntries);
       const page = await this.#readPage(
         views.keys.page(rest, { limit, keysOnly, reverse, bytesMax }),
-        { reader: options.reader, isFirst: rest === range, check },
+        { ...options, isFirst: rest === range, check },
       );
       left -= page.entries.length;
       if (!page.more || left === 0) {
@@ -343,17 +343,19 @@ export class ReadService {
   /** Runs the steps of one page of a list in the queue, and calls `check` before each step. */
   async #readPage(
     steps: Steps<ListPage>,
-    { reader, isFirst, check }: Pick<CallOptions, "reader"> & {
-      isFirst: boolean;
-      check: () => void;
-    },
+    { reader, timeoutMs, isFirst, check }:
+      & Pick<CallOptions, "reader" | "timeoutMs">
+      & {
+        isFirst: boolean;
+        check: () => void;
+      },
   ): Promise<ListPage> {
     const advance = () => (check(), steps.next());
     for (let isFirstStep = isFirst;; isFirstStep = false) {
       const step = await this.#queue.run(advance, {
         kind: isFirstStep ? "range" : "nextPage",
         reader,
-        timeoutMs: Infinity,
+        timeoutMs: isFirstStep ? timeoutMs ?? Infinity : Infinity,
         bytesOf: ({ value: page }) => page ? sumBytes(page.entries) : 0,
       });
       if (step.done) return step.value;

@@ -135,6 +135,15 @@ Deno.test("service: a physical compaction without a deadline outlasts the timeou
   await compacted;
 });
 
+Deno.test("service: a list that finds no room ends at its deadline", async () => {
+  const { service } = startSingle();
+  const { unsentRangeBytes } = service.readQueue.resources;
+  unsentRangeBytes.charge(unsentRangeBytes.limit + 1);
+  const range = { start: "a", end: "b" };
+  const pages = service.reads.list({ ...NOW, range, timeoutMs: 20 });
+  await assertRefuses(() => pages.next(), "DEADLINE_EXCEEDED");
+});
+
 Deno.test("service: a list returns every key up to its limit, in both directions", async () => {
   const { service } = startSingle();
   const count = 2 * LIMITS.listPageEntries + 5;
