@@ -7,7 +7,7 @@
  */
 
 import { DkvError, hasCode } from "../../base/errors.ts";
-import { performance } from "../../base/timer.ts";
+import { performance, wallClockMs } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
   type Channel,
@@ -290,9 +290,13 @@ export class Connections {
     this.#connecting.mustLogIn = false;
   }
 
-  /** Call with the Unix time in a node's response. */
-  learnTime(timeMs: number): void {
-    this.#timeOffsetMs = timeMs - performance.now();
+  /**
+   * Call with the Unix time and the leader in a node's response. A node without a leader may have
+   * only its own clock. Its time then counts only as far as this program's clock has come, too.
+   */
+  learnTime({ timeMs, leader }: { timeMs: number; leader: string }): void {
+    const reachedMs = leader === "" ? Math.min(timeMs, wallClockMs()) : timeMs;
+    this.#timeOffsetMs = reachedMs - performance.now();
   }
 
   /**

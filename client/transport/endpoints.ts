@@ -617,7 +617,7 @@ export class Endpoints {
   #refreshPosition(position: LogPosition, endpoint: Endpoint): Promise<void> {
     const query = async (nodeId?: string) => {
       const status = await endpoint.status({ timeoutMs: ATTEMPT_MS, nodeId });
-      this.connections.learnTime(status.timeMs);
+      this.connections.learnTime(status);
       return status;
     };
     const refreshed = this.positions.refresh(position, query);
@@ -746,7 +746,7 @@ export class Endpoints {
         const status = found.lastStatus!;
         this.pin.id ||= status.databaseId;
         this.positions.learn(status);
-        this.connections.learnTime(status.timeMs);
+        this.connections.learnTime(status);
         this.#current = found;
         found.isWitness = false;
         return found;

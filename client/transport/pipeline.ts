@@ -459,7 +459,9 @@ export class Pipeline {
         );
       stream.endpoint.isWitness = isWitness;
       if (appliedIndex !== undefined) this.#position.learn(appliedIndex);
-      if (timeMs !== undefined) this.#connections.learnTime(timeMs);
+      if (timeMs !== undefined) {
+        this.#connections.learnTime({ timeMs, leader: header.leader });
+      }
       const unsettled = this.#session.unsettled.size;
       for (const result of results) this.#onResult(stream, result);
       const hasWritten = this.#session.unsettled.size < unsettled &&

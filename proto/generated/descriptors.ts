@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "2eccdb5d19026839f2d7cd066e2579fb971eae1a8a1c774a0a5a185c3f7c1148";
+export const SOURCES_HASH: string = "c0a3fafef3dfa4aba76cd5e03e6585d2c1b72eb123097aed184ba5723d232cbc";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

@@ -3513,7 +3513,8 @@ export interface PipelineResponse {
   readonly appliedIndex?: number | undefined;
   /**
    * The Unix time in milliseconds by the clocks of a majority, for the `delete_id` of later
-   * deletes. Absent if the client may not use the database.
+   * deletes; by the node's own clock if it hears no majority. Absent if the client may not use the
+   * database.
    */
   readonly timeMs?: number | undefined;
 }
