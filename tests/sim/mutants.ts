@@ -2173,7 +2173,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "answer-waits-for-credit",
-    test: "tests/torture/torture_slow_test.ts",
+    test: "tests/client/queues/listener_session_test.ts",
     what: "a stalled job gets the store's answer only when a credit is free",
     file: "client/queues/shared_pool.ts",
     find: "if (!isOver) this.#noteAnswer(",
