@@ -92,7 +92,7 @@ export class Shards {
   /** Counts the puts and transactions of the client, without the commits of handlers. */
   keyWrites = 0;
   /** For each running `Admin.clear`, the leases that the client has asked for since that call. */
-  readonly laterLeases = new Set<Set<bigint>>();
+  readonly laterLeases: Set<Set<bigint>> = new Set();
   /** All shards that were used, by their full names. Some may have split since. */
   readonly #named = new Map<string, Shard>();
   /** The layout by which new operations are routed. It follows `layout` (`rerouting.ts`). */
