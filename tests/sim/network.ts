@@ -43,7 +43,8 @@ export class Network {
   readonly #cluster: Cluster;
   readonly #clock: Clock;
   readonly #random: Random;
-  readonly #links = new Map<string, Link>();
+  /** By sender and receiver. */
+  readonly #links = new Map<string, Map<string, Link>>();
 
   constructor(cluster: Cluster) {
     this.plan = cluster.plan.network;
@@ -101,7 +102,9 @@ export class Network {
 
   /** Ends all disturbances. */
   heal(): void {
-    for (const link of this.#links.values()) {
+    for (
+      const link of this.#links.values().flatMap((links) => links.values())
+    ) {
       link.cuts = 0;
       link.isBlocked = false;
       link.clogUntilMs = 0;
@@ -116,11 +119,11 @@ export class Network {
   }
 
   #link(from: string, to: string): Link {
-    const name = `${from}>${to}`;
-    let link = this.#links.get(name);
+    const links = this.#links.getOrInsertComputed(from, () => new Map());
+    let link = links.get(to);
     if (link === undefined) {
       link = { cuts: 0, isBlocked: false, clogUntilMs: 0, lastMs: 0 };
-      this.#links.set(name, link);
+      links.set(to, link);
     }
     return link;
   }

@@ -6,6 +6,7 @@
  * @module
  */
 
+import { compareBytes } from "../../../base/byte_order.ts";
 import { DkvError } from "../../../base/errors.ts";
 import type { Group } from "../../../cluster/group/group.ts";
 import type { Store } from "../../../store.ts";
@@ -211,7 +212,7 @@ export function listAll(
 export function isSameEntry(a: StoredEntry, b: StoredEntry): boolean {
   return a.key === b.key && a.createRevision === b.createRevision &&
     a.modRevision === b.modRevision && a.version === b.version &&
-    a.lease === b.lease && textOf(a.value) === textOf(b.value);
+    a.lease === b.lease && compareBytes(a.value, b.value) === 0;
 }
 
 /** Bytes as text, one character per byte. */
