@@ -25,7 +25,7 @@ export function concat(...pieces: readonly Uint8Array[]): Uint8Array {
 }
 
 export function uint32(value: number): Uint8Array {
-  return Uint8Array.of(value >> 24, value >> 16, value >> 8, value);
+  return new Uint8Array([value >> 24, value >> 16, value >> 8, value]);
 }
 
 export function frameOf(
@@ -36,8 +36,12 @@ export function frameOf(
     payload?: Uint8Array;
   } = {},
 ): Uint8Array {
-  const head = uint32(payload.length).slice(1);
-  return concat(head, Uint8Array.of(type, flags), uint32(streamId), payload);
+  const bytes = new Uint8Array(9 + payload.length);
+  bytes.set(uint32(payload.length << 8 | type));
+  bytes[4] = flags;
+  bytes.set(uint32(streamId), 5);
+  bytes.set(payload, 9);
+  return bytes;
 }
 
 /** A header block that neither uses nor changes the table. */

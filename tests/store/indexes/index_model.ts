@@ -12,6 +12,7 @@
 import { assert, assertEquals } from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
+import { toLatin1 } from "../../../base/latin1.ts";
 import { allSteps } from "../../../base/scheduler.ts";
 import { stepsOf } from "../../../base/work.ts";
 import type * as api from "../../../proto/generated/kvstore.ts";
@@ -395,7 +396,7 @@ function summaryOf(
 }
 
 function versionOf({ key, modRevision, value }: StoredEntry): string {
-  return `${key} at ${modRevision}: ${String.fromCharCode(...value)}`;
+  return `${key} at ${modRevision}: ${toLatin1(value)}`;
 }
 
 /** The definitions of all indexes that a store has at a revision. */

@@ -6,6 +6,7 @@
  */
 
 import { assertEquals } from "@std/assert";
+import { latin1At } from "../../../base/latin1.ts";
 import { NO_BYTES } from "../../../base/protobuf.ts";
 import type { MessageRow } from "../../../proto/generated/entry.ts";
 import type { FakeMessageRows } from "../fake_message_rows.ts";
@@ -51,6 +52,6 @@ function describe({ head, body }: Omit<MessageRow, "note">): string {
     head.failures,
     head.losses,
     body.length,
-    body.subarray(0, 8),
+    latin1At(body, 0, Math.min(8, body.length)),
   ].join();
 }
