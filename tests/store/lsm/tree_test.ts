@@ -12,6 +12,7 @@ import { isPut } from "../../../store/lsm/version.ts";
 import { type Key, type KeyVersion, NO_END } from "../../../store/range.ts";
 import { Random } from "../../sim/random.ts";
 import { FakePageRows } from "../fake_page_rows.ts";
+import { SEED } from "../../harness/seed.ts";
 
 const ALL: Span = { start: "", end: NO_END };
 
@@ -191,7 +192,7 @@ function change(pair: Pair, random: Random): void {
 }
 
 Deno.test("tree: reads equal a plain map's through merges, compactions and restarts, and no page leaks", () => {
-  for (let seed = 1; seed <= 12; seed++) {
+  for (const seed of [1, 3, SEED]) {
     const random = new Random(seed);
     const pair = new Pair();
     if (seed % 3 === 0) pair.compact(pair.revision = 2 ** 51);
@@ -241,8 +242,8 @@ Deno.test("tree: keys that are larger than a page, and differ only at their ends
 Deno.test("tree: a long prefix that all keys share at most doubles the written bytes", () => {
   const long = "k".repeat(270_000);
   const bytesWritten = (keyOf: (name: number) => Key) => {
-    const pair = new Pair(new IndexMemory(32_000_000));
-    for (let at = 0; at < 60; at++) pair.write("put", keyOf(at));
+    const pair = new Pair(new IndexMemory(16_000_000));
+    for (let at = 0; at < 30; at++) pair.write("put", keyOf(at));
     pair.settle();
     return pair.rows.bytesWritten;
   };

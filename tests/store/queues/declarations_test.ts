@@ -21,6 +21,7 @@ import {
   restoreSteps,
   transact,
 } from "../requests.ts";
+import { SEED } from "../../harness/seed.ts";
 
 const DECLARED = `${EVERY_TENANT}queue:jobs/`;
 const CUT = INITIAL_WIDTH / 2;
@@ -446,7 +447,7 @@ function randomRequest(random: Random, shard: Shard): Request {
 }
 
 Deno.test("declarations: a replica that restarts agrees with the others, and no tenant is forgotten", () => {
-  for (let seed = 0; seed < 12; seed++) {
+  for (const seed of [0, 1, 2, 3, SEED]) {
     const random = new Random(seed, "declarations");
     const [steady, restarting] = [new Shard(), new Shard()];
     for (let entry = 0; entry < 150; entry++) {

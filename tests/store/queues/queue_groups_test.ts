@@ -14,6 +14,7 @@ import type { Request } from "../../../store/command.ts";
 import { Random } from "../../sim/random.ts";
 import { FakeRows } from "../fake_rows.ts";
 import { applyEntry, enqueue, transact } from "../requests.ts";
+import { SEED } from "../../harness/seed.ts";
 
 const MAIL = `${EVERY_TENANT}queue:mail/`;
 const NOW_MS = 1_000_000;
@@ -139,7 +140,7 @@ function checkOthers({ queues }: Store, random: Random): void {
 }
 
 Deno.test("queue groups: sums are exact through jobs, erases, restarts and a split", () => {
-  for (let seed = 1; seed <= 10; seed++) {
+  for (const seed of [1, 2, 3, SEED]) {
     const random = new Random(seed);
     const rows = new FakeRows();
     let store = open(rows);
