@@ -29,6 +29,7 @@ function quietCluster(nodes: number): Cluster {
     initialMembers: nodes,
     hostNames: nodes,
     clockRates: Array(nodes).fill(1000),
+    client: { ...planOf(1, changes).client, thinkMsMax: 200 },
     denoKvClients: 0,
     hasAdministrator: false,
     network: { ...planOf(1, changes).network, delayMsMin: 30, delayMsMax: 30 },

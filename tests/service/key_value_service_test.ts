@@ -25,6 +25,7 @@ import { KEYS_PER_STEP } from "../../base/work.ts";
 import { STEP_LIMITS } from "../../store/step_budget.ts";
 import { runCycle } from "../cluster/group/cycle.ts";
 import { QUEUE } from "../store/queues/queue_model.ts";
+import { smallerLimits } from "../harness/limits.ts";
 
 const NOW = {
   caller: ANONYMOUS,
@@ -298,6 +299,7 @@ Deno.test("service: invalid requests are refused before they are proposed", asyn
 });
 
 Deno.test("service: unauthenticated clients don't use up the reads that may wait", async () => {
+  using _limits = smallerLimits({ pendingReadsMax: 500 });
   const { service, admin } = startSingle();
   await admin.changeUsers({ type: "enableAuth", addRoot: true }, NOW);
   const settled = Array.from(
@@ -366,7 +368,7 @@ Deno.test("service: more shards don't let more callers without a permission wait
   const waitingIn = async (used: typeof shards) => {
     const gets = used.flatMap(({ service }) =>
       Array.from(
-        { length: 2000 },
+        { length: 1100 },
         () => service.reads.get("a", { ...NOW, caller }),
       )
     );

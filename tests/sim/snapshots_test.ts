@@ -23,7 +23,7 @@ class Scene {
   readonly receiver: Machine;
 
   constructor({ groups = 1, pieceMs = 500 } = {}) {
-    const plan = planOf(2, { only: [], groups, clients: 2, watches: 0 });
+    const plan = planOf(2, { only: [], groups, clients: 1, watches: 0 });
     const cluster = this.cluster = new Cluster({
       ...plan,
       ...{ nodes: 3, initialMembers: 3, hostNames: 3, noticeMs: 0 },

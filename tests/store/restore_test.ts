@@ -315,8 +315,9 @@ Deno.test("restore: a changed byte in a block is refused, or leaves a file that 
   assertEquals(restored(valid), [["k", bytes("new")], ["l", bytes("")]]);
   for (const [at, byte] of valid.entries()) {
     restored(valid.subarray(0, at));
-    for (const other of [0, 1, byte - 2, byte + 1, byte + 2, 126, 255]) {
-      restored(valid.with(at, other));
+    const others = Uint8Array.of(0, 1, byte - 2, byte + 1, byte + 2, 126, 255);
+    for (const other of new Set(others)) {
+      if (other !== byte) restored(valid.with(at, other));
     }
   }
 });

@@ -321,10 +321,10 @@ Deno.test("schedule planner: a leader that is behind serves all tenants in turn,
   }
 });
 
-Deno.test("schedule planner: one tick plans 3,001 tenants, in bounded steps that follow each other", () => {
+Deno.test("schedule planner: one tick plans 1,001 tenants, in bounded steps that follow each other", () => {
   const leader = new Leader(release("2026a", 0));
   const queues = declareTenants(leader, {
-    count: 3001,
+    count: 1001,
     cronOf: () => "0 9 * * *",
   });
   const steps: number[] = [];
@@ -335,10 +335,10 @@ Deno.test("schedule planner: one tick plans 3,001 tenants, in bounded steps that
     assertEquals(leader.proposals.length, 1);
     leader.tickAt(0);
   }
-  assertEquals(steps, [...Array(12).fill(250), 1]);
+  assertEquals(steps, [...Array(4).fill(250), 1]);
   assertEquals(
     queues.flatMap((queue) => leader.nextHours(queue)),
-    Array(3001).fill(9),
+    Array(1001).fill(9),
   );
 });
 

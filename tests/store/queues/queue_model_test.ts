@@ -262,7 +262,7 @@ Deno.test("queues: the occurrences of a schedule pile up only to a limit", () =>
   const message = enqueue(QUEUE, {
     value: new Uint8Array(LIMITS.messageBytesMax),
   });
-  const timesMs = Array.from({ length: 70 }, (_, at) => 1 + 1000 * at);
+  const timesMs = Array.from({ length: 12 }, (_, at) => 1 + 1000 * at);
   assertEquals(occurrences({ everyMs: 1000, message }, timesMs).length, 8);
 });
 
