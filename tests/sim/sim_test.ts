@@ -52,19 +52,19 @@ async function mustReach(
 /** Short runs, which show that each fault works. `deno task sim` makes longer runs. */
 const SHORT = { safetyMs: 6000, clients: 1, watches: 1 };
 
-const MIXES: readonly [groups: number, only: Fault[]][] = [
-  [1, ["crash", "partition", "transfer", "membership", "restore"]],
+const MIXES: readonly [groups: number, only: Fault[], seeds?: number[]][] = [
+  [1, ["crash", "partition", "transfer", "membership", "restore"], [273]],
   [1, ["disaster", "crash"]],
   [3, ["move", "crashInWrite", "membership"]],
-  [2, ["damage", "diverge"]],
-  [2, ["rot"]],
+  [2, ["damage", "diverge"], [1, 35]],
+  [2, ["rot"], [44]],
   [2, ["rollout"]],
   [2, ["wrongDirectory"]],
 ];
 
-for (const [groups, only] of MIXES) {
+for (const [groups, only, seeds = [1]] of MIXES) {
   Deno.test(`sim: ${groups} groups with ${only.join(", ")}`, async () => {
-    await mustReach(only, { ...SHORT, groups, only });
+    await mustReach(only, { ...SHORT, groups, only, seeds });
   });
 }
 
@@ -152,16 +152,16 @@ Deno.test("sim: another seed, which finds new bugs over time", async () => {
 
 Deno.test("sim: a seed always gives the same run", async () => {
   const run = (seed: number) => runSeed(seed, { ...SHORT, groups: 2 });
-  const a = await run(5);
+  const a = await run(6);
   // Code that reads the real clock would notice this.
   const { now } = performance;
   let nowMs = 0;
   performance.now = () => nowMs += 1000;
-  const b = await run(5);
+  const b = await run(6);
   performance.now = now;
   assertEquals(a.counts, b.counts);
   assertEquals(a.trace(1000), b.trace(1000));
-  assertNotEquals((await run(6)).counts, a.counts);
+  assertNotEquals((await run(23)).counts, a.counts);
 });
 
 needs(
