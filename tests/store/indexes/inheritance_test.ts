@@ -29,7 +29,6 @@ import {
 import { answerOf } from "./index_model.ts";
 import { duplicatesOf, type Records, rowsOf, scan } from "./index_scan.ts";
 import { loadStore } from "../../harness/store.ts";
-import { SEED } from "../../harness/seed.ts";
 
 /** "a-b/" sorts before "a/", although "a" sorts before "a-b". */
 const TENANTS = ["a/", "a-b/", "x{a}/"];
@@ -143,7 +142,7 @@ class World {
 
 Deno.test("inherited indexes: each equals a scan, and has failed only while its own records are at fault", () => {
   const seen = new Set<string>();
-  for (const seed of [1, 2, 3, 4, 5, 6, 7, SEED]) {
+  for (let seed = 1; seed <= 20; seed++) {
     const random = new Random(seed, "tenants");
     using _limits = smallerLimits({
       indexBuildStepRecords: random.pick([1, 3, 100]),
