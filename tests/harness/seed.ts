@@ -14,3 +14,17 @@ export const SEED = Number(
 );
 
 fc.configureGlobal({ seed: SEED });
+
+/** Runs a random test with some fixed seeds and with {@linkcode SEED}. An error names its seed. */
+export function forEachSeed(
+  fixedSeeds: readonly number[],
+  run: (seed: number) => void,
+): void {
+  for (const seed of [...fixedSeeds, SEED]) {
+    try {
+      run(seed);
+    } catch (cause) {
+      throw new Error(`The run with SEED=${seed} has failed`, { cause });
+    }
+  }
+}

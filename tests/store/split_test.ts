@@ -41,7 +41,7 @@ import {
   transact,
 } from "./requests.ts";
 import { applyAtOnce, assertKeyIndex } from "../harness/store.ts";
-import { SEED } from "../harness/seed.ts";
+import { forEachSeed } from "../harness/seed.ts";
 
 const CUT = INITIAL_WIDTH / 2;
 const WHOLE = {
@@ -711,7 +711,7 @@ function randomWrite(user: string, pick: (count: number) => number): Request {
 }
 
 Deno.test("split: both shards together behave like a shard that never split", () => {
-  for (const seed of [1, 2, SEED]) {
+  forEachSeed([1, 2], (seed) => {
     const random = new Random(seed);
     const pick = (count: number) => random.below(count);
     const [whole, parent, child] = [new Shard(), new Shard(), new Shard()];
@@ -750,15 +750,15 @@ Deno.test("split: both shards together behave like a shard that never split", ()
         child.store.usage.contents,
       );
       const { keys, messages, indexes } = whole.store.usage.contents;
-      assertEquals(sum, { keys, messages, indexes }, `seed ${seed}`);
+      assertEquals(sum, { keys, messages, indexes });
     }
     while (parent.trimStep());
     while (child.trimStep());
     const halves = [...parent.contents(), ...child.contents()].sort();
-    assertEquals(halves, whole.contents(), `seed ${seed}`);
+    assertEquals(halves, whole.contents());
     assertEquals(
       parent.store.usage.quotaKeys + child.store.usage.quotaKeys,
       whole.store.usage.quotaKeys,
     );
-  }
+  });
 });

@@ -12,7 +12,7 @@ import { isPut } from "../../../store/lsm/version.ts";
 import { type Key, type KeyVersion, NO_END } from "../../../store/range.ts";
 import { Random } from "../../sim/random.ts";
 import { FakePageRows } from "../fake_page_rows.ts";
-import { SEED } from "../../harness/seed.ts";
+import { forEachSeed } from "../../harness/seed.ts";
 
 const ALL: Span = { start: "", end: NO_END };
 
@@ -192,7 +192,7 @@ function change(pair: Pair, random: Random): void {
 }
 
 Deno.test("tree: reads equal a plain map's through merges, compactions and restarts, and no page leaks", () => {
-  for (const seed of [1, 3, SEED]) {
+  forEachSeed([1, 3], (seed) => {
     const random = new Random(seed);
     const pair = new Pair();
     if (seed % 3 === 0) pair.compact(pair.revision = 2 ** 51);
@@ -205,8 +205,8 @@ Deno.test("tree: reads equal a plain map's through merges, compactions and resta
     for (const key of pair.model.keys()) pair.write("delete", key);
     pair.compact(pair.revision);
     pair.settle();
-    assertEquals([...pair.rows.pages.keys()], [], `seed ${seed}`);
-  }
+    assertEquals([...pair.rows.pages.keys()], []);
+  });
 });
 
 Deno.test("tree: reads equal a plain map's while a memtable has many buckets", () => {

@@ -21,7 +21,7 @@ import {
   restoreSteps,
   transact,
 } from "../requests.ts";
-import { SEED } from "../../harness/seed.ts";
+import { forEachSeed } from "../../harness/seed.ts";
 
 const DECLARED = `${EVERY_TENANT}queue:jobs/`;
 const CUT = INITIAL_WIDTH / 2;
@@ -447,7 +447,7 @@ function randomRequest(random: Random, shard: Shard): Request {
 }
 
 Deno.test("declarations: a replica that restarts agrees with the others, and no tenant is forgotten", () => {
-  for (const seed of [0, 1, 2, 3, SEED]) {
+  forEachSeed([0, 1, 2, 3], (seed) => {
     const random = new Random(seed, "declarations");
     const [steady, restarting] = [new Shard(), new Shard()];
     for (let entry = 0; entry < 150; entry++) {
@@ -459,7 +459,7 @@ Deno.test("declarations: a replica that restarts agrees with the others, and no 
       restarting.nowMs = steady.nowMs += random.pick([0, 10, 400]);
       if (random.chance(300)) restarting.restart();
       assertEquals(restarting.apply(...requests), steady.apply(...requests));
-      assertEquals(restarting.store.state, steady.store.state, `seed ${seed}`);
+      assertEquals(restarting.store.state, steady.store.state);
     }
     steady.apply(
       ...[1n, 2n, 3n].map((lease) => ({ type: "revoke", lease } as const)),
@@ -470,9 +470,9 @@ Deno.test("declarations: a replica that restarts agrees with the others, and no 
       const { ready, isPaused } = steady.status(tenant);
       const isForeign =
         steady.store.ownership.historyFilter?.(tenant) === false;
-      assert(ready === 0 || isPaused || isForeign, `seed ${seed}: ${tenant}`);
+      assert(ready === 0 || isPaused || isForeign, tenant);
     }
-  }
+  });
 });
 
 Deno.test("declarations: frequent changes don't keep a sweep from the last tenants, nor from the first", () => {

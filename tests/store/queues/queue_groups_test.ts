@@ -14,7 +14,7 @@ import type { Request } from "../../../store/command.ts";
 import { Random } from "../../sim/random.ts";
 import { FakeRows } from "../fake_rows.ts";
 import { applyEntry, enqueue, transact } from "../requests.ts";
-import { SEED } from "../../harness/seed.ts";
+import { forEachSeed } from "../../harness/seed.ts";
 
 const MAIL = `${EVERY_TENANT}queue:mail/`;
 const NOW_MS = 1_000_000;
@@ -140,7 +140,7 @@ function checkOthers({ queues }: Store, random: Random): void {
 }
 
 Deno.test("queue groups: sums are exact through jobs, erases, restarts and a split", () => {
-  for (const seed of [1, 2, 3, SEED]) {
+  forEachSeed([1, 2, 3], (seed) => {
     const random = new Random(seed);
     const rows = new FakeRows();
     let store = open(rows);
@@ -177,7 +177,7 @@ Deno.test("queue groups: sums are exact through jobs, erases, restarts and a spl
       assertEquals(backlogs.sort(), checkSums(store));
       checkOthers(store, random);
     }
-  }
+  });
 });
 
 Deno.test("queue groups: many tenants are counted in steps, and then only their changes", () => {
