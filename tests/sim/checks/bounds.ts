@@ -41,9 +41,11 @@ export function checkBounds(replica: SimReplica, clients: number): void {
     ["leases", leases, LIMITS.leasesMax],
     ["watches", watchers.metrics.watchers, LIMITS.watchersMax],
   ];
-  const exceeded = bounds.find((bound) => !(bound[1] <= bound[2]));
-  must(exceeded === undefined, "memory is bounded", () => {
-    const [name, count, max] = exceeded!;
-    return `${replica.member} has ${count} ${name}, at most ${max}`;
-  });
+  for (const [name, count, max] of bounds) {
+    must(
+      count <= max,
+      "memory is bounded",
+      () => `${replica.member} has ${count} ${name}, at most ${max}`,
+    );
+  }
 }
