@@ -11,7 +11,7 @@ import type { Request } from "../../../store/command.ts";
 import { query } from "../../../store/operations/read_only_transaction.ts";
 import { View } from "../../../store/reads/view.ts";
 import { smallerLimits } from "../../harness/limits.ts";
-import { SEED } from "../../harness/seed.ts";
+import { forEachSeed } from "../../harness/seed.ts";
 import { anyWrite } from "../../sim/denokv_writes.ts";
 import { Random } from "../../sim/random.ts";
 import { FakeRows } from "../fake_rows.ts";
@@ -168,25 +168,21 @@ function runSeed(seed: number): Iterable<string> {
     indexQueryRecordsSeenMax: seed % 2 === 0 ? 2 : 100,
   });
   const run = new Run(random);
-  try {
-    for (let count = 0; count < ACTIONS; count++) run.act();
-    for (let count = 0; count < DELETES; count++) {
-      run.deleteMatches();
-      run.act();
-    }
-    run.finish();
-  } catch (cause) {
-    throw new Error(`The run with SEED=${seed} has failed`, { cause });
+  for (let count = 0; count < ACTIONS; count++) run.act();
+  for (let count = 0; count < DELETES; count++) {
+    run.deleteMatches();
+    run.act();
   }
+  run.finish();
   return run.indexes.counts.keys();
 }
 
 Deno.test("indexes: each equals a scan of its records, and refuses exactly the wrong writes", () => {
-  // Fixed seeds, so that the check of what they cover can't fail by chance.
+  // The fixed seeds reach all of `wanted`, so that the check below can't fail by chance.
   const seen = new Set<string>();
-  for (const seed of [7, 10, 11, 12]) {
+  forEachSeed([7, 10, 11, 12], (seed) => {
     for (const what of runSeed(seed)) seen.add(what);
-  }
+  });
   const wanted = [
     ...["new to ready", "new to failed", "building to ready"],
     ...["building to failed", "failed to building", "failed to ready"],
@@ -196,5 +192,4 @@ Deno.test("indexes: each equals a scan of its records, and refuses exactly the w
     ...["comparisons true", "comparisons false", "deletes by a query"],
   ];
   assertEquals(wanted.filter((what) => !seen.has(what)), []);
-  runSeed(SEED);
 });
