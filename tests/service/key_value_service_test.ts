@@ -25,7 +25,6 @@ import { KEYS_PER_STEP } from "../../base/work.ts";
 import { STEP_LIMITS } from "../../store/step_budget.ts";
 import { runCycle } from "../cluster/group/cycle.ts";
 import { QUEUE } from "../store/queues/queue_model.ts";
-import { smallerLimits } from "../harness/limits.ts";
 
 const NOW = {
   caller: ANONYMOUS,
@@ -299,13 +298,12 @@ Deno.test("service: invalid requests are refused before they are proposed", asyn
 });
 
 Deno.test("service: unauthenticated clients don't use up the reads that may wait", async () => {
-  using _limits = smallerLimits({ pendingReadsMax: 500 });
-  const { service, admin } = startSingle();
+  const budgets = new GroupBudgets(new GroupBudgets());
+  const { service, admin } = startSingle({}, budgets);
   await admin.changeUsers({ type: "enableAuth", addRoot: true }, NOW);
-  const settled = Array.from(
-    { length: LIMITS.pendingReadsMax + 1 },
-    (_, at) => at % 2 === 0 ? put(service, "a") : service.reads.get("a", NOW),
-  ).map((one) => one.catch(({ code }) => code));
+  const settled = [put(service, "a"), service.reads.get("a", NOW)]
+    .map((call) => call.catch(({ code }) => code));
+  assertEquals([budgets.reads.used, budgets.unverified.used], [0, 0]);
   const root = { type: "user", name: "root", credential: 0 } as const;
   assertEquals(await service.reads.get("a", { ...NOW, caller: root }), null);
   const codes = new Set(await Promise.all(settled));
@@ -368,7 +366,7 @@ Deno.test("service: more shards don't let more callers without a permission wait
   const waitingIn = async (used: typeof shards) => {
     const gets = used.flatMap(({ service }) =>
       Array.from(
-        { length: 1100 },
+        { length: budgets.unverified.limit + 1 },
         () => service.reads.get("a", { ...NOW, caller }),
       )
     );

@@ -760,6 +760,22 @@ export const MUTANTS: readonly Mutant[] = [
       "else if (mergesAll) { this.#mergeRuns(0); this.#partsChanged(); }",
   },
   {
+    name: "long-fences-rewritten",
+    test: "tests/store/lsm/tree_test.ts",
+    what: "a merge rewrites the long fences of its branches for every few keys",
+    file: "store/lsm/merge.ts",
+    find: "{ factor: 8,",
+    replace: "{ factor: 0,",
+  },
+  {
+    name: "strangers-wait-for-reads",
+    test: "tests/service/key_value_service_test.ts",
+    what: "unauthenticated callers take the places of pending reads",
+    file: "cluster/group/read_gate.ts",
+    find: "this.#admission.refusalOfUnauthenticated(reader.caller) === null",
+    replace: "true",
+  },
+  {
     name: "skipped-keys-stay",
     test: "tests/store/lsm/tree_test.ts",
     what: "reads that skip deleted keys make no merge due",

@@ -242,8 +242,8 @@ Deno.test("tree: keys that are larger than a page, and differ only at their ends
 Deno.test("tree: a long prefix that all keys share at most doubles the written bytes", () => {
   const long = "k".repeat(270_000);
   const bytesWritten = (keyOf: (name: number) => Key) => {
-    const pair = new Pair(new IndexMemory(16_000_000));
-    for (let at = 0; at < 30; at++) pair.write("put", keyOf(at));
+    const pair = new Pair(new IndexMemory(32_000_000));
+    for (let at = 0; at < 60; at++) pair.write("put", keyOf(at));
     pair.settle();
     return pair.rows.bytesWritten;
   };
