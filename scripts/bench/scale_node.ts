@@ -26,7 +26,7 @@ import type { Loadable } from "./scale_inserts.ts";
 
 export const SETTINGS = { memoryBytesMax: 512 * MIB };
 export const IN_FLIGHT = 256;
-/** The inserts that were in flight at a kill are among this many newest records. */
+/** The inserts that an interrupted run had in flight are among this many newest records. */
 const GAP_DISTANCE_MAX = 10 * IN_FLIGHT;
 export const ID = "node1";
 const CALL_MS_MAX = 3 * 60_000;
@@ -36,7 +36,7 @@ const IDLE = { cpuMs: 100, forMs: 3000 };
 /** Matches the metrics of a node that has background work left. */
 const LAG_REGEXP = /^dkv_background_lag_seconds\S* (?!0$)/m;
 
-export type Users = ReturnType<typeof usersOf>;
+type Users = ReturnType<typeof usersOf>;
 
 function usersOf(kv: Client) {
   return kv.collection(USER_PREFIX, unchecked<User>(), {
@@ -59,15 +59,11 @@ export async function settle(cluster: TestCluster): Promise<void> {
 
 export class ScaleNode implements Loadable, ColdReadable, AsyncDisposable {
   records = 0;
-  /** The highest result of `takePeakBytes`. */
-  overallPeakBytes = 0;
   readonly #cluster: TestCluster;
   readonly #connect: () => Promise<Client>;
   #kv: Client;
   /** Kept, because the first query of a new collection checks its indexes. */
   #users: Users;
-  /** The peak memory of the processes that were killed since `takePeakBytes`. */
-  #killedPeakBytes = 0;
 
   private constructor(
     cluster: TestCluster,
@@ -118,57 +114,21 @@ export class ScaleNode implements Loadable, ColdReadable, AsyncDisposable {
     assertEquals(await this.#count(), end, "The number of records");
   }
 
-  /** Kills the node after about `count` inserts, while further inserts are in flight. */
-  async killDuringInserts(count: number): Promise<void> {
-    const reached = Promise.withResolvers<void>();
-    const end = this.records + count;
-    const inserting = this.#insert(Infinity, () => {
-      if (this.records !== end) return;
-      this.#cluster.freeze(ID);
-      reached.resolve();
-    });
-    await Promise.race([reached.promise, inserting]);
-    this.#killedPeakBytes = await this.takePeakBytes();
-    await this.#cluster.kill(ID);
-    await Promise.allSettled([inserting]);
-    await this.#kv.close();
-  }
-
-  /** Starts the node again. Returns its CPU time until it has answered a put and a count. */
-  async restart(): Promise<number> {
-    await this.#cluster.launch(ID).waitForLine(LISTENING, WAIT_MS_MAX);
-    this.#kv = await this.#connect();
-    this.#users = usersOf(this.#kv);
-    await this.#kv.put("restarted", "");
-    const found = await this.#count();
-    // A sample takes a while, in which the node would go on verifying its file.
-    this.#cluster.freeze(ID);
-    const { cpuMs } = await this.work();
-    this.#cluster.thaw(ID);
-    assert(
-      found >= this.records,
-      `${found} of ${this.records} records are left`,
-    );
-    await this.#fillGaps();
-    return cpuMs;
-  }
-
   /** The verification after a start reads the whole file, so the method waits for its end. */
   async reopen(): Promise<void> {
     await this.#kv.close();
     await this.#cluster.stop(ID);
-    await this.restart();
+    await this.#cluster.launch(ID).waitForLine(LISTENING, WAIT_MS_MAX);
+    this.#kv = await this.#connect();
+    this.#users = usersOf(this.#kv);
+    assertEquals(await this.#count(), this.records, "The number of records");
+    // The first query checks the indexes, which must not count as a cold read.
+    await this.#users.by("updatedAt").page({ limit: 1 });
     await this.settle();
   }
 
   settle(): Promise<void> {
     return settle(this.#cluster);
-  }
-
-  /** Reads the node's file into the page cache. Loading another store may have evicted the file. */
-  async cacheFile(): Promise<void> {
-    const file = await Deno.open(`${this.dir}/default.db`);
-    await file.readable.pipeTo(new WritableStream());
   }
 
   work(): Promise<Work> {
@@ -179,13 +139,9 @@ export class ScaleNode implements Loadable, ColdReadable, AsyncDisposable {
     return (await this.#kv.status()).diskBytes;
   }
 
-  /** The peak of the resident memory since the last call. */
-  async takePeakBytes(): Promise<number> {
-    const bytes = Math.max(this.#killedPeakBytes, await peakBytesOf(this.#pid));
-    await peakBytesOf(this.#pid, "reset");
-    this.#killedPeakBytes = 0;
-    this.overallPeakBytes = Math.max(this.overallPeakBytes, bytes);
-    return bytes;
+  /** The peak of the resident memory since the node's start. */
+  peakBytes(): Promise<number> {
+    return peakBytesOf(this.#pid);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -200,7 +156,7 @@ export class ScaleNode implements Loadable, ColdReadable, AsyncDisposable {
     return this.#kv.count({ prefix: USER_PREFIX });
   }
 
-  /** Finds where the inserts continue. A kill may have lost some inserts, and kept later ones. */
+  /** Finds where the inserts continue. An interrupted run may have left gaps. */
   async #fillGaps(): Promise<void> {
     const users = this.users();
     const { entries } = await users.by("updatedAt").page({
@@ -214,17 +170,12 @@ export class ScaleNode implements Loadable, ColdReadable, AsyncDisposable {
     }
   }
 
-  async #insert(count: number, onInserted?: () => void): Promise<void> {
+  async #insert(count: number): Promise<void> {
     const users = this.users();
     const first = this.records;
-    // The inserts end with the node. Their retries would count as work of the restart.
-    const exited = new AbortController();
-    void this.#cluster.node(ID).exited.then(() => exited.abort());
-    const { signal } = exited;
     await closedLoop(async (n) => {
-      await users.put(idOf(first + n), userOf(first + n), { signal });
+      await users.put(idOf(first + n), userOf(first + n));
       this.records++;
-      onInserted?.();
     }, { inFlight: IN_FLIGHT, count });
   }
 }

@@ -112,16 +112,15 @@ needs(CLUSTER_NEEDS, "bench: scale continues in a kept directory", async () => {
     `--keep=${dir.path}/kept`,
   ];
   assertMatch(
-    await succeeds("scale", ...short, "--parts=kills"),
+    await succeeds("scale", ...short),
     /has 0 records, and gets 1000 more/,
   );
   const output = await succeeds("scale", ...short);
   assertMatch(output, /has 1\d{3} records, and gets 100 more/);
   assertMatch(
     output,
-    /median CPU s +\d.*range of an index, CPU µs +\d.*peak memory, MiB +[1-9]/s,
+    /peak memory, MiB +[1-9]/,
   );
-  assertMatch(output, /has read the whole file into the system's cache/);
   // A start replays so few records from the journal, so the reads may need no disk.
   assertMatch(output, /key: cold, ms +\d|fincore isn't installed/);
 });
