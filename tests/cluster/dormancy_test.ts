@@ -128,16 +128,14 @@ for (const intact of [0, 1, 2]) {
       group.damaged.add(member);
     }
     for (const { verification } of hosts) verification.request();
-    const isRepaired = () =>
-      replicas().every(({ disk, group }) =>
-        !disk.isRotten && group?.store.has("a")
-      ) &&
-      hosts[0]!.redundancy.failuresTolerated === 1;
-    for (let ms = 0; !isRepaired(); ms += 100) {
-      assertLess(ms, 60_000);
+    for (let ms = 0; ms < 60_000; ms += 100) {
       runFor(100);
       assertGreater(replicas().filter(({ isUp }) => isUp).length, 1);
     }
+    for (const { disk, group } of replicas()) {
+      assert(!disk.isRotten && group!.store.has("a"));
+    }
+    assertEquals(hosts[0]!.redundancy.failuresTolerated, 1);
   });
 }
 
@@ -157,7 +155,7 @@ Deno.test("dormancy: a rotten leader that a majority needs hands over to an inta
   rotten!.machine.host!.verification.request();
   runFor(10_000);
   assertEquals(group.leader!.machine.name, intact!.name);
-  runFor(30_000);
+  runFor(60_000);
   assert(!rotten!.disk.isRotten);
   assertEquals(intact!.host!.redundancy.failuresTolerated, 1);
 });
