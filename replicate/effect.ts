@@ -15,9 +15,9 @@
 import type {
   Configuration,
   ConfigurationChange,
-  Entry,
   HardState,
   Index,
+  LogEntry,
   MemberId,
   Message,
   SnapshotMeta,
@@ -228,7 +228,7 @@ export type Effect =
     readonly hardState: HardState | null;
     /** Before the write, delete the entries from this index on; null if none must be deleted. */
     readonly truncateFrom: Index | null;
-    readonly entries: readonly Entry[];
+    readonly entries: readonly LogEntry[];
   }
   | {
     /** Send this message once everything emitted so far is durable. */
@@ -242,7 +242,7 @@ export type Effect =
      * entries until an "applied" input has covered these entries.
      */
     readonly type: "apply";
-    readonly entries: readonly Entry[];
+    readonly entries: readonly LogEntry[];
   }
   | {
     /** The proposal of this step was not appended. */

@@ -20,8 +20,8 @@ import type { LogWriter } from "./log_writer.ts";
 import type {
   Configuration,
   ConfigurationChange,
-  Entry,
   Index,
+  LogEntry,
   MemberId,
   Term,
 } from "./message.ts";
@@ -453,7 +453,7 @@ export class Leader {
       const previousIndex = follower.next - 1;
       const previousTerm = log.term(previousIndex);
       if (previousTerm === null) return this.#startSnapshot(id, follower);
-      const entries: Entry[] = due === "empty" ? [] : log.entries(
+      const entries: LogEntry[] = due === "empty" ? [] : log.entries(
         follower.next,
         log.lastIndex + 1,
         this.#options.appendBytesMax,

@@ -21,7 +21,7 @@
  */
 
 import { assert, unreachable } from "../base/errors.ts";
-import type { Entry, Index, SnapshotMeta, Term } from "./message.ts";
+import type { Index, LogEntry, SnapshotMeta, Term } from "./message.ts";
 import { membersOf } from "./members.ts";
 
 /** Reads back entries that were written by persist effects. Synchronous. */
@@ -35,7 +35,7 @@ export interface LogStorage {
   /** The term of the entry at `index`. Also works for `firstIndex - 1`, the last dropped entry. */
   term(index: Index): Term;
   /** Entries [from, to). Stops after `bytesMax` bytes, but returns at least one entry. */
-  entries(from: Index, to: Index, bytesMax: number): Entry[];
+  entries(from: Index, to: Index, bytesMax: number): LogEntry[];
 }
 
 /** The index and term of an entry. */
@@ -48,7 +48,7 @@ export interface Position {
 interface Unwritten {
   /** Delete the entries from this index on before the write; null if none must be deleted. */
   readonly truncateFrom: Index | null;
-  readonly entries: readonly Entry[];
+  readonly entries: readonly LogEntry[];
 }
 
 /**
@@ -59,7 +59,7 @@ interface Unwritten {
 const RECENT_BYTES_MAX = 8 * 1024 * 1024;
 
 /** The size of an entry as all limits count it: its content, plus a constant for the header. */
-export function entryBytes(entry: Entry): number {
+export function entryBytes(entry: LogEntry): number {
   switch (entry.type) {
     case "empty":
       return 16;
@@ -86,7 +86,7 @@ export class Log {
    * The entries from the index `#recentFirst` to the end of the log. They include every entry that
    * isn't durable yet.
    */
-  #recent: Entry[] = [];
+  #recent: LogEntry[] = [];
   #recentFirst: Index;
   #recentBytes = 0;
   /**
@@ -187,7 +187,7 @@ export class Log {
    * Entries [from, to). Stops at `bytesMax` bytes, but returns at least one entry unless the range
    * is empty.
    */
-  entries(from: Index, to: Index, bytesMax: number): Entry[] {
+  entries(from: Index, to: Index, bytesMax: number): LogEntry[] {
     assert(
       from >= this.firstIndex && to <= this.lastIndex + 1,
       () =>
@@ -221,7 +221,7 @@ export class Log {
    * The offset in `entries` of the first entry that this log lacks, or has with another term;
    * `entries.length` if this log has them all.
    */
-  findConflict(entries: readonly Entry[]): number {
+  findConflict(entries: readonly LogEntry[]): number {
     const position = entries.findIndex((entry) => !this.has(entry));
     return position === -1 ? entries.length : position;
   }
@@ -247,7 +247,7 @@ export class Log {
   }
 
   /** Appends entries. They replace all entries from the first new index on. */
-  append(entries: readonly Entry[]): void {
+  append(entries: readonly LogEntry[]): void {
     const from = entries[0]?.index;
     if (from === undefined) return;
     assert(
@@ -309,7 +309,7 @@ export class Log {
    * Returns the next committed entries to apply. Returns none while the group is still applying the
    * previous entries, which bounds the memory for a large backlog.
    */
-  takeCommitted(bytesMax: number): Entry[] {
+  takeCommitted(bytesMax: number): LogEntry[] {
     if (this.#applying !== this.#applied) return [];
     if (this.#applying === this.#commit) return [];
     const entries = this.entries(

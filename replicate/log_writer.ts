@@ -8,7 +8,7 @@
 
 import type { Log } from "./log.ts";
 import type { ConfigurationHistory } from "./members.ts";
-import type { Entry, Index, SnapshotMeta } from "./message.ts";
+import type { Index, LogEntry, SnapshotMeta } from "./message.ts";
 import type { Outbox } from "./outbox.ts";
 
 /** Bytes of the log to read at a time while scanning it for configuration entries on startup. */
@@ -42,7 +42,7 @@ export class LogWriter {
    * configuration is in effect now: a new configuration, or an earlier configuration because the
    * entry of the latest was replaced.
    */
-  append(entries: readonly Entry[]): boolean {
+  append(entries: readonly LogEntry[]): boolean {
     const { log, history, outbox } = this.#parts;
     const from = entries[0]?.index;
     if (from === undefined) return false;
@@ -73,7 +73,7 @@ export class LogWriter {
   }
 
   /** Adds the configurations among these entries to the history; false if there are none. */
-  #pushConfigurations(entries: readonly Entry[]): boolean {
+  #pushConfigurations(entries: readonly LogEntry[]): boolean {
     const { history } = this.#parts;
     const { latest } = history;
     for (const entry of entries) {

@@ -11,7 +11,7 @@
 export type {
   Configuration,
   ConfigurationChange,
-  Entry,
+  LogEntry,
   Message,
   Place,
   SnapshotMeta,

@@ -10,7 +10,7 @@
 
 import type { CoreMessage, Role } from "./effect.ts";
 import { configurationProblem } from "./members.ts";
-import type { Entry, Index, MemberId, Term } from "./message.ts";
+import type { Index, LogEntry, MemberId, Term } from "./message.ts";
 
 /** The state of a replica when it receives a message. */
 export interface ReplicaView {
@@ -107,7 +107,7 @@ function entriesProblem(
     type: "append";
   },
 ): string | null {
-  let last: Pick<Entry, "index" | "term"> = {
+  let last: Pick<LogEntry, "index" | "term"> = {
     index: previousIndex,
     term: previousTerm,
   };

@@ -5,12 +5,12 @@
  */
 
 import { futureMembersOf } from "../../replicate/members.ts";
-import type { Entry } from "../../replicate/message.ts";
+import type { LogEntry } from "../../replicate/message.ts";
 import type { AppliedEntry } from "../../store.ts";
 import { decodeCommandBatch } from "../../store/command.ts";
 
 /** Decodes an entry for `Store.applyInSteps`. */
-export function toAppliedEntry(entry: Entry): AppliedEntry {
+export function toAppliedEntry(entry: LogEntry): AppliedEntry {
   const { index, term } = entry;
   if (entry.type === "configuration") {
     const members = futureMembersOf(entry.configuration);
@@ -24,7 +24,7 @@ export function toAppliedEntry(entry: Entry): AppliedEntry {
  * True if an entry of the group `default` may change the catalogue so that a node gets or loses a
  * replica. The first step of a restore counts, because that step creates databases.
  */
-export function placesReplicas(entry: Entry): boolean {
+export function placesReplicas(entry: LogEntry): boolean {
   const commands = toAppliedEntry(entry).batch?.commands ?? [];
   return commands.some(({ request }) =>
     request.type === "changeCatalogue" ||

@@ -8,7 +8,12 @@
 import type { JournalRecord } from "../../proto/generated/journal.ts";
 import { assert } from "../../base/errors.ts";
 import { entryBytes } from "../../replicate/log.ts";
-import type { Entry, HardState, Index, Term } from "../../replicate/message.ts";
+import type {
+  HardState,
+  Index,
+  LogEntry,
+  Term,
+} from "../../replicate/message.ts";
 import { type EntryLocation, readEntry } from "./journal_frame.ts";
 
 /**
@@ -65,7 +70,7 @@ interface LogSlot {
    * The entry itself, until it is written. Then it is null, and the entry is read from the journal
    * when it is needed.
    */
-  entry: Entry | null;
+  entry: LogEntry | null;
 }
 
 export class GroupLog {
@@ -118,7 +123,7 @@ export class GroupLog {
   }
 
   /** @throws {DkvError} DATA_CORRUPT */
-  entry(index: Index): Entry {
+  entry(index: Index): LogEntry {
     const { location, entry } = this.#slotOf(index);
     if (entry !== null) return entry;
     assert(
@@ -176,7 +181,7 @@ export class GroupLog {
     this.#options.write({ group: this.group, type: "truncate", index });
   }
 
-  append(entry: Entry): void {
+  append(entry: LogEntry): void {
     const bytes = entryBytes(entry);
     this.#slots.push({ term: entry.term, bytes, location: null, entry });
     this.#bytes += bytes;
@@ -184,7 +189,7 @@ export class GroupLog {
   }
 
   /** Records where an entry was written, and drops it from memory. */
-  written(entry: Entry, location: EntryLocation): void {
+  written(entry: LogEntry, location: EntryLocation): void {
     const slot = this.#slots[entry.index - this.#first];
     // A truncated or dropped entry has no slot, or its slot belongs to a later entry.
     if (slot?.entry !== entry) return;

@@ -27,7 +27,7 @@ import {
   readJournalRecords,
   writeJournalRecords,
 } from "../../proto/generated/journal.ts";
-import type { Entry } from "../../replicate/message.ts";
+import type { LogEntry } from "../../replicate/message.ts";
 import type { Segment } from "./journal_segments.ts";
 import { SALT_BYTES } from "./journal_salt.ts";
 
@@ -184,7 +184,7 @@ export function locateEntries(
 /** Reads a log entry from its segment. Returns null if the entry fails its checksum. */
 export function readEntry(
   { segment, at, bytes, crc }: EntryLocation,
-): Entry | null {
+): LogEntry | null {
   const data = segment.read(at, bytes);
   const record = crc32(data) === crc ? readJournalRecord(readerOf(data)) : null;
   return record?.type === "entry" ? record.entry : null;

@@ -27,9 +27,9 @@ import type { Journal, OnDurable } from "./journal.ts";
 import { entryBytes, type LogStorage } from "../../replicate/log.ts";
 import type {
   Configuration,
-  Entry,
   HardState,
   Index,
+  LogEntry,
   SnapshotMeta,
   Term,
 } from "../../replicate/message.ts";
@@ -178,12 +178,12 @@ export class ReplicaStorage implements LogStorage {
     return this.#log.term(index);
   }
 
-  entries(from: Index, to: Index, bytesMax: number): Entry[] {
+  entries(from: Index, to: Index, bytesMax: number): LogEntry[] {
     assert(
       from >= this.firstIndex && to <= this.lastIndex + 1,
       `No log entries ${from} to ${to}: the log holds ${this.firstIndex} to ${this.lastIndex}`,
     );
-    const entries: Entry[] = [];
+    const entries: LogEntry[] = [];
     let bytes = 0;
     for (let index = from; index < to; index++) {
       const entry = this.#run(() => this.#log.entry(index));
@@ -195,7 +195,10 @@ export class ReplicaStorage implements LogStorage {
   }
 
   /** Appends entries, after removing the entries from `truncateFrom` on. */
-  appendEntries(entries: readonly Entry[], truncateFrom: Index | null): void {
+  appendEntries(
+    entries: readonly LogEntry[],
+    truncateFrom: Index | null,
+  ): void {
     if (truncateFrom !== null && truncateFrom <= this.lastIndex) {
       assert(
         truncateFrom > this.#storeState.appliedIndex,

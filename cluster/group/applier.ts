@@ -16,7 +16,7 @@ import { LIMITS } from "../../base/limits.ts";
 import type { GroupBudgets } from "../../base/resources.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import type { Input } from "../../replicate/effect.ts";
-import type { Entry, SnapshotMeta, Term } from "../../replicate/message.ts";
+import type { LogEntry, SnapshotMeta, Term } from "../../replicate/message.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
 import { type AppliedResult, Store } from "../../store.ts";
 import type { StoreLoader } from "../../store/store_loader.ts";
@@ -88,7 +88,7 @@ export class Applier {
   readonly #stepLimits: StepLimits;
   #store: Store;
   /** The committed entries that the store hasn't applied completely, in the order of the log. */
-  #committed: Entry[] = [];
+  #committed: LogEntry[] = [];
   /** The remaining steps of the first committed entry, if that entry is paused; otherwise null. */
   #paused: Steps<AppliedResult[]> | null = null;
   /** The callbacks of {@linkcode betweenEntries} that wait for the end of the paused entry. */
@@ -117,7 +117,7 @@ export class Applier {
   }
 
   /** The entries that are committed, but not applied completely. */
-  get committed(): readonly Entry[] {
+  get committed(): readonly LogEntry[] {
     return this.#committed;
   }
 
@@ -154,7 +154,7 @@ export class Applier {
   }
 
   /** Queues entries that the Raft core has reported as committed. */
-  add(entries: readonly Entry[]): void {
+  add(entries: readonly LogEntry[]): void {
     this.#committed = [...this.#committed, ...entries];
   }
 
@@ -277,7 +277,7 @@ export class Applier {
   }
 
   /** Begins an entry, or continues it if it is paused. Returns false if it is paused afterwards. */
-  #applyEntry(entry: Entry): boolean {
+  #applyEntry(entry: LogEntry): boolean {
     const { disk, outputs, proposals, origin: ownOrigin } = this.#options;
     const { index, term } = entry;
     const store = this.#store;

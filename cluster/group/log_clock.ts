@@ -22,7 +22,7 @@
 
 import { batchTimeMs } from "../../store/command.ts";
 import type { LogStorage } from "../../replicate/log.ts";
-import type { Entry } from "../../replicate/message.ts";
+import type { LogEntry } from "../../replicate/message.ts";
 import type { StoreState } from "../../store/rows.ts";
 
 /**
@@ -97,7 +97,7 @@ export class LogClock {
   }
 
   /** Call when a follower has appended entries. */
-  received(entries: readonly Entry[]): void {
+  received(entries: readonly LogEntry[]): void {
     const newest = entries.findLast(({ type }) => type === "batch");
     if (newest?.type === "batch") this.set(batchTimeMs(newest.data));
   }

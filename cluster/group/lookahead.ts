@@ -10,7 +10,7 @@
  */
 
 import { LIMITS } from "../../base/limits.ts";
-import type { Entry, Index } from "../../replicate/message.ts";
+import type { Index, LogEntry } from "../../replicate/message.ts";
 import { decodeCommandBatch, type Request } from "../../store/command.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
 
@@ -57,7 +57,7 @@ export class Lookahead {
   }
 }
 
-function changesCluster(entry: Entry): boolean {
+function changesCluster(entry: LogEntry): boolean {
   if (entry.type !== "batch") return entry.type === "configuration";
   return decodeCommandBatch(entry.data).commands.some(({ request }) =>
     CLUSTER_COMMANDS.has(request.type)

@@ -28,7 +28,7 @@
 import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { Effect, Input } from "../../replicate/effect.ts";
 import { entryBytes } from "../../replicate/log.ts";
-import type { Entry, Index } from "../../replicate/message.ts";
+import type { Index, LogEntry } from "../../replicate/message.ts";
 
 /** A leader counts as busy for this many ticks after it has appended an entry. */
 const BUSY_TICKS = 2;
@@ -99,7 +99,7 @@ export class ThriftySends {
    * followers would still be applying them when the next entry arrives, and acknowledge that entry
    * late. Returns true if the next flush sends the commit index for this reason.
    */
-  willApply(entries: readonly Entry[]): boolean {
+  willApply(entries: readonly LogEntry[]): boolean {
     const { core } = this.#options;
     if (core.role !== "leader" || this.#dueCommit >= core.commit) return false;
     const bytes = entries.reduce((sum, entry) => sum + entryBytes(entry), 0);

@@ -20,7 +20,7 @@ import type { Logger } from "../../base/log.ts";
 import type { Priority, Scheduler, Step, Steps } from "../../base/scheduler.ts";
 import { entryBytes } from "../../replicate/log.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
-import type { Entry, Index } from "../../replicate/message.ts";
+import type { Index, LogEntry } from "../../replicate/message.ts";
 import { Store } from "../../store.ts";
 import type { GroupId } from "../../store/catalogue.ts";
 import { StoreLoader } from "../../store/store_loader.ts";
@@ -233,7 +233,7 @@ export class Standby {
   /** Applies one entry, in several steps if it is long. Nobody gets its results or events. */
   *#apply(
     store: Store,
-    { entry, keysPerStep }: { entry: Entry; keysPerStep: number },
+    { entry, keysPerStep }: { entry: LogEntry; keysPerStep: number },
   ): Steps<void> {
     const { rows } = this.#copy!;
     const { largeEntries } = this.#options.files;

@@ -141,13 +141,13 @@ export function writeTruncate(writer: pb.Writer, message: Truncate): void {
 /** Appends an entry to the log. */
 export interface AppendEntry {
   /** The entry. */
-  readonly entry: imported.Entry;
+  readonly entry: imported.LogEntry;
 }
 
 export function writeAppendEntry(writer: pb.Writer, message: AppendEntry): void {
   if (message.entry !== null) {
     const opened = writer.open(1);
-    imported.writeEntry(writer, message.entry);
+    imported.writeLogEntry(writer, message.entry);
     writer.close(opened);
   }
 }
@@ -212,13 +212,13 @@ function readAppendEntryInJournalRecord<Tag extends string>(reader: pb.Reader, t
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $entry = reader.message(imported.readEntry);
+        $entry = reader.message(imported.readLogEntry);
         break;
       }
       default: reader.skipUnknown(tag, 1);
     }
   }
-  $entry ??= reader.absent(imported.readEntry);
+  $entry ??= reader.absent(imported.readLogEntry);
   return { type, group: "", entry: $entry };
 }
 

@@ -909,7 +909,7 @@ export interface Append {
   /** The term of that entry. */
   readonly previousTerm: number;
   /** Consecutive; may be empty. */
-  readonly entries: readonly (Entry)[];
+  readonly entries: readonly (LogEntry)[];
   /** The leader's commit index. */
   readonly commit: number;
 }
@@ -923,7 +923,7 @@ export function writeAppend(writer: pb.Writer, message: Append): void {
   }
   for (const element of message.entries) {
     const opened = writer.open(3);
-    writeEntry(writer, element);
+    writeLogEntry(writer, element);
     writer.close(opened);
   }
   if (message.commit !== 0) {
@@ -2117,12 +2117,12 @@ export function writePlace(writer: pb.Writer, message: Place): void {
 }
 
 /** One entry of the log. */
-export type Entry = { readonly index: number; readonly term: number } & ({ readonly type: "empty" } & Empty | { readonly type: "batch" } & Batch | { readonly type: "configuration" } & NewConfiguration);
+export type LogEntry = { readonly index: number; readonly term: number } & ({ readonly type: "empty" } & Empty | { readonly type: "batch" } & Batch | { readonly type: "configuration" } & NewConfiguration);
 
-export function readEntry(reader: pb.Reader): Entry {
-  let $index: Entry["index"] = 0;
-  let $term: Entry["term"] = 0;
-  let $payload: pb.Mutable<Entry> | null = null;
+export function readLogEntry(reader: pb.Reader): LogEntry {
+  let $index: LogEntry["index"] = 0;
+  let $term: LogEntry["term"] = 0;
+  let $payload: pb.Mutable<LogEntry> | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -2134,27 +2134,27 @@ export function readEntry(reader: pb.Reader): Entry {
         break;
       }
       case 26: {
-        $payload = reader.member(readEmptyInEntry, "empty");
+        $payload = reader.member(readEmptyInLogEntry, "empty");
         break;
       }
       case 34: {
-        $payload = reader.member(readBatchInEntry, "batch");
+        $payload = reader.member(readBatchInLogEntry, "batch");
         break;
       }
       case 42: {
-        $payload = reader.member(readNewConfigurationInEntry, "configuration");
+        $payload = reader.member(readNewConfigurationInLogEntry, "configuration");
         break;
       }
       default: reader.skipUnknown(tag, 5);
     }
   }
-  if ($payload === null) throw reader.malformed("Entry is empty, or has an unknown payload");
+  if ($payload === null) throw reader.malformed("LogEntry is empty, or has an unknown payload");
   $payload.index = $index;
   $payload.term = $term;
   return $payload;
 }
 
-export function writeEntry(writer: pb.Writer, message: Entry): void {
+export function writeLogEntry(writer: pb.Writer, message: LogEntry): void {
   if (message.index !== 0) {
     writer.uint64(1, message.index);
   }
@@ -2608,7 +2608,7 @@ function readAppendInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
       }
       case 26: {
         reader.countElement($entries);
-        $entries.push(reader.message(readEntry));
+        $entries.push(reader.message(readLogEntry));
         break;
       }
       case 32: {
@@ -3183,7 +3183,7 @@ function readHoldHistoryInMessage<Tag extends string>(reader: pb.Reader, type: T
   return { type, from: "", to: "", term: 0, id: $id, revision: $revision };
 }
 
-function readEmptyInEntry<Tag extends string>(reader: pb.Reader, type: Tag) {
+function readEmptyInLogEntry<Tag extends string>(reader: pb.Reader, type: Tag) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       default: reader.skipUnknown(tag, 0);
@@ -3192,7 +3192,7 @@ function readEmptyInEntry<Tag extends string>(reader: pb.Reader, type: Tag) {
   return { type, index: 0, term: 0,  };
 }
 
-function readBatchInEntry<Tag extends string>(reader: pb.Reader, type: Tag) {
+function readBatchInLogEntry<Tag extends string>(reader: pb.Reader, type: Tag) {
   let $data: Batch["data"] = pb.NO_BYTES;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
@@ -3206,7 +3206,7 @@ function readBatchInEntry<Tag extends string>(reader: pb.Reader, type: Tag) {
   return { type, index: 0, term: 0, data: $data };
 }
 
-function readNewConfigurationInEntry<Tag extends string>(reader: pb.Reader, type: Tag) {
+function readNewConfigurationInLogEntry<Tag extends string>(reader: pb.Reader, type: Tag) {
   let $configuration: NewConfiguration["configuration"] | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {

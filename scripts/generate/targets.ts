@@ -86,7 +86,7 @@ const PEER: Target = {
   scalars: [["bytes", /^GroupLoad\.(hot|largest)ShardKey$/, "latin1"]],
   required: /\.(hello|message|meta|configuration|change)$/,
   optional: /^ConfigurationChange\.|^Configuration\.(learnersHeld|places)$/,
-  flat: /^(Message|Entry)\./,
+  flat: /^(Message|LogEntry)\./,
 };
 
 export const TARGETS: readonly Target[] = [

@@ -8,7 +8,7 @@ import { assert } from "../../base/errors.ts";
 import type {
   Configuration,
   ConfigurationChange,
-  Entry,
+  LogEntry,
   MemberId,
   Message,
   Term,
@@ -97,7 +97,7 @@ export class Machine {
   get replica(): Replica {
     return this.#node.replica!;
   }
-  get log(): readonly Entry[] {
+  get log(): readonly LogEntry[] {
     return this.#node.disk.written.entries;
   }
   /** The messages that the last turn has sent. */

@@ -7,14 +7,19 @@
  */
 
 import { hasQuorum } from "../../replicate/members.ts";
-import type { Entry, Index, MemberId, Term } from "../../replicate/message.ts";
+import type {
+  Index,
+  LogEntry,
+  MemberId,
+  Term,
+} from "../../replicate/message.ts";
 import { must } from "../sim/violation.ts";
 import type { Log, Outcome, ReplicaState } from "./steps.ts";
 
 /** The past of a state. */
 interface Facts {
   /** The entries that any replica has committed, from the first one on. */
-  readonly committed: readonly Entry[];
+  readonly committed: readonly LogEntry[];
   /** The leader of each term, by term. */
   readonly leaders: readonly (MemberId | null)[];
   /** The last term in which a replica has campaigned. */
@@ -102,7 +107,7 @@ export class Pasts {
 }
 
 /** True if the log, or the state that replaced its beginning, contains the entry. */
-function contains({ base, entries }: Log, { index, term }: Entry): boolean {
+function contains({ base, entries }: Log, { index, term }: LogEntry): boolean {
   return index <= base || entries[index - base - 1]?.term === term;
 }
 

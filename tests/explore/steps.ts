@@ -8,8 +8,8 @@
 
 import type {
   Configuration,
-  Entry,
   Index,
+  LogEntry,
   MemberId,
   Term,
 } from "../../replicate/message.ts";
@@ -45,7 +45,7 @@ export interface Log {
   readonly id: number;
   /** The index of the last entry that is no longer in the log. */
   readonly base: Index;
-  readonly entries: readonly Entry[];
+  readonly entries: readonly LogEntry[];
 }
 
 /** What a turn has led to. */
@@ -258,7 +258,7 @@ export class Steps {
     return state;
   }
 
-  #log(base: Index, entries: readonly Entry[]): Log {
+  #log(base: Index, entries: readonly LogEntry[]): Log {
     const text = JSON.stringify([base, entries]);
     let log = this.#logs.get(text);
     if (log === undefined) {

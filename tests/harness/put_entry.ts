@@ -5,7 +5,7 @@
  */
 
 import { TRUSTED } from "../../store/caller.ts";
-import type { Entry } from "../../replicate/message.ts";
+import type { LogEntry } from "../../replicate/message.ts";
 import { encodeCommand, encodeCommandBatch } from "../../store/command.ts";
 import type { PutOperation } from "../store/requests.ts";
 
@@ -18,7 +18,7 @@ export function put(key: string): PutOperation {
 export function putEntry(
   key: string,
   { index, term }: { index: number; term: number },
-): Entry {
+): LogEntry {
   const ids = { origin: 9, id: 1, writeId: null, caller: TRUSTED };
   const command = { ...ids, request: put(key) };
   const data = encodeCommandBatch(1, [encodeCommand(command)]);

@@ -14,9 +14,9 @@ import {
 import { simpleConfiguration } from "../../replicate/members.ts";
 import type {
   Configuration,
-  Entry,
   HardState,
   Index,
+  LogEntry,
   MemberId,
   Message,
   SnapshotMeta,
@@ -32,7 +32,7 @@ import type { CoreMessage, Effect, Input } from "../../replicate/effect.ts";
 export interface DiskContents {
   readonly hardState: HardState;
   readonly base: Position;
-  readonly entries: readonly Entry[];
+  readonly entries: readonly LogEntry[];
   readonly applied: Index;
   /** The last applied configuration. */
   readonly configuration: Configuration;
@@ -69,7 +69,7 @@ export class MemoryDisk implements LogStorage {
     assert(entry !== undefined, `The disk has no entry ${index}`);
     return entry.term;
   }
-  entries(from: Index, to: Index, bytesMax: number): Entry[] {
+  entries(from: Index, to: Index, bytesMax: number): LogEntry[] {
     const { base, entries } = this.written;
     const all = entries.slice(from - base.index - 1, to - base.index - 1);
     let bytes = 0;
@@ -96,7 +96,7 @@ export class MemoryDisk implements LogStorage {
       entries: [...keep, ...effect.entries],
     };
   }
-  apply(entries: readonly Entry[]): void {
+  apply(entries: readonly LogEntry[]): void {
     for (const entry of entries) {
       const { applied } = this.written;
       assert(

@@ -3,13 +3,13 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import { Log } from "../../replicate/log.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
-import type { Entry } from "../../replicate/message.ts";
+import type { LogEntry } from "../../replicate/message.ts";
 import { MemoryDisk } from "./cluster.ts";
 
 const configuration = simpleConfiguration(["1"]);
 
 /** Consecutive entries from an index on, one for each given term; batches of `bytes` bytes. */
-function entries(from: number, terms: number[], bytes = 4): Entry[] {
+function entries(from: number, terms: number[], bytes = 4): LogEntry[] {
   return terms.map((term, i) => ({
     type: "batch",
     index: from + i,
@@ -44,7 +44,7 @@ function apply(log: Log): void {
   }
 }
 
-function indexes(list: readonly Entry[]): number[] {
+function indexes(list: readonly LogEntry[]): number[] {
   return list.map((entry) => entry.index);
 }
 

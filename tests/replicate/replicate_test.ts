@@ -1,6 +1,6 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import { simpleConfiguration } from "../../replicate/members.ts";
-import type { Entry, Index, Term } from "../../replicate/message.ts";
+import type { Index, LogEntry, Term } from "../../replicate/message.ts";
 import { READS_MAX } from "../../replicate/read_index.ts";
 import type { Effect } from "../../replicate/effect.ts";
 import { testScripts } from "../harness/golden.ts";
@@ -30,7 +30,7 @@ const APPEND = { type: "append", previousIndex: 0, previousTerm: 0, commit: 0 };
 const HEARTBEAT = { type: "heartbeat", commit: 0, readRound: 0 };
 const FLUSH = { type: "flush", announceCommit: Infinity } as const;
 
-function batch(index: Index, term: Term): Entry {
+function batch(index: Index, term: Term): LogEntry {
   return { type: "batch", index, term, data: new Uint8Array([index]) };
 }
 

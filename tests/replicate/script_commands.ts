@@ -26,7 +26,7 @@
 import { unreachable } from "../../base/errors.ts";
 import type {
   Configuration,
-  Entry,
+  LogEntry,
   MemberId,
   Message,
 } from "../../replicate/message.ts";
@@ -316,7 +316,7 @@ function persistText(
   return parts.join(" ");
 }
 
-function entriesText(entries: readonly Entry[]): string {
+function entriesText(entries: readonly LogEntry[]): string {
   return `[${
     entries.map((entry) => {
       const at = `${entry.index}/${entry.term}`;

@@ -18,9 +18,9 @@ import { decodeFrame } from "../../cluster/disk/journal_frame.ts";
 import type { SegmentsInMemory } from "../cluster/disk/segments_in_memory.ts";
 import type { Position } from "../../replicate/log.ts";
 import type {
-  Entry,
   HardState,
   Index,
+  LogEntry,
   SnapshotMeta,
   Term,
 } from "../../replicate/message.ts";
@@ -35,7 +35,7 @@ import { committedImage } from "../harness/image.ts";
 export interface DiskContents {
   /** Precedes the first entry. */
   readonly base: Position;
-  readonly entries: readonly Entry[];
+  readonly entries: readonly LogEntry[];
   readonly hardState: HardState;
   /** The state contains everything up to here. */
   readonly applied: Index;
@@ -64,7 +64,7 @@ export class SimDisk extends ReplicaStorage {
   /** What remains after a crash. */
   durable: DiskContents;
   /** Called for every entry written, with the position before it. */
-  onAppend: (entry: Entry, before: Position) => void = () => {};
+  onAppend: (entry: LogEntry, before: Position) => void = () => {};
   /** What was opened; undefined for a new file. */
   readonly file: ReplicaFile | undefined;
   /** More than 0 if the file counts as large: then the replica runs while it is verified. */
@@ -116,7 +116,7 @@ export class SimDisk extends ReplicaStorage {
   }
 
   override appendEntries(
-    entries: readonly Entry[],
+    entries: readonly LogEntry[],
     truncateFrom: Index | null,
   ): void {
     super.appendEntries(entries, truncateFrom);

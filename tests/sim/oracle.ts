@@ -15,7 +15,7 @@ import type { Command, CommandBatch } from "../../proto/generated/entry.ts";
 import type { WriteId } from "../../proto/generated/kvstore.ts";
 import { assert } from "../../base/errors.ts";
 import { futureMembersOf } from "../../replicate/members.ts";
-import type { Entry, Index } from "../../replicate/message.ts";
+import type { Index, LogEntry } from "../../replicate/message.ts";
 import { toAppliedEntry } from "../../cluster/disk/applied_entry.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { type AppliedResult, EMPTY_STATE, type Store } from "../../store.ts";
@@ -80,7 +80,7 @@ export class Oracle {
       isPermitted: false,
     },
   ];
-  readonly committed: Entry[] = [];
+  readonly committed: LogEntry[] = [];
   readonly #sessions = new SessionModel();
   /** The highest sequence number that was applied for each client. Never forgotten. */
   readonly #newestWrites = new Map<string, number>();
@@ -125,12 +125,12 @@ export class Oracle {
   /** Compares the keys of a replica's store, in place of the comparison with `model`. */
   checkContents?(store: Store, member: string): void;
 
-  entry(index: Index): Entry | undefined {
+  entry(index: Index): LogEntry | undefined {
     return this.committed[index - 1];
   }
 
   /** Adds the next committed entry. */
-  commit(entry: Entry): void {
+  commit(entry: LogEntry): void {
     assert(
       entry.index === this.index + 1,
       `Entry ${entry.index} does not follow ${this.index}`,
@@ -223,7 +223,7 @@ export class Oracle {
     this.counts.set(what, (this.counts.get(what) ?? 0) + 1);
   }
 
-  #applyToQueues(entry: Entry): readonly AppliedResult[] {
+  #applyToQueues(entry: LogEntry): readonly AppliedResult[] {
     return following(
       "queues follow their model",
       `at index ${entry.index}`,

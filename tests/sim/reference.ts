@@ -8,7 +8,7 @@
 
 import { toAppliedEntry } from "../../cluster/disk/applied_entry.ts";
 import { deadlineOf } from "../../proto/formats/deadline.ts";
-import type { Entry } from "../../replicate/message.ts";
+import type { LogEntry } from "../../replicate/message.ts";
 import type { Result, Store, WatchEvent } from "../../store.ts";
 import { isIndexKey } from "../../store/indexes/layout.ts";
 import type { Model } from "../store/model.ts";
@@ -32,7 +32,7 @@ export class ReferenceEntry {
   readonly #changes: Map<number, WatchEvent[]>;
 
   /** Applies the last entry of a log, after the earlier entries that the store still lacks. */
-  constructor(store: Store, log: readonly Entry[]) {
+  constructor(store: Store, log: readonly LogEntry[]) {
     for (const entry of log.slice(store.appliedIndex, -1)) {
       applyAtOnce(store, toAppliedEntry(entry));
     }

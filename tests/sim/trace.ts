@@ -9,7 +9,7 @@
  * @module
  */
 
-import type { Entry, Message } from "../../replicate/message.ts";
+import type { LogEntry, Message } from "../../replicate/message.ts";
 
 interface Line {
   readonly atMs: number;
@@ -51,7 +51,7 @@ function describe({ type, from, to, term, ...body }: Message): string {
   const fields = JSON.stringify(body, (name, value) => {
     if (name === "entries") {
       if (!Array.isArray(value)) return value;
-      return value.map((one: Entry) => `${one.index}/${one.term}`);
+      return value.map((one: LogEntry) => `${one.index}/${one.term}`);
     }
     return value instanceof Uint8Array ? `${value.length} bytes` : value;
   });

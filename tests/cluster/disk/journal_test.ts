@@ -15,7 +15,7 @@ import type { GroupLog, JournalMark } from "../../../cluster/disk/group_log.ts";
 import { allSteps } from "../../../base/scheduler.ts";
 import { Journal } from "../../../cluster/disk/journal.ts";
 import { FIRST_FRAME_AT } from "../../../cluster/disk/journal_salt.ts";
-import type { Entry } from "../../../replicate/message.ts";
+import type { LogEntry } from "../../../replicate/message.ts";
 import {
   type Segment,
   SegmentFiles,
@@ -54,7 +54,7 @@ interface OneGroup {
   readonly log: GroupLog;
 }
 
-function batch(index: number, term = 1, bytes = 20): Entry {
+function batch(index: number, term = 1, bytes = 20): LogEntry {
   const data = new Uint8Array(bytes).fill(index % 251);
   return { index, term, type: "batch", data };
 }
@@ -115,7 +115,7 @@ Deno.test("journal: entries of every type, the term and the vote survive a resta
   const segments = new SegmentsInMemory();
   const { journal, log } = open(segments);
   const configuration = simpleConfiguration(["a", "b"], ["ü"]);
-  const entries: Entry[] = [
+  const entries: LogEntry[] = [
     { index: 1, term: 1, type: "empty" },
     { index: 2, term: 1, type: "configuration", configuration },
     batch(3, 2, 0),

@@ -8,7 +8,7 @@ import { PAGE_BYTES } from "../../../cluster/disk/schema.ts";
 import { metaOf, SqliteRows } from "../../../cluster/disk/sqlite.ts";
 import { AssertionError, DkvError } from "../../../base/errors.ts";
 import { OLD_CLUSTER_ADVICE } from "../../../base/version.ts";
-import type { Entry } from "../../../replicate/message.ts";
+import type { LogEntry } from "../../../replicate/message.ts";
 import { EMPTY_STATE, type VersionRow } from "../../../store/rows.ts";
 import { plain } from "../../harness/bytes.ts";
 import { breakDisks } from "../../harness/broken_disk.ts";
@@ -30,7 +30,7 @@ function alter(path: string, sql: string): void {
   db.exec(sql);
 }
 
-function batch(index: number, term = 1, text = `entry ${index}`): Entry {
+function batch(index: number, term = 1, text = `entry ${index}`): LogEntry {
   return { index, term, type: "batch", data: new TextEncoder().encode(text) };
 }
 

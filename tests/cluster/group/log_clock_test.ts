@@ -1,7 +1,7 @@
 import { assertEquals } from "@std/assert";
 import { encodeCommandBatch } from "../../../store/command.ts";
 import { LogClock, newestTimeMs } from "../../../cluster/group/log_clock.ts";
-import type { Entry } from "../../../replicate/message.ts";
+import type { LogEntry } from "../../../replicate/message.ts";
 import { EMPTY_STATE } from "../../../store/rows.ts";
 
 const TICK_MS = 50;
@@ -10,7 +10,7 @@ function clock(timeMs: number): LogClock {
   return new LogClock({ tickMs: TICK_MS, sinceTickMs: () => 0, timeMs });
 }
 
-function batch(index: number, timeMs: number): Entry {
+function batch(index: number, timeMs: number): LogEntry {
   return {
     type: "batch",
     index,
@@ -19,11 +19,11 @@ function batch(index: number, timeMs: number): Entry {
   };
 }
 
-function empty(index: number): Entry {
+function empty(index: number): LogEntry {
   return { type: "empty", index, term: 1 };
 }
 
-function logOf(entries: readonly Entry[]) {
+function logOf(entries: readonly LogEntry[]) {
   return {
     firstIndex: 1,
     lastIndex: entries.length,

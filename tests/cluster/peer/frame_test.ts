@@ -6,7 +6,11 @@ import {
   encodeFrame,
   messageBytes,
 } from "../../../cluster/peer/frame.ts";
-import type { Entry, Frame, Message } from "../../../proto/generated/peer.ts";
+import type {
+  Frame,
+  LogEntry,
+  Message,
+} from "../../../proto/generated/peer.ts";
 import { simpleConfiguration } from "../../../replicate/members.ts";
 import { plain } from "../../harness/bytes.ts";
 
@@ -14,12 +18,12 @@ const LARGE = 2 ** 50;
 const HEAD = { from: "m1", to: "m2", term: LARGE } as const;
 const CONFIGURATION = simpleConfiguration(["a", "b"], ["c"]);
 
-function append(entries: readonly Entry[]): Message {
+function append(entries: readonly LogEntry[]): Message {
   const previous = { previousIndex: LARGE, previousTerm: LARGE };
   return { ...HEAD, type: "append", ...previous, entries, commit: LARGE };
 }
 
-function batch(bytes: number): Entry {
+function batch(bytes: number): LogEntry {
   const data = new Uint8Array(bytes).fill(bytes);
   return { index: LARGE, term: LARGE, type: "batch", data };
 }

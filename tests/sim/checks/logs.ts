@@ -7,14 +7,14 @@
 
 import { assert } from "../../../base/errors.ts";
 import type { Position } from "../../../replicate/log.ts";
-import type { Entry, Index } from "../../../replicate/message.ts";
+import type { Index, LogEntry } from "../../../replicate/message.ts";
 import { termOf } from "../disk.ts";
 import type { SimReplica } from "../replica.ts";
 import type { Oracle } from "../oracle.ts";
 import { must } from "../violation.ts";
 
 interface Known {
-  readonly entry: Entry;
+  readonly entry: LogEntry;
   readonly before: Position;
 }
 
@@ -33,7 +33,7 @@ export class Logs {
   }
 
   /** Checks an entry that was written after the position `before`. */
-  appended(replica: SimReplica, entry: Entry, before: Position): void {
+  appended(replica: SimReplica, entry: LogEntry, before: Position): void {
     const name = `${entry.index}/${entry.term}`;
     const known = this.#known.get(name);
     if (known === undefined) {
@@ -82,7 +82,7 @@ export class Logs {
   }
 }
 
-function isSame(a: Entry, b: Entry): boolean {
+function isSame(a: LogEntry, b: LogEntry): boolean {
   if (a === b) return true;
   if (a.type === "batch" && b.type === "batch") {
     return a.data === b.data || a.data.length === b.data.length &&

@@ -9,7 +9,7 @@ import { DkvError } from "../../../base/errors.ts";
 import type { ReadGate } from "../../../cluster/group/read_gate.ts";
 import { TRUSTED } from "../../../store/caller.ts";
 import type { SimReplica } from "../replica.ts";
-import type { Entry } from "../../../replicate/message.ts";
+import type { LogEntry } from "../../../replicate/message.ts";
 import { locateSteps } from "../../../service/grpc/history.ts";
 import { trueWallMs } from "../clock.ts";
 import type { SimGroup } from "../group.ts";
@@ -29,7 +29,7 @@ export class Moments {
     this.#group = group;
   }
 
-  appended({ index, term }: Entry): void {
+  appended({ index, term }: LogEntry): void {
     const name = `${index} ${term}`;
     if (this.#appendedMs.has(name)) return;
     this.#appendedMs.set(name, trueWallMs(this.#group.clock));

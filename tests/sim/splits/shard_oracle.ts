@@ -10,7 +10,7 @@ import { LIMITS } from "../../../base/limits.ts";
 import { toAppliedEntry } from "../../../cluster/disk/applied_entry.ts";
 import type { ShardRange } from "../../../proto/formats/shard_layout.ts";
 import type { Split } from "../../../proto/generated/entry.ts";
-import type { Entry, Index } from "../../../replicate/message.ts";
+import type { Index, LogEntry } from "../../../replicate/message.ts";
 import { EMPTY_STATE, Store } from "../../../store.ts";
 import type { GroupId } from "../../../store/catalogue.ts";
 import { childState, type InitialShard } from "../../../store/ownership.ts";
@@ -102,7 +102,7 @@ export class ShardOracle extends Oracle {
       Infinity;
   }
 
-  override commit(entry: Entry): void {
+  override commit(entry: LogEntry): void {
     const { store, history } = this;
     this.committed.push(entry);
     const applied = toAppliedEntry(entry);
