@@ -23,7 +23,7 @@ import { assert } from "./base/errors.ts";
 import type { Steps } from "./base/scheduler.ts";
 import type { StepTimer } from "./base/step_timer.ts";
 import { WORK } from "./base/work.ts";
-import type { WriteId } from "./proto/generated/kvstore.ts";
+import type { Entry, WriteId } from "./proto/generated/kvstore.ts";
 import { refusalOf, usesData } from "./store/authorization.ts";
 import type { Caller } from "./store/caller.ts";
 import { type CatalogueReader, DEFAULT } from "./store/catalogue.ts";
@@ -47,7 +47,7 @@ import type { StoreParts } from "./store/parts.ts";
 import type { StoreLimits } from "./store/limits.ts";
 import type { QueueReader } from "./store/queues/reader.ts";
 import type { Queues } from "./store/queues/queues.ts";
-import type { Key, StoredEntry } from "./store/range.ts";
+import type { Key } from "./store/range.ts";
 import { RecentHashes } from "./store/recent_hashes.ts";
 import type { Renewals } from "./store/renewals.ts";
 import {
@@ -194,7 +194,7 @@ export class Store {
    * Reads one key at a revision, 0 for the current one. Throws `DkvError` REVISION_INVALID,
    * REVISION_FUTURE or REVISION_COMPACTED, and DATA_CORRUPT if the row is damaged.
    */
-  get(key: Key, revision: number): StoredEntry | null {
+  get(key: Key, revision: number): Entry | null {
     return this.#visible.get(key, revision);
   }
 
@@ -272,7 +272,7 @@ export class Store {
    * Reads the entry that a change has replaced or deleted; null if there was none. Call it before
    * the next `removeCompacted`, which may remove the entry's row.
    */
-  previousOf(event: WatchEvent): StoredEntry | null {
+  previousOf(event: WatchEvent): Entry | null {
     return event.previousPosition === 0
       ? null
       : this.#visible.read(event.previousPosition);

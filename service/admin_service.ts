@@ -27,6 +27,7 @@ import type {
   ChangeDatabasesRequest,
   CreateDatabase,
   ListDatabasesResponse,
+  Range,
   Shard,
   SplitShard,
 } from "../proto/generated/kvstore.ts";
@@ -55,7 +56,6 @@ import {
 import { recentSplitError } from "../store/catalogue_splits.ts";
 import { printable } from "../store/validate.ts";
 import { type Caller, TRUSTED } from "../store/caller.ts";
-import type { KeyRange } from "../store/range.ts";
 import type { Privileges } from "../store/privileges.ts";
 import type { Request } from "../store/command.ts";
 import type { Access, Footprint } from "../store/footprint.ts";
@@ -259,7 +259,7 @@ export class AdminService {
   /** True if the caller may read all keys of a range, as far as this node knows. */
   mayRead(
     caller: Caller | null,
-    { database, range }: { database: string; range: KeyRange },
+    { database, range }: { database: string; range: Range },
   ): boolean {
     const privileges = this.#privilegesOf(caller)?.in(database);
     // No key is empty, so a permission for all keys begins at "\0". A range from "" would not be

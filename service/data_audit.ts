@@ -14,17 +14,12 @@ import { isBookkeeping } from "../proto/formats/bookkeeping.ts";
 import type {
   Index,
   Operation,
+  Range,
   RevertRequest,
 } from "../proto/generated/kvstore.ts";
 import type { Store } from "../store.ts";
 import type { DeleteOperation, Request } from "../store/command.ts";
-import {
-  isOneKey,
-  type Key,
-  type KeyRange,
-  pathsOf,
-  targetOf,
-} from "../store/range.ts";
+import { isOneKey, type Key, pathsOf, targetOf } from "../store/range.ts";
 import {
   errorOfResult,
   type OperationResult,
@@ -51,7 +46,7 @@ type AuditedStore = Pick<Store, "revision" | "ranges">;
 interface MassDelete {
   readonly kind: AuditKind;
   /** The range, the index, or the name of the tenant or queue. Null for the whole database. */
-  readonly target: KeyRange | Index | string | null;
+  readonly target: Range | Index | string | null;
   readonly changed?: number;
 }
 
@@ -169,7 +164,7 @@ export class DataAudit {
   }
 
   /** For a first batch that may still be applied, when nobody waits for its result any more. */
-  #sizeNow(range: KeyRange): Pick<AuditEvent, "keys" | "revision"> {
+  #sizeNow(range: Range): Pick<AuditEvent, "keys" | "revision"> {
     try {
       const { ranges, revision } = this.#store();
       return { keys: ranges.count(range, 0), revision };
@@ -243,7 +238,7 @@ function massDeleteOf(request: Request | Operation): MassDelete | null {
   }
 }
 
-function deleteOfRange(range: KeyRange): MassDelete | null {
+function deleteOfRange(range: Range): MassDelete | null {
   if (isOneKey(range)) return null;
   if (isBookkeeping(range.start)) {
     return { kind: "delete bookkeeping", target: pathsOf(range) };
@@ -271,7 +266,7 @@ function describeLargest(deletes: readonly MassDelete[]): string {
   return others > 0 ? `${text} and ${others} more` : text;
 }
 
-function describe(target: KeyRange | Index | string): string {
+function describe(target: Range | Index | string): string {
   if (typeof target === "string") return printable(target);
   if ("name" in target) {
     return `${printable(target.name)} of ${printable(target.prefix)}`;

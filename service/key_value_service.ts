@@ -7,7 +7,7 @@
  */
 
 import { type Encoded, mapErrors } from "../base/bytes.ts";
-import type { KeyRange } from "../store/range.ts";
+import type { Range } from "../proto/generated/kvstore.ts";
 import { DataAudit } from "./data_audit.ts";
 import type { ReadQueue } from "./read_queue.ts";
 import type { Request } from "../store/command.ts";
@@ -472,7 +472,7 @@ export class KeyValueService {
    * True if a watch could not start at this revision, only because automatic compactions have
    * removed changes of its range.
    */
-  hasOutlivedHistory(range: KeyRange, fromRevision: number): boolean {
+  hasOutlivedHistory(range: Range, fromRevision: number): boolean {
     const { eventHistory, state } = this.#group.store;
     return eventHistory.searchCompacted({ range, fromRevision }) !== true &&
       fromRevision >= state.watchableRevision;
@@ -480,7 +480,7 @@ export class KeyValueService {
 }
 
 /** Refuses an index whose records could be in several shards, which can't change together. */
-function checkOneShardKey(range: KeyRange): void {
+function checkOneShardKey(range: Range): void {
   if (hasOneShardKey(range)) return;
   throw new DkvError(
     "CROSS_SHARD",

@@ -22,15 +22,10 @@ import { addAbortListener } from "node:events";
 import { hasCode } from "../base/errors.ts";
 import { isLease } from "../proto/formats/deadline.ts";
 import type { WatchEvent } from "../store.ts";
-import type { Compare } from "../proto/generated/kvstore.ts";
+import type { Compare, Entry, Range } from "../proto/generated/kvstore.ts";
 import type { TransactRequest } from "../store/command.ts";
 import { rangeWith } from "../store/queues/keys.ts";
-import {
-  type Key,
-  type KeyRange,
-  rangeOf,
-  type StoredEntry,
-} from "../store/range.ts";
+import { type Key, rangeOf } from "../store/range.ts";
 import type { KeyValueService, WriteOptions } from "./key_value_service.ts";
 
 /** The most bytes of events that wait for a slow client. Each event counts with an overhead. */
@@ -78,7 +73,7 @@ export async function enter(
   { service, write }: LockClient,
   ticket: Ticket,
   options: EnterOptions,
-): Promise<{ revision: number; entry: StoredEntry | null; isNew: boolean }> {
+): Promise<{ revision: number; entry: Entry | null; isNew: boolean }> {
   const request = enterRequest(ticket, options);
   const { revision, results, succeeded } = await service.write(request, write);
   const found = results.at(-1);
@@ -166,7 +161,7 @@ export function isBefore(position: Position, other: Position | null): boolean {
 export async function* changesOf(
   { service, write, stopping }: LockClient,
   options: {
-    ranges: readonly KeyRange[];
+    ranges: readonly Range[];
     fromRevision: number;
     signal: AbortSignal;
   },
@@ -179,7 +174,7 @@ export async function* changesOf(
   using cleanup = new DisposableStack();
   cleanup.use(addAbortListener(signal, () => wake()));
   cleanup.use(stopping && addAbortListener(stopping, () => wake()));
-  const open = (range: KeyRange) =>
+  const open = (range: Range) =>
     service.watch({
       caller: write.caller,
       range,

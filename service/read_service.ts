@@ -31,7 +31,7 @@ import {
   type ReadGate,
 } from "../cluster/group/read_gate.ts";
 import type { Views } from "../cluster/group/views.ts";
-import type { QueryRequest } from "../proto/generated/kvstore.ts";
+import type { Entry, QueryRequest, Range } from "../proto/generated/kvstore.ts";
 import type { ListPage } from "../store.ts";
 import type { Caller } from "../store/caller.ts";
 import type { Request, TransactRequest } from "../store/command.ts";
@@ -49,11 +49,9 @@ import { checkCount, checkKey, checkRevision } from "../store/validate.ts";
 import {
   isOneKey,
   type Key,
-  type KeyRange,
   rangeAfter,
   type RangeOperation,
   type ReadPoint,
-  type StoredEntry,
 } from "../store/range.ts";
 import { queryIndex, recordsAccess } from "../store/reads/index_query.ts";
 import { query } from "../store/operations/read_only_transaction.ts";
@@ -79,7 +77,7 @@ export interface StepOptions<T> extends ReadOptions {
 
 /** By default, a list has all entries of its range, with their values, in key order. */
 export interface ListOptions extends ReadOptions, Partial<Scan> {
-  readonly range: KeyRange;
+  readonly range: Range;
 }
 
 export interface ResponseOptions<From> extends ReadOptions {
@@ -117,7 +115,7 @@ export class ReadService {
 
   // ---------------------------------------------------------------- one key
 
-  get(key: Key, options: ReadOptions): Promise<StoredEntry | null> {
+  get(key: Key, options: ReadOptions): Promise<Entry | null> {
     return this.getAs(key, options, (entry) => entry);
   }
 
@@ -128,7 +126,7 @@ export class ReadService {
   async getAs<T>(
     key: Key,
     options: ReadOptions,
-    convert: (entry: StoredEntry | null) => T,
+    convert: (entry: Entry | null) => T,
   ): Promise<T> {
     checkKey(key);
     checkRevision(options.revision ?? 0);
@@ -159,7 +157,7 @@ export class ReadService {
   getAfterWait(
     key: Key,
     options: Reader & Requester & { readonly arrivedMs: number },
-  ): StoredEntry | null {
+  ): Entry | null {
     const access = keyAccess(key);
     const entry = this.#gate.get(access, options);
     this.#sample("get", access, options)?.(options.arrivedMs);
@@ -417,7 +415,7 @@ export class ReadService {
   }
 
   /** Counts the keys of a range. For a past revision, it visits only the changes since. */
-  async count(range: KeyRange, options: ReadOptions): Promise<number> {
+  async count(range: Range, options: ReadOptions): Promise<number> {
     checkRevision(options.revision ?? 0);
     const access = { type: "read", range } as const;
     return await this.read(access, options, ({ keys }) => keys.count(range));

@@ -27,6 +27,7 @@ import type { HotShardKey } from "../cluster/placement/split_advice.ts";
 import type {
   BusyClient,
   BusyKey,
+  Range,
   SlowOperation,
   TopResponse,
 } from "../proto/generated/kvstore.ts";
@@ -36,13 +37,7 @@ import {
   type Footprint,
   rangeOfAccess,
 } from "../store/footprint.ts";
-import {
-  isOneKey,
-  type Key,
-  type KeyRange,
-  pathsOf,
-  rangeOf,
-} from "../store/range.ts";
+import { isOneKey, type Key, pathsOf, rangeOf } from "../store/range.ts";
 import { namesOf, type Requester } from "./requester.ts";
 
 export type Top = Pick<
@@ -64,7 +59,7 @@ export type Sample = (
 /** Keys that a request has used. */
 interface Use {
   readonly database: string;
-  readonly range: KeyRange;
+  readonly range: Range;
 }
 
 /** The samples of about one second. */
@@ -147,7 +142,7 @@ export class RequestSampler {
     const writes = findIn(footprint, ifWrite) ? this.#distance : 0;
     const reads = this.#distance - writes;
     clients.push({ database, user, address: withoutPort(from), reads, writes });
-    const writesByKey = new Map<Key, [KeyRange, number]>();
+    const writesByKey = new Map<Key, [Range, number]>();
     findIn(footprint, (access) => {
       const range = rangeUsedBy(access);
       const isWrite = ifWrite(access);
@@ -319,7 +314,7 @@ function ifLarge(access: Access): true | null {
   return range !== null && !isOneKey(range) || null;
 }
 
-function rangeUsedBy(access: Access): KeyRange | null {
+function rangeUsedBy(access: Access): Range | null {
   if (access.type === "store") return rangeOf(access.key);
   if (access.type !== "useQueue") return rangeOfAccess(access);
   return { start: access.queue, end: prefixEnd(access.queue) || null };
@@ -329,7 +324,7 @@ function rangeUsedBy(access: Access): KeyRange | null {
  * The range with its bounds cut to `KEY_BYTES_MAX`, to limit the memory of samples. The result
  * contains the original range, so a user who may read the result may also read the original.
  */
-function bounded(range: KeyRange): KeyRange {
+function bounded(range: Range): Range {
   // A slice of a string would keep the whole string in memory.
   const cut = (key: Key) => toLatin1(fromLatin1(key.slice(0, KEY_BYTES_MAX)));
   const { start, end } = pathsOf(range);

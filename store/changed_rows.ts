@@ -14,7 +14,8 @@ import type { StepTimer } from "../base/step_timer.ts";
 import type { KeyIndex } from "./key_index/key_index.ts";
 import { changedAfter } from "./lsm/tree_reader.ts";
 import { logicalBytesOf } from "./lsm/version.ts";
-import { isWithin, type Key, type KeyRange } from "./range.ts";
+import { isWithin, type Key } from "./range.ts";
+import type { Range } from "../proto/generated/kvstore.ts";
 import type { Rows, VersionMeta } from "./rows.ts";
 
 /** How many rows a scan reads at a time. Most pages are short, so more would be wasted. */
@@ -33,7 +34,7 @@ export interface ChangedRowsNeeds {
 }
 
 export interface RowSearch {
-  readonly range: KeyRange;
+  readonly range: Range;
   /** The first revision, and the first position; 0 if that position is unknown. */
   readonly revision: number;
   readonly position: number;

@@ -13,21 +13,22 @@ import { MIGRATIONS } from "../proto/formats/bookkeeping.ts";
 import { prefixOfCheckpoint } from "../proto/formats/migration_checkpoint.ts";
 import { declarationOf, EVERY_TENANT } from "../proto/formats/tenant.ts";
 import type { Mvcc } from "./mvcc.ts";
-import type { Key, KeyRange, StoredEntry } from "./range.ts";
+import type { Key } from "./range.ts";
+import type { Entry, Range } from "../proto/generated/kvstore.ts";
 
 /** Serves one command, before its first change: it caches the checkpoints. */
 export class Checkpoints {
   readonly #mvcc: Pick<Mvcc, "count" | "existing" | "read">;
   readonly #meter: Meter;
   /** The checkpoints of each prefix; null if no longer prefix has any, either. */
-  readonly #byPrefix = new Map<Key, readonly StoredEntry[] | null>();
+  readonly #byPrefix = new Map<Key, readonly Entry[] | null>();
 
   constructor(mvcc: Pick<Mvcc, "count" | "existing" | "read">, meter: Meter) {
     this.#mvcc = mvcc;
     this.#meter = meter;
   }
 
-  *covering(key: Key): Steps<StoredEntry[]> {
+  *covering(key: Key): Steps<Entry[]> {
     const own = yield* this.#along(key, 0);
     const declaration = declarationOf(key);
     if (declaration === null) return own;
@@ -35,8 +36,8 @@ export class Checkpoints {
   }
 
   /** The checkpoints of all prefixes of a path, from the prefix of `length` bytes on. */
-  *#along(path: Key, length: number): Steps<StoredEntry[]> {
-    let found: StoredEntry[] = [];
+  *#along(path: Key, length: number): Steps<Entry[]> {
+    let found: Entry[] = [];
     for (; length <= path.length; length++) {
       const checkpoints = yield* this.#of(path.slice(0, length));
       if (checkpoints === null) break;
@@ -45,7 +46,7 @@ export class Checkpoints {
     return found;
   }
 
-  *#of(prefix: Key): Steps<readonly StoredEntry[] | null> {
+  *#of(prefix: Key): Steps<readonly Entry[] | null> {
     if (this.#meter(WORK.visit + prefix.length * WORK.readByte)) yield;
     const known = this.#byPrefix.get(prefix);
     if (known !== undefined) return known;
@@ -56,8 +57,8 @@ export class Checkpoints {
     return checkpoints;
   }
 
-  *#read(prefix: Key): Steps<StoredEntry[]> {
-    const checkpoints: StoredEntry[] = [];
+  *#read(prefix: Key): Steps<Entry[]> {
+    const checkpoints: Entry[] = [];
     for (const record of this.#mvcc.existing(pathsFrom(`${prefix}\0`))) {
       if (this.#meter(workToRead(record.valueBytes))) yield;
       if (prefixOfCheckpoint(record.key) !== prefix) continue;
@@ -68,7 +69,7 @@ export class Checkpoints {
 }
 
 /** The checkpoints whose paths begin with a prefix. */
-function pathsFrom(prefix: Key): KeyRange {
+function pathsFrom(prefix: Key): Range {
   const start = MIGRATIONS + prefix;
   return { start, end: prefixEnd(start) };
 }

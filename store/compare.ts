@@ -11,33 +11,33 @@ import { DkvError } from "../base/errors.ts";
 import type { Steps } from "../base/scheduler.ts";
 import { WORK, workToRead } from "../base/work.ts";
 import { deadlineOf, isDeadline } from "../proto/formats/deadline.ts";
-import type { Compare, QueriedRange } from "../proto/generated/kvstore.ts";
+import type {
+  Compare,
+  Entry,
+  QueriedRange,
+  Range,
+} from "../proto/generated/kvstore.ts";
 import type { CommandBudget } from "./command_budget.ts";
 import type { Access } from "./footprint.ts";
 import type { Mvcc } from "./mvcc.ts";
 import { checkCount, checkKey, checkRevision } from "./validate.ts";
 import type { StepBudget } from "./step_budget.ts";
 import { recordsAccess } from "./reads/index_query.ts";
-import {
-  keyAfter,
-  type KeyRange,
-  type KeyVersion,
-  type StoredEntry,
-} from "./range.ts";
+import { keyAfter, type KeyVersion } from "./range.ts";
 
 /** The command that compares. `Execution` explains each member. */
 interface Comparing {
   readonly mvcc: Pick<Mvcc, "read" | "existing">;
   readonly keys: { readonly stepBudget: StepBudget };
   readonly budget: Pick<CommandBudget, "meter" | "reserve">;
-  count(range: KeyRange): number;
+  count(range: Range): number;
 }
 
 /**
  * What a comparison knows of an existing key. The value is missing, because it is only read from
  * the disk if the comparison is about the value.
  */
-type Compared = Omit<StoredEntry, "key" | "value">;
+type Compared = Omit<Entry, "key" | "value">;
 
 /** @throws {DkvError} KEY_EMPTY, MALFORMED */
 export function checkCompare(compare: Compare): void {
@@ -66,7 +66,7 @@ function checkQueried(
   checkRevision(revision);
 }
 
-export function comparedRange({ key, end }: Compare): KeyRange {
+export function comparedRange({ key, end }: Compare): Range {
   return { start: key, end: end === undefined ? keyAfter(key) : end };
 }
 

@@ -12,7 +12,8 @@ import type { KeyIndex } from "./key_index/key_index.ts";
 import type { KeyHistory } from "./key_history.ts";
 import { compactedError, type Mvcc, type WatchEvent } from "./mvcc.ts";
 import type { KeyFilter } from "./ownership.ts";
-import { entryWith, isOneKey, isWithin, type KeyRange } from "./range.ts";
+import { entryWith, isOneKey, isWithin } from "./range.ts";
+import type { Range } from "../proto/generated/kvstore.ts";
 import { mayHaveDelete } from "./removed_deletes.ts";
 import { entryBytes } from "./result.ts";
 import {
@@ -49,14 +50,14 @@ export interface HistoryOptions {
   readonly isOneRevision?: boolean;
   /** The last revision to read, at least `fromRevision`. Default: the newest. */
   readonly lastRevision?: number;
-  readonly range: KeyRange;
+  readonly range: Range;
   /** Only the changes of the keys that pass count as matching, also for `skip`. */
   readonly filter?: KeyFilter | null;
   /**
    * The last part of `range`, if calls of `searchCompacted` at the current compact revision have
    * found no change in the keys before that part. Default: all of `range`.
    */
-  readonly unsearched?: KeyRange | undefined;
+  readonly unsearched?: Range | undefined;
   readonly withPrevious: boolean;
   readonly noPuts: boolean;
   readonly noDeletes: boolean;
@@ -135,7 +136,7 @@ export class EventHistory {
       "range" | "fromRevision" | "filter" | "unsearched"
     >,
     timer?: StepTimer,
-  ): boolean | KeyRange {
+  ): boolean | Range {
     if (fromRevision >= this.#state.compactRevision) return true;
     if (fromRevision < this.#state.watchableRevision) return false;
     const { revision, rest } = this.#keyHistory.lastChange(unsearched, {

@@ -20,7 +20,7 @@
 import type { Steps } from "../base/scheduler.ts";
 import { KEYS_PER_STEP, WORK, workToCount, workToRead } from "../base/work.ts";
 import type { Tuples } from "../proto/formats/index_entry.ts";
-import type { Index } from "../proto/generated/kvstore.ts";
+import type { Entry, Index, Range } from "../proto/generated/kvstore.ts";
 import { AWAITS_EXPIRY, type CommandBudget } from "./command_budget.ts";
 import { deletedBytesOf, reserveDelete } from "./delete_cost.ts";
 import { findDuplicateWrite } from "./duplicate_writes.ts";
@@ -41,7 +41,6 @@ import {
   isOneKey,
   isWithin,
   type Key,
-  type KeyRange,
   type KeyVersion,
   needsAll,
   needsValues,
@@ -51,7 +50,6 @@ import {
   type RangeOperation,
   type RangeQuery,
   readOf,
-  type StoredEntry,
 } from "./range.ts";
 import type { IndexSource } from "./reads/index_query.ts";
 import { PAGE_BYTES, RangeReader } from "./reads/range_read.ts";
@@ -70,7 +68,7 @@ import { readEntries } from "./values.ts";
 
 /** The entries that were read for a {@linkcode Selection}. */
 export interface Selected {
-  readonly entries: readonly StoredEntry[];
+  readonly entries: readonly Entry[];
   /**
    * The number of keys in the range, before filters and limit. Only a `range` operation counts; it
    * is 0 for other reads.
@@ -139,7 +137,7 @@ export class Execution {
    */
   #announced: {
     readonly writes: Map<Key, KeyWrite>;
-    readonly deletes: { range: KeyRange; count: number }[];
+    readonly deletes: { range: Range; count: number }[];
   } | null = null;
   #bytesLeft: number;
   /** The entries and records that queries have met while keys have expired. */
@@ -148,7 +146,7 @@ export class Execution {
   /** The announced writes that matter for indexes; undefined as long as there are none. */
   #indexCheck: WriteCheck | undefined;
   /** The announced deletes whose cost depends on the state; undefined as long as there are none. */
-  #deletes: KeyRange[] | undefined;
+  #deletes: Range[] | undefined;
   /** The tuples of the records that are deleted by their keys, so that each is parsed only once. */
   #deletedTuples: Map<Key, Tuples[]> | undefined;
   #queueChanges: QueueChange[] | undefined;
@@ -212,7 +210,7 @@ export class Execution {
   }
 
   /** Counts the current keys of a range, in the first phase. */
-  count(range: KeyRange): number {
+  count(range: Range): number {
     const count = this.mvcc.count(range, 0);
     this.budget.meter(workToCount(count));
     return count;
@@ -254,7 +252,7 @@ export class Execution {
    * Notes that an operation will delete a range. That may let later reads reach further entries,
    * and frees the unique values of the deleted records.
    */
-  announceDelete(range: KeyRange): void {
+  announceDelete(range: Range): void {
     if (this.#store.indexUpkeep.hasIndexes) {
       (this.#indexCheck ??= new WriteCheck(this.#store)).addDelete(range);
     }
@@ -327,7 +325,7 @@ export class Execution {
    * Like {@linkcode Execution.select}, for the entries that a write replaces or deletes. `range` is
    * false if the request doesn't ask for them.
    */
-  selectPrevious(range: KeyRange | false): () => MaybeSteps<Selected> {
+  selectPrevious(range: Range | false): () => MaybeSteps<Selected> {
     if (!range) return selectNothing;
     const selection = scanOf(range);
     this.#selections.push(selection);
@@ -347,7 +345,7 @@ export class Execution {
    * split may have left keys of another shard in it. That can only happen to a range delete outside
    * of a transaction: all other reads in the log have one shard key.
    */
-  mayReturnForeign(range: KeyRange): boolean {
+  mayReturnForeign(range: Range): boolean {
     return !this.#deferReads && this.#store.ownership.currentFilter !== null &&
       !hasOneShardKey(range);
   }
@@ -356,7 +354,7 @@ export class Execution {
    * Reads the entries of a range that belong to this shard, in the first phase. Returns an error if
    * they are too large. It takes steps, because it may have to pass any number of other keys.
    */
-  *readOwned(range: KeyRange): Steps<Selected | ErrorResult> {
+  *readOwned(range: Range): Steps<Selected | ErrorResult> {
     const { mvcc, keys: { stepBudget } } = this;
     const isOwned = this.#store.ownership.currentFilter!;
     const owned: Key[] = [];
@@ -368,7 +366,7 @@ export class Execution {
       const error = this.spend(ENTRY_OVERHEAD_BYTES + key.length + valueBytes);
       if (error !== null) return error;
     }
-    const entries: StoredEntry[] = [];
+    const entries: Entry[] = [];
     for (const key of owned) {
       if (this.budget.meter(WORK.row)) yield;
       entries.push(mvcc.get(key, 0)!);
@@ -448,7 +446,7 @@ export class Execution {
   }
 
   /** Counts the keys of a range in the budget. A key in two ranges counts twice. */
-  *#reserveDeletes(range: KeyRange): Steps<void> {
+  *#reserveDeletes(range: Range): Steps<void> {
     const store = this.#store;
     if (this.budget.meter(WORK.lookup)) yield;
     if (isOneKey(range)) {
@@ -500,7 +498,7 @@ export class Execution {
     return Math.max(bytes, counted * COUNTED_KEY_BYTES);
   }
 
-  *#countAt(range: KeyRange, revision: number): Steps<number> {
+  *#countAt(range: Range, revision: number): Steps<number> {
     const operation = readOf(range, { revision, countOnly: true });
     const { count } = yield* this.#newReader().select({
       operation,
@@ -515,7 +513,7 @@ export class Execution {
     const at = this.mvcc.pointOf(revision);
     let left = scan.limit || Infinity;
     let bytes = 0;
-    for (let rest: KeyRange | null = scan.range; rest !== null && left > 0;) {
+    for (let rest: Range | null = scan.range; rest !== null && left > 0;) {
       const keysMax = Math.min(left, KEYS_PER_STEP);
       const part: ScanPart = this.mvcc.scan(rest, { at, keysMax, reverse });
       for (const { key, valueBytes } of part.metas) {
@@ -562,7 +560,7 @@ export class Execution {
     const { count, more, pages } = yield* this.#newReader().select(
       this.#queryOf(operation),
     );
-    const entries: StoredEntry[] = [];
+    const entries: Entry[] = [];
     for (const page of pages()) {
       entries.push(...page);
       // A page at a past revision may have passed a whole step's keys, and found few. A sort
@@ -576,7 +574,7 @@ export class Execution {
   }
 
   *#readPages({ range, limit, keysOnly, reverse }: Scan): Steps<Selected> {
-    const entries: StoredEntry[] = [];
+    const entries: Entry[] = [];
     while (true) {
       const left = (limit || Infinity) - entries.length;
       const { metas, more, revision } = this.mvcc.findPage(range, {
@@ -621,7 +619,7 @@ export class Execution {
 }
 
 /** The work of reading these entries. */
-function workOn(entries: readonly StoredEntry[]): number {
+function workOn(entries: readonly Entry[]): number {
   return entries.length * WORK.row + sumBytes(entries) * WORK.readByte;
 }
 

@@ -43,10 +43,10 @@ import {
   isOneKey,
   isWithin,
   type Key,
-  type KeyRange,
   type KeyVersion,
   rangeOf,
 } from "./range.ts";
+import type { Range } from "../proto/generated/kvstore.ts";
 import type { VisibleKeys } from "./reads/visible_keys.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
 import type { StoreState } from "./rows.ts";
@@ -256,7 +256,7 @@ export class Expiry {
   }
 
   /** Searches each range, or the backlog if that has fewer keys. */
-  *#expiredIn(ranges: readonly KeyRange[], allowance: DeleteAllowance): Found {
+  *#expiredIn(ranges: readonly Range[], allowance: DeleteAllowance): Found {
     const { mvcc, expired } = this.#store;
     for (const range of ranges) {
       const count = mvcc.count(range, 0);
@@ -324,7 +324,7 @@ export class Expiry {
 /**
  * The keys whose present state an access uses. Batches and queries skip expired keys themselves.
  */
-function rangesUsedBy(access: Access): KeyRange[] {
+function rangesUsedBy(access: Access): Range[] {
   switch (access.type) {
     case "store":
       return [access.key, access.from ?? []].flat().map(rangeOf);

@@ -12,8 +12,8 @@
  * @module
  */
 
-import type { Index } from "../proto/generated/kvstore.ts";
-import type { Key, KeyRange, RangeOperation } from "./range.ts";
+import type { Index, Range } from "../proto/generated/kvstore.ts";
+import type { Key, RangeOperation } from "./range.ts";
 
 /** What a caller wants to do. */
 export type Footprint =
@@ -27,12 +27,12 @@ export type Access =
   | StoreAccess
   | {
     readonly type: "delete";
-    readonly range: KeyRange;
+    readonly range: Range;
     /** True if the request deletes only one batch of the range, whatever the range's size. */
     readonly inBatches?: boolean;
   }
   /** Read, count or watch the keys of a range. */
-  | { readonly type: "read"; readonly range: KeyRange }
+  | { readonly type: "read"; readonly range: Range }
   /** Read entries, and put them into the result. */
   | {
     readonly type: "return";
@@ -42,7 +42,7 @@ export type Access =
   }
   | {
     readonly type: "compare";
-    readonly range: KeyRange;
+    readonly range: Range;
     /** True if an index selects some records of the range. */
     readonly isQuery?: boolean;
     /** Undefined if the values of the keys aren't compared. */
@@ -84,7 +84,7 @@ export type Access =
     readonly type: "changeIndex";
     readonly index: Index;
     /** The keys that begin with the prefix of the index. */
-    readonly range: KeyRange;
+    readonly range: Range;
     readonly creates: boolean;
   }
   /** `key` has the shard key for which the lease is granted, if the request names one. */
@@ -141,7 +141,7 @@ export interface StoreAccess {
 
 /** A plain read of a range's entries in key order, without etcd's filters, sorting and count. */
 export interface Scan {
-  readonly range: KeyRange;
+  readonly range: Range;
   /** The maximum number of entries; 0 for no limit. */
   readonly limit: number;
   readonly keysOnly: boolean;
@@ -155,7 +155,7 @@ export interface Scan {
 export type Selection = Scan | RangeOperation;
 
 /** A scan that reads all entries of a range, with their values. */
-export function scanOf(range: KeyRange): Scan {
+export function scanOf(range: Range): Scan {
   return { range, limit: 0, keysOnly: false, reverse: false };
 }
 
@@ -169,7 +169,7 @@ export function all(...parts: Footprint[]): Footprint {
  */
 export function withPrevious(
   write: Footprint,
-  range: KeyRange | false,
+  range: Range | false,
 ): Footprint {
   return range
     ? all(write, { type: "return", selection: scanOf(range) })
@@ -240,7 +240,7 @@ export function largestSum(
 }
 
 /** The range that an access reads or deletes; null if it names none. */
-export function rangeOfAccess(access: Access): KeyRange | null {
+export function rangeOfAccess(access: Access): Range | null {
   if (access.type === "return") return access.selection.range;
   return "range" in access ? access.range : null;
 }

@@ -16,7 +16,8 @@ import type { KeyIndex } from "./key_index/key_index.ts";
 import { changedAfter } from "./lsm/tree_reader.ts";
 import type { Mvcc } from "./mvcc.ts";
 import type { KeyFilter } from "./ownership.ts";
-import type { Key, KeyRange, KeyVersion, StoredEntry } from "./range.ts";
+import type { Key, KeyVersion } from "./range.ts";
+import type { Entry, Range } from "../proto/generated/kvstore.ts";
 import { EXPIRED, type Rows, type ScannedVersion } from "./rows.ts";
 
 /**
@@ -101,15 +102,15 @@ export class KeyHistory {
    * the range that is still to be visited, or null.
    */
   visitChanged(
-    range: KeyRange,
+    range: Range,
     { after, keysMax, filter, timer }: Search & { after: number },
     visit: (
       revisionAt: (revision: number) => number,
       newest: KeyVersion,
     ) => void,
-  ): KeyRange | null {
+  ): Range | null {
     const index = this.#index;
-    let rest: KeyRange | null = null;
+    let rest: Range | null = null;
     let visited = 0;
     index.visit(range, changedAfter(after), (newest) => {
       const isOver = visited === keysMax || visited > 0 && timer?.isUp;
@@ -132,9 +133,9 @@ export class KeyHistory {
    * that it hasn't examined, or null. `key` is one of the keys of that change.
    */
   lastChange(
-    range: KeyRange,
+    range: Range,
     options: Search & { after: number; through: number },
-  ): { revision: number; key: Key; rest: KeyRange | null } {
+  ): { revision: number; key: Key; rest: Range | null } {
     let last = { revision: options.after, key: "" };
     const rest = this.visitChanged(range, options, (revisionAt, { key }) => {
       const revision = revisionAt(options.through);
@@ -148,9 +149,9 @@ export class KeyHistory {
    * most `keysMax` keys, and `rest` is the part of the range that it hasn't examined, or null.
    */
   changedKeys(
-    range: KeyRange,
+    range: Range,
     { revisions, ...search }: Search & { revisions: [number, number] },
-  ): { keys: Key[]; rest: KeyRange | null } {
+  ): { keys: Key[]; rest: Range | null } {
     const index = this.#index;
     const [a, b] = revisions;
     const after = this.#mvcc.pointOf(Math.min(a, b)).revision;
@@ -184,12 +185,12 @@ export class KeyHistory {
    * the renewals of the entry, and the renewals of later versions that kept its deadline, as after
    * a rename.
    */
-  withLastDeadline(entry: StoredEntry): StoredEntry {
+  withLastDeadline(entry: Entry): Entry {
     if (!isDeadline(entry.lease)) return entry;
     return { ...entry, lease: leaseOfDeadline(this.#lastDeadlineMs(entry)) };
   }
 
-  #lastDeadlineMs({ key, modRevision }: StoredEntry): number {
+  #lastDeadlineMs({ key, modRevision }: Entry): number {
     const { position } = this.#index.get(key, modRevision)!;
     let [row] = this.#rows.scanVersions(position, 1);
     let lastMs = 0;

@@ -24,7 +24,8 @@ import type { Leases } from "./leases.ts";
 import type { Mvcc, WatchEvent } from "./mvcc.ts";
 import type { Ownership } from "./ownership.ts";
 import type { StepBudget } from "./step_budget.ts";
-import type { Key, KeyRange, KeyVersion } from "./range.ts";
+import type { Key, KeyVersion } from "./range.ts";
+import type { Range } from "../proto/generated/kvstore.ts";
 import type { Renewals } from "./renewals.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
 import type { Digest } from "./digest.ts";
@@ -202,7 +203,7 @@ export class Keys {
    * shard. Returns the number of deleted keys.
    */
   *deleteRange(
-    range: KeyRange,
+    range: Range,
     revision: number,
     options?: DeleteOptions,
   ): Steps<number> {

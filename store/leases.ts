@@ -19,11 +19,11 @@ import { assert } from "../base/errors.ts";
 import { isDeclaration } from "../proto/formats/tenant.ts";
 import type { KeyIndex } from "./key_index/key_index.ts";
 import type { StepBudget } from "./step_budget.ts";
-import { endOf, type Key, type KeyRange, rangeOf } from "./range.ts";
+import { endOf, type Key, rangeOf } from "./range.ts";
 import { covering } from "./privileges.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
 import type { RestoredLease } from "../proto/generated/entry.ts";
-import type { GrantRequest } from "../proto/generated/kvstore.ts";
+import type { GrantRequest, Range } from "../proto/generated/kvstore.ts";
 import type { LogPosition } from "./command.ts";
 import type { LeaseRow, Rows } from "./rows.ts";
 import type { Digest } from "./digest.ts";
@@ -114,7 +114,7 @@ export class Leases {
    * key it jumps to the end of that key's range. So its time depends on the number of ranges, and
    * not on the number of keys.
    */
-  isWithin(lease: bigint, ranges: readonly KeyRange[]): boolean {
+  isWithin(lease: bigint, ranges: readonly Range[]): boolean {
     for (let from: Key | null = ""; from !== null;) {
       const key: Key | undefined = this.keys(lease, from).next().value;
       if (key === undefined) break;

@@ -26,11 +26,10 @@ import {
   isOneKey,
   type Key,
   keyAfter,
-  type KeyRange,
   type KeyVersion,
   type ReadPoint,
-  type StoredEntry,
 } from "./range.ts";
+import type { Entry, Range } from "../proto/generated/kvstore.ts";
 import { ENTRY_OVERHEAD_BYTES } from "./result.ts";
 import {
   EXPIRED,
@@ -45,7 +44,7 @@ import { readEntries } from "./values.ts";
 /**
  * A change of a key, with the entry after it. For a delete only `key` and `modRevision` are set.
  */
-export interface WatchEvent extends StoredEntry {
+export interface WatchEvent extends Entry {
   readonly type: "put" | "delete";
   /** Set if the key was deleted because its TTL or its lease ran out. */
   readonly isExpired?: true;
@@ -57,7 +56,7 @@ export interface WatchEvent extends StoredEntry {
   /**
    * The entry before the change, if requested. Null in the events that `Store.takeEvents` returns.
    */
-  readonly previous: StoredEntry | null;
+  readonly previous: Entry | null;
 }
 
 /** A pinned page ends after it has left out this many keys, so that reading it stays short. */
@@ -89,7 +88,7 @@ export interface ListOptions {
 
 /** One page of a range. The next page begins after its last key and must use its revision. */
 export interface ListPage {
-  readonly entries: readonly StoredEntry[];
+  readonly entries: readonly Entry[];
   /** True if keys were left out because of `limit` or `bytesMax`, or for lack of time. */
   readonly more: boolean;
   /** The revision at which the page was read. */
@@ -129,7 +128,7 @@ export interface ScanPart {
   readonly count: number;
   readonly visited: number;
   /** The part of the range that is still to be scanned; null if the scan is complete. */
-  readonly rest: KeyRange | null;
+  readonly rest: Range | null;
 }
 
 export interface KeyChange {
@@ -250,7 +249,7 @@ export class Mvcc {
    * Reads the entry of a row, which must be a put, with the deadline after its last renewal.
    * Otherwise, an export of a past revision would show a renewed key as long expired.
    */
-  read(position: number): StoredEntry {
+  read(position: number): Entry {
     const row = this.#rows.readVersion(position);
     assert(row.type === "put", `Row ${position} is not a put`);
     const entry = toEntry(row);
@@ -277,13 +276,13 @@ export class Mvcc {
    * Visits the keys of a range that exist now, in order, until `visit` returns false. `visit` must
    * change no key.
    */
-  visit(range: KeyRange, visit: (record: KeyVersion) => boolean): void {
+  visit(range: Range, visit: (record: KeyVersion) => boolean): void {
     this.#index.visit(range, PRESENT, visit);
   }
 
   /** Like {@linkcode visit}, for the keys at a revision that isn't compacted. */
   visitAt(
-    range: KeyRange,
+    range: Range,
     revision: number,
     visit: (record: KeyVersion) => boolean,
   ): void {
@@ -297,7 +296,7 @@ export class Mvcc {
    * The keys of a range that exist now, for a command. The command may pause between two keys, and
    * may change any key but the later keys of the range.
    */
-  existing(range: KeyRange): Iterable<KeyVersion> {
+  existing(range: Range): Iterable<KeyVersion> {
     return this.#index.existing(range);
   }
 
@@ -410,19 +409,19 @@ export class Mvcc {
   }
 
   /** Reads one key at a revision, 0 for the current one. */
-  get(key: Key, revision: number): StoredEntry | null {
+  get(key: Key, revision: number): Entry | null {
     const record = this.findAt(key, this.#readable(revision));
     if (record === undefined) return null;
     return entryWith(record, this.#rows.readValues([record.position])[0]!);
   }
 
   /** Counts the keys in a range at a revision, 0 for the current one. */
-  count(range: KeyRange, revision: number): number {
+  count(range: Range, revision: number): number {
     return this.countAt(range, { revision: this.#readable(revision) });
   }
 
   /** Like {@linkcode count}. As `scan` does, it may read a compacted revision. */
-  countAt(range: KeyRange, point: Pick<ReadPoint, "revision">): number {
+  countAt(range: Range, point: Pick<ReadPoint, "revision">): number {
     this.#checkKept(point);
     return point.revision === this.#state.revision
       ? this.#index.count(range)
@@ -430,14 +429,14 @@ export class Mvcc {
   }
 
   /** Reads one page of a range without a pause, so the page should have few entries. */
-  list(range: KeyRange, options: ListOptions): ListPage {
+  list(range: Range, options: ListOptions): ListPage {
     const { metas, more, revision } = this.findPage(range, options);
     const read = { source: this, at: { revision }, keysOnly: options.keysOnly };
     return { entries: allSteps(readEntries(metas, read)), more, revision };
   }
 
   /** Finds the keys for one page of a range. */
-  findPage(range: KeyRange, options: ListOptions): FoundPage {
+  findPage(range: Range, options: ListOptions): FoundPage {
     const { limit, keysOnly, reverse, bytesMax, filter } = options;
     const revision = options.isPinned
       ? options.revision
@@ -472,7 +471,7 @@ export class Mvcc {
    * Counts the keys of a range without visiting each. Returns null if `at` is in the past, because
    * the index has counts only for the current state.
    */
-  countIfCurrent(range: KeyRange, at: ReadPoint): number | null {
+  countIfCurrent(range: Range, at: ReadPoint): number | null {
     if (!this.#isCurrent(at)) return null;
     return isOneKey(range)
       ? this.find(range.start) === undefined ? 0 : 1
@@ -484,13 +483,13 @@ export class Mvcc {
    * read a revision that has been compacted since the read began, as long as the rows haven't been
    * removed.
    */
-  scan(range: KeyRange, options: ScanOptions): ScanPart {
+  scan(range: Range, options: ScanOptions): ScanPart {
     const { at, keysMax, reverse = false, countOnly = false, filter } = options;
     this.#checkKept(at);
     const metas: KeyVersion[] = [];
     let count = 0;
     let visited = 0;
-    let rest: KeyRange | null = null;
+    let rest: Range | null = null;
     const visit = (newest: KeyVersion): boolean => {
       const { key } = newest;
       if (visited === keysMax || visited > 0 && this.timer.isUp) {
@@ -603,7 +602,7 @@ export function futureError(revision: number, newest: number): DkvError {
   );
 }
 
-function toEntry(row: VersionRow): StoredEntry {
+function toEntry(row: VersionRow): Entry {
   const { key, value, createRevision, revision: modRevision, version, lease } =
     row;
   return { key, value, createRevision, modRevision, version, lease };

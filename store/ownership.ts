@@ -34,7 +34,8 @@ import {
 } from "./footprint.ts";
 import { type Leases, unknownLease } from "./leases.ts";
 import { printable } from "./validate.ts";
-import { isOneKey, type Key, type KeyRange } from "./range.ts";
+import { isOneKey, type Key } from "./range.ts";
+import type { Range } from "../proto/generated/kvstore.ts";
 import { errorOfResult, type ErrorResult, errorResult } from "./result.ts";
 import type { PastSplit, ShardState, StoreState } from "./rows.ts";
 
@@ -327,7 +328,7 @@ function rangeBefore({ end }: PastSplit, { range }: ShardState): ShardRange {
 }
 
 /** True if all keys that can be in a range have the same shard key. */
-export function hasOneShardKey(range: KeyRange): boolean {
+export function hasOneShardKey(range: Range): boolean {
   return isOneKey(range) ||
     shardKeyOfRange(fromLatin1(range.start), fromLatin1(range.end ?? "")) !==
       null;
@@ -349,7 +350,7 @@ function checkKey(key: Key | undefined, owned: ShardRange): ErrorResult | null {
 
 /** Refuses a range whose only shard key is foreign. Every shard has a part of any other range. */
 function checkKeyRange(
-  keys: KeyRange | null,
+  keys: Range | null,
   owned: ShardRange,
 ): ErrorResult | null {
   if (keys === null || hasAllKeys(owned)) return null;

@@ -13,13 +13,14 @@ import {
 import { BACKUP_ROLE } from "../proto/formats/roles.ts";
 import { EVERY_TENANT, isDeclaration } from "../proto/formats/tenant.ts";
 import { DEFAULT } from "./catalogue.ts";
-import { isWithin, type Key, type KeyRange, pathsOf } from "./range.ts";
+import { isWithin, type Key, pathsOf } from "./range.ts";
+import type { Range } from "../proto/generated/kvstore.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
 import type { Permission } from "../proto/generated/entry.ts";
 
 /** The `rangeEnd` of a permission that has no upper bound, as in etcd. */
 const NO_UPPER_BOUND = "\0";
-const ALL_KEYS: KeyRange = { start: "", end: null };
+const ALL_KEYS: Range = { start: "", end: null };
 const DECLARED_QUEUES = bookkeepingKey("queue", EVERY_TENANT);
 
 /** The roles and permissions from which {@linkcode Privileges} are computed. */
@@ -42,7 +43,7 @@ export class Privileges {
    * The sorted ranges that the user may read and write. Null if the user may do everything, as with
    * the role `root`.
    */
-  readonly #ranges: Record<"read" | "write", readonly KeyRange[]> | null;
+  readonly #ranges: Record<"read" | "write", readonly Range[]> | null;
   /** The databases for which the user has any permission. */
   readonly #databases: ReadonlySet<string>;
   /**
@@ -115,12 +116,12 @@ export class Privileges {
   /**
    * The ranges that the user may write, sorted and without overlaps; null if everything is allowed.
    */
-  get writable(): readonly KeyRange[] | null {
+  get writable(): readonly Range[] | null {
     return this.#ranges?.write ?? null;
   }
 
   /** The error if the user may not read or write all keys of a range, otherwise null. */
-  refusal(access: "read" | "write", range: KeyRange): ErrorResult | null {
+  refusal(access: "read" | "write", range: Range): ErrorResult | null {
     if (this.#ranges === null || covering(this.#ranges[access], range)) {
       return null;
     }
@@ -140,7 +141,7 @@ export class Privileges {
 }
 
 /** The keys that a permission covers. */
-export function rangeOfPermission({ key, rangeEnd }: Permission): KeyRange {
+export function rangeOfPermission({ key, rangeEnd }: Permission): Range {
   return {
     // etcd grants all keys as the range from "\0" on, and dkv's own API asks for them from "" on.
     // No key is empty, so both ranges have the same keys.
@@ -154,10 +155,10 @@ export function rangeOfPermission({ key, rangeEnd }: Permission): KeyRange {
 }
 
 /** The ranges of some permissions, sorted. Ranges that overlap or touch are merged. */
-function merge(permissions: readonly Permission[]): KeyRange[] {
+function merge(permissions: readonly Permission[]): Range[] {
   const ranges = permissions.map(rangeOfPermission)
     .sort((a, b) => a.start < b.start ? -1 : a.start > b.start ? 1 : 0);
-  const merged: KeyRange[] = [];
+  const merged: Range[] = [];
   for (const range of ranges) {
     const last = merged.at(-1);
     if (last === undefined || last.end !== null && last.end < range.start) {
@@ -182,9 +183,9 @@ function isBefore(end: Key | null, other: Key | null): boolean {
  * permission for a name also covers the queue or the lock with that name.
  */
 export function covering(
-  ranges: readonly KeyRange[],
-  range: KeyRange,
-): KeyRange | undefined {
+  ranges: readonly Range[],
+  range: Range,
+): Range | undefined {
   const { start, end } = neededFor(range);
   let low = 0;
   let high = ranges.length;
@@ -201,7 +202,7 @@ export function covering(
  * The keys for which a user needs a permission to use a range. A declaration reaches into every
  * tenant, so it needs all keys. Otherwise, a permission for the keys from "m" on would include it.
  */
-function neededFor(range: KeyRange): KeyRange {
+function neededFor(range: Range): Range {
   const paths = pathsOf(range);
   return isDeclaration(paths.start) || isWithin(range, DECLARED_QUEUES) ||
       isWithin(range, DECLARED_MIGRATIONS)
@@ -217,7 +218,7 @@ function isPrefix({ start, end }: { start: Key; end: Key }): boolean {
     end.charCodeAt(last) === start.charCodeAt(last) + 1;
 }
 
-function rangeText({ start, end }: KeyRange): string {
+function rangeText({ start, end }: Range): string {
   const from = JSON.stringify(start);
   if (end === start + "\0") return from;
   // Clients send "\0" for the first key, because an empty one has another meaning in etcd's API.

@@ -24,16 +24,13 @@ import type { Entry, Range, RangeRequest } from "../proto/generated/kvstore.ts";
 
 export type { Key };
 
-/** The keys from `start` to `end` (exclusive; null for no upper bound). */
-export type KeyRange = Range;
-
 /** Sorts after every key, because keys have only code units up to 0xff. */
 export const NO_END = "\u0100";
 
 /** The key or the range that a delete or a watch applies to. A valid request has one of the two. */
 export interface Target {
   readonly key?: Key | undefined;
-  readonly range?: KeyRange | undefined;
+  readonly range?: Range | undefined;
 }
 
 /** The smallest key after `key`: the end of a range that contains only `key`. */
@@ -42,11 +39,11 @@ export function keyAfter(key: Key): Key {
 }
 
 /** The range that contains only `key`. */
-export function rangeOf(key: Key): KeyRange {
+export function rangeOf(key: Key): Range {
   return { start: key, end: keyAfter(key) };
 }
 
-export function isOneKey({ start, end }: KeyRange): boolean {
+export function isOneKey({ start, end }: Range): boolean {
   return end === keyAfter(start);
 }
 
@@ -56,7 +53,7 @@ export function isOneKey({ start, end }: KeyRange): boolean {
  * ordinary keys is cut off before them, so that listing or deleting "all keys" doesn't touch them.
  * Likewise, a range that starts among the keys of queues or of locks ends with that kind of keys.
  */
-export function endOf({ start, end }: KeyRange): Key | null {
+export function endOf({ start, end }: Range): Key | null {
   const bound = isBookkeeping(start)
     ? prefixEnd(start.slice(0, BOOKKEEPING_HEAD_BYTES))
     : BOOKKEEPING;
@@ -67,7 +64,7 @@ export function endOf({ start, end }: KeyRange): Key | null {
  * Removes the reserved prefix from both ends of a range of bookkeeping keys (queues and locks).
  * What remains are the names that permissions apply to. A range of ordinary keys stays as it is.
  */
-export function pathsOf(range: KeyRange): KeyRange {
+export function pathsOf(range: Range): Range {
   const { start, end } = range;
   if (!isBookkeeping(start)) return range;
   const head = start.slice(0, BOOKKEEPING_HEAD_BYTES);
@@ -75,17 +72,17 @@ export function pathsOf(range: KeyRange): KeyRange {
   return { start: pathOf(start), end: isOneKind ? pathOf(end!) : null };
 }
 
-export function isWithin(range: KeyRange, key: Key): boolean {
+export function isWithin(range: Range, key: Key): boolean {
   if (key < range.start) return false;
   const end = endOf(range);
   return end === null || key < end;
 }
 
-export function overlap(a: KeyRange, b: KeyRange): boolean {
+export function overlap(a: Range, b: Range): boolean {
   return isWithin(a, b.start) || isWithin(b, a.start);
 }
 
-export function targetOf({ key = "", range }: Target): KeyRange {
+export function targetOf({ key = "", range }: Target): Range {
   return range ?? rangeOf(key);
 }
 
@@ -93,22 +90,19 @@ export function targetOf({ key = "", range }: Target): KeyRange {
  * The part of a range that is still to be read after a page. The page must have at least one entry.
  */
 export function rangeAfter(
-  range: KeyRange,
+  range: Range,
   { entries, reverse }: { entries: readonly { key: Key }[]; reverse: boolean },
-): KeyRange {
+): Range {
   const { key } = entries.at(-1)!;
   return reverse ? { ...range, end: key } : { ...range, start: keyAfter(key) };
 }
-
-/** A key and its value, as written by the put of `modRevision`. */
-export type StoredEntry = Entry;
 
 /** Reads a range. A range whose `end` is at or before its `start` is empty. */
 export type RangeOperation = { readonly type: "range" } & RangeRequest;
 
 /** Makes a range operation that reads all entries in key order, unless `options` say otherwise. */
 export function readOf(
-  range: KeyRange,
+  range: Range,
   options?: Partial<RangeOperation>,
 ): RangeOperation {
   return {
@@ -133,7 +127,7 @@ export function readOf(
  * `createRevision`, `version`, `valueBytes` and `lease` are 0. For a key with a TTL, `lease`
  * encodes its deadline.
  */
-export interface KeyVersion extends Omit<StoredEntry, "value"> {
+export interface KeyVersion extends Omit<Entry, "value"> {
   /** The position of the row that has the value; 0 for a version without a row. */
   readonly position: number;
   readonly valueBytes: number;
@@ -141,9 +135,9 @@ export interface KeyVersion extends Omit<StoredEntry, "value"> {
 
 /** Makes an entry from its metadata and its value. A read of only the keys passes no value. */
 export function entryWith(
-  meta: Omit<StoredEntry, "value">,
+  meta: Omit<Entry, "value">,
   value: Uint8Array = NO_BYTES,
-): StoredEntry {
+): Entry {
   const { key, createRevision, modRevision, version, lease } = meta;
   return { key, value, createRevision, modRevision, version, lease };
 }
@@ -196,7 +190,7 @@ export function passes(entry: KeyVersion, operation: RangeOperation): boolean {
 }
 
 /** What a key has, apart from its revisions; null if the key doesn't exist. */
-export type Content = Pick<StoredEntry, "value" | "lease"> | null;
+export type Content = Pick<Entry, "value" | "lease"> | null;
 
 /** True if two entries have equal values, and the same lease or deadline. */
 export function isSame(a: Content, b: Content): boolean {

@@ -6,7 +6,8 @@
 
 import { Interval, IntervalTree } from "@flatten-js/interval-tree";
 import sortedBtree from "sorted-btree";
-import { endOf, type Key, keyAfter, type KeyRange, NO_END } from "./range.ts";
+import { endOf, type Key, keyAfter, NO_END } from "./range.ts";
+import type { Range } from "../proto/generated/kvstore.ts";
 
 /** The library's intervals include their end, and ranges of keys don't. */
 class HalfOpenInterval extends Interval {
@@ -37,7 +38,7 @@ export class RangeIndex<T> {
     return this.#values;
   }
 
-  add(range: KeyRange, value: T): void {
+  add(range: Range, value: T): void {
     this.#values.add(value);
     const interval = intervalOf(range);
     let values = this.#sets.get(interval);
@@ -49,7 +50,7 @@ export class RangeIndex<T> {
     values.add(value);
   }
 
-  delete(range: KeyRange, value: T): void {
+  delete(range: Range, value: T): void {
     this.#values.delete(value);
     const interval = intervalOf(range);
     const values = this.#sets.get(interval);
@@ -74,6 +75,6 @@ function compare(a: Interval, b: Interval): number {
   return a.less_than(b) ? -1 : Number(b.less_than(a));
 }
 
-function intervalOf(range: KeyRange): Interval {
+function intervalOf(range: Range): Interval {
   return new HalfOpenInterval(range.start, endOf(range) ?? NO_END);
 }

@@ -12,7 +12,8 @@
  * @module
  */
 import { QUEUE_KEYS } from "../proto/formats/bookkeeping.ts";
-import type { Key, KeyRange } from "./range.ts";
+import type { Key } from "./range.ts";
+import type { Range } from "../proto/generated/kvstore.ts";
 
 /**
  * Keys from `first` to `last`, both included, of which some were deleted at `revision` or earlier.
@@ -97,7 +98,7 @@ export function summarize(spans: readonly DeletedSpan[]): DeletedSpan[] {
  */
 export function mayHaveDelete(
   summary: readonly DeletedSpan[],
-  { range, fromRevision }: { range: KeyRange; fromRevision: number },
+  { range, fromRevision }: { range: Range; fromRevision: number },
 ): boolean {
   const start = range.start.slice(0, KEY_BYTES_MAX);
   return summary.some(({ first, last, revision }) =>

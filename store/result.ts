@@ -11,7 +11,7 @@ import {
 } from "../base/errors.ts";
 import type * as entry from "../proto/generated/entry.ts";
 import type * as api from "../proto/generated/kvstore.ts";
-import type { RangeQuery, StoredEntry } from "./range.ts";
+import type { RangeQuery } from "./range.ts";
 
 /** The result of an operation on keys. */
 export type OperationResult =
@@ -174,17 +174,17 @@ function bytesOf(part: unknown): number {
     : 0;
 }
 
-function isEntry(part: object): part is StoredEntry {
+function isEntry(part: object): part is api.Entry {
   return "modRevision" in part;
 }
 
 /** The size of entries for size limits, in bytes. */
-export function sumBytes(entries: readonly StoredEntry[]): number {
+export function sumBytes(entries: readonly api.Entry[]): number {
   return entries.reduce((sum, entry) => sum + entryBytes(entry), 0);
 }
 
 /** The size of an entry for size limits, in bytes. */
-export function entryBytes(entry: StoredEntry): number {
+export function entryBytes(entry: api.Entry): number {
   return entry.key.length + entry.value.length + ENTRY_OVERHEAD_BYTES;
 }
 
@@ -201,7 +201,7 @@ export const ENTRY_OVERHEAD_BYTES = 64;
  */
 export function copyResult<Part>(
   part: Part,
-  convert: (entry: StoredEntry) => StoredEntry = (entry) => entry,
+  convert: (entry: api.Entry) => api.Entry = (entry) => entry,
 ): Part {
   if (typeof part !== "object" || part === null) return part;
   if (part instanceof Uint8Array) return new Uint8Array(part) as Part;

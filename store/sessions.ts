@@ -30,13 +30,13 @@
  * @see docs/decisions.md#retried-writes-are-recognized-by-sessions-in-the-replicated-state
  * @module
  */
-import type { WriteId } from "../proto/generated/kvstore.ts";
+import type { Entry, WriteId } from "../proto/generated/kvstore.ts";
 import type { Digest } from "./digest.ts";
 import { DkvError, type ErrorCode } from "../base/errors.ts";
 import { MIB } from "../base/limits.ts";
 import type { Mvcc } from "./mvcc.ts";
 import { splitDepthOf } from "./ownership.ts";
-import { entryWith, type StoredEntry } from "./range.ts";
+import { entryWith } from "./range.ts";
 import {
   copyResult,
   errorOfResult,
@@ -561,7 +561,7 @@ function givenUpText(
     `it counts ${givenUp} given-up writes, expected ${session.givenUp}`;
 }
 
-function withoutValue(entry: StoredEntry): StoredEntry {
+function withoutValue(entry: Entry): Entry {
   if (entry.value.length === 0) return entry;
   return entryWith({ ...entry, version: IN_HISTORY });
 }

@@ -13,7 +13,8 @@ import {
   type CronTimer,
   unplannedTimers,
 } from "./queues/schedules.ts";
-import { isWithin, type Key, type KeyRange } from "./range.ts";
+import { isWithin, type Key } from "./range.ts";
+import type { Range } from "../proto/generated/kvstore.ts";
 
 /**
  * How many expired keys `hasExpired` examines at most, so that it stays cheap during a mass expiry.
@@ -64,7 +65,7 @@ export class Timers {
    * True if one of these keys, or a key in one of these ranges, has expired by the Unix time
    * `wallMs`, but not yet by the log's time. If that would take a long search, it returns true.
    */
-  hasExpired(targets: readonly (Key | KeyRange)[], wallMs: number): boolean {
+  hasExpired(targets: readonly (Key | Range)[], wallMs: number): boolean {
     const period = { afterMs: this.#store.expiry.untilMs, untilMs: wallMs };
     let due: Key[] | undefined;
     return targets.some((target) => {

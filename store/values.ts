@@ -5,12 +5,8 @@
  */
 
 import type { Steps } from "../base/scheduler.ts";
-import {
-  entryWith,
-  type KeyVersion,
-  type ReadPoint,
-  type StoredEntry,
-} from "./range.ts";
+import { entryWith, type KeyVersion, type ReadPoint } from "./range.ts";
+import type { Entry } from "../proto/generated/kvstore.ts";
 import type { SomeValues } from "./rows.ts";
 
 /** The state in which a search has found the entries. */
@@ -39,7 +35,7 @@ export function* readValues(
 export function* readEntries(
   metas: readonly KeyVersion[],
   options: Origin & { readonly keysOnly?: boolean },
-): Steps<StoredEntry[]> {
+): Steps<Entry[]> {
   const values = options.keysOnly ? [] : yield* readValues(metas, options);
   return metas.map((meta, i) => entryWith(meta, values[i]));
 }

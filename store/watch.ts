@@ -41,7 +41,8 @@ import {
   withoutValues,
 } from "./event_history.ts";
 import { sumSlots } from "./key_slots.ts";
-import { endOf, type Key, type KeyRange, type StoredEntry } from "./range.ts";
+import { endOf, type Key } from "./range.ts";
+import type { Entry, Range } from "../proto/generated/kvstore.ts";
 import { RangeIndex } from "./range_index.ts";
 import type { DatabaseUsers } from "./users.ts";
 import { assert, DkvError } from "../base/errors.ts";
@@ -56,7 +57,7 @@ import type { StoreState } from "./rows.ts";
 export interface WatchOptions {
   /** The watch ends when this caller may no longer read the range. */
   readonly caller: Caller;
-  readonly range: KeyRange;
+  readonly range: Range;
   /** The first revision to deliver, which may be in the future; 0 for all changes from now on. */
   readonly fromRevision: number;
   /** How many matching changes of `fromRevision` an earlier watch has delivered. Default: 0. */
@@ -131,7 +132,7 @@ export interface WatchedStore {
   readonly state: Pick<StoreState, "removedDeletes" | "position">;
   readonly eventHistory: Pick<EventHistory, "searchCompacted" | "page">;
   readonly ownership: Pick<Ownership, "shard" | "filterFor" | "watchScope">;
-  previousOf(event: WatchEvent): StoredEntry | null;
+  previousOf(event: WatchEvent): Entry | null;
   refusalOf(
     footprint: Footprint,
     caller: Caller,
@@ -221,7 +222,7 @@ interface CompactedSearch {
   /** The compact revision during the search. */
   readonly compactRevision: number;
   /** The keys for the next step; once the search is complete, the keys of its last step. */
-  readonly unsearched: KeyRange;
+  readonly unsearched: Range;
   readonly isComplete: boolean;
 }
 

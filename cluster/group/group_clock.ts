@@ -14,7 +14,8 @@ import type { Settings } from "../../base/config.ts";
 import type { MemberId } from "../../replicate/message.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
 import type { Store } from "../../store.ts";
-import type { Key, KeyRange } from "../../store/range.ts";
+import type { Key } from "../../store/range.ts";
+import type { Range } from "../../proto/generated/kvstore.ts";
 import { CLOCK_ERROR_MS_MAX } from "../../store/eras.ts";
 import type { GroupOutputs } from "./group_options.ts";
 import type { LogClock } from "./log_clock.ts";
@@ -153,7 +154,7 @@ export class GroupClock {
    * True if the TTL of a key has run out, and no entry has reached that time yet. With `keys`, only
    * those keys and ranges count.
    */
-  hasExpired(keys?: readonly (Key | KeyRange)[]): boolean {
+  hasExpired(keys?: readonly (Key | Range)[]): boolean {
     const store = this.#options.store();
     if (store.timers.dueWallMs === Infinity) return false;
     const { wallMs } = this;
@@ -165,12 +166,12 @@ export class GroupClock {
    * True if a lease has run out, and no entry has revoked it yet. With `keys`, only the leases of
    * those keys count. A range isn't searched: it is assumed to have a key of every lease.
    */
-  hasExpiredLease(keys?: readonly (Key | KeyRange)[]): boolean {
+  hasExpiredLease(keys?: readonly (Key | Range)[]): boolean {
     const store = this.#options.store();
     const deadlineMs = store.timers.nextLeaseDeadlineMs;
     if (deadlineMs === null) return false;
     const timeMs = this.#options.logClock.nextEntryMs;
-    const isOver = (key: Key | KeyRange) =>
+    const isOver = (key: Key | Range) =>
       typeof key !== "string" ||
       store.timers.leaseInfo(store.timers.leaseOfKey(key) ?? 0n, timeMs)
           ?.remainingMs === 0;

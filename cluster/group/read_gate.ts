@@ -27,13 +27,8 @@ import {
 } from "../../store/footprint.ts";
 import { expiryOf } from "../../store/key_index/deadline_order.ts";
 import type { KeyFilter } from "../../store/ownership.ts";
-import {
-  isOneKey,
-  type Key,
-  type KeyRange,
-  rangeOf,
-  type StoredEntry,
-} from "../../store/range.ts";
+import { isOneKey, type Key, rangeOf } from "../../store/range.ts";
+import type { Entry, Range } from "../../proto/generated/kvstore.ts";
 import type { Expired } from "../../store/reads/view.ts";
 import { BackupView, type BackupViewSource } from "./backup_view.ts";
 import type { ReadCallback } from "./pending_reads.ts";
@@ -42,7 +37,7 @@ import type { Requests } from "./requests.ts";
 import type { GroupClock } from "./group_clock.ts";
 
 /** Keys and ranges; undefined for all keys. */
-type Targets = readonly (Key | KeyRange)[] | undefined;
+type Targets = readonly (Key | Range)[] | undefined;
 
 /** What the gate needs from its replica. `Group` explains each member. */
 export interface GatedReplica extends ViewedReplica, BackupViewSource {
@@ -110,7 +105,7 @@ export interface WaitingReader extends Reader {
 }
 
 /** The read of one key or of one range. */
-export function readAccess(target: Key | KeyRange): Footprint {
+export function readAccess(target: Key | Range): Footprint {
   const range = typeof target === "string" ? rangeOf(target) : target;
   return { type: "read", range };
 }
@@ -118,7 +113,7 @@ export function readAccess(target: Key | KeyRange): Footprint {
 /** The read of a single key, whose `range` has only that key. */
 export interface KeyAccess {
   readonly type: "read";
-  readonly range: KeyRange;
+  readonly range: Range;
 }
 
 export function keyAccess(key: Key): KeyAccess {
@@ -128,7 +123,7 @@ export function keyAccess(key: Key): KeyAccess {
 /** One read of a batch: a get, or the query of an index. */
 export interface BatchedRead {
   /** The key of a get, or all records of an index. */
-  readonly target: Key | KeyRange;
+  readonly target: Key | Range;
   readonly request: Pick<Consistency, "allowStale" | "revision">;
   readonly timeoutMs: number | null;
 }
@@ -350,7 +345,7 @@ export class ReadGate {
    * Like {@linkcode open}, followed by a get. This is the most frequent read. It ends within the
    * call, so it needs no views and no pin.
    */
-  get(access: KeyAccess, reader: Reader): StoredEntry | null {
+  get(access: KeyAccess, reader: Reader): Entry | null {
     const expired = this.#enter(access, reader);
     const key = access.range.start;
     const entry = this.#replica.store.get(key, reader.revision ?? 0);
@@ -460,7 +455,7 @@ function oldestRevisionIn(footprint: Footprint): number {
 }
 
 /** The store can look up whether a single key has expired, but must search for a range. */
-function targetOf(range: KeyRange): Key | KeyRange {
+function targetOf(range: Range): Key | Range {
   return isOneKey(range) ? range.start : range;
 }
 

@@ -23,12 +23,8 @@ import {
 import * as kv from "../../proto/generated/kvconnect.ts";
 import type { AtomicWriteRequest } from "../../store/command.ts";
 import type { Mutation } from "../../proto/generated/entry.ts";
-import {
-  type Key,
-  type RangeOperation,
-  readOf,
-  type StoredEntry,
-} from "../../store/range.ts";
+import { type Key, type RangeOperation, readOf } from "../../store/range.ts";
+import type { Entry } from "../../proto/generated/kvstore.ts";
 import type { Caller } from "../../store/caller.ts";
 import type { KeyValueService } from "../key_value_service.ts";
 import { requestReader } from "../server/request_reader.ts";
@@ -205,7 +201,7 @@ function toValue(
 }
 
 /** An entry as clients receive it: its key doesn't have the prefix that dkv adds in the store. */
-export function fromEntry(entry: StoredEntry, database: string): kv.Entry {
+export function fromEntry(entry: Entry, database: string): kv.Entry {
   const { data, encoding } = decodeStoredValue(entry.value);
   const key = entry.key.slice(entryPrefixLength(database));
   const versionstamp = toVersionstamp(entry.modRevision);

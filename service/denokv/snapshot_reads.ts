@@ -12,7 +12,8 @@ import { type Encoded, lengthOf, type Parts } from "../../base/bytes.ts";
 import { encode } from "../../base/protobuf.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import * as kv from "../../proto/generated/kvconnect.ts";
-import type { RangeOperation, StoredEntry } from "../../store/range.ts";
+import type { RangeOperation } from "../../store/range.ts";
+import type { Entry } from "../../proto/generated/kvstore.ts";
 import type { RangeReader } from "../../store/reads/range_read.ts";
 import { sumBytes } from "../../store/result.ts";
 import { type DataCall, fromEntry } from "./convert.ts";
@@ -106,7 +107,7 @@ function readIfSmall(reads: Reads, ranges: RangeReader): Uint8Array[][] | null {
   return all;
 }
 
-function pageOf(rows: readonly StoredEntry[], database: string): Page {
+function pageOf(rows: readonly Entry[], database: string): Page {
   const values = rows.map((row) => fromEntry(row, database));
   const piece = encode(kv.writeReadRangeOutput, { values });
   return { piece, costBytes: PAGE_COST_BYTES + sumBytes(rows) };

@@ -9,13 +9,12 @@ import { DkvError } from "../../base/errors.ts";
 import { NO_BYTES } from "../../base/protobuf.ts";
 import type * as etcd from "../../proto/generated/etcd.ts";
 import type { DeleteOperation, TransactRequest } from "../../store/command.ts";
-import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
-import {
-  type Key,
-  keyAfter,
-  type KeyRange,
-  type RangeOperation,
-} from "../../store/range.ts";
+import type {
+  Compare,
+  Operation,
+  Range,
+} from "../../proto/generated/kvstore.ts";
+import { type Key, keyAfter, type RangeOperation } from "../../store/range.ts";
 import { EtcdError } from "./errors.ts";
 
 const SORT_TARGETS = {
@@ -30,7 +29,7 @@ const SORT_TARGETS = {
  * Converts etcd's notation of a range. An empty `rangeEnd` means the single key `key`, and one zero
  * byte means all keys from `key` on.
  */
-export function toRange(key: Key, rangeEnd: Key): KeyRange {
+export function toRange(key: Key, rangeEnd: Key): Range {
   if (rangeEnd === "") return { start: key, end: keyAfter(key) };
   return { start: key, end: rangeEnd === "\0" ? null : rangeEnd };
 }

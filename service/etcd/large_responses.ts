@@ -21,7 +21,8 @@ import type { Steps } from "../../base/scheduler.ts";
 import { KEYS_PER_STEP } from "../../base/work.ts";
 import * as etcd from "../../proto/generated/etcd.ts";
 import type { WatchEvent } from "../../store.ts";
-import type { KeyVersion, RangeQuery, StoredEntry } from "../../store/range.ts";
+import type { KeyVersion, RangeQuery } from "../../store/range.ts";
+import type { Entry } from "../../proto/generated/kvstore.ts";
 import { PAGE_BYTES, type RangeReader } from "../../store/reads/range_read.ts";
 import {
   type OperationResult,
@@ -43,14 +44,14 @@ const EVENT_OVERHEAD_BYTES = 40;
  */
 const writer = new Writer();
 
-type Entries = readonly StoredEntry[];
+type Entries = readonly Entry[];
 
 // ------------------------------------------------------------------ Range, DeleteRange and Txn
 
 /** Encodes the `RangeResponse` for one key. */
 export function encodeKeyResponse(
   header: etcd.ResponseHeader,
-  entry: StoredEntry | null,
+  entry: Entry | null,
 ): Pieces {
   const kvs = entry === null ? [] : [entry];
   const response = { header, kvs, more: false, count: kvs.length };

@@ -33,7 +33,8 @@ import {
 import { EtcdError } from "./errors.ts";
 import { toPutOperation } from "./convert.ts";
 import { rangeWith } from "../../store/queues/keys.ts";
-import type { Key, StoredEntry } from "../../store/range.ts";
+import type { Key } from "../../store/range.ts";
+import type { Entry } from "../../proto/generated/kvstore.ts";
 import type { CallOptions } from "../admission.ts";
 import {
   Candidate,
@@ -150,7 +151,7 @@ export const ELECTION: EtcdHandlers<typeof etcd.ELECTION_METHODS> = {
 async function* leadersOf(
   client: LockClient,
   { name, signal }: { name: Key; signal: AbortSignal },
-): AsyncGenerator<StoredEntry> {
+): AsyncGenerator<Entry> {
   let { first, revision } = await firstOf(client, { name });
   if (first !== null) yield first;
   const changes = changesOf(client, {
@@ -282,8 +283,8 @@ async function proclaim(
 async function firstOf(
   { service, write }: LockClient,
   { name, ...at }: { name: Key; revision?: number },
-): Promise<{ first: StoredEntry | null; revision: number }> {
-  let first: StoredEntry | null = null;
+): Promise<{ first: Entry | null; revision: number }> {
+  let first: Entry | null = null;
   let revision = 0;
   const range = rangeWith(prefixOf(name));
   for await (const page of service.reads.list({ ...write, range, ...at })) {

@@ -14,7 +14,7 @@
 import { type DuplexStream, InvalidRequest } from "../server/call.ts";
 import type { Caller } from "../../store/caller.ts";
 import type * as etcd from "../../proto/generated/etcd.ts";
-import type { KeyRange } from "../../store/range.ts";
+import type { Range } from "../../proto/generated/kvstore.ts";
 import {
   LeaderRequired,
   limitInFlight,
@@ -223,7 +223,7 @@ class EtcdWatchStream {
    * leader, the watch starts at this node's revision, unless the client requires a leader. An error
    * would also end the other watches of the stream.
    */
-  async #catchUp(range: KeyRange): Promise<void> {
+  async #catchUp(range: Range): Promise<void> {
     const { service } = this.#context;
     if (!this.#requiresLeader && service.replica.requests.lacksLeader) return;
     // Skip the round trip if the node has just caught up: etcd's client for Go may open thousands
@@ -250,7 +250,7 @@ class EtcdWatchStream {
     return this.#watches.has(watchId) || this.#ended.has(watchId);
   }
 
-  #open(watchId: WatchId, request: etcd.WatchCreateRequest, range: KeyRange) {
+  #open(watchId: WatchId, request: etcd.WatchCreateRequest, range: Range) {
     return this.#context.service.watch({
       caller: this.#caller,
       range,

@@ -26,7 +26,11 @@ import {
   type Request,
   type TransactRequest,
 } from "../../store/command.ts";
-import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
+import type {
+  Compare,
+  Operation,
+  Range,
+} from "../../proto/generated/kvstore.ts";
 import { checkRequest } from "../../store/operations/table.ts";
 import { compactedError } from "../../store/mvcc.ts";
 import { steadyMs } from "../../store/eras.ts";
@@ -38,7 +42,7 @@ import {
   mayRevert,
   type Replaced,
 } from "../../store/reads/history.ts";
-import { isSame, isWithin, type KeyRange, rangeOf } from "../../store/range.ts";
+import { isSame, isWithin, rangeOf } from "../../store/range.ts";
 import { PAGE_BYTES } from "../../store/reads/range_read.ts";
 import { entryBytes, sumBytes } from "../../store/result.ts";
 import { isBookkeeping } from "../../proto/formats/bookkeeping.ts";
@@ -456,7 +460,7 @@ function mayUndo(
 /** The differences that one call of a revert tries to undo. */
 interface RevertPage {
   readonly wanted: readonly Difference[];
-  readonly range: KeyRange;
+  readonly range: Range;
   readonly toRevision: number;
 }
 

@@ -16,8 +16,7 @@ import type { Mutation } from "../../proto/generated/entry.ts";
 import type * as api from "../../proto/generated/kvstore.ts";
 import type { Caller } from "../../store/caller.ts";
 import type { AtomicWriteRequest, Request } from "../../store/command.ts";
-import type { WriteId } from "../../proto/generated/kvstore.ts";
-import type { KeyRange } from "../../store/range.ts";
+import type { Range, WriteId } from "../../proto/generated/kvstore.ts";
 import { accessesOf, rangeOfAccess } from "../../store/footprint.ts";
 import { commandOf } from "../../store/operations/table.ts";
 import { printable } from "../../store/validate.ts";
@@ -32,7 +31,7 @@ import type { ServerCall } from "../server/server_call.ts";
  *
  * @throws {DkvError} RANGE_INVERTED
  */
-export function checkRange(range: KeyRange): KeyRange {
+export function checkRange(range: Range): Range {
   const { start, end } = range;
   if (end === null || end > start) return range;
   throw new DkvError(

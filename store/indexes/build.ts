@@ -20,7 +20,8 @@ import type { CommandBudget } from "../command_budget.ts";
 import type { ExpiredKeys } from "../expired_keys.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { StepBudget } from "../step_budget.ts";
-import type { Key, KeyRange, KeyVersion } from "../range.ts";
+import type { Key, KeyVersion } from "../range.ts";
+import type { Range } from "../../proto/generated/kvstore.ts";
 import type { ErrorResult } from "../result.ts";
 import { endOfGap } from "../tenant_gap.ts";
 import { readValues } from "../values.ts";
@@ -151,7 +152,7 @@ export function* nextRecords(
   let bytes = 0;
   let visited = 0;
   for (let start: Key | null = cursor; start !== null;) {
-    const range: KeyRange = { ...buildRange(index), start };
+    const range: Range = { ...buildRange(index), start };
     start = null;
     for (const record of mvcc.existing(range)) {
       if (meter(0)) yield;

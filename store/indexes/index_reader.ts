@@ -14,10 +14,10 @@ import {
   readStoredIndex,
   type StoredIndex,
 } from "../../proto/generated/entry.ts";
-import type { Index, IndexInfo } from "../../proto/generated/kvstore.ts";
+import type { Index, IndexInfo, Range } from "../../proto/generated/kvstore.ts";
 import { decodeRow } from "../decode_row.ts";
 import type { Mvcc } from "../mvcc.ts";
-import type { Key, KeyRange, KeyVersion } from "../range.ts";
+import type { Key, KeyVersion } from "../range.ts";
 import { describeIndex } from "./entries.ts";
 import { errorOfFlaw, stateOf } from "./flaws.ts";
 import { declaringIndexOf, type FoundIndex, inherit } from "./inheritance.ts";
@@ -110,7 +110,7 @@ export class IndexReader {
   /** Describes an index for users. `count` counts the keys of a range at the revision. */
   *infoOf(found: FoundIndex, { revision, count }: {
     revision: number;
-    count: (range: KeyRange) => Steps<number>;
+    count: (range: Range) => Steps<number>;
   }): Steps<IndexInfo> {
     const { index, state, cursor, error } = this.#withFlaws(found, revision);
     let entries = found.state === "failed"
@@ -158,7 +158,7 @@ export class IndexReader {
       .map((declared) => inherit(declared, index.prefix));
   }
 
-  #within(range: KeyRange, revision: number): StoredIndex[] {
+  #within(range: Range, revision: number): StoredIndex[] {
     const found: StoredIndex[] = [];
     this.#mvcc.visitAt(range, revision, (record) => {
       // Failed indexes can be thousands, and a few are enough for an error.

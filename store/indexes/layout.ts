@@ -38,8 +38,8 @@ import {
   terminatedText,
 } from "../../proto/formats/index_value.ts";
 import { isDeclaration } from "../../proto/formats/tenant.ts";
-import type { Index } from "../../proto/generated/kvstore.ts";
-import type { Key, KeyRange } from "../range.ts";
+import type { Index, Range } from "../../proto/generated/kvstore.ts";
+import type { Key } from "../range.ts";
 
 const DEFINITIONS = bookkeepingKey("indexDefinition", "");
 const ENTRIES = bookkeepingKey("indexEntry", "");
@@ -53,7 +53,7 @@ const FLAW_MARK = "/";
 export const ID_MAX: number = 256 ** ID_BYTES - 1;
 
 /** All keys of indexes. */
-export const INDEX_KEYS: readonly KeyRange[] = [DEFINITIONS, ENTRIES, DISCARDED]
+export const INDEX_KEYS: readonly Range[] = [DEFINITIONS, ENTRIES, DISCARDED]
   .map(prefixRange);
 
 /** An index, and where its entries are. */
@@ -76,12 +76,12 @@ export function isEntryKey(key: Key): boolean {
 }
 
 /** The keys that begin with a prefix. For the prefix of an index, these are its records. */
-export function prefixRange(prefix: Key): KeyRange {
+export function prefixRange(prefix: Key): Range {
   return { start: prefix, end: prefixEnd(prefix) || null };
 }
 
 /** The keys among which a build looks for records. */
-export function buildRange({ prefix }: Index): KeyRange {
+export function buildRange({ prefix }: Index): Range {
   return prefixRange(isDeclaration(prefix) ? "" : prefix);
 }
 
@@ -92,12 +92,12 @@ export function definitionKey(index: Index): Key {
 /** The definitions of the indexes that have this prefix and this name. */
 export function namesakesRange(
   index: Pick<Index, "prefix" | "name">,
-): KeyRange {
+): Range {
   return prefixRange(namesakesPrefix(index));
 }
 
 /** The definitions of the indexes whose prefix begins with `prefix`. */
-export function definitionsRange(prefix: Key): KeyRange {
+export function definitionsRange(prefix: Key): Range {
   return prefixRange(DEFINITIONS + escapeBytes(prefix));
 }
 
@@ -107,7 +107,7 @@ export function entryKey(id: number, position: string): Key {
 }
 
 /** The keys of all entries with an id. */
-export function entriesRange(id: number): KeyRange {
+export function entriesRange(id: number): Range {
   return prefixRange(entryKey(id, ""));
 }
 
@@ -120,7 +120,7 @@ export function entryPrefixOf({ id, tenantPrefix = "" }: IndexPlace): Key {
 export function entriesAt(
   place: IndexPlace,
   { start, end }: PositionRange,
-): KeyRange {
+): Range {
   const head = entryPrefixOf(place);
   return { start: head + start, end: head + end };
 }
@@ -148,7 +148,7 @@ export function flawPrefixOf(
  * The tenant of a declaration's entry or flaw, with its `/`. `keys` has the tenant's other entries,
  * or its other flaws.
  */
-export function tenantOfEntry(key: Key): { prefix: Key; keys: KeyRange } {
+export function tenantOfEntry(key: Key): { prefix: Key; keys: Range } {
   const start = ENTRY_HEAD_BYTES + (isEntryKey(key) ? 0 : FLAW_MARK.length);
   const end = key.indexOf("/", start) + 1 || key.length;
   return {
@@ -161,8 +161,8 @@ export function discardedKey(id: number): Key {
   return DISCARDED + encodeId(id);
 }
 
-export const ALL_ENTRIES: KeyRange = prefixRange(ENTRIES);
-export const ALL_DISCARDED: KeyRange = prefixRange(DISCARDED);
+export const ALL_ENTRIES: Range = prefixRange(ENTRIES);
+export const ALL_DISCARDED: Range = prefixRange(DISCARDED);
 
 /** The id in the key of an entry or a flaw, or in a "discarded" key. */
 export function idIn(key: Key): number {

@@ -14,7 +14,8 @@ import { isUnindexable, type Tuple } from "../../proto/formats/index_entry.ts";
 import { type CommandBudget, POSTPONED } from "../command_budget.ts";
 import type { ExpiredKeys } from "../expired_keys.ts";
 import type { Mvcc } from "../mvcc.ts";
-import { isOneKey, type Key, type KeyRange } from "../range.ts";
+import { isOneKey, type Key } from "../range.ts";
+import type { Range } from "../../proto/generated/kvstore.ts";
 import { RangeIndex } from "../range_index.ts";
 import type { ErrorResult } from "../result.ts";
 import {
@@ -51,7 +52,7 @@ export class WriteCheck {
   /** The entries of the indexed records that the command puts, by the keys of the records. */
   readonly #puts = new Map<Key, RecordEntries>();
   #deletedKeys: Set<Key> | undefined;
-  #deletedRanges: RangeIndex<KeyRange> | undefined;
+  #deletedRanges: RangeIndex<Range> | undefined;
 
   constructor(store: WriteCheckNeeds) {
     this.#store = store;
@@ -61,7 +62,7 @@ export class WriteCheck {
     this.#announced.push(put);
   }
 
-  addDelete(range: KeyRange): void {
+  addDelete(range: Range): void {
     if (isOneKey(range)) (this.#deletedKeys ??= new Set()).add(range.start);
     else (this.#deletedRanges ??= new RangeIndex()).add(range, range);
   }

@@ -7,9 +7,9 @@
  */
 
 import type { StepTimer } from "../../base/step_timer.ts";
-import type { IndexCounts } from "../../proto/generated/kvstore.ts";
+import type { IndexCounts, Range } from "../../proto/generated/kvstore.ts";
 import { logicalBytesOf } from "../lsm/version.ts";
-import { type Key, type KeyRange, NO_END } from "../range.ts";
+import { type Key, NO_END } from "../range.ts";
 import { KeySampler, type RankedKeys } from "./key_sampler.ts";
 
 /**
@@ -57,7 +57,7 @@ export interface CountedKeys extends RankedKeys {
   /** `dataKeys` counts the existing keys that aren't bookkeeping keys, including foreign keys. */
   readonly totals: { readonly dataKeys: number };
   readonly timer: StepTimer;
-  existing(range: KeyRange): Iterable<{ readonly key: Key }>;
+  existing(range: Range): Iterable<{ readonly key: Key }>;
 }
 
 /** The keys that a shard owns while it still has foreign keys. */

@@ -44,10 +44,10 @@ import {
   endOf,
   type Key,
   keyAfter,
-  type KeyRange,
   type KeyVersion,
   NO_END,
 } from "../range.ts";
+import type { Range } from "../../proto/generated/kvstore.ts";
 import type { VersionView } from "../rows.ts";
 import { DeadlineOrder } from "./deadline_order.ts";
 import { DerivedKeys, KINDS } from "./derived_keys.ts";
@@ -261,7 +261,7 @@ export class KeyIndex {
    * Visits the newest version of each selected key of a range, in order. Among the changes of
    * compacted revisions, it may meet tombstones that {@linkcode asOf} no longer shows.
    */
-  visit(range: KeyRange, selection: Selection, visit: Visitor): void {
+  visit(range: Range, selection: Selection, visit: Visitor): void {
     this.#keys.reader.visit(
       spanOf(range),
       selection,
@@ -270,7 +270,7 @@ export class KeyIndex {
   }
 
   /** The keys of a range that exist. The caller may change the keys that it has received. */
-  existing(range: KeyRange): IteratorObject<KeyVersion, undefined> {
+  existing(range: Range): IteratorObject<KeyVersion, undefined> {
     return this.#keys.reader.existing(spanOf(range)).map((newest) =>
       this.#recordOf(newest)
     );
@@ -310,17 +310,17 @@ export class KeyIndex {
   }
 
   /** Counts the keys of a range that exist now. Its work doesn't depend on their number. */
-  count(range: KeyRange): number {
+  count(range: Range): number {
     return this.#keys.reader.count(spanOf(range));
   }
 
   /** Counts the keys at a revision whose rows are kept. It visits the keys that changed since. */
-  countAt(range: KeyRange, revision: number): number {
+  countAt(range: Range, revision: number): number {
     return this.#keys.reader.countAt(spanOf(range), revision);
   }
 
   /** The existing key with `rank` keys of a range before it. It costs some dozen counts. */
-  keyAt(range: KeyRange, rank: number): Key {
+  keyAt(range: Range, rank: number): Key {
     return this.#keys.reader.keyAt(spanOf(range), rank);
   }
 
@@ -630,7 +630,7 @@ function manifestOf(rows: PageRows): Manifest {
   return rows.manifest() as Manifest ?? EMPTY_MANIFEST;
 }
 
-function spanOf(range: KeyRange): Span {
+function spanOf(range: Range): Span {
   return { start: range.start, end: endOf(range) ?? NO_END };
 }
 

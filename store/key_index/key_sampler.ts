@@ -5,7 +5,8 @@
  * @module
  */
 
-import type { Key, KeyRange } from "../range.ts";
+import type { Key } from "../range.ts";
+import type { Range } from "../../proto/generated/kvstore.ts";
 
 /**
  * The store must not use random numbers. However many multiples of this ratio there are, their
@@ -14,7 +15,7 @@ import type { Key, KeyRange } from "../range.ts";
 const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
 
 export interface RankedKeys {
-  keyAt(range: KeyRange, rank: number): Key;
+  keyAt(range: Range, rank: number): Key;
 }
 
 export class KeySampler {
@@ -27,7 +28,7 @@ export class KeySampler {
   }
 
   /** Chooses one of the first `count` keys of a range. That takes about a millisecond. */
-  next(range: KeyRange, count: number): Key {
+  next(range: Range, count: number): Key {
     const fraction = this.samples++ * GOLDEN_RATIO % 1;
     return this.#index.keyAt(range, Math.floor(fraction * count));
   }

@@ -17,10 +17,10 @@ import type {
   Index,
   IndexInfo,
   PutRequest,
+  Range,
 } from "../../proto/generated/kvstore.ts";
 import type { Access } from "../footprint.ts";
 import { describeIndex } from "../indexes/entries.ts";
-import type { KeyRange } from "../range.ts";
 import { errorResult } from "../result.ts";
 import { IndexReader } from "../indexes/index_reader.ts";
 import { prefixRange } from "../indexes/layout.ts";
@@ -57,7 +57,7 @@ export const CREATE_INDEXES: CommandDefinition<
     const reader = new IndexReader(mvcc);
     const present = {
       revision: mvcc.revision,
-      *count(range: KeyRange) {
+      *count(range: Range) {
         if (keys.stepBudget.meter(WORK.lookup)) yield;
         return mvcc.count(range, 0);
       },

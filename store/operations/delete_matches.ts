@@ -8,7 +8,10 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { rangesOf } from "../../proto/formats/index_selection.ts";
-import type { DeleteMatchesRequest } from "../../proto/generated/kvstore.ts";
+import type {
+  DeleteMatchesRequest,
+  Range,
+} from "../../proto/generated/kvstore.ts";
 import { deleteBatch } from "../delete_batch.ts";
 import { all } from "../footprint.ts";
 import {
@@ -18,12 +21,7 @@ import {
   recordKeyOfEntry,
 } from "../indexes/layout.ts";
 import type { Mvcc } from "../mvcc.ts";
-import {
-  type Key,
-  keyAfter,
-  type KeyRange,
-  type KeyVersion,
-} from "../range.ts";
+import { type Key, keyAfter, type KeyVersion } from "../range.ts";
 import { workToEncode, workToFind } from "../reads/index_query.ts";
 import { refuseWriteId } from "../validate.ts";
 import { checkNames } from "./change_indexes.ts";
@@ -83,7 +81,7 @@ export const DELETE_MATCHES: CommandDefinition<
  * between two records.
  */
 function* recordsIn(
-  ranges: readonly KeyRange[],
+  ranges: readonly Range[],
   place: IndexPlace,
   mvcc: Mvcc,
 ): Generator<KeyVersion | null> {
@@ -97,7 +95,7 @@ function* recordsIn(
   }
 }
 
-function firstKeyIn(range: KeyRange, mvcc: Mvcc): Key | null {
+function firstKeyIn(range: Range, mvcc: Mvcc): Key | null {
   let first: Key | null = null;
   mvcc.visit(range, ({ key }) => {
     first = key;

@@ -13,19 +13,18 @@ import {
   stepsOf,
   workToCount,
 } from "../../base/work.ts";
-import type { Compare, QueryRequest } from "../../proto/generated/kvstore.ts";
+import type {
+  Compare,
+  Entry,
+  QueryRequest,
+} from "../../proto/generated/kvstore.ts";
 import type { TransactRequest } from "../command.ts";
 import { comparedRange, isTrueFor, isTrueOfCount } from "../compare.ts";
 import { responseTooLarge, type Selected } from "../execution.ts";
 import { type Scan, scanOf, type Selection } from "../footprint.ts";
 import type { Query } from "./definition.ts";
 import { operationOf } from "./table.ts";
-import {
-  isOneKey,
-  rangeAfter,
-  type RangeOperation,
-  type StoredEntry,
-} from "../range.ts";
+import { isOneKey, rangeAfter, type RangeOperation } from "../range.ts";
 import { resultBytes, type ResultOf, sumBytes } from "../result.ts";
 import { isUnchanged, queryIndex } from "../reads/index_query.ts";
 import type { View } from "../reads/view.ts";
@@ -80,7 +79,7 @@ class SnapshotQuery implements Query {
       return yield* isUnchanged(compare.queried, view, this.#meter);
     }
     let isTrue = isTrueFor(compare);
-    const holds = (entry: StoredEntry) =>
+    const holds = (entry: Entry) =>
       isTrue = isTrueFor(compare, entry, () => entry.value);
     const keysOnly = compare.value === undefined;
     const scan = { ...scanOf(comparedRange(compare)), keysOnly };
@@ -95,7 +94,7 @@ class SnapshotQuery implements Query {
 
   *select(selection: Selection): Steps<Selected> {
     if ("countOnly" in selection) return yield* this.#range(selection);
-    const entries: StoredEntry[] = [];
+    const entries: Entry[] = [];
     const more = yield* this.#scan(selection, (page) => {
       this.#spend(sumBytes(page));
       entries.push(...page);
@@ -116,7 +115,7 @@ class SnapshotQuery implements Query {
   /** Visits pages until `visit` returns false. Returns true if entries are left. */
   *#scan(
     { range, limit, keysOnly, reverse }: Scan,
-    visit: (page: readonly StoredEntry[]) => boolean,
+    visit: (page: readonly Entry[]) => boolean,
   ): Steps<boolean> {
     let left = limit || Infinity;
     // The search for a missing key takes time, too.
@@ -152,7 +151,7 @@ class SnapshotQuery implements Query {
     );
     if (this.#meter(RANGE_WORK + Math.min(count, KEYS_PER_STEP))) yield;
     this.#spend(bytes);
-    const entries: StoredEntry[] = [];
+    const entries: Entry[] = [];
     for (const page of pages()) {
       entries.push(...page);
       if (this.#meter(workOf(page.length, sumBytes(page)))) yield;

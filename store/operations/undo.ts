@@ -28,17 +28,11 @@ import {
   quotedNameOf,
 } from "../../proto/formats/migration_checkpoint.ts";
 import type { Undo } from "../../proto/generated/entry.ts";
-import type { Operation } from "../../proto/generated/kvstore.ts";
+import type { Entry, Operation } from "../../proto/generated/kvstore.ts";
 import { Checkpoints } from "../checkpoints.ts";
 import { isSteps } from "../maybe_steps.ts";
 import type { StoreParts } from "../parts.ts";
-import {
-  type Content,
-  isSame,
-  type Key,
-  rangeOf,
-  type StoredEntry,
-} from "../range.ts";
+import { type Content, isSame, type Key, rangeOf } from "../range.ts";
 import { type ErrorResult, errorResult } from "../result.ts";
 import { checkRevision, printable } from "../validate.ts";
 import type { CommandDefinition } from "./definition.ts";
@@ -189,7 +183,7 @@ function* withMigrations(
 function* entryAt(
   { mvcc, budget: { meter } }: StoreParts,
   { key, revision }: { key: Key; revision: number },
-): Steps<StoredEntry | null> {
+): Steps<Entry | null> {
   const record = mvcc.findAt(key, revision);
   if (meter(workToRead(record?.valueBytes ?? 0))) yield;
   return record === undefined ? null : mvcc.read(record.position);

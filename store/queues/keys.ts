@@ -28,7 +28,8 @@ import {
 } from "../../proto/formats/bookkeeping.ts";
 import type { Keys } from "../keys.ts";
 import type { Mvcc } from "../mvcc.ts";
-import type { KeyRange, KeyVersion } from "../range.ts";
+import type { KeyVersion } from "../range.ts";
+import type { Range } from "../../proto/generated/kvstore.ts";
 import type { StoreState } from "../rows.ts";
 import { decodeRow } from "../decode_row.ts";
 
@@ -95,7 +96,7 @@ export function listenerOf(lease: bigint): string {
 /** The records of the first `limit` keys of a range that exist now. */
 export function firstKeys(
   mvcc: Pick<Mvcc, "visit">,
-  range: KeyRange,
+  range: Range,
   limit = Infinity,
 ): KeyVersion[] {
   const records: KeyVersion[] = [];

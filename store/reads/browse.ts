@@ -22,18 +22,13 @@ import {
 import type {
   LockCandidate,
   LockQueue,
+  Range,
 } from "../../proto/generated/kvstore.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { KEYS_PER_STEP, stepsOf } from "../../base/work.ts";
 import { folderOf, folderRange } from "../../proto/formats/folder.ts";
 import type { ScanPart } from "../mvcc.ts";
-import {
-  isWithin,
-  type Key,
-  keyAfter,
-  type KeyRange,
-  type KeyVersion,
-} from "../range.ts";
+import { isWithin, type Key, keyAfter, type KeyVersion } from "../range.ts";
 import { PAGE_BYTES } from "./range_read.ts";
 import type { View } from "./view.ts";
 
@@ -85,7 +80,7 @@ const DECODING_COST = 64;
 export const VISITED_KEYS_MAX = 100_000;
 
 /** The range of the keys in a folder: {@linkcode folderRange}, with null for no upper bound. */
-export function rangeBelow(prefix: Key): KeyRange {
+export function rangeBelow(prefix: Key): Range {
   const { start, end } = folderRange(prefix);
   return { start, end: end || null };
 }
@@ -161,7 +156,7 @@ function* measureFolder(
   const range = rangeBelow(key);
   const keys = yield* view.count(range);
   const wanted = Math.min(keys, SAMPLE_KEYS);
-  let rest: KeyRange | null = { ...range, start: firstKey };
+  let rest: Range | null = { ...range, start: firstKey };
   const meter = stepsOf(KEYS_PER_STEP, view.timer);
   let sampled = 0;
   let sum = 0;

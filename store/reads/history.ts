@@ -17,25 +17,26 @@ import { VISITED_KEYS_MAX } from "./browse.ts";
 import type { Change } from "../key_history.ts";
 import { compactedError } from "../mvcc.ts";
 import type { KeyFilter } from "../ownership.ts";
-import { isSame, type Key, type KeyRange, type StoredEntry } from "../range.ts";
+import { isSame, type Key } from "../range.ts";
+import type { Entry, Range } from "../../proto/generated/kvstore.ts";
 import { PAGE_BYTES } from "./range_read.ts";
 import { entryBytes } from "../result.ts";
 
 /** A put, or a delete, whose `entry` is null. */
 export interface Version {
   readonly revision: number;
-  readonly entry: StoredEntry | null;
+  readonly entry: Entry | null;
 }
 
 /** A key that differs between two revisions. An entry is null where the key didn't exist. */
 export interface Difference {
   readonly key: Key;
-  readonly from: StoredEntry | null;
-  readonly to: StoredEntry | null;
+  readonly from: Entry | null;
+  readonly to: Entry | null;
 }
 
 export interface DiffQuery {
-  readonly range: KeyRange;
+  readonly range: Range;
   readonly fromRevision: number;
   /** 0 for the current one. */
   readonly toRevision: number;
@@ -48,7 +49,7 @@ export type Replaced = Pick<Difference, "key" | "from">;
 
 /** Selects the keys of one write. The limits are for these keys with their earlier values. */
 export interface WriteQuery {
-  readonly range: KeyRange;
+  readonly range: Range;
   readonly revision: number;
   readonly keysMax: number;
   readonly bytesMax: number;
@@ -154,7 +155,7 @@ export class HistoryView {
    * probe ends with the first change that it finds. See also `KeyHistory.changeOf`.
    */
   *lastChange(
-    { range, revision }: { range: KeyRange; revision: number },
+    { range, revision }: { range: Range; revision: number },
   ): Steps<Change> {
     const through = this.#store().ranges.pointOf(revision).revision;
     const oldest = Math.max(1, this.#store().compactRevision);
@@ -164,7 +165,7 @@ export class HistoryView {
     let key = "";
     while (low < high) {
       const after = Math.floor((low + high) / 2);
-      let part = { revision: after, key, rest: range as KeyRange | null };
+      let part = { revision: after, key, rest: range as Range | null };
       while (part.rest !== null && part.revision === after) {
         part = this.#store().keyHistory.lastChange(part.rest, {
           after,
@@ -189,7 +190,7 @@ export class HistoryView {
    * @throws {DkvError} REVISION_COMPACTED if the history begins within the delete, or at its end
    */
   *findDelete(
-    query: { range: KeyRange; revision: number; deleteId: number },
+    query: { range: Range; revision: number; deleteId: number },
   ): Steps<Change> {
     const through = this.#store().ranges.pointOf(query.revision).revision;
     const oldest = Math.max(1, this.#store().compactRevision);
@@ -200,7 +201,7 @@ export class HistoryView {
     let found = NO_CHANGE;
     // Neighbouring keys were mostly deleted together, so the row of one key serves for the others.
     let change = NO_CHANGE;
-    for (let rest: KeyRange | null = query.range; rest !== null; yield) {
+    for (let rest: Range | null = query.range; rest !== null; yield) {
       const keys: Key[] = [];
       rest = this.#store().keyHistory.visitChanged(
         rest,
@@ -231,7 +232,7 @@ export class HistoryView {
    * 1]`.
    */
   *countChanges(
-    { range, bounds }: { range: KeyRange; bounds: readonly number[] },
+    { range, bounds }: { range: Range; bounds: readonly number[] },
   ): Steps<number[]> {
     const counts = bounds.slice(1).fill(0);
     const filter = this.#filterSince(Math.max(1, bounds[0]!));
@@ -242,7 +243,7 @@ export class HistoryView {
       filter,
       timer: this.#store().timer,
     };
-    for (let rest: KeyRange | null = range; rest; yield) {
+    for (let rest: Range | null = range; rest; yield) {
       rest = this.#store().keyHistory.visitChanged(
         rest,
         options,
@@ -272,7 +273,7 @@ export class HistoryView {
     const differences: Difference[] = [];
     const counts = { created: 0, changed: 0, deleted: 0 };
     const page = (next: Key) => ({ differences, counts, toRevision, next });
-    let rest: KeyRange | null = query.range;
+    let rest: Range | null = query.range;
     const meter = stepsOf(KEYS_PER_STEP, this.#store().timer);
     let pageBytes = 0;
     let stepBytes = 0;
@@ -417,7 +418,7 @@ export class HistoryView {
    * The entry of a key at a revision, with the deadline that its TTL has reached through renewals.
    * Renewals have no revision, so they count for both sides of a difference, and are never undone.
    */
-  #entryAt(key: Key, revision: number): StoredEntry | null {
+  #entryAt(key: Key, revision: number): Entry | null {
     const entry = this.#store().get(key, revision);
     return entry && this.#store().keyHistory.withLastDeadline(entry);
   }

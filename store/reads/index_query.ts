@@ -34,14 +34,10 @@ import type {
   Index,
   QueriedRange,
   QueryRequest,
+  Range,
 } from "../../proto/generated/kvstore.ts";
 import type { ScanOptions, ScanPart } from "../mvcc.ts";
-import {
-  type KeyRange,
-  type KeyVersion,
-  rangeOf,
-  type ReadPoint,
-} from "../range.ts";
+import { type KeyVersion, rangeOf, type ReadPoint } from "../range.ts";
 import { ENTRY_OVERHEAD_BYTES, type ResultOf } from "../result.ts";
 import type { FoundIndex } from "../indexes/inheritance.ts";
 import {
@@ -67,7 +63,7 @@ export interface IndexSource
    * See `View.count`. A command has no such method: it reads only the current state, and the work
    * of this count differs between replicas.
    */
-  count?(range: KeyRange): Steps<number>;
+  count?(range: Range): Steps<number>;
 }
 
 /** A read visits entries in parts. The first part is small, because most queries want few. */
@@ -76,7 +72,7 @@ const PART_ENTRIES = { first: 32, max: 256 };
 /** The permission that every read of an index needs, and the keys whose expiry it waits for. */
 export function recordsAccess(
   { prefix }: Pick<Index, "prefix">,
-): { readonly type: "read"; readonly range: KeyRange } {
+): { readonly type: "read"; readonly range: Range } {
   return { type: "read", range: prefixRange(prefix) };
 }
 
@@ -86,7 +82,7 @@ export function workToEncode(filter: Filter): number {
 }
 
 /** The work of making these ranges of entries, and of finding them. */
-export function workToFind(ranges: readonly KeyRange[]): number {
+export function workToFind(ranges: readonly Range[]): number {
   let work = 0;
   for (const { start, end } of ranges) {
     work += WORK.row + (start.length + (end?.length ?? 0)) * WORK.parsedByte;
@@ -225,7 +221,7 @@ class EntryWalk {
   readonly #place: IndexPlace;
   readonly #reverse: boolean;
   /** The keys of the entries, in the order of the walk. */
-  readonly #ranges: KeyRange[] = [];
+  readonly #ranges: Range[] = [];
   /**
    * The records that the walk has met, by their row positions; null if no record can come twice. A
    * turned query can meet a record before the entry at which the record belongs. The value is then
@@ -298,7 +294,7 @@ class EntryWalk {
     const reverse = this.#reverse;
     for (const range of this.#ranges) {
       let keysMax = PART_ENTRIES.first;
-      for (let rest: KeyRange | null = range; rest !== null;) {
+      for (let rest: Range | null = range; rest !== null;) {
         if (meter(keysMax * WORK.visit)) yield;
         const options = { at, keysMax, reverse };
         let part: Part = this.#source.scan(rest, options);

@@ -19,14 +19,13 @@ import { KEYS_PER_STEP, workToCount } from "../../base/work.ts";
 import type { Mvcc } from "../mvcc.ts";
 import {
   type Key,
-  type KeyRange,
   type KeyVersion,
   needsAll,
   passes,
   type RangeQuery,
   type ReadPoint,
-  type StoredEntry,
 } from "../range.ts";
+import type { Entry, Range } from "../../proto/generated/kvstore.ts";
 import { ENTRY_OVERHEAD_BYTES } from "../result.ts";
 import { readEntries, readValues } from "../values.ts";
 import { type SortedPart, SortingPass } from "./sort.ts";
@@ -43,7 +42,7 @@ export interface RangeSource extends
     "pointOf" | "scan" | "metaAt" | "countIfCurrent" | "values" | "timer"
   > {
   /** The steps of a count, if the source hides expired keys. They spare a scan of a large range. */
-  countIfHiding?(range: KeyRange, at: ReadPoint): Steps<number> | null;
+  countIfHiding?(range: Range, at: ReadPoint): Steps<number> | null;
 }
 
 /** The entries that a query has selected. */
@@ -55,7 +54,7 @@ export interface Selection {
   /** The sum of `sizeOf` over the entries. */
   readonly bytes: number;
   /** Reads the entries, one page per step. A page may be empty. */
-  pages(): IteratorObject<StoredEntry[]>;
+  pages(): IteratorObject<Entry[]>;
 }
 
 /** The size of an entry in a response. */
@@ -128,7 +127,7 @@ export class RangeReader {
   }
 
   /** Reads entries in key order without counting them first, one page per step. */
-  pages(query: RangeQuery): IteratorObject<StoredEntry[]> {
+  pages(query: RangeQuery): IteratorObject<Entry[]> {
     const max = query.operation.limit || Infinity;
     return this.#read(this.#scan(query, max), query);
   }
@@ -170,7 +169,7 @@ export class RangeReader {
     }
     let count = 0;
     const keysMax = this.#keysPerStep;
-    for (let rest: KeyRange | null = range; rest !== null;) {
+    for (let rest: Range | null = range; rest !== null;) {
       const part = this.#source().scan(rest, { at, keysMax, countOnly: true });
       count += part.count;
       rest = part.rest;
@@ -183,7 +182,7 @@ export class RangeReader {
   *#scan({ operation, at }: RangeQuery, max: number): Generator<KeyVersion[]> {
     const reverse = operation.sortTarget === "key" &&
       operation.sortOrder === "descend";
-    let rest: KeyRange | null = operation.range;
+    let rest: Range | null = operation.range;
     // Begin with no more keys than are wanted, which is usually enough. If some of them are deleted
     // or filtered out, visit ever more keys at once.
     let keysMax = Math.min(max, this.#keysPerStep);
@@ -311,7 +310,7 @@ export class RangeReader {
   #read(
     parts: Iterable<KeyVersion[]>,
     { at, operation: { keysOnly } }: RangeQuery,
-  ): IteratorObject<StoredEntry[]> {
+  ): IteratorObject<Entry[]> {
     return paginate(parts, keysOnly).flatMap((page) =>
       asPages(readEntries(page, { source: this.#source(), at, keysOnly }))
     );
@@ -320,8 +319,8 @@ export class RangeReader {
 
 /** An empty page for each pause of a read, and then its entries. It keeps no page in memory. */
 function asPages(
-  steps: Steps<StoredEntry[]>,
-): Iterator<StoredEntry[], undefined> {
+  steps: Steps<Entry[]>,
+): Iterator<Entry[], undefined> {
   let isDone = false;
   return {
     next() {

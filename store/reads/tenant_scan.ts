@@ -13,14 +13,12 @@ import type { Steps } from "../../base/scheduler.ts";
 import { KEYS_PER_STEP, stepsOf } from "../../base/work.ts";
 import { isBookkeeping } from "../../proto/formats/bookkeeping.ts";
 import { EVERY_TENANT, tenantPrefixOf } from "../../proto/formats/tenant.ts";
-import type { ScanTenantsRequest } from "../../proto/generated/kvstore.ts";
+import type {
+  Entry,
+  ScanTenantsRequest,
+} from "../../proto/generated/kvstore.ts";
 import type { ScanPart } from "../mvcc.ts";
-import {
-  type Key,
-  keyAfter,
-  type KeyVersion,
-  type StoredEntry,
-} from "../range.ts";
+import { type Key, keyAfter, type KeyVersion } from "../range.ts";
 import { endOfGap } from "../tenant_gap.ts";
 import { readEntries } from "../values.ts";
 import { VISITED_KEYS_MAX } from "./browse.ts";
@@ -34,7 +32,7 @@ const KEYS_PER_SEARCH = 16;
 export function* scanTenants(
   view: View,
   { prefix, start, limit }: ScanTenantsRequest,
-): Steps<{ entries: StoredEntry[]; next: Key }> {
+): Steps<{ entries: Entry[]; next: Key }> {
   const isNames = prefix === undefined;
   const entriesMax = limit > 0
     ? Math.min(limit, PAGE_MAX.entries)
@@ -66,7 +64,7 @@ export function* scanTenants(
   return { entries, next: walk.next ?? "" };
 }
 
-function nameEntry({ key }: KeyVersion): StoredEntry {
+function nameEntry({ key }: KeyVersion): Entry {
   return {
     key: tenantPrefixOf(key),
     value: NO_BYTES,

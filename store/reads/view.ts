@@ -29,12 +29,10 @@ import {
   isOneKey,
   isWithin,
   type Key,
-  type KeyRange,
   type KeyVersion,
   rangeAfter,
   rangeOf,
   type ReadPoint,
-  type StoredEntry,
 } from "../range.ts";
 import type { IndexReader } from "../indexes/index_reader.ts";
 import type { FoundIndex } from "../indexes/inheritance.ts";
@@ -44,7 +42,12 @@ import { readEntries } from "../values.ts";
 import type { IndexSource } from "./index_query.ts";
 import { RangeReader, type RangeSource } from "./range_read.ts";
 import type { VisibleKeys } from "./visible_keys.ts";
-import type { Index, IndexInfo } from "../../proto/generated/kvstore.ts";
+import type {
+  Entry,
+  Index,
+  IndexInfo,
+  Range,
+} from "../../proto/generated/kvstore.ts";
 
 /** A count remembers this many expired keys of its range. With more, it scans the range. */
 const HIDDEN_COUNTED_MAX = 20_000;
@@ -138,7 +141,7 @@ export class View implements RangeSource, IndexSource {
     return this.scan(rangeOf(key), options).metas[0] ?? null;
   }
 
-  get(key: Key): StoredEntry | null {
+  get(key: Key): Entry | null {
     const meta = this.find(key);
     return meta && entryWith(meta, this.values([meta], this.point)[0]);
   }
@@ -149,7 +152,7 @@ export class View implements RangeSource, IndexSource {
    * takes more than one step only on a slow disk, or to skip a long run of keys that the view
    * lacks.
    */
-  *page(range: KeyRange, options: PageOptions): Steps<ListPage> {
+  *page(range: Range, options: PageOptions): Steps<ListPage> {
     const { limit, keysOnly, reverse, bytesMax } = options;
     const { revision } = this;
     const filter = this.#filterIn(range);
@@ -183,11 +186,11 @@ export class View implements RangeSource, IndexSource {
   }
 
   /** Cuts the keys that the view lacks off the beginning of a range. Null if no key is left. */
-  *#fromFirstShown(range: KeyRange, reverse: boolean): Steps<KeyRange | null> {
+  *#fromFirstShown(range: Range, reverse: boolean): Steps<Range | null> {
     const filter = this.#filterIn(range);
     const meter = stepsOf(KEYS_PER_STEP, this.timer);
     let keysMax = 1;
-    for (let rest: KeyRange | null = range; rest !== null;) {
+    for (let rest: Range | null = range; rest !== null;) {
       if (meter(keysMax)) yield;
       const options = { at: this.point, keysMax, reverse, filter };
       const part: ScanPart = this.#source().ranges.scan(rest, options);
@@ -207,7 +210,7 @@ export class View implements RangeSource, IndexSource {
    * how many keys have changed since the revision of the view. But the index also counts foreign
    * keys, so a range that may have some is scanned.
    */
-  *count(range: KeyRange): Steps<number> {
+  *count(range: Range): Steps<number> {
     if (this.#mayHaveForeignKeys(range)) return yield* this.#countByScan(range);
     const known = this.countIfCurrent(range, this.point);
     if (known !== null) return known;
@@ -221,7 +224,7 @@ export class View implements RangeSource, IndexSource {
   }
 
   /** Counts the expired keys of a range without a scan. Null if they are too many to remember. */
-  *#countHidden(range: KeyRange): Steps<number | null> {
+  *#countHidden(range: Range): Steps<number | null> {
     const source = this.#source();
     const positions = new Set<number>();
     const meter = stepsOf(KEYS_PER_STEP, this.timer);
@@ -241,7 +244,7 @@ export class View implements RangeSource, IndexSource {
   }
 
   /** The keys that are due, and then the changed keys, which may have left the order of expiry. */
-  *#mayBeHidden(range: KeyRange): Generator<Key> {
+  *#mayBeHidden(range: Range): Generator<Key> {
     const { ranges, keyHistory } = this.#source();
     yield* ranges.deadlines.due(this.#expired!);
     const search = {
@@ -249,7 +252,7 @@ export class View implements RangeSource, IndexSource {
       keysMax: CHANGED_KEYS_AT_ONCE,
       timer: this.timer,
     };
-    for (let rest: KeyRange | null = range; rest !== null;) {
+    for (let rest: Range | null = range; rest !== null;) {
       const keys: Key[] = [];
       rest = keyHistory.visitChanged(
         rest,
@@ -261,7 +264,7 @@ export class View implements RangeSource, IndexSource {
   }
 
   /** Counts the keys of a range at the view's revision, including expired and foreign keys. */
-  *#countStored(range: KeyRange): Steps<number> {
+  *#countStored(range: Range): Steps<number> {
     const { revision: after, timer } = this;
     const changed = { after, keysMax: KEYS_PER_STEP, timer };
     let count = 0;
@@ -275,7 +278,7 @@ export class View implements RangeSource, IndexSource {
     }
   }
 
-  *#countByScan(range: KeyRange): Steps<number> {
+  *#countByScan(range: Range): Steps<number> {
     const options = { at: this.point, keysMax: KEYS_PER_STEP, countOnly: true };
     let count = 0;
     for (let rest = range;; yield) {
@@ -341,7 +344,7 @@ export class View implements RangeSource, IndexSource {
   }
 
   scan(
-    range: KeyRange,
+    range: Range,
     options: ScanOptions,
   ): ScanPart {
     const { ranges } = this.#source();
@@ -353,12 +356,12 @@ export class View implements RangeSource, IndexSource {
     return { ...part, metas, count: metas.length };
   }
 
-  countIfCurrent(range: KeyRange, at: ReadPoint): number | null {
+  countIfCurrent(range: Range, at: ReadPoint): number | null {
     if (this.#mayHaveForeignKeys(range) || this.#hidesKeysAt(at)) return null;
     return this.#source().ranges.countIfCurrent(range, at);
   }
 
-  countIfHiding(range: KeyRange, at: ReadPoint): Steps<number> | null {
+  countIfHiding(range: Range, at: ReadPoint): Steps<number> | null {
     return this.#hidesKeysAt(at) && !isOneKey(range) ? this.count(range) : null;
   }
 
@@ -371,11 +374,11 @@ export class View implements RangeSource, IndexSource {
   }
 
   /** The keys of indexes have no shard key to filter by: their readers call {@linkcode owns}. */
-  #filterIn({ start }: KeyRange): KeyFilter | null {
+  #filterIn({ start }: Range): KeyFilter | null {
     return this.#filter === null || isIndexKey(start) ? null : this.#filter;
   }
 
-  #mayHaveForeignKeys(range: KeyRange): boolean {
+  #mayHaveForeignKeys(range: Range): boolean {
     const filter = this.#filterIn(range);
     return filter !== null && !(hasOneShardKey(range) && filter(range.start));
   }

@@ -22,13 +22,8 @@ import {
   type ScanOptions,
   type ScanPart,
 } from "../mvcc.ts";
-import type {
-  Key,
-  KeyRange,
-  KeyVersion,
-  ReadPoint,
-  StoredEntry,
-} from "../range.ts";
+import type { Key, KeyVersion, ReadPoint } from "../range.ts";
+import type { Entry, Range } from "../../proto/generated/kvstore.ts";
 import type { SomeValues } from "../rows.ts";
 
 /** The methods for readers. A method without a comment does what its namesake in `Mvcc` does. */
@@ -116,33 +111,33 @@ export class VisibleKeys {
     return this.#mvcc.findAt(key, this.revision);
   }
 
-  visit(range: KeyRange, visit: (record: KeyVersion) => boolean): void {
+  visit(range: Range, visit: (record: KeyVersion) => boolean): void {
     if (!this.#isPaused) return this.#mvcc.visit(range, visit);
     this.#mvcc.visitAt(range, this.revision, visit);
   }
 
-  get(key: Key, revision: number): StoredEntry | null {
+  get(key: Key, revision: number): Entry | null {
     return this.#mvcc.get(key, this.#visible(revision));
   }
 
-  read(position: number): StoredEntry {
+  read(position: number): Entry {
     return this.#mvcc.read(position);
   }
 
-  count(range: KeyRange, revision: number): number {
+  count(range: Range, revision: number): number {
     return this.#mvcc.count(range, this.#visible(revision));
   }
 
-  findPage(range: KeyRange, options: ListOptions): FoundPage {
+  findPage(range: Range, options: ListOptions): FoundPage {
     return this.#mvcc.findPage(range, this.#visibleOptions(options));
   }
 
   /** Only for estimates, because it includes the paused command's changes. */
-  existing(range: KeyRange): Iterable<KeyVersion> {
+  existing(range: Range): Iterable<KeyVersion> {
     return this.#mvcc.existing(range);
   }
 
-  scan(range: KeyRange, options: ScanOptions): ScanPart {
+  scan(range: Range, options: ScanOptions): ScanPart {
     return this.#mvcc.scan(range, options);
   }
 
@@ -154,11 +149,11 @@ export class VisibleKeys {
     return this.#mvcc.values(metas, at);
   }
 
-  countAt(range: KeyRange, at: ReadPoint): number {
+  countAt(range: Range, at: ReadPoint): number {
     return this.#mvcc.countAt(range, at);
   }
 
-  countIfCurrent(range: KeyRange, at: ReadPoint): number | null {
+  countIfCurrent(range: Range, at: ReadPoint): number | null {
     return this.#mvcc.countIfCurrent(range, at);
   }
 

@@ -9,12 +9,8 @@
 import { trueWallMs } from "./clock.ts";
 import { type Caller, TRUSTED } from "../../store/caller.ts";
 import type { Request } from "../../store/command.ts";
-import {
-  isOneKey,
-  type KeyRange,
-  rangeAfter,
-  type StoredEntry,
-} from "../../store/range.ts";
+import { isOneKey, rangeAfter } from "../../store/range.ts";
+import type { Entry, Range } from "../../proto/generated/kvstore.ts";
 import type { Reader } from "../../cluster/group/read_gate.ts";
 import { DkvError } from "../../base/errors.ts";
 import { allSteps } from "../../base/scheduler.ts";
@@ -402,7 +398,7 @@ export class Client {
   }
 
   #read(
-    range: KeyRange,
+    range: Range,
     { isLinearizable, past = false }: {
       isLinearizable: boolean;
       past?: boolean;
@@ -424,7 +420,7 @@ export class Client {
 
   #readNewest(
     key: string,
-    then: (entry: StoredEntry | undefined) => void,
+    then: (entry: Entry | undefined) => void,
   ): void {
     const query = { range: only(key), revision: 0, isLinearizable: true };
     this.#query(query, ({ entries }) => then(entries[0]));
@@ -701,7 +697,7 @@ function readAfterWait(
   if (ofIndex !== undefined) {
     return { ...state, entries: [], answer: answerOf(ofIndex, views.keys) };
   }
-  const entries: StoredEntry[] = [];
+  const entries: Entry[] = [];
   for (let rest = range;;) {
     const page = allSteps(views.keys.page(rest, SMALL_PAGE));
     entries.push(...page.entries);
@@ -715,7 +711,7 @@ export class WatchClient {
   readonly #host: SimGroup;
   readonly #random: Random;
   readonly #name: string;
-  readonly #range: KeyRange;
+  readonly #range: Range;
   /** Of 1,000 deliveries, how many find the client's buffer full. */
   readonly #fullPerMille: number;
   readonly #withPrevious: boolean;
@@ -858,7 +854,7 @@ export class WatchClient {
   }
 }
 
-function only(key: string): KeyRange {
+function only(key: string): Range {
   return { start: key, end: key + "\0" };
 }
 

@@ -6,7 +6,7 @@
  */
 
 import type { AtomicWriteRequest } from "../../store/command.ts";
-import type { StoredEntry } from "../../store/range.ts";
+import type { Entry } from "../../proto/generated/kvstore.ts";
 import { entryKey } from "../../proto/formats/denokv_keys.ts";
 import {
   decodeStoredValue,
@@ -34,7 +34,7 @@ export const COUNT_KEY = entryKey(DATABASE, COUNT);
  * attempt.
  */
 export function countUp(
-  entry: StoredEntry | undefined,
+  entry: Entry | undefined,
   name: string,
 ): AtomicWriteRequest {
   const next = entry === undefined ? 1 : numberIn(entry.value) + 1;

@@ -7,11 +7,12 @@
 
 import type { Request } from "../../store/command.ts";
 import type {
+  Entry,
   Operation as StoreOperation,
   QueryRequest,
+  Range,
   WriteId,
 } from "../../proto/generated/kvstore.ts";
-import type { KeyRange, StoredEntry } from "../../store/range.ts";
 import type { Result } from "../../store/result.ts";
 import { checkCounts } from "./denokv_writes.ts";
 import { isSameEntry, show, textOf } from "./checks/states.ts";
@@ -29,7 +30,7 @@ import { deadlineOf } from "../../proto/formats/deadline.ts";
 
 /** A read that needs no log entry. */
 export interface Query {
-  readonly range: KeyRange;
+  readonly range: Range;
   /** 0 for the current revision. */
   readonly revision: number;
   /** False to read the local state of the node. */
@@ -40,7 +41,7 @@ export interface Query {
 
 /** The response to a query. */
 export interface QueryResponse {
-  readonly entries: readonly StoredEntry[];
+  readonly entries: readonly Entry[];
   /** The revision of the state that was read. */
   readonly revision: number;
   /** The read must not show the keys whose TTL has ended by this Unix time; 0 if it shows all. */

@@ -11,8 +11,12 @@ import type {
   CatalogueChange,
   UserChange,
 } from "../../proto/generated/entry.ts";
-import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
-import type { KeyRange, RangeOperation } from "../../store/range.ts";
+import type {
+  Compare,
+  Operation,
+  Range,
+} from "../../proto/generated/kvstore.ts";
+import type { RangeOperation } from "../../store/range.ts";
 
 /** Reads all keys. */
 export const READ_ALL: RangeOperation = {
@@ -69,7 +73,7 @@ export function puts(fields: {
   });
 }
 
-export function deletions(range: fc.Arbitrary<KeyRange>) {
+export function deletions(range: fc.Arbitrary<Range>) {
   return fc.record({
     type: fc.constant("delete" as const),
     range,
@@ -79,7 +83,7 @@ export function deletions(range: fc.Arbitrary<KeyRange>) {
 
 /** Reads of ranges with all options. */
 export function rangeReads(
-  range: fc.Arbitrary<KeyRange>,
+  range: fc.Arbitrary<Range>,
   number: fc.Arbitrary<number>,
 ): fc.Arbitrary<RangeOperation> {
   return fc.record({
@@ -130,7 +134,7 @@ export function transactions(
 /** Gets and lists inside a transaction. */
 export function reads(
   key: fc.Arbitrary<string>,
-  range: fc.Arbitrary<KeyRange>,
+  range: fc.Arbitrary<Range>,
 ): fc.Arbitrary<Operation> {
   const flag = fc.boolean();
   return fc.oneof(

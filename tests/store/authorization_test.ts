@@ -10,11 +10,14 @@ import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
 import { type Caller, TRUSTED } from "../../store/caller.ts";
 import type { Request } from "../../store/command.ts";
 import type { Permission } from "../../proto/generated/entry.ts";
-import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
+import type {
+  Compare,
+  Operation,
+  Range,
+} from "../../proto/generated/kvstore.ts";
 import { prefixRange } from "../../store/indexes/layout.ts";
 import { atOnce } from "../../store/maybe_steps.ts";
 import { StepBudget } from "../../store/step_budget.ts";
-import type { KeyRange } from "../../store/range.ts";
 import { Privileges } from "../../store/privileges.ts";
 import {
   deletions,
@@ -102,7 +105,7 @@ const LEASES = [1n, 2n] as const;
 const key = fc.constantFrom(...KEYS);
 const end: fc.Arbitrary<string | null> = fc.option(key);
 const lease = fc.constantFrom(0n, ...LEASES);
-const range: fc.Arbitrary<KeyRange> = fc.oneof(
+const range: fc.Arbitrary<Range> = fc.oneof(
   key.map((start) => ({ start, end: `${start}\0` })),
   fc.record({ start: key, end }),
 );

@@ -7,7 +7,7 @@
 
 import { deserialize, serialize } from "node:v8";
 import { leaseOfDeadline } from "../../proto/formats/deadline.ts";
-import type { StoredEntry } from "../../store/range.ts";
+import type { Entry } from "../../proto/generated/kvstore.ts";
 import type { DenoKvEncoding } from "../../proto/formats/denokv_value.ts";
 import type {
   AtomicWrite as AtomicWriteRequest,
@@ -36,7 +36,7 @@ const CODES: readonly DenoKvEncoding[] = ["v8", "u64", "bytes"];
 export function modelAtomicWrite(
   { database, checks, mutations }: AtomicWriteRequest,
   { entries, revision, valueBytesMax, isFull }: {
-    entries: ReadonlyMap<string, StoredEntry>;
+    entries: ReadonlyMap<string, Entry>;
     revision: number;
     valueBytesMax: number;
     isFull: boolean;

@@ -6,12 +6,12 @@
 
 import { allSteps } from "../../base/scheduler.ts";
 import type { ListOptions, ListPage, Store } from "../../store.ts";
-import type { KeyRange } from "../../store/range.ts";
+import type { Range } from "../../proto/generated/kvstore.ts";
 import { readEntries } from "../../store/values.ts";
 
 export function listPage(
   { ranges }: Pick<Store, "ranges">,
-  range: KeyRange,
+  range: Range,
   options: ListOptions,
 ): ListPage {
   const { metas, more, revision } = ranges.findPage(range, options);

@@ -13,9 +13,11 @@ import type {
 } from "../../store/command.ts";
 import type {
   Compare,
+  Entry,
   IndexRange,
   Operation,
   QueriedRange,
+  Range,
 } from "../../proto/generated/kvstore.ts";
 import { type Caller, TRUSTED } from "../../store/caller.ts";
 import { CatalogueModel } from "./catalogue_model.ts";
@@ -26,13 +28,7 @@ import {
   leaseOfDeadline,
 } from "../../proto/formats/deadline.ts";
 import { LIMITS } from "../../base/limits.ts";
-import {
-  isWithin,
-  type KeyRange,
-  type RangeOperation,
-  type StoredEntry,
-  targetOf,
-} from "../../store/range.ts";
+import { isWithin, type RangeOperation, targetOf } from "../../store/range.ts";
 import type { ListOptions, OperationResult, Result } from "../../store.ts";
 import { modelAtomicWrite } from "./denokv_model.ts";
 import { dueLeases, leasesEndedByEntry } from "./lease_ends.ts";
@@ -44,9 +40,9 @@ export interface ModelEvent {
   readonly revision: number;
   readonly key: string;
   /** The entry after the change; null for a delete. */
-  readonly entry: StoredEntry | null;
+  readonly entry: Entry | null;
   /** The entry before the change. */
-  readonly previous: StoredEntry | null;
+  readonly previous: Entry | null;
 }
 
 interface ModelLease {
@@ -54,12 +50,12 @@ interface ModelLease {
   deadlineMs: number;
 }
 
-type Keys = ReadonlyMap<string, StoredEntry>;
+type Keys = ReadonlyMap<string, Entry>;
 
 /** The next revision, while its operations run. */
 interface Draft {
   readonly revision: number;
-  readonly keys: Map<string, StoredEntry>;
+  readonly keys: Map<string, Entry>;
   readonly events: ModelEvent[];
 }
 
@@ -68,13 +64,13 @@ export interface IndexRules {
   /** True if all indexes that a write requires are ready. */
   areReady(write: PutOperation | ModifyOperation): boolean;
   /** True if an index can't hold this record. */
-  isInvalid(record: StoredEntry): boolean;
+  isInvalid(record: Entry): boolean;
   /** True if a unique index refuses the `written` records. `keys` is the state after the write. */
-  hasDuplicate(written: readonly StoredEntry[], keys: Keys): boolean;
+  hasDuplicate(written: readonly Entry[], keys: Keys): boolean;
   /** True if the queries of a range would still have the same result. */
   isUnchanged(queried: QueriedRange): boolean;
   /** The records of a query in its order, or the code of its error. */
-  matchesOf(range: IndexRange): StoredEntry[] | string;
+  matchesOf(range: IndexRange): Entry[] | string;
 }
 
 /** Thrown inside the model when a request fails. */
@@ -141,12 +137,12 @@ export class Model {
   }
 
   /** The keys that have expired, and await their delete. */
-  get hidden(): StoredEntry[] {
+  get hidden(): Entry[] {
     if (this.hiddenUntilMs === 0) return [];
     return [...this.now.values()].filter((entry) => this.#isHidden(entry));
   }
 
-  #isHidden({ lease }: StoredEntry): boolean {
+  #isHidden({ lease }: Entry): boolean {
     return deadlineOf(lease) <= this.hiddenUntilMs;
   }
 
@@ -167,7 +163,7 @@ export class Model {
   }
 
   /** Deletes some of the {@linkcode hidden} keys, in one revision. */
-  deleteExpired(entries: readonly StoredEntry[]): void {
+  deleteExpired(entries: readonly Entry[]): void {
     this.#expiring(() => this.#deleteAll(entries));
   }
 
@@ -207,9 +203,9 @@ export class Model {
   }
 
   list(
-    range: KeyRange,
+    range: Range,
     options: ListOptions,
-  ): { entries: StoredEntry[]; more: boolean } {
+  ): { entries: Entry[]; more: boolean } {
     let entries = inRange(this.at(options.revision), range);
     if (options.reverse) entries.reverse();
     const count = entries.length;
@@ -538,7 +534,7 @@ export class Model {
     return keys.length;
   }
 
-  #deleteAll(entries: readonly StoredEntry[]): void {
+  #deleteAll(entries: readonly Entry[]): void {
     const revision = this.revision + 1;
     const draft = { revision, keys: new Map(this.now), events: [] };
     for (const { key } of entries) {
@@ -582,7 +578,7 @@ function stamped(result: OperationResult, revision: number): OperationResult {
   return { ...result, revision, results };
 }
 
-function isTrueFor(compare: Compare, entry: StoredEntry | undefined): boolean {
+function isTrueFor(compare: Compare, entry: Entry | undefined): boolean {
   let order = 0;
   if (compare.value !== undefined) {
     if (entry === undefined) return false;
@@ -642,7 +638,7 @@ function bytesOf(
   return numberOf(value, encoding) === null ? null : value;
 }
 
-function inRange(keys: Keys, range: KeyRange): StoredEntry[] {
+function inRange(keys: Keys, range: Range): Entry[] {
   return [...keys.values()]
     .filter(({ key }) =>
       key >= range.start && (range.end === null || key < range.end)
@@ -683,7 +679,7 @@ function readRange(
       entry[name] >= min && (max === 0 || entry[name] <= max)
     );
   }
-  const rank = (entry: StoredEntry) =>
+  const rank = (entry: Entry) =>
     sortTarget === "value" || sortTarget === "key"
       ? String.fromCharCode(...entry.value)
       : entry[sortTarget];

@@ -5,11 +5,12 @@ import fc from "fast-check";
 import type { AtomicWriteRequest, Request } from "../../store/command.ts";
 import type {
   Compare,
+  Entry,
   Operation,
+  Range,
   WriteId,
 } from "../../proto/generated/kvstore.ts";
 import { IndexMemory } from "../../store/lsm/memory.ts";
-import type { KeyRange, StoredEntry } from "../../store/range.ts";
 import { DkvError } from "../../base/errors.ts";
 import { atOnce } from "../../store/maybe_steps.ts";
 import { EMPTY_STATE, type Store } from "../../store.ts";
@@ -42,7 +43,7 @@ import { tinyMemory } from "./fake_page_rows.ts";
 
 const key = fc.constantFrom("a", "ab", "b", "b\0", "c", "\xff");
 const bound = fc.constantFrom("", "a", "aa", "b", "b\0", "c", "\xff");
-const range: fc.Arbitrary<KeyRange> = fc.oneof(
+const range: fc.Arbitrary<Range> = fc.oneof(
   key.map((start) => ({ start, end: start + "\0" })),
   fc.record({ start: bound, end: fc.option(bound) }),
 );
@@ -302,7 +303,7 @@ const LIMITS = { ...TEST_LIMITS, valueBytesMax: 24 };
 /** Replaces the placeholders for current versionstamps. */
 function withStamps(
   request: Request,
-  now: ReadonlyMap<string, StoredEntry>,
+  now: ReadonlyMap<string, Entry>,
 ): Request {
   if (request.type !== "atomicWrite") return request;
   const { database } = request;
@@ -437,7 +438,7 @@ class Pair {
   }
 
   /** Checks reads at every revision: reads before the compact revision must fail. */
-  checkReads(ranges: readonly KeyRange[]): void {
+  checkReads(ranges: readonly Range[]): void {
     const { model, store } = this;
     for (let revision = 0; revision <= model.revision; revision++) {
       if (revision !== 0 && revision < model.compactRevision) {
@@ -456,7 +457,7 @@ class Pair {
     }
   }
 
-  #checkList(range: KeyRange, revision: number): void {
+  #checkList(range: Range, revision: number): void {
     const { model, store } = this;
     for (const limit of [0, 2]) {
       for (const part of [{}, { keysOnly: true }, { reverse: true }]) {
@@ -511,7 +512,7 @@ class Pair {
 
 function toWatchEvent(event: ModelEvent): unknown {
   const { type, revision, key, entry, previous } = event;
-  const bare: StoredEntry = {
+  const bare: Entry = {
     key,
     value: new Uint8Array(0),
     createRevision: 0,

@@ -1,7 +1,8 @@
 import { assertEquals } from "@std/assert";
 import fc from "fast-check";
 import "../harness/seed.ts";
-import { type KeyRange, rangeOf } from "../../store/range.ts";
+import { rangeOf } from "../../store/range.ts";
+import type { Range } from "../../proto/generated/kvstore.ts";
 import { RangeIndex } from "../../store/range_index.ts";
 
 Deno.test("range_index: finds exactly the ranges that contain a key", () => {
@@ -18,7 +19,7 @@ Deno.test("range_index: finds exactly the ranges that contain a key", () => {
   fc.assert(
     fc.property(fc.array(step, { minLength: 100 }), (steps) => {
       const index = new RangeIndex<number>();
-      const model = new Map<number, KeyRange>();
+      const model = new Map<number, Range>();
       for (const { id, key, ...range } of steps) {
         if (model.has(id)) index.delete(model.get(id)!, id);
         else index.add(range, id);

@@ -12,6 +12,7 @@ import type {
   IndexRange,
   Operation,
   QueryRequest,
+  Range,
   WriteId,
 } from "../../proto/generated/kvstore.ts";
 import type { BackupVersion } from "../../cluster/backup/backup.ts";
@@ -31,14 +32,13 @@ import type {
   RestoreStep,
   UserChange,
 } from "../../proto/generated/entry.ts";
-import type { KeyRange } from "../../store/range.ts";
 import { isLease } from "../../proto/formats/deadline.ts";
 import type { FakeRows } from "./fake_rows.ts";
 
 export type PutOperation = Extract<Operation, { type: "put" }>;
 export type ModifyOperation = Extract<Operation, { type: "modify" }>;
 
-export const ALL: KeyRange = { start: "", end: null };
+export const ALL: Range = { start: "", end: null };
 
 /** The options that list everything in a range. */
 export const LIST = {
@@ -66,7 +66,7 @@ export function put(key: string, value = "v", lease = 0n): PutOperation {
   };
 }
 
-export function delRange(range: KeyRange, returnPrevious = false) {
+export function delRange(range: Range, returnPrevious = false) {
   return { type: "delete", range, returnPrevious } as const;
 }
 
@@ -254,12 +254,12 @@ export function restoreSteps(
 }
 
 /** One batch of the delete of a range; by default the first. */
-export function delBatch(range: KeyRange, sinceRevision = 0) {
+export function delBatch(range: Range, sinceRevision = 0) {
   return { ...delRange(range), batch: { sinceRevision, requiresRead: false } };
 }
 
 /** The batch that follows a batch of `range` with this result; null if none does. */
-export function nextBatch(range: KeyRange, result: Result) {
+export function nextBatch(range: Range, result: Result) {
   if (result.type !== "delete" || !result.batch?.more) return null;
   const { next: start, sinceRevision } = result.batch;
   return delBatch({ ...range, start }, sinceRevision);

@@ -5,7 +5,7 @@ import { Budget } from "../../base/budget.ts";
 import { EMPTY_STATE, type Store, type WatchEvent } from "../../store.ts";
 import { ANONYMOUS } from "../../store/caller.ts";
 import type { Request } from "../../store/command.ts";
-import type { KeyRange } from "../../store/range.ts";
+import type { Range } from "../../proto/generated/kvstore.ts";
 import { Watchers } from "../../store/watch.ts";
 import { allSteps } from "../../base/scheduler.ts";
 import { STEP_LIMITS } from "../../store/step_budget.ts";
@@ -58,7 +58,7 @@ function readAll(store: Store) {
 
 function watch(
   watchers: Watchers,
-  range: KeyRange,
+  range: Range,
   fromRevision: number,
 ): string[] {
   const seen: string[] = [];

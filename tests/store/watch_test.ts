@@ -15,7 +15,8 @@ import {
 import { runs } from "./arbitrary.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 import { Model, type ModelEvent } from "./model.ts";
-import { type KeyRange, rangeOf } from "../../store/range.ts";
+import { rangeOf } from "../../store/range.ts";
+import type { Range } from "../../proto/generated/kvstore.ts";
 import {
   ALL,
   applyEntry,
@@ -146,7 +147,7 @@ Deno.test("watch: a live watcher gets one delivery for a whole log entry", () =>
 
 Deno.test("watch: resumes within a revision that this replica has not applied yet", () => {
   const test = new TestStore();
-  const resume = (range: KeyRange) =>
+  const resume = (range: Range) =>
     new Consumer(test.watchers, { range, fromRevision: 1, skip: 1 });
   const consumer = resume(ALL);
   // `skip` never applies to a later revision.
@@ -420,7 +421,7 @@ Deno.test("watch: a watch starts before an automatic compaction if it misses no 
   test.apply(put("busy/555x"));
   test.apply(put("quiet/a"), put("gone"), put("quiet/b"), del("quiet/b"));
   const { revision: fromRevision } = test.store;
-  const outcomeOf = (range: KeyRange, first = fromRevision + 1) => {
+  const outcomeOf = (range: Range, first = fromRevision + 1) => {
     const consumer = new Consumer(test.watchers, {
       range,
       fromRevision: first,
@@ -643,7 +644,7 @@ Deno.test("watch: a user who loses a permission gets no later change", () => {
 
 Deno.test("watch: with too many deliveries for one turn, only the excess is read from history", () => {
   const test = new TestStore(1 << 20, Infinity);
-  const watch = (length: number, range: KeyRange) =>
+  const watch = (length: number, range: Range) =>
     Array.from({ length }, () => new Consumer(test.watchers, { range }));
   const busy = watch(1010, ALL);
   watch(20_000, { start: "x", end: "y" });

@@ -17,7 +17,7 @@ import { openBackup, type OpenOptions } from "../../../cluster/backup/open.ts";
 import { isDeadline } from "../../../proto/formats/deadline.ts";
 import { layoutOf, ownerOf } from "../../../proto/formats/shard_layout.ts";
 import type { Client } from "../../../client/client.ts";
-import type { StoredEntry } from "../../../store/range.ts";
+import type { Entry } from "../../../proto/generated/kvstore.ts";
 import { eventually } from "../../harness/cluster.ts";
 
 /** By key: checksum of the value, create revision, revision, version and lease. */
@@ -84,7 +84,7 @@ export async function liveKeys(
   return all;
 }
 
-export function keysIn(entries: readonly StoredEntry[]): Keys {
+export function keysIn(entries: readonly Entry[]): Keys {
   return Object.fromEntries(entries.map((one) => [
     one.key,
     [

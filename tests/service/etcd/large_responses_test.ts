@@ -13,7 +13,7 @@ import {
   encodeEvents,
   rangeLayout,
 } from "../../../service/etcd/large_responses.ts";
-import type { StoredEntry } from "../../../store/range.ts";
+import type { Entry } from "../../../proto/generated/kvstore.ts";
 import {
   PAGE_BYTES,
   RangeReader,
@@ -23,7 +23,7 @@ import { latin1, READ_ALL, runs } from "../../store/arbitrary.ts";
 
 const header = { clusterId: 1n, memberId: 2n, revision: 3, raftTerm: 4 };
 const positive = fc.oneof(fc.nat(300), fc.maxSafeNat()).map((one) => one || 1);
-const entry: fc.Arbitrary<StoredEntry> = fc.record({
+const entry: fc.Arbitrary<Entry> = fc.record({
   key: latin1(200).map((key) => `k${key}`),
   value: fc.oneof(fc.nat(300), fc.constant(PAGE_BYTES >> 1))
     .map((length) => new Uint8Array(length)),
@@ -34,7 +34,7 @@ const entry: fc.Arbitrary<StoredEntry> = fc.record({
 });
 
 /** Has entries with numbers that no store reaches in a test. */
-function sourceOf(entries: readonly StoredEntry[]): RangeSource {
+function sourceOf(entries: readonly Entry[]): RangeSource {
   const metas = entries.map((one, position) => ({
     ...one,
     position,

@@ -10,7 +10,7 @@ import { compareBytes } from "../../../base/byte_order.ts";
 import { DkvError } from "../../../base/errors.ts";
 import type { Group } from "../../../cluster/group/group.ts";
 import type { Store } from "../../../store.ts";
-import type { KeyRange, StoredEntry } from "../../../store/range.ts";
+import type { Entry, Range } from "../../../proto/generated/kvstore.ts";
 import { listPage } from "../../store/list_page.ts";
 import type { SimReplica } from "../replica.ts";
 import type { Oracle } from "../oracle.ts";
@@ -201,7 +201,7 @@ function checkRefusal(group: Group): void {
 /** The entries of a range at a revision, where 0 is the current revision. */
 export function listAll(
   store: Store,
-  { range, revision }: { range: KeyRange; revision: number },
+  { range, revision }: { range: Range; revision: number },
 ) {
   const options = { limit: 0, keysOnly: false, reverse: false };
   return listPage(store, range, { ...options, revision, bytesMax: 2 ** 30 })
@@ -209,7 +209,7 @@ export function listAll(
 }
 
 /** True if all fields of two entries are equal. */
-export function isSameEntry(a: StoredEntry, b: StoredEntry): boolean {
+export function isSameEntry(a: Entry, b: Entry): boolean {
   return a.key === b.key && a.createRevision === b.createRevision &&
     a.modRevision === b.modRevision && a.version === b.version &&
     a.lease === b.lease && compareBytes(a.value, b.value) === 0;
@@ -221,7 +221,7 @@ export function textOf(bytes: Uint8Array): string {
 }
 
 /** Formats an entry for a message. */
-export function show(entry: StoredEntry | null | undefined): string {
+export function show(entry: Entry | null | undefined): string {
   if (entry === null || entry === undefined) return "nothing";
   const { key, value, modRevision, version } = entry;
   return `${key}=${

@@ -6,7 +6,8 @@
  * @module
  */
 
-import type { Key, KeyRange } from "../../../store/range.ts";
+import type { Key } from "../../../store/range.ts";
+import type { Range } from "../../../proto/generated/kvstore.ts";
 import type { WatchEvent } from "../../../store.ts";
 import { isPart } from "../../../store/watch.ts";
 import type { Oracle } from "../oracle.ts";
@@ -22,7 +23,7 @@ interface Source {
 export class WatchCheck {
   readonly #oracle: Source;
   readonly #name: string;
-  readonly #range: KeyRange;
+  readonly #range: Range;
   /** False for the keys in the range that belong to other shards. */
   readonly #includes: (key: Key) => boolean;
   /** All events below this revision were delivered. */
@@ -36,7 +37,7 @@ export class WatchCheck {
     oracle: Source,
     options: {
       name: string;
-      range: KeyRange;
+      range: Range;
       fromRevision: number;
       includes?: (key: Key) => boolean;
     },

@@ -15,11 +15,11 @@ import {
   type ShardLayout,
   type ShardName,
 } from "../../../proto/formats/shard_layout.ts";
-import type { WriteId } from "../../../proto/generated/kvstore.ts";
+import type { Entry, WriteId } from "../../../proto/generated/kvstore.ts";
 import { revertRequest } from "../../../service/grpc/history.ts";
 import { ANONYMOUS, type Caller } from "../../../store/caller.ts";
 import type { Request } from "../../../store/command.ts";
-import { type Key, rangeOf, type StoredEntry } from "../../../store/range.ts";
+import { type Key, rangeOf } from "../../../store/range.ts";
 import { recordsAccess } from "../../../store/reads/index_query.ts";
 import type { Result } from "../../../store/result.ts";
 import { delBatch, nextBatch } from "../../store/requests.ts";
@@ -349,7 +349,7 @@ export class SplitClient {
   #read(
     shardKey: Key,
     read: Read,
-    onEntries?: (entries: readonly StoredEntry[]) => void,
+    onEntries?: (entries: readonly Entry[]) => void,
   ): void {
     const name = this.#nameOf(shardKey);
     const { history } = this.#shardOf(shardKey).oracle;

@@ -12,19 +12,19 @@ import {
   type ShardRange,
 } from "../../../proto/formats/shard_layout.ts";
 import { EVERY_TENANT } from "../../../proto/formats/tenant.ts";
-import type { Index } from "../../../proto/generated/kvstore.ts";
+import type { Index, Range } from "../../../proto/generated/kvstore.ts";
 import { rangeWith } from "../../../store/queues/keys.ts";
-import type { Key, KeyRange } from "../../../store/range.ts";
+import type { Key } from "../../../store/range.ts";
 
 /** So few that every shard key is used before and after most splits. */
 export const SHARD_KEYS: readonly Key[] = ["s0", "s1", "s2", "s3", "s4", "s5"];
 
 /** All records, keys that expire, keys that locks guard, and counters. */
-export const DATA: KeyRange = { start: "k", end: "o" };
+export const DATA: Range = { start: "k", end: "o" };
 /** The records of all shard keys. */
-export const RECORDS: KeyRange = { start: "k", end: "l" };
+export const RECORDS: Range = { start: "k", end: "l" };
 /** The keys of the candidates for all locks. */
-export const LOCKS: KeyRange = rangeWith(bookkeepingKey("lock", ""));
+export const LOCKS: Range = rangeWith(bookkeepingKey("lock", ""));
 
 /** Records are JSON objects with the field `a`, and never expire. */
 export const recordsOf = (shardKey: Key): Key => `k{${shardKey}}/`;
@@ -74,7 +74,7 @@ export function isGuarded(key: Key): boolean {
   return key.startsWith("m");
 }
 
-export function isIn({ start, end }: KeyRange, key: Key): boolean {
+export function isIn({ start, end }: Range, key: Key): boolean {
   return key >= start && (end === null || key < end);
 }
 

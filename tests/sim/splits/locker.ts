@@ -13,7 +13,8 @@ import { candidateKey, lockPrefix } from "../../../proto/formats/lock_key.ts";
 import { createdAt, enterRequest, isBefore } from "../../../service/locks.ts";
 import type { Request } from "../../../store/command.ts";
 import { rangeWith } from "../../../store/queues/keys.ts";
-import type { Key, KeyRange, StoredEntry } from "../../../store/range.ts";
+import type { Key } from "../../../store/range.ts";
+import type { Entry, Range } from "../../../proto/generated/kvstore.ts";
 import type { Result } from "../../../store/result.ts";
 import { bytes, del, put, transact } from "../../store/requests.ts";
 import type { Random } from "../random.ts";
@@ -52,14 +53,14 @@ export class Locker {
   }
 
   /** The queue of the lock, if the next call must read it; null if the next call is a write. */
-  get awaited(): KeyRange | null {
+  get awaited(): Range | null {
     const { shardKey, token, isHolder } = this.#attempt;
     if (token === 0 || isHolder) return null;
     return rangeWith(lockPrefix(guardedOf(shardKey)));
   }
 
   /** Takes the entries that a linearizable read of {@linkcode awaited} has found. */
-  saw(queue: readonly StoredEntry[]): void {
+  saw(queue: readonly Entry[]): void {
     const attempt = this.#attempt;
     const own = queue.find((entry) => entry.createRevision === attempt.token);
     if (own === undefined) this.#attempt = this.#newAttempt();

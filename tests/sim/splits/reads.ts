@@ -7,15 +7,9 @@
 
 import { allSteps } from "../../../base/scheduler.ts";
 import type { ShardRange } from "../../../proto/formats/shard_layout.ts";
-import type { Index } from "../../../proto/generated/kvstore.ts";
+import type { Entry, Index, Range } from "../../../proto/generated/kvstore.ts";
 import type { Reader, ReadGate } from "../../../cluster/group/read_gate.ts";
-import {
-  isOneKey,
-  type Key,
-  type KeyRange,
-  rangeAfter,
-  type StoredEntry,
-} from "../../../store/range.ts";
+import { isOneKey, type Key, rangeAfter } from "../../../store/range.ts";
 import { deadlineOf, isDeadline } from "../../../proto/formats/deadline.ts";
 import { indexQuery } from "../../store/requests.ts";
 import { answerOf } from "../../store/indexes/index_model.ts";
@@ -25,7 +19,7 @@ import { isIn, owns } from "./keys.ts";
 import type { ShardHistory } from "./shard_history.ts";
 
 export interface Read {
-  readonly range: KeyRange;
+  readonly range: Range;
   /** 0 for the newest. */
   readonly revision: number;
   readonly allowStale: boolean;
@@ -39,7 +33,7 @@ export interface ReadReply {
   /** The Unix time in the replica's log, by which a read of the present must hide keys. */
   readonly expiredUntilMs: number;
   /** The code of the error if the index can't be queried. */
-  readonly entries: readonly StoredEntry[] | string;
+  readonly entries: readonly Entry[] | string;
 }
 
 /** What a client knew to be committed when it began a read. */
@@ -78,7 +72,7 @@ export function readAt(gate: ReadGate, read: Read, reader: Reader): ReadReply {
     const entries = typeof answer === "string" ? answer : answer.entries;
     return { ...reply, entries };
   }
-  const entries: StoredEntry[] = [];
+  const entries: Entry[] = [];
   for (let rest = range;;) {
     const page = allSteps(views.keys.page(rest, SMALL_PAGE));
     entries.push(...page.entries);
@@ -104,7 +98,7 @@ export function checkRead(
   }
   const isWanted = (key: Key) => isIn(read.range, key) && owns(meant, key);
   // A stale read hides the keys whose TTL has ended by the clock of its node.
-  const mayBeHidden = ({ key, lease }: StoredEntry) =>
+  const mayBeHidden = ({ key, lease }: Entry) =>
     read.allowStale && isDeadline(lease) &&
     !entries.some((entry) => entry.key === key);
   const expected = history.entriesAt(revision, isWanted)
@@ -134,6 +128,6 @@ export function checkRead(
   }
 }
 
-function fieldOf({ value }: StoredEntry): number {
+function fieldOf({ value }: Entry): number {
   return JSON.parse(textOf(value)).a;
 }

@@ -6,15 +6,16 @@
  */
 
 import type { WatchEvent } from "../../../store.ts";
-import type { Key, StoredEntry } from "../../../store/range.ts";
+import type { Key } from "../../../store/range.ts";
+import type { Entry } from "../../../proto/generated/kvstore.ts";
 
 /** A change of one key. `entry` is null for a delete. */
 export interface Change {
   readonly type: "put" | "delete";
   readonly key: Key;
   readonly revision: number;
-  readonly entry: StoredEntry | null;
-  readonly previous: StoredEntry | null;
+  readonly entry: Entry | null;
+  readonly previous: Entry | null;
 }
 
 export class ShardHistory {
@@ -50,7 +51,7 @@ export class ShardHistory {
   }
 
   /** The entries at a revision whose keys are wanted, in the order of their keys. */
-  entriesAt(revision: number, isWanted: (key: Key) => boolean): StoredEntry[] {
+  entriesAt(revision: number, isWanted: (key: Key) => boolean): Entry[] {
     return [...this.at(revision).values()]
       .flatMap(({ key, entry }) => entry !== null && isWanted(key) ? entry : [])
       .sort((left, right) => left.key < right.key ? -1 : 1);

@@ -19,7 +19,6 @@ import type * as api from "../../../proto/generated/kvstore.ts";
 import { EMPTY_STATE, type Result, type Store } from "../../../store.ts";
 import { TRUSTED } from "../../../store/caller.ts";
 import type { Request } from "../../../store/command.ts";
-import type { StoredEntry } from "../../../store/range.ts";
 import { queryIndex } from "../../../store/reads/index_query.ts";
 import { View } from "../../../store/reads/view.ts";
 import type { ResultOf } from "../../../store/result.ts";
@@ -221,13 +220,13 @@ export class IndexModel implements IndexRules {
     });
   }
 
-  isInvalid(record: StoredEntry): boolean {
+  isInvalid(record: api.Entry): boolean {
     return this.#definitions.some(({ index, state }) =>
       state !== "failed" && rowsOf(index, record) === null
     );
   }
 
-  hasDuplicate(written: readonly StoredEntry[], records: Records): boolean {
+  hasDuplicate(written: readonly api.Entry[], records: Records): boolean {
     const active = this.#definitions.filter(({ state }) => state !== "failed");
     const result = this.#result;
     if (result.type === "error" && result.code === "UNIQUE_VIOLATION") {
@@ -245,7 +244,7 @@ export class IndexModel implements IndexRules {
     );
   }
 
-  matchesOf(range: api.IndexRange): StoredEntry[] | string {
+  matchesOf(range: api.IndexRange): api.Entry[] | string {
     const { revision, alive } = this.model;
     const refusal = this.#refusalOf(range.index, revision);
     if (refusal !== null) return refusal;
@@ -395,7 +394,7 @@ function summaryOf(
   return `${result.type} ${result.code ?? result.succeeded ?? ""}`;
 }
 
-function versionOf({ key, modRevision, value }: StoredEntry): string {
+function versionOf({ key, modRevision, value }: api.Entry): string {
   return `${key} at ${modRevision}: ${toLatin1(value)}`;
 }
 

@@ -7,8 +7,11 @@
  * @module
  */
 
-import type { Index, IndexRange } from "../../../proto/generated/kvstore.ts";
-import type { StoredEntry } from "../../../store/range.ts";
+import type {
+  Entry,
+  Index,
+  IndexRange,
+} from "../../../proto/generated/kvstore.ts";
 
 /** The value of a field. An integer is a bigint if a number couldn't hold it exactly. */
 type Field = null | boolean | number | bigint | string | Date | Uint8Array;
@@ -16,11 +19,11 @@ type Field = null | boolean | number | bigint | string | Date | Uint8Array;
 /** One entry of an index. */
 export interface Row {
   readonly fields: readonly Field[];
-  readonly record: StoredEntry;
+  readonly record: Entry;
 }
 
 /** All keys of a store at one revision. */
-export type Records = ReadonlyMap<string, StoredEntry>;
+export type Records = ReadonlyMap<string, Entry>;
 
 const encoder = new TextEncoder();
 
@@ -32,7 +35,7 @@ export function scan(index: Index, records: Records): Row[] {
 }
 
 /** The entries of one record; null if the index can't hold the record. */
-export function rowsOf(index: Index, record: StoredEntry): Row[] | null {
+export function rowsOf(index: Index, record: Entry): Row[] | null {
   if (!record.key.startsWith(index.prefix)) return [];
   const document = documentOf(record.value);
   if (!isObject(document)) return [];
@@ -69,9 +72,9 @@ function fieldOf(value: unknown, { ignoreCase }: Index): Field {
 
 /** The other records that have the same values in a unique index as `record`. */
 export function duplicatesOf(
-  record: StoredEntry,
+  record: Entry,
   { index, records }: { index: Index; records: Records },
-): StoredEntry[] {
+): Entry[] {
   if (!index.unique) return [];
   const own = (rowsOf(index, record) ?? [])
     .filter(({ fields }) => !fields.includes(null));

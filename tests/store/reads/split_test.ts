@@ -14,12 +14,8 @@ import { EMPTY_STATE, Store } from "../../../store.ts";
 import { type Caller, TRUSTED } from "../../../store/caller.ts";
 import type { Request } from "../../../store/command.ts";
 import { childState } from "../../../store/ownership.ts";
-import {
-  type Key,
-  type KeyRange,
-  rangeAfter,
-  readOf,
-} from "../../../store/range.ts";
+import { type Key, rangeAfter, readOf } from "../../../store/range.ts";
+import type { Range } from "../../../proto/generated/kvstore.ts";
 import { browse, rangeBelow } from "../../../store/reads/browse.ts";
 import { HistoryView } from "../../../store/reads/history.ts";
 import { View } from "../../../store/reads/view.ts";
@@ -280,8 +276,8 @@ Deno.test("split: a count across tenants is exact, and scans only until the shar
     shard.apply(...Array.from({ length }, (_, n) => put(`${user}/${n}`)));
   }
   shard.apply(SPLIT);
-  const countOf = (range: KeyRange) => shard.view(CURRENT, 0).count(range);
-  const pausesOf = (range: KeyRange) => [...countOf(range)].length;
+  const countOf = (range: Range) => shard.view(CURRENT, 0).count(range);
+  const pausesOf = (range: Range) => [...countOf(range)].length;
   assert(pausesOf(ALL) >= 3, "the keys of both tenants take four steps");
   assertEquals(pausesOf(rangeBelow(`${OWN}/`)), 0);
   while (shard.store.ownership.shard!.trimCursor !== null) {
