@@ -12,8 +12,8 @@ import {
   type CatalogueReader,
   epochOf,
   type GroupId,
-  type PlacedReplica,
 } from "../store/catalogue.ts";
+import type { PlacedReplica } from "../proto/generated/entry.ts";
 import type { ReplicaFiles } from "./disk/data_directory.ts";
 import { corruptError } from "./disk/errors.ts";
 import type { ReplicaStorage } from "./disk/replica_storage.ts";

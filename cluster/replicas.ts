@@ -44,8 +44,8 @@ import {
   epochOf,
   type GroupId,
   type GroupPlacement,
-  type PlacedReplica,
 } from "../store/catalogue.ts";
+import type { PlacedReplica } from "../proto/generated/entry.ts";
 import { StoreLoader } from "../store/store_loader.ts";
 import {
   isRejoined,

@@ -21,8 +21,8 @@ import {
   epochOf,
   type GroupId,
   type HostId,
-  type PlacedReplica,
 } from "../store/catalogue.ts";
+import type { PlacedReplica } from "../proto/generated/entry.ts";
 import {
   INITIAL_WIDTH,
   parseShardName,

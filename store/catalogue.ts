@@ -39,10 +39,10 @@ import {
   type Database as DatabaseRow,
   type GroupPlacement as PlacementRow,
   type NewDatabase,
+  type PlacedReplica,
   type PlaceGroup,
   readDatabase,
   readGroupPlacement,
-  type Replica,
   type SettleGroup,
   type SplitStep,
   type Splitting,
@@ -78,8 +78,6 @@ export type HostId = string;
 
 /** `default`, or `g` and a number. Never used again, not even after the group is deleted. */
 export type GroupId = string;
-
-export type PlacedReplica = Replica;
 
 export interface GroupPlacement extends PlacementRow {
   readonly id: GroupId;

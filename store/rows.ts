@@ -8,7 +8,7 @@ import { DkvError, hasCode } from "../base/errors.ts";
 import type {
   MessageChange,
   MessageHead,
-  Replica,
+  PlacedReplica,
   UserRow,
 } from "../proto/generated/entry.ts";
 import type { ShardRange } from "../proto/formats/shard_layout.ts";
@@ -377,7 +377,7 @@ export interface Handover {
   /** The id of the new shard's group. */
   readonly group: string;
   /** The first members of that group. */
-  readonly founders: readonly Replica[];
+  readonly founders: readonly PlacedReplica[];
   /** The log index of the split. */
   readonly index: number;
 }

@@ -29,8 +29,8 @@ import {
   type GroupId,
   type GroupPlacement,
   type HostId,
-  type PlacedReplica,
 } from "../../store/catalogue.ts";
+import type { PlacedReplica } from "../../proto/generated/entry.ts";
 import {
   followerReportOf,
   FollowerReports,

@@ -21,8 +21,8 @@ import {
   epochOf,
   type GroupId,
   type GroupPlacement,
-  type PlacedReplica,
 } from "../../store/catalogue.ts";
+import type { PlacedReplica } from "../../proto/generated/entry.ts";
 import type { StoreLoader } from "../../store/store_loader.ts";
 import type { StepLimits } from "../../store/step_budget.ts";
 import type { Handover } from "../../store/rows.ts";

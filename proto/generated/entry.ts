@@ -558,7 +558,7 @@ export interface Split {
   /** The id of the child's group. */
   readonly group: string;
   /** The first replicas of the child, on the hosts of the parent. */
-  readonly founders: readonly (Replica)[];
+  readonly founders: readonly (PlacedReplica)[];
 }
 
 export function readSplit(reader: pb.Reader): Split {
@@ -582,7 +582,7 @@ export function readSplit(reader: pb.Reader): Split {
       }
       case 34: {
         reader.countElement($founders);
-        $founders.push(reader.message(readReplica));
+        $founders.push(reader.message(readPlacedReplica));
         break;
       }
       default: reader.skipUnknown(tag, 4);
@@ -603,7 +603,7 @@ export function writeSplit(writer: pb.Writer, message: Split): void {
   }
   for (const element of message.founders) {
     const opened = writer.open(4);
-    writeReplica(writer, element);
+    writePlacedReplica(writer, element);
     writer.close(opened);
   }
 }
@@ -3950,14 +3950,14 @@ export interface GroupPlacement {
    * The replicas with which the group was created. The list never changes, because each replica
    * takes it as the membership before the first log entry.
    */
-  readonly founders: readonly (Replica)[];
+  readonly founders: readonly (PlacedReplica)[];
   /** Where the group should be. The first replica should lead. */
-  readonly replicas: readonly (Replica)[];
+  readonly replicas: readonly (PlacedReplica)[];
   /**
    * The replicas that the group is moving away from, which may still be members. They keep their
    * data until the group's leader reports that they are no longer members.
    */
-  readonly former: readonly (Replica)[];
+  readonly former: readonly (PlacedReplica)[];
   /** The epoch of the catalogue in which the placement last changed. */
   readonly epoch: number;
   /**
@@ -4003,17 +4003,17 @@ export function readGroupPlacement(reader: pb.Reader): GroupPlacement {
       }
       case 18: {
         reader.countElement($founders);
-        $founders.push(reader.message(readReplica));
+        $founders.push(reader.message(readPlacedReplica));
         break;
       }
       case 26: {
         reader.countElement($replicas);
-        $replicas.push(reader.message(readReplica));
+        $replicas.push(reader.message(readPlacedReplica));
         break;
       }
       case 34: {
         reader.countElement($former);
-        $former.push(reader.message(readReplica));
+        $former.push(reader.message(readPlacedReplica));
         break;
       }
       case 40: {
@@ -4056,17 +4056,17 @@ export function writeGroupPlacement(writer: pb.Writer, message: GroupPlacement):
   }
   for (const element of message.founders) {
     const opened = writer.open(2);
-    writeReplica(writer, element);
+    writePlacedReplica(writer, element);
     writer.close(opened);
   }
   for (const element of message.replicas) {
     const opened = writer.open(3);
-    writeReplica(writer, element);
+    writePlacedReplica(writer, element);
     writer.close(opened);
   }
   for (const element of message.former) {
     const opened = writer.open(4);
-    writeReplica(writer, element);
+    writePlacedReplica(writer, element);
     writer.close(opened);
   }
   if (message.epoch !== 0) {
@@ -4095,16 +4095,16 @@ export function writeGroupPlacement(writer: pb.Writer, message: GroupPlacement):
 }
 
 /** A replica of a group. */
-export interface Replica {
+export interface PlacedReplica {
   /** The member's id in its group. */
   readonly id: string;
   /** The member of `default` whose disk has the data. */
   readonly host: string;
 }
 
-export function readReplica(reader: pb.Reader): Replica {
-  let $id: Replica["id"] = "";
-  let $host: Replica["host"] = "";
+export function readPlacedReplica(reader: pb.Reader): PlacedReplica {
+  let $id: PlacedReplica["id"] = "";
+  let $host: PlacedReplica["host"] = "";
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -4121,7 +4121,7 @@ export function readReplica(reader: pb.Reader): Replica {
   return { id: $id, host: $host };
 }
 
-export function writeReplica(writer: pb.Writer, message: Replica): void {
+export function writePlacedReplica(writer: pb.Writer, message: PlacedReplica): void {
   if (message.id !== "") {
     writer.string(1, message.id);
   }
@@ -5015,7 +5015,7 @@ function readSplitInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
       }
       case 34: {
         reader.countElement($founders);
-        $founders.push(reader.message(readReplica));
+        $founders.push(reader.message(readPlacedReplica));
         break;
       }
       default: reader.skipUnknown(tag, 4);
