@@ -14,11 +14,11 @@
 
 import { setTimeout as delay } from "node:timers/promises";
 import {
+  type BackupFrame,
   childName,
   describe,
   encodeBackup,
   FORMAT,
-  type Frame,
   type GroupName,
   groupNames,
   type SavedGroup,
@@ -56,7 +56,7 @@ export type Relay = (
     address: string;
   },
   request: BackupRequest,
-) => AsyncIterable<Frame>;
+) => AsyncIterable<BackupFrame>;
 
 export interface BackupCall extends CallOptions {
   readonly signal: AbortSignal;
@@ -192,7 +192,7 @@ export class BackupService {
     this.#sentMs[isIncremental ? "follow" : "full"] = performance.now();
   }
 
-  async *#sections(job: Job): AsyncGenerator<Frame> {
+  async *#sections(job: Job): AsyncGenerator<BackupFrame> {
     let groups: GroupName[] = [];
     let hidden: string[] = [];
     let unborn: GroupId[] = [];
@@ -231,7 +231,7 @@ export class BackupService {
   async *#fullSections(
     groups: readonly GroupName[],
     job: Job,
-  ): AsyncGenerator<Frame> {
+  ): AsyncGenerator<BackupFrame> {
     const listed = new Set(groups.map(({ group }) => group));
     const wanted = new Map(groups.map((name) => [name.group, name]));
     // The loop also visits the groups that it adds.
@@ -264,7 +264,7 @@ export class BackupService {
    * node's. If none can, a full backup tries again for a while, and then fails. An incremental
    * backup marks the group as missing, and the next one fetches its changes.
    */
-  async *#group(name: GroupName, job: Job): AsyncGenerator<Frame> {
+  async *#group(name: GroupName, job: Job): AsyncGenerator<BackupFrame> {
     const nodeId = this.#nodeId;
     const isUp = (host: HostId) => this.#cluster.isUp(host);
     let deadlineMs: number | undefined;
@@ -346,7 +346,7 @@ export class BackupService {
   }
 }
 
-function deleted(name: GroupName): Frame {
+function deleted(name: GroupName): BackupFrame {
   const reason = "its database was deleted";
   return describe("missing", { ...name, isDeleted: true, reason });
 }

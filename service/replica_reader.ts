@@ -6,7 +6,7 @@
  */
 
 import { setTimeout as delay } from "node:timers/promises";
-import type { Frame, SavedGroup } from "../cluster/backup/frame.ts";
+import type { BackupFrame, SavedGroup } from "../cluster/backup/frame.ts";
 import { type BackupRequest, cursorOf } from "../cluster/backup/request.ts";
 import {
   type Cursor,
@@ -97,7 +97,7 @@ export class ReplicaReader {
   async *section(
     name: SavedGroup,
     request: SectionRequest,
-  ): AsyncGenerator<Frame> {
+  ): AsyncGenerator<BackupFrame> {
     const replica = this.#replicaOf(name.group);
     if (!replica.hasLeader) {
       throw new DkvError("NO_LEADER", "The replica has no leader");
@@ -118,7 +118,7 @@ export class ReplicaReader {
   async *#read(
     { gate, hosted }: SourceReplica,
     { name, request, since }: Reading,
-  ): AsyncGenerator<Frame, boolean> {
+  ): AsyncGenerator<BackupFrame, boolean> {
     // Wait until no command has paused. A full section also waits for the end of a removal of rows
     // that a client has forced, which would take the section's rows away.
     let opened = gate.openBackup();

@@ -174,18 +174,18 @@ const TYPES = [
 export type FrameType = typeof TYPES[number];
 
 /** An encoded frame with its prefix. */
-export type Frame = Uint8Array;
+export type BackupFrame = Uint8Array;
 
 const BLANK_PREFIX = new Uint8Array(PREFIX_BYTES);
 
 export function describe<Type extends keyof Descriptions>(
   type: Type,
   description: Descriptions[Type],
-): Frame {
+): BackupFrame {
   return frameOf(type, Buffer.from(JSON.stringify(description)));
 }
 
-export function frameOf(type: FrameType, body: Uint8Array): Frame {
+export function frameOf(type: FrameType, body: Uint8Array): BackupFrame {
   const frame = Buffer.concat([BLANK_PREFIX, body]);
   frame.writeUInt8(TYPES.indexOf(type), AT.type);
   frame.writeUInt32BE(body.length, AT.length);
@@ -195,7 +195,7 @@ export function frameOf(type: FrameType, body: Uint8Array): Frame {
 }
 
 /** The splits that a frame lists if it begins a section; none for any other frame. */
-export function splitsIn(frame: Frame): readonly SavedSplit[] {
+export function splitsIn(frame: BackupFrame): readonly SavedSplit[] {
   if (TYPES[frame[AT.type]!] !== "section") return [];
   const body = toBuffer(frame.subarray(PREFIX_BYTES)).toString();
   return (JSON.parse(body) as Section).splits ?? [];
@@ -205,7 +205,7 @@ export function splitsIn(frame: Frame): readonly SavedSplit[] {
  * The CRC-32 of a frame's prefix, without the field that holds this checksum. To compute the
  * trailer's checksum of all prefixes, pass the result for the previous frame as `earlier`.
  */
-export function prefixCrc(frame: Frame, earlier = 0): number {
+export function prefixCrc(frame: BackupFrame, earlier = 0): number {
   return crc32(frame.subarray(0, AT.prefixCrc), earlier);
 }
 
@@ -307,10 +307,10 @@ export class FrameReader implements AsyncDisposable {
 /** The bytes of a backup with these frames, without etcd's digest. */
 export async function* encodeBackup(
   header: Header,
-  frames: AsyncIterable<Frame> | Iterable<Frame>,
+  frames: AsyncIterable<BackupFrame> | Iterable<BackupFrame>,
 ): AsyncGenerator<Uint8Array> {
   let checksum = 0;
-  const counted = (frame: Frame) => {
+  const counted = (frame: BackupFrame) => {
     checksum = prefixCrc(frame, checksum);
     return frame;
   };

@@ -18,11 +18,11 @@ import type { Store } from "../../store.ts";
 import { DEFAULT, type GroupId, UNLIMITED } from "../../store/catalogue.ts";
 import type { InitialShard } from "../../store/ownership.ts";
 import {
+  type BackupFrame,
   childName,
   describe,
   encodeBackup,
   FORMAT,
-  type Frame,
   type GroupName,
   groupNames,
 } from "./frame.ts";
@@ -128,7 +128,7 @@ class Salvage {
    * `default` comes last, because its section has the catalogue. Only the other groups can tell
    * which files belong to no database, and so need an entry there.
    */
-  *#frames(main: Newest | null, settings: Settings): Generator<Frame> {
+  *#frames(main: Newest | null, settings: Settings): Generator<BackupFrame> {
     // The loop also visits the shards that it adds, which the catalogue doesn't list yet.
     for (const name of this.#wanted.values()) yield* this.#group(name);
     const rows = [...settings.rows];
@@ -150,7 +150,7 @@ class Salvage {
   }
 
   /** Saves a group other than `default`. Returns the unlisted groups that it has split off. */
-  *#group(name: GroupName): Generator<Frame, GroupId[]> {
+  *#group(name: GroupName): Generator<BackupFrame, GroupId[]> {
     using newest = this.#newest(name.group);
     if (newest === null && (yield* this.#inheritedSection(name))) return [];
     yield* this.#newestSection(newest, name, null);
@@ -169,7 +169,7 @@ class Salvage {
     newest: Newest | null,
     name: GroupName,
     settings: Settings | null,
-  ): Generator<Frame> {
+  ): Generator<BackupFrame> {
     if (newest === null || newest.store.restore.isLoading) {
       const reason = newest === null ? NO_COPY : "its restore had not finished";
       return yield* this.#lost({ ...name, reason }, settings);
@@ -194,7 +194,7 @@ class Salvage {
    * split. The section has the other keys of that copy, too, and a restore deletes them. Returns
    * false if no copy has any keys of the shard.
    */
-  *#inheritedSection(name: GroupName): Generator<Frame, boolean> {
+  *#inheritedSection(name: GroupName): Generator<BackupFrame, boolean> {
     const search = { nodes: this.#nodes, parents: this.#parents };
     const found = findInheritance(name.group, search);
     if (found === null) return false;
@@ -316,7 +316,7 @@ class Salvage {
   *#lost(
     { reason, ...name }: GroupName & { reason: string },
     settings: Settings | null,
-  ): Generator<Frame> {
+  ): Generator<BackupFrame> {
     this.#warnings.add(`All keys of ${name.name} are missing: ${reason}`);
     yield describe("missing", { ...name, isDeleted: false, reason });
     const end = { ...ORIGIN, revision: settings?.state.revision ?? 1 };
@@ -329,7 +329,7 @@ class Salvage {
   *#reportRebuild(
     { rebuilt, node, storage, last }: ReplicaCopy,
     name: GroupName,
-  ): Generator<Frame> {
+  ): Generator<BackupFrame> {
     if (rebuilt === undefined) return;
     const origin =
       `The keys of ${name.name} come from the rows in ${node.path}`;
@@ -386,7 +386,7 @@ function mayLackWrites(name: string, { state }: Store): string {
 function framesOf(
   source: SectionSource,
   settings: readonly SettingRow[],
-): Iterable<Frame> {
+): Iterable<BackupFrame> {
   return fullSection(source, settings).filter((frame) => frame !== null);
 }
 

@@ -31,8 +31,8 @@ import type { Contents } from "../../store/key_index/key_census.ts";
 import type { LeaseRow, StoreState } from "../../store/rows.ts";
 import { divide, settingBytes } from "./backup.ts";
 import {
+  type BackupFrame,
   describe,
-  type Frame,
   frameOf,
   type SavedGroup,
   type Section,
@@ -90,7 +90,7 @@ const PAGE_RENEWALS = 1000;
 export function* fullSection(
   source: SectionSource,
   otherSettings?: readonly SettingRow[],
-): Generator<Frame | null, boolean> {
+): Generator<BackupFrame | null, boolean> {
   const { store, rows } = source;
   const before = store.state;
   yield* messageFrames(rows, before);
@@ -131,7 +131,7 @@ export function* fullSection(
 export function* incrementalSection(
   source: SectionSource,
   since: Cursor,
-): Generator<Frame, boolean> {
+): Generator<BackupFrame, boolean> {
   const { store, store: { state }, rows } = source;
   source.onBegin?.();
   if (state.appliedIndex === since.appliedIndex) return true;
@@ -162,7 +162,7 @@ export function* incrementalSection(
 export function* settingsFrames(
   rows: readonly SettingRow[],
   state: StoreState,
-): Generator<Frame> {
+): Generator<BackupFrame> {
   for (const page of divide(rows, PAGE_BYTES, settingBytes)) {
     const events = page.map((row) => ({ type: "putRow", row } as const));
     yield frameOf("settings", encodeEvents(events));
@@ -174,7 +174,7 @@ export function* settingsFrames(
 function begin(
   { group, name, parent, store, rows }: SectionSource,
   sinceIndex: number | null,
-): Frame {
+): BackupFrame {
   rows.endBlocks();
   const { appliedIndex, position, revision, timeMs, wallTimeMs, era, shiftMs } =
     store.state;
@@ -219,7 +219,7 @@ function splitFields(
 function* messageFrames(
   rows: SectionRows,
   { appliedIndex: afterIndex, sequence: last }: StoreState,
-): Generator<Frame> {
+): Generator<BackupFrame> {
   yield describe("messagesBegin", { afterIndex, lastNumber: last });
   for (let after = 0; after < last;) {
     const page = rows.messages.page({ after, last, bytesMax: PAGE_BYTES });
@@ -232,7 +232,7 @@ function* messageFrames(
  * Yields the renewals of the versions that exist at its start, as they are when the scan reaches
  * them.
  */
-function* renewalFrames(store: SectionSource["store"]): Generator<Frame> {
+function* renewalFrames(store: SectionSource["store"]): Generator<BackupFrame> {
   const last = store.state.position;
   for (let after = 0; after < last;) {
     const page = store.renewals.rowsAfter(after, PAGE_RENEWALS);
@@ -243,7 +243,7 @@ function* renewalFrames(store: SectionSource["store"]): Generator<Frame> {
 }
 
 /** A frame with only the renewals of a block of the timeline. */
-function renewalsIn(block: Uint8Array): Frame {
+function renewalsIn(block: Uint8Array): BackupFrame {
   const events = decodeEvents(new Reader(block, "The timeline", "DATA_CORRUPT"))
     .filter((event) =>
       event.type === "putLease" && renewedPosition(event.row.lease) !== null
@@ -262,8 +262,8 @@ function encodeLeases(rows: readonly LeaseRow[]): Uint8Array {
 function* timelineFrames(
   rows: SectionRows,
   { after, last }: { after: number; last: number },
-  convert: (block: Uint8Array) => Frame,
-): Generator<Frame, boolean> {
+  convert: (block: Uint8Array) => BackupFrame,
+): Generator<BackupFrame, boolean> {
   while (after < last) {
     const block = rows.timelineAfter(after);
     if (block === null || block.afterIndex > after) return false;
@@ -281,7 +281,7 @@ function* timelineFrames(
 function* messageLogFrames(
   rows: SectionRows,
   { after, last }: { after: number; last: number },
-): Generator<Frame, boolean> {
+): Generator<BackupFrame, boolean> {
   while (after < last) {
     const block = rows.messages.logAfter(after);
     if (block === "gap") return false;
@@ -302,7 +302,7 @@ function* messageLogFrames(
 function* versionFrames(
   rows: SectionRows,
   range: { after: number; last: number; isIntact(): boolean },
-): Generator<Frame, boolean> {
+): Generator<BackupFrame, boolean> {
   const { last, isIntact } = range;
   for (let { after } = range; after < last;) {
     if (!isIntact()) return false;

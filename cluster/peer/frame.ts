@@ -15,11 +15,11 @@ import { toBuffer } from "../../base/bytes.ts";
 import type { DkvError } from "../../base/errors.ts";
 import { Reader, Writer } from "../../base/protobuf.ts";
 import {
-  type Frame,
   type Hello,
   type Message,
-  readFrame,
-  writeFrame,
+  type PeerFrame,
+  readPeerFrame,
+  writePeerFrame,
 } from "../../proto/generated/peer.ts";
 import { CLUSTER_VERSION_MAX } from "../../base/version.ts";
 
@@ -94,14 +94,14 @@ export function encodeForPeer<Content>(
   return toBuffer(writer.finish());
 }
 
-export function encodeFrame(frame: Frame): Buffer {
+export function encodeFrame(frame: PeerFrame): Buffer {
   let expectedBytes = 0;
   if (frame.type === "messages") {
     for (const { message } of frame.envelopes) {
       expectedBytes += messageBytes(message);
     }
   }
-  return encodeForPeer(writeFrame, frame, { expectedBytes });
+  return encodeForPeer(writePeerFrame, frame, { expectedBytes });
 }
 
 /**
@@ -109,9 +109,9 @@ export function encodeFrame(frame: Frame): Buffer {
  * version, or a snapshot message, which may only arrive together with its snapshot. Log entries are
  * checked later, against the state of their replica: see `replicate/message_check.ts`.
  */
-export function decodeFrame(bytes: Uint8Array): Frame {
-  const reader = new Reader(bytes, "Frame");
-  const frame = readFrame(reader);
+export function decodeFrame(bytes: Uint8Array): PeerFrame {
+  const reader = new Reader(bytes, "PeerFrame");
+  const frame = readPeerFrame(reader);
   if (frame.type !== "messages") return frame;
   const { clusterVersion = 0, envelopes } = frame;
   if (clusterVersion > CLUSTER_VERSION_MAX) {

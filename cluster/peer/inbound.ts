@@ -10,10 +10,10 @@ import type * as grpc from "@grpc/grpc-js";
 import { DkvError, unreachable } from "../../base/errors.ts";
 import type { CertifiedCall } from "../../base/tls/subject.ts";
 import {
-  type Frame,
   type FrameReply,
   type Hello,
   type Messages,
+  type PeerFrame,
   writeFrameReply,
 } from "../../proto/generated/peer.ts";
 import { decodeFrame, encodeForPeer } from "./frame.ts";
@@ -139,7 +139,7 @@ export class Inbound extends AcceptedCall {
   }
 
   protected receive(bytes: Buffer): void {
-    let frame: Frame;
+    let frame: PeerFrame;
     try {
       frame = decodeFrame(bytes);
       if ((frame.type === "hello") !== (this.dialer === null)) {
@@ -159,7 +159,7 @@ export class Inbound extends AcceptedCall {
     this.#acknowledge(bytes.length, frame.type === "ping");
   }
 
-  #handle(frame: Frame): void {
+  #handle(frame: PeerFrame): void {
     switch (frame.type) {
       case "hello":
         if (!this.admit(frame)) return;

@@ -25,9 +25,9 @@ import { Reader } from "../../base/protobuf.ts";
 import type { PeerCredentials } from "../../base/tls/peer_credentials.ts";
 import {
   type Envelope,
-  type Frame,
   type Hello,
   type Message,
+  type PeerFrame,
   readFrameReply,
 } from "../../proto/generated/peer.ts";
 import { encodeFrame, messageBytes } from "./frame.ts";
@@ -92,7 +92,7 @@ class OutboundStream {
    * Sends a frame, and counts it as in flight until the other node acknowledges it. Not for the
    * hello and the goodbye, which are never acknowledged.
    */
-  write(frame: Frame): void {
+  write(frame: PeerFrame): void {
     const bytes = encodeFrame(frame);
     this.sentBytes += bytes.length;
     this.#traffic.sentBytes += bytes.length;

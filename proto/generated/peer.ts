@@ -10,10 +10,10 @@ import * as pb from "../../base/protobuf.ts";
  * Sends the dialer's messages for all groups. The replies only acknowledge them: the other node
  * sends its messages on its own stream.
  */
-export const PEER_EXCHANGE: pb.ServerMethod<Frame, FrameReply, "duplex"> = {
+export const PEER_EXCHANGE: pb.ServerMethod<PeerFrame, FrameReply, "duplex"> = {
   path: "/kvstore.peer.v1.Peer/Exchange",
   kind: "duplex",
-  readRequest: readFrame,
+  readRequest: readPeerFrame,
   writeResponse: writeFrameReply,
 };
 
@@ -29,10 +29,10 @@ export const PEER_INSTALL_SNAPSHOT: pb.ServerMethod<SnapshotChunk, SnapshotReply
  * Asks what the other node knows, before the asking node takes part in the cluster. The request has
  * only `hello`. Without a `node_id`, it only asks who the other node is.
  */
-export const PEER_ASK: pb.ServerMethod<Frame, Report, "unary"> = {
+export const PEER_ASK: pb.ServerMethod<PeerFrame, Report, "unary"> = {
   path: "/kvstore.peer.v1.Peer/Ask",
   kind: "unary",
-  readRequest: readFrame,
+  readRequest: readPeerFrame,
   writeResponse: writeReport,
 };
 
@@ -105,7 +105,7 @@ export function writePulseReply(_writer: pb.Writer, _message: PulseReply): void 
 
 /**
  * How a node introduces itself, at both ends of a connection. Every version must keep it as field 1
- * of `Frame`, `FrameReply` and `Report`, so that nodes of different releases can say why they
+ * of `PeerFrame`, `FrameReply` and `Report`, so that nodes of different releases can say why they
  * refuse each other.
  */
 export interface Hello {
@@ -261,10 +261,10 @@ export function writeHello(writer: pb.Writer, message: Hello): void {
 }
 
 /** A message of the node that opened the stream. */
-export type Frame = { readonly type: "hello" } & Hello | { readonly type: "messages" } & Messages | { readonly type: "ping" } & Ping | { readonly type: "goodbye" } & Goodbye;
+export type PeerFrame = { readonly type: "hello" } & Hello | { readonly type: "messages" } & Messages | { readonly type: "ping" } & Ping | { readonly type: "goodbye" } & Goodbye;
 
-export function readFrame(reader: pb.Reader): Frame {
-  let $content: pb.Mutable<Frame> | null = null;
+export function readPeerFrame(reader: pb.Reader): PeerFrame {
+  let $content: pb.Mutable<PeerFrame> | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -286,11 +286,11 @@ export function readFrame(reader: pb.Reader): Frame {
       default: reader.skipUnknown(tag, 4);
     }
   }
-  if ($content === null) throw reader.malformed("Frame is empty, or has an unknown content");
+  if ($content === null) throw reader.malformed("PeerFrame is empty, or has an unknown content");
   return $content;
 }
 
-export function writeFrame(writer: pb.Writer, message: Frame): void {
+export function writePeerFrame(writer: pb.Writer, message: PeerFrame): void {
   switch (message?.type) {
     case "hello": {
       const opened = writer.open(1);

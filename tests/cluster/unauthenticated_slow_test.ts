@@ -1,6 +1,9 @@
 /** What a program achieves that reaches the nodes and knows their names, but isn't one of them. */
 
-import { type Frame, writeSnapshotChunk } from "../../proto/generated/peer.ts";
+import {
+  type PeerFrame,
+  writeSnapshotChunk,
+} from "../../proto/generated/peer.ts";
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
 import { RawClient } from "../harness/raw_http2.ts";
@@ -29,7 +32,7 @@ clusterTest(
       address: cluster.address("node2"),
     });
     const position = Number.MAX_SAFE_INTEGER;
-    const speakAs = (from: string): Frame => {
+    const speakAs = (from: string): PeerFrame => {
       const head = { from, to: "node1", term: 0 };
       const message = {
         ...head,

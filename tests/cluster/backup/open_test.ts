@@ -20,9 +20,9 @@ import {
   archivePath,
 } from "../../../cluster/backup/archive.ts";
 import {
+  type BackupFrame,
   FORMAT,
   FORMAT_MIN,
-  type Frame,
   FrameReader,
 } from "../../../cluster/backup/frame.ts";
 import { follow } from "../../../cluster/backup/follower.ts";
@@ -594,7 +594,7 @@ Deno.test("backup/section: has nothing of a delete that pauses meanwhile", async
   const expected = await encoded(fullSection(replica));
   const frames = fullSection(replica);
   // The scan of the messages, and the frame that fixes the state.
-  const first = [frames.next().value, frames.next().value] as Frame[];
+  const first = [frames.next().value, frames.next().value] as BackupFrame[];
   const request = delRange({ start: "a", end: "z" });
   const commands = [{
     origin: 1,

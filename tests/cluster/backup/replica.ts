@@ -11,9 +11,9 @@ import { archivePath } from "../../../cluster/backup/archive.ts";
 import type { Backup } from "../../../cluster/backup/backup.ts";
 import { encodeMark } from "../../../cluster/backup/changes_file.ts";
 import {
+  type BackupFrame,
   encodeBackup,
   FORMAT,
-  type Frame,
   type GroupName,
   type Header,
   PREFIX_BYTES,
@@ -100,7 +100,7 @@ export class Replica implements Disposable {
 
 /** The bytes of a backup with these frames. */
 export function encoded(
-  frames: Iterable<Frame | null>,
+  frames: Iterable<BackupFrame | null>,
   header: Partial<Header> = {},
 ) {
   return Array.fromAsync(encodeBackup({

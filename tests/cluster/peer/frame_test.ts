@@ -7,9 +7,9 @@ import {
   messageBytes,
 } from "../../../cluster/peer/frame.ts";
 import type {
-  Frame,
   LogEntry,
   Message,
+  PeerFrame,
 } from "../../../proto/generated/peer.ts";
 import { simpleConfiguration } from "../../../replicate/members.ts";
 import { plain } from "../../harness/bytes.ts";
@@ -28,7 +28,7 @@ function batch(bytes: number): LogEntry {
   return { index: LARGE, term: LARGE, type: "batch", data };
 }
 
-function frameOf(message: Message): Frame & { type: "messages" } {
+function frameOf(message: Message): PeerFrame & { type: "messages" } {
   return {
     type: "messages",
     envelopes: [{ group: "g1", message }],

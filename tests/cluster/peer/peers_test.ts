@@ -480,10 +480,10 @@ for (const [name, changed, text] of FOREIGN_HELLOS) {
 // ---------------------------------------------------------------- malformed
 
 const MALFORMED: readonly [string, Uint8Array[], string][] = [
-  ["garbage", [hello("n9"), Uint8Array.of(255, 255)], "Frame"],
+  ["garbage", [hello("n9"), Uint8Array.of(255, 255)], "PeerFrame"],
   ["no hello", [frameOf(heartbeat(1))], "is not a hello"],
   ["two hellos", [hello("n9"), hello("n9")], "second hello"],
-  ["garbage first", [Uint8Array.of(1)], "Frame"],
+  ["garbage first", [Uint8Array.of(1)], "PeerFrame"],
 ];
 
 check(

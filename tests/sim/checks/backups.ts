@@ -9,7 +9,7 @@
  */
 
 import { joinBytes } from "../../../base/bytes.ts";
-import type { Frame } from "../../../cluster/backup/frame.ts";
+import type { BackupFrame } from "../../../cluster/backup/frame.ts";
 import { openBackup } from "../../../cluster/backup/open.ts";
 import { fullSection } from "../../../cluster/backup/section.ts";
 import { toAppliedEntry } from "../../../cluster/disk/applied_entry.ts";
@@ -33,7 +33,7 @@ export class Backups {
   readonly #cluster: Cluster;
   readonly #random: Random;
   /** The backup and the index of its last log entry; null until it is taken. */
-  #taken: { frames: (Frame | null)[]; index: number } | null = null;
+  #taken: { frames: (BackupFrame | null)[]; index: number } | null = null;
 
   constructor(cluster: Cluster) {
     this.#cluster = cluster;
@@ -89,7 +89,7 @@ export class Backups {
 }
 
 /** Writes a backup file, and returns the steps that `dkv restore` sends for it. */
-async function stepsOf(frames: (Frame | null)[]): Promise<RestoreStep[]> {
+async function stepsOf(frames: (BackupFrame | null)[]): Promise<RestoreStep[]> {
   await using directory = await tempDir();
   const path = `${directory.path}/backup`;
   await Deno.writeFile(path, joinBytes(await encoded(frames)));

@@ -10,8 +10,8 @@
  */
 
 import {
+  type BackupFrame,
   describe,
-  type Frame,
   type SavedGroup,
 } from "../../../cluster/backup/frame.ts";
 import {
@@ -35,7 +35,7 @@ const PIN_MS = 3000;
 
 /** One backup, full or incremental. */
 export interface Round {
-  readonly frames: readonly Frame[];
+  readonly frames: readonly BackupFrame[];
   readonly wallTimeMs: number;
   /** How many changes the model had by then. Null if the round lacks a group. */
   readonly changes: number | null;
@@ -87,7 +87,7 @@ export class SplitBackups {
       .every(({ child }) => child < shards.length);
     if (isFull && !isListed) return false;
     this.#inheritCursors();
-    const frames: Frame[] = [];
+    const frames: BackupFrame[] = [];
     for (const [at, replica] of replicas.entries()) {
       const name = this.#nameOf(groups[at]!);
       const section = replica === undefined
@@ -141,14 +141,14 @@ export class SplitBackups {
   }
 
   /** The next section of a group; null if the replica can't continue the group's last section. */
-  #section(replica: SimReplica, name: SavedGroup): Frame[] | null {
+  #section(replica: SimReplica, name: SavedGroup): BackupFrame[] | null {
     const view = replica.gate.openBackup()!;
     const source = { ...name, store: view.store, rows: replica.disk.rows };
     const since = this.#cursors.get(name.group);
     const steps = since
       ? incrementalSection(source, since)
       : fullSection(source);
-    const frames: Frame[] = [];
+    const frames: BackupFrame[] = [];
     let step = steps.next();
     for (; !step.done; step = steps.next()) frames.push(step.value!);
     if (!step.value) return null;
