@@ -97,8 +97,8 @@ export interface AppliedResult {
 type CheckOptions = DatabaseUsers & { readonly isApplying?: boolean };
 
 export class Store {
-  /** Reads ranges, counts, and keys without their values. */
-  readonly ranges: KeyReader;
+  /** Reads single keys, ranges and counts. */
+  readonly keys: KeyReader;
   /** Counts what the store holds. */
   readonly usage: Usage;
   /** Tells when keys, leases and schedules are due. */
@@ -165,7 +165,7 @@ export class Store {
     const parts = this.#parts = assembleParts(rows, options);
     const { appliedIndex: index, hash } = this.#state = parts.state;
     this.recentHashes = this.#recentHashes = new RecentHashes({ index, hash });
-    this.ranges = this.#visible = parts.visible;
+    this.keys = this.#visible = parts.visible;
     this.usage = new Usage(parts);
     this.timers = new Timers(parts);
     this.restore = parts.restore;

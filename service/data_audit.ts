@@ -41,7 +41,7 @@ const REMEMBERED_DELETES_MAX = 64;
 /** Keys can have megabytes, and a line shows less than this of each. */
 const REMEMBERED_KEY_BYTES = 64;
 
-type AuditedStore = Pick<Store, "revision" | "ranges">;
+type AuditedStore = Pick<Store, "revision" | "keys">;
 
 interface MassDelete {
   readonly kind: AuditKind;
@@ -166,8 +166,8 @@ export class DataAudit {
   /** For a first batch that may still be applied, when nobody waits for its result any more. */
   #sizeNow(range: Range): Pick<AuditEvent, "keys" | "revision"> {
     try {
-      const { ranges, revision } = this.#store();
-      return { keys: ranges.count(range, 0), revision };
+      const { keys, revision } = this.#store();
+      return { keys: keys.count(range, 0), revision };
     } catch {
       // A replica also ends its writes when its file is damaged or closed.
       return {};

@@ -13,13 +13,13 @@ import type { Key } from "../store/range.ts";
 export type StoredKeys = Pick<Store, "has" | "valueBytesOf">;
 
 export class KeyLookups implements StoredKeys {
-  readonly #store: Pick<Store, "ranges" | "timer">;
+  readonly #store: Pick<Store, "keys" | "timer">;
   /** The keys that haven't been looked up yet. */
   readonly #left: Key[];
   /** Null for a key that doesn't exist. Most writes need no lookup, and so no map. */
   #valueBytes: Map<Key, number | null> | undefined;
 
-  constructor(store: Pick<Store, "ranges" | "timer">, keys: Key[]) {
+  constructor(store: Pick<Store, "keys" | "timer">, keys: Key[]) {
     this.#store = store;
     this.#left = keys;
   }
@@ -46,7 +46,7 @@ export class KeyLookups implements StoredKeys {
   #find(key: Key): number | null {
     return (this.#valueBytes ??= new Map()).getOrInsertComputed(
       key,
-      () => this.#store.ranges.find(key)?.valueBytes ?? null,
+      () => this.#store.keys.find(key)?.valueBytes ?? null,
     );
   }
 }

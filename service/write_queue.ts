@@ -45,7 +45,7 @@ import { ENTRY_BYTES, returnedBytes } from "./read_service.ts";
 
 /** What the queue needs from its replica. `Group` explains each member. */
 export interface WrittenReplica {
-  readonly store: Pick<Store, "sessions" | "ranges" | "timer" | "ownership">;
+  readonly store: Pick<Store, "sessions" | "keys" | "timer" | "ownership">;
   readonly divergence: DkvError | null;
   readonly requests: {
     /** Copies the values of the request before it returns. */

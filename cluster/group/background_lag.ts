@@ -19,7 +19,7 @@ export interface BackgroundLagOptions {
   readonly store: () => Pick<
     Store,
     | "leases"
-    | "ranges"
+    | "keys"
     | "restore"
     | "timers"
     | "sessions"
@@ -73,7 +73,7 @@ export class BackgroundLag {
       store.restore.isLoading ? 0 : Math.max(0, nowMs - dueMs);
     const lagsMs: Record<string, number> = {
       leases: lagOf(timeMs, store.leases.next?.deadlineMs),
-      expiry: lagOf(wallMs, store.ranges.firstDeadlineMs),
+      expiry: lagOf(wallMs, store.keys.firstDeadlineMs),
       timers: lagOf(wallMs, store.timers.dueWallMs),
       schedule_planning: lagOf(wallMs, unplanned?.afterMs),
       sessions: store.sessions.expiryLagMs,

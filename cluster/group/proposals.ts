@@ -101,7 +101,7 @@ export interface ProposalsOptions {
   msUntil: (tick: number) => number;
   /** Requests a Ready cycle, which submits the queued proposals. */
   wake: () => void;
-  store: () => Pick<Store, "expiry" | "leases" | "ranges" | "revision">;
+  store: () => Pick<Store, "expiry" | "leases" | "keys" | "revision">;
 }
 
 /** The writes of this node's clients that have no result yet. */
@@ -294,7 +294,7 @@ export class Proposals {
       deadlineTick,
       bytes: data.length,
       isReady: () =>
-        store().ranges.firstDeadlineMs >
+        store().keys.firstDeadlineMs >
           Math.min(untilMs, store().expiry.untilMs),
       resume,
       giveUp: ({ code, message } = AWAITS_EXPIRY) =>

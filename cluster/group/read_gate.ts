@@ -265,7 +265,7 @@ export class ReadGate {
     const { clock, store } = this.#replica;
     if (!clock.hasExpired() || areKeys(targetsOf(access))) return false;
     const period = { afterMs: store.expiry.untilMs, untilMs: clock.wallMs };
-    return store.ranges.deadlines.countDue(period) >
+    return store.keys.deadlines.countDue(period) >
       LIMITS.expiredKeysSkippedMax;
   }
 
@@ -408,7 +408,7 @@ export class ReadGate {
         ? { untilMs: hiddenUntilMs, finalUntilMs: hiddenUntilMs }
         : null;
     }
-    const { clock, store: { expiry, ranges: { firstDeadlineMs } } } =
+    const { clock, store: { expiry, keys: { firstDeadlineMs } } } =
       this.#replica;
     if (firstDeadlineMs === Infinity) return null;
     const untilMs = Math.max(

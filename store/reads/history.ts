@@ -91,7 +91,7 @@ const NO_CHANGE: Change = { revision: 0, firstRevision: 0, deleteId: 0 };
 /** What the history is read from. */
 export type HistorySource = Pick<
   Store,
-  "ranges" | "keyHistory" | "eventHistory" | "compactRevision" | "get" | "timer"
+  "keys" | "keyHistory" | "eventHistory" | "compactRevision" | "get" | "timer"
 >;
 
 /**
@@ -123,7 +123,7 @@ export class HistoryView {
   *versionsOf(
     { key, revision }: { key: Key; revision: number },
   ): Generator<Version> {
-    let at = this.#store().ranges.pointOf(revision).revision;
+    let at = this.#store().keys.pointOf(revision).revision;
     if (this.#filterSince(at)?.(key) === false) return;
     while (at >= Math.max(1, this.#store().compactRevision)) {
       const revision = this.#store().keyHistory.revisionAt(key, at);
@@ -142,9 +142,9 @@ export class HistoryView {
 
   /** True if a key was put or deleted after `revision`. */
   hasChanged({ key, revision }: { key: Key; revision: number }): boolean {
-    const { ranges, keyHistory } = this.#store();
-    return keyHistory.revisionAt(key, ranges.pointOf(0).revision) >
-        ranges.pointOf(revision).revision &&
+    const { keys, keyHistory } = this.#store();
+    return keyHistory.revisionAt(key, keys.pointOf(0).revision) >
+        keys.pointOf(revision).revision &&
       !keyHistory.hasOnlyExpired(key, revision);
   }
 
@@ -157,7 +157,7 @@ export class HistoryView {
   *lastChange(
     { range, revision }: { range: Range; revision: number },
   ): Steps<Change> {
-    const through = this.#store().ranges.pointOf(revision).revision;
+    const through = this.#store().keys.pointOf(revision).revision;
     const oldest = Math.max(1, this.#store().compactRevision);
     const filter = this.#filterSince(oldest);
     // The result is at least `low` and at most `high`. If `low` stays `oldest`, there is none.
@@ -192,7 +192,7 @@ export class HistoryView {
   *findDelete(
     query: { range: Range; revision: number; deleteId: number },
   ): Steps<Change> {
-    const through = this.#store().ranges.pointOf(query.revision).revision;
+    const through = this.#store().keys.pointOf(query.revision).revision;
     const oldest = Math.max(1, this.#store().compactRevision);
     const filter = this.#filterSince(oldest);
     // A compaction keeps the tombstones of its own revision, which prove that a part is gone.
@@ -268,7 +268,7 @@ export class HistoryView {
    */
   *diff(query: DiffQuery): Steps<DiffPage> {
     const [from = 0, toRevision = 0] = [query.fromRevision, query.toRevision]
-      .map((revision) => this.#store().ranges.pointOf(revision).revision);
+      .map((revision) => this.#store().keys.pointOf(revision).revision);
     const filter = this.#filterSince(Math.min(from, toRevision));
     const differences: Difference[] = [];
     const counts = { created: 0, changed: 0, deleted: 0 };
@@ -334,7 +334,7 @@ export class HistoryView {
     },
   ): Steps<Omit<DiffPage, "counts">> {
     const [from = 0, toRevision = 0] = [query.fromRevision, query.toRevision]
-      .map((revision) => this.#store().ranges.pointOf(revision).revision);
+      .map((revision) => this.#store().keys.pointOf(revision).revision);
     const filter = this.#filterSince(Math.min(from, toRevision));
     const differences: Difference[] = [];
     const meter = stepsOf(PAGE_BYTES, this.#store().timer);
@@ -389,10 +389,10 @@ export class HistoryView {
     if (revision === 0) {
       throw new DkvError("REVISION_INVALID", "No write has the revision 0");
     }
-    this.#store().ranges.pointOf(revision);
+    this.#store().keys.pointOf(revision);
     // Revision 1 is the empty store, which no write has made.
     if (revision === 1) return [];
-    this.#store().ranges.pointOf(revision - 1);
+    this.#store().keys.pointOf(revision - 1);
     const filter = this.#filterSince(revision - 1);
     const keys: Key[] = [];
     for (let fromPosition = 0;; yield) {

@@ -24,7 +24,7 @@ export type LeaseSource = Pick<
   | "expiry"
   | "timers"
   | "leases"
-  | "ranges"
+  | "keys"
   | "revision"
   | "ownership"
 >;
@@ -132,7 +132,7 @@ export class LeaseView {
    */
   *ids(): Steps<bigint[]> {
     const ids: bigint[] = [];
-    const meter = stepsOf(KEYS_PER_STEP, this.#source().ranges.timer);
+    const meter = stepsOf(KEYS_PER_STEP, this.#source().keys.timer);
     for (const lease of this.#ownedIds()) {
       const pages = this.#mayReadAll ? [] : this.#pagesOf(lease, Infinity)();
       for (const { keys, next } of pages) {
@@ -151,7 +151,7 @@ export class LeaseView {
    */
   *idsWithoutListeners(): Steps<bigint[]> {
     const ids: bigint[] = [];
-    const meter = stepsOf(KEYS_PER_STEP, this.#source().ranges.timer);
+    const meter = stepsOf(KEYS_PER_STEP, this.#source().keys.timer);
     for (const lease of this.#ownedIds()) {
       const [first = ""] = this.#source().leases.keys(lease, QUEUE_KEYS);
       if (!isQueueKey(first)) ids.push(lease);
@@ -188,7 +188,7 @@ export class LeaseView {
     return function* () {
       for (let from = ""; from !== NO_END;) {
         const query = { from, revision, keysMax: KEYS_PER_STEP };
-        const { keys, next } = source().ranges.leasedAt(lease, query);
+        const { keys, next } = source().keys.leasedAt(lease, query);
         yield { keys: isOwned === null ? keys : keys.filter(isOwned), next };
         from = next;
       }

@@ -56,7 +56,7 @@ const CHANGED_KEYS_AT_ONCE = 16;
 
 /** What a view reads from the store. */
 export interface ViewSource {
-  readonly ranges:
+  readonly keys:
     & RangeSource
     & Pick<
       VisibleKeys,
@@ -113,9 +113,9 @@ export class View implements RangeSource, IndexSource {
     source: () => ViewSource,
     { revision = 0, expired = null, filter = null }: ViewOptions = {},
   ) {
-    const { ranges } = source();
-    this.point = ranges.pointOf(revision);
-    this.timer = ranges.timer;
+    const { keys } = source();
+    this.point = keys.pointOf(revision);
+    this.timer = keys.timer;
     this.#source = source;
     this.#expired = expired;
     this.#filter = filter;
@@ -169,14 +169,14 @@ export class View implements RangeSource, IndexSource {
     const read = { source: this, at: this.point, keysOnly };
     const plain = hidesKeys
       ? null
-      : this.#source().ranges.findPage(range, listing);
+      : this.#source().keys.findPage(range, listing);
     if (plain !== null && !plain.isCutShort) {
       const entries = yield* readEntries(plain.metas, read);
       return { entries, more: plain.more, revision };
     }
     const shown = yield* this.#fromFirstShown(range, reverse);
     if (shown === null) return { entries: [], more: false, revision };
-    const page = this.#source().ranges.findPage(shown, listing);
+    const page = this.#source().keys.findPage(shown, listing);
     const metas = page.metas.filter((meta) => !this.#isHidden(meta));
     const entries = yield* readEntries(metas, read);
     const rest = rangeAfter(shown, { entries: page.metas, reverse });
@@ -193,7 +193,7 @@ export class View implements RangeSource, IndexSource {
     for (let rest: Range | null = range; rest !== null;) {
       if (meter(keysMax)) yield;
       const options = { at: this.point, keysMax, reverse, filter };
-      const part: ScanPart = this.#source().ranges.scan(rest, options);
+      const part: ScanPart = this.#source().keys.scan(rest, options);
       const first = part.metas.find((meta) => !this.#isHidden(meta));
       if (first !== undefined) {
         const { start, end } = rangeOf(first.key);
@@ -216,7 +216,7 @@ export class View implements RangeSource, IndexSource {
     if (known !== null) return known;
     const stored = yield* this.#countStored(range);
     if (this.#expired === null) return stored;
-    const { deadlines } = this.#source().ranges;
+    const { deadlines } = this.#source().keys;
     const hidden = deadlines.countDue(this.#expired) < stored
       ? yield* this.#countHidden(range)
       : null;
@@ -231,7 +231,7 @@ export class View implements RangeSource, IndexSource {
     const options = { at: this.point, keysMax: 1 };
     for (const key of this.#mayBeHidden(range)) {
       const [meta] = isWithin(range, key)
-        ? source.ranges.scan(rangeOf(key), options).metas
+        ? source.keys.scan(rangeOf(key), options).metas
         : [];
       if (meta && this.#isHidden(meta)) positions.add(meta.position);
       if (meter(slotsOf(key))) yield;
@@ -245,21 +245,21 @@ export class View implements RangeSource, IndexSource {
 
   /** The keys that are due, and then the changed keys, which may have left the order of expiry. */
   *#mayBeHidden(range: Range): Generator<Key> {
-    const { ranges, keyHistory } = this.#source();
-    yield* ranges.deadlines.due(this.#expired!);
+    const { keys, keyHistory } = this.#source();
+    yield* keys.deadlines.due(this.#expired!);
     const search = {
       after: this.revision,
       keysMax: CHANGED_KEYS_AT_ONCE,
       timer: this.timer,
     };
     for (let rest: Range | null = range; rest !== null;) {
-      const keys: Key[] = [];
+      const changed: Key[] = [];
       rest = keyHistory.visitChanged(
         rest,
         search,
-        (_, { key }) => keys.push(key),
+        (_, { key }) => changed.push(key),
       );
-      yield* keys;
+      yield* changed;
     }
   }
 
@@ -269,10 +269,10 @@ export class View implements RangeSource, IndexSource {
     const changed = { after, keysMax: KEYS_PER_STEP, timer };
     let count = 0;
     for (let rest = range;; yield) {
-      const { ranges, keyHistory } = this.#source();
+      const { keys, keyHistory } = this.#source();
       const next = keyHistory.visitChanged(rest, changed, () => {});
       const part = next === null ? rest : { ...rest, end: next.start };
-      count += ranges.countAt(part, this.point);
+      count += keys.countAt(part, this.point);
       if (next === null) return count;
       rest = next;
     }
@@ -300,7 +300,7 @@ export class View implements RangeSource, IndexSource {
     const meter = stepsOf(KEYS_PER_STEP, this.timer);
     let last: LeasedKey | undefined;
     while (true) {
-      const page = this.#source().ranges.leasedAfter(last, KEYS_PER_STEP);
+      const page = this.#source().keys.leasedAfter(last, KEYS_PER_STEP);
       for (const { key, lease } of page) {
         if (meter(WORK.lookup)) yield;
         const meta = isWanted(key) ? this.find(key) : null;
@@ -340,25 +340,25 @@ export class View implements RangeSource, IndexSource {
   pointOf(revision: number): ReadPoint {
     if (revision === 0) return this.point;
     if (revision > this.revision) throw futureError(revision, this.revision);
-    return this.#source().ranges.pointOf(revision);
+    return this.#source().keys.pointOf(revision);
   }
 
   scan(
     range: Range,
     options: ScanOptions,
   ): ScanPart {
-    const { ranges } = this.#source();
+    const { keys } = this.#source();
     const filter = this.#filterIn(range);
     const owned = filter === null ? options : { ...options, filter };
-    if (!this.#hidesKeysAt(options.at)) return ranges.scan(range, owned);
-    const part = ranges.scan(range, { ...owned, countOnly: false });
+    if (!this.#hidesKeysAt(options.at)) return keys.scan(range, owned);
+    const part = keys.scan(range, { ...owned, countOnly: false });
     const metas = part.metas.filter((meta) => !this.#isHidden(meta));
     return { ...part, metas, count: metas.length };
   }
 
   countIfCurrent(range: Range, at: ReadPoint): number | null {
     if (this.#mayHaveForeignKeys(range) || this.#hidesKeysAt(at)) return null;
-    return this.#source().ranges.countIfCurrent(range, at);
+    return this.#source().keys.countIfCurrent(range, at);
   }
 
   countIfHiding(range: Range, at: ReadPoint): Steps<number> | null {
@@ -366,11 +366,11 @@ export class View implements RangeSource, IndexSource {
   }
 
   metaAt(key: Key, at: ReadPoint): KeyVersion {
-    return this.#source().ranges.metaAt(key, at);
+    return this.#source().keys.metaAt(key, at);
   }
 
   values(metas: readonly KeyVersion[], at: ReadPoint): SomeValues {
-    return this.#source().ranges.values(metas, at);
+    return this.#source().keys.values(metas, at);
   }
 
   /** The keys of indexes have no shard key to filter by: their readers call {@linkcode owns}. */

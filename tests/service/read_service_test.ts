@@ -510,7 +510,7 @@ Deno.test("reads: a count of a past revision doesn't scan its range", async () =
   const { service, group } = startSingle();
   const { revision } = await service.write(put("a"), CALL);
   await service.write(put("b"), CALL);
-  group.store.ranges.scan = () => {
+  group.store.keys.scan = () => {
     throw new Error("The count has scanned");
   };
   assertEquals(await service.reads.count(ALL, { ...CALL, revision }), 1);

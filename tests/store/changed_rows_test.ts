@@ -100,7 +100,7 @@ Deno.test("changed rows: scans if the disk is too slow to read the histories of 
     withValues: false,
   };
   assertEquals(
-    [...changedRows(search, { index, rows, timer, mvcc: store.ranges })],
+    [...changedRows(search, { index, rows, timer, mvcc: store.keys })],
     rows.scanVersions(1, Infinity),
   );
   assertLess(rows.pages.pagesRead, 20);

@@ -73,12 +73,12 @@ Deno.test("key slots: expired keys", () => {
 Deno.test("key slots: the keys of a lease, now and in the past", () => {
   const store = storeWith(1n);
   const { revision } = store;
-  assertEquals(store.ranges.leasedAfter(undefined, 50).length, 5);
+  assertEquals(store.keys.leasedAfter(undefined, 50).length, 5);
   for (const request of [put("other"), delRange(ALL)]) {
     applyOne(store, request);
     const found: string[] = [];
     for (let from = ""; from !== NO_END;) {
-      const page = store.ranges.leasedAt(1n, { from, revision, keysMax: 50 });
+      const page = store.keys.leasedAt(1n, { from, revision, keysMax: 50 });
       assertLess(page.keys.length, 6);
       found.push(...page.keys);
       from = page.next;

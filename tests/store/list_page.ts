@@ -10,11 +10,11 @@ import type { Range } from "../../proto/generated/kvstore.ts";
 import { readEntries } from "../../store/values.ts";
 
 export function listPage(
-  { ranges }: Pick<Store, "ranges">,
+  { keys }: Pick<Store, "keys">,
   range: Range,
   options: ListOptions,
 ): ListPage {
-  const { metas, more, revision } = ranges.findPage(range, options);
-  const read = { source: ranges, at: { revision }, keysOnly: options.keysOnly };
+  const { metas, more, revision } = keys.findPage(range, options);
+  const read = { source: keys, at: { revision }, keysOnly: options.keysOnly };
   return { entries: allSteps(readEntries(metas, read)), more, revision };
 }

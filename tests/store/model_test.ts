@@ -470,7 +470,7 @@ class Pair {
       }
     }
     const count = model.list(range, { ...LIST, revision }).entries.length;
-    assertEquals(store.ranges.count(range, revision), count);
+    assertEquals(store.keys.count(range, revision), count);
   }
 
   /** Checks that history is complete from the compact revision on, with small pages. */

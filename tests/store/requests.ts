@@ -226,7 +226,7 @@ export function restoreSteps(
   const messages = rows.messages.all();
   // Each step derives the entries of at least one record, and further steps do no harm.
   const derivations = Array(
-    store.usage.contents.indexes ? store.ranges.count(ALL, 0) + 1 : 0,
+    store.usage.contents.indexes ? store.keys.count(ALL, 0) + 1 : 0,
   )
     .fill({ value, leases: [], messages: [], derivesEntries: true });
   const blocks = [

@@ -486,14 +486,14 @@ Deno.test("restore: roles of an interrupted restore keep their permissions when 
 Deno.test("restore: a slow read from before it fails, and doesn't see restored keys", () => {
   const { store, rows } = emptyStore();
   applyEntry(store, [put("k")]);
-  const at = store.ranges.pointOf(0);
+  const at = store.keys.pointOf(0);
   applyEntry(store, [del("k")]);
   run(store, BEGIN, { ...LOAD, value: encodeVersions([versionOf("j", 2)]) });
   for (
-    const { ranges } of [store, loadStore(rows, store.state, TEST_LIMITS)]
+    const { keys } of [store, loadStore(rows, store.state, TEST_LIMITS)]
   ) {
     assertThrows(
-      () => ranges.scan({ start: "", end: null }, { at, keysMax: 9 }),
+      () => keys.scan({ start: "", end: null }, { at, keysMax: 9 }),
       DkvError,
     );
   }

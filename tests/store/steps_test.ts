@@ -39,20 +39,20 @@ function filledStore(hasTtl: boolean): Store {
 }
 
 function readAll(store: Store) {
-  const { ranges } = store;
+  const { keys } = store;
   const visited: string[] = [];
-  ranges.visit(ALL, ({ key }) => visited.push(key) > 0);
+  keys.visit(ALL, ({ key }) => visited.push(key) > 0);
   const expired = { untilMs: LATE_MS, finalUntilMs: 0 };
   return {
     page: listPage(store, ALL, LIST),
-    scan: ranges.scan(ALL, { at: ranges.pointOf(0), keysMax: 5000 }).metas,
-    counts: [store.ranges.count(ALL, 0), store.usage.metrics.keys],
+    scan: keys.scan(ALL, { at: keys.pointOf(0), keysMax: 5000 }).metas,
+    counts: [store.keys.count(ALL, 0), store.usage.metrics.keys],
     single: [...KEYS, "a"].map((
       key,
     ) => [store.get(key, 0), store.has(key), store.timers.leaseOfKey(key)]),
     visited,
     aliveLater: allSteps(new View(() => store, { expired }).count(ALL)),
-    firstDeadlineMs: ranges.firstDeadlineMs,
+    firstDeadlineMs: keys.firstDeadlineMs,
   };
 }
 

@@ -110,7 +110,7 @@ Deno.test("store: reads at invalid, future and compacted revisions fail with dif
   for (const [revision, code] of expected) {
     const reads = [
       () => test.store.get("a", revision),
-      () => test.store.ranges.count(ALL, revision),
+      () => test.store.keys.count(ALL, revision),
       () => listPage(test.store, ALL, { ...LIST, revision }),
     ];
     assertEquals(reads.map(codeOf), [code, code, code], `at ${revision}`);

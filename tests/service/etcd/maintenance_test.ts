@@ -29,13 +29,11 @@ needs(
     await using server = await serve(services);
     using client = await EtcdClient.open(server.address);
     // The call itself takes iterations, too, so count only the iterations in which a page was read.
-    const { ranges } = services.group.store;
-    const findPage = ranges.findPage.bind(ranges);
+    const { keys } = services.group.store;
+    const findPage = keys.findPage.bind(keys);
     const withPages = new Set<number>();
     let iteration = 0;
-    ranges.findPage = (
-      ...args
-    ) => (withPages.add(iteration), findPage(...args));
+    keys.findPage = (...args) => (withPages.add(iteration), findPage(...args));
     let next = setImmediate(function count() {
       iteration++;
       next = setImmediate(count);

@@ -449,7 +449,7 @@ Deno.test("indexes: the entries that were dropped first are deleted first, also 
   applyEntry(store, [drop(PLAIN), drop(UNIQUE)]);
   const loaded = loadStore(rows, store.state, TEST_LIMITS);
   applyOne(loaded, ADVANCE);
-  const left = ranges.map((range) => loaded.ranges.count(range, 0));
+  const left = ranges.map((range) => loaded.keys.count(range, 0));
   assertEquals(left, [MANY - LIMITS.indexDeleteStepEntries, 0]);
 });
 

@@ -89,7 +89,7 @@ Deno.test("key index: reads don't repeat a merge that can't drop the keys of the
   while (store.compactor.removeCompacted(1000));
   const poll = () => {
     for (let round = 0; round < 100; round++) {
-      assertEquals([...store.ranges.existing(ALL)].length, 100);
+      assertEquals([...store.keys.existing(ALL)].length, 100);
       while (store.merges.mergeAhead());
     }
     return rows.pages.bytesWritten;

@@ -470,7 +470,7 @@ export class QueueModel {
       store.usage.quotaKeys,
       KEYS_PER_MESSAGE * unfinished + count("completed", "idOnly") -
         results.length +
-        store.ranges.size,
+        store.keys.size,
       "The keys that count for a quota",
     );
   }

@@ -54,7 +54,7 @@ Deno.test("browse: the search for locks finds each candidate once, wherever its 
   }
   for (const pageKeys of [1, 2, 3, 100]) {
     using _pages = wrap(
-      store.ranges,
+      store.keys,
       "leasedAfter",
       (read, [last]) => read(last, pageKeys),
     );

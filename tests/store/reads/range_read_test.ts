@@ -40,12 +40,12 @@ function queryOf(
 ): RangeQuery {
   return {
     operation: { ...READ_ALL, ...options },
-    at: store.ranges.pointOf(0),
+    at: store.keys.pointOf(0),
   };
 }
 
 function read(store: Store, query: RangeQuery, keysPerStep = 10) {
-  const reader = new RangeReader(() => store.ranges, keysPerStep);
+  const reader = new RangeReader(() => store.keys, keysPerStep);
   const { count, more, pages } = allSteps(reader.select(query));
   return { count, more, entries: [...pages()].flat() };
 }
@@ -63,7 +63,7 @@ Deno.test("store/range_read: only pages read rows, a few each, all of one revisi
   let { store, rows } = filled();
   const expected = read(store, queryOf(store)).entries;
   rows.rowsRead = 0;
-  const reader = new RangeReader(() => store.ranges, 10);
+  const reader = new RangeReader(() => store.keys, 10);
   const { pages } = allSteps(reader.select(queryOf(store)));
   assertEquals(rows.rowsRead, 0);
   const entries = [];
@@ -82,10 +82,10 @@ Deno.test("store/range_read: a read of one step searches the index once, unless 
   const { store } = filled();
   const results = [false, true].map((waits) => {
     let searches = 0;
-    const { ranges } = store;
-    const scan = ranges.scan.bind(ranges);
-    ranges.scan = (...args) => (searches++, scan(...args));
-    const reader = new RangeReader(() => ranges);
+    const { keys } = store;
+    const scan = keys.scan.bind(keys);
+    keys.scan = (...args) => (searches++, scan(...args));
+    const reader = new RangeReader(() => keys);
     const { pages } = allSteps(reader.select(queryOf(store)));
     if (waits) reader.forget();
     return { keys: [...pages()].flat().map(({ key }) => key), searches };
@@ -146,7 +146,7 @@ Deno.test("store/range_read: neither the number of steps nor the memory for a so
 Deno.test("store/range_read: the sorted ranges of a request keep a bounded number of keys", () => {
   using _limits = smallerLimits({ sortBytesMax: 2000 });
   const { store } = filled();
-  const reader = new RangeReader(() => store.ranges, 10);
+  const reader = new RangeReader(() => store.keys, 10);
   for (const limit of [5, 100, 5, 100, 60]) {
     const query = queryOf(store, {
       sortTarget: "modRevision",
@@ -177,7 +177,7 @@ Deno.test("store/range_read: a sort takes a pass for about every 200,000 keys th
     });
     let visited = 0;
     using _spy = observe(
-      store.ranges,
+      store.keys,
       "scan",
       (_, part) => visited += part.visited,
     );
