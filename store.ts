@@ -106,12 +106,19 @@ export class Store {
   readonly restore: Omit<Restore, "apply">;
   /** Tells when keys have changed. */
   readonly keyHistory: KeyHistory;
+  /**
+   * The new changes of keys, including the changes of an unfinished command. Pass them to
+   * `Watchers.publish` after each step.
+   */
+  readonly changes: Pick<StoreParts["keys"], "takeEvents">;
   /** Reads past changes for watchers. */
   readonly eventHistory: EventHistory;
   /** Finds the definitions of secondary indexes. */
   readonly indexes: IndexReader;
   /** Reads the queues. */
   readonly queues: QueueReader;
+  /** The new changes of queues. Pass them to `QueueSignals.publish` after each log entry. */
+  readonly queueTopics: Pick<Queues["topics"], "take">;
   /** Tells which keys belong to this shard. */
   readonly ownership: Ownership;
   readonly users: UserDirectory;
@@ -170,9 +177,11 @@ export class Store {
     this.timers = new Timers(parts);
     this.restore = parts.restore;
     this.keyHistory = parts.keyHistory;
+    this.changes = parts.keys;
     this.eventHistory = parts.eventHistory;
     this.indexes = parts.indexReader;
     this.queues = parts.queueReader;
+    this.queueTopics = parts.queues.topics;
     this.ownership = parts.ownership;
     this.users = parts.users;
     this.catalogue = parts.catalogue;
@@ -189,14 +198,6 @@ export class Store {
   }
 
   // ---------------------------------------------------------------- reads
-
-  /**
-   * Reads one key at a revision, 0 for the current one. Throws `DkvError` REVISION_INVALID,
-   * REVISION_FUTURE or REVISION_COMPACTED, and DATA_CORRUPT if the row is damaged.
-   */
-  get(key: Key, revision: number): Entry | null {
-    return this.#visible.get(key, revision);
-  }
 
   get revision(): number {
     return this.#visible.revision;
@@ -333,22 +334,6 @@ export class Store {
     yield;
     this.timer.restart();
     this.#visible.resume();
-  }
-
-  /**
-   * Returns the changes of keys since the last call, in order, including the changes of an
-   * unfinished command. Pass them to `Watchers.publish` after each step.
-   */
-  takeEvents(): WatchEvent[] {
-    return this.#parts.keys.takeEvents();
-  }
-
-  /**
-   * Returns the topics (`store/queues/topics.ts`) of the changes of queues since the last call.
-   * Pass them to `QueueSignals.publish` after each log entry.
-   */
-  takeQueueSignals(): Iterable<string> {
-    return this.#parts.queues.topics.take();
   }
 
   *#entrySteps(

@@ -54,7 +54,7 @@ export interface WatchEvent extends Entry {
    */
   readonly previousPosition: number;
   /**
-   * The entry before the change, if requested. Null in the events that `Store.takeEvents` returns.
+   * The entry before the change, if requested. Null in the events that `Keys.takeEvents` returns.
    */
   readonly previous: Entry | null;
 }

@@ -377,7 +377,7 @@ export function replay(
     for (let isApplied = false; !isApplied;) {
       store.stepBudget.beginStep(STEP_LIMITS.keysPerStep);
       isApplied = steps.next().done === true;
-      store.takeEvents();
+      store.changes.takeEvents();
     }
     // Commit only the rows of the temporary copy. `storage.commit` would also release segments of
     // the journal, which is the original and must not change.

@@ -312,9 +312,12 @@ export class Applier {
     if (isNewCatalogue || store.ownership.shard?.handover?.index === index) {
       this.#options.thriftySends.clientsWait();
     }
-    this.watchers.publish(store.takeEvents(), this.#stepLimits.eventsKeptMax);
+    this.watchers.publish(
+      store.changes.takeEvents(),
+      this.#stepLimits.eventsKeptMax,
+    );
     if (!done) return false;
-    this.queueSignals.publish(store.takeQueueSignals());
+    this.queueSignals.publish(store.queueTopics.take());
     this.#commandsApplied += results.length;
     for (const { origin, id, result } of results) {
       if (origin === ownOrigin) proposals.settle(id, result);

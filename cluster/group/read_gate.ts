@@ -348,7 +348,7 @@ export class ReadGate {
   get(access: KeyAccess, reader: Reader): Entry | null {
     const expired = this.#enter(access, reader);
     const key = access.range.start;
-    const entry = this.#replica.store.get(key, reader.revision ?? 0);
+    const entry = this.#replica.store.keys.get(key, reader.revision ?? 0);
     return entry && expired && expiryOf(entry) <= expired.untilMs
       ? null
       : entry;

@@ -240,13 +240,13 @@ export class Standby {
     rows.commits.beginEntry();
     const steps = store.applyInSteps(toAppliedEntry(entry));
     while (!steps.next().done) {
-      store.takeEvents();
+      store.changes.takeEvents();
       largeEntries.notePause(rows.commits, this.#onTurn);
       yield;
       store.stepBudget.beginStep(keysPerStep);
     }
-    store.takeEvents();
-    store.takeQueueSignals();
+    store.changes.takeEvents();
+    store.queueTopics.take();
     rows.endEntry(store.state);
     this.#index = entry.index;
     this.#uncommittedBytes += entryBytes(entry);

@@ -91,7 +91,7 @@ const NO_CHANGE: Change = { revision: 0, firstRevision: 0, deleteId: 0 };
 /** What the history is read from. */
 export type HistorySource = Pick<
   Store,
-  "keys" | "keyHistory" | "eventHistory" | "compactRevision" | "get" | "timer"
+  "keys" | "keyHistory" | "eventHistory" | "compactRevision" | "timer"
 >;
 
 /**
@@ -127,7 +127,7 @@ export class HistoryView {
     if (this.#filterSince(at)?.(key) === false) return;
     while (at >= Math.max(1, this.#store().compactRevision)) {
       const revision = this.#store().keyHistory.revisionAt(key, at);
-      const entry = this.#store().get(key, at);
+      const entry = this.#store().keys.get(key, at);
       // A delete before the compact revision is not reported. Some replicas have already removed
       // its row, and all replicas must give the same result.
       if (
@@ -419,7 +419,7 @@ export class HistoryView {
    * Renewals have no revision, so they count for both sides of a difference, and are never undone.
    */
   #entryAt(key: Key, revision: number): Entry | null {
-    const entry = this.#store().get(key, revision);
+    const entry = this.#store().keys.get(key, revision);
     return entry && this.#store().keyHistory.withLastDeadline(entry);
   }
 }

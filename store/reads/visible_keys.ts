@@ -116,6 +116,10 @@ export class VisibleKeys {
     this.#mvcc.visitAt(range, this.revision, visit);
   }
 
+  /**
+   * Reads one key at a revision, 0 for the current one. Throws `DkvError` REVISION_INVALID,
+   * REVISION_FUTURE or REVISION_COMPACTED, and DATA_CORRUPT if the row is damaged.
+   */
   get(key: Key, revision: number): Entry | null {
     return this.#mvcc.get(key, this.#visible(revision));
   }

@@ -39,8 +39,8 @@ export function loadStore(
 export function applyAtOnce(store: Store, entry: AppliedEntry): Applied {
   store.stepBudget.beginStep(Infinity);
   const results = allSteps(store.applyInSteps(entry));
-  store.takeQueueSignals();
-  return { results, events: store.takeEvents() };
+  store.queueTopics.take();
+  return { results, events: store.changes.takeEvents() };
 }
 
 export function keyIndexOf({ keyCheck }: Store): KeyIndex {

@@ -43,10 +43,10 @@ Deno.test("write queue: a small write passes a burst of large writes, each of wh
   const outcomes = await Promise.all([...PUTS, put("small")].map(write));
   assertEquals(new Set(outcomes), new Set(["ok"]));
   assertEquals(
-    new Set(PUTS.map(({ key }) => store.get(key, 0)!.version)),
+    new Set(PUTS.map(({ key }) => store.keys.get(key, 0)!.version)),
     new Set([1]),
   );
-  assertLess(store.get("small", 0)!.modRevision, PUTS.length / 4);
+  assertLess(store.keys.get("small", 0)!.modRevision, PUTS.length / 4);
 });
 
 Deno.test("write queue: writes can't slip past the quota while their index is on its way", async () => {

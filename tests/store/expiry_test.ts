@@ -257,7 +257,7 @@ Deno.test("expiry: single keys never wait for the backlog, and a range only for 
     delRange(prefixRange("old/")),
   );
   assertEquals(results.map(isProvisional), [false, false, true]);
-  assertEquals(site.store.get("old/49", 0)?.version, 1);
+  assertEquals(site.store.keys.get("old/49", 0)?.version, 1);
 });
 
 Deno.test("expiry: expired records neither keep a unique value nor make a build fail", () => {
@@ -319,8 +319,8 @@ Deno.test("expiry: without room, keys are hidden, and nothing is written", () =>
 
 Deno.test("expiry: a revert restores a key whose later value awaits its delete", () => {
   const site = new Site().withBacklog(put("a", "good"), expiring("a", "bad"));
-  const to = site.store.get("a", 0)!;
-  const from = site.store.get("a", to.modRevision - 1);
+  const to = site.store.keys.get("a", 0)!;
+  const from = site.store.keys.get("a", to.modRevision - 1);
   site.write(revertRequest([{ key: "a", from, to }], site.store.revision));
   assertEquals(site.view.get("a")?.value, from!.value);
 });
@@ -335,10 +335,10 @@ for (const isExpired of [false, true]) {
       grant(2n, 150),
       ...keys.map((key) => put(key, "v", 1n)),
     );
-    site.store.takeEvents();
+    site.store.changes.takeEvents();
     if (isExpired) site.nowMs = 100;
     site.entry(...isExpired ? [] : [{ type: "revoke", lease: 1n } as const]);
-    const first = site.store.takeEvents();
+    const first = site.store.changes.takeEvents();
     assertLess(first.length, 50);
     site.reload();
     const late = site.entry(
@@ -359,7 +359,7 @@ for (const isExpired of [false, true]) {
       "A small lease waits behind the large one",
     );
     site.catchUp();
-    const events = [...first, ...site.store.takeEvents()];
+    const events = [...first, ...site.store.changes.takeEvents()];
     assertEquals([events.length, events.at(-1)!.key], [keys.length, lock]);
     assert(events.every((event) => Boolean(event.isExpired) === isExpired));
     assertEquals(site.store.usage.metrics.leases, 0);
@@ -401,5 +401,5 @@ Deno.test("a full log entry postpones its remaining commands, except for renewal
     false,
   ]);
   applyEntry(store, [[writeId, put("late")]]);
-  assertEquals(store.get("late", 0)?.version, 1);
+  assertEquals(store.keys.get("late", 0)?.version, 1);
 });

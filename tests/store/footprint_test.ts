@@ -725,7 +725,7 @@ Deno.test("footprints: a modify that keeps a large value counts that value", () 
     weighed.apply([grant(1n, 1000), large], false);
     const request = transact(atomic("a", "", change));
     weighed.check(request, footprintOf(request)!, false);
-    assertEquals(weighed.store.get("a", 0)?.version, 2);
+    assertEquals(weighed.store.keys.get("a", 0)?.version, 2);
   }
 });
 

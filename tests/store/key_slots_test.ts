@@ -58,7 +58,7 @@ Deno.test("key slots: the changes of a paused command go to the history", () => 
   for (let isDone = false; !isDone;) {
     store.stepBudget.beginStep(50);
     isDone = steps.next().done!;
-    watchers.publish(store.takeEvents(), 2 * KEYS.length);
+    watchers.publish(store.changes.takeEvents(), 2 * KEYS.length);
   }
   assertEquals(delivered, 0);
   while (watchers.deliverHistory());

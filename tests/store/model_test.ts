@@ -442,14 +442,17 @@ class Pair {
     const { model, store } = this;
     for (let revision = 0; revision <= model.revision; revision++) {
       if (revision !== 0 && revision < model.compactRevision) {
-        const error = assertThrows(() => store.get("a", revision), DkvError);
+        const error = assertThrows(
+          () => store.keys.get("a", revision),
+          DkvError,
+        );
         assertEquals((error as DkvError).code, "REVISION_COMPACTED");
         continue;
       }
       const keys = model.at(revision);
       for (const key of ["a", "ab", "b", "b\0", "c", "\xff", "none"]) {
         assertEquals(
-          plain(store.get(key, revision)),
+          plain(store.keys.get(key, revision)),
           plain(keys.get(key) ?? null),
         );
       }
@@ -616,7 +619,7 @@ Deno.test("store: a restore yields the model, despite an interrupted one, retrie
       leases.size,
     ]);
     for (const [key, entry] of now) {
-      assertEquals(plain(store.get(key, 0)), plain(entry));
+      assertEquals(plain(store.keys.get(key, 0)), plain(entry));
     }
     for (const lease of leases.keys()) {
       assertEquals(
@@ -627,7 +630,7 @@ Deno.test("store: a restore yields the model, despite an interrupted one, retrie
         ...pair.store.leases.keys(lease),
       ]);
     }
-    assertThrows(() => store.get("a", 2e14 - 1), DkvError, "compacted");
+    assertThrows(() => store.keys.get("a", 2e14 - 1), DkvError, "compacted");
   });
   fc.assert(property, runs(50));
 });

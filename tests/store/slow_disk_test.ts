@@ -219,9 +219,9 @@ function* watching(store: Store): Steps<WatchEvent[]> {
     cancel: (error) => assert(false, error.message),
   });
   while (watchers.deliverHistory()) yield;
-  store.takeEvents();
+  store.changes.takeEvents();
   yield* applying(store, putAll(2000));
-  watchers.publish(store.takeEvents());
+  watchers.publish(store.changes.takeEvents());
   do yield; while (watchers.deliverHistory());
   assertEquals(seen.length, 3 * KEYS.length);
   return seen;

@@ -49,7 +49,11 @@ function readAll(store: Store) {
     counts: [store.keys.count(ALL, 0), store.usage.metrics.keys],
     single: [...KEYS, "a"].map((
       key,
-    ) => [store.get(key, 0), store.has(key), store.timers.leaseOfKey(key)]),
+    ) => [
+      store.keys.get(key, 0),
+      store.has(key),
+      store.timers.leaseOfKey(key),
+    ]),
     visited,
     aliveLater: allSteps(new View(() => store, { expired }).count(ALL)),
     firstDeadlineMs: keys.firstDeadlineMs,
@@ -140,7 +144,7 @@ for (
       const advance = () => {
         store.stepBudget.beginStep(keysPerStep);
         const step = steps.next();
-        watchers.publish(store.takeEvents(), heldMax);
+        watchers.publish(store.changes.takeEvents(), heldMax);
         while (watchers.deliverHistory());
         return step;
       };
@@ -203,7 +207,7 @@ Deno.test("store/steps: no changes are kept without a watcher, so a new watcher 
   for (let isDone = false; !isDone;) {
     store.stepBudget.beginStep(10);
     isDone = steps.next().done!;
-    const events = store.takeEvents();
+    const events = store.changes.takeEvents();
     watchers.publish(events);
     if (events.length > 0) seen ??= watch(watchers, ALL, 0);
   }

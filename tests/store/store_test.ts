@@ -109,7 +109,7 @@ Deno.test("store: reads at invalid, future and compacted revisions fail with dif
   ];
   for (const [revision, code] of expected) {
     const reads = [
-      () => test.store.get("a", revision),
+      () => test.store.keys.get("a", revision),
       () => test.store.keys.count(ALL, revision),
       () => listPage(test.store, ALL, { ...LIST, revision }),
     ];
@@ -125,10 +125,10 @@ Deno.test("store: compaction can continue from the revisions of another cluster"
   assertEquals(raise(2 ** 50 + 1), "REVISION_INVALID");
   assertEquals(raise(1_000_000), "ok");
   test.apply(put("b"));
-  assertEquals(test.store.get("b", 0)?.createRevision, 1_000_001);
-  assertEquals(test.store.get("a", 0)?.createRevision, 1);
+  assertEquals(test.store.keys.get("b", 0)?.createRevision, 1_000_001);
+  assertEquals(test.store.keys.get("a", 0)?.createRevision, 1);
   // A watch of the other cluster is told that it has missed changes.
-  assertEquals(codeOf(() => test.store.get("a", 3)), "REVISION_COMPACTED");
+  assertEquals(codeOf(() => test.store.keys.get("a", 3)), "REVISION_COMPACTED");
   assertEquals(raise(2 ** 50), "ok");
   test.do([write("c", 1), put("a")]);
   test.reload();
@@ -213,14 +213,14 @@ Deno.test("store: the sizes of a computed value and of all computed values in a 
   assertEquals(test.try(transact(append("a", 399))), "ok");
   assertEquals(test.try(transact(append("a", 2))), "VALUE_TOO_LARGE");
   assertEquals(test.try(transact(append("a", 1))), "ok");
-  assertEquals(test.store.get("a", 0)!.value.length, 400);
+  assertEquals(test.store.keys.get("a", 0)!.value.length, 400);
   test.apply(put("b", "x".repeat(399)), put("c", "x".repeat(399)));
   const two = [append("b", 1), append("c", 1)];
   assertEquals(
     test.try(transact(...two, append("d", 201))),
     "REQUEST_TOO_LARGE",
   );
-  assertEquals(test.store.get("b", 0)!.version, 1);
+  assertEquals(test.store.keys.get("b", 0)!.version, 1);
   // Previous entries count as well.
   assertEquals(
     test.try(transact(append("b", 1, true), append("c", 1, true))),

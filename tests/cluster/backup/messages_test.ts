@@ -157,7 +157,7 @@ directoryTest(
       await encoded(incrementalSection(replica, since), header),
     );
     for (const [at, key] of ["a", "b", "c"].entries()) {
-      const atRevision = replica.store.get(key, 0)!.modRevision;
+      const atRevision = replica.store.keys.get(key, 0)!.modRevision;
       const rows = await savedRows(directory, { atRevision });
       assertEquals(rows.map(({ head }) => head!.id), KEYS.slice(0, at + 1));
     }

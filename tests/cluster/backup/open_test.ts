@@ -611,7 +611,7 @@ Deno.test("backup/section: has nothing of a delete that pauses meanwhile", async
   do {
     store.stepBudget.beginStep(2);
     steps.next();
-  } while (store.takeEvents().length === 0);
+  } while (store.changes.takeEvents().length === 0);
   assertEquals(store.isPaused, true);
   // A scan writes the hidden rows to the table from which the section reads.
   assertEquals(rows.scanVersions(1, 100).length, KEYS.length + 2);

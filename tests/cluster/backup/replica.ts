@@ -90,7 +90,9 @@ export class Replica implements Disposable {
   }
 
   keysAt(revision: number) {
-    return keysIn(KEYS.flatMap((key) => this.store.get(key, revision) ?? []));
+    return keysIn(
+      KEYS.flatMap((key) => this.store.keys.get(key, revision) ?? []),
+    );
   }
 
   [Symbol.dispose](): void {

@@ -287,7 +287,7 @@ class World {
   version(key: string): number {
     const versions = [...this.groups.values()]
       .filter(({ member }) => !this.dead.has(member))
-      .map(({ store }) => store.get(key, 0)?.version ?? 0);
+      .map(({ store }) => store.keys.get(key, 0)?.version ?? 0);
     assertEquals(new Set(versions).size, 1, `replicas differ: ${versions}`);
     return versions[0] ?? 0;
   }
@@ -1045,7 +1045,10 @@ Deno.test("group: writes and reads end at their deadline", () => {
   world.elect();
   world.tick(20);
   assertEquals(world.version("b"), 0);
-  assertEquals(follower.store.get("a", 0)?.version ?? 0, world.version("a"));
+  assertEquals(
+    follower.store.keys.get("a", 0)?.version ?? 0,
+    world.version("a"),
+  );
 });
 
 Deno.test("group: a read on a follower includes every write acknowledged before", () => {
@@ -1058,7 +1061,7 @@ Deno.test("group: a read on a follower includes every write acknowledged before"
   assertEquals(read.outcome, null);
   world.lost = () => false;
   assertEquals(world.finish(read), "done");
-  assertEquals(follower.store.get("a", 0)?.version, 1);
+  assertEquals(follower.store.keys.get("a", 0)?.version, 1);
 });
 
 Deno.test("group: a read is repeated if its request or response is lost", () => {
@@ -1136,7 +1139,7 @@ Deno.test("group: reads go on while all disks sync, and the write waits for a ma
   const reads: unknown[] = [];
   for (const group of [leader, follower]) {
     group.requests.read(
-      (error) => reads.push(error ?? group.store.get("a", 0)),
+      (error) => reads.push(error ?? group.store.keys.get("a", 0)),
       1000,
     );
   }

@@ -418,7 +418,7 @@ export class DatabaseModel {
   }
 
   #compare({ store, history, index }: ModelledShard, key: Key): void {
-    const entry = store.get(key, 0);
+    const entry = store.keys.get(key, 0);
     const found = entry && `${textOf(entry.value)} (version ${entry.version})`;
     const value = isExpiring(key) ? history.newest.get(key)?.entry : null;
     const { text, version } = value

@@ -91,7 +91,7 @@ Deno.test("denokv atomic write: enqueues get rising versionstamps, and hardly ev
   // The fifth write finds the two bytes of the count used up.
   assertEquals(revisions, [1, 1, 2, 2, 3, 3]);
   assertEquals(stamps, [...new Set(stamps)].sort());
-  const entry = store.get("denokv/db/n", 0)!;
+  const entry = store.keys.get("denokv/db/n", 0)!;
   assertEquals(stamps[2], toVersionstamp(entry.modRevision));
 });
 

@@ -491,7 +491,7 @@ export class QueueModel {
       isSame(queues.settings(QUEUE), this.#situation.settings),
       "Settings",
     );
-    const counter = this.store.get(COMPLETED, 0)?.value;
+    const counter = this.store.keys.get(COMPLETED, 0)?.value;
     assertEquals(
       Number(new TextDecoder().decode(counter)),
       this.counts.get(COMPLETED) ?? 0,

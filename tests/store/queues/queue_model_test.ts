@@ -146,7 +146,9 @@ Deno.test("queues: Deno KV's undelivered message goes to its keys, in one revisi
   const { delivery } = store.queues.message(queue, "a")!;
   const held = { queue, lease: 1n, id: "a", delivery, errors };
   applyOne(store, transact({ type: "finish", ...held }));
-  const [x, y] = ["x", "y"].map((key) => store.get(`denokv/db/${key}`, 0)!);
+  const [x, y] = ["x", "y"].map((key) =>
+    store.keys.get(`denokv/db/${key}`, 0)!
+  );
   assertEquals([x!.value.at(-1), x!.modRevision], [118, y!.modRevision]);
   assertEquals(messagesIn(store, "dead", queue), []);
 });
