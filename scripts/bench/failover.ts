@@ -15,14 +15,11 @@ import { rotated } from "./compare.ts";
 import { connectOf, timeoutMs } from "./dkv.ts";
 import { deployEtcd } from "./etcd.ts";
 import { Figures } from "./figures.ts";
-import type { Benchmark } from "./options.ts";
-import * as report from "./report.ts";
 import { deploy } from "./system.ts";
 import { VALUE } from "./workloads.ts";
 
 const CALLERS = 16;
 const WARM_UP_PUTS = 8000;
-const SHARDS = 64;
 /** etcd doesn't repeat a put that it has forwarded to the dead leader, so its caller must. */
 const ETCD_ATTEMPT_MS = 100;
 
@@ -44,35 +41,20 @@ interface Victim {
   leader(): Promise<{ process: Subprocess; restart(): Promise<unknown> }>;
 }
 
-export const failover: Benchmark = {
-  usage: `how long puts wait when the leader is killed or frozen, next to etcd
-  --rounds N       number of rounds (9)`,
-  async run(options, cleanup) {
-    const rounds = options.number("rounds", 9);
-    const figures = await measureFailover(cleanup, { rounds, hasShards: true });
-    await report.print({
-      [FAILOVER_TITLE]: figures.compare("dkv", "etcd"),
-      [`With ${SHARDS} shards`]: figures.compare("shards", "etcd"),
-    });
-  },
-};
-
 /**
  * Starts a cluster of each store, whose leader fails and returns in each round. `against` is the
  * absolute path of another checkout, which then takes part.
  */
 export async function measureFailover(
   cleanup: Cleanup,
-  { rounds, hasShards = false, against }: {
+  { rounds, against }: {
     rounds: number;
-    hasShards?: boolean;
     against?: string | undefined;
   },
 ): Promise<Figures> {
   const victims = Object.entries({
-    dkv: await dkv(cleanup, {}),
-    shards: hasShards && await dkv(cleanup, { shards: SHARDS }),
-    other: against && await dkv(cleanup, { dir: against }),
+    dkv: await dkv(cleanup),
+    other: against && await dkv(cleanup, against),
     etcd: await etcd(cleanup),
   }).flatMap(([name, victim]) => victim ? [{ name, victim }] : []);
   for (const { name, victim } of victims) {
@@ -92,7 +74,6 @@ export async function measureFailover(
 }
 
 function putTo(victim: Victim, end: { count: number } | { forMs: number }) {
-  // The first part of a key determines its shard.
   const put = (n: number) => victim.put(`${n % 1000}/key`);
   return closedLoop(put, { inFlight: CALLERS, ...end });
 }
@@ -111,33 +92,18 @@ async function pauseMsOf(victim: Victim, signal: Deno.Signal): Promise<number> {
   return Math.round(maxMs);
 }
 
-async function dkv(
-  cleanup: Cleanup,
-  { shards, dir }: { shards?: number; dir?: string },
-): Promise<Victim> {
+async function dkv(cleanup: Cleanup, dir?: string): Promise<Victim> {
   const connect = await connectOf(dir);
   const cluster = await cleanup.own(() =>
     TestCluster.start({ checkout: () => dir })
   );
-  const open = (database: string) =>
-    cleanup.own(() => connect(cluster.addresses, { database, timeoutMs }));
-  const main = await open("default");
-  if (shards) await main.databases.create("shards", { shards });
-  const kv = shards ? await open("shards") : main;
-  const leaderOfMostShards = () =>
-    eventually("all shards have a leader", async () => {
-      const { databases } = await main.databases.list();
-      const all = databases.flatMap(({ shards }) => shards);
-      const led = Map.groupBy(all, ({ leader }) => leader);
-      const [busiest] = [...led].sort(([, a], [, b]) => b.length - a.length);
-      return !led.has("") && busiest![0];
-    });
+  const kv = await cleanup.own(() => connect(cluster.addresses, { timeoutMs }));
   return {
     put: (key) => kv.put(key, VALUE),
     async leader() {
       await Promise.all(cluster.ids.map((id) => cluster.ready(id)));
       await cluster.agreed();
-      const id = shards ? await leaderOfMostShards() : await cluster.leader();
+      const id = await cluster.leader();
       return { process: cluster.node(id), restart: () => cluster.restart(id) };
     },
   };

@@ -9,7 +9,6 @@ import { subcommandOf } from "../task_arguments.ts";
 import { auth } from "./auth.ts";
 import { withCleanup } from "./cleanup.ts";
 import { compare } from "./compare.ts";
-import { failover } from "./failover.ts";
 import { indexes } from "./indexes.ts";
 import { BadOption, Options } from "./options.ts";
 import { queue } from "./queue.ts";
@@ -27,7 +26,6 @@ const BENCHMARKS = new Map(
     scale,
     shards,
     stall,
-    failover,
     queue,
     indexes,
     tenants,
