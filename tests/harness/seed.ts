@@ -15,12 +15,12 @@ export const SEED = Number(
 
 fc.configureGlobal({ seed: SEED });
 
-/** Runs a random test with some fixed seeds and with {@linkcode SEED}. An error names its seed. */
+/** Runs a random test with the given seeds and with {@linkcode SEED}. An error names its seed. */
 export function forEachSeed(
-  fixedSeeds: readonly number[],
+  seeds: readonly number[],
   run: (seed: number) => void,
 ): void {
-  for (const seed of [...fixedSeeds, SEED]) {
+  for (const seed of [...seeds, SEED]) {
     try {
       run(seed);
     } catch (cause) {

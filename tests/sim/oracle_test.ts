@@ -16,7 +16,7 @@ import {
   type Request,
 } from "../../store/command.ts";
 import { View } from "../../store/reads/view.ts";
-import { SEED } from "../harness/seed.ts";
+import { forEachSeed, SEED } from "../harness/seed.ts";
 import { FakeRows } from "../store/fake_rows.ts";
 import { answerOf } from "../store/indexes/index_model.ts";
 import { IndexWorker } from "../store/indexes/index_worker.ts";
@@ -137,15 +137,11 @@ function assertSameResult(result: Result, expected: Applied): void {
 
 Deno.test("oracle: after a pause of the expiry, no command sees an expired key or lease", () => {
   const counted = new Set<string>();
-  for (let seed = SEED; seed < SEED + 3; seed++) {
+  forEachSeed([SEED + 1, SEED + 2], (seed) => {
     const run = new Run(seed);
-    try {
-      for (let count = 0; count < ENTRIES; count++) run.step();
-    } catch (cause) {
-      throw new Error(`With SEED=${seed}`, { cause });
-    }
+    for (let count = 0; count < ENTRIES; count++) run.step();
     for (const what of run.oracle.counts.keys()) counted.add(what);
-  }
+  });
   for (const what of ["commands in a backlog", "leases ended late"]) {
     assert(counted.has(what), what);
   }

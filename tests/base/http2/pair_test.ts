@@ -1,15 +1,11 @@
-import { SEED } from "../../harness/seed.ts";
+import { forEachSeed, SEED } from "../../harness/seed.ts";
 import { Random } from "../../sim/random.ts";
 import { Pair } from "./pair.ts";
 
 Deno.test("http2: a client and a server exchange everything once, in order and completely", () => {
-  for (let seed = SEED; seed < SEED + 6; seed++) {
-    try {
-      const pair = new Pair(new Random(seed, "http2"));
-      for (let step = 0; step < 2000; step++) pair.step();
-      pair.finish();
-    } catch (error) {
-      throw new Error(`Seed ${seed} fails`, { cause: error });
-    }
-  }
+  forEachSeed([1, 2, 3, 4, 5].map((offset) => SEED + offset), (seed) => {
+    const pair = new Pair(new Random(seed, "http2"));
+    for (let step = 0; step < 2000; step++) pair.step();
+    pair.finish();
+  });
 });
