@@ -1,5 +1,5 @@
 /**
- * Splits the command line, with usage errors that suggest the right spelling.
+ * Splits the command line.
  *
  * ```text
  *   dkv lock jobs/nightly --ttl 30s -- backup --all
@@ -40,7 +40,34 @@ export interface Arguments {
   readonly given: GivenFlags;
 }
 
-/** @throws {UsageError} if the command or a flag doesn't exist, with a suggestion. */
+/** A word of the command line, and the names that are valid in its place. */
+interface Typo {
+  readonly word: string;
+  readonly names: readonly string[];
+  /** What the user must type before a name, such as `--`. Default: nothing. */
+  readonly prefix?: string;
+}
+
+/** The command line has a command or a flag that doesn't exist. */
+export class UnknownNameError extends UsageError {
+  readonly #typo: Typo;
+
+  constructor(message: string, typo: Typo) {
+    super(message);
+    this.#typo = typo;
+  }
+
+  /** Adds the closest name to the message, if a name is close and the packages can be loaded. */
+  async addSuggestion(): Promise<void> {
+    const { word, names, prefix = "" } = this.#typo;
+    // The launcher must run without packages, to explain why their download has failed.
+    const typos = await import("./typos.ts").catch(() => null);
+    const meant = typos?.closestName(word, names);
+    if (meant) this.message += `; did you mean ${prefix}${meant}?`;
+  }
+}
+
+/** @throws {UsageError} if the command or a flag doesn't exist. */
 export function parseArguments(
   args: readonly string[],
   commands: Readonly<Record<string, CommandSyntax>>,
@@ -59,7 +86,7 @@ export function parseArguments(
   if (wrong === undefined) {
     return { name, positionals: words.slice(1), afterDashes, given };
   }
-  const error = new UsageError(unknownFlagText(wrong, { name, flags }));
+  const error = unknownFlagError(wrong, { name, flags });
   throw Object.assign(error, { command: name });
 }
 
@@ -70,7 +97,7 @@ export function taskArgs(args: readonly string[]): readonly string[] {
   return args[0] === "--" ? args.slice(1) : args;
 }
 
-/** @throws {UsageError} if the command doesn't exist, with a suggestion. */
+/** @throws {UsageError} if the command doesn't exist. */
 export function commandNamed<Command extends CommandSyntax>(
   name: string,
   commands: Readonly<Record<string, Command>>,
@@ -78,10 +105,9 @@ export function commandNamed<Command extends CommandSyntax>(
   const found = lookUp(commands, name);
   if (found !== undefined) return found;
   const names = Object.keys(commands);
-  const meant =
-    names.find((known) => commands[known]?.synonyms?.includes(name)) ??
-      closestMatch(name, names);
-  throw new UsageError(`Unknown command ${name}${suggestion(meant)}`);
+  const word =
+    names.find((known) => commands[known]?.synonyms?.includes(name)) ?? name;
+  throw new UnknownNameError(`Unknown command ${name}`, { word, names });
 }
 
 function split(args: readonly string[], flags: Flags) {
@@ -187,60 +213,27 @@ export function lookUp<Value>(
   return Object.hasOwn(table, name) ? table[name] : undefined;
 }
 
-function unknownFlagText(
+function unknownFlagError(
   given: string,
   { name, flags }: { name: string; flags: Flags },
-): string {
+): UsageError {
   const shown = given.replace(/=.*/s, "");
-  const flag = shown.replace(/^-+/, "");
+  const word = shown.replace(/^-+/, "");
   if (/^-[0-9.]/.test(given)) {
-    return `Unknown option ${shown}; write -- before a value that starts with a dash`;
+    return new UsageError(
+      `Unknown option ${shown}; write -- before a value that starts with a dash`,
+    );
   }
-  if (name === "incr" && flag === "by") {
-    return "incr has no option --by; write dkv incr KEY 3, or dkv incr KEY -- -3";
+  if (name === "incr" && word === "by") {
+    return new UsageError(
+      "incr has no option --by; write dkv incr KEY 3, or dkv incr KEY -- -3",
+    );
   }
-  const meant = closestMatch(flag, Object.keys(flags));
   const error = name === "shell" ? "Unknown option" : `${name} has no option`;
-  return `${error} ${shown}${suggestion(meant && `--${meant}`)}`;
-}
-
-function suggestion(meant: string | undefined): string {
-  return meant === undefined ? "" : `; did you mean ${meant}?`;
-}
-
-/** Finds the candidate with the fewest typos, or else a candidate that starts with `word`. */
-function closestMatch(
-  word: string,
-  candidates: readonly string[],
-): string | undefined {
-  const distanceMax = word.length <= 3 ? 1 : 2;
-  const distances = candidates.map((candidate) =>
-    editDistance(word.toLowerCase(), candidate)
-  );
-  const least = Math.min(...distances);
-  if (least <= distanceMax) return candidates[distances.indexOf(least)];
-  return candidates.find((candidate) =>
-    word.length >= 2 && candidate.startsWith(word)
-  );
-}
-
-/** Counts missing, extra, wrong and swapped characters (Damerau-Levenshtein distance). */
-function editDistance(a: string, b: string): number {
-  // rows[i][j]: distance between the first i + 1 characters of `a` and the first j + 1 of `b`.
-  const rows: number[][] = [];
-  const at = (i: number, j: number) => rows[i]?.[j] ?? Math.max(i, j) + 1;
-  for (let i = 0; i < a.length; i++) {
-    const row: number[] = [];
-    rows.push(row);
-    for (let j = 0; j < b.length; j++) {
-      const isSwapped = a[i] === b[j - 1] && a[i - 1] === b[j];
-      row.push(Math.min(
-        at(i - 1, j) + 1,
-        at(i, j - 1) + 1,
-        at(i - 1, j - 1) + (a[i] === b[j] ? 0 : 1),
-        isSwapped ? at(i - 2, j - 2) + 1 : Infinity,
-      ));
-    }
-  }
-  return at(a.length - 1, b.length - 1);
+  const names = Object.keys(flags);
+  return new UnknownNameError(`${error} ${shown}`, {
+    word,
+    names,
+    prefix: "--",
+  });
 }

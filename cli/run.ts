@@ -7,7 +7,7 @@
 import { DkvError, hasCode, lastFailureOf } from "../base/errors.ts";
 import { LineWriter } from "../base/line_writer.ts";
 import { withoutSecrets } from "../base/text.ts";
-import { commandNamed, parseArguments } from "./arguments.ts";
+import { commandNamed, parseArguments, UnknownNameError } from "./arguments.ts";
 import type { Command, Commands } from "./command.ts";
 import { CommandError, EXIT, exitCodeOf, UsageError } from "./exit.ts";
 import { commandHelp } from "./help.ts";
@@ -66,6 +66,7 @@ export async function runCommandLine(
     if (shell && hasCode(lastFailureOf(error), "DATABASE_REPLACED")) {
       shell.isOutdated = true;
     }
+    if (error instanceof UnknownNameError) await error.addSuggestion();
     return isLauncher(name)
       ? await reportLaunch(error, name)
       : report(error, name);

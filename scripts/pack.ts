@@ -51,6 +51,7 @@ const SERVER_PACKAGES: readonly string[] = [
   "@peculiar/x509",
   "bcryptjs",
   "croner",
+  "damerau-levenshtein",
   "diff",
   "ipaddr.js",
   "lru-cache",

@@ -150,15 +150,16 @@ needs(
     const task = (env: Record<string, string>, ...args: string[]) =>
       outcomeOf(["task", "-q", "cluster", "--", ...args], { env });
     const proxy = "http://127.0.0.1:1";
-    const offline = await task(
-      {
-        ...{ DENO_DIR: `${dir.path}/cache`, NO_PROXY: "", no_proxy: "" },
-        ...{ HTTPS_PROXY: proxy, https_proxy: proxy },
-        ...{ HTTP_PROXY: proxy, http_proxy: proxy },
-      },
-      "--data",
-      `${dir.path}/data`,
-    );
+    const noNetwork = {
+      ...{ DENO_DIR: `${dir.path}/cache`, NO_PROXY: "", no_proxy: "" },
+      ...{ HTTPS_PROXY: proxy, https_proxy: proxy },
+      ...{ HTTP_PROXY: proxy, http_proxy: proxy },
+    };
+    const [offline, offlineTypo] = await Promise.all([
+      task(noNetwork, "--data", `${dir.path}/data`),
+      task(noNetwork, "--dta"),
+    ]);
+    assertEquals(offlineTypo.code, 2, offlineTypo.stderr);
     assertEquals([offline.code, offline.stdout], [1, ""]);
     assertMatch(
       offline.stderr,
