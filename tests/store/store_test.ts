@@ -3,6 +3,7 @@
 import {
   assert,
   assertEquals,
+  assertLess,
   assertNotEquals,
   assertThrows,
 } from "@std/assert";
@@ -736,19 +737,23 @@ Deno.test("store: clients can end their sessions", () => {
   }
 });
 
-Deno.test("store: removing the history of a single key takes linear time", () => {
+Deno.test("store: removing the history of a single key takes linear work", () => {
   const test = new TestStore();
+  const { rows } = test;
   const versions = 50_000;
   for (let at = 0; at < versions; at += 1000) {
     test.apply(...Array.from({ length: 1000 }, () => put("counter")));
   }
   test.do(compact(test.store.revision));
-  const startMs = performance.now();
-  while (test.store.compactor.removeCompacted(500));
-  const elapsedMs = performance.now() - startMs;
-  assertEquals(test.rows.size, 1);
-  // About 250 ms are expected. Quadratic time would be 6 s and more.
-  assert(elapsedMs < 3000, `${elapsedMs} ms`);
+  const pages = rows.pages.pages.size;
+  const bytes = rows.pages.bytesWritten;
+  rows.pages.pagesRead = rows.pages.bytesWritten = rows.rowsRead = 0;
+  // Without a cache, a step that looked at all versions would read all their pages.
+  while (test.store.compactor.removeCompacted(500)) rows.pages.share.release();
+  assertEquals(rows.size, 1);
+  assertLess(rows.pages.pagesRead, pages);
+  assertLess(rows.pages.bytesWritten, bytes);
+  assertLess(rows.rowsRead, versions);
 });
 
 Deno.test("store: apply throws disk errors instead of returning them as results", () => {

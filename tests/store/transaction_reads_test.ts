@@ -3,7 +3,7 @@
 import { DkvError } from "../../base/errors.ts";
 import { KIB } from "../../base/limits.ts";
 import { query } from "../../store/operations/read_only_transaction.ts";
-import { assert, assertEquals, assertThrows } from "@std/assert";
+import { assert, assertEquals, assertLess, assertThrows } from "@std/assert";
 import type { TransactRequest } from "../../store/command.ts";
 import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
 import type { RangeOperation } from "../../store/range.ts";
@@ -54,23 +54,24 @@ function storeWith(keys: readonly string[]): Store {
   return store;
 }
 
-Deno.test("transaction reads: a transaction with many counts takes no longer than one read", () => {
-  const store = storeWith(keys);
-  const msOf = (operations: readonly Operation[]) => {
-    const startMs = performance.now();
+Deno.test("transaction reads: many counts read fewer pages than one read of the keys", () => {
+  const { store, rows: { pages } } = emptyStore();
+  applyEntry(store, keys.map((key) => put(key, "\0")));
+  store.merges.flushMemtables();
+  while (store.merges.mergeAhead());
+  const pagesReadBy = (operations: readonly Operation[]) => {
+    pages.share.release();
+    pages.pagesRead = 0;
     const result = applyOne(store, transact(...operations));
     assert(result.type === "transact");
-    for (const one of result.results) {
-      assert(one.type === "range");
-      assertEquals(one.count, keys.length);
+    for (const range of result.results) {
+      assert(range.type === "range");
+      assertEquals(range.count, keys.length);
     }
-    return performance.now() - startMs;
+    return pages.pagesRead;
   };
-  const count = { ...READ_ALL, countOnly: true };
-  const counts = Array.from({ length: 100 }, () => count);
-  const readMs = Math.min(...[1, 2, 3].map(() => msOf([READ_ALL])));
-  const countsMs = Math.min(...[1, 2, 3].map(() => msOf(counts)));
-  assert(countsMs < readMs, `${countsMs} ms, but ${readMs} ms for a read`);
+  const counts = Array<Operation>(100).fill({ ...READ_ALL, countOnly: true });
+  assertLess(pagesReadBy(counts), pagesReadBy([READ_ALL]) / 4);
 });
 
 Deno.test("transaction reads: what the ranges of a transaction read is limited, even if they return little", () => {
