@@ -3,8 +3,14 @@
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { Admin } from "../../client/admin.ts";
 import { connect } from "../../client/client.ts";
-import { clusterTest, ONE_NODE, type TestCluster } from "../harness/cluster.ts";
-import { endpoints, run } from "../harness/dkv.ts";
+import { passedMoment } from "../client/helpers.ts";
+import {
+  clusterTest,
+  eventually,
+  ONE_NODE,
+  type TestCluster,
+} from "../harness/cluster.ts";
+import { endpoints, run, runOn } from "../harness/dkv.ts";
 import { needs, NODE_NEEDS } from "../harness/needs.ts";
 
 /** Returns a function that returns the new audit lines of node1, without their address. */
@@ -128,6 +134,39 @@ clusterTest(
     const counts = newLines().map((line) => Number.parseInt(line) || 1);
     assert(counts.length < 300);
     assertEquals(counts.reduce((a, b) => a + b), 300);
+  },
+);
+
+clusterTest(
+  "audit: a revert until a second after the line undoes a delete, and reports a later change",
+  ONE_NODE,
+  async (cluster) => {
+    await using kv = await connect(cluster.addresses);
+    for (const key of ["a/1", "a/2"]) await kv.put(key, "old");
+    const before = await passedMoment(kv);
+    await kv.delete({ prefix: "a/" });
+    const line = cluster.linesOf("node1").findLast((line) =>
+      line.includes("audit: ")
+    )!;
+    const until = new Date(Date.parse(line.split(" ")[0]!) + 1000);
+    await eventually(
+      "a second later",
+      async () => await passedMoment(kv) > until,
+    );
+    await kv.put("a/2", "new");
+    const period = ["--at", before.toJSON(), "--until", until.toJSON()];
+    const { code, err } = await runOn(
+      cluster,
+      "revert",
+      "--prefix",
+      "",
+      ...period,
+    );
+    const values = await Array.fromAsync(
+      kv.list({ prefix: "" }),
+      (entry) => entry.text(),
+    );
+    assertEquals([code, values], [1, ["old", "new"]], err);
   },
 );
 

@@ -322,3 +322,27 @@ clusterTest(
     assertEquals((await asRoot(cluster, "get", "a")).out, "1");
   },
 );
+
+clusterTest(
+  "restore: default can be replaced once it is cleared, next to a live database",
+  ONE_NODE,
+  async (cluster) => {
+    const dkv = async (...words: string[]) => {
+      const { code, out, err } = await runOn(cluster, ...words);
+      assertEquals(code, 0, err);
+      return out.trim();
+    };
+    const file = cluster.path("all.backup");
+    await dkv("database", "create", "shop");
+    await dkv("put", "a", "old");
+    await dkv("backup", file);
+    await dkv("put", "a", "new");
+    await dkv("put", "a", "new", "--database", "shop");
+    const restore = ["restore", file, "--database", "default"];
+    assertEquals((await runOn(cluster, ...restore)).code, EXIT.error);
+    await dkv("database", "clear", "default", "--yes");
+    await dkv(...restore);
+    assertEquals(await dkv("get", "a"), "old");
+    assertEquals(await dkv("get", "a", "--database", "shop"), "new");
+  },
+);
