@@ -120,6 +120,11 @@ export class Listener {
     this.#tlsServer?.emit("connection", socket);
   }
 
+  /** False after a renewal that has failed. */
+  get isOpen(): boolean {
+    return this.#server?.listening ?? false;
+  }
+
   /** Replaces the server. Connections that it has accepted stay open. */
   renew(): void {
     if (this.#isOpening || this.#isClosed) return;

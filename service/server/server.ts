@@ -236,9 +236,19 @@ export class GrpcServer {
         for (const connection of this.#connections) connection.askToReconnect();
       });
     }
-    if (this.#hasDescriptors) return;
-    this.#hasDescriptors = this.#countDescriptors();
-    for (const listener of this.#listeners) listener.renew();
+    this.#renewListeners();
+  }
+
+  /**
+   * Renews the listeners during a shortage of file descriptors, and once more after it. Only this
+   * method may end a shortage, or a short one would pass without a renewal.
+   */
+  #renewListeners(): void {
+    const wasShort = !this.#hasDescriptors || !this.#canOpenFiles(1);
+    if (wasShort) this.#hasDescriptors = this.#canOpenFiles(FREE_DESCRIPTORS);
+    for (const listener of this.#listeners) {
+      if (wasShort || !listener.isOpen) listener.renew();
+    }
   }
 
   /**
@@ -353,25 +363,23 @@ export class GrpcServer {
    * before its TLS handshake, because such a socket takes a descriptor as well.
    */
   #checkDescriptors(): boolean {
-    if (--this.#uncheckedLeft <= 0 || !this.#hasDescriptors) {
+    if (this.#hasDescriptors && --this.#uncheckedLeft <= 0) {
       this.#uncheckedLeft = DESCRIPTOR_CHECK_INTERVAL;
-      this.#hasDescriptors = this.#countDescriptors();
+      this.#hasDescriptors = this.#canOpenFiles(FREE_DESCRIPTORS);
     }
     return this.#hasDescriptors;
   }
 
   /**
-   * True if enough file descriptors are free. The node has no permission to ask the system for
+   * True if `count` file descriptors are free. The node has no permission to ask the system for
    * their limit, so it tries to open that many files.
    */
-  #countDescriptors(): boolean {
+  #canOpenFiles(count: number): boolean {
     const { readable } = this.#options;
     if (readable === undefined) return true;
     const files: Deno.FsFile[] = [];
     try {
-      while (files.length < FREE_DESCRIPTORS) {
-        files.push(Deno.openSync(readable));
-      }
+      while (files.length < count) files.push(Deno.openSync(readable));
       return true;
     } catch {
       return false;

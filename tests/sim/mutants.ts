@@ -2284,4 +2284,12 @@ export const MUTANTS: readonly Mutant[] = [
     find: "this.reverse !== this.isTurned",
     replace: "this.reverse",
   },
+  {
+    name: "shortage-ends-without-renewal",
+    test: "tests/service/server/listener_test.ts",
+    what: "a short lack of file descriptors doesn't renew the listeners",
+    file: "service/server/server.ts",
+    find: "this.#hasDescriptors && --this.#uncheckedLeft",
+    replace: "!this.#hasDescriptors || --this.#uncheckedLeft",
+  },
 ];
