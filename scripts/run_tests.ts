@@ -91,10 +91,9 @@ async function main(suite: Suite, words: readonly string[]): Promise<number> {
   Deno.mkdirSync(".tmp", { recursive: true });
   const shared = Deno.realPathSync(Deno.makeTempDirSync({ dir: ".tmp" }));
   const folder = createBatchFolder();
-  const modules = writeBatches(files, {
-    folder,
-    filesMax: paths.some(suiteOf) ? 1 : BATCH_FILES_MAX[suite],
-  });
+  const modules = paths.some(suiteOf)
+    ? files
+    : writeBatches(files, { folder, filesMax: BATCH_FILES_MAX[suite] });
   const cores = navigator.hardwareConcurrency;
   const jobs = Deno.env.get("DENO_JOBS") ??
     String(Math.max(JOBS_MIN, Math.floor(JOBS_PER_CORE[suite] * cores)));

@@ -28,7 +28,8 @@ const ALONE_REGEXP =
 
 /**
  * Writes the batches for some test files, and returns the modules to give to `deno test`: the
- * longest files, the batches, and the other files that run alone.
+ * longest files first, and the other files that run alone last. Even a file that runs alone gets a
+ * batch, because Deno 2.9.3 starts the files of deeper folders first, whatever their given order.
  *
  * @param files Paths relative to the checkout. Neighbors share a batch.
  * @param options `folder` receives the batches, each of at most `filesMax` files.
@@ -44,15 +45,18 @@ export function writeBatches(
     ALONE_REGEXP.test(Deno.readTextFileSync(file))
   );
   const rest = others.filter((file) => !alone.includes(file));
-  const batches: string[] = [];
+  const batches = longest.map((file) => [file]);
   while (rest.length > 0) {
     // The last batches are smaller, so that all cores finish at about the same time.
     const count = Math.min(filesMax, 2 + Math.floor(rest.length / 3));
-    const path = `${folder}/batch_${batches.length}.js`;
-    Deno.writeTextFileSync(path, sourceOf(rest.splice(0, count)));
-    batches.push(path);
+    batches.push(rest.splice(0, count));
   }
-  return [...longest, ...batches, ...alone];
+  batches.push(...alone.map((file) => [file]));
+  return batches.map((batch, at) => {
+    const path = `${folder}/batch_${at}.js`;
+    Deno.writeTextFileSync(path, sourceOf(batch));
+    return path;
+  });
 }
 
 /** Rewrites a line that `deno test` prints for a batch, as if the test's file had run alone. */

@@ -39,3 +39,21 @@ needs(
     ]);
   },
 );
+
+needs(
+  ["read", "write", "run"],
+  "test batches: files that run alone start in the given order",
+  async () => {
+    using stack = new DisposableStack();
+    const folder = createBatchFolder();
+    stack.defer(() => Deno.removeSync(folder, { recursive: true }));
+    Deno.mkdirSync(`${folder}/deep`);
+    const files = ["b.js", "deep/c.js", "a.js"].map((name) =>
+      `${folder}/${name}`
+    );
+    for (const file of files) Deno.writeTextFileSync(file, FILES["a.js"]);
+    const batches = writeBatches(files, { folder, filesMax: 1 });
+    const { stdout } = await outcomeOf(["test", "--no-check", ...batches]);
+    assertEquals(stdout.match(/\b[abc]\.js/g), ["b.js", "c.js", "a.js"]);
+  },
+);
