@@ -11,7 +11,7 @@ import {
   ONE_NODE,
   type TestCluster,
 } from "../harness/cluster.ts";
-import { endpoints, run } from "../harness/dkv.ts";
+import { endpoints, runHere } from "../harness/dkv.ts";
 import {
   createDatabase,
   createKinds,
@@ -64,7 +64,7 @@ clusterTest(
     await fill(kv, large);
     for (const folder of small) await kv.put(`${folder}a`, "1");
     const revertLast = (...flags: string[]) =>
-      run(
+      runHere(
         ["revert", "--prefix", "t", "--last", "--database", "wide", ...flags],
         {
           env: endpoints(cluster),
@@ -88,7 +88,7 @@ interface Shop {
   readonly kv: Client;
   readonly large: string;
   readonly small: readonly string[];
-  revertLast(...flags: string[]): ReturnType<typeof run>;
+  revertLast(...flags: string[]): ReturnType<typeof runHere>;
 }
 
 function contentsOf(kv: Client): Promise<string[]> {
@@ -346,7 +346,7 @@ async function revertsBothPasses(
   );
   assertEquals(await kv.count(ANN), 0);
   const revert = `revert --prefix= --last --database ${database.name}`;
-  await run(revert.split(" "), { env: endpoints(cluster) });
+  await runHere(revert.split(" "), { env: endpoints(cluster) });
   const range = { start: "ann/", end: "ann/late" };
   assertEquals(await kv.count({ range }), KEYS);
 }
@@ -415,7 +415,9 @@ async function hasWayBack(cluster: TestCluster, kv: Client): Promise<void> {
       .filter((line) => line.includes("audit: delete"))
       .map((line) => line.split("result=done ")[1]);
   for (const command of ["del --prefix ann/", "revert --prefix ann/ --last"]) {
-    const { err } = await run(command.split(" "), { env: endpoints(cluster) });
+    const { err } = await runHere(command.split(" "), {
+      env: endpoints(cluster),
+    });
     assert(err.includes(`--revision ${revision}\n`), err);
   }
   assertEquals(await kv.count(ANN), KEYS);
