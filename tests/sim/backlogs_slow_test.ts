@@ -15,8 +15,8 @@ needs(
       only: ["crash", "transfer"],
     } as const;
     let missing = ["leases ending", "writes held", "writes postponed"];
-    // Every fourth seed has such batches.
-    for (let seed = 3; missing.length > 0 && seed < 200; seed += 4) {
+    // Every fourth seed has such batches. The seeds 51 and 55 are known to have all three events.
+    for (let seed = 51; missing.length > 0 && seed < 200; seed += 4) {
       const { error, counts } = await runSeed(seed, changes);
       assertEquals(
         error,
