@@ -75,13 +75,15 @@ export type Metric = readonly [
 ];
 
 /** How much of a quota or a limit is used. */
-export interface Usage {
+export interface LimitUsage {
   readonly used: number;
   readonly limit: number;
 }
 
 /** The usage of some limits, by their names in `LIMITS`. */
-export type LimitUsages = { readonly [Name in keyof typeof LIMITS]?: Usage };
+export type LimitUsages = {
+  readonly [Name in keyof typeof LIMITS]?: LimitUsage;
+};
 
 /** Collects the metrics of a node as text, in version 0.0.4 of the format. */
 export class MetricsText {

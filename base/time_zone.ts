@@ -7,7 +7,7 @@
  */
 
 /** A stretch of time in which the clocks of a zone aren't changed. */
-export interface Period {
+export interface ZonePeriod {
   /** The Unix time of the next change of the clocks; Infinity if they never change again. */
   readonly endMs: number;
   /** How far the local time is ahead of UTC. */
@@ -15,7 +15,7 @@ export interface Period {
 }
 
 /** The periods of a time zone, in the order of time. The last period never ends. */
-export type TimeZone = readonly Period[];
+export type TimeZone = readonly ZonePeriod[];
 
 /** All zones of one release of the IANA time zone database, which is also called tzdata. */
 export interface TimeZones {
@@ -34,7 +34,7 @@ export function fixedZone(offsetMs: number): TimeZone {
 export function* periodsFrom(
   zone: TimeZone,
   fromMs: number,
-): Generator<Period & { readonly startMs: number }> {
+): Generator<ZonePeriod & { readonly startMs: number }> {
   let startMs = fromMs;
   for (const period of zone) {
     if (period.endMs <= startMs) continue;

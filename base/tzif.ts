@@ -8,7 +8,7 @@
  */
 
 import { Buffer } from "node:buffer";
-import type { Period, TimeZone } from "./time_zone.ts";
+import type { TimeZone, ZonePeriod } from "./time_zone.ts";
 
 const HEADER_BYTES = 44;
 /** A "local time type": the offset in seconds as 4 bytes, and 2 bytes that dkv doesn't need. */
@@ -66,7 +66,7 @@ function parseUntil(bytes: Uint8Array, lastYear: number): TimeZone {
   if (footer === undefined) throw new Error("it is truncated");
   const afterMs = changes.at(-1)?.atMs ?? -Infinity;
   changes.push(...yearlyChanges(footer, { afterMs, lastYear }));
-  const periods: Period[] = [];
+  const periods: ZonePeriod[] = [];
   let offsetMs = offsetMsOf(0);
   for (const change of changes) {
     periods.push({ endMs: change.atMs, offsetMs });

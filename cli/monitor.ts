@@ -15,7 +15,7 @@ import type {
 import {
   inOneCluster,
   membersOf,
-  type Row,
+  type NodeRow,
   summaryOf,
   UNREACHABLE,
 } from "../client/admin/cluster_summary.ts";
@@ -46,7 +46,7 @@ export async function withCause(
       error.code === "OUTCOME_UNKNOWN");
   if (!isOutage) return error;
   // Ignore a failed poll: without a leader, even the login may fail.
-  const rows = await pollMembers(cli).catch((): Row[] => []);
+  const rows = await pollMembers(cli).catch((): NodeRow[] => []);
   const summary = summaryOf(rows);
   const unready = rows.slice(0, targetOf(cli).addresses.length)
     .find(({ status }) => status?.notReady)?.status;
@@ -66,7 +66,7 @@ export async function withCause(
 }
 
 /** Polls all members once. */
-export async function pollMembers(cli: Invocation): Promise<Row[]> {
+export async function pollMembers(cli: Invocation): Promise<NodeRow[]> {
   await using monitor = new Monitor(cli);
   return await monitor.poll();
 }
@@ -75,7 +75,7 @@ export async function pollMembers(cli: Invocation): Promise<Row[]> {
  * Explains that too few voters respond. Returns null if there is a leader or a majority, or if
  * nodes are running that wait for something else.
  */
-export function majorityText(rows: readonly Row[]): string | null {
+export function majorityText(rows: readonly NodeRow[]): string | null {
   const statuses = rows.flatMap(({ status }) => status ?? []);
   const [newest] = statuses.toSorted((a, b) => b.lastIndex - a.lastIndex);
   if (newest === undefined || isLimited(newest)) return null;
@@ -113,7 +113,7 @@ export class Monitor implements AsyncDisposable {
     this.#timeoutMs = timeoutMs;
   }
 
-  async poll(): Promise<Row[]> {
+  async poll(): Promise<NodeRow[]> {
     const given = await this.#statuses(this.#addresses);
     const rows = inOneCluster(given, this.#clusterId);
     const discovered = this.#discover(rows);
@@ -127,14 +127,14 @@ export class Monitor implements AsyncDisposable {
   }
 
   /** The databases; null if `default` is the only database, or has no leader. */
-  async databases(rows: readonly Row[]): Promise<DatabaseList | null> {
+  async databases(rows: readonly NodeRow[]): Promise<DatabaseList | null> {
     if (!rows.some(({ status }) => status?.weakestShard)) return null;
     return await this.#client?.databases.list() ?? null;
   }
 
   /** The database `default`; undefined if it has no leader, or the cluster doesn't list it. */
   async defaultDatabase(
-    rows: readonly Row[],
+    rows: readonly NodeRow[],
   ): Promise<DatabaseInfo | undefined> {
     if (!rows.some(({ status }) => status?.role === "leader")) return undefined;
     const list = await this.#client?.databases.list().catch((error) => {
@@ -148,7 +148,7 @@ export class Monitor implements AsyncDisposable {
     this.#client = null;
   }
 
-  async #statuses(addresses: readonly string[]): Promise<Row[]> {
+  async #statuses(addresses: readonly string[]): Promise<NodeRow[]> {
     const client = this.#client ??= await this.#connect();
     const timeoutMs = this.#timeoutMs;
     const rows = await Promise.all(
@@ -179,7 +179,7 @@ export class Monitor implements AsyncDisposable {
    * Finds members that haven't been polled yet. Compares ids, because a node may have two
    * addresses.
    */
-  #discover(rows: readonly Row[]): string[] {
+  #discover(rows: readonly NodeRow[]): string[] {
     const ids = new Set(rows.map(({ status }) => status?.nodeId));
     const members = rows.flatMap(({ status }) => status?.members ?? []);
     const unknown = members.filter(({ nodeId, address }) =>
@@ -196,7 +196,7 @@ export class Monitor implements AsyncDisposable {
 async function rowOf(
   address: string,
   asked: Promise<NodeStatus>,
-): Promise<Row> {
+): Promise<NodeRow> {
   try {
     return { address, status: await asked };
   } catch (error) {

@@ -8,10 +8,10 @@
 import { LIMITS } from "../base/limits.ts";
 import type {
   Labels,
+  LimitUsage,
   LimitUsages,
   MetricsText,
   Series,
-  Usage,
 } from "../base/metrics.ts";
 import {
   type CatalogueReader,
@@ -272,9 +272,9 @@ function writeLimits(
 ): void {
   const usages = Object.entries(shared).map((
     [limit, usage],
-  ): [Labels, Usage] => [{ limit }, usage]);
+  ): [Labels, LimitUsage] => [{ limit }, usage]);
   for (const { labels, replicas } of databases) {
-    const fullest = new Map<string, Usage>();
+    const fullest = new Map<string, LimitUsage>();
     for (
       const [limit, usage] of replicas.flatMap(({ limits }) =>
         Object.entries(limits)

@@ -96,7 +96,7 @@ const UNCOMMITTED_PART = 1 / 64;
 const DELETE_FACTORS = { file: 2, wal: 4 } as const;
 
 /** A running replica, as far as the upkeep of its file goes. */
-export interface MaintainedReplica extends ShrinkableReplica {
+export interface ReplicaWithFile extends ShrinkableReplica {
   /** The merges of the replica's key index. */
   readonly merges: Pick<
     Store["merges"],
@@ -119,7 +119,7 @@ export interface DiskMaintenanceOptions {
   /** The memory of the process. Default: no limit. */
   readonly memoryBytesMax?: number | undefined;
   /** Returns the running replicas that aren't dormant. */
-  readonly replicas: () => readonly MaintainedReplica[];
+  readonly replicas: () => readonly ReplicaWithFile[];
   /** The other replicas. Default: none. */
   readonly dormant?: () => { readonly totals: ReplicaSizes; rouseAll(): void };
   /** True while an existing replica can't be opened for lack of space. */
@@ -134,7 +134,7 @@ export interface DiskMaintenanceOptions {
 export class DiskMaintenance {
   readonly #options: DiskMaintenanceOptions;
   /** The replicas whose commit is waiting in the scheduler. */
-  readonly #scheduled = new WeakSet<MaintainedReplica>();
+  readonly #scheduled = new WeakSet<ReplicaWithFile>();
   readonly #shrinker: FileShrinker;
   #ticks = 0;
   /** The last measurement of the space that {@linkcode ROOM_BYTES} has thresholds for. */
@@ -262,7 +262,7 @@ export class DiskMaintenance {
   }
 
   /** True if {@linkcode onIdle} has anything to do. */
-  hasIdleWork(replicas: readonly MaintainedReplica[]): boolean {
+  hasIdleWork(replicas: readonly ReplicaWithFile[]): boolean {
     return this.#options.files.journal.lacksReserve ||
       replicas.some(({ disk }) => disk.rows.needsMaintenance);
   }
@@ -272,7 +272,7 @@ export class DiskMaintenance {
    * last cycle. Call it while no client is waiting, so that no later write has to wait for this
    * work.
    */
-  onIdle(replicas: readonly MaintainedReplica[]): void {
+  onIdle(replicas: readonly ReplicaWithFile[]): void {
     const { journal } = this.#options.files;
     const { directory } = this.#options;
     // A failed allocation costs more time than a sync. So on a full disk, it isn't tried after
@@ -296,7 +296,7 @@ export class DiskMaintenance {
   }
 
   /** If all replicas together have too many changes, those above an equal share must commit. */
-  #limitUncommitted(all: readonly MaintainedReplica[]): void {
+  #limitUncommitted(all: readonly ReplicaWithFile[]): void {
     const { memoryBytesMax = Infinity } = this.#options;
     const bytesMax = UNCOMMITTED_PART * memoryBytesMax;
     const bytes = all.reduce(
@@ -311,7 +311,7 @@ export class DiskMaintenance {
     }
   }
 
-  #schedule(replica: MaintainedReplica): void {
+  #schedule(replica: ReplicaWithFile): void {
     if (this.#scheduled.has(replica)) return;
     this.#scheduled.add(replica);
     this.#options.scheduler.schedule(() => {
@@ -347,7 +347,7 @@ export class DiskMaintenance {
     );
   }
 
-  #checkSpace(all: readonly MaintainedReplica[]): void {
+  #checkSpace(all: readonly ReplicaWithFile[]): void {
     const { files, isReplicaOpening, isReplicaWaiting, logger } = this.#options;
     // The file of an opening replica isn't counted yet, but its space must stay reserved.
     let dataBytes = this.#options.dormant?.().totals.fileBytes ?? 0;
@@ -384,14 +384,14 @@ export class DiskMaintenance {
   }
 }
 
-function isFreeingSpace({ disk, merges }: MaintainedReplica): boolean {
+function isFreeingSpace({ disk, merges }: ReplicaWithFile): boolean {
   return hasCompactedRows(disk.storeState) || merges.isMerging ||
     disk.full &&
       (disk.rows.commits.isWalPinned ||
         disk.rows.file.freeBytes >= RETURNED_BYTES_MIN);
 }
 
-function* defragment(replica: MaintainedReplica): Steps<void> {
+function* defragment(replica: ReplicaWithFile): Steps<void> {
   const { disk } = replica;
   yield* repeat(replica, () => {
     if (disk.rows.commits.isOverdue) disk.makeSpace();
@@ -421,7 +421,7 @@ function* defragment(replica: MaintainedReplica): Steps<void> {
  * middle of a log entry, because no commit is possible then. It gives up if the disk is full
  * meanwhile, because the entry may be waiting for space.
  */
-function* repeat(replica: MaintainedReplica, step: () => boolean): Steps<void> {
+function* repeat(replica: ReplicaWithFile, step: () => boolean): Steps<void> {
   for (let hasMore = true; hasMore; yield) {
     if (replica.disk.isInEntry && replica.disk.full) return;
     if (replica.disk.isInEntry && !replica.isHalted) continue;

@@ -18,7 +18,7 @@ import {
   type WaitingReader,
 } from "../cluster/group/read_gate.ts";
 import { layoutOf, rangeOfShard } from "../proto/formats/shard_layout.ts";
-import type { Database } from "../proto/generated/entry.ts";
+import type { StoredDatabase } from "../proto/generated/entry.ts";
 import { TRUSTED } from "../store/caller.ts";
 import type { Footprint } from "../store/footprint.ts";
 
@@ -31,7 +31,7 @@ export type ReadableReplica = GatedReplica & ParallelReader & {
 };
 
 /** What the catalogue says about the shards of a database. */
-type ListedShards = Pick<Database, "groups" | "cuts">;
+type ListedShards = Pick<StoredDatabase, "groups" | "cuts">;
 
 export function gateOf(
   group: ReadableReplica,

@@ -32,7 +32,7 @@ import {
 import { idOfDatabase, idOfDefault } from "./database_id.ts";
 import { DEFAULT } from "../store/catalogue.ts";
 import type { Audit } from "./audit.ts";
-import type { Sample } from "./top.ts";
+import type { BeginSample } from "./top.ts";
 import type { Configuration } from "../replicate/message.ts";
 import type { Store } from "../store.ts";
 import { nodeOfMember } from "../cluster/peer/identity.ts";
@@ -112,7 +112,7 @@ export interface KeyValueServiceOptions
   /** Shared by all groups of the node. */
   readonly readQueue: ReadQueue;
   readonly audit: Audit;
-  readonly sample: Sample;
+  readonly sample: BeginSample;
   /** The rules of time zones that the node has now. */
   readonly timeZones: () => TimeZones;
 }
@@ -123,7 +123,7 @@ export interface WriteOptions extends CallOptions {
 }
 
 /** The progress and the contents of a replica, as monitoring sees them. */
-export interface ReplicaStatus {
+export interface MonitoredState {
   readonly commitIndex: number;
   readonly appliedIndex: number;
   readonly compactRevision: number;
@@ -159,7 +159,7 @@ export class KeyValueService {
   /** See {@linkcode sharedCatchUp}. */
   readonly catchUp: () => Promise<void>;
   readonly #group: ServedReplica;
-  readonly #sample: Sample;
+  readonly #sample: BeginSample;
   readonly #timeZones: () => TimeZones;
   /** Null for `default`, whose id changes while its replica is open. */
   readonly #databaseId: string | null;
@@ -271,7 +271,7 @@ export class KeyValueService {
     return ownStatement(this.#group);
   }
 
-  get status(): ReplicaStatus {
+  get status(): MonitoredState {
     const { core, store, configuration, member } = this.#group;
     const { appliedIndex, compactRevision, hash } = store.state;
     const isLearner = configuration.learners.includes(member);

@@ -53,7 +53,7 @@ export interface Place extends Ticket {
   readonly createRevision: number;
 }
 
-export type Position = Omit<Place, "prefix">;
+export type PlaceInQueue = Omit<Place, "prefix">;
 
 interface EnterOptions {
   readonly value: Uint8Array;
@@ -128,8 +128,10 @@ export async function waitUntilFirst(
 export async function aheadOf(
   { service, write }: LockClient,
   place: Place,
-): Promise<{ ahead: Position | null; isQueued: boolean; revision: number }> {
-  let ahead: Position | null = null;
+): Promise<
+  { ahead: PlaceInQueue | null; isQueued: boolean; revision: number }
+> {
+  let ahead: PlaceInQueue | null = null;
   let revision = 0;
   let isQueued = false;
   const range = rangeWith(place.prefix);
@@ -152,7 +154,10 @@ export async function aheadOf(
  * True if `position` is in the queue, and before `other`; null means the end of the queue. A
  * key without a lease is not in the queue.
  */
-export function isBefore(position: Position, other: Position | null): boolean {
+export function isBefore(
+  position: PlaceInQueue,
+  other: PlaceInQueue | null,
+): boolean {
   return isLease(position.lease) &&
     position.createRevision < (other?.createRevision ?? Infinity);
 }

@@ -27,7 +27,7 @@ import { stepsOf } from "../base/work.ts";
 import {
   type Consistency,
   keyAccess,
-  type Reader,
+  type ReadCaller,
   type ReadGate,
 } from "../cluster/group/read_gate.ts";
 import type { Views } from "../cluster/group/views.ts";
@@ -66,7 +66,7 @@ import {
 import type { CallOptions } from "./admission.ts";
 import { waitAt } from "./gate.ts";
 import { type ReadQueue, WAIT_MS_MAX } from "./read_queue.ts";
-import type { Sample } from "./top.ts";
+import type { BeginSample } from "./top.ts";
 
 export interface ReadOptions extends CallOptions, Consistency {}
 
@@ -76,7 +76,7 @@ export interface StepOptions<T> extends ReadOptions {
 }
 
 /** By default, a list has all entries of its range, with their values, in key order. */
-export interface ListOptions extends ReadOptions, Partial<Scan> {
+export interface ListCallOptions extends ReadOptions, Partial<Scan> {
   readonly range: Range;
 }
 
@@ -88,7 +88,7 @@ export interface ResponseOptions<From> extends ReadOptions {
 export interface ReadServiceOptions {
   /** Shared by all groups of the node. */
   readonly queue: ReadQueue;
-  readonly sample: Sample;
+  readonly sample: BeginSample;
 }
 
 /** The memory to expect for an entry whose size isn't known yet. Most entries are smaller. */
@@ -105,7 +105,7 @@ const ENTRIES_PER_STEP = 1.2 * LIMITS.listPageEntries;
 export class ReadService {
   readonly #gate: ReadGate;
   readonly #queue: ReadQueue;
-  readonly #sample: Sample;
+  readonly #sample: BeginSample;
 
   constructor(gate: ReadGate, options: ReadServiceOptions) {
     this.#gate = gate;
@@ -156,7 +156,7 @@ export class ReadService {
    */
   getAfterWait(
     key: Key,
-    options: Reader & Requester & { readonly arrivedMs: number },
+    options: ReadCaller & Requester & { readonly arrivedMs: number },
   ): Entry | null {
     const access = keyAccess(key);
     const entry = this.#gate.get(access, options);
@@ -309,7 +309,7 @@ export class ReadService {
    * the last page can have `more`: if the range has more keys than the limit.
    */
   async *list(
-    options: ListOptions,
+    options: ListCallOptions,
   ): AsyncGenerator<ListPage & { hiddenUntilMs: number | undefined }> {
     const { range, keysOnly = false, reverse = false } = options;
     checkRevision(options.revision ?? 0);

@@ -50,7 +50,7 @@ export type Top = Pick<
  * sampler wants to know its duration. If the request has waited before the first call, pass that
  * function the time of its arrival, by `performance.now()`.
  */
-export type Sample = (
+export type BeginSample = (
   operation: string,
   footprint: Footprint,
   requester: Requester,
@@ -110,7 +110,7 @@ export class RequestSampler {
   }
 
   /** Samples the requests of a database. Requests that are likely to be slow are all timed. */
-  of(database: string): Sample {
+  of(database: string): BeginSample {
     return (operation, footprint, requester) => {
       this.#requests++;
       const isDue = --this.#countdown === 0;
@@ -171,7 +171,7 @@ export class RequestSampler {
   #time(
     request: Pick<SlowOperation, "database" | "operation">,
     footprint: Footprint,
-  ): ReturnType<Sample> {
+  ): ReturnType<BeginSample> {
     const startMs = performance.now();
     return (arrivedMs = startMs) => {
       const durationUs = Math.round(1000 * (performance.now() - arrivedMs));

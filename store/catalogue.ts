@@ -36,18 +36,18 @@ import { encode, type Mutable, NO_BYTES } from "../base/protobuf.ts";
 import { decodeRow } from "./decode_row.ts";
 import {
   type CatalogueChange,
-  type Database as DatabaseRow,
-  type GroupPlacement as PlacementRow,
   type NewDatabase,
   type PlacedReplica,
   type PlaceGroup,
-  readDatabase,
-  readGroupPlacement,
+  readStoredDatabase,
+  readStoredPlacement,
   type SettleGroup,
   type SplitStep,
   type Splitting,
-  writeDatabase,
-  writeGroupPlacement,
+  type StoredDatabase,
+  type StoredPlacement,
+  writeStoredDatabase,
+  writeStoredPlacement,
 } from "../proto/generated/entry.ts";
 import type {
   PlaceLeaders,
@@ -79,11 +79,11 @@ export type HostId = string;
 /** `default`, or `g` and a number. Never used again, not even after the group is deleted. */
 export type GroupId = string;
 
-export interface GroupPlacement extends PlacementRow {
+export interface GroupPlacement extends StoredPlacement {
   readonly id: GroupId;
 }
 
-export interface Database extends DatabaseRow {
+export interface Database extends StoredDatabase {
   readonly name: string;
 }
 
@@ -168,9 +168,9 @@ export class Catalogue {
     const groups: GroupPlacement[] = [];
     for (const { kind, name, data } of store.rows.catalogueRows()) {
       if (kind === "database") {
-        this.#setDatabase({ ...decodeRow(readDatabase, data), name });
+        this.#setDatabase({ ...decodeRow(readStoredDatabase, data), name });
       } else if (kind === "group") {
-        groups.push({ ...decodeRow(readGroupPlacement, data), id: name });
+        groups.push({ ...decodeRow(readStoredPlacement, data), id: name });
       } else if (kind === "alarm") this.#alarms.add(name);
       else this.#drainingNodes.add(name);
     }
@@ -647,7 +647,7 @@ export class Catalogue {
 
   #putDatabase(database: Database): void {
     this.#setDatabase(database);
-    const data = encode(writeDatabase, database);
+    const data = encode(writeStoredDatabase, database);
     this.#put({ kind: "database", name: database.name, data });
   }
 
@@ -662,7 +662,7 @@ export class Catalogue {
 
   #putGroup(group: GroupPlacement): void {
     this.#setGroup(group);
-    const data = encode(writeGroupPlacement, group);
+    const data = encode(writeStoredPlacement, group);
     this.#put({ kind: "group", name: group.id, data });
   }
 

@@ -30,10 +30,10 @@ import {
   type ShardLayout,
 } from "../proto/formats/shard_layout.ts";
 import type {
-  Database,
-  GroupPlacement,
   SplitStep,
   Splitting,
+  StoredDatabase,
+  StoredPlacement,
 } from "../proto/generated/entry.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
 
@@ -42,18 +42,24 @@ const SPLIT_ERROR_MS = 3_600_000;
 
 /** How the keys of a sharded database are divided among its groups. */
 export function layoutOfDatabase(
-  { groups, cuts = [] }: Pick<Database, "groups" | "cuts">,
+  { groups, cuts = [] }: Pick<StoredDatabase, "groups" | "cuts">,
 ): ShardLayout {
   return layoutOf(groups.length, cuts);
 }
 
 /** True if the database has been split at this position, or is being split there. */
-export function hasCut({ cuts, splitting }: Database, cut: number): boolean {
+export function hasCut(
+  { cuts, splitting }: StoredDatabase,
+  cut: number,
+): boolean {
   return splitting?.split.cut === cut || (cuts?.includes(cut) ?? false);
 }
 
 /** The group whose range a cut divides; null if the cut isn't inside any shard's range. */
-export function groupToCut(database: Database, cut: number): string | null {
+export function groupToCut(
+  database: StoredDatabase,
+  cut: number,
+): string | null {
   const layout = layoutOfDatabase(database);
   if (!areValidCuts({ ...layout, cuts: [...layout.cuts, cut] })) return null;
   return database.groups[ownerAt(cut, layout)]!;
@@ -71,7 +77,7 @@ export function areValidCuts({ base, cuts }: ShardLayout): boolean {
 export function shardFieldsOf(
   layout: ShardLayout,
   shard: number,
-): Pick<GroupPlacement, "range" | "shardsMin"> {
+): Pick<StoredPlacement, "range" | "shardsMin"> {
   return {
     range: rangeOfShard(layout, shard),
     shardsMin: currentName(layout, shard).known,
@@ -79,7 +85,10 @@ export function shardFieldsOf(
 }
 
 /** True if the group is the parent or the child of the database's running split. */
-export function isInSplit({ splitting }: Database, group: string): boolean {
+export function isInSplit(
+  { splitting }: StoredDatabase,
+  group: string,
+): boolean {
   return splitting?.parent === group || splitting?.split.group === group;
 }
 
@@ -97,7 +106,7 @@ export function isMajorityOfFounders(
  * taken, and an error for a step that is out of order or belongs to another split. `timeMs` is
  * the log time of the step.
  */
-export function afterSplitStep<Row extends Database>(
+export function afterSplitStep<Row extends StoredDatabase>(
   database: Row,
   { group, step, host = "", error }: SplitStep,
   timeMs: number,
@@ -146,19 +155,21 @@ export function afterSplitStep<Row extends Database>(
  * Why the last split was given up; undefined if it wasn't, or long before the log time `timeMs`.
  */
 export function recentSplitError(
-  { splitError, splitErrorTimeMs = 0 }: Database,
+  { splitError, splitErrorTimeMs = 0 }: StoredDatabase,
   timeMs: number,
-): Database["splitError"] {
+): StoredDatabase["splitError"] {
   return timeMs - splitErrorTimeMs < SPLIT_ERROR_MS ? splitError : undefined;
 }
 
 /** The database without the record of a split that was given up. */
-export function withoutSplitError<Row extends Database>(database: Row): Row {
+export function withoutSplitError<Row extends StoredDatabase>(
+  database: Row,
+): Row {
   const { splitError: _error, splitErrorTimeMs: _timeMs, ...rest } = database;
   return rest as Row;
 }
 
-function withoutSplitting<Row extends Database>(database: Row): Row {
+function withoutSplitting<Row extends StoredDatabase>(database: Row): Row {
   const { splitting: _, ...rest } = database;
   return rest as Row;
 }

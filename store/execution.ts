@@ -27,9 +27,9 @@ import { findDuplicateWrite } from "./duplicate_writes.ts";
 import type { ExpiredKeys } from "./expired_keys.ts";
 import {
   type Footprint,
+  type ReturnedEntries,
   type Scan,
   scanOf,
-  type Selection,
 } from "./footprint.ts";
 import type { Keys, KeyWrite } from "./keys.ts";
 import type { Mvcc, ScanPart } from "./mvcc.ts";
@@ -66,7 +66,7 @@ import { WriteCheck } from "./indexes/write_check.ts";
 import { isRefusal } from "./rows.ts";
 import { readEntries } from "./values.ts";
 
-/** The entries that were read for a {@linkcode Selection}. */
+/** The entries that were read for a {@linkcode ReturnedEntries}. */
 export interface Selected {
   readonly entries: readonly Entry[];
   /**
@@ -129,7 +129,7 @@ export class Execution {
   readonly revision: number;
   readonly #store: ExecutionNeeds;
   readonly #deferReads: boolean;
-  readonly #selections: Selection[] = [];
+  readonly #selections: ReturnedEntries[] = [];
   /**
    * The puts and deletes that the transaction's operations have announced so far. They change the
    * size of later reads. Null if that doesn't matter: outside of a transaction, or if reads are
@@ -279,7 +279,7 @@ export class Execution {
    * first change. Returns a function that reads them. Call that function in the second phase, when
    * it sees the changes of the transaction's earlier operations.
    */
-  select(selection: Selection): () => MaybeSteps<Selected> {
+  select(selection: ReturnedEntries): () => MaybeSteps<Selected> {
     this.#selections.push(this.#afterChanges(selection));
     return () => this.#read(selection);
   }
@@ -291,7 +291,7 @@ export class Execution {
    * range from the bytes that are left. It returns the selection to measure, with a higher limit if
    * keys will be deleted: each deleted key lets the read reach one more entry.
    */
-  #afterChanges(selection: Selection): Selection {
+  #afterChanges(selection: ReturnedEntries): ReturnedEntries {
     const isRange = "countOnly" in selection;
     const isUnaffected = isRange &&
       (selection.countOnly || selection.revision !== 0);
@@ -530,7 +530,7 @@ export class Execution {
   }
 
   /** The reads need no size limit: `checkAnnounced` has already checked that their entries fit. */
-  #read(selection: Selection): MaybeSteps<Selected> {
+  #read(selection: ReturnedEntries): MaybeSteps<Selected> {
     if (this.#deferReads) return this.#readAtOnce(selection);
     if ("countOnly" in selection) return this.#readRange(selection);
     return isOneKey(selection.range)
@@ -539,7 +539,7 @@ export class Execution {
   }
 
   /** Reads one key, or defers any read. */
-  #readAtOnce(selection: Selection): Selected {
+  #readAtOnce(selection: ReturnedEntries): Selected {
     const { revision } = this.mvcc;
     if (this.#deferReads) {
       return { ...NOTHING, revision, deferred: this.#queryOf(selection) };
@@ -603,7 +603,7 @@ export class Execution {
    * Describes a read so that it can run later with the same result. It sees the current state,
    * including the changes that its transaction has made so far, unless it names a revision.
    */
-  #queryOf(selection: Selection): RangeQuery {
+  #queryOf(selection: ReturnedEntries): RangeQuery {
     const operation = "countOnly" in selection
       ? selection
       : readOf(selection.range, {

@@ -36,7 +36,7 @@ export type Access =
   /** Read entries, and put them into the result. */
   | {
     readonly type: "return";
-    readonly selection: Selection;
+    readonly selection: ReturnedEntries;
     /** True if an index selects some records of the range. */
     readonly isQuery?: boolean;
   }
@@ -152,7 +152,7 @@ export interface Scan {
  * The entries that an operation returns. A `range` operation has more options than a scan, but
  * costs more, because it counts all keys of its range.
  */
-export type Selection = Scan | RangeOperation;
+export type ReturnedEntries = Scan | RangeOperation;
 
 /** A scan that reads all entries of a range, with their values. */
 export function scanOf(range: Range): Scan {

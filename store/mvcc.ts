@@ -19,7 +19,7 @@ import type {
   LeasedQuery,
 } from "./key_index/leased_keys.ts";
 import { fillSlots } from "./key_slots.ts";
-import { PRESENT, type Selection } from "./lsm/tree_reader.ts";
+import { type KeySelector, PRESENT } from "./lsm/tree_reader.ts";
 import type { KeyFilter } from "./ownership.ts";
 import {
   entryWith,
@@ -556,7 +556,7 @@ export class Mvcc {
   }
 
   /** Selects the keys that a read may find: they exist now, or have changed since. */
-  #candidatesAt(at: ReadPoint, reverse = false): Selection {
+  #candidatesAt(at: ReadPoint, reverse = false): KeySelector {
     const changedFrom = this.#isCurrent(at) ? Infinity : at.revision + 1;
     return { reverse, changedFrom, withPresent: true };
   }

@@ -13,7 +13,7 @@ import type { X509Certificate } from "node:crypto";
 import { certificatesIn, type PemFile, unusable } from "./certificate_files.ts";
 import { authorityKeyIdOf, subjectKeyIdOf } from "./extensions.ts";
 
-export interface Chain {
+export interface CertificateChain {
   /**
    * What the node sends in a TLS handshake: its certificate and all known intermediate CAs, in
    * order. A client that trusts only the root needs all of them.
@@ -30,7 +30,7 @@ export interface Chain {
  * @throws {DkvError} CONFIG_INVALID if it reaches no CA in `ca`, or if a part of it is not valid
  *   now.
  */
-export function chainOf(cert: PemFile, ca: PemFile): Chain {
+export function chainOf(cert: PemFile, ca: PemFile): CertificateChain {
   const [own, ...others] = certificatesIn(cert);
   const trusted = certificatesIn(ca);
   const path = pathFrom(own!, [...trusted, ...others]);

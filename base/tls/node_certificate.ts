@@ -24,7 +24,7 @@ import {
   rootNamesPath,
   unusable,
 } from "./certificate_files.ts";
-import { type Chain, chainOf, nameOf } from "./chain.ts";
+import { type CertificateChain, chainOf, nameOf } from "./chain.ts";
 import { allowsSubordinates, allowsUsage } from "./extensions.ts";
 import { type CertificateNames, type Subject, subjectOf } from "./subject.ts";
 
@@ -45,7 +45,7 @@ interface Contents extends Record<keyof TlsFiles, PemFile> {
 interface Checked {
   readonly contents: Contents;
   readonly certificate: X509Certificate;
-  readonly chain: Chain;
+  readonly chain: CertificateChain;
   readonly trusted: readonly X509Certificate[];
   readonly files: TlsFiles;
 }

@@ -10,7 +10,7 @@ import { formatTime } from "../../base/text.ts";
 import { type ActivityEvent, Admin } from "../../client/admin.ts";
 import type { NodeStatus } from "../../client/client.ts";
 import {
-  type Row,
+  type NodeRow,
   STALLED,
   summaryOf,
   upgradeOf,
@@ -122,7 +122,7 @@ export const status = command({
   },
 });
 
-function exitCodeFor(cli: Invocation, rows: readonly Row[]): number {
+function exitCodeFor(cli: Invocation, rows: readonly NodeRow[]): number {
   const summary = summaryOf(rows);
   if (summary !== null) {
     const isDone = cli.given.has("wait")
@@ -142,7 +142,7 @@ function exitCodeFor(cli: Invocation, rows: readonly Row[]): number {
  *
  * @throws {DkvError} AUTH_REQUIRED if the nodes give that information only after a login.
  */
-function mayStopNode(rows: readonly Row[]): boolean {
+function mayStopNode(rows: readonly NodeRow[]): boolean {
   const statuses = rows.flatMap(({ status }) => status ?? []);
   const isReady = statuses.some(({ notReady }) => notReady === "");
   if (isReady && statuses.every(isLimited)) {
@@ -156,7 +156,7 @@ function mayStopNode(rows: readonly Row[]): boolean {
  * What the table shows for a node without a status: that it is stalled or unreachable, and the
  * reason if TLS has failed.
  */
-function failureText({ error = "", failure, isStalled }: Row): string {
+function failureText({ error = "", failure, isStalled }: NodeRow): string {
   if (isStalled) return STALLED;
   const problem = tlsProblemIn(failure);
   return problem === null ? error : `${error}: ${problem}`;
@@ -164,7 +164,7 @@ function failureText({ error = "", failure, isStalled }: Row): string {
 
 async function printJson(
   cli: Invocation,
-  { rows, monitor }: { rows: readonly Row[]; monitor: Monitor },
+  { rows, monitor }: { rows: readonly NodeRow[]; monitor: Monitor },
 ): Promise<void> {
   const newest = newestIndex(rows);
   // Without a majority, the databases can't be listed, and the status matters most.
@@ -190,7 +190,7 @@ async function printJson(
 
 async function show(
   { flags, out }: Invocation<typeof STATUS_FLAGS>,
-  { rows, monitor }: { rows: readonly Row[]; monitor: Monitor },
+  { rows, monitor }: { rows: readonly NodeRow[]; monitor: Monitor },
 ): Promise<void> {
   if (flags.watch) {
     if (out.isTerminal && !isDumbTerminal()) await out.write(CLEAR_SCREEN);
@@ -217,7 +217,7 @@ async function show(
 }
 
 /** The highest known log index. A node's lag is its distance from this index. */
-function newestIndex(rows: readonly Row[]): number {
+function newestIndex(rows: readonly NodeRow[]): number {
   const indexes = rows.flatMap(({ status }) =>
     status ? [status.commitIndex, status.appliedIndex] : []
   );
@@ -225,7 +225,7 @@ function newestIndex(rows: readonly Row[]): number {
 }
 
 /** Formats the summary and the table. Adds advice about a missing majority and certificates. */
-export function statusTable(rows: readonly Row[]): string[] {
+export function statusTable(rows: readonly NodeRow[]): string[] {
   const newest = newestIndex(rows);
   const statuses = rows.flatMap(({ status }) => status ?? []);
   // Other members know the id of an unreachable node.
@@ -280,7 +280,7 @@ function verificationLine(statuses: readonly NodeStatus[]): string[] {
 }
 
 /** The progress of each copy that a node sends. */
-function copyLinesOf({ status }: Row): string[] {
+function copyLinesOf({ status }: NodeRow): string[] {
   if (status === undefined) return [];
   const size = (bytes: number) => format(bytes, { binary: true });
   return status.copies.map((copy) => {
@@ -292,13 +292,13 @@ function copyLinesOf({ status }: Row): string[] {
 }
 
 /** The warnings of the nodes, and the advice for a first line that says `no majority`. */
-function warningLinesOf(rows: readonly Row[]): string[] {
+function warningLinesOf(rows: readonly NodeRow[]): string[] {
   const lines = warningsOf(NODE_WARNINGS, rows).map(oneLine);
   const advice = majorityText(rows);
   return advice === null ? lines : [...lines, advice];
 }
 
-function summaryLine(rows: readonly Row[]): string[] {
+function summaryLine(rows: readonly NodeRow[]): string[] {
   const summary = summaryOf(rows);
   if (summary === null) return [];
   const { acceptsWrites, survivesLoss, text } = summary;
@@ -306,7 +306,7 @@ function summaryLine(rows: readonly Row[]): string[] {
   return SUMMARY_WARNING.lines(rows).map(acceptsWrites ? yellow : red);
 }
 
-function paint(line: string, { status, hasResponded }: Row): string {
+function paint(line: string, { status, hasResponded }: NodeRow): string {
   if (status?.role === "leader") return green(line);
   return status || hasResponded ? line : red(line);
 }
@@ -412,7 +412,7 @@ export const upgrade = command({
 });
 
 /** @throws {DkvError} AUTH_REQUIRED, UNREACHABLE */
-async function pollVersions(cli: Invocation): Promise<Row[]> {
+async function pollVersions(cli: Invocation): Promise<NodeRow[]> {
   const rows = await pollMembers(cli);
   const statuses = rows.flatMap(({ status }) => status ?? []);
   if (statuses.length === 0) {

@@ -37,9 +37,9 @@ import {
 } from "./adapter_keys.ts";
 import {
   Batches,
-  type Change,
   type Deletion,
-  type Target,
+  type MatchingRows,
+  type RowChange,
 } from "./better_auth_batches.ts";
 import { Database } from "./better_auth_database.ts";
 import type { Filter, Row } from "./better_auth_filter.ts";
@@ -187,7 +187,7 @@ function toStored(value: unknown, type: unknown): unknown {
 class Attempt {
   readonly tx: Tx;
   readonly #isOfLibrary: () => Promise<boolean>;
-  readonly #deletes: Target[] = [];
+  readonly #deletes: MatchingRows[] = [];
   #movesRows = false;
 
   /** `isOfLibrary` returns false in a program's own call of `adapter.transaction`. */
@@ -196,7 +196,7 @@ class Attempt {
     this.#isOfLibrary = isOfLibrary;
   }
 
-  async noteDelete(target: Target): Promise<void> {
+  async noteDelete(target: MatchingRows): Promise<void> {
     if (await this.#isOfLibrary()) this.#deletes.push(target);
   }
 
@@ -355,7 +355,7 @@ class Statements implements CustomAdapter {
 
   async #writeMany(
     { model, where = [] }: { model: string; where: Filter | undefined },
-    changeOf: (table: Table) => Change,
+    changeOf: (table: Table) => RowChange,
   ): Promise<number> {
     const database = await this.#open();
     const table = database.table(model), change = changeOf(table);

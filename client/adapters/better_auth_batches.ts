@@ -12,20 +12,20 @@ import { type ForeignKey, referringTo } from "./better_auth_schema.ts";
 import { forbiddenBy, SQL_CODES, type Table } from "./better_auth_table.ts";
 
 /** The rows of a table that match a filter. */
-export interface Target {
+export interface MatchingRows {
   readonly table: Table;
   readonly where: Filter;
 }
 
 /** An update or a delete of any number of rows. */
-export interface Change {
+export interface RowChange {
   readonly isDelete: boolean;
   /** Changes the rows that match a filter, and returns them. */
   apply(where: Filter, tx: Tx): Promise<readonly Row[]>;
 }
 
 /** A delete of one row, whose cascade may be too large for a transaction. */
-export interface Deletion extends Target {
+export interface Deletion extends MatchingRows {
   /** 1 if only the first match is deleted. */
   readonly limit?: number | undefined;
   /** Batches spare the first `rows` rows of these tables: the transaction runs hooks for them. */
@@ -41,10 +41,10 @@ class ParentChanged extends Error {}
 /** Writes in several transactions. */
 export class Batches {
   readonly #database: Database;
-  readonly #parents: readonly Target[];
+  readonly #parents: readonly MatchingRows[];
 
   /** Within a cascade, `parents` has the chain of rows whose deletes wait for these batches. */
-  constructor(database: Database, parents: readonly Target[] = []) {
+  constructor(database: Database, parents: readonly MatchingRows[] = []) {
     this.#database = database;
     this.#parents = parents;
   }
@@ -55,7 +55,7 @@ export class Batches {
    *
    * @throws {Error} with the error of a batch as its cause, if earlier batches have changed rows.
    */
-  async change(target: Target, change: Change): Promise<number> {
+  async change(target: MatchingRows, change: RowChange): Promise<number> {
     let changed = 0;
     const commit = async (rows: readonly Row[]) => {
       const batch = narrowed(target, rows);
@@ -110,7 +110,7 @@ export class Batches {
     }
   }
 
-  async #commit({ where }: Target, change: Change): Promise<number> {
+  async #commit({ where }: MatchingRows, change: RowChange): Promise<number> {
     try {
       return await this.#database.transaction(async (tx) => {
         const rows = await change.apply(where, tx);
@@ -133,7 +133,7 @@ export class Batches {
   async #releaseDependents(row: Row, deletion: Deletion): Promise<void> {
     const parents = [...this.#parents, narrowed(deletion, [row])];
     const batches = new Batches(this.#database, parents);
-    const spared: [Row, Target][] = [];
+    const spared: [Row, MatchingRows][] = [];
     for (const key of deletion.table.schema.referrers) {
       if (forbids(key)) continue;
       const table = this.#database.table(key.table);
@@ -192,7 +192,9 @@ export class Batches {
 }
 
 /** Iterates over batches of rows, with only their ids and the columns that other rows refer to. */
-async function* batchesOf({ table, where }: Target): AsyncGenerator<Row[]> {
+async function* batchesOf(
+  { table, where }: MatchingRows,
+): AsyncGenerator<Row[]> {
   const columns = ["id", ...table.schema.referrers.map(({ target }) => target)];
   const batch: Row[] = [];
   for await (const row of table.rows(where)) {
@@ -202,7 +204,10 @@ async function* batchesOf({ table, where }: Target): AsyncGenerator<Row[]> {
   if (batch.length > 0) yield batch;
 }
 
-function narrowed({ table, where }: Target, rows: readonly Row[]): Target {
+function narrowed(
+  { table, where }: MatchingRows,
+  rows: readonly Row[],
+): MatchingRows {
   const among = { field: "id", operator: "in", value: idsOf(rows) };
   return { table, where: [among, ...where] };
 }

@@ -11,7 +11,7 @@ import { isDate } from "../../base/realms.ts";
 export type Row = Readonly<Record<string, unknown>>;
 
 /** One condition of a filter, like Better Auth's `Where`. */
-export interface Condition {
+export interface FilterCondition {
   readonly field: string;
   /** Default: `eq`. */
   readonly operator?: string | undefined;
@@ -21,7 +21,7 @@ export interface Condition {
 }
 
 /** A row must meet all conditions with AND, and one of the conditions with OR, if there are any. */
-export type Filter = readonly Condition[];
+export type Filter = readonly FilterCondition[];
 
 /** A value that a column can hold, besides null. */
 export type Scalar = string | number | boolean | Date;
@@ -34,7 +34,7 @@ export function matches(row: Row, filter: Filter): boolean {
       alternatives.some((part) => meets(row, part)));
 }
 
-function meets(row: Row, condition: Condition): boolean {
+function meets(row: Row, condition: FilterCondition): boolean {
   const { field, operator = "eq", mode } = condition;
   const fold = (value: unknown) =>
     mode === "insensitive" && typeof value === "string"

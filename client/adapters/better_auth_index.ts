@@ -15,7 +15,7 @@ import { parseJson } from "../collections/schema.ts";
 import { requestsOf } from "../key_reader.ts";
 import type { QueryReadOptions } from "../operation.ts";
 import type { Row } from "./better_auth_filter.ts";
-import type { Plan } from "./better_auth_plan.ts";
+import type { SearchPlan } from "./better_auth_plan.ts";
 import type { TableSchema } from "./better_auth_schema.ts";
 
 /** The part of a plan's rows to read. */
@@ -41,7 +41,7 @@ export class PlanReader {
    * moves from one query's range to another's would come twice, or not at all.
    */
   async *read(
-    { name, queries }: Pick<Plan, "name" | "queries">,
+    { name, queries }: Pick<SearchPlan, "name" | "queries">,
     { offset, limit, reverse }: Slice,
   ): AsyncGenerator<{ readonly value: Row }> {
     const index = this.#indexes.named(name);

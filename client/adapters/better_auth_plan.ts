@@ -11,8 +11,8 @@ import { isDate } from "../../base/realms.ts";
 import type { IndexRange } from "../client.ts";
 import {
   compare,
-  type Condition,
   type Filter,
+  type FilterCondition,
   isScalar,
   listOf,
   type Scalar,
@@ -29,7 +29,7 @@ export interface Search {
 }
 
 /** How an index finds the rows that may match a filter. */
-export interface Plan {
+export interface SearchPlan {
   readonly name: string;
   /** Queries that have no row in common. */
   readonly queries: readonly Query[];
@@ -41,7 +41,7 @@ export interface Plan {
   readonly isUnique: boolean;
 }
 
-type Selection = Pick<Plan, "queries" | "met">;
+type Selection = Pick<SearchPlan, "queries" | "met">;
 
 /** In an index, all scalars sort after null and before bytes. */
 const NOT_NULL = { start: false, end: new Uint8Array() };
@@ -54,10 +54,10 @@ export async function choosePlan(
   search: Search,
   { schema, count }: {
     schema: TableSchema;
-    count: (plan: Plan) => Promise<number>;
+    count: (plan: SearchPlan) => Promise<number>;
   },
-): Promise<Plan | undefined> {
-  let plans: Plan[] = [];
+): Promise<SearchPlan | undefined> {
+  let plans: SearchPlan[] = [];
   for (const name of Object.keys(schema.indexes)) {
     const plan = planOf(search, { name, schema });
     if (plan?.isUnique) return plan;
@@ -80,7 +80,7 @@ export async function choosePlan(
 export function valuesOf(
   where: Filter,
   column: string,
-): { values: (Scalar | null)[]; condition: Condition } | undefined {
+): { values: (Scalar | null)[]; condition: FilterCondition } | undefined {
   const equal = conditionOn(where, { column, operators: ["eq"] });
   if (equal) {
     const values = equal.value === null
@@ -94,7 +94,7 @@ export function valuesOf(
   return { values, condition };
 }
 
-function isAsGood(plan: Plan, other: Plan): boolean {
+function isAsGood(plan: SearchPlan, other: SearchPlan): boolean {
   return (plan.isSorted || !other.isSorted) &&
     other.met.every((condition) => plan.met.includes(condition));
 }
@@ -103,9 +103,9 @@ function isAsGood(plan: Plan, other: Plan): boolean {
 function planOf(
   { where, sortBy }: Search,
   { name, schema }: { name: string; schema: TableSchema },
-): Plan | undefined {
+): SearchPlan | undefined {
   const { fields, unique } = schema.indexes[name]!;
-  const equals: (Scalar | null)[] = [], met: Condition[] = [];
+  const equals: (Scalar | null)[] = [], met: FilterCondition[] = [];
   let next: Selection | undefined;
   let isSorted = sortBy === undefined;
   let givenColumns = 0;
@@ -197,7 +197,7 @@ function nextValueOf(value: unknown): Scalar | undefined {
 function conditionOn(
   where: Filter,
   { column, operators }: { column: string; operators: readonly string[] },
-): Condition | undefined {
+): FilterCondition | undefined {
   return where.find(({ field, operator = "eq", connector, mode }) =>
     field === column && operators.includes(operator) && connector !== "OR" &&
     mode !== "insensitive"

@@ -16,8 +16,8 @@ import {
 import { PlanReader, type Slice } from "./better_auth_index.ts";
 import {
   choosePlan,
-  type Plan,
   type Search,
+  type SearchPlan,
   valuesOf,
 } from "./better_auth_plan.ts";
 import {
@@ -305,7 +305,7 @@ export class Table {
     };
   }
 
-  async #countPlan({ name, queries }: Plan, tx?: Tx): Promise<number> {
+  async #countPlan({ name, queries }: SearchPlan, tx?: Tx): Promise<number> {
     const index = this.#collectionIn(tx).by(name);
     let count = 0;
     for (const query of queries) count += await index.count(query);
@@ -313,7 +313,7 @@ export class Table {
   }
 
   async *#readPlan(
-    plan: Plan,
+    plan: SearchPlan,
     { tx, offset, limit, reverse }: Slice & { tx: Tx | undefined },
   ): AsyncGenerator<{ readonly value: Row }> {
     const { name, isUnique } = plan;

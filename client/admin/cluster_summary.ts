@@ -14,7 +14,7 @@ import { counted, listed } from "../../base/text.ts";
 import type { ConnectionFailure } from "../transport/unreachable.ts";
 
 /** The status of one node, or the reason why it is unknown. */
-export interface Row {
+export interface NodeRow {
   readonly address: string;
   readonly status?: NodeStatus;
   /** {@linkcode UNREACHABLE}, or what a node without data is waiting for. */
@@ -37,7 +37,10 @@ export interface Row {
  * Replaces the status of each node that belongs to another cluster than `clusterId` with an error.
  * Without `clusterId`, the cluster of most of the nodes counts as the right cluster.
  */
-export function inOneCluster(rows: readonly Row[], clusterId?: string): Row[] {
+export function inOneCluster(
+  rows: readonly NodeRow[],
+  clusterId?: string,
+): NodeRow[] {
   const ids = rows.flatMap(({ status }) => status?.clusterId || []);
   const count = (id: string) => ids.filter((other) => other === id).length;
   clusterId ||= ids.toSorted((a, b) => count(b) - count(a))[0];
@@ -75,7 +78,7 @@ export interface ClusterSummary {
 const LAG_MAX = 1000;
 
 /** Summarizes the cluster from the status of its nodes. Returns null if no node has responded. */
-export function summaryOf(rows: readonly Row[]): ClusterSummary | null {
+export function summaryOf(rows: readonly NodeRow[]): ClusterSummary | null {
   const statuses = rows.flatMap(({ status }) => status ?? []);
   const view = viewOf(statuses);
   if (view === undefined) return null;
@@ -183,7 +186,7 @@ function isWritable({ notReady, writeRefusal }: NodeStatus): boolean {
 }
 
 /** All members, as the best informed node knows them. Empty without a response or a login. */
-export function membersOf(rows: readonly Row[]): MemberCondition[] {
+export function membersOf(rows: readonly NodeRow[]): MemberCondition[] {
   const statuses = rows.flatMap(({ status }) => status ?? []);
   const view = viewOf(statuses);
   const members = view?.members.map((member) =>
@@ -230,7 +233,7 @@ function conditionOf(
     shortfall = "",
   }: MemberStatus,
   { rows, view }: {
-    readonly rows: readonly Row[];
+    readonly rows: readonly NodeRow[];
     readonly view: NodeStatus;
   },
 ): MemberCondition {
@@ -360,7 +363,7 @@ export interface Upgrade {
   readonly summary: string;
 }
 
-export function upgradeOf(rows: readonly Row[]): Upgrade {
+export function upgradeOf(rows: readonly NodeRow[]): Upgrade {
   const statuses = rows.flatMap(({ status }) => status ?? []);
   const ids = statuses.flatMap(({ members }) => members)
     .filter(({ memberId }) => !memberId.endsWith("/invited"))

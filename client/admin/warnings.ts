@@ -10,7 +10,7 @@
 
 import { counted, formatCount } from "../../base/text.ts";
 import {
-  type Row,
+  type NodeRow,
   summaryOf,
   timeZoneWarningOf,
   upgradeOf,
@@ -33,7 +33,7 @@ export interface Warning<Facts> {
 }
 
 /** The first line of the status, unless the cluster survives the loss of a node. */
-export const SUMMARY_WARNING: Warning<readonly Row[]> = {
+export const SUMMARY_WARNING: Warning<readonly NodeRow[]> = {
   alerts: [
     ["DkvNoMajority", "dkv_ready"],
     ["DkvCannotLoseNode", "dkv_ready"],
@@ -54,7 +54,7 @@ export const SUMMARY_WARNING: Warning<readonly Row[]> = {
 };
 
 /** The warnings below the table of the nodes. */
-export const NODE_WARNINGS: readonly Warning<readonly Row[]>[] = [
+export const NODE_WARNINGS: readonly Warning<readonly NodeRow[]>[] = [
   {
     alerts: [["DkvClustersDiffer", "dkv_cluster_info"]],
     lines(rows) {
@@ -184,7 +184,7 @@ export function warningsOf<Facts>(
  * so the list is cut short.
  */
 export function firstWarningsOf(
-  rows: readonly Row[],
+  rows: readonly NodeRow[],
   list: DatabaseList,
 ): string[] {
   const lines = [
@@ -196,7 +196,7 @@ export function firstWarningsOf(
   return [...lines, `dkv status shows ${counted(rest.length, "more warning")}`];
 }
 
-function statusesOf(rows: readonly Row[]): NodeStatus[] {
+function statusesOf(rows: readonly NodeRow[]): NodeStatus[] {
   return rows.flatMap(({ status }) => status ?? []);
 }
 
@@ -210,7 +210,7 @@ function linesOf(text: string | null): string[] {
 
 /** Makes a line for each node whose text isn't empty. */
 function ofEachNode(textOf: (status: NodeStatus) => string) {
-  return (rows: readonly Row[]) =>
+  return (rows: readonly NodeRow[]) =>
     statusesOf(rows).flatMap((status) =>
       linesOf(textOf(status)).map((text) => `${status.nodeId}: ${text}`)
     );

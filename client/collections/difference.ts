@@ -11,7 +11,7 @@ import { isPlainObject, type Path } from "../../proto/formats/extended_json.ts";
 import { type Container, isContainer } from "../../proto/formats/json_text.ts";
 
 /** A part in which two values differ. @internal */
-export interface Difference {
+export interface ValueDifference {
   readonly path: Path;
   /**
    * `added`, `removed`: only one of the objects has the field. `retyped`: the part has another
@@ -26,8 +26,11 @@ export interface Difference {
  *
  * @internal
  */
-export function differences(before: unknown, after: unknown): Difference[] {
-  const found: Difference[] = [];
+export function differences(
+  before: unknown,
+  after: unknown,
+): ValueDifference[] {
+  const found: ValueDifference[] = [];
   // A stack instead of recursion, because other programs may store values of any depth.
   const pending: Pair[] = [{ old: before, next: after, parent: null, step: 0 }];
   for (let pair = pending.pop(); pair; pair = pending.pop()) {
@@ -56,7 +59,7 @@ interface Pair {
 }
 
 /** Compares a pair except for its members, which it adds to `pending`, the first member on top. */
-function compare(pair: Pair, pending: Pair[]): Difference["kind"] | null {
+function compare(pair: Pair, pending: Pair[]): ValueDifference["kind"] | null {
   const { old, next } = pair;
   if (Object.is(old, next)) return null;
   const add = (step: string | number, old: unknown, next: unknown) => {

@@ -7,13 +7,13 @@
 
 import type { Path } from "../../proto/formats/extended_json.ts";
 import {
-  type Difference,
   differences,
   fieldOf,
   idOf,
   isEqual,
   partAt,
   setField,
+  type ValueDifference,
   withFields,
 } from "./difference.ts";
 import {
@@ -101,7 +101,7 @@ async function isIgnored(
   for (const path of paths) {
     setField(changed, { path, part: [partAt(input, path)] });
   }
-  const effects: Difference[][] = [];
+  const effects: ValueDifference[][] = [];
   for (const variant of [cleared, changed]) {
     const result = await validateSafely(variant, schema);
     if (result.issues) return false;

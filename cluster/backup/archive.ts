@@ -19,8 +19,8 @@
 import type { GroupId } from "../../store/catalogue.ts";
 import { readChanges, type Tail } from "./changes_file.ts";
 import {
+  BackupFrameReader,
   childName,
-  FrameReader,
   type GroupName,
   type Header,
   invalidBackup,
@@ -28,7 +28,7 @@ import {
   type Section,
 } from "./frame.ts";
 import {
-  type Contents,
+  type BackupContents,
   type OnProgress,
   scan,
   type StoredSection,
@@ -109,7 +109,7 @@ export class Archive {
       : [{ path, kind: "base" }];
     for (const file of files) {
       if (file.kind === "base") {
-        await using reader = FrameReader.open(file.path);
+        await using reader = BackupFrameReader.open(file.path);
         archive.#add(await scan(reader, onProgress), file.path);
       } else if (archive.header !== null) {
         archive.tail = await readChanges(file.path, {
@@ -137,7 +137,10 @@ export class Archive {
       .filter(({ end }) => end.appliedIndex <= parent.index).concat(own);
   }
 
-  #add({ header, sections, missing, warnings }: Contents, path: string): void {
+  #add(
+    { header, sections, missing, warnings }: BackupContents,
+    path: string,
+  ): void {
     this.#checkContinues(header, path);
     // Only the first base and the incremental backups move the heads. The incremental backups
     // continue each other regardless of later bases, so that they also cover the time during which

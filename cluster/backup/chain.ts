@@ -27,7 +27,7 @@ import type { Boundary } from "../disk/timeline_table.ts";
 import { Block, packedBlocks } from "../disk/version_block.ts";
 import type { LeaseRow, VersionRow } from "../../store/rows.ts";
 import type { ArchivedSection } from "./archive.ts";
-import { FrameReader } from "./frame.ts";
+import { BackupFrameReader } from "./frame.ts";
 import type { DataType } from "./scan.ts";
 
 const PAGE_LEASES = 4096;
@@ -376,7 +376,7 @@ async function* bodies(
   for (const { path, extents: { [wanted]: bounds = [] } } of sections) {
     for (let at = 0; at < bounds.length; at += 2) {
       const extent = { start: bounds[at]!, end: bounds[at + 1]! };
-      await using reader = FrameReader.open(path, extent);
+      await using reader = BackupFrameReader.open(path, extent);
       while (reader.offset < extent.end) {
         const { type, body } = await reader.frame();
         if (type === wanted) yield body;

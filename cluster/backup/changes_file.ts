@@ -22,9 +22,9 @@ import { hasCode } from "../../base/errors.ts";
 import { headOf, readPieces, replaceFile, writeAll } from "../../base/files.ts";
 import { MIB } from "../../base/limits.ts";
 import {
+  BackupFrameReader,
   damagedBackup,
   frameOf,
-  FrameReader,
   type Header,
   MAGIC,
   notContinued,
@@ -33,7 +33,7 @@ import {
   TruncatedError,
 } from "./frame.ts";
 import { copyBackup, type Saved } from "./save.ts";
-import { type Contents, scanNext } from "./scan.ts";
+import { type BackupContents, scanNext } from "./scan.ts";
 
 const ROUND_BYTES = 6;
 const SALT_BYTES = 8;
@@ -148,7 +148,7 @@ export async function readChanges(
   { previous, isNewest, onRound }: {
     previous: Header;
     isNewest: boolean;
-    onRound(contents: Contents): void;
+    onRound(contents: BackupContents): void;
   },
 ): Promise<Tail | null> {
   checkChangesFormat(path);
@@ -159,7 +159,7 @@ export async function readChanges(
   const { salt } = first;
   // The file may grow meanwhile. All steps below must see the same last append.
   const end = Deno.statSync(path).size;
-  await using reader = FrameReader.open(path, { start: MARK_BYTES, end });
+  await using reader = BackupFrameReader.open(path, { start: MARK_BYTES, end });
   for (let round = previous.round + 1; await reader.hasMore(); round++) {
     const expected = { clusterId: previous.clusterId, round, salt };
     const tail = { start: reader.offset, end };
@@ -176,9 +176,9 @@ export async function readChanges(
 }
 
 async function readAppend(
-  reader: FrameReader,
+  reader: BackupFrameReader,
   { clusterId, round, salt }: Expected,
-): Promise<Contents> {
+): Promise<BackupContents> {
   const problem = `round ${round} is missing at byte ${reader.offset}`;
   const isMarked = roundOf(await reader.bytes(MARK_BYTES), salt) === round;
   if (!isMarked) throw reader.damaged(problem);

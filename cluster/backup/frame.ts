@@ -231,7 +231,7 @@ export class TruncatedError extends DkvError {
 }
 
 /** Splits a stream of bytes into frames, and verifies their checksums. */
-export class FrameReader implements AsyncDisposable {
+export class BackupFrameReader implements AsyncDisposable {
   /** The name of the file or stream, for error messages. */
   readonly path: string;
   /** The number of bytes that have been consumed. */
@@ -246,9 +246,12 @@ export class FrameReader implements AsyncDisposable {
   }
 
   /** Reads a file, or a part of it. */
-  static open(path: string, { start = 0, end = Infinity } = {}): FrameReader {
+  static open(
+    path: string,
+    { start = 0, end = Infinity } = {},
+  ): BackupFrameReader {
     const chunks = readPieces(path, CHUNK_BYTES, { start, end });
-    const reader = new FrameReader(chunks, path);
+    const reader = new BackupFrameReader(chunks, path);
     reader.offset = start;
     return reader;
   }

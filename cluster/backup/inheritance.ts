@@ -10,11 +10,15 @@
 import type { GroupId } from "../../store/catalogue.ts";
 import type { StoreState } from "../../store/rows.ts";
 import type { GroupName } from "./frame.ts";
-import { isNewer, type ReplicaCopy, type StoppedNode } from "./stopped_node.ts";
+import {
+  isNewer,
+  type StoppedNode,
+  type VerifiedCopy,
+} from "./stopped_node.ts";
 
 /** A copy of an ancestor that has keys of a missing shard. */
 export interface Inheritance {
-  readonly copy: ReplicaCopy;
+  readonly copy: VerifiedCopy;
   readonly ancestor: GroupName;
   /**
    * The group to which the ancestor gave the keys: the missing shard, or a later ancestor. A replay

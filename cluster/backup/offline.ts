@@ -7,8 +7,8 @@
 
 import { encode } from "../../base/protobuf.ts";
 import {
-  type GroupPlacement,
-  writeDatabase,
+  type StoredPlacement,
+  writeStoredDatabase,
 } from "../../proto/generated/entry.ts";
 import { DkvError } from "../../base/errors.ts";
 import { RELEASE } from "../../base/version.ts";
@@ -32,15 +32,15 @@ import { fullSection, type SectionSource, settingsFrames } from "./section.ts";
 import {
   isNewer,
   replay,
-  type ReplicaCopy,
-  type Settings,
+  type SavedSettings,
   StoppedNode,
+  type VerifiedCopy,
 } from "./stopped_node.ts";
 
 const NO_COPY = "no directory has an intact copy";
 
 /** The newest copy of a group, after its replay. */
-interface Newest extends ReplicaCopy {
+interface Newest extends VerifiedCopy {
   readonly store: Store;
   /**
    * The hosts whose directories have an intact, current log of the group. Any write that these
@@ -92,7 +92,7 @@ class Salvage {
   readonly #parents = new Map<GroupId, GroupName>();
   /** The new shards that have taken no writes, because their split hasn't reached the catalogue. */
   readonly #unborn = new Set<GroupId>();
-  #placements: ReadonlyMap<GroupId, GroupPlacement> = new Map();
+  #placements: ReadonlyMap<GroupId, StoredPlacement> = new Map();
 
   constructor(nodes: readonly StoppedNode[], warnings: Set<string>) {
     this.#nodes = nodes;
@@ -128,7 +128,10 @@ class Salvage {
    * `default` comes last, because its section has the catalogue. Only the other groups can tell
    * which files belong to no database, and so need an entry there.
    */
-  *#frames(main: Newest | null, settings: Settings): Generator<BackupFrame> {
+  *#frames(
+    main: Newest | null,
+    settings: SavedSettings,
+  ): Generator<BackupFrame> {
     // The loop also visits the shards that it adds, which the catalogue doesn't list yet.
     for (const name of this.#wanted.values()) yield* this.#group(name);
     const rows = [...settings.rows];
@@ -168,7 +171,7 @@ class Salvage {
   *#newestSection(
     newest: Newest | null,
     name: GroupName,
-    settings: Settings | null,
+    settings: SavedSettings | null,
   ): Generator<BackupFrame> {
     if (newest === null || newest.store.restore.isLoading) {
       const reason = newest === null ? NO_COPY : "its restore had not finished";
@@ -245,9 +248,9 @@ class Salvage {
 
   #newestOf(
     group: GroupId,
-    open: (node: StoppedNode) => ReplicaCopy | null,
+    open: (node: StoppedNode) => VerifiedCopy | null,
   ): Newest | null {
-    let best = null as ReplicaCopy | null;
+    let best = null as VerifiedCopy | null;
     const hostsWithLog: string[] = [];
     for (const node of this.#nodes) {
       const copy = open(node);
@@ -270,7 +273,7 @@ class Salvage {
     return range && { range, shardsMin };
   }
 
-  #settingsOf(main: Newest | null): Settings {
+  #settingsOf(main: Newest | null): SavedSettings {
     if (main !== null) {
       const { rows } = main.storage;
       const { state } = main.store;
@@ -291,7 +294,7 @@ class Salvage {
    * that no saved shard has split off. Each gets a database of its own, so that its data isn't
    * lost. A group that is older and missing from the catalogue was deleted on purpose.
    */
-  #orphans({ rows, state }: Settings): Set<GroupId> {
+  #orphans({ rows, state }: SavedSettings): Set<GroupId> {
     const splitting = databasesIn(rows).map(({ splitting }) =>
       splitting?.split?.group
     );
@@ -315,7 +318,7 @@ class Salvage {
    */
   *#lost(
     { reason, ...name }: GroupName & { reason: string },
-    settings: Settings | null,
+    settings: SavedSettings | null,
   ): Generator<BackupFrame> {
     this.#warnings.add(`All keys of ${name.name} are missing: ${reason}`);
     yield describe("missing", { ...name, isDeleted: false, reason });
@@ -327,7 +330,7 @@ class Salvage {
 
   /** Says that a copy comes from the rows alone, and lists its group as missing if data may be. */
   *#reportRebuild(
-    { rebuilt, node, storage, last }: ReplicaCopy,
+    { rebuilt, node, storage, last }: VerifiedCopy,
     name: GroupName,
   ): Generator<BackupFrame> {
     if (rebuilt === undefined) return;
@@ -369,7 +372,7 @@ class Salvage {
  * Two lists from a group's placement: the hosts of its replicas, and the hosts of the replicas that
  * it is moving away from. Empty if the catalogue has no placement for the group.
  */
-function hostsOf(placement: GroupPlacement | undefined): string[][] {
+function hostsOf(placement: StoredPlacement | undefined): string[][] {
   if (placement === undefined) return [];
   const { replicas, former } = placement;
   return [replicas, former].map((some) => some.map(({ host }) => host));
@@ -399,7 +402,7 @@ function withoutSplits(store: Store): SectionSource["store"] {
 
 /** The catalogue's row for a database with one group. */
 function unshardedDatabase({ group, name }: GroupName): SettingRow {
-  const data = encode(writeDatabase, {
+  const data = encode(writeStoredDatabase, {
     groups: [group],
     isSharded: false,
     replicas: 3,
@@ -408,7 +411,7 @@ function unshardedDatabase({ group, name }: GroupName): SettingRow {
   return { kind: "database", name, data };
 }
 
-function checkSameCluster(a: ReplicaCopy, b: ReplicaCopy): void {
+function checkSameCluster(a: VerifiedCopy, b: VerifiedCopy): void {
   const [idOfA, idOfB] = [a, b].map(({ storage }) =>
     storage.storeState.clusterId
   );

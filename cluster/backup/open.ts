@@ -11,9 +11,9 @@ import { formatTime } from "../../base/text.ts";
 import type { SettingRow } from "../disk/timeline_block.ts";
 import { type Database, DEFAULT, type GroupId } from "../../store/catalogue.ts";
 import {
-  type GroupPlacement,
-  readDatabase,
-  readGroupPlacement,
+  readStoredDatabase,
+  readStoredPlacement,
+  type StoredPlacement,
   type UserRow,
 } from "../../proto/generated/entry.ts";
 import { decodeRow } from "../../store/decode_row.ts";
@@ -30,15 +30,15 @@ import { chainsOf, stopAtTime, versionsIn } from "./chain.ts";
 import { type GroupName, invalidBackup } from "./frame.ts";
 import { renewedBlocks } from "./renewed_blocks.ts";
 import {
+  type RestoreTarget,
   type ShardSearch,
   type ShardTarget,
   shardTargets,
-  type Target,
 } from "./shard_targets.ts";
 import { withoutSplitError } from "../../store/catalogue_splits.ts";
 
 /** Default: the newest state of all databases. */
-export interface OpenOptions {
+export interface OpenBackupOptions {
   /** Unix time. Each group ends with the last entry that its leader stamped at or before it. */
   readonly atMs?: number | undefined;
   /** Takes `atMs` as the clocks showed it, even if they have jumped since. */
@@ -64,7 +64,7 @@ const MAIN: GroupName = { group: DEFAULT, name: DEFAULT };
  */
 export async function openBackup(
   path: string,
-  options: OpenOptions = {},
+  options: OpenBackupOptions = {},
 ): Promise<Backup> {
   if (!isBolt(path)) return await backupOf(await Archive.read(path), options);
   const { atMs, atRevision, database = DEFAULT } = options;
@@ -80,7 +80,7 @@ export async function openBackup(
 /** Like {@linkcode openBackup}, for an archive that has been read. */
 export async function backupOf(
   archive: Archive,
-  options: OpenOptions = {},
+  options: OpenBackupOptions = {},
 ): Promise<Backup> {
   const { path, header } = archive;
   if (header === null) throw invalidBackup(path, "has no complete backup");
@@ -178,7 +178,7 @@ async function databaseOf(
 function substituteForMain(
   archive: Archive,
   atMs: number,
-): Target & { timeMs: number } | null {
+): RestoreTarget & { timeMs: number } | null {
   const chains = chainsOf(archive.sections.get(DEFAULT) ?? []);
   const before = chains.findLast(({ fromMs }) => fromMs <= atMs);
   if (before !== undefined) {
@@ -195,7 +195,10 @@ function substituteForMain(
  */
 export function databasesIn(rows: readonly SettingRow[]): Database[] {
   const databases = rows.filter(({ kind }) => kind === "database")
-    .map(({ name, data }) => ({ ...decodeRow(readDatabase, data), name }));
+    .map(({ name, data }) => ({
+      ...decodeRow(readStoredDatabase, data),
+      name,
+    }));
   // `default` has a row only if it has had a quota.
   if (!databases.some(({ name }) => name === DEFAULT)) {
     databases.push({ ...DEFAULT_DATABASE, groups: [DEFAULT] });
@@ -208,10 +211,10 @@ export function databasesIn(rows: readonly SettingRow[]): Database[] {
 /** The placements of the groups in the rows of a catalogue. */
 export function placementsIn(
   rows: readonly SettingRow[],
-): Map<GroupId, GroupPlacement> {
+): Map<GroupId, StoredPlacement> {
   return new Map(
     rows.filter(({ kind }) => kind === "group")
-      .map(({ name, data }) => [name, decodeRow(readGroupPlacement, data)]),
+      .map(({ name, data }) => [name, decodeRow(readStoredPlacement, data)]),
   );
 }
 
@@ -242,8 +245,8 @@ function periodsNamed(archive: Archive, name: string | undefined): string[] {
 
 async function findTime(
   archive: Archive,
-  { group, name, atMs, isAsStamped }: GroupName & OpenOptions,
-): Promise<Target> {
+  { group, name, atMs, isAsStamped }: GroupName & OpenBackupOptions,
+): Promise<RestoreTarget> {
   const chains = chainsOf(archive.historyOf(group));
   const chain = chains.at(-1);
   const target = atMs === undefined
@@ -269,7 +272,7 @@ async function findTime(
 async function findRevision(
   archive: Archive,
   { name, atRevision }: { name: string; atRevision: number },
-): Promise<Target & { group: string; atMs: number; isAsStamped: true }> {
+): Promise<RestoreTarget & { group: string; atMs: number; isAsStamped: true }> {
   const named = (wanted: string) =>
     [...archive.sections.values()].filter(([first]) => first?.name === wanted);
   const chains = named(name).flatMap(chainsOf);

@@ -5,10 +5,10 @@
  */
 
 import { replaceFile, writeAll } from "../../base/files.ts";
-import { FrameReader } from "./frame.ts";
-import { type Contents, type OnProgress, scan } from "./scan.ts";
+import { BackupFrameReader } from "./frame.ts";
+import { type BackupContents, type OnProgress, scan } from "./scan.ts";
 
-export interface Saved extends Contents {
+export interface Saved extends BackupContents {
   readonly bytes: number;
 }
 
@@ -28,7 +28,7 @@ export async function copyBackup(
       yield chunk;
     }
   }
-  await using reader = new FrameReader(written(), "The backup");
+  await using reader = new BackupFrameReader(written(), "The backup");
   return { ...await scan(reader, onProgress), bytes: reader.offset };
 }
 

@@ -9,10 +9,10 @@ import { toBuffer } from "../../base/bytes.ts";
 import { DkvError } from "../../base/errors.ts";
 import { packedBlocks } from "../disk/version_block.ts";
 import {
+  BackupFrameReader,
   type Descriptions,
   FORMAT,
   FORMAT_MIN,
-  FrameReader,
   type FrameType,
   type Header,
   invalidBackup,
@@ -44,7 +44,7 @@ export type DataType = Exclude<FrameType, keyof Descriptions | "mark">;
 /** What the frames before the frame `section` add to a full section. */
 type Preamble = Pick<StoredSection, "messageScan" | "extents">;
 
-export interface Contents {
+export interface BackupContents {
   readonly header: Header;
   readonly sections: StoredSection[];
   readonly missing: Missing[];
@@ -59,9 +59,9 @@ export type OnProgress = (keys: number, fraction: number) => void;
 
 /** Verifies a stream that must contain exactly one backup, and returns its table of contents. */
 export async function scan(
-  reader: FrameReader,
+  reader: BackupFrameReader,
   onProgress?: OnProgress,
-): Promise<Contents> {
+): Promise<BackupContents> {
   const contents = await scanNext(reader, onProgress);
   if (!await reader.hasMore()) return contents;
   throw reader.damaged(`data follows its end at byte ${reader.offset}`);
@@ -73,14 +73,19 @@ export async function scan(
  * @throws {DkvError} BACKUP_INVALID, FORMAT_UNSUPPORTED
  */
 export async function scanNext(
-  reader: FrameReader,
+  reader: BackupFrameReader,
   onProgress?: OnProgress,
-): Promise<Contents> {
+): Promise<BackupContents> {
   const { header, prefix, body } = await readHeader(reader);
   const digest = header.hasDigest
     ? createHash("sha256").update(MAGIC).update(prefix).update(body)
     : null;
-  const found: Contents = { header, sections: [], missing: [], warnings: [] };
+  const found: BackupContents = {
+    header,
+    sections: [],
+    missing: [],
+    warnings: [],
+  };
   let checksum = prefixCrc(prefix);
   let preamble: Preamble | null = null;
   let open: StoredSection | null = null;
@@ -148,11 +153,11 @@ function extend(
  * @throws {DkvError} BACKUP_INVALID, FORMAT_UNSUPPORTED
  */
 export async function headerOf(path: string): Promise<Header> {
-  await using reader = FrameReader.open(path);
+  await using reader = BackupFrameReader.open(path);
   return (await readHeader(reader)).header;
 }
 
-async function readHeader(reader: FrameReader) {
+async function readHeader(reader: BackupFrameReader) {
   const { path, offset } = reader;
   if (!toBuffer(await reader.bytes(MAGIC.length)).equals(MAGIC)) {
     throw offset === 0
@@ -171,13 +176,16 @@ async function readHeader(reader: FrameReader) {
   );
 }
 
-async function checkDigest(reader: FrameReader, digest: Hash): Promise<void> {
+async function checkDigest(
+  reader: BackupFrameReader,
+  digest: Hash,
+): Promise<void> {
   digest.update(await reader.bytes(paddingBytes(reader.offset)));
   if (digest.digest().equals(await reader.bytes(SHA256_BYTES))) return;
   throw reader.damaged("it fails its SHA-256");
 }
 
-function parse<Description>(body: Uint8Array, reader: FrameReader) {
+function parse<Description>(body: Uint8Array, reader: BackupFrameReader) {
   try {
     return JSON.parse(toBuffer(body).toString()) as Description;
   } catch {

@@ -26,12 +26,12 @@ import {
 /**
  * What to restore of one group: a chain of its sections, and the point at which the replay stops.
  */
-export interface Target {
+export interface RestoreTarget {
   readonly chain: Chain;
   readonly stop: Stop;
 }
 
-export interface ShardTarget extends GroupName, Target {
+export interface ShardTarget extends GroupName, RestoreTarget {
   /** The state has every write to the shard before this Unix time. */
   readonly throughMs: number;
 }
@@ -42,7 +42,7 @@ export interface ShardSearch {
    *
    * @throws {DkvError} BACKUP_INCOMPLETE if the backup has none
    */
-  targetOf(name: GroupName): Promise<Target>;
+  targetOf(name: GroupName): Promise<RestoreTarget>;
   /**
    * The group from which a group was split off, by the catalogue. A shard that a restore has
    * created has none, even if it begins at a cut.
@@ -110,7 +110,7 @@ function firstUnlistedSplit(
     .sort((a, b) => a.split.child - b.split.child)[0];
 }
 
-function splitsOf({ chain, stop }: Target): SavedSplit[] {
+function splitsOf({ chain, stop }: RestoreTarget): SavedSplit[] {
   const { splits = [] } = chain.sectionOf(stop);
   return splits.filter(({ index }) => index <= stop.appliedIndex);
 }
@@ -154,7 +154,7 @@ async function childTarget(
  */
 async function stopWithKeysOf(
   child: GroupId,
-  parent: Target,
+  parent: RestoreTarget,
 ): Promise<Stop | null> {
   const { chain } = parent;
   const split = splitsOf(parent).find(({ group }) => group === child);

@@ -35,7 +35,7 @@ const ROWS_AT_ONCE = 32;
 const REBUILT_SUFFIX = "-rebuilt";
 
 /** Users, roles and the catalogue. */
-export interface Settings {
+export interface SavedSettings {
   readonly rows: readonly SettingRow[];
   readonly state: StoreState;
 }
@@ -48,7 +48,7 @@ export interface StoppedNodeOptions {
 }
 
 /** A verified, temporary copy of a replica. */
-export interface ReplicaCopy extends Disposable {
+export interface VerifiedCopy extends Disposable {
   readonly storage: ReplicaStorage;
   readonly node: StoppedNode;
   /** False if the entries after the file's last commit are lost. */
@@ -117,7 +117,7 @@ export class StoppedNode implements Disposable {
    * the log in the journal, or else the file alone, or else a log that still begins with the first
    * entry. Returns null if the directory has none of these.
    */
-  open(group: GroupId): ReplicaCopy | null {
+  open(group: GroupId): VerifiedCopy | null {
     using cleanup = new DisposableStack();
     const path = this.isDamaged(group) ? null : this.#copy(group, cleanup);
     const isIntact = path !== null &&
@@ -135,7 +135,7 @@ export class StoppedNode implements Disposable {
    * Like {@linkcode open}, but also takes a damaged file whose rows are intact, and rebuilds its
    * key index. That takes about as long as a restore.
    */
-  rescue(group: GroupId): ReplicaCopy | null {
+  rescue(group: GroupId): VerifiedCopy | null {
     const intact = this.open(group);
     if (intact !== null || !this.isDamaged(group)) return intact;
     using cleanup = new DisposableStack();
@@ -171,7 +171,7 @@ export class StoppedNode implements Disposable {
   #openStorage(
     group: GroupId,
     { path, cleanup }: { path: string | null; cleanup: DisposableStack },
-  ): ReplicaCopy | null {
+  ): VerifiedCopy | null {
     const isIntact = path !== null;
     const options = {
       group,
@@ -223,7 +223,7 @@ export class StoppedNode implements Disposable {
    * Reads the users, the catalogue and the store's state from a damaged `default.db`, as far as
    * they are intact. Their tables are small, so most damage misses them.
    */
-  salvageSettings(): Settings {
+  salvageSettings(): SavedSettings {
     using cleanup = new DisposableStack();
     const path = this.#copy(DEFAULT, cleanup);
     if (path === null) return { rows: [], state: EMPTY_STATE };
@@ -299,7 +299,7 @@ export class StoppedNode implements Disposable {
 }
 
 /** True if the replay of a copy's log will apply an undo, which reads replaced versions. */
-function replaysUndo({ storage, last }: ReplicaCopy): boolean {
+function replaysUndo({ storage, last }: VerifiedCopy): boolean {
   const { appliedIndex } = storage.storeState;
   for (let index = appliedIndex + 1; index <= last.index; index++) {
     const [entry] = storage.entries(index, index + 1, Infinity);
@@ -345,8 +345,8 @@ function countCurrentRows(rows: SqliteRows, index: KeyIndex): number {
  * entry, a copy that lacks nothing counts as newer than a copy that may.
  */
 export function isNewer(
-  { last, rebuilt }: ReplicaCopy,
-  other: ReplicaCopy,
+  { last, rebuilt }: VerifiedCopy,
+  other: VerifiedCopy,
 ): boolean {
   const lead = last.term - other.last.term || last.index - other.last.index;
   if (lead !== 0) return lead > 0;
@@ -361,7 +361,7 @@ export function isNewer(
  * returns true for the store's state.
  */
 export function replay(
-  { storage, last }: ReplicaCopy,
+  { storage, last }: VerifiedCopy,
   initialShard: InitialShard | undefined,
   isDone?: (state: StoreState) => boolean,
 ): Store {

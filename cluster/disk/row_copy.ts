@@ -33,7 +33,7 @@ export function copyWithoutKeyIndex(path: string, targetPath: string): void {
       const problem = integrityProblem(source, table);
       if (problem !== null) throw corruptError(path, problem);
       copyTable(table, { source, target });
-      // `iterate` ends silently at an error of SQLite (see `Query` in `schema.ts`).
+      // `iterate` ends silently at an error of SQLite (see `RowStatement` in `schema.ts`).
       if (countRows(source, table) !== countRows(target, table)) {
         throw corruptError(path, `a row of table ${table} is unreadable`);
       }

@@ -231,7 +231,7 @@ export function integrityProblem(
  * A statement that returns each row as an array, which takes a third less time than an object. It
  * has no `iterate`: in Deno 2.9.3 to 2.9.6, that method ends silently at an error of SQLite.
  */
-export interface Query<Columns> {
+export interface RowStatement<Columns> {
   get(...values: (number | string | Uint8Array)[]): Columns | undefined;
   all(...values: (number | string)[]): Columns[];
 }
@@ -248,9 +248,9 @@ export type Statements = ReturnType<typeof prepareStatements>;
 
 /** The same query, which adds the time of each call to a timer. */
 function timed<Columns>(
-  query: Query<Columns>,
+  query: RowStatement<Columns>,
   timer: StepTimer,
-): Query<Columns> {
+): RowStatement<Columns> {
   const since = <T>(startMs: number, result: T): T => {
     timer.add(performance.now() - startMs);
     return result;
@@ -283,7 +283,7 @@ export function prepareStatements(
 ) {
   const write = (text: string) => redo.recording(db.prepare(text));
   const rows = <Columns>(text: string) => {
-    const query = db.prepare(text) as unknown as Query<Columns> & {
+    const query = db.prepare(text) as unknown as RowStatement<Columns> & {
       setReturnArrays(on: boolean): void;
     };
     query.setReturnArrays(true);
@@ -339,7 +339,7 @@ const PACKED_BLOCK =
 /** Prepares a statement that changes rows, or a query. */
 interface Preparer {
   write(text: string): WriteStatement;
-  rows<Columns>(text: string): Query<Columns>;
+  rows<Columns>(text: string): RowStatement<Columns>;
 }
 
 function rowStatements({ write, rows }: Preparer) {

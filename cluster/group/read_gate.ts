@@ -95,11 +95,11 @@ export interface Consistency {
 }
 
 /** Who reads, and with which consistency. */
-export interface Reader extends Consistency {
+export interface ReadCaller extends Consistency {
   readonly caller: Caller;
 }
 
-export interface WaitingReader extends Reader {
+export interface WaitingReader extends ReadCaller {
   /** Null for the default of the node. */
   readonly timeoutMs: number | null;
 }
@@ -325,7 +325,7 @@ export class ReadGate {
    * @throws {DkvError} PERMISSION_DENIED and the other errors of the admission; QUOTA_EXCEEDED;
    *   REVISION_COMPACTED, REVISION_FUTURE; WRONG_SHARD; NO_LEADER if too many keys have expired
    */
-  open(access: Footprint, reader: Reader): Views {
+  open(access: Footprint, reader: ReadCaller): Views {
     const { caller, revision = 0 } = reader;
     const expired = this.#enter(access, reader);
     const filterAt = (at: number) => this.#filterFor(access, caller, at);
@@ -345,7 +345,7 @@ export class ReadGate {
    * Like {@linkcode open}, followed by a get. This is the most frequent read. It ends within the
    * call, so it needs no views and no pin.
    */
-  get(access: KeyAccess, reader: Reader): Entry | null {
+  get(access: KeyAccess, reader: ReadCaller): Entry | null {
     const expired = this.#enter(access, reader);
     const key = access.range.start;
     const entry = this.#replica.store.keys.get(key, reader.revision ?? 0);
@@ -381,7 +381,7 @@ export class ReadGate {
   }
 
   /** Checks the permission, the shard and the quota, and returns the expired keys to hide. */
-  #enter(access: Footprint, reader: Reader): Expired | null {
+  #enter(access: Footprint, reader: ReadCaller): Expired | null {
     this.#replica.quiescence.noteUse();
     this.#admission.check(access, reader.caller);
     this.#filterFor(access, reader.caller, reader.revision ?? 0);
@@ -401,7 +401,7 @@ export class ReadGate {
   }
 
   /** The expired keys that a read could meet in the store; null if there are none. */
-  #expiredFor(access: Footprint, reader: Reader): Expired | null {
+  #expiredFor(access: Footprint, reader: ReadCaller): Expired | null {
     const { allowStale, revision, hiddenUntilMs } = reader;
     if (revision) {
       return hiddenUntilMs

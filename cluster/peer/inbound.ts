@@ -20,7 +20,7 @@ import { decodeFrame, encodeForPeer } from "./frame.ts";
 import { type PeerLimits, statusOfError } from "./rpc.ts";
 
 /** The accepting end of a call from another node. */
-export type ServerCall =
+export type InboundCall =
   & grpc.ServerDuplexStream<Buffer, Buffer>
   & Partial<CertifiedCall>;
 
@@ -56,10 +56,10 @@ export abstract class AcceptedCall {
   /** When the call last made progress, as `performance.now()`. */
   movedMs = performance.now();
   protected isEnded = false;
-  protected readonly call: ServerCall;
+  protected readonly call: InboundCall;
   protected readonly options: AcceptOptions;
 
-  constructor(call: ServerCall, options: AcceptOptions) {
+  constructor(call: InboundCall, options: AcceptOptions) {
     this.call = call;
     this.options = options;
     call.on("data", (bytes: Buffer) => {

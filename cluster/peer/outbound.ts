@@ -33,7 +33,7 @@ import {
 import { encodeFrame, messageBytes } from "./frame.ts";
 import { type NodeId, refusalOf } from "./handshake.ts";
 import { Pulses } from "./pulses.ts";
-import { type Dial, dial, type PeerLimits, type Traffic } from "./rpc.ts";
+import { type Dial, dial, type PeerLimits, type PeerTraffic } from "./rpc.ts";
 
 /** What an {@linkcode Outbound} needs from its node. */
 export interface OutboundOptions {
@@ -81,9 +81,9 @@ class OutboundStream {
   sentBytes = 0;
   acknowledgedBytes = 0;
 
-  readonly #traffic: Traffic;
+  readonly #traffic: PeerTraffic;
 
-  constructor(dial: Dial, traffic: Traffic) {
+  constructor(dial: Dial, traffic: PeerTraffic) {
     this.dial = dial;
     this.#traffic = traffic;
   }
@@ -122,7 +122,7 @@ interface SentFrame {
 export class Outbound {
   /** The time from each ping to its acknowledgement, in seconds. */
   readonly roundTrips = new Histogram(NETWORK_BOUNDS_S);
-  readonly traffic: Traffic = { sentBytes: 0, receivedBytes: 0 };
+  readonly traffic: PeerTraffic = { sentBytes: 0, receivedBytes: 0 };
   /** Open while the stream is open. */
   readonly pulses = new Pulses();
   /** The number of messages that were not sent. */

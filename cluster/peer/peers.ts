@@ -45,7 +45,7 @@ import {
   type AcceptedCall,
   type AcceptOptions,
   Inbound,
-  type ServerCall,
+  type InboundCall,
 } from "./inbound.ts";
 import { PeerCredentials } from "../../base/tls/peer_credentials.ts";
 import { Outbound } from "./outbound.ts";
@@ -149,8 +149,8 @@ export class Peers {
   /** Adds the service that the other nodes connect to. */
   addTo(server: Pick<grpc.Server, "addService">): void {
     server.addService(PEER_SERVICE, {
-      Exchange: (call: ServerCall) => this.#accept(call, this.#streams),
-      InstallSnapshot: (call: ServerCall) =>
+      Exchange: (call: InboundCall) => this.#accept(call, this.#streams),
+      InstallSnapshot: (call: InboundCall) =>
         this.#accept(call, this.#receivers),
       Pulse: (call: PulseCall, send: grpc.sendUnaryData<Buffer>) => {
         try {
@@ -354,7 +354,7 @@ export class Peers {
    * Connects a new incoming call to this node. `calls` is the set that the call belongs to:
    * `#streams` or `#receivers`.
    */
-  #acceptOptions(call: ServerCall, calls: Set<AcceptedCall>): AcceptOptions {
+  #acceptOptions(call: InboundCall, calls: Set<AcceptedCall>): AcceptOptions {
     const isStream = calls === this.#streams;
     const { isSecure } = this.#options.credentials;
     return {
@@ -399,7 +399,7 @@ export class Peers {
    * Takes a new incoming stream or snapshot. Ends the call at once if this node is stopping, or if
    * too many calls are still in their handshake.
    */
-  #accept(call: ServerCall, calls: Set<AcceptedCall>): void {
+  #accept(call: InboundCall, calls: Set<AcceptedCall>): void {
     const options = this.#acceptOptions(call, calls);
     const { snapshotSink } = this.#options;
     const accepted = calls === this.#streams

@@ -116,7 +116,7 @@ export function certificateRefusal(
 }
 
 /** The size of all frames and snapshots that went to one other node, and that came from it. */
-export interface Traffic {
+export interface PeerTraffic {
   sentBytes: number;
   receivedBytes: number;
 }

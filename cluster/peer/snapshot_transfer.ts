@@ -36,11 +36,16 @@ import {
   type SnapshotDescription,
   type SnapshotSink,
 } from "./frame.ts";
-import { type Dial, type PeerLimits, toDkvError, type Traffic } from "./rpc.ts";
+import {
+  type Dial,
+  type PeerLimits,
+  type PeerTraffic,
+  toDkvError,
+} from "./rpc.ts";
 import {
   AcceptedCall,
   type AcceptOptions,
-  type ServerCall,
+  type InboundCall,
 } from "./inbound.ts";
 
 /** How much larger the encoded chunks in flight can be than their data. */
@@ -61,7 +66,7 @@ export interface SnapshotSenderOptions {
   readonly hello: () => Hello;
   /** Returns a reason to refuse the node that has answered the call, or null. */
   readonly refusalOf: (welcome: Hello) => string | null;
-  readonly traffic: Traffic;
+  readonly traffic: PeerTraffic;
 }
 
 /** What a {@linkcode SnapshotReceiver} needs from its node. */
@@ -219,7 +224,7 @@ export class SnapshotReceiver extends AcceptedCall {
   #sink: SnapshotSink | null = null;
   #receivedBytes = 0;
 
-  constructor(call: ServerCall, options: SnapshotReceiverOptions) {
+  constructor(call: InboundCall, options: SnapshotReceiverOptions) {
     super(call, options);
     this.#openSink = options.snapshotSink;
   }

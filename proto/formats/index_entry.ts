@@ -30,7 +30,7 @@ import {
   type Collation,
   encodeField,
   type EntryRules,
-  type Path,
+  type PropertyPath,
   RecordFields,
 } from "./record_fields.ts";
 
@@ -121,7 +121,7 @@ function* tuplesByRules(
   // At most one field has several values. `before` and `after` are the fields around that field.
   let before = "";
   let elements: readonly string[] | undefined;
-  let arrayPath: Path | undefined;
+  let arrayPath: PropertyPath | undefined;
   let after = "";
   for (let at = 0; at < paths.length; at++) {
     const path = paths[at]!;
@@ -219,13 +219,13 @@ export function encodeJson(
   }
 }
 
-function notIndexable(path: Path): Unindexable {
+function notIndexable(path: PropertyPath): Unindexable {
   return {
     reason: `the field ${quoted(path)} is an object, or a number out of range`,
   };
 }
 
-function tooMany(path: Path): Unindexable {
+function tooMany(path: PropertyPath): Unindexable {
   const max = CLIENT_LIMITS.indexEntriesPerRecordMax;
   return {
     reason: `the field ${
@@ -234,7 +234,7 @@ function tooMany(path: Path): Unindexable {
   };
 }
 
-function tooLarge(paths: readonly Path[], bytes: number): Unindexable {
+function tooLarge(paths: readonly PropertyPath[], bytes: number): Unindexable {
   const names = paths.map(quoted).join(", ");
   return {
     reason:
@@ -242,7 +242,7 @@ function tooLarge(paths: readonly Path[], bytes: number): Unindexable {
   };
 }
 
-function quoted(path: Path): string {
+function quoted(path: PropertyPath): string {
   return JSON.stringify(path.join("."));
 }
 

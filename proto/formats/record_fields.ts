@@ -29,18 +29,18 @@ import {
 import { unwrap } from "./json_wrappers.ts";
 
 /** The field of an index as the names of nested properties: `["profile", "city"]`. */
-export type Path = readonly string[];
+export type PropertyPath = readonly string[];
 
 /** What one index asks of a record. */
 export interface EntryRules {
-  readonly paths: readonly Path[];
+  readonly paths: readonly PropertyPath[];
   readonly ignoreCase: boolean;
   readonly conditions: readonly Condition[];
 }
 
 /** A condition of a partial index: a field, and the encoded value that the field must have. */
 interface Condition {
-  readonly path: Path;
+  readonly path: PropertyPath;
   readonly value: string;
 }
 
@@ -147,13 +147,16 @@ export class RecordFields {
    * Like {@linkcode valuesAt}, without the cost of a generator. Returns undefined unless plain
    * objects lead to a single number, text, boolean or null.
    */
-  scalarAt(path: Path, collation: Collation): string | null | undefined {
+  scalarAt(
+    path: PropertyPath,
+    collation: Collation,
+  ): string | null | undefined {
     const { value } = this.#follow(path);
     return isContainer(value) ? undefined : this.#encode(value, collation);
   }
 
   /** The result stops at the first value that is too large, or one too many, for an index. */
-  *valuesAt(path: Path, collation: Collation): Steps<FieldValues> {
+  *valuesAt(path: PropertyPath, collation: Collation): Steps<FieldValues> {
     const column = yield* this.#columnAt(path);
     const form = collation.ignoreCase ? "folded" : "encoded";
     if (column[form] !== undefined) return column[form];
@@ -190,7 +193,7 @@ export class RecordFields {
   }
 
   /** Follows a path up to an array, or up to a name that could belong to a wrapper. */
-  #follow(path: Path): { value: unknown; depth: number } {
+  #follow(path: PropertyPath): { value: unknown; depth: number } {
     let value = this.#record;
     let depth = 0;
     for (; depth < path.length; depth++) {
@@ -203,7 +206,7 @@ export class RecordFields {
     return { value, depth };
   }
 
-  *#columnAt(path: Path): Steps<Column> {
+  *#columnAt(path: PropertyPath): Steps<Column> {
     const { value, depth } = this.#follow(path);
     this.#columns ??= new Map();
     let column = this.#columns.get(value) ??

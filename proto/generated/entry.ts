@@ -3674,8 +3674,8 @@ export function writeRestoreCancel(writer: pb.Writer, message: RestoreCancel): v
 }
 
 /**
- * A user, stored in its own row. Backups contain the messages User, Role, Database and
- * GroupPlacement, so their fields must stay.
+ * A user, stored in its own row. Backups contain the messages User, Role, StoredDatabase and
+ * StoredPlacement, so their fields must stay.
  */
 export interface User {
   /**
@@ -3781,7 +3781,7 @@ export function writeRole(writer: pb.Writer, message: Role): void {
 }
 
 /** A database, stored in its own row. */
-export interface Database {
+export interface StoredDatabase {
   /** The ids of its groups: one per shard, in order. */
   readonly groups: readonly (string)[];
   /** True if its keys are divided among shards. Otherwise, it has one group. */
@@ -3810,19 +3810,19 @@ export interface Database {
   readonly splitErrorTimeMs?: number | undefined;
 }
 
-export function readDatabase(reader: pb.Reader): Database {
-  const $groups: Database["groups"][number][] = [];
-  let $isSharded: Database["isSharded"] = false;
-  let $quota: Database["quota"] | null = null;
-  let $replicas: Database["replicas"] = 0;
-  let $restoreId: Database["restoreId"];
-  let $isRestoring: Database["isRestoring"];
-  let $leaderPlace: Database["leaderPlace"];
-  let $cuts: NonNullable<Database["cuts"]>[number][] | undefined;
-  let $splitting: Database["splitting"];
-  let $splitError: Database["splitError"];
-  let $shardsMax: Database["shardsMax"];
-  let $splitErrorTimeMs: Database["splitErrorTimeMs"];
+export function readStoredDatabase(reader: pb.Reader): StoredDatabase {
+  const $groups: StoredDatabase["groups"][number][] = [];
+  let $isSharded: StoredDatabase["isSharded"] = false;
+  let $quota: StoredDatabase["quota"] | null = null;
+  let $replicas: StoredDatabase["replicas"] = 0;
+  let $restoreId: StoredDatabase["restoreId"];
+  let $isRestoring: StoredDatabase["isRestoring"];
+  let $leaderPlace: StoredDatabase["leaderPlace"];
+  let $cuts: NonNullable<StoredDatabase["cuts"]>[number][] | undefined;
+  let $splitting: StoredDatabase["splitting"];
+  let $splitError: StoredDatabase["splitError"];
+  let $shardsMax: StoredDatabase["shardsMax"];
+  let $splitErrorTimeMs: StoredDatabase["splitErrorTimeMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3891,7 +3891,7 @@ export function readDatabase(reader: pb.Reader): Database {
   return { groups: $groups, isSharded: $isSharded, quota: $quota, replicas: $replicas, restoreId: $restoreId, isRestoring: $isRestoring, leaderPlace: $leaderPlace, cuts: $cuts, splitting: $splitting, splitError: $splitError, shardsMax: $shardsMax, splitErrorTimeMs: $splitErrorTimeMs };
 }
 
-export function writeDatabase(writer: pb.Writer, message: Database): void {
+export function writeStoredDatabase(writer: pb.Writer, message: StoredDatabase): void {
   for (const element of message.groups) {
     writer.string(1, element);
   }
@@ -3943,7 +3943,7 @@ export function writeDatabase(writer: pb.Writer, message: Database): void {
 }
 
 /** A group and where its replicas are, stored in its own row. */
-export interface GroupPlacement {
+export interface StoredPlacement {
   /** The name of the database. */
   readonly database: string;
   /**
@@ -3983,18 +3983,18 @@ export interface GroupPlacement {
   readonly shardsMin?: number | undefined;
 }
 
-export function readGroupPlacement(reader: pb.Reader): GroupPlacement {
-  let $database: GroupPlacement["database"] = "";
-  const $founders: GroupPlacement["founders"][number][] = [];
-  const $replicas: GroupPlacement["replicas"][number][] = [];
-  const $former: GroupPlacement["former"][number][] = [];
-  let $epoch: GroupPlacement["epoch"] = 0;
-  let $incoming: GroupPlacement["incoming"] = "";
-  let $vacated: GroupPlacement["vacated"];
-  let $range: GroupPlacement["range"];
-  let $parent: GroupPlacement["parent"];
-  let $splitIndex: GroupPlacement["splitIndex"];
-  let $shardsMin: GroupPlacement["shardsMin"];
+export function readStoredPlacement(reader: pb.Reader): StoredPlacement {
+  let $database: StoredPlacement["database"] = "";
+  const $founders: StoredPlacement["founders"][number][] = [];
+  const $replicas: StoredPlacement["replicas"][number][] = [];
+  const $former: StoredPlacement["former"][number][] = [];
+  let $epoch: StoredPlacement["epoch"] = 0;
+  let $incoming: StoredPlacement["incoming"] = "";
+  let $vacated: StoredPlacement["vacated"];
+  let $range: StoredPlacement["range"];
+  let $parent: StoredPlacement["parent"];
+  let $splitIndex: StoredPlacement["splitIndex"];
+  let $shardsMin: StoredPlacement["shardsMin"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -4050,7 +4050,7 @@ export function readGroupPlacement(reader: pb.Reader): GroupPlacement {
   return { database: $database, founders: $founders, replicas: $replicas, former: $former, epoch: $epoch, incoming: $incoming, vacated: $vacated, range: $range, parent: $parent, splitIndex: $splitIndex, shardsMin: $shardsMin };
 }
 
-export function writeGroupPlacement(writer: pb.Writer, message: GroupPlacement): void {
+export function writeStoredPlacement(writer: pb.Writer, message: StoredPlacement): void {
   if (message.database !== "") {
     writer.string(1, message.database);
   }

@@ -11,7 +11,7 @@ import { Admin } from "../../client/admin.ts";
 import type { DatabaseInfo, Databases } from "../../client/databases.ts";
 import type {
   MemberCondition,
-  Row,
+  NodeRow,
 } from "../../client/admin/cluster_summary.ts";
 import { type Permission, type UserList, Users } from "../../client/users.ts";
 import { folderRange } from "../../proto/formats/folder.ts";
@@ -41,7 +41,7 @@ export function Administration(
   { databases, drainingNodes }: PageProps,
 ): ComponentChildren {
   const members = useLoad(pollMembers, [], POLL);
-  const memberTable = (rows: readonly Row[]) =>
+  const memberTable = (rows: readonly NodeRow[]) =>
     nodeTable(rows, (member) => memberActions(member, { rows, drainingNodes }));
   const users = useLoad(
     async (signal) => new Users(await node.client(), { signal }).list(),
@@ -257,7 +257,7 @@ const ADD_MEMBER: Action = {
 function memberActions(
   { nodeId, isRunning }: MemberCondition,
   { rows, drainingNodes }: {
-    rows: readonly Row[];
+    rows: readonly NodeRow[];
     drainingNodes: readonly string[];
   },
 ): ComponentChildren {

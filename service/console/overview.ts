@@ -17,7 +17,7 @@ import type {
 import {
   type MemberCondition,
   membersOf,
-  type Row,
+  type NodeRow,
   summaryOf,
   UNREACHABLE,
 } from "../../client/admin/cluster_summary.ts";
@@ -77,7 +77,7 @@ export async function statusOf(
 }
 
 /** The status of all members, as `dkv status` polls it. */
-export async function pollMembers(signal: AbortSignal): Promise<Row[]> {
+export async function pollMembers(signal: AbortSignal): Promise<NodeRow[]> {
   const rows = await askMembers(signal, []);
   const silent = membersOf(rows).filter(({ address, isRunning }) =>
     isRunning &&
@@ -93,7 +93,7 @@ export async function pollMembers(signal: AbortSignal): Promise<Row[]> {
 async function askMembers(
   signal: AbortSignal,
   skippedIds: readonly string[],
-): Promise<Row[]> {
+): Promise<NodeRow[]> {
   const options = { database: "default", signal };
   const own = await statusOf(options);
   const rows = await Promise.all(
@@ -117,11 +117,11 @@ async function askMembers(
 }
 
 /** The leader of the database default. */
-export function leaderOf(rows: readonly Row[]): string | undefined {
+export function leaderOf(rows: readonly NodeRow[]): string | undefined {
   return rows.find(({ status }) => status?.role === "leader")?.status?.nodeId;
 }
 
-function downOf(rows: readonly Row[]): string[] {
+function downOf(rows: readonly NodeRow[]): string[] {
   return membersOf(rows).flatMap((member) =>
     member.isRunning ? [] : member.nodeId
   );
@@ -194,7 +194,7 @@ function verdict(tone: string, title: string, notes: readonly string[]): VNode {
 }
 
 function headline(
-  rows: readonly Row[],
+  rows: readonly NodeRow[],
   { mayLook, list }: { mayLook: boolean; list: DatabaseList },
 ): VNode {
   const { text, acceptsWrites, survivesLoss, isWarning } = summaryOf(rows)!;
@@ -234,7 +234,7 @@ function headline(
 
 /** The table of all members. With `actionsOf`, it has a column for buttons. */
 export function nodeTable(
-  rows: readonly Row[],
+  rows: readonly NodeRow[],
   actionsOf?: (member: MemberCondition) => ComponentChildren,
 ): VNode {
   // Only a leader knows the latest commit index.
@@ -282,7 +282,7 @@ function legend(): ComponentChildren {
  * as unknown unless its group has a running leader and a running majority.
  */
 function replicaMap(
-  rows: readonly Row[],
+  rows: readonly NodeRow[],
   databases: readonly DatabaseInfo[],
 ): VNode {
   const nodes = membersOf(rows).map(({ nodeId }) => nodeId);

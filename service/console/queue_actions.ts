@@ -20,7 +20,7 @@ import { isDeclaration } from "../../proto/formats/tenant.ts";
 import { actionButton, type Answers } from "./action.ts";
 import { node } from "./api.ts";
 import { commandText, lineOf } from "./display.ts";
-import { nameOf, type Place } from "./queue_text.ts";
+import { nameOf, type QueueAddress } from "./queue_text.ts";
 import { capitalized } from "./units.ts";
 
 /** What can be done with a message that no listener holds. */
@@ -31,7 +31,7 @@ const MIB = 1024 * 1024;
 const KEPT_BYTES = 16 * MIB;
 
 /** Without an id, the button changes all messages that `verb` applies to. */
-export function changeButton(verb: Verb, place: Place, id = ""): VNode {
+export function changeButton(verb: Verb, place: QueueAddress, id = ""): VNode {
   const kind = verb === "cancel" ? "ready, blocked and delayed" : "dead";
   const effect = verb === "retry" ? "enqueues again" : "removes";
   const target = id ? `the message ${id}` : `all ${kind} messages`;
@@ -60,7 +60,7 @@ export function changeButton(verb: Verb, place: Place, id = ""): VNode {
 
 /** Pauses a queue, or resumes it if it is paused. */
 export function pauseButton(
-  place: Place,
+  place: QueueAddress,
   { isPaused }: ListedQueue,
   style = "quiet",
 ): VNode {
@@ -81,7 +81,7 @@ export function pauseButton(
   }, style);
 }
 
-export function addButton(place: Place): VNode {
+export function addButton(place: QueueAddress): VNode {
   return actionButton("Add a message", {
     title: "Add a message",
     verb: "Add",
@@ -95,7 +95,7 @@ export function addButton(place: Place): VNode {
 }
 
 export function rateLimitButton(
-  place: Place,
+  place: QueueAddress,
   { rateLimit }: QueueSettings,
 ): VNode {
   const [COUNT, PERIOD] = ["Messages", "Within milliseconds"];
@@ -122,7 +122,10 @@ export function rateLimitButton(
   }, "");
 }
 
-export function keepButton(place: Place, { keep }: QueueSettings): VNode {
+export function keepButton(
+  place: QueueAddress,
+  { keep }: QueueSettings,
+): VNode {
   const [AGE, SIZE] = ["For seconds", "At most bytes"];
   const seconds = keep ? `${Math.ceil(keep.ageMs / 1000)}` : "";
   const isOff = (answer: Answers) => answer(AGE) === "";
@@ -151,7 +154,7 @@ export function keepButton(place: Place, { keep }: QueueSettings): VNode {
 }
 
 /** The buttons beside the schedule `name`. */
-export function scheduleButtons(place: Place, name: string): VNode[] {
+export function scheduleButtons(place: QueueAddress, name: string): VNode[] {
   const change = async (method: "runSchedule" | "unschedule") => {
     const queue = await queueAt(place);
     if (!await queue[method](name)) throw new Error("This schedule is gone.");
@@ -180,12 +183,14 @@ export async function queuesIn(database: string): Promise<QueueOverview> {
   return new QueueOverview(await node.client(database));
 }
 
-export async function queueAt({ database, queue }: Place): Promise<Queue> {
+export async function queueAt(
+  { database, queue }: QueueAddress,
+): Promise<Queue> {
   return (await queuesIn(database)).queue(queue);
 }
 
 async function configure(
-  { database, queue }: Place,
+  { database, queue }: QueueAddress,
   settings: QueueConfiguration,
 ): Promise<void> {
   await (await queuesIn(database)).queueOrDeclaration(queue).configure(
@@ -195,7 +200,7 @@ async function configure(
 
 /** Formats `dkv queue ACTION NAME WORDS…` for a queue. */
 function commandFor(
-  { queue, database }: Place,
+  { queue, database }: QueueAddress,
   [action, ...words]: readonly string[],
   options: Readonly<Record<string, string | boolean>> = {},
 ): string {

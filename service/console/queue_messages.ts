@@ -17,8 +17,8 @@ import { changeButton, queueAt, queuesIn, type Verb } from "./queue_actions.ts";
 import {
   factList,
   nameOf,
-  type Place,
   progressView,
+  type QueueAddress,
   spanText,
   type State,
   STATES,
@@ -74,7 +74,7 @@ const COLUMNS: Readonly<Record<State, readonly (keyof typeof CELLS)[]>> = {
 };
 
 interface MessagesProps {
-  readonly place: Place;
+  readonly place: QueueAddress;
   readonly status: ListedQueue;
   /** True if the queue has the setting `keep`. */
   readonly isKeeping: boolean;
@@ -137,7 +137,10 @@ export function Messages(props: MessagesProps): VNode {
 
 /** The first dead letters of a declaration. `backlogs` are the queues of its tenants. */
 export function DeadLetters(
-  { place, backlogs }: { place: Place; backlogs: readonly ListedQueue[] },
+  { place, backlogs }: {
+    place: QueueAddress;
+    backlogs: readonly ListedQueue[];
+  },
 ): VNode {
   const queues = backlogs.filter(({ dead }) => dead > 0).slice(0, PAGE_MESSAGES)
     .map(({ queue }) => queue).sort();
@@ -185,7 +188,9 @@ function previewOf(queue: Bytes, value: Uint8Array): VNode {
 }
 
 /** Everything about one message. `id` is the id as UTF-8. */
-export function Message({ place, id }: { place: Place; id: Bytes }): VNode {
+export function Message(
+  { place, id }: { place: QueueAddress; id: Bytes },
+): VNode {
   const { queue } = place;
   const name = new TextDecoder().decode(fromLatin1(id));
   const load = async (signal: AbortSignal) =>

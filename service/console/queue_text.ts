@@ -30,7 +30,7 @@ export const STATES: readonly State[] = [
 ];
 
 /** A queue, and its database. */
-export interface Place {
+export interface QueueAddress {
   readonly queue: Bytes;
   readonly database: string;
 }

@@ -34,7 +34,7 @@ import { queueTable } from "./queue_table.ts";
 import {
   factList,
   nameOf,
-  type Place,
+  type QueueAddress,
   spanText,
   type State,
   stateBadge,
@@ -59,7 +59,7 @@ const URGENCY: readonly State[] = [
 ];
 
 /** Polls a queue or a declaration, and takes a sample for its charts each time. */
-function useDetails({ database, queue }: Place) {
+function useDetails({ database, queue }: QueueAddress) {
   const samples = samplesOf("queue", database, queue);
   const load = async (signal: AbortSignal) => {
     const details = await (await queuesIn(database)).details(queue, { signal });
@@ -70,7 +70,7 @@ function useDetails({ database, queue }: Place) {
 }
 
 export function QueueView(
-  { place, parameters }: { place: Place; parameters: Parameters },
+  { place, parameters }: { place: QueueAddress; parameters: Parameters },
 ): ComponentChildren {
   const { state: given, start = "", id } = parameters;
   const { loaded, samples } = useDetails(place);
@@ -97,7 +97,7 @@ export function QueueView(
 
 /** A queue that is declared for all tenants. The views of the tenants have all messages. */
 export function DeclarationView(
-  { place, database }: { place: Place; database: DatabaseInfo },
+  { place, database }: { place: QueueAddress; database: DatabaseInfo },
 ): ComponentChildren {
   const { loaded, samples } = useDetails(place);
   const none = "No tenant has dead letters or ready messages.";
@@ -120,7 +120,10 @@ export function DeclarationView(
   ]);
 }
 
-function summary(place: Place, { status, settings }: QueueDetails): VNode {
+function summary(
+  place: QueueAddress,
+  { status, settings }: QueueDetails,
+): VNode {
   const { rateLimit, keep, defaults } = settings;
   const title = [
     a({ href: href("queues") }, "All queues"),
@@ -170,7 +173,7 @@ function defaultsOf(
 }
 
 function scheduleCard(
-  place: Place,
+  place: QueueAddress,
   schedules: readonly Schedule[],
 ): VNode {
   const rows = schedules.map(({ name, everyMs, cron, timeZone, nextAtMs }) => [

@@ -19,7 +19,7 @@ import type { ApiOptions } from "../server/handler.ts";
 export const DEVELOPMENT_TOKEN = "development";
 
 /** A database of Deno KV, and who uses it. */
-export interface Access {
+export interface KvConnectAccess {
   /**
    * The name of the Deno KV database. In the store, it is part of the prefix of each entry's key.
    */
@@ -39,7 +39,7 @@ export interface Access {
  * is null if other machines can reach any node. It isn't enough that this node is unreachable,
  * because nodes proxy requests to each other.
  */
-export function developmentAccess(config: Config): Access | null {
+export function developmentAccess(config: Config): KvConnectAccess | null {
   if (!config.nodes.every(isLocal) || isBehindProxy(config)) return null;
   const id = databaseId(config.cluster, DEFAULT);
   return { name: DEFAULT, id, home: DEFAULT, caller: ANONYMOUS };
@@ -48,7 +48,7 @@ export function developmentAccess(config: Config): Access | null {
 export function accessOf(
   { caller, database: name, isInCatalogue }: TokenUser,
   { config, router }: Pick<ApiOptions, "config" | "router">,
-): Access {
+): KvConnectAccess {
   // Include the id of the Raft group, which is never reused. So a database that is deleted and
   // created again gets a new UUID.
   const group = isInCatalogue ? [router.groupOf(name)] : [];

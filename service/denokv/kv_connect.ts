@@ -22,10 +22,10 @@ import { type ApiOptions, toError } from "../server/handler.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { NO_DATABASE, type OperationCode } from "../server/operation_counts.ts";
 import {
-  type Access,
   accessOf,
   DEVELOPMENT_TOKEN,
   developmentAccess,
+  type KvConnectAccess,
 } from "./databases.ts";
 import { DkvError } from "../../base/errors.ts";
 import { ERROR_TABLE } from "../../base/error_table.ts";
@@ -76,7 +76,7 @@ const ADVICE =
 /** Serves the clients of Deno KV on one node. */
 export class KvConnect {
   readonly #options: ApiOptions;
-  readonly #development: Access | null;
+  readonly #development: KvConnectAccess | null;
 
   constructor(options: ApiOptions) {
     this.#options = options;
@@ -96,14 +96,17 @@ export class KvConnect {
   }
 
   /** Counts a request. `access` is null if the request has no valid token. */
-  #count(access: Access | null, code: OperationCode): void {
+  #count(access: KvConnectAccess | null, code: OperationCode): void {
     this.#options.counts.of(access?.home ?? NO_DATABASE).add(code);
   }
 
   /** Counts a failed request, and returns its response. */
   #errorResponse(
     thrown: unknown,
-    { access, isWrite = false }: { access: Access | null; isWrite?: boolean },
+    { access, isWrite = false }: {
+      access: KvConnectAccess | null;
+      isWrite?: boolean;
+    },
   ): HttpResponse {
     if (thrown instanceof RequestError) {
       this.#count(access, thrown.status === 401 ? "AUTH_FAILED" : "OTHER");
@@ -156,7 +159,7 @@ export class KvConnect {
    * The access that a token gives according to this node's own state, which may be stale. Null if
    * the token is invalid, or so new that the node hasn't applied its creation yet.
    */
-  #knownAccess(token: string, { peer }: HttpRequest): Access | null {
+  #knownAccess(token: string, { peer }: HttpRequest): KvConnectAccess | null {
     const { authentication } = this.#options.admin;
     if (token !== DEVELOPMENT_TOKEN) {
       const user = authentication.userOfToken(token);
@@ -174,7 +177,7 @@ export class KvConnect {
    * Checks a token that this node doesn't know. The token may have just been created through
    * another node, so this node catches up with the leader before it refuses the token.
    */
-  async #logIn(token: string, request: HttpRequest): Promise<Access> {
+  async #logIn(token: string, request: HttpRequest): Promise<KvConnectAccess> {
     const { admin } = this.#options;
     const user = await admin.authentication.checkToken(
       token,
@@ -334,7 +337,7 @@ function supportedVersions(body: Uint8Array): readonly unknown[] {
   refuse('The body must be {"supportedVersions": […]}');
 }
 
-function checkHeaders(request: HttpRequest, database: Access): void {
+function checkHeaders(request: HttpRequest, database: KvConnectAccess): void {
   const version = request.header("x-denokv-version");
   const id = version === null
     ? request.header("x-transaction-domain-id")

@@ -49,7 +49,7 @@ import {
   createdAt,
   isBefore,
   type LockClient,
-  type Position,
+  type PlaceInQueue,
   waitUntilFirst,
 } from "../locks.ts";
 
@@ -271,7 +271,7 @@ function isTransient(error: unknown): boolean {
  */
 async function proclaim(
   client: LockClient,
-  { key, lease, createRevision }: Position,
+  { key, lease, createRevision }: PlaceInQueue,
   value: Uint8Array,
 ): Promise<void> {
   const flags = { ignoreLease: !lease, ignoreValue: false, prevKv: false };

@@ -17,12 +17,12 @@ import {
 import { HEARTBEATS_HEADER } from "../../proto/formats/heartbeat.ts";
 import { CLUSTER_HEADER, DATABASE_HEADER, PROXIED, tokenOf } from "./call.ts";
 import { PROXIED_USER } from "./proxy.ts";
-import { type CallInfo, refusal, type ServerMethod } from "./server_call.ts";
+import { type CallInfo, type OfferedMethod, refusal } from "./server_call.ts";
 
 /** The methods that a node serves, and the cluster for which it serves them. */
 export interface OfferedMethods {
   /** By path, such as `/etcdserverpb.KV/Put`. */
-  readonly methods: ReadonlyMap<string, ServerMethod>;
+  readonly methods: ReadonlyMap<string, OfferedMethod>;
   /** Empty until the node has learned the id of its cluster. */
   readonly clusterId: () => string;
   /** While the node hasn't added all of its methods, the reason for that; afterwards null. */

@@ -11,7 +11,7 @@ import type { NodeCertificate } from "../../base/tls/node_certificate.ts";
 import { NOBODY, type Subject } from "../../base/tls/subject.ts";
 import type { Credentials } from "../authentication.ts";
 
-export interface IdentityOptions {
+export interface ClientIdentityOptions {
   /** The certificate of this node; null without TLS. */
   readonly tls: NodeCertificate | null;
   /** The error for a client that must log in first; null if it has, or doesn't have to. */
@@ -26,7 +26,7 @@ export class ClientIdentity {
    * Without TLS, the server can't tell, and believes every client.
    */
   readonly mayBeNode: boolean;
-  readonly #refusalOfLogin: IdentityOptions["refusalOfLogin"];
+  readonly #refusalOfLogin: ClientIdentityOptions["refusalOfLogin"];
   #isUnauthenticated: boolean;
   #isNode = false;
   #isPeer = false;
@@ -35,7 +35,7 @@ export class ClientIdentity {
   /** `socket` is null if the connection doesn't use TLS. */
   constructor(
     socket: TLSSocket | null,
-    { tls, refusalOfLogin }: IdentityOptions,
+    { tls, refusalOfLogin }: ClientIdentityOptions,
   ) {
     this.subject = tls && socket ? subjectOf(socket, tls) : NOBODY;
     this.mayBeNode = tls === null || this.subject.nodeId !== null;

@@ -29,7 +29,7 @@ import {
 import type { Credentials } from "../authentication.ts";
 import { PeerCredentials } from "../../base/tls/peer_credentials.ts";
 import { CallProxy, type ProxyRoute } from "./proxy.ts";
-import type { CallInfo, ServerMethod } from "./server_call.ts";
+import type { CallInfo, OfferedMethod } from "./server_call.ts";
 import type { UnsentResponses } from "./unsent_responses.ts";
 
 /** How often connections are checked for timeouts. */
@@ -92,7 +92,7 @@ export class GrpcServer {
   readonly #behind = new Set<UnsentResponses>();
   #notReady: string | null = null;
   #isStarting = false;
-  readonly #methods = new Map<string, ServerMethod>();
+  readonly #methods = new Map<string, OfferedMethod>();
   readonly #connections = new Set<ServerConnection>();
   readonly #connectionsByAddress = new Map<string, number>();
   readonly #spares = new Set<ServerConnection>();
@@ -148,7 +148,7 @@ export class GrpcServer {
     for (const [name, definition] of Object.entries(service)) {
       // A `ServerCall` has the part of grpc-js's calls that the handlers use.
       const handler =
-        implementation[name] as unknown as ServerMethod["handler"];
+        implementation[name] as unknown as OfferedMethod["handler"];
       if (handler === undefined) continue;
       const statistics = new CallStatistics(definition);
       this.#methods.set(definition.path, { definition, handler, statistics });

@@ -59,7 +59,7 @@ export interface MethodDefinition {
 }
 
 /** A method that the server offers. */
-export interface ServerMethod {
+export interface OfferedMethod {
   readonly definition: MethodDefinition;
   /** Handlers that respond with a stream ignore the callback. */
   readonly handler: (
@@ -75,8 +75,8 @@ export interface CallInfo {
    * Set if this node passes the call on to another node. It is the method that the client has
    * called, while `method` has the handler that forwards the messages.
    */
-  readonly original?: ServerMethod;
-  readonly method: ServerMethod;
+  readonly original?: OfferedMethod;
+  readonly method: OfferedMethod;
   readonly headers: Headers;
   readonly encoding: string | undefined;
   /** The header `grpc-timeout`. */

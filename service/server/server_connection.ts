@@ -44,7 +44,10 @@ import {
   isGrpcCall,
   type OfferedMethods,
 } from "./call_headers.ts";
-import { ClientIdentity, type IdentityOptions } from "./client_identity.ts";
+import {
+  ClientIdentity,
+  type ClientIdentityOptions,
+} from "./client_identity.ts";
 import { ConnectionCloser } from "./connection_closer.ts";
 import { ConnectionTimeouts, PING_TICKS } from "./connection_timeouts.ts";
 import { Http1Connection } from "./http1_connection.ts";
@@ -81,7 +84,7 @@ export interface ClientSocket {
 }
 
 export interface ServerConnectionOptions
-  extends OfferedMethods, IdentityOptions {
+  extends OfferedMethods, ClientIdentityOptions {
   /** On a port without gRPC services, the error message for gRPC calls; otherwise null. */
   readonly noGrpc: string | null;
   /** Serves the requests that aren't gRPC calls. */

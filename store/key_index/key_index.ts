@@ -29,7 +29,7 @@ import { emptyLog } from "../lsm/page_log.ts";
 import { emptyTree, Tree, type TreeState } from "../lsm/tree.ts";
 import {
   changedAfter,
-  type Selection,
+  type KeySelector,
   type Visitor,
 } from "../lsm/tree_reader.ts";
 import {
@@ -261,7 +261,7 @@ export class KeyIndex {
    * Visits the newest version of each selected key of a range, in order. Among the changes of
    * compacted revisions, it may meet tombstones that {@linkcode asOf} no longer shows.
    */
-  visit(range: Range, selection: Selection, visit: Visitor): void {
+  visit(range: Range, selection: KeySelector, visit: Visitor): void {
     this.#keys.reader.visit(
       spanOf(range),
       selection,

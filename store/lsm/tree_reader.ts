@@ -24,20 +24,20 @@ export interface OpenLayer {
 }
 
 /** Selects the keys that exist now, or the keys that have changed from a revision on, or both. */
-export type Selection = Pick<
+export type KeySelector = Pick<
   IteratorOptions,
   "reverse" | "changedFrom" | "withPresent"
 >;
 
 /** Selects the keys that exist now, in ascending order. */
-export const PRESENT: Selection = {
+export const PRESENT: KeySelector = {
   reverse: false,
   changedFrom: Infinity,
   withPresent: true,
 };
 
 /** Selects the keys that have changed after a revision, in ascending order. */
-export function changedAfter(revision: number): Selection {
+export function changedAfter(revision: number): KeySelector {
   return { reverse: false, changedFrom: revision + 1, withPresent: false };
 }
 
@@ -131,7 +131,7 @@ export class TreeReader {
   }
 
   /** Visits the selected keys of a span in order. */
-  visit(span: Span, selection: Selection, visit: Visitor): void {
+  visit(span: Span, selection: KeySelector, visit: Visitor): void {
     for (let rest: Span | null = span; rest !== null;) {
       const unvisited: Span | null = this.#visitUntilGap(
         rest,
@@ -198,7 +198,7 @@ export class TreeReader {
 
   #iterators(
     { start, end }: Span,
-    selection: Selection,
+    selection: KeySelector,
   ): LayerIterator[] {
     const { reverse, changedFrom, withPresent } = selection;
     const prefixHash = this.layers.length > 1
@@ -242,7 +242,7 @@ export class TreeReader {
    */
   #visitUntilGap(
     span: Span,
-    selection: Selection,
+    selection: KeySelector,
     visit: Visitor,
   ): Span | null {
     const iterator = new MergingIterator(
@@ -268,7 +268,7 @@ export class TreeReader {
   }
 
   /** Cuts the keys that aren't selected off the beginning of a span. Null if no key is left. */
-  #fromFirstSelected(span: Span, selection: Selection): Span | null {
+  #fromFirstSelected(span: Span, selection: KeySelector): Span | null {
     const { reverse } = selection;
     const changed = this.#iterators(span, { ...selection, withPresent: false });
     const firstChanged = new MergingIterator(changed, selection).item?.key;
@@ -288,7 +288,7 @@ export class TreeReader {
 function restFrom(
   { start, end }: Span,
   key: Key,
-  { reverse }: Selection,
+  { reverse }: KeySelector,
 ): Span {
   return reverse ? { start, end: keyAfter(key) } : { start: key, end };
 }

@@ -8,7 +8,7 @@
 import type { Steps } from "../../base/scheduler.ts";
 import type { Compare, QueryRequest } from "../../proto/generated/kvstore.ts";
 import type { Execution, Selected } from "../execution.ts";
-import type { Footprint, Selection } from "../footprint.ts";
+import type { Footprint, ReturnedEntries } from "../footprint.ts";
 import { andThen, type MaybeSteps } from "../maybe_steps.ts";
 import type { StoreParts } from "../parts.ts";
 import type { ErrorResult, OperationResult, Result } from "../result.ts";
@@ -64,7 +64,7 @@ export interface OperationDefinition<Request> extends Definition<Request> {
 export interface Query {
   readonly revision: number;
   isTrue(compare: Compare): Steps<boolean>;
-  select(selection: Selection): Steps<Selected>;
+  select(selection: ReturnedEntries): Steps<Selected>;
   queryIndex(request: QueryRequest): Steps<OperationResult>;
 }
 
@@ -98,7 +98,7 @@ export interface CommandContext {
  */
 export function defineRead<Request>(read: {
   check(request: Request): void;
-  select(request: Request): Selection;
+  select(request: Request): ReturnedEntries;
   respond(selected: Selected): OperationResult;
 }): OperationDefinition<Request> {
   const { check, select, respond } = read;

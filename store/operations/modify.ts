@@ -30,7 +30,7 @@ import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import { decodeDecimal, isInt64 } from "../../proto/formats/decimal.ts";
 import type {
   ModifyRequest,
-  ModifyRequestEncoding as NumberEncoding,
+  ModifyRequestEncoding,
 } from "../../proto/generated/kvstore.ts";
 import { all, withPrevious } from "../footprint.ts";
 import type { KeyWrite } from "../keys.ts";
@@ -255,7 +255,10 @@ function appended(
 // ------------------------------------------------------------------ numbers
 
 /** The number that the bytes encode, or null. */
-function decode(bytes: Uint8Array, encoding: NumberEncoding): bigint | null {
+function decode(
+  bytes: Uint8Array,
+  encoding: ModifyRequestEncoding,
+): bigint | null {
   if (encoding === "uint64le") {
     if (bytes.length !== UINT64_BYTES) return null;
     const { buffer, byteOffset } = bytes;
@@ -265,13 +268,13 @@ function decode(bytes: Uint8Array, encoding: NumberEncoding): bigint | null {
   return decodeDecimal(bytes);
 }
 
-function nameOf(encoding: NumberEncoding): string {
+function nameOf(encoding: ModifyRequestEncoding): string {
   return encoding === "decimal"
     ? "a 64-bit decimal integer"
     : "an 8-byte integer";
 }
 
-function shown(bytes: Uint8Array, encoding: NumberEncoding): string {
+function shown(bytes: Uint8Array, encoding: ModifyRequestEncoding): string {
   return encoding === "uint64le"
     ? `${bytes.length} bytes`
     : quoted(String.fromCharCode(...bytes.subarray(0, SHOWN_BYTES + 1)));

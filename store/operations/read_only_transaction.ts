@@ -21,7 +21,7 @@ import type {
 import type { TransactRequest } from "../command.ts";
 import { comparedRange, isTrueFor, isTrueOfCount } from "../compare.ts";
 import { responseTooLarge, type Selected } from "../execution.ts";
-import { type Scan, scanOf, type Selection } from "../footprint.ts";
+import { type ReturnedEntries, type Scan, scanOf } from "../footprint.ts";
 import type { Query } from "./definition.ts";
 import { operationOf } from "./table.ts";
 import { isOneKey, rangeAfter, type RangeOperation } from "../range.ts";
@@ -92,7 +92,7 @@ class SnapshotQuery implements Query {
     return isTrue;
   }
 
-  *select(selection: Selection): Steps<Selected> {
+  *select(selection: ReturnedEntries): Steps<Selected> {
     if ("countOnly" in selection) return yield* this.#range(selection);
     const entries: Entry[] = [];
     const more = yield* this.#scan(selection, (page) => {

@@ -18,7 +18,7 @@ import type { StepBudget } from "../step_budget.ts";
 import { acceptsSuspect } from "./hand_out.ts";
 import type { ListenerLoad } from "./listener_loads.ts";
 import type { MessageIndex, QueueIndex } from "./message_index.ts";
-import type { Settings } from "./settings.ts";
+import type { StoredQueueSettings } from "./settings.ts";
 import { TOPIC, type Topics } from "./topics.ts";
 
 /**
@@ -30,7 +30,7 @@ const SUSPECT_TENANTS_MAX = 100;
 /** The other parts of the queues that {@linkcode Capacities} uses. */
 export interface CapacitiesNeeds {
   readonly index: Pick<MessageIndex, "lines">;
-  readonly settings: Pick<Settings, "of">;
+  readonly settings: Pick<StoredQueueSettings, "of">;
   readonly topics: Pick<Topics, "add">;
   readonly stepBudget: StepBudget;
 }

@@ -17,7 +17,7 @@ import { assign, type Assignment, type HandOutInput } from "./hand_out.ts";
 import { baseOf, KIND, type QueueWriter } from "./keys.ts";
 import type { MessageIndex, QueueIndex } from "./message_index.ts";
 import { advanceWindow, countDeliveries, reopensAtMs } from "./rate_window.ts";
-import type { Settings } from "./settings.ts";
+import type { StoredQueueSettings } from "./settings.ts";
 import { TenantBacklog } from "./tenant_backlog.ts";
 
 /** How many queues a sweep looks at in one log entry. Later commands wait meanwhile. */
@@ -38,14 +38,14 @@ function requestSweep({ state }: QueueIndex): void {
 export interface DeclarationsNeeds {
   readonly index: MessageIndex;
   readonly writer: QueueWriter;
-  readonly settings: Settings;
+  readonly settings: StoredQueueSettings;
   readonly ownership: Pick<Ownership, "currentFilter">;
 }
 
 export class Declarations {
   readonly #index: MessageIndex;
   readonly #writer: QueueWriter;
-  readonly #settings: Settings;
+  readonly #settings: StoredQueueSettings;
   readonly #ownership: DeclarationsNeeds["ownership"];
 
   constructor(parts: DeclarationsNeeds) {

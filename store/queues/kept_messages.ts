@@ -30,7 +30,7 @@ import {
   type QueueIndex,
   workOn,
 } from "./message_index.ts";
-import type { Settings } from "./settings.ts";
+import type { StoredQueueSettings } from "./settings.ts";
 
 /** The fields of a head that must be reset whenever a delivery ends. */
 export const NOT_RUNNING = {
@@ -54,7 +54,7 @@ const NO_PARTS = { body: NO_BYTES, note: NO_BYTES } as const;
 export interface KeptMessagesNeeds {
   readonly index: MessageIndex;
   readonly writer: Pick<QueueWriter, "nowMs">;
-  readonly settings: Pick<Settings, "of">;
+  readonly settings: Pick<StoredQueueSettings, "of">;
   readonly stepBudget: StepBudget;
 }
 

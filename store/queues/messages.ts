@@ -40,7 +40,7 @@ import { isIdTaken, type KeptMessages, NOT_RUNNING } from "./kept_messages.ts";
 import type { QueueWriter } from "./keys.ts";
 import type { Head, MessageIndex, QueueIndex } from "./message_index.ts";
 import { forgetDelivery } from "./rate_window.ts";
-import type { Settings } from "./settings.ts";
+import type { StoredQueueSettings } from "./settings.ts";
 import { returnTurn } from "./tenant_lines.ts";
 
 /** The default pauses before the retries of a failed message, as in Deno KV. */
@@ -82,7 +82,7 @@ export interface MessagesNeeds {
   readonly writer: QueueWriter;
   readonly changes: QueueChanges;
   readonly kept: KeptMessages;
-  readonly settings: Pick<Settings, "of">;
+  readonly settings: Pick<StoredQueueSettings, "of">;
 }
 
 export class Messages {

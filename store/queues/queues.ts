@@ -46,7 +46,7 @@ import { type MessageIndex, QueueIndex, workOn } from "./message_index.ts";
 import { Messages } from "./messages.ts";
 import { clearWindow, emptiesAtMs } from "./rate_window.ts";
 import { Schedules } from "./schedules.ts";
-import { setsAny, Settings } from "./settings.ts";
+import { setsAny, StoredQueueSettings } from "./settings.ts";
 import { TOPIC, Topics } from "./topics.ts";
 
 /**
@@ -92,7 +92,7 @@ export class Queues {
   readonly topics = new Topics();
   readonly #keys: Keys;
   readonly #index: MessageIndex;
-  readonly #settings: Settings;
+  readonly #settings: StoredQueueSettings;
   readonly #changes: QueueChanges;
   readonly #kept: KeptMessages;
   readonly #declarations: Declarations;
@@ -102,7 +102,10 @@ export class Queues {
     const { stepBudget } = this.#keys = store.keys;
     const index = this.#index = store.messageIndex;
     const writer = this.writer = new QueueWriter(store);
-    const settings = this.#settings = new Settings({ index, writer });
+    const settings = this.#settings = new StoredQueueSettings({
+      index,
+      writer,
+    });
     const parts = {
       index,
       writer,

@@ -33,7 +33,7 @@ export const NO_SETTINGS: QueueSettings = decodeRow(
   NO_BYTES,
 );
 
-/** What {@linkcode Settings} needs from the other parts of the queues. */
+/** What {@linkcode StoredQueueSettings} needs from the other parts of the queues. */
 export interface SettingsNeeds {
   readonly index: Pick<MessageIndex, "open" | "heads" | "saveState">;
   readonly writer: Pick<QueueWriter, "mvcc" | "put" | "delete">;
@@ -87,7 +87,7 @@ export function readOwnSettings(
   return readStored(mvcc, key, readQueueSettings) ?? NO_SETTINGS;
 }
 
-export class Settings {
+export class StoredQueueSettings {
   readonly #index: SettingsNeeds["index"];
   readonly #writer: SettingsNeeds["writer"];
 

@@ -7,7 +7,7 @@ import { Scheduler } from "../../base/scheduler.ts";
 import { ReplicaStorage } from "../../cluster/disk/replica_storage.ts";
 import {
   DiskMaintenance,
-  type MaintainedReplica,
+  type ReplicaWithFile,
 } from "../../cluster/disk_maintenance.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import { IndexMemory, MemoryShare } from "../../store/lsm/memory.ts";
@@ -16,7 +16,7 @@ import { journalInMemory } from "./disk/segments_in_memory.ts";
 import { versionAt } from "./disk/sqlite_rows.ts";
 
 /** The maintenance of a node with 512 MiB of memory, and the lines that it logs. */
-function node(replicas: MaintainedReplica[] = []) {
+function node(replicas: ReplicaWithFile[] = []) {
   const log: string[] = [];
   const warnings: LogFields[] = [];
   const releases = { count: 0 };
@@ -53,7 +53,7 @@ function node(replicas: MaintainedReplica[] = []) {
 }
 
 /** A replica whose open transaction has this size. */
-function replicaWithChanges(mib: number): MaintainedReplica {
+function replicaWithChanges(mib: number): ReplicaWithFile {
   const disk = new ReplicaStorage({
     path: ":memory:",
     journal: journalInMemory(),
@@ -122,7 +122,7 @@ Deno.test("disk maintenance: the journal is released in the tick in which the di
 });
 
 Deno.test("disk maintenance: many replicas together keep only a share of the memory uncommitted", () => {
-  const replicas: MaintainedReplica[] = [];
+  const replicas: ReplicaWithFile[] = [];
   const { run } = node(replicas);
   const dueAfterAdding = (mib: number) => {
     replicas.push(replicaWithChanges(mib));

@@ -11,7 +11,7 @@ import { type Caller, TRUSTED } from "../../store/caller.ts";
 import type { Request } from "../../store/command.ts";
 import { isOneKey, rangeAfter } from "../../store/range.ts";
 import type { Entry, Range } from "../../proto/generated/kvstore.ts";
-import type { Reader } from "../../cluster/group/read_gate.ts";
+import type { ReadCaller } from "../../cluster/group/read_gate.ts";
 import { DkvError } from "../../base/errors.ts";
 import { allSteps } from "../../base/scheduler.ts";
 import type { Group } from "../../cluster/group/group.ts";
@@ -683,7 +683,7 @@ function isRefusal(result: Result): result is Result & { type: "error" } {
 function readAfterWait(
   { gate, group }: SimReplica,
   { range, ofIndex }: Query,
-  reader: Reader,
+  reader: ReadCaller,
 ): QueryResponse {
   const { store: { revision, expiry }, clock: { wallMs } } = group!;
   const untilMs = Math.max(expiry.untilMs, reader.allowStale ? wallMs : 0);

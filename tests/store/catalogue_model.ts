@@ -8,9 +8,9 @@ import type { StoreLimits } from "../../store.ts";
 import type { CatalogueReader } from "../../store/catalogue.ts";
 import type {
   CatalogueChange,
-  Database,
-  GroupPlacement,
   SplitStep,
+  StoredDatabase,
+  StoredPlacement,
 } from "../../proto/generated/entry.ts";
 
 interface ModelGroup {
@@ -25,11 +25,11 @@ interface ModelGroup {
   readonly vacated?: string | undefined;
   readonly epoch: number;
   /** What the placement of a shard says about its range and its origin. */
-  readonly shard?: Partial<GroupPlacement>;
+  readonly shard?: Partial<StoredPlacement>;
 }
 
 /** A database without its groups, which the model finds by their `database`. */
-type ModelDatabase = Omit<Database, "groups">;
+type ModelDatabase = Omit<StoredDatabase, "groups">;
 
 type Quota = (CatalogueChange & { type: "setQuota" })["quota"];
 

@@ -45,7 +45,7 @@ Deno.test("decode_row: the rows in backups keep their bytes", () => {
     }],
   });
   check(
-    [entry.readDatabase, entry.writeDatabase],
+    [entry.readStoredDatabase, entry.writeStoredDatabase],
     "0a02673110011a060801100218032003",
     {
       groups: ["g1"],
@@ -55,7 +55,7 @@ Deno.test("decode_row: the rows in backups keep their bytes", () => {
     },
   );
   check(
-    [entry.readGroupPlacement, entry.writeGroupPlacement],
+    [entry.readStoredPlacement, entry.writeStoredPlacement],
     "0a016412090a036e2f31120268311a090a036e2f321202683222090a036e2f33120268332804",
     {
       database: "d",

@@ -1,7 +1,10 @@
 /** The first line of `dkv status`. */
 
 import { assertEquals } from "@std/assert";
-import { type Row, summaryOf } from "../../../client/admin/cluster_summary.ts";
+import {
+  type NodeRow,
+  summaryOf,
+} from "../../../client/admin/cluster_summary.ts";
 import { NO_BYTES, Reader } from "../../../base/protobuf.ts";
 import { readStatusResponse } from "../../../proto/generated/kvstore_client.ts";
 import {
@@ -37,7 +40,7 @@ const NO_MAJORITY: Node = { notReady: "no majority" };
 const LAST_INDEX = 10_000;
 
 /** The status of a cluster whose first node leads, unless it isn't ready. */
-function rowsOf(nodes: readonly Node[]): Row[] {
+function rowsOf(nodes: readonly Node[]): NodeRow[] {
   const members = nodes.map((node, at): MemberStatus => ({
     memberId: `node${at + 1}`,
     nodeId: `node${at + 1}`,
@@ -48,7 +51,7 @@ function rowsOf(nodes: readonly Node[]): Row[] {
     shortfall: node.shortfall,
     connected: node.connected ?? node.notReady !== undefined,
   }));
-  return nodes.map((node, at): Row => {
+  return nodes.map((node, at): NodeRow => {
     const address = `a:${at}`;
     if (node.notReady === undefined) {
       const error = node.isWaiting ? `node${at + 1} is waiting` : "unreachable";

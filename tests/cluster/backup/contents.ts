@@ -13,7 +13,10 @@ import type {
   BackupGroup,
 } from "../../../cluster/backup/backup.ts";
 import { follow } from "../../../cluster/backup/follower.ts";
-import { openBackup, type OpenOptions } from "../../../cluster/backup/open.ts";
+import {
+  openBackup,
+  type OpenBackupOptions,
+} from "../../../cluster/backup/open.ts";
 import { isDeadline } from "../../../proto/formats/deadline.ts";
 import { layoutOf, ownerOf } from "../../../proto/formats/shard_layout.ts";
 import type { Client } from "../../../client/client.ts";
@@ -26,7 +29,7 @@ export type Keys = Record<string, string>;
 /** By database. Also checks the order of the versions, and that keys and leases match. */
 export async function savedKeys(
   path: string,
-  options?: OpenOptions,
+  options?: OpenBackupOptions,
 ): Promise<Record<string, Keys>> {
   const all: Record<string, Keys> = {};
   for (const { name, groups } of (await openBackup(path, options)).databases) {

@@ -8,7 +8,10 @@ import { crc32 } from "node:zlib";
 import { joinBytes } from "../../../base/bytes.ts";
 import { LIMITS, MIB } from "../../../base/limits.ts";
 import { NO_BYTES } from "../../../base/protobuf.ts";
-import { openBackup, type OpenOptions } from "../../../cluster/backup/open.ts";
+import {
+  openBackup,
+  type OpenBackupOptions,
+} from "../../../cluster/backup/open.ts";
 import {
   fullSection,
   incrementalSection,
@@ -35,7 +38,7 @@ function storedRows({ rows: { messages } }: Replica): MessageRow[] {
   }));
 }
 
-async function savedRows(path: string, options?: OpenOptions) {
+async function savedRows(path: string, options?: OpenBackupOptions) {
   const { databases } = await openBackup(path, options);
   return (await Array.fromAsync(databases[0]!.groups[0]!.messages())).flat();
 }

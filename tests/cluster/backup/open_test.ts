@@ -21,9 +21,9 @@ import {
 } from "../../../cluster/backup/archive.ts";
 import {
   type BackupFrame,
+  BackupFrameReader,
   FORMAT,
   FORMAT_MIN,
-  FrameReader,
 } from "../../../cluster/backup/frame.ts";
 import { follow } from "../../../cluster/backup/follower.ts";
 import { openBackup } from "../../../cluster/backup/open.ts";
@@ -324,7 +324,7 @@ directoryTest(
 );
 
 const scanned = (chunks: Uint8Array[]) =>
-  scan(new FrameReader(ReadableStream.from(chunks), "file"));
+  scan(new BackupFrameReader(ReadableStream.from(chunks), "file"));
 
 Deno.test("backup/section: changes are void if the timeline has a gap or was pruned", async () => {
   using replica = new Replica();

@@ -13,7 +13,7 @@ import {
   incrementalSection,
 } from "../../../cluster/backup/section.ts";
 import { INITIAL_WIDTH } from "../../../proto/formats/shard_layout.ts";
-import { writeDatabase } from "../../../proto/generated/entry.ts";
+import { writeStoredDatabase } from "../../../proto/generated/entry.ts";
 import { UNLIMITED } from "../../../store/catalogue.ts";
 import type { Request } from "../../../store/command.ts";
 import { directoryTest } from "../../harness/needs.ts";
@@ -31,7 +31,7 @@ const CATALOGUE = [
   {
     kind: "database",
     name: "events",
-    data: encode(writeDatabase, {
+    data: encode(writeStoredDatabase, {
       groups: ["g1"],
       isSharded: true,
       replicas: 1,

@@ -13,7 +13,7 @@ import {
   textResponse,
 } from "../../../service/server/http_routes.ts";
 import { OperationCounts } from "../../../service/server/operation_counts.ts";
-import type { ServerMethod } from "../../../service/server/server_call.ts";
+import type { OfferedMethod } from "../../../service/server/server_call.ts";
 import type {
   ClientSocket,
   ServerConnection,
@@ -36,8 +36,8 @@ const MIB = 1024 * 1024;
 const ECHO = "/test/Echo";
 const GRPC = ["content-type", "application/grpc"];
 const NO_WINDOW: [number, number][] = [[frame.INITIAL_WINDOW_SIZE, 0]];
-const DEFINITION: ServerMethod["definition"] = rawMethod(ECHO);
-const METHOD: ServerMethod = {
+const DEFINITION: OfferedMethod["definition"] = rawMethod(ECHO);
+const METHOD: OfferedMethod = {
   definition: DEFINITION,
   statistics: new CallStatistics(DEFINITION),
   handler: (call, respond) => respond(null, call.request),

@@ -8,7 +8,10 @@
 
 import { NO_BYTES, Reader } from "../../../base/protobuf.ts";
 import { statusOf } from "../../../cluster/status.ts";
-import { type Row, summaryOf } from "../../../client/admin/cluster_summary.ts";
+import {
+  type NodeRow,
+  summaryOf,
+} from "../../../client/admin/cluster_summary.ts";
 import { nodeStatusOf } from "../../../proto/formats/node_status.ts";
 import { readStatusResponse } from "../../../proto/generated/kvstore_client.ts";
 import type { Cluster } from "../cluster.ts";
@@ -78,7 +81,7 @@ function claimsSurvival({ machines, config, clock }: Cluster): boolean {
   const answering = machines.filter(({ host, process }) =>
     host !== undefined && process!.pausedUntilMs <= clock.nowMs
   );
-  const rows = answering.map(({ host, name }): Row => ({
+  const rows = answering.map(({ host, name }): NodeRow => ({
     address: name,
     status: {
       ...EMPTY_STATUS,

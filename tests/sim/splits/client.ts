@@ -7,7 +7,7 @@
  */
 
 import { DkvError } from "../../../base/errors.ts";
-import type { Reader, ReadGate } from "../../../cluster/group/read_gate.ts";
+import type { ReadCaller, ReadGate } from "../../../cluster/group/read_gate.ts";
 import {
   currentName,
   formatShardName,
@@ -374,7 +374,7 @@ export class SplitClient {
     name: ShardName,
     read: Read,
     { readAt, onReply }: {
-      readAt: (gate: ReadGate, reader: Reader) => Reply;
+      readAt: (gate: ReadGate, reader: ReadCaller) => Reply;
       onReply: (reply: Reply) => void;
     },
   ): void {

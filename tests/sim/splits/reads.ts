@@ -8,7 +8,7 @@
 import { allSteps } from "../../../base/scheduler.ts";
 import type { ShardRange } from "../../../proto/formats/shard_layout.ts";
 import type { Entry, Index, Range } from "../../../proto/generated/kvstore.ts";
-import type { Reader, ReadGate } from "../../../cluster/group/read_gate.ts";
+import type { ReadCaller, ReadGate } from "../../../cluster/group/read_gate.ts";
 import { isOneKey, type Key, rangeAfter } from "../../../store/range.ts";
 import { deadlineOf, isDeadline } from "../../../proto/formats/deadline.ts";
 import { indexQuery } from "../../store/requests.ts";
@@ -53,7 +53,11 @@ const SMALL_PAGE = {
 };
 
 /** Reads at a gate that has waited. */
-export function readAt(gate: ReadGate, read: Read, reader: Reader): ReadReply {
+export function readAt(
+  gate: ReadGate,
+  read: Read,
+  reader: ReadCaller,
+): ReadReply {
   const { range, index } = read;
   const access = { type: "read", range } as const;
   using views = gate.open(access, reader);

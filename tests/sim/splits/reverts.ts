@@ -6,7 +6,7 @@
  */
 
 import { allSteps } from "../../../base/scheduler.ts";
-import type { Reader, ReadGate } from "../../../cluster/group/read_gate.ts";
+import type { ReadCaller, ReadGate } from "../../../cluster/group/read_gate.ts";
 import type { ShardRange } from "../../../proto/formats/shard_layout.ts";
 import type { DiffPage } from "../../../store/reads/history.ts";
 import { show } from "../checks/states.ts";
@@ -23,7 +23,7 @@ export interface DiffReply extends DiffPage {
 export function diffAt(
   gate: ReadGate,
   fromRevision: number,
-  reader: Reader,
+  reader: ReadCaller,
 ): DiffReply {
   using views = gate.open({ type: "read", range: RECORDS }, reader);
   const query = { range: RECORDS, fromRevision, toRevision: 0, limit: 100 };

@@ -7,7 +7,7 @@ import { IndexMemory } from "../../../store/lsm/memory.ts";
 import { PageFile } from "../../../store/lsm/page_file.ts";
 import type { RunState } from "../../../store/lsm/run.ts";
 import { emptyTree, Tree, type TreeState } from "../../../store/lsm/tree.ts";
-import { PRESENT, type Selection } from "../../../store/lsm/tree_reader.ts";
+import { type KeySelector, PRESENT } from "../../../store/lsm/tree_reader.ts";
 import { isPut } from "../../../store/lsm/version.ts";
 import { type Key, type KeyVersion, NO_END } from "../../../store/range.ts";
 import { Random } from "../../sim/random.ts";
@@ -98,7 +98,11 @@ class Pair {
     }
   }
 
-  visited(span: Span, selection: Selection, countMax = Infinity): KeyVersion[] {
+  visited(
+    span: Span,
+    selection: KeySelector,
+    countMax = Infinity,
+  ): KeyVersion[] {
     const found: KeyVersion[] = [];
     this.tree.reader.visit(
       span,
