@@ -295,7 +295,8 @@ export const MUTANTS: readonly Mutant[] = [
     find: "return this.#count(this.root, span);",
     replace:
       "return this.iterate({ ...span, reverse: false, changedFrom: 0, withPresent: true, " +
-      "fillsCache: true }).reduce((sum, item) => sum + +item.exists - +item.existed, 0);",
+      "fillsCache: true, horizon: null })" +
+      ".reduce((sum, item) => sum + +item.exists - +item.existed, 0);",
   },
   {
     name: "count-reads-all-leaves",
