@@ -160,6 +160,7 @@ needs(
       task(noNetwork, "--dta"),
     ]);
     assertEquals(offlineTypo.code, 2, offlineTypo.stderr);
+    assertMatch(offlineTypo.stderr, /no option --dta/);
     assertEquals([offline.code, offline.stdout], [1, ""]);
     assertMatch(
       offline.stderr,
