@@ -712,3 +712,19 @@ needs(["read"], "style: files are written durably, by base/files.ts", () => {
     .filter(([, count]) => count > 0);
   assertEquals(Object.fromEntries(counts), DIRECT_WRITES);
 });
+
+needs(
+  ["read"],
+  "style: no two exported types of a program have one name",
+  () => {
+    const names = modules().flatMap(({ path, text }) => {
+      // The protocols name the generated types, and each version of keyv has its own entry point.
+      if (/^proto\/generated\/|\/keyv5\.ts$/.test(path)) return [];
+      const program = path.match(/^(client|cli|service\/console)\//)?.[1] ??
+        "node";
+      const types = text.matchAll(/^export (?:class|interface|type) (\w+)/gm);
+      return Array.from(types, ([, name]) => `${name} in ${program}`);
+    });
+    assertEquals(names.filter((name, at) => names.indexOf(name) !== at), []);
+  },
+);
