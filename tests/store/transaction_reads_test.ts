@@ -8,6 +8,8 @@ import type { TransactRequest } from "../../store/command.ts";
 import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
 import type { RangeOperation } from "../../store/range.ts";
 import type { Result, Store } from "../../store.ts";
+import { ItemArena } from "../../store/lsm/item_arena.ts";
+import { observe } from "../costs/counters.ts";
 import { READ_ALL } from "./arbitrary.ts";
 import { emptyStore, TEST_LIMITS } from "./fake_rows.ts";
 import {
@@ -54,12 +56,13 @@ function storeWith(keys: readonly string[]): Store {
   return store;
 }
 
-Deno.test("transaction reads: many counts read fewer pages than one read of the keys", () => {
+Deno.test("transaction reads: many counts take less work than one read of the keys", () => {
   const { store, rows: { pages } } = emptyStore();
   applyEntry(store, keys.map((key) => put(key, "\0")));
-  store.merges.flushMemtables();
-  while (store.merges.mergeAhead());
-  const pagesReadBy = (operations: readonly Operation[]) => {
+  /** Counts the reads of the memtable's items, and of pages. */
+  const workOf = (operations: readonly Operation[]) => {
+    let items = 0;
+    using _items = observe(ItemArena.prototype, "flagsOf", () => items++);
     pages.share.release();
     pages.pagesRead = 0;
     const result = applyOne(store, transact(...operations));
@@ -68,10 +71,13 @@ Deno.test("transaction reads: many counts read fewer pages than one read of the 
       assert(range.type === "range");
       assertEquals(range.count, keys.length);
     }
-    return pages.pagesRead;
+    return { items, pages: pages.pagesRead };
   };
   const counts = Array<Operation>(100).fill({ ...READ_ALL, countOnly: true });
-  assertLess(pagesReadBy(counts), pagesReadBy([READ_ALL]) / 4);
+  assertLess(workOf(counts).items, workOf([READ_ALL]).items);
+  store.merges.flushMemtables();
+  while (store.merges.mergeAhead());
+  assertLess(workOf(counts).pages, workOf([READ_ALL]).pages / 4);
 });
 
 Deno.test("transaction reads: what the ranges of a transaction read is limited, even if they return little", () => {
