@@ -327,7 +327,7 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/cluster/group/timer_steps_test.ts",
     what: "only a fixed number of schedules occur in each tick",
     file: "cluster/group/timer_steps.ts",
-    find: "dueWallMs <= wallTimeMs",
+    find: "timers.dueWallMs <= wallTimeMs",
     replace: "false",
   },
   {
@@ -1993,7 +1993,7 @@ export const MUTANTS: readonly Mutant[] = [
     what: "a build fills a follower that has less room than the leader",
     file: "cluster/group/leadership.ts",
     find: "this.#hasBulkWork &&",
-    replace: "this.#options.store().isRestoring &&",
+    replace: "this.#options.store().restore.isLoading &&",
   },
   {
     name: "cache-causes-refusals",
