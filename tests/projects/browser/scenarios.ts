@@ -990,7 +990,7 @@ export async function runScenarios(
       const text = (await tab.page.innerText("body")).replace(/\s+/g, " ");
       // If the tab kept its problems, its error would hide this error.
       const lines = [name, text.slice(0, 2000), ...tab.problems.splice(0)];
-      throw new Error(lines.join("\n"), { cause });
+      throw new Error([...lines, cluster.output()].join("\n"), { cause });
     }
     console.log(`ok ${name}`);
   }
