@@ -4,6 +4,7 @@ import {
   assert,
   assertEquals,
   assertMatch,
+  assertRejects,
   assertStringIncludes,
 } from "@std/assert";
 import { LISTENING } from "../../base/log.ts";
@@ -333,6 +334,7 @@ async function checkKeyCommands({ path: cwd, env }: PackedProject) {
     "del m": [0, /^1 key deleted/],
     "get m": [1, /^dkv: Key not found: m\n$/],
     "get m --wrong": [2, /^dkv: get has no option --wrong/],
+    "get m --jsno": [2, /did you mean --json/],
     "get m --endpoints 127.0.0.1:1 --timeout 100ms": [3, /UNREACHABLE/],
   };
   for (const [line, [code, output]] of Object.entries(expected)) {
@@ -351,6 +353,7 @@ async function checkCommandLine(project: PackedProject): Promise<void> {
   assertEquals(await dkv("put", "a", "b"), "revision 2, version 1\n");
   assertEquals(await dkv("get", "a"), "b");
   await checkKeyCommands(project);
+  await assertRejects(() => dkv("satus"), Error, "did you mean status");
   assertMatch(await dkv("help", "--all"), /^ +cluster +run three nodes/m);
   assertMatch(
     await dkv("help", "cluster"),
