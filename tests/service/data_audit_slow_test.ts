@@ -10,7 +10,7 @@ import {
   ONE_NODE,
   type TestCluster,
 } from "../harness/cluster.ts";
-import { endpoints, runHere, runOn } from "../harness/dkv.ts";
+import { endpoints, run, runOn } from "../harness/dkv.ts";
 import { needs, NODE_NEEDS } from "../harness/needs.ts";
 
 /** Returns a function that returns the new audit lines of node1, without their address. */
@@ -27,9 +27,11 @@ function follow(cluster: TestCluster): () => string[] {
 }
 
 async function dkv(cluster: TestCluster, command: string): Promise<void> {
-  const { code, err } = await runHere(command.split(" "), {
+  const { code, err } = await run(command.split(" "), {
     env: endpoints(cluster),
     input: "secret\n",
+    // Only a process can read a password from its input.
+    inProcess: !command.startsWith("user add"),
   });
   assertEquals(code, 0, err);
 }

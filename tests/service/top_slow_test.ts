@@ -12,7 +12,7 @@ import { joinTops, RequestSampler } from "../../service/top.ts";
 import { ANONYMOUS } from "../../store/caller.ts";
 import { rangeOf } from "../../store/range.ts";
 import { clusterTest } from "../harness/cluster.ts";
-import { endpoints, runHere } from "../harness/dkv.ts";
+import { endpoints, run } from "../harness/dkv.ts";
 
 const ANYONE = { caller: ANONYMOUS };
 const read = (key: string) => ({ type: "read", range: rangeOf(key) } as const);
@@ -78,9 +78,11 @@ clusterTest(
   async (cluster) => {
     const dkv = async (command: string) => {
       const password = command.includes("--user") && { DKV_PASSWORD: "secret" };
-      const { code, out, err } = await runHere(command.split(" "), {
+      const { code, out, err } = await run(command.split(" "), {
         env: { ...endpoints(cluster), ...password },
         input: "secret\n",
+        // Only a process can read a password from its input.
+        inProcess: !command.startsWith("user add"),
       });
       assertEquals(code, 0, err);
       return out;
