@@ -51,7 +51,7 @@ needs(
 
 needs(
   NODE_NEEDS,
-  "listener: is renewed after a shortage that no connection has met",
+  "listener: is renewed during a shortage that no connection has met",
   async () => {
     await using stack = new AsyncDisposableStack();
     await start(stack);
