@@ -62,11 +62,8 @@ export type {
   ListIndexesOptions,
 } from "./indexes.ts";
 export type { Lease, LeaseOptions } from "./lease.ts";
-export type {
-  CampaignOptions,
-  Election,
-  Leadership,
-} from "./recipes/election.ts";
+export type { CampaignOptions } from "./recipes/candidate.ts";
+export type { Election, Leadership } from "./recipes/election.ts";
 export type { Lock, LockOptions } from "./recipes/lock.ts";
 export {
   InvalidValueError,
@@ -169,7 +166,8 @@ export type {
   PutOptions,
   PutResult,
 } from "./operation.ts";
-export type { Cache, CacheOptions } from "./recipes/cache.ts";
+export type { Cache } from "./recipes/cache.ts";
+export type { CacheOptions } from "./recipes/feed.ts";
 export type { Mirror, MirrorOptions } from "./recipes/mirror.ts";
 export type { Tx, TxFunction, TxListOptions } from "./transaction.ts";
 export type {

@@ -10,10 +10,10 @@ import { CALL_OPTIONS, checkBytes, checkOptions } from "./arguments.ts";
 import { Indexes } from "./indexes.ts";
 import { KeyValue } from "./key_value.ts";
 import type { Key, Value } from "./keys.ts";
-import { Cache, type CacheOptions } from "./recipes/cache.ts";
-import { contestOf, WAIT_OPTIONS, win } from "./recipes/candidate.ts";
+import { Cache } from "./recipes/cache.ts";
+import { CAMPAIGN_OPTIONS, contestOf, win } from "./recipes/candidate.ts";
 import { Election } from "./recipes/election.ts";
-import { LOCAL_OPTIONS } from "./recipes/feed.ts";
+import { CACHE_OPTIONS, type CacheOptions } from "./recipes/feed.ts";
 import { declareIndexes } from "./collections/declared_indexes.ts";
 import type { IndexDeclarations } from "./collections/index_types.ts";
 import { checkSchema, type StandardSchema } from "./collections/schema.ts";
@@ -116,7 +116,7 @@ export class Keyspace extends KeyValue {
    */
   cache(prefix: Key, options: CacheOptions = {}): Cache {
     checkBytes("prefix", prefix);
-    checkOptions(options, LOCAL_OPTIONS);
+    checkOptions(options, CACHE_OPTIONS);
     return new Cache(this.#requests.within(prefix), options);
   }
 
@@ -139,7 +139,7 @@ export class Keyspace extends KeyValue {
    */
   async mirror(prefix: Key, options: MirrorOptions = {}): Promise<Mirror> {
     checkBytes("prefix", prefix);
-    checkOptions(options, { ...LOCAL_OPTIONS, ...CALL_OPTIONS });
+    checkOptions(options, { ...CACHE_OPTIONS, ...CALL_OPTIONS });
     return await Mirror.open(this.#requests.within(prefix), options);
   }
 
@@ -231,7 +231,7 @@ export class Keyspace extends KeyValue {
    * @throws {DkvError} DEADLINE_EXCEEDED if the lock wasn't free within `waitMs`.
    */
   async lock(name: string, options: LockOptions = {}): Promise<Lock> {
-    checkOptions(options, { ...WAIT_OPTIONS, value: "text" });
+    checkOptions(options, { ...CAMPAIGN_OPTIONS, value: "text" });
     return new Lock((await win(contestOf(this.#requests, name), options))!);
   }
 

@@ -48,8 +48,7 @@ export type {
 } from "../client/queue_message.ts";
 export type { OccurrenceOptions } from "../client/queues/queue.ts";
 export type { ResultTypes } from "../client/queues/result_types.ts";
-export type { Holding, WaitOptions } from "../client/recipes/candidate.ts";
-export type { LocalOptions } from "../client/recipes/feed.ts";
+export type { Holding } from "../client/recipes/candidate.ts";
 export type {
   Copy,
   Header,

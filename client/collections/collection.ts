@@ -15,7 +15,7 @@ import {
 import { getMany } from "../batch.ts";
 import { KeyValue } from "../key_value.ts";
 import type { Keys, Target } from "../keys.ts";
-import { LOCAL_OPTIONS } from "../recipes/feed.ts";
+import { CACHE_OPTIONS } from "../recipes/feed.ts";
 import { Mirror, type MirrorOptions } from "../recipes/mirror.ts";
 import {
   COMMIT_OPTIONS,
@@ -345,7 +345,7 @@ export class Collection<Input, Output = Input, Declared = unknown>
 
   /** Keeps all records in memory, like `Client.mirror`. */
   async mirror(options: MirrorOptions = {}): Promise<CollectionMirror<Output>> {
-    checkOptions(options, { ...LOCAL_OPTIONS, ...CALL_OPTIONS });
+    checkOptions(options, { ...CACHE_OPTIONS, ...CALL_OPTIONS });
     const mirror = await Mirror.open(this.#requests, options);
     const parse = (entry: Entry) =>
       toRecordAtOnce(entry, this.#definition.schema);

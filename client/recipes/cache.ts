@@ -27,15 +27,12 @@ import {
   checkOptions,
 } from "../arguments.ts";
 import { coarseElapsedMs, skippedMs } from "../transport/elapsed_time.ts";
-import { bytesOf, Feeds, type LocalOptions } from "./feed.ts";
+import { bytesOf, type CacheOptions, Feeds } from "./feed.ts";
 import { type Key, keyOf, nameOf, toBytes } from "../keys.ts";
 import type { Requests } from "../requests.ts";
 import { Entry } from "../result.ts";
 import type { PlainPut } from "../transport/connections.ts";
 import { type Caller, SharedRead, timeLeftMs } from "./shared_read.ts";
-
-/** Options of {@linkcode Client.cache}. */
-export type CacheOptions = LocalOptions;
 
 const BYTES_DEFAULT = 32 * 1024 * 1024;
 /**

@@ -32,7 +32,7 @@ import { holderName } from "../transport/runtime.ts";
 import { promptsOf } from "../watch.ts";
 
 /** Options for waiting for a lock or an election. */
-export interface WaitOptions {
+export interface CampaignOptions {
   /**
    * Milliseconds after which the lock or leadership passes to the next candidate if its holder
    * crashes or is disconnected. Default: 10,000; at least 1000.
@@ -45,11 +45,11 @@ export interface WaitOptions {
 }
 
 /** @internal */
-export const WAIT_OPTIONS = {
+export const CAMPAIGN_OPTIONS = {
   ttlMs: "number",
   waitMs: "number",
   signal: "signal",
-} as const satisfies OptionKinds<WaitOptions>;
+} as const satisfies OptionKinds<CampaignOptions>;
 
 /** A lock or an election: its name, and the requests with which candidates compete for it. */
 export interface Contest {
@@ -63,7 +63,7 @@ export interface Contest {
   ): Promise<api.LockResponse>;
 }
 
-interface CandidateOptions extends WaitOptions {
+interface CandidateOptions extends CampaignOptions {
   /** The value of the candidate's key, for others to read. Default: empty. */
   readonly value?: Value;
   /** Don't wait for other candidates, or for the end of an outage. */

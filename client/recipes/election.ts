@@ -13,19 +13,16 @@ import {
   checkOptions,
 } from "../arguments.ts";
 import {
+  CAMPAIGN_OPTIONS,
+  type CampaignOptions,
   type Candidate,
   type Contest,
   Holding,
-  WAIT_OPTIONS,
-  type WaitOptions,
   win,
 } from "./candidate.ts";
 import type { Value } from "../keys.ts";
 import type { Entry } from "../result.ts";
 import { promptsOf } from "../watch.ts";
-
-/** Options of {@linkcode Election.campaign}. */
-export type CampaignOptions = WaitOptions;
 
 /**
  * An election among programs. `Client.election` returns one.
@@ -71,7 +68,7 @@ export class Election {
     options: CampaignOptions = {},
   ): Promise<Leadership> {
     checkBytes("value", value);
-    checkOptions(options, WAIT_OPTIONS);
+    checkOptions(options, CAMPAIGN_OPTIONS);
     return new Leadership((await win(this.#contest, { value, ...options }))!);
   }
 

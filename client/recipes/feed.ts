@@ -53,7 +53,7 @@ import { ShardWatch, sizeOf } from "../watch.ts";
 import { ClusterClock } from "./cluster_clock.ts";
 
 /** The options that a cache and a mirror share. */
-export interface LocalOptions {
+export interface CacheOptions {
   /**
    * How long a write of another client may stay unseen, in milliseconds. It should be many round
    * trips. Default: 2000.
@@ -67,10 +67,10 @@ export interface LocalOptions {
 }
 
 /** @internal */
-export const LOCAL_OPTIONS = {
+export const CACHE_OPTIONS = {
   staleMsMax: "count",
   bytesMax: "count",
-} as const satisfies OptionKinds<LocalOptions>;
+} as const satisfies OptionKinds<CacheOptions>;
 
 /** What the feeds need of a cache or a mirror. @internal */
 export interface Copy {
@@ -156,7 +156,7 @@ export class Feeds {
   constructor(
     requests: Requests,
     copy: Copy,
-    options: LocalOptions & { bytesMax: number },
+    options: CacheOptions & { bytesMax: number },
   ) {
     this.copy = copy;
     this.shards = requests.shards;

@@ -5,10 +5,10 @@
  */
 
 import type { CallOptions } from "../arguments.ts";
-import { Holding, type WaitOptions } from "./candidate.ts";
+import { type CampaignOptions, Holding } from "./candidate.ts";
 
 /** Options of {@linkcode Client.lock}. */
-export interface LockOptions extends WaitOptions {
+export interface LockOptions extends CampaignOptions {
   /** A text that others can read with `kv.election(name).leader()`. Default: empty. */
   readonly value?: string;
 }

@@ -21,7 +21,7 @@ import { Deadline } from "../transport/deadline.ts";
 import { elapsedMs } from "../transport/elapsed_time.ts";
 import { isOutage } from "../transport/retry.ts";
 import { ExpiringKeys } from "./expiring_keys.ts";
-import { bytesOf, type Feed, Feeds, type LocalOptions } from "./feed.ts";
+import { bytesOf, type CacheOptions, type Feed, Feeds } from "./feed.ts";
 import { type Key, nameOf } from "../keys.ts";
 import { list } from "../list.ts";
 import type { Requests } from "../requests.ts";
@@ -31,7 +31,7 @@ import type { Entry } from "../result.ts";
  * Options of {@linkcode Client.mirror}. `timeoutMs` and `signal` end only the wait for the first
  * copy.
  */
-export interface MirrorOptions extends LocalOptions, CallOptions {}
+export interface MirrorOptions extends CacheOptions, CallOptions {}
 
 const BYTES_DEFAULT = 1024 * 1024 * 1024;
 /** How long before the end of its TTL a key is read again. */
