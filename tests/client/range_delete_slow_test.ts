@@ -40,6 +40,7 @@ clusterTest(
       await stopsMidway(kv);
       await stopsInBatch(kv);
       await revertsBothPasses(kv, { cluster, database });
+      await revertsWritesBetweenBatches(kv, { cluster, database });
       await endsBeforeClose(kv, database);
       if (database.parts.length > 1) await followsSplit(cluster, database);
     }
@@ -349,6 +350,24 @@ async function revertsBothPasses(
   await runHere(revert.split(" "), { env: endpoints(cluster) });
   const range = { start: "ann/", end: "ann/late" };
   assertEquals(await kv.count({ range }), KEYS);
+}
+
+async function revertsWritesBetweenBatches(
+  kv: Client,
+  { cluster, database }: { cluster: TestCluster; database: TestDatabase },
+): Promise<void> {
+  await using proxy = new Proxy(cluster.addresses[0]!);
+  await using slow = await database.connect({ addresses: [proxy.address] });
+  const before = await kv.count(ANN);
+  await withPause(
+    { proxy, during: () => kv.put("ann/between", "") },
+    (options) => slow.delete(ANN, options),
+  );
+  assertEquals(await kv.count(ANN), 1);
+  const revert = `revert --prefix ann/ --last --database ${database.name}`;
+  await runHere(revert.split(" "), { env: endpoints(cluster) });
+  assertEquals(await kv.get("ann/between"), null);
+  assertEquals(await kv.count(ANN), before);
 }
 
 async function endsBeforeClose(
