@@ -73,6 +73,7 @@ clusterTest(
       );
     const shop = { database, kv, large: large!, small, revertLast };
     await revertsEachKindOfDelete(shop);
+    await revertsWholeMilliseconds(shop);
     await revertsAmongOtherWrites(cluster, shop);
     await refusesPart(cluster, shop);
     await refusesEarlyPart(cluster, shop, { laterWrites: 0 });
@@ -117,6 +118,20 @@ async function revertsEachKindOfDelete({ kv, small, revertLast }: Shop) {
     const again = await revertLast(...err.match(/--until \S+/)![0].split(" "));
     assertEquals(again.out, "0 keys reverted\n");
   }
+}
+
+/** The put and the delete usually share a log entry, and so their time. */
+async function revertsWholeMilliseconds({ kv }: Shop) {
+  const history = new History(kv);
+  const key = "m/a", range = { prefix: "m" };
+  const [{ revision }, { period }] = await Promise.all([
+    kv.put(key, ""),
+    kv.delete(range),
+  ]);
+  const put = await history.lastChange({ key, until: revision });
+  await history.revert({ ...range, ...period! });
+  const isInPeriod = put!.timeMs === Number(period!.since);
+  assertEquals(await kv.count(range), isInPeriod ? 0 : 1);
 }
 
 /** Runs a delete through a proxy, which pauses from the first result until `during` has ended. */
