@@ -103,7 +103,7 @@ export function translateError(path: string, cause: unknown): Error {
     case "unwritable":
       return error(
         "CONFIG_INVALID",
-        `Cannot write ${path}: check its permissions, and how its disk is mounted`,
+        `Cannot write ${path}: check its permissions, how its disk is mounted, and the limit of open files`,
       );
     case "failed":
       return error(
