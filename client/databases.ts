@@ -82,7 +82,10 @@ export interface DatabaseInfo {
   readonly leaderPlace?: string | undefined;
   /** Limits of 0 don't apply. */
   readonly quota: Required<Quota>;
-  /** The number of keys. It may be two seconds old, and is 0 unless the user may read all keys. */
+  /**
+   * The number of keys. It may be two seconds old, may leave out the shards without a majority, and
+   * is 0 unless the user may read all keys.
+   */
   readonly keys: number;
   /** The number of messages in all queues, in any state. It is counted like `keys`. */
   readonly messages: number;

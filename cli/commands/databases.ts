@@ -178,7 +178,7 @@ async function list(client: Client, name: string, cli: Cli): Promise<void> {
     shard.leader || "none",
     shard.nodes.join(", "),
     `${shard.loadPercent} %`,
-    format(shard.bytes, { binary: true }),
+    ifKnown([shard], sizeText(shard.bytes)),
     troubleOf([shard]) ??
       (at === found.splittingShard
         ? "splitting"
@@ -239,11 +239,11 @@ function databaseTable(databases: readonly DatabaseInfo[]): string[] {
     name,
     shardsText(shards),
     shards.length === 0 ? "all" : nodesText(shards),
-    String(keys),
-    ...hasMessages ? [String(messages)] : [],
+    ifKnown(shards, keys),
+    ...hasMessages ? [ifKnown(shards, messages)] : [],
     ...shards.length === 0 ? ["", sizeText(quotaBytes)] : [
       `${sum(shards.map(({ loadPercent }) => loadPercent))} %`,
-      sizeText(sum(shards.map(({ bytes }) => bytes))),
+      ifKnown(shards, sizeText(sum(shards.map(({ bytes }) => bytes)))),
     ],
     history ? historyText(history) : "",
     String(shards.filter(({ isMoving }) => isMoving).length),
@@ -253,6 +253,14 @@ function databaseTable(databases: readonly DatabaseInfo[]): string[] {
   const headings =
     `DATABASE SHARDS NODES ${counts} LOAD SIZE HISTORY MOVING QUOTA`;
   return table(headings.split(" "), rows);
+}
+
+/** A shard without a majority may count as empty, which would look like a loss of data. */
+function ifKnown(
+  shards: DatabaseInfo["shards"],
+  figure: string | number,
+): string {
+  return shards.some(({ lacksMajority }) => lacksMajority) ? "?" : `${figure}`;
 }
 
 function sizeText(bytes: number | undefined): string {

@@ -3,6 +3,7 @@
 import {
   assert,
   assertEquals,
+  assertMatch,
   assertRejects,
   assertStringIncludes,
 } from "@std/assert";
@@ -131,6 +132,14 @@ clusterTest(
       );
       assertStringIncludes(String(error), "orders");
     }
+    // The unreachable keys must not look deleted.
+    const list = async (...name: string[]) =>
+      (await runOn(cluster, "database", "list", ...name)).out;
+    for (const id of cluster.ids.filter((id) => id !== only)) {
+      await tolerates(cluster, id, -1);
+    }
+    assertMatch(await list(), /^orders .* \? +\d+ % +\? /m);
+    assertMatch(await list("orders"), /% +\? /);
     await correctDirectory(cluster, only);
     await assertKept(cluster);
 
