@@ -151,11 +151,19 @@ export class Deck {
   }
 }
 
+/**
+ * For 30 s after its disk was full, a leader hands over as soon as a follower is fit
+ * (`cluster/group/leadership.ts`). The node counts that time in ticks, which are late under load.
+ */
+const UNFIT_MS_MAX = 45_000;
+
 export class Nemesis {
   readonly #options: NemesisOptions;
   readonly #network: Network;
   readonly #probe: ClusterProbe;
   readonly #abort = new AbortController();
+  /** By node: until when the node may hand over because its disk was full. */
+  readonly #unfitUntilMs = new Map<string, number>();
   /** Nodes with damaged files. They may report the damage and exit. */
   readonly damaged = new Set<string>();
   #newNodes = 0;
@@ -454,13 +462,14 @@ export class Nemesis {
     });
   }
 
-  /** The other followers still hear the leader of `default`, so its term must stay. */
+  /** The other followers still hear the leader of `default`, so a fit leader keeps its term. */
   async #disturbFollower(kind: FaultKind): Promise<void> {
     const { cluster, onFault, random } = this.#options;
     if (!await this.#waitUntilUpToDate()) return;
     const before = leaderOf(await this.#probe.states());
     if (before === undefined) return;
     const { nodeId: leader } = before.header;
+    const isUnfit = performance.now() < (this.#unfitUntilMs.get(leader) ?? 0);
     const id = random.pick(cluster.ids.filter((one) => one !== leader));
     const ways = between([id], cluster.ids);
     onFault(kind, id);
@@ -479,7 +488,7 @@ export class Nemesis {
     });
     const { term } = await cluster.status(leader);
     assert(
-      term === before.term,
+      term === before.term || isUnfit,
       `The term rose from ${before.term} to ${term}`,
     );
   }
@@ -593,6 +602,9 @@ export class Nemesis {
         CATCH_UP_MS_MAX,
       );
     });
+    for (const id of victims) {
+      this.#unfitUntilMs.set(id, performance.now() + UNFIT_MS_MAX);
+    }
   }
 
   /** Damages or deletes the data of a node, which then rejoins as a new member. */
