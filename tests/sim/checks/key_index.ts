@@ -6,6 +6,7 @@
  * @module
  */
 
+import { assert } from "../../../base/errors.ts";
 import { allSteps } from "../../../base/scheduler.ts";
 import type { PageRows } from "../../../store/lsm/page_file.ts";
 import type { Cluster } from "../cluster.ts";
@@ -16,17 +17,30 @@ const READ = "key index: pages read";
 /** This many revisions overflow the largest simulated memtable, even if they change one key. */
 const REVISIONS_MIN = 100;
 
+const mergedPages = new WeakMap<PageRows, number>();
+
+/** How many pages the merges of one replica have written. A node only counts all its replicas. */
+export function mergedPagesOf(pages: PageRows): number {
+  const count = mergedPages.get(pages);
+  assert(count !== undefined, "Nobody counts the pages of this replica");
+  return count;
+}
+
 /**
  * Counts the pages of runs that a replica writes and reads. The pages of logs have negative ids.
  */
 export function countIndexPages(pages: PageRows, cluster: Cluster): void {
   const { read, write } = pages;
+  mergedPages.set(pages, 0);
   pages.read = (id) => {
     if (id > 0) cluster.count(READ);
     return read.call(pages, id);
   };
   pages.write = (id, data) => {
-    if (id > 0) cluster.count(WRITTEN);
+    if (id > 0) {
+      cluster.count(WRITTEN);
+      mergedPages.set(pages, mergedPagesOf(pages) + 1);
+    }
     write.call(pages, id, data);
   };
 }

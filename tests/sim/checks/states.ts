@@ -16,6 +16,7 @@ import type { SimReplica } from "../replica.ts";
 import type { Oracle } from "../oracle.ts";
 import { following, must } from "../violation.ts";
 import { assertKeyIndex, keyIndexOf } from "../../harness/store.ts";
+import { mergedPagesOf } from "./key_index.ts";
 
 /** The states of all replicas. */
 export class States {
@@ -76,11 +77,10 @@ export class States {
   /** Most steps of a paused entry only read, and would repeat the last comparison. */
   #comparePaused(replica: SimReplica): void {
     const { store } = replica.group!;
-    const { mergedBytes } = replica.disk.rows.pages.share.memory;
     const progress = [
       store.appliedIndex,
       keyIndexOf(store).writtenVersions,
-      mergedBytes,
+      mergedPagesOf(replica.disk.rows.pages),
     ].join();
     if (this.#comparedProgress.get(store) === progress) return;
     this.#comparedProgress.set(store, progress);
