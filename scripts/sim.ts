@@ -21,6 +21,7 @@ import { fuzz } from "../tests/base/http2/fuzz.ts";
 import { FAULTS, type PlanChanges } from "../tests/sim/plan.ts";
 import {
   commandFor,
+  Interruption,
   type Outcome,
   runSeed,
   shorten,
@@ -130,8 +131,15 @@ async function simulate(): Promise<void> {
   const totals = new Map<string, number>();
   let [runs, failures, simulatedMs] = [0, 0, 0];
   console.log(`first seed: ${seed}`);
-  while (runs < seeds && secondsSince(startMs) < seconds) {
-    const outcome = await runSeed(seed + runs++, changes);
+  const isTimeUp = () => secondsSince(startMs) >= seconds;
+  while (runs < seeds && !isTimeUp()) {
+    // A single seed with many groups can take longer than the whole limit.
+    const outcome = await runSeed(seed + runs, changes, isTimeUp);
+    if (outcome.error instanceof Interruption) {
+      console.log(`unfinished: ${commandFor(outcome.seed, changes)}`);
+      break;
+    }
+    runs++;
     simulatedMs += outcome.simulatedMs;
     for (const [name, count] of outcome.counts) {
       totals.set(name, (totals.get(name) ?? 0) + count);

@@ -22,13 +22,21 @@ export interface Outcome {
   readonly trace: (count: number) => string[];
 }
 
-/** Runs one seed. */
+/** A run was stopped before its end. No check had failed until then. */
+export class Interruption extends Error {}
+
+/** How often a run asks whether it must stop, in simulated time. */
+const STOP_POLL_MS = 100;
+
+/** Runs one seed. Once `mustStop` returns true, the run ends with an {@linkcode Interruption}. */
 export async function runSeed(
   seed: number,
   changes: PlanChanges = {},
+  mustStop?: () => boolean,
 ): Promise<Outcome> {
   const plan = planOf(seed, changes);
   const cluster = new Cluster({ ...plan, hasTinyKeyIndexes: true });
+  if (mustStop !== undefined) interruptWhen(cluster, mustStop);
   let error: Error | null = null;
   try {
     using _limits = smallerLimits(plan.limits);
@@ -61,6 +69,13 @@ export async function runSeed(
   const { clock: { nowMs: simulatedMs }, counts } = cluster;
   const trace = (count: number) => cluster.trace.last(count);
   return { seed, error, simulatedMs, counts, trace };
+}
+
+function interruptWhen(cluster: Cluster, mustStop: () => boolean): void {
+  cluster.clock.after(STOP_POLL_MS, () => {
+    if (mustStop()) throw new Interruption();
+    interruptWhen(cluster, mustStop);
+  });
 }
 
 /** Finds the parts of a failing run that can be left out while it still fails. */

@@ -17,7 +17,7 @@ import { MUTANTS } from "./mutants.ts";
 import { Oracle } from "./oracle.ts";
 import { type Fault, FAULTS, type PlanChanges, planOf } from "./plan.ts";
 import { Random } from "./random.ts";
-import { commandFor, runSeed } from "./run.ts";
+import { commandFor, Interruption, runSeed } from "./run.ts";
 import { Violation } from "./violation.ts";
 
 async function mustPass(seed: number, changes: PlanChanges = {}) {
@@ -157,11 +157,22 @@ Deno.test("sim: a seed always gives the same run", async () => {
   const { now } = performance;
   let nowMs = 0;
   performance.now = () => nowMs += 1000;
-  const b = await run(6);
+  const b = await runSeed(6, { ...SHORT, groups: 2 }, () => false);
   performance.now = now;
   assertEquals(a.counts, b.counts);
   assertEquals(a.trace(1000), b.trace(1000));
   assertNotEquals((await run(23)).counts, a.counts);
+});
+
+Deno.test("sim: a run can be stopped midway", async () => {
+  let polls = 0;
+  const { error, simulatedMs } = await runSeed(
+    6,
+    { ...SHORT, groups: 1 },
+    () => ++polls > 2,
+  );
+  assert(error instanceof Interruption);
+  assert(simulatedMs < SHORT.safetyMs);
 });
 
 needs(
