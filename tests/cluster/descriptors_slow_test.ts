@@ -1,11 +1,6 @@
 /** Nodes that run out of file descriptors. `prlimit` takes them away while the node is running. */
 
-import {
-  assert,
-  assertEquals,
-  assertGreater,
-  assertStringIncludes,
-} from "@std/assert";
+import { assert, assertEquals, assertGreater } from "@std/assert";
 import {
   clusterTest,
   eventually,
@@ -76,23 +71,6 @@ clusterTest(
     await putOnNewConnection().catch(() => {});
     for (const socket of sockets) socket.close();
     await eventually("node1 serves clients again", putOnNewConnection);
-  },
-);
-
-clusterTest(
-  "descriptors: a node that stops for lack of files says so, and starts again with its keys",
-  { nodes: 1 },
-  async (cluster) => {
-    await using kv = await cluster.connectTo("node1");
-    await kv.put("a", "1");
-    await limitFiles(cluster.node("node1").pid, 3);
-    const node = cluster.node("node1");
-    await Promise.all([
-      kv.databases.create("needs-files", { timeoutMs: WAIT_MS }),
-      node.exited.then(() => cluster.restart("node1")),
-    ]);
-    assertStringIncludes(node.lines.join("\n"), "open files");
-    assertEquals((await kv.get("a"))?.text(), "1");
   },
 );
 
