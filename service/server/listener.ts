@@ -33,8 +33,12 @@ export interface ListenerOptions extends Address {
 }
 
 const HANDSHAKE_MS_MAX = 10_000;
-/** Replaces `LIMITS.handshakesMax` while file descriptors are scarce. */
-const SCARCE_HANDSHAKES_MAX = 256;
+/**
+ * Replaces `LIMITS.handshakesMax` while file descriptors are scarce. These handshakes use the
+ * descriptors that the server keeps free (`FREE_DESCRIPTORS` in `server.ts`). If the handshakes
+ * could take them all, the next write to the journal would stop the node.
+ */
+const SCARCE_HANDSHAKES_MAX = 16;
 
 export class Listener {
   readonly #options: ListenerOptions;

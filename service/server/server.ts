@@ -43,7 +43,11 @@ const KEY_CALL_REGEXP =
  * that other nodes and health checks still get through.
  */
 const SPARES_MAX = 64;
-/** File descriptors that must stay free for the disk, for other nodes and for spare connections. */
+/**
+ * The file descriptors that ordinary connections must leave free. Spare connections, a few TLS
+ * handshakes on each port, and the sockets since the last count take some of these descriptors. The
+ * rest is for the disk and for other nodes.
+ */
 const FREE_DESCRIPTORS = 128;
 /** By how many the connections may grow until the free descriptors are counted again. */
 const DESCRIPTOR_CHECK_INTERVAL = 16;
