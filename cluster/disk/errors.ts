@@ -105,6 +105,8 @@ export function translateError(path: string, cause: unknown): Error {
         "CONFIG_INVALID",
         `Cannot write ${path}: check its permissions, how its disk is mounted, and the limit of open files`,
       );
+    case "noDescriptor":
+      return error("CONFIG_INVALID", `Cannot use ${path}: Too many open files`);
     case "failed":
       return error(
         "DISK_FAILED",
@@ -122,6 +124,9 @@ export function isFull(path: string, error: unknown): boolean {
 
 function faultOf(path: string, error: unknown) {
   const { message = "", errcode } = error as Error & { errcode?: number };
+  // Without a free descriptor, Deno 2.9.3 refuses to use a file while the file is synced in the
+  // background (`findings/deno-file-busy.sh`).
+  if (error instanceof Deno.errors.Busy) return "noDescriptor";
   // dkv's SQL statements never change, so a missing table or column means that the schema in the
   // file is damaged.
   if (/no such (table|column)|has \d+ columns/.test(message)) return "damaged";

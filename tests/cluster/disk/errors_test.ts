@@ -8,6 +8,13 @@ function codeOf(run: () => unknown): string {
   return assertThrows(() => translateErrors("a.db", run), DkvError).code;
 }
 
+Deno.test("disk errors: a busy handle means a lack of descriptors, not another process", () => {
+  const write = () => {
+    throw new Deno.errors.Busy("file busy");
+  };
+  assertThrows(() => translateErrors("a.db", write), DkvError, "open files");
+});
+
 needs(
   ["read", "write"],
   "disk errors: a disk that can't be written isn't a bug of dkv",
