@@ -691,7 +691,7 @@ export class Replicas {
         this.#options.children.isAwaited(placement);
       if (isAwaited || mustWait()) isComplete = false;
       else if (this.#open(placement, member)) this.#withoutSpace.delete(id);
-      else this.#awaitSpace(placement);
+      else if (this.#state !== "halted") this.#awaitSpace(placement);
       yield;
     }
     this.#isReconciling = false;
