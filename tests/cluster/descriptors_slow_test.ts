@@ -1,6 +1,7 @@
 /** Nodes that run out of file descriptors. `prlimit` takes them away while the node is running. */
 
-import { assert, assertEquals, assertGreater } from "@std/assert";
+import { assert, assertEquals, assertGreater, assertMatch } from "@std/assert";
+import type { Client } from "../../mod.ts";
 import {
   clusterTest,
   eventually,
@@ -35,6 +36,14 @@ async function takeAllFiles(cluster: TestCluster): Promise<Deno.Conn[]> {
   const sockets = attempts.filter((socket) => socket !== null);
   assertGreater(sockets.length, FILES_MAX / 2);
   return sockets;
+}
+
+/** Writes 16 MiB, so that the journal syncs in the background and begins new segments. */
+async function writeMuch(kv: Client): Promise<void> {
+  const value = new Uint8Array(64 * 1024);
+  await Promise.all(Array.from({ length: 8 }, async (_, writer) => {
+    for (let left = 32; left > 0; left--) await kv.put(`${writer}`, value);
+  }));
 }
 
 clusterTest(
@@ -75,6 +84,24 @@ clusterTest(
 );
 
 clusterTest(
+  "descriptors: a node that stops for lack of files says so, and starts again with its keys",
+  { nodes: 1 },
+  async (cluster) => {
+    await using kv = await cluster.connectTo("node1", { timeoutMs: WAIT_MS });
+    await kv.put("a", "1");
+    const node = cluster.node("node1");
+    await limitFiles(node.pid, 3);
+    await Promise.all([
+      kv.databases.create("needs-files"),
+      node.exited.then(() => cluster.restart("node1")),
+    ]);
+    assertMatch(node.output, /node stops: .*open files/);
+    assert(!node.output.includes("disk space"), node.output);
+    assertEquals((await kv.get("a"))?.text(), "1");
+  },
+);
+
+clusterTest(
   "descriptors: the reserve changes its size later if no file can be opened",
   {
     nodes: 1,
@@ -91,3 +118,20 @@ clusterTest(
     assertEquals(cluster.running(), ["node1"]);
   },
 );
+
+for (const secure of [false, true]) {
+  const sockets = secure ? "TLS handshakes" : "connections";
+  clusterTest(
+    `descriptors: more ${sockets} than files don't stop a node that writes`,
+    { nodes: 1, secure },
+    async (cluster) => {
+      const options = { timeoutMs: WAIT_MS, ...secure && { tls: cluster.tls } };
+      await using kv = await cluster.connectTo("node1", options);
+      await writeMuch(kv);
+      const [open] = await Promise.all([takeAllFiles(cluster), writeMuch(kv)]);
+      await writeMuch(kv);
+      for (const socket of open) socket.close();
+      assertEquals(cluster.running(), ["node1"]);
+    },
+  );
+}
