@@ -118,6 +118,8 @@ export interface NemesisOptions {
   readonly onViolation: (text: string) => void;
   /** Called when the process of a node was started. */
   readonly onStart: (id: string) => void;
+  /** True if this term of `default` began with the handover that follows a full disk. */
+  readonly isTermAfterFullDisk: (term: number) => boolean;
 }
 
 /** New nodes of a round. Each needs an address. */
@@ -151,19 +153,11 @@ export class Deck {
   }
 }
 
-/**
- * For 30 s after its disk was full, a leader hands over as soon as a follower is fit
- * (`cluster/group/leadership.ts`). The node counts that time in ticks, which are late under load.
- */
-const UNFIT_MS_MAX = 45_000;
-
 export class Nemesis {
   readonly #options: NemesisOptions;
   readonly #network: Network;
   readonly #probe: ClusterProbe;
   readonly #abort = new AbortController();
-  /** By node: until when the node may hand over because its disk was full. */
-  readonly #unfitUntilMs = new Map<string, number>();
   /** Nodes with damaged files. They may report the damage and exit. */
   readonly damaged = new Set<string>();
   #newNodes = 0;
@@ -462,14 +456,16 @@ export class Nemesis {
     });
   }
 
-  /** The other followers still hear the leader of `default`, so a fit leader keeps its term. */
+  /**
+   * The other followers still hear the leader of `default`, so its term must stay, unless the
+   * leader hands over because its disk was full lately.
+   */
   async #disturbFollower(kind: FaultKind): Promise<void> {
     const { cluster, onFault, random } = this.#options;
     if (!await this.#waitUntilUpToDate()) return;
     const before = leaderOf(await this.#probe.states());
     if (before === undefined) return;
     const { nodeId: leader } = before.header;
-    const isUnfit = performance.now() < (this.#unfitUntilMs.get(leader) ?? 0);
     const id = random.pick(cluster.ids.filter((one) => one !== leader));
     const ways = between([id], cluster.ids);
     onFault(kind, id);
@@ -487,10 +483,13 @@ export class Nemesis {
       }
     });
     const { term } = await cluster.status(leader);
-    assert(
-      term === before.term || isUnfit,
-      `The term rose from ${before.term} to ${term}`,
-    );
+    for (let later = before.term + 1; later <= term; later++) {
+      // The new leader logs the cause only after it has won the election.
+      await eventually(
+        `a full disk explains why the term rose to ${later}`,
+        () => this.#options.isTermAfterFullDisk(later),
+      );
+    }
   }
 
   /** Repeatedly interrupts some links of a node, so that data arrives in bursts. */
@@ -602,9 +601,6 @@ export class Nemesis {
         CATCH_UP_MS_MAX,
       );
     });
-    for (const id of victims) {
-      this.#unfitUntilMs.set(id, performance.now() + UNFIT_MS_MAX);
-    }
   }
 
   /** Damages or deletes the data of a node, which then rejoins as a new member. */

@@ -13,6 +13,8 @@ import type { TestCluster } from "../harness/cluster.ts";
 const DEFECT_REGEXP =
   /broken invariant|\bdefect\b|its key index (?!has a damaged page)|AssertionError|panicked|Uncaught|^\s+at .*:\d+:\d+\)?$/;
 const DAMAGED_REGEXP = /is damaged/;
+const AFTER_FULL_DISK_REGEXP =
+  /became leader term=(\d+) cause="\S+ handed over, because its disk was full lately"$/;
 const SNAPSHOT = "installing a snapshot";
 const VIOLATIONS_MAX = 10;
 
@@ -29,6 +31,8 @@ export class NodeOutput {
   #violations = 0;
   elections = 0;
   snapshots = 0;
+  /** The terms of `default` that began with the handover that follows a full disk. */
+  readonly termsAfterFullDisk = new Set<number>();
 
   constructor(options: Options) {
     this.#options = options;
@@ -52,6 +56,8 @@ export class NodeOutput {
   #line(id: string, line: string): void {
     this.#options.onLine(id, line);
     if (line.includes(BECAME_LEADER)) this.elections++;
+    const [, term] = line.match(AFTER_FULL_DISK_REGEXP) ?? [];
+    if (term !== undefined) this.termsAfterFullDisk.add(Number(term));
     if (line.includes(SNAPSHOT)) this.snapshots++;
     if (DEFECT_REGEXP.test(line)) this.#violation(`${id} printed: ${line}`);
     if (DAMAGED_REGEXP.test(line) && !this.#options.damaged.has(id)) {

@@ -128,6 +128,7 @@ export async function runRound(options: RoundOptions): Promise<RoundResult> {
     random,
     onViolation: (text) => checks.violate("faults", text),
     onStart: (id) => output.follow(id),
+    isTermAfterFullDisk: (term) => output.termsAfterFullDisk.has(term),
     onFault: (kind, text) => {
       faults.push(kind);
       parts.migrations?.noteFault(kind);
