@@ -149,6 +149,7 @@ async function simulate(): Promise<void> {
     Deno.exitCode = 1;
     if (++failures >= (integer("failures") ?? 1)) break;
   }
+  if (runs === 0) Deno.exitCode = 1; // A run without a finished seed has proved nothing.
   const hours = (simulatedMs / 3_600_000).toFixed(2);
   const time = `${hours} simulated hours in ${secondsSince(startMs)} s`;
   console.log(`\n${runs} seeds, ${failures} failures, ${time}`);

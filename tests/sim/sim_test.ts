@@ -190,6 +190,14 @@ needs(
   },
 );
 
+needs(["run"], "sim: the task fails if no seed has ended in time", async () => {
+  const args = "--seed 5 --groups 1 --safety-ms 100000000 --seconds 1";
+  const command = `run -q scripts/sim.ts ${args}`;
+  const { stdout, code } = await outcomeOf(command.split(" "));
+  assertMatch(stdout, /^unfinished: .*--seed 5 /m);
+  assertEquals(code, 1);
+});
+
 Deno.test("sim: a reduced plan is otherwise unchanged", () => {
   const whole = planOf(7);
   const fewer = planOf(7, { without: FAULTS, clients: 1 });
