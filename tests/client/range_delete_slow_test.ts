@@ -124,14 +124,19 @@ async function revertsEachKindOfDelete({ kv, small, revertLast }: Shop) {
 async function revertsWholeMilliseconds({ kv }: Shop) {
   const history = new History(kv);
   const key = "m/a", range = { prefix: "m" };
-  const [{ revision }, { period }] = await Promise.all([
-    kv.put(key, ""),
-    kv.delete(range),
-  ]);
-  const put = await history.lastChange({ key, until: revision });
-  await history.revert({ ...range, ...period! });
-  const isInPeriod = put!.timeMs === Number(period!.since);
-  assertEquals(await kv.count(range), isInPeriod ? 0 : 1);
+  const period = await eventually(
+    "a put and a delete at one time",
+    async () => {
+      const [{ revision }, { period }] = await Promise.all([
+        kv.put(key, ""),
+        kv.delete(range),
+      ]);
+      const put = await history.lastChange({ key, until: revision });
+      return put!.timeMs === Number(period!.since) ? period : undefined;
+    },
+  );
+  await history.revert({ ...range, ...period });
+  assertEquals(await kv.count(range), 0);
 }
 
 /** Runs a delete through a proxy, which pauses from the first result until `during` has ended. */
