@@ -35,7 +35,7 @@ export interface ListenerOptions extends Address {
 const HANDSHAKE_MS_MAX = 10_000;
 /**
  * Replaces `LIMITS.handshakesMax` while file descriptors are scarce. These handshakes use the
- * descriptors that the server keeps free (`FREE_DESCRIPTORS` in `server.ts`). If the handshakes
+ * descriptors that the server keeps free (`file_descriptors.ts`). If the handshakes
  * could take them all, the next write to the journal would stop the node.
  */
 const SCARCE_HANDSHAKES_MAX = 16;

@@ -20,6 +20,7 @@ import type {
 } from "../../base/metrics.ts";
 import { CallStatistics } from "./call_statistics.ts";
 import type { HttpRoutes } from "./http_routes.ts";
+import { FileDescriptors } from "./file_descriptors.ts";
 import { Listener } from "./listener.ts";
 import { OperationCounts } from "./operation_counts.ts";
 import {
@@ -43,14 +44,6 @@ const KEY_CALL_REGEXP =
  * that other nodes and health checks still get through.
  */
 const SPARES_MAX = 64;
-/**
- * The file descriptors that ordinary connections must leave free. Spare connections, a few TLS
- * handshakes on each port, and the sockets since the last count take some of these descriptors. The
- * rest is for the disk and for other nodes.
- */
-const FREE_DESCRIPTORS = 128;
-/** By how many the connections may grow until the free descriptors are counted again. */
-const DESCRIPTOR_CHECK_INTERVAL = 16;
 
 type SharedOption =
   | "resources"
@@ -100,12 +93,7 @@ export class GrpcServer {
   readonly #connections = new Set<ServerConnection>();
   readonly #connectionsByAddress = new Map<string, number>();
   readonly #spares = new Set<ServerConnection>();
-  /**
-   * How many more sockets are accepted without counting the descriptors. A closed connection makes
-   * room for another, because counting would take a fifth of the time for short-lived clients.
-   */
-  #uncheckedLeft = 0;
-  #hasDescriptors = true;
+  readonly #descriptors: FileDescriptors;
   /** Connections with responses that are not written yet. */
   #unsent: ServerConnection[] = [];
   #flush: ReturnType<typeof setImmediate> | undefined;
@@ -117,6 +105,7 @@ export class GrpcServer {
     this.#options = options;
     this.resources = options.resources ?? new NodeResources();
     this.counts = options.counts ?? new OperationCounts();
+    this.#descriptors = new FileDescriptors(options.readable);
     this.proxy = new CallProxy({
       route: options.proxyTo ?? (() => null),
       isConnected: options.isConnected ?? (() => true),
@@ -210,7 +199,7 @@ export class GrpcServer {
     const listener = new Listener({
       ...address,
       tls: this.#options.tls ?? null,
-      onAccept: () => this.#checkDescriptors(),
+      onAccept: () => this.#descriptors.take(),
       onConnection: (socket) => this.#accept(socket, offer),
     });
     await listener.open();
@@ -230,7 +219,6 @@ export class GrpcServer {
     dropIdleSpares();
     for (const connection of this.#connections) connection.tick();
     this.#closeIdle();
-    this.#uncheckedLeft = 0; // New replicas may have taken the descriptors of closed connections.
     // If the process was stalled, unread messages may wait in its sockets. The node then only seems
     // to have lost the majority, and busy connections seem idle. So check again after reading the
     // sockets.
@@ -243,13 +231,9 @@ export class GrpcServer {
     this.#renewListeners();
   }
 
-  /**
-   * Renews the listeners during a shortage of file descriptors, and once more after it. Only this
-   * method may end a shortage, or a short one would pass without a renewal.
-   */
+  /** Renews the listeners during a shortage of file descriptors, and once more after it. */
   #renewListeners(): void {
-    const wasShort = !this.#hasDescriptors || !this.#canOpenFiles(1);
-    if (wasShort) this.#hasDescriptors = this.#canOpenFiles(FREE_DESCRIPTORS);
+    const wasShort = this.#descriptors.tick();
     for (const listener of this.#listeners) {
       if (wasShort || !listener.isOpen) listener.renew();
     }
@@ -260,7 +244,9 @@ export class GrpcServer {
    * whose programs were suspended, would otherwise fill the memory and lock new clients out.
    */
   #closeIdle(): void {
-    const max = this.#hasDescriptors ? this.resources.idleConnectionsMax : 0;
+    const max = this.#descriptors.isShort
+      ? 0
+      : this.resources.idleConnectionsMax;
     if (this.#connections.size <= max) return;
     const idle = [...this.#connections]
       .map((connection) => ({ connection, ticks: connection.idleTicks }))
@@ -312,7 +298,7 @@ export class GrpcServer {
     const sameAddress = this.#connectionsByAddress.get(address) ?? 0;
     const { connectionsPerAddressMax = LIMITS.connectionsPerAddressMax } =
       this.#options;
-    const isSpare = !this.#hasDescriptors ||
+    const isSpare = this.#descriptors.isShort ||
       this.#connections.size >= LIMITS.connectionsMax ||
       sameAddress >= connectionsPerAddressMax;
     if (isSpare && this.#spares.size >= SPARES_MAX) {
@@ -344,7 +330,7 @@ export class GrpcServer {
       },
       onClose: () => {
         this.#connections.delete(connection);
-        this.#uncheckedLeft++;
+        this.#descriptors.release();
         this.#spares.delete(connection);
         const left = (this.#connectionsByAddress.get(address) ?? 1) - 1;
         if (left > 0) this.#connectionsByAddress.set(address, left);
@@ -360,36 +346,6 @@ export class GrpcServer {
     if (info.database !== undefined) return info;
     const database = this.#options.databaseOf?.(info.credentials);
     return database === undefined ? info : { ...info, database };
-  }
-
-  /**
-   * Returns true if enough file descriptors are free. It is called for each accepted socket, even
-   * before its TLS handshake, because such a socket takes a descriptor as well.
-   */
-  #checkDescriptors(): boolean {
-    if (this.#hasDescriptors && --this.#uncheckedLeft <= 0) {
-      this.#uncheckedLeft = DESCRIPTOR_CHECK_INTERVAL;
-      this.#hasDescriptors = this.#canOpenFiles(FREE_DESCRIPTORS);
-    }
-    return this.#hasDescriptors;
-  }
-
-  /**
-   * True if `count` file descriptors are free. The node has no permission to ask the system for
-   * their limit, so it tries to open that many files.
-   */
-  #canOpenFiles(count: number): boolean {
-    const { readable } = this.#options;
-    if (readable === undefined) return true;
-    const files: Deno.FsFile[] = [];
-    try {
-      while (files.length < count) files.push(Deno.openSync(readable));
-      return true;
-    } catch {
-      return false;
-    } finally {
-      for (const file of files) file.close();
-    }
   }
 
   /**
