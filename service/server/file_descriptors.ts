@@ -13,6 +13,8 @@
  * the sockets since the last count take some of these descriptors. The rest is for the disk.
  */
 const FREE_MIN = 128;
+/** The descriptors that TLS handshakes must leave free. */
+const DISK_MIN = 32;
 /** By how many the sockets may grow until the free descriptors are counted again. */
 const UNCOUNTED_MAX = 16;
 
@@ -39,6 +41,11 @@ export class FileDescriptors {
       this.#isShort = !this.#canOpen(FREE_MIN);
     }
     return !this.#isShort;
+  }
+
+  /** True if the disk has enough descriptors. Counts them on every call, which is slow. */
+  sufficeForDisk(): boolean {
+    return this.#canOpen(DISK_MIN);
   }
 
   /**

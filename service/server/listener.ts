@@ -18,25 +18,22 @@ import type { Address } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { NodeCertificate } from "../../base/tls/node_certificate.ts";
+import type { FileDescriptors } from "./file_descriptors.ts";
 
 /** With the port 0, the system chooses a free port. */
 export interface ListenerOptions extends Address {
   /** The certificate; null for connections without TLS. */
   readonly tls: NodeCertificate | null;
-  /**
-   * Called for each new socket, before its TLS handshake. Returns false if few file descriptors are
-   * left.
-   */
-  readonly onAccept: () => boolean;
+  readonly descriptors: Pick<FileDescriptors, "take" | "sufficeForDisk">;
   /** With TLS, called after the handshake. */
   readonly onConnection: (socket: Socket | TLSSocket) => void;
 }
 
 const HANDSHAKE_MS_MAX = 10_000;
 /**
- * Replaces `LIMITS.handshakesMax` while file descriptors are scarce. These handshakes use the
- * descriptors that the server keeps free (`file_descriptors.ts`). If the handshakes
- * could take them all, the next write to the journal would stop the node.
+ * Replaces `LIMITS.handshakesMax` when handshakes would take the file descriptors of the disk. If
+ * this limit applied during every shortage, a few clients could abort each handshake of another
+ * node.
  */
 const SCARCE_HANDSHAKES_MAX = 16;
 
@@ -61,11 +58,14 @@ export class Listener {
    *   which may change; CONFIG_INVALID if it can't listen for another reason.
    */
   async open(): Promise<void> {
-    const { host, port, onAccept, onConnection } = this.#options;
+    const { host, port, descriptors, onConnection } = this.#options;
     const server = createServer({ noDelay: true }, (socket) => {
-      const max = onAccept() ? LIMITS.handshakesMax : SCARCE_HANDSHAKES_MAX;
-      if (this.#tlsServer === null) onConnection(socket);
-      else this.#shakeHands(socket, max);
+      const isAmple = descriptors.take();
+      if (this.#tlsServer === null) return onConnection(socket);
+      const max = isAmple || descriptors.sufficeForDisk()
+        ? LIMITS.handshakesMax
+        : SCARCE_HANDSHAKES_MAX;
+      this.#shakeHands(socket, max);
     });
     const { promise, resolve, reject } = Promise.withResolvers<void>();
     server.once("error", reject);

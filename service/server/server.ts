@@ -199,7 +199,7 @@ export class GrpcServer {
     const listener = new Listener({
       ...address,
       tls: this.#options.tls ?? null,
-      onAccept: () => this.#descriptors.take(),
+      descriptors: this.#descriptors,
       onConnection: (socket) => this.#accept(socket, offer),
     });
     await listener.open();
