@@ -8,6 +8,8 @@
  * @module
  */
 
+import type { Socket } from "node:net";
+
 /**
  * The descriptors that ordinary connections must leave free. Spare connections, TLS handshakes and
  * the sockets since the last count take some of these descriptors. The rest is for the disk.
@@ -23,6 +25,11 @@ export class FileDescriptors {
   /** How many more sockets may open without a count. */
   #uncountedLeft = 0;
   #isShort = false;
+  /**
+   * Outgoing sockets that haven't connected yet. They get their descriptors in the background, so a
+   * count alone would miss a whole burst of such sockets.
+   */
+  readonly #connecting = new Set<Socket>();
 
   /** @param readable A file or directory to open. Without it, there is never a shortage. */
   constructor(readable?: string) {
@@ -34,13 +41,25 @@ export class FileDescriptors {
     return this.#isShort;
   }
 
-  /** Call when a socket takes a descriptor. Returns false during a shortage. */
+  /** Call for an accepted socket, and before an outgoing socket. False during a shortage. */
   take(): boolean {
     if (!this.#isShort && --this.#uncountedLeft <= 0) {
-      this.#uncountedLeft = UNCOUNTED_MAX;
-      this.#isShort = !this.#canOpen(FREE_MIN);
+      // The count leaves room for the burst to double. Otherwise, its cost would be quadratic.
+      const burst = this.#connecting.size;
+      this.#uncountedLeft = UNCOUNTED_MAX + burst;
+      this.#isShort = !this.#canOpen(FREE_MIN + 2 * burst);
     }
     return !this.#isShort;
+  }
+
+  /** Call for a new outgoing socket. Its descriptor is released when the socket closes. */
+  trackOutgoing(socket: Socket): void {
+    this.#connecting.add(socket);
+    socket.once("connect", () => this.#connecting.delete(socket));
+    socket.once("close", () => {
+      this.#connecting.delete(socket);
+      this.release();
+    });
   }
 
   /** True if the disk has enough descriptors. Counts them on every call, which is slow. */

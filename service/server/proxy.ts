@@ -37,6 +37,7 @@ import type { PeerCredentials } from "../../base/tls/peer_credentials.ts";
 import { headerOf } from "../../base/http2/headers.ts";
 import type { Headers } from "../../base/http2/hpack.ts";
 import { MessageReader, prefixOf } from "../../base/http2/message_reader.ts";
+import type { FileDescriptors } from "./file_descriptors.ts";
 import { SEND_TWICE_HEADER } from "./sent_twice.ts";
 import type { CallInfo, ServerCall } from "./server_call.ts";
 import { Upstream, type UpstreamCall } from "./upstream.ts";
@@ -124,6 +125,7 @@ const HEADER_CHARACTERS_MAX = LIMITS.headerBytesMax / 4;
 interface CallProxyOptions {
   readonly route: ProxyRoute;
   readonly credentials: PeerCredentials;
+  readonly descriptors: FileDescriptors;
   readonly isConnected: (nodeId: string) => boolean;
 }
 
@@ -361,6 +363,7 @@ export class CallProxy {
       address,
       tls: this.#options.credentials.tlsOptions(null),
       queuedBytes: this.#queuedBytes.child(Infinity),
+      descriptors: this.#options.descriptors,
       onClose: () => {
         this.#upstreams.delete(upstream);
         this.#shared.delete(upstream);

@@ -110,6 +110,7 @@ export class GrpcServer {
       route: options.proxyTo ?? (() => null),
       isConnected: options.isConnected ?? (() => true),
       credentials: new PeerCredentials(tls),
+      descriptors: this.#descriptors,
     });
     this.#priorityPaths = Object.values(priority).map(({ path }) => path);
   }

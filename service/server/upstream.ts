@@ -19,6 +19,7 @@ import { CANCEL } from "../../base/http2/frame.ts";
 import type { Headers } from "../../base/http2/hpack.ts";
 import type { Http2Event, Http2Stream } from "../../base/http2/stream.ts";
 import type { PeerTlsOptions } from "../../base/tls/peer_credentials.ts";
+import type { FileDescriptors } from "./file_descriptors.ts";
 
 /** The HTTP/2 window: how much the other node may still send after a response has been paused. */
 const WINDOW_BYTES = 256 * 1024;
@@ -50,6 +51,7 @@ interface UpstreamOptions {
   readonly tls: PeerTlsOptions | null;
   /** Counts the requests that wait for the other node. */
   readonly queuedBytes: Budget;
+  readonly descriptors: Pick<FileDescriptors, "take" | "trackOutgoing">;
   readonly onClose: () => void;
 }
 
@@ -144,7 +146,10 @@ export class Upstream {
   }
 
   #connect(): void {
-    const { address, tls } = this.options;
+    const { address, tls, descriptors } = this.options;
+    if (!descriptors.take()) {
+      return this.destroy("this node has too many open files to connect to it");
+    }
     try {
       const target = splitHostPort(address);
       this.#socket = tls === null
@@ -154,6 +159,7 @@ export class Upstream {
       // `connect` throws at once for some addresses, and the address may come from another node.
       return this.destroy(String(error));
     }
+    descriptors.trackOutgoing(this.#socket);
     this.#socket.on(tls === null ? "connect" : "secureConnect", () => {
       this.#socket?.setNoDelay(true);
       this.#socket?.write(this.#preface);

@@ -1,6 +1,9 @@
 /** Nodes that run out of file descriptors. `prlimit` takes them away while the node is running. */
 
+import { once } from "node:events";
+import { type AddressInfo, createServer, type Socket } from "node:net";
 import { assert, assertEquals, assertGreater, assertMatch } from "@std/assert";
+import { Subprocess } from "../../cli/launch/launcher.ts";
 import type { Client } from "../../mod.ts";
 import {
   clusterTest,
@@ -8,6 +11,7 @@ import {
   type TestCluster,
 } from "../harness/cluster.ts";
 import { bytes } from "../harness/load.ts";
+import { CLUSTER_NEEDS, needs } from "../harness/needs.ts";
 import { openSocket } from "../harness/raw_http2.ts";
 
 const PUT = { key: bytes("a"), value: bytes("1") };
@@ -135,3 +139,75 @@ for (const secure of [false, true]) {
     },
   );
 }
+
+clusterTest(
+  "descriptors: a slow TLS handshake survives a shortage that leaves files for the disk",
+  { nodes: 1, secure: true },
+  async (cluster) => {
+    using stack = new DisposableStack();
+    const address = cluster.address("node1");
+    const open = () => openSocket(address) as Promise<Deno.TcpConn>;
+    const shakeHands = async (socket: Deno.TcpConn) => {
+      const options = { caCerts: [cluster.tls.ca] };
+      return await stack.use(await Deno.startTls(socket, options)).handshake();
+    };
+    await limitFiles(cluster.node("node1").pid, FILES_MAX);
+    const slow = await open();
+    for (let left = FILES_MAX / 2; left > 0; left--) {
+      stack.use(await eventually("a socket", open));
+    }
+    await eventually("all sockets are accepted", () => open().then(shakeHands));
+    await shakeHands(slow);
+  },
+);
+
+/** Passes on a burst of Deno KV's requests to a silent server, and opens files when told to. */
+const FORWARDING_PROGRAM = `
+  import { GrpcServer } from "./service/server/server.ts";
+  const { proxy } = new GrpcServer({ readable: "." });
+  const request = { path: "/v2/watch", header: () => null };
+  const target = { address: Deno.args[0], via: [], epoch: 0, body: new Uint8Array() };
+  Deno.addSignalListener("SIGUSR2", () => {
+    for (let left = 64; left > 0; left--) Deno.openSync(".");
+    Deno.exit();
+  });
+  for (let left = ${FILES_MAX}; left > 0; left--) {
+    proxy.forward(request, target).catch(({ code }) => console.log(code));
+  }`;
+
+needs(
+  CLUSTER_NEEDS,
+  "descriptors: requests that are passed on leave files for the disk",
+  async () => {
+    const sockets: Socket[] = [];
+    await using silent = createServer((socket) =>
+      sockets.push(socket.resume())
+    );
+    await once(silent.listen(0, "127.0.0.1"), "listening");
+    const address = `127.0.0.1:${(silent.address() as AddressInfo).port}`;
+    const deno = ["deno", "eval", "-q", FORWARDING_PROGRAM, address];
+    const args = [`--nofile=${FILES_MAX}`, ...deno];
+    await using program = new Subprocess("prlimit", { args });
+    await eventually(
+      "each request has connected or failed",
+      () => sockets.length + program.lines.length === FILES_MAX,
+    );
+    program.kill("SIGUSR2");
+    assertEquals((await program.exited).code, 0, program.output);
+    assertEquals(new Set(program.lines), new Set(["UNREACHABLE"]));
+    assertGreater(sockets.length, 0);
+  },
+);
+
+clusterTest(
+  "descriptors: a shard takes four files",
+  { nodes: 1 },
+  async (cluster) => {
+    await using kv = await cluster.connectTo("node1", { timeoutMs: WAIT_MS });
+    await kv.databases.create("shop", { shards: 8 });
+    const args = ["-c", `ls -l /proc/${cluster.node("node1").pid}/fd`];
+    await using listing = new Subprocess("bash", { args });
+    await listing.exited;
+    assertEquals(listing.output.match(/\/g\d+\.db/g)?.length, 4 * 8);
+  },
+);

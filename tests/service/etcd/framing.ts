@@ -12,6 +12,7 @@ import { Budget } from "../../../base/budget.ts";
 import { headerOf } from "../../../base/http2/headers.ts";
 import type { Headers as HeaderPairs } from "../../../base/http2/hpack.ts";
 import { PREFIX_BYTES } from "../../../base/http2/message_reader.ts";
+import { FileDescriptors } from "../../../service/server/file_descriptors.ts";
 import { Upstream } from "../../../service/server/upstream.ts";
 import { openSocket, prefixed } from "../../harness/raw_http2.ts";
 import type { EtcdClient, Outcome } from "./client.ts";
@@ -77,6 +78,7 @@ export class TrailerClient implements Disposable {
         address: this.#client.address,
         tls: null,
         queuedBytes: new Budget(Infinity),
+        descriptors: new FileDescriptors(),
         onClose: () => {},
       });
     }

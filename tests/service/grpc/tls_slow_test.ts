@@ -160,7 +160,7 @@ needs(
       host: "127.0.0.1",
       port: 0,
       tls,
-      onAccept: () => ++accepted > 0,
+      descriptors: { take: () => ++accepted > 0, sufficeForDisk: () => true },
       onConnection: (socket) => served.push(socket.destroy()),
     });
     await listener.open();
