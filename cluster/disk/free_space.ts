@@ -5,6 +5,7 @@
  */
 
 import { rmSync, statfsSync, statSync } from "node:fs";
+import { DkvError } from "../../base/errors.ts";
 import { isNoSpace } from "../../base/files.ts";
 
 /** The words with which either end refuses a copy, and by which its sender knows why it waits. */
@@ -19,12 +20,21 @@ const PROBE_BYTES = 128 * 1024;
 /**
  * The free space of the file system that contains `path`, in bytes. Returns Infinity if the process
  * lacks Deno's permission for `statfs`, rather than prompt for the permission.
+ *
+ * @throws {DkvError} DISK_FAILED, for example if the directory is gone
  */
 export function availableBytes(path: string): number {
   const { state } = Deno.permissions.querySync({ name: "sys", kind: "statfs" });
   if (state !== "granted") return Infinity;
-  const { bavail, bsize } = statfsSync(path);
-  return bavail * bsize;
+  try {
+    const { bavail, bsize } = statfsSync(path);
+    return bavail * bsize;
+  } catch (cause) {
+    const { message } = cause as Error;
+    const text =
+      `The disk of ${path} has failed, or the directory is gone: ${message}`;
+    throw new DkvError("DISK_FAILED", text, { cause });
+  }
 }
 
 /** The size of a file; 0 if the file doesn't exist. */

@@ -33,6 +33,7 @@ const NEEDS = {
   net: [{ name: "net", host: "127.0.0.1" }],
   env: [{ name: "env", variable: GRPC_VARIABLE }],
   run: running("deno"),
+  statfs: [{ name: "sys", kind: "statfs" }],
   /** For tests with small file systems. */
   mount: running("mount", "umount"),
   /** For tests with the clients of Node.js. */
