@@ -21,10 +21,12 @@ function connectToEvents({ addresses, tls }: TestCluster) {
 
 async function repairNodes(page: OperationsPage): Promise<void> {
   const { cluster } = page;
-  const down = page.section("A node is down");
-  await cluster.kill("node3");
-  await down.next({ retry: true });
-  await down.rest();
+  for (const fault of ["kill", "freeze"] as const) {
+    const down = page.section("A node is down");
+    await cluster[fault]("node3");
+    await down.next({ retry: true });
+    await down.rest();
+  }
 
   await cluster.stop("node3");
   Deno.truncateSync(`${cluster.dataDir("node3")}/default.db`, 20_000);
