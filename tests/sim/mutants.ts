@@ -2289,8 +2289,8 @@ export const MUTANTS: readonly Mutant[] = [
     name: "shortage-ends-without-renewal",
     test: "tests/service/server/listener_test.ts",
     what: "a short lack of file descriptors doesn't renew the listeners",
-    file: "service/server/server.ts",
-    find: "this.#hasDescriptors && --this.#uncheckedLeft",
-    replace: "!this.#hasDescriptors || --this.#uncheckedLeft",
+    file: "service/server/file_descriptors.ts",
+    find: "!this.#isShort && --this.#uncountedLeft",
+    replace: "this.#isShort || --this.#uncountedLeft",
   },
 ];
