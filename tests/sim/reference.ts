@@ -39,15 +39,17 @@ export class ReferenceEntry {
     const { batch, ...entry } = toAppliedEntry(log.at(-1)!);
     const commands = batch?.commands ?? [];
     const revisions = this.#revisions;
-    // The store takes one command after the other, so the iterator runs between two commands.
-    const observed = Object.assign([...commands], {
-      *[Symbol.iterator]() {
-        for (const command of commands) {
-          revisions.push(store.revision);
-          yield command;
-        }
-      },
-    });
+    // The store takes one command after the other, so each getter runs between two commands. An
+    // array with its own iterator would make V8 iterate all arrays slowly from then on.
+    const observed = [...commands];
+    for (const [offset, command] of commands.entries()) {
+      Object.defineProperty(observed, offset, {
+        get() {
+          revisions[offset] = store.revision;
+          return command;
+        },
+      });
+    }
     const { results, events } = applyAtOnce(store, {
       ...entry,
       batch: batch && { ...batch, commands: observed },
