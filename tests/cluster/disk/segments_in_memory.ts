@@ -79,10 +79,10 @@ class SegmentInMemory implements Segment {
     const end = at + bytes.length;
     if (end > this.#data.length) {
       const data = new Uint8Array(Math.max(end, 2 * this.#data.length));
-      data.set(this.#data);
+      data.set(this.#data.subarray(0, this.#bytes));
       this.#data = data;
     }
-    const before = this.#data.slice(at, end);
+    const before = this.read(at, bytes.length);
     this.#undo.push({ at, before, bytes: this.#bytes });
     this.#data.set(bytes, at);
     this.#bytes = Math.max(this.#bytes, end);
@@ -102,6 +102,7 @@ class SegmentInMemory implements Segment {
   crash(): void {
     for (const { at, before, bytes } of this.#undo.toReversed()) {
       this.#data.set(before, at);
+      this.#data.fill(0, bytes, this.#bytes);
       this.#bytes = bytes;
     }
     this.#undo = [];
