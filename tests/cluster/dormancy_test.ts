@@ -5,6 +5,8 @@ import { MIB } from "../../base/limits.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import { keyAccess } from "../../cluster/group/read_gate.ts";
 import { Cluster } from "../sim/cluster.ts";
+import type { SimGroup } from "../sim/group.ts";
+import type { Machine } from "../sim/machine.ts";
 import { planOf } from "../sim/plan.ts";
 import { put } from "../store/requests.ts";
 
@@ -53,10 +55,23 @@ function dormantCluster(
     hosts.map(({ replicas }) => replicas.dormancy.totals.count);
   assertEquals(dormant(), Array(nodes).fill(DATABASES));
   const stop = () => cluster.machines.forEach((node) => node.crash("the end"));
+  /** Runs until the cluster tolerates a failure again. `check` runs every 100 ms meanwhile. */
+  const awaitRepair = (group: SimGroup, check = () => {}) => {
+    const isRepaired = (machine: Machine) =>
+      machine.host?.redundancy.failuresTolerated === 1 &&
+      group.on(machine).isUp && !group.on(machine).disk.isRotten;
+    for (let ms = 0; !cluster.machines.every(isRepaired); ms += 100) {
+      assertLess(ms, 30_000, "The replicas were not repaired");
+      runFor(100);
+      check();
+    }
+    assert(group.members.every(({ group }) => group!.store.has("a")));
+  };
   const keys = () => groups.filter(({ store }) => store.has("a")).length;
   return {
     cluster,
     runFor,
+    awaitRepair,
     leaders,
     groups,
     hosts,
@@ -68,7 +83,7 @@ function dormantCluster(
 
 Deno.test("dormancy: a verification wakes no replica, but repairs a rotten replica", () => {
   using idle = dormantCluster({ nodes: 3 });
-  const { hosts, runFor, leaders: [replica] } = idle;
+  const { runFor, leaders: [replica] } = idle;
   const { verification, replicas: { dormancy } } = replica!.machine.host!;
   const { changes } = dormancy;
   const { verifiedAtMs } = verification.state;
@@ -78,11 +93,10 @@ Deno.test("dormancy: a verification wakes no replica, but repairs a rotten repli
   assertEquals(dormancy.changes, changes);
 
   replica!.disk.isRotten = true;
-  idle.cluster.groups.get(replica!.group!.id)!.damaged.add(replica!.member);
+  const group = idle.cluster.groups.get(replica!.group!.id)!;
+  group.damaged.add(replica!.member);
   verification.request();
-  runFor(30_000);
-  assert(!replica!.disk.isRotten && replica!.group!.store.has("a"));
-  assertEquals(hosts[0]!.redundancy.failuresTolerated, 1);
+  idle.awaitRepair(group);
 });
 
 Deno.test("dormancy: without room to copy a dormant replica, no failure is tolerated, and nothing is refused", () => {
@@ -120,7 +134,7 @@ Deno.test("dormancy: without room to copy a dormant replica, no failure is toler
 for (const intact of [0, 1, 2]) {
   Deno.test(`dormancy: if all replicas but number ${intact} rot, they are repaired in turn`, () => {
     using idle = dormantCluster({ nodes: 3 });
-    const { cluster, hosts, runFor, groups } = idle;
+    const { cluster, hosts, groups } = idle;
     const group = cluster.groups.get(groups[0]!.id)!;
     const replicas = () => cluster.machines.map((one) => group.on(one));
     for (const { disk, member } of replicas().toSpliced(intact, 1)) {
@@ -128,14 +142,9 @@ for (const intact of [0, 1, 2]) {
       group.damaged.add(member);
     }
     for (const { verification } of hosts) verification.request();
-    for (let ms = 0; ms < 60_000; ms += 100) {
-      runFor(100);
+    idle.awaitRepair(group, () => {
       assertGreater(replicas().filter(({ isUp }) => isUp).length, 1);
-    }
-    for (const { disk, group } of replicas()) {
-      assert(!disk.isRotten && group!.store.has("a"));
-    }
-    assertEquals(hosts[0]!.redundancy.failuresTolerated, 1);
+    });
   });
 }
 
@@ -155,9 +164,7 @@ Deno.test("dormancy: a rotten leader that a majority needs hands over to an inta
   rotten!.machine.host!.verification.request();
   runFor(10_000);
   assertEquals(group.leader!.machine.name, intact!.name);
-  runFor(60_000);
-  assert(!rotten!.disk.isRotten);
-  assertEquals(intact!.host!.redundancy.failuresTolerated, 1);
+  idle.awaitRepair(group);
 });
 
 Deno.test("dormancy: no node looks at an idle database, but all still count it", () => {
