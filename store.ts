@@ -23,7 +23,7 @@ import { assert } from "./base/errors.ts";
 import type { Steps } from "./base/scheduler.ts";
 import type { StepTimer } from "./base/step_timer.ts";
 import { WORK } from "./base/work.ts";
-import type { Entry, WriteId } from "./proto/generated/kvstore.ts";
+import type { WriteId } from "./proto/generated/kvstore.ts";
 import { refusalOf, usesData } from "./store/authorization.ts";
 import type { Caller } from "./store/caller.ts";
 import { type CatalogueReader, DEFAULT } from "./store/catalogue.ts";
@@ -47,7 +47,6 @@ import type { StoreParts } from "./store/parts.ts";
 import type { StoreLimits } from "./store/limits.ts";
 import type { QueueReader } from "./store/queues/reader.ts";
 import type { Queues } from "./store/queues/queues.ts";
-import type { Key } from "./store/range.ts";
 import { RecentHashes } from "./store/recent_hashes.ts";
 import type { Renewals } from "./store/renewals.ts";
 import {
@@ -257,26 +256,6 @@ export class Store {
     state.revision = this.#visible.revision;
     state.position = this.#visible.nextPosition - 1;
     return state;
-  }
-
-  /** Whether a key exists now. Doesn't read its value. */
-  has(key: Key): boolean {
-    return this.#visible.find(key) !== undefined;
-  }
-
-  /** The size of a key's current value; 0 if the key doesn't exist. Doesn't read its value. */
-  valueBytesOf(key: Key): number {
-    return this.#visible.find(key)?.valueBytes ?? 0;
-  }
-
-  /**
-   * Reads the entry that a change has replaced or deleted; null if there was none. Call it before
-   * the next `removeCompacted`, which may remove the entry's row.
-   */
-  previousOf(event: WatchEvent): Entry | null {
-    return event.previousPosition === 0
-      ? null
-      : this.#visible.read(event.previousPosition);
   }
 
   /**

@@ -10,7 +10,7 @@ import type { Store } from "../store.ts";
 import type { Key } from "../store/range.ts";
 
 /** Tells the checks whether a key exists, and how large its value is. */
-export type StoredKeys = Pick<Store, "has" | "valueBytesOf">;
+export type StoredKeys = Pick<Store["keys"], "has" | "valueBytesOf">;
 
 export class KeyLookups implements StoredKeys {
   readonly #store: Pick<Store, "keys" | "timer">;

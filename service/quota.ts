@@ -45,10 +45,11 @@ export interface QuotaCheckOptions {
     CatalogueReader,
     "epoch" | "alarms" | "database"
   >;
-  readonly store: () =>
-    & Pick<Store, "has" | "valueBytesOf">
-    & { readonly usage: Pick<Store["usage"], "quotaKeys" | "indexGrowth"> }
-    & { readonly queues: Pick<Store["queues"], "settingsBytes"> };
+  readonly store: () => {
+    readonly keys: StoredKeys;
+    readonly usage: Pick<Store["usage"], "quotaKeys" | "indexGrowth">;
+    readonly queues: Pick<Store["queues"], "settingsBytes">;
+  };
   /** The size of the data on disk. */
   readonly bytes: () => number;
   /** Called when a write is refused for the quota of bytes. */
@@ -178,8 +179,11 @@ export class QuotaCheck {
    */
   checkWrite(
     footprint: Footprint,
-    { growthOf = noGrowth, stored = this.#options.store(), isRepeated = false }:
-      WriteFacts = NO_FACTS,
+    {
+      growthOf = noGrowth,
+      stored = this.#options.store().keys,
+      isRepeated = false,
+    }: WriteFacts = NO_FACTS,
   ): (() => void) | null {
     this.#update();
     if (this.#hasAlarm && someOf(footprint, needsRoom)) {

@@ -42,7 +42,8 @@ import {
 } from "./event_history.ts";
 import { sumSlots } from "./key_slots.ts";
 import { endOf, type Key } from "./range.ts";
-import type { Entry, Range } from "../proto/generated/kvstore.ts";
+import type { KeyReader } from "./reads/visible_keys.ts";
+import type { Range } from "../proto/generated/kvstore.ts";
 import { RangeIndex } from "./range_index.ts";
 import type { DatabaseUsers } from "./users.ts";
 import { assert, DkvError } from "../base/errors.ts";
@@ -132,7 +133,7 @@ export interface WatchedStore {
   readonly state: Pick<StoreState, "removedDeletes" | "position">;
   readonly eventHistory: Pick<EventHistory, "searchCompacted" | "page">;
   readonly ownership: Pick<Ownership, "shard" | "filterFor" | "watchScope">;
-  previousOf(event: WatchEvent): Entry | null;
+  readonly keys: Pick<KeyReader, "previousOf">;
   refusalOf(
     footprint: Footprint,
     caller: Caller,
@@ -446,7 +447,10 @@ export class Watchers {
         if (completed.has(event)) continue;
         if (completedBytes > DELIVERY_BYTES_MAX) return null;
         if (event.previousPosition !== 0 && this.#store.timer.isUp) return null;
-        const whole = { ...event, previous: this.#store.previousOf(event) };
+        const whole = {
+          ...event,
+          previous: this.#store.keys.previousOf(event),
+        };
         completedBytes += eventBytes(whole);
         completed.set(event, whole);
       }

@@ -21,6 +21,7 @@ import {
   type Mvcc,
   type ScanOptions,
   type ScanPart,
+  type WatchEvent,
 } from "../mvcc.ts";
 import type { Key, KeyVersion, ReadPoint } from "../range.ts";
 import type { Entry, Range } from "../../proto/generated/kvstore.ts";
@@ -109,6 +110,26 @@ export class VisibleKeys {
   find(key: Key): KeyVersion | undefined {
     if (!this.#isPaused) return this.#mvcc.find(key);
     return this.#mvcc.findAt(key, this.revision);
+  }
+
+  /** Whether a key exists now. Doesn't read its value. */
+  has(key: Key): boolean {
+    return this.find(key) !== undefined;
+  }
+
+  /** The size of a key's current value; 0 if the key doesn't exist. Doesn't read its value. */
+  valueBytesOf(key: Key): number {
+    return this.find(key)?.valueBytes ?? 0;
+  }
+
+  /**
+   * Reads the entry that a change has replaced or deleted; null if there was none. Call it before
+   * the next `removeCompacted`, which may remove the entry's row.
+   */
+  previousOf(event: WatchEvent): Entry | null {
+    return event.previousPosition === 0
+      ? null
+      : this.read(event.previousPosition);
   }
 
   visit(range: Range, visit: (record: KeyVersion) => boolean): void {

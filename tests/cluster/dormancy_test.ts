@@ -65,9 +65,9 @@ function dormantCluster(
       runFor(100);
       check();
     }
-    assert(group.members.every(({ group }) => group!.store.has("a")));
+    assert(group.members.every(({ group }) => group!.store.keys.has("a")));
   };
-  const keys = () => groups.filter(({ store }) => store.has("a")).length;
+  const keys = () => groups.filter(({ store }) => store.keys.has("a")).length;
   return {
     cluster,
     runFor,

@@ -428,7 +428,7 @@ Deno.test("service: appends to a large value wait for memory, although their req
     `${proposals} at once`,
   );
   await Promise.all(writes);
-  assertEquals(group.store.valueBytesOf("a"), valueBytes + writes.length);
+  assertEquals(group.store.keys.valueBytesOf("a"), valueBytes + writes.length);
 });
 
 Deno.test("service: a retry gets its result, although the write would now be refused", async () => {

@@ -57,8 +57,7 @@ class Fixture {
       store: () =>
         this.store ?? ({
           usage: { quotaKeys: this.keys, indexGrowth: () => null },
-          has: (key) => key === "old",
-          valueBytesOf: () => 0,
+          keys: { has: (key) => key === "old", valueBytesOf: () => 0 },
           queues: { settingsBytes: () => 0 },
         }),
       bytes: () => {

@@ -161,7 +161,7 @@ Deno.test("command budget: after an outdated check, only a large write is sent b
   const large = put("r/new", RECORD);
   const writeId = { client: "c", sequence: 1, doneBelow: 1 };
   assertEquals(apply(store, large, { writeId, checkedAtWork: 0 }), SENT_BACK);
-  assertEquals(store.has(large.key), false);
+  assertEquals(store.keys.has(large.key), false);
   assertEquals(
     outcome(apply(store, put("r/small", '{"list":1}'), { checkedAtWork: 0 })),
     "ok",

@@ -580,14 +580,16 @@ class WeighedStore {
   #allowedBytes(access: Access, isFull: boolean): number {
     if (access.type === "useQueue") {
       const { queue, addsMessage, runsSchedule = "" } = access;
-      const copied = this.store.valueBytesOf(runsSchedule) +
+      const copied = this.store.keys.valueBytesOf(runsSchedule) +
         (addsMessage ? this.store.queues.settingsBytes(queue) : 0);
       return access.addedBytes + copied +
         (isFull ? 0 : access.optionalBytes ?? 0);
     }
     if (access.type !== "store") return 0;
     const from = access.rewritesValue ? access.key : access.from;
-    const keptBytes = from === undefined ? 0 : this.store.valueBytesOf(from);
+    const keptBytes = from === undefined
+      ? 0
+      : this.store.keys.valueBytesOf(from);
     return access.key.length + access.valueBytes + keptBytes +
       VALUE_SLACK_BYTES;
   }

@@ -392,7 +392,7 @@ class Pair {
     );
     const found = events.map((event) => ({
       ...event,
-      previous: this.store.previousOf(event),
+      previous: this.store.keys.previousOf(event),
       previousPosition: 0,
     }));
     assertEquals(plain(found), plain(expectedEvents.map(toWatchEvent)));

@@ -133,7 +133,7 @@ Deno.test("restore: refuses keys and databases that exist, and then creates noth
   });
   applyEntry(store, [put("k")]);
   assertEquals(run(store, begin("a", "x")), "RESTORE_REFUSED");
-  assert(store.has("k"));
+  assert(store.keys.has("k"));
   applyEntry(store, [del("k")]);
   assertEquals(
     run(store, begin("a", "x"), { ...COMMIT, databases: ["x"] }),
@@ -160,7 +160,7 @@ Deno.test("restore: undoing a failed restore spares other restores, and leaves d
     { type: "begin", id: "other", databases: [databaseOf("y")] },
     { type: "cancel", failedId: BEGIN.id },
   );
-  assertEquals([store.has("k"), store.restore.hiddenDatabases], [false, [
+  assertEquals([store.keys.has("k"), store.restore.hiddenDatabases], [false, [
     "default",
     "y",
   ]]);
@@ -199,7 +199,7 @@ Deno.test("restore: commits only with all blocks, leases and databases", () => {
   assertEquals(outcomeOf(store, put("j")), "DATABASE_RESTORING");
   run(store, { type: "cancel" });
   assertEquals(
-    [store.has("k"), [...store.leases.rows()], outcomeOf(store, put("j"))],
+    [store.keys.has("k"), [...store.leases.rows()], outcomeOf(store, put("j"))],
     [
       false,
       [],
@@ -279,7 +279,7 @@ Deno.test("restore: an invalid version discards the loaded keys, which stay hidd
     run(store, BEGIN, load(0, k), { ...COMMIT, blocks: 1 }),
     "done,done,done",
   );
-  assertEquals([store.has("j"), store.has("k")], [false, true]);
+  assertEquals([store.keys.has("j"), store.keys.has("k")], [false, true]);
 });
 
 Deno.test("restore: a changed byte in a block is refused, or leaves a file that a replica can use", () => {
@@ -308,7 +308,7 @@ Deno.test("restore: a changed byte in a block is refused, or leaves a file that 
     const reloaded = loadStore(rows, store.state, TEST_LIMITS);
     assertEquals(listPage(reloaded, ALL, LIST).entries, entries);
     for (const { key, value } of entries) {
-      assertEquals(value.length, store.valueBytesOf(key));
+      assertEquals(value.length, store.keys.valueBytesOf(key));
     }
     return entries.map(({ key, value }) => [key, value]);
   };

@@ -51,7 +51,7 @@ function readAll(store: Store) {
       key,
     ) => [
       store.keys.get(key, 0),
-      store.has(key),
+      store.keys.has(key),
       store.timers.leaseOfKey(key),
     ]),
     visited,

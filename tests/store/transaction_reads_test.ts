@@ -139,7 +139,7 @@ Deno.test("transaction reads: a query sees one revision, whatever is written bet
     readBothWays(store, transact(list(), operation, last), () => {
       for (const key of ["new", last.key]) applyOne(store, put(key));
     });
-    assert(store.has("new"), "it took several steps");
+    assert(store.keys.has("new"), "it took several steps");
   }
 });
 

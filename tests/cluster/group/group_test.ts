@@ -1850,7 +1850,7 @@ Deno.test("group: a large entry waits until the one before it is committed or cl
   world.run();
   assertEquals(call.outcome, "done");
   // The three replicas share the line, so each has waited for the commit of another.
-  assertEquals(world.followers.map(({ store }) => store.has("k1")), [
+  assertEquals(world.followers.map(({ store }) => store.keys.has("k1")), [
     false,
     false,
   ]);

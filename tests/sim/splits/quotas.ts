@@ -53,7 +53,7 @@ export class Quotas {
       store.appliedIndex > 0;
     if (!isComparable) return isAccepted;
     const limit = quota.keys || Infinity;
-    const addedMin = Number(!store.has(request.key));
+    const addedMin = Number(!store.keys.has(request.key));
     const addedMax = addedMin + entriesMaxOf(request.key);
     must(
       isAccepted

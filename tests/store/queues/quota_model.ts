@@ -125,7 +125,7 @@ export class QuotaModel {
   #keysOf(operation: api.Operation): number {
     if (addsMessage(operation)) return KEYS_PER_MESSAGE;
     if (operation.type !== "modify") return 0;
-    return Number(!this.#options.store().has(operation.key));
+    return Number(!this.#options.store().keys.has(operation.key));
   }
 }
 

@@ -81,7 +81,7 @@ class TestShard {
 
   /** Deletes the key if it exists, and else creates it. */
   toggle(key: Key): void {
-    const isPut = !this.store.has(key);
+    const isPut = !this.store.keys.has(key);
     this.apply(isPut ? put(key) : del(key));
     this.writes.push({ revision: this.store.revision, key, isPut });
   }
