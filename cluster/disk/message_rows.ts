@@ -129,7 +129,7 @@ export class SqliteMessageRows implements MessageRows {
 
   // ---------------------------------------------------------------- for the file
 
-  /** Discards all buffers, after the file was opened or rolled back. */
+  /** Discards all buffers, after the file was opened or replaced. */
   reset(sql: Statements): void {
     this.#table = new MessageTable(sql, this.#file.path);
     this.#log = new MessageLog(sql, this.#file.path);

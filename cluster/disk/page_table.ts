@@ -56,7 +56,7 @@ export class PageTable implements PageRows {
     this.timer = timer;
   }
 
-  /** Call after the file was opened or rolled back. */
+  /** Call after the file was opened or replaced. */
   reset(sql: Statements): void {
     this.#sql = sql;
     this.#deferred = this.#knownTotals = null;

@@ -31,7 +31,7 @@ export class SessionTable implements SessionRows {
     this.#options = options;
   }
 
-  /** Call after the file was opened or rolled back. */
+  /** Call after the file was opened or replaced. */
   reset(sql: Statements): void {
     this.#sql = sql.session;
     this.#deferred.clear();

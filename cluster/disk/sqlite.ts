@@ -283,15 +283,6 @@ export class SqliteRows implements Rows {
 
   // ---------------------------------------------------------------- the whole file
 
-  /** Discards everything written since the last commit. */
-  rollback(): void {
-    this.file.run(() => {
-      if (this.file.db.isTransaction) this.file.sql.rollback.run();
-      this.file.sql.begin.run();
-      this.#forget();
-    });
-  }
-
   /** Closes the file. Uncommitted changes are lost. */
   close(): void {
     this.pages.share.release();

@@ -29,7 +29,7 @@ import type { SimFiles } from "./directory.ts";
 import type { Random } from "./random.ts";
 import { must } from "./violation.ts";
 import { FIRST_FRAME_AT, readSalt } from "../../cluster/disk/journal_salt.ts";
-import { committedImage } from "../harness/image.ts";
+import { committedImage, loseUncommitted } from "../harness/image.ts";
 
 /** The contents of a disk. Replaced as a whole by each change. */
 export interface DiskContents {
@@ -193,7 +193,7 @@ export class SimDisk extends ReplicaStorage {
   override abandon(): void {
     const { disks, directory } = this.#files;
     if (!disks.delete(this.#id)) return;
-    this.rows.rollback();
+    loseUncommitted(this.rows);
     directory.files.set(this.#id, {
       rows: this.image(),
       held: () => this.durable,

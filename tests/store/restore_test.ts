@@ -297,7 +297,7 @@ Deno.test("restore: a changed byte in a block is refused, or leaves a file that 
   ].map((versions) => new Block(blockOf(0, versions), "test"));
   const valid = encodeBlocks(blocks);
   const restored = (value: Uint8Array) => {
-    rows.rollback();
+    rows.clearKeys();
     const store = loadStore(rows, EMPTY_STATE, TEST_LIMITS);
     const outcome = run(store, BEGIN, { ...LOAD, value });
     assert(/^done,(done|MALFORMED)$/.test(outcome), outcome);

@@ -24,6 +24,7 @@ import {
   countOf,
 } from "./sqlite_rows.ts";
 import { StoredKeys } from "./stored_keys.ts";
+import { reopened } from "../../harness/image.ts";
 import { assertKeyIndex } from "../../harness/store.ts";
 
 const ROW_BYTES = 60_000;
@@ -84,10 +85,12 @@ smallDiskTest(
     // The first round refills the reserve.
     for (const one of [...files, ...files]) one.commits.checkpoint();
     assertEquals(files.map(({ commits }) => commits.full), [false, false]);
-    rows.rollback();
-    assertEquals(rows.readVersion(count), waiting);
-    rows.verify();
-    for (const one of files) one.close();
+    const restarted = files.map(reopened);
+    assertEquals(restarted[files.indexOf(rows)]!.readVersion(count), waiting);
+    for (const one of restarted) {
+      one.verify();
+      one.close();
+    }
   },
 );
 
@@ -111,11 +114,11 @@ smallDiskTest(
     assertEquals(attempts, 2, "one without the reserve, and one with it");
     disks.dropBallast("a");
     for (let round = 0; round < 2; round++) rows.commits.checkpoint();
-    rows.rollback();
+    const restarted = reopened(rows);
     for (let position = 1; position <= count; position++) {
-      assertEquals(rows.readVersion(position).value[0], position % 256);
+      assertEquals(restarted.readVersion(position).value[0], position % 256);
     }
-    rows.close();
+    restarted.close();
     assertCommits(path, count);
   },
   48 * MIB,

@@ -12,7 +12,7 @@ import {
   ReplicaStorage,
   type ReplicaStorageOptions,
 } from "../../../cluster/disk/replica_storage.ts";
-import { committedImage } from "../../harness/image.ts";
+import { committedImage, loseUncommitted } from "../../harness/image.ts";
 
 export class TestStorage extends ReplicaStorage {
   readonly #options: ReplicaStorageOptions;
@@ -39,7 +39,7 @@ export class TestStorage extends ReplicaStorage {
 
   /** For a storage in memory: opens what a crash leaves of it. */
   restart(): TestStorage {
-    this.rows.rollback();
+    loseUncommitted(this.rows);
     const options = { ...this.#options, image: committedImage(this.rows) };
     this.abandon();
     return new TestStorage(options, this.#memory.copy());

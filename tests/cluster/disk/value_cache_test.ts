@@ -57,7 +57,7 @@ Deno.test("value cache: replicas and reused positions get their own values", () 
   );
   for (let byte = 0; byte < 4; byte++) {
     const rows = files[byte % 2]!;
-    rows.rollback();
+    rows.clearKeys();
     rows.appendVersion(versionAt(1, Uint8Array.of(byte)));
     for (let read = 0; read < 3; read++) {
       assertEquals([...rows.readValues([1])[0]!], [byte]);

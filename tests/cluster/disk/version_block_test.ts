@@ -25,6 +25,7 @@ import type { VersionRow } from "../../../store/rows.ts";
 import { latin1, runs } from "../../store/arbitrary.ts";
 import { versionAt } from "./sqlite_rows.ts";
 import { plain } from "../../harness/bytes.ts";
+import { reopened } from "../../harness/image.ts";
 
 const PATH = "group.db";
 
@@ -187,7 +188,7 @@ Deno.test("version block: scattered values don't keep their blocks in memory", (
 Deno.test("version block: a disk returns the same versions as a list", () => {
   fc.assert(
     fc.property(fc.array(anyStep, { maxLength: 40 }), (steps) => {
-      const rows = new SqliteRows({ path: ":memory:" });
+      let rows = new SqliteRows({ path: ":memory:" });
       let held: VersionRow[] = [];
       let durable: VersionRow[] = [];
       let next = 1;
@@ -207,7 +208,7 @@ Deno.test("version block: a disk returns the same versions as a list", () => {
           rows.commits.commit();
           [durable, durableNext] = [held.slice(), next];
         } else if (kind === "reopen") {
-          rows.rollback();
+          rows = reopened(rows);
           [held, next] = [durable.slice(), durableNext];
         } else if (kind === "scan") {
           const from = one?.position ?? at;
