@@ -14,6 +14,12 @@ const DATABASES = 3;
 /** After this time without requests, a replica is dormant. */
 const SETTLE_MS = 12_000;
 
+function hasStarted({ liveGroups, machines }: Cluster): boolean {
+  return liveGroups.length === 1 + DATABASES &&
+    liveGroups.every(({ leader }) => leader?.group?.core.hasCommittedInTerm) &&
+    machines.every(({ isReady }) => isReady);
+}
+
 /** A cluster without clients and faults. Each database has the key `a`, and lies dormant. */
 function dormantCluster(
   { nodes = 1, ttlMs = 3_600_000, historyMs = 3_600_000 },
@@ -39,7 +45,7 @@ function dormantCluster(
   cluster.network.heal();
   for (const machine of cluster.machines) machine.start();
   cluster.operator.start();
-  runFor(10_000);
+  for (let ms = 0; ms < 10_000 && !hasStarted(cluster); ms += 100) runFor(100);
   // The simulated operator would visit all replicas, and wake them with an upgrade.
   cluster.operator.start = () => {};
   const leaders = cluster.liveGroups.filter((one) => one !== cluster.main).map((
