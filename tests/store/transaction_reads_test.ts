@@ -7,7 +7,7 @@ import { assert, assertEquals, assertLess, assertThrows } from "@std/assert";
 import type { TransactRequest } from "../../store/command.ts";
 import type { Compare, Operation } from "../../proto/generated/kvstore.ts";
 import type { RangeOperation } from "../../store/range.ts";
-import type { Result, Store } from "../../store.ts";
+import type { Result, Store, StoreLimits } from "../../store.ts";
 import { ItemArena } from "../../store/lsm/item_arena.ts";
 import { observe } from "../costs/counters.ts";
 import { READ_ALL } from "./arbitrary.ts";
@@ -50,10 +50,19 @@ function readBothWays(
 
 const keys = Array.from({ length: 20_000 }, (_, at) => `k${at + 10_000}`);
 
-function storeWith(keys: readonly string[]): Store {
-  const { store } = emptyStore();
+function storeWith(
+  keys: readonly string[],
+  limits: Partial<StoreLimits> = {},
+): Store {
+  const { store } = emptyStore(limits);
   applyEntry(store, keys.map((key) => put(key, "\0")));
   return store;
+}
+
+/** A hundred reads of this store's keys exceed both limits, and a hundred empty reads don't. */
+function limitedStore(): Store {
+  const limits = { responseBytesMax: 1024 * KIB, transactionWorkMax: 562_500 };
+  return storeWith(keys.slice(0, 2500), limits);
 }
 
 Deno.test("transaction reads: many counts take less work than one read of the keys", () => {
@@ -81,7 +90,7 @@ Deno.test("transaction reads: many counts take less work than one read of the ke
 });
 
 Deno.test("transaction reads: what the ranges of a transaction read is limited, even if they return little", () => {
-  const store = storeWith(keys);
+  const store = limitedStore();
   const outcomeOf = (part: Partial<RangeOperation>, count: number) => {
     const reads = Array<Operation>(count).fill({ ...READ_ALL, ...part });
     return outcome(applyOne(store, transact(...reads)));
@@ -101,7 +110,7 @@ Deno.test("transaction reads: what the ranges of a transaction read is limited, 
 
 Deno.test("transaction reads: the limit of a transaction doesn't depend on the rows that a replica has removed", () => {
   const outcomes = [true, false].map((removes) => {
-    const store = storeWith(keys);
+    const store = limitedStore();
     applyEntry(store, [delRange(ALL), put("a"), put("b")]);
     const revision = store.revision - 1;
     applyOne(store, compact(revision));

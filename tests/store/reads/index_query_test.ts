@@ -231,7 +231,7 @@ Deno.test("index queries: results and comparisons agree with a scan of the recor
 // ---------------------------------------------------------------- limits
 
 Deno.test("index queries: large ranges are read, counted and compared in steps", () => {
-  const count = 24_000;
+  const count = 5 * LIMITS.listPageEntries;
   const store = filledStore(count);
   const all = indexQuery(INDEX);
   const page = read(store, all);
