@@ -108,10 +108,14 @@ class TestStore {
   store = loadStore(this.rows, START, TEST_LIMITS);
   readonly watchers: Watchers;
 
-  constructor(watchSliceBytes = 1 << 20, watchersMax = 100) {
+  constructor(
+    watchSliceBytes = 1 << 20,
+    watchersMax = 100,
+    electionTicksMin = 1,
+  ) {
     this.watchers = new Watchers(this.store, {
       watchSliceBytes,
-      electionTicksMin: 1,
+      electionTicksMin,
       tickMs: 50,
       historyMs: 10_000,
       historyRevisionsMax: 100,
@@ -684,7 +688,7 @@ Deno.test("watch: a resumed watch reads few rows of other keys, however many key
 });
 
 Deno.test("watch: a patient watch outlasts an outage of an hour", () => {
-  const { watchers } = new TestStore();
+  const { watchers } = new TestStore(1 << 20, 100, 10);
   const consumer = new Consumer(watchers, { isPatient: true });
   for (let ticks = 0; ticks < 72_000; ticks++) watchers.tick(false);
   const ordinary = new Consumer(watchers, {});
