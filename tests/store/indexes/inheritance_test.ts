@@ -117,8 +117,11 @@ class World {
   }
 
   /** Checks a tenant's index after the build. Returns the code of its error, or "ready". */
-  check(index: Index, revision: number): string {
-    const records = this.records(revision);
+  check(
+    index: Index,
+    revision: number,
+    records = this.records(revision),
+  ): string {
     const rows = scan(index, records);
     const faults = faultsOf(index, records);
     const { entries, error } = this.infoOf(index, revision);
@@ -160,16 +163,17 @@ Deno.test("inherited indexes: each equals a scan, and has failed only while its 
     for (let writes = 0; writes < 40; writes++) {
       const before = world.store.revision;
       world.write(random, { isBuilt: true });
+      const [past, now] = [world.records(before), world.records()];
       for (const index of TENANTS.map(indexOf)) {
         seen.add(
-          `${world.check(index, before)} to ${
-            world.check(index, world.store.revision)
+          `${world.check(index, before, past)} to ${
+            world.check(index, world.store.revision, now)
           }`,
         );
       }
       assertEquals(
         world.store.usage.contents.indexes?.entries,
-        TENANTS.flatMap((tenant) => scan(indexOf(tenant), world.records()))
+        TENANTS.flatMap((tenant) => scan(indexOf(tenant), now))
           .length,
       );
     }
