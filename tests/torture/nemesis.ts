@@ -457,8 +457,8 @@ export class Nemesis {
   }
 
   /**
-   * The other followers still hear the leader of `default`, so its term must stay, unless the
-   * leader hands over because its disk was full lately.
+   * The other followers still get heartbeats from the leader of `default`, so the leader must keep
+   * its term, unless the leader hands over because its disk was full lately.
    */
   async #disturbFollower(kind: FaultKind): Promise<void> {
     const { cluster, onFault, random } = this.#options;
