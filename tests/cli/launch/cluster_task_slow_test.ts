@@ -8,6 +8,7 @@ import {
   clusterTask,
   freeNodes,
 } from "../../harness/cluster_task.ts";
+import { runHere } from "../../harness/dkv.ts";
 import {
   CLUSTER_NEEDS,
   needs,
@@ -84,8 +85,8 @@ needs(
     await using task = clusterTask(path, data, "--nodes", "3");
     await task.printed("all nodes are listening");
     await eventually("the new node votes", async () => {
-      const { stdout } = await dkv(addresses().join(), "status");
-      return stdout.includes("survives the loss of 1 node");
+      const { out } = await runHere(["status", `--endpoints=${addresses()}`]);
+      return out.includes("survives the loss of 1 node");
     });
     const { stdout } = await dkv(addresses()[2]!, "get", "a");
     assertEquals(stdout, "1", task.output);

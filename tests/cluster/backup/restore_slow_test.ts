@@ -50,7 +50,9 @@ function open(cluster: TestCluster, database = "default", login = {}) {
 
 function asRoot(cluster: TestCluster, ...args: string[]) {
   const login = { DKV_USER: ROOT.user, DKV_PASSWORD: ROOT.password };
-  return run(args, { env: { ...endpoints(cluster), ...login } });
+  // Only the commands under test need a process of their own.
+  const inProcess = !["backup", "restore"].includes(args[0]!);
+  return run(args, { env: { ...endpoints(cluster), ...login }, inProcess });
 }
 
 async function codeOf(call: Promise<unknown>): Promise<string> {
