@@ -61,7 +61,10 @@ import type { IndexWork } from "./store/indexes/lifecycle.ts";
 import type { Sessions } from "./store/sessions.ts";
 import type { LogPosition, Request } from "./store/command.ts";
 import type { DatabaseUsers, UserDirectory } from "./store/users.ts";
-import type { KeyReader, VisibleKeys } from "./store/reads/visible_keys.ts";
+import type {
+  VisibleKeyReader,
+  VisibleKeys,
+} from "./store/reads/visible_keys.ts";
 import { assembleParts, type StoreOptions } from "./store/assembly.ts";
 import { Timers } from "./store/timers.ts";
 import { Usage } from "./store/usage.ts";
@@ -97,7 +100,7 @@ type CheckOptions = DatabaseUsers & { readonly isApplying?: boolean };
 
 export class Store {
   /** Reads single keys, ranges and counts. */
-  readonly keys: KeyReader;
+  readonly keys: VisibleKeyReader;
   /** Counts what the store holds. */
   readonly usage: Usage;
   /** Tells when keys, leases and schedules are due. */

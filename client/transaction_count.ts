@@ -10,7 +10,7 @@ import type { Span } from "./span.ts";
 import { lookUpAll } from "./written_keys.ts";
 
 /** The keys at the revision of a run. */
-interface StoredKeys {
+interface KeyCounter {
   count(span: Span): Promise<number>;
   /** Whether a key exists, if the run has read the key. */
   exists(name: string): boolean | undefined;
@@ -20,12 +20,12 @@ interface StoredKeys {
 export class KeyCounts {
   /** The numbers that the store has returned, which the commit must check. */
   readonly seen: (Span & { count: number })[] = [];
-  readonly #stored: StoredKeys;
+  readonly #stored: KeyCounter;
   /** By the JSON of the bounds, so that a repeated count takes no request and no further check. */
   readonly #counts = new Map<string, Promise<number>>();
   readonly #existing = new Map<string, boolean>();
 
-  constructor(stored: StoredKeys) {
+  constructor(stored: KeyCounter) {
     this.#stored = stored;
   }
 

@@ -42,7 +42,7 @@ import {
 } from "./event_history.ts";
 import { sumSlots } from "./key_slots.ts";
 import { endOf, type Key } from "./range.ts";
-import type { KeyReader } from "./reads/visible_keys.ts";
+import type { VisibleKeyReader } from "./reads/visible_keys.ts";
 import type { Range } from "../proto/generated/kvstore.ts";
 import { RangeIndex } from "./range_index.ts";
 import type { DatabaseUsers } from "./users.ts";
@@ -133,7 +133,7 @@ export interface WatchedStore {
   readonly state: Pick<StoreState, "removedDeletes" | "position">;
   readonly eventHistory: Pick<EventHistory, "searchCompacted" | "page">;
   readonly ownership: Pick<Ownership, "shard" | "filterFor" | "watchScope">;
-  readonly keys: Pick<KeyReader, "previousOf">;
+  readonly keys: Pick<VisibleKeyReader, "previousOf">;
   refusalOf(
     footprint: Footprint,
     caller: Caller,

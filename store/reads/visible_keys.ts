@@ -28,7 +28,10 @@ import type { Entry, Range } from "../../proto/generated/kvstore.ts";
 import type { SomeValues } from "../rows.ts";
 
 /** The methods for readers. A method without a comment does what its namesake in `Mvcc` does. */
-export type KeyReader = Omit<VisibleKeys, "markComplete" | "pause" | "resume">;
+export type VisibleKeyReader = Omit<
+  VisibleKeys,
+  "markComplete" | "pause" | "resume"
+>;
 
 export class VisibleKeys {
   readonly timer: StepTimer;
