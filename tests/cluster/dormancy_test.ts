@@ -45,7 +45,10 @@ function dormantCluster(
   cluster.network.heal();
   for (const machine of cluster.machines) machine.start();
   cluster.operator.start();
-  for (let ms = 0; ms < 10_000 && !hasStarted(cluster); ms += 100) runFor(100);
+  for (let ms = 0; !hasStarted(cluster); ms += 100) {
+    assertLess(ms, 10_000, "The databases have not started");
+    runFor(100);
+  }
   // The simulated operator would visit all replicas, and wake them with an upgrade.
   cluster.operator.start = () => {};
   const leaders = cluster.liveGroups.filter((one) => one !== cluster.main).map((
@@ -61,15 +64,16 @@ function dormantCluster(
     hosts.map(({ replicas }) => replicas.dormancy.totals.count);
   assertEquals(dormant(), Array(nodes).fill(DATABASES));
   const stop = () => cluster.machines.forEach((node) => node.crash("the end"));
-  /** Runs until the cluster tolerates a failure again. `check` runs every 100 ms meanwhile. */
+  /** Runs until a repair has ended, and has held for `SETTLE_MS`. Calls `check` every 100 ms. */
   const awaitRepair = (group: SimGroup, check = () => {}) => {
     const isRepaired = (machine: Machine) =>
       machine.host?.redundancy.failuresTolerated === 1 &&
       group.on(machine).isUp && !group.on(machine).disk.isRotten;
-    for (let ms = 0; !cluster.machines.every(isRepaired); ms += 100) {
-      assertLess(ms, 30_000, "The replicas were not repaired");
+    for (let ms = 0, heldMs = 0; heldMs < SETTLE_MS; ms += 100) {
       runFor(100);
       check();
+      if (cluster.machines.every(isRepaired)) heldMs += 100;
+      else assert(heldMs === 0 && ms < 30_000, `Not repaired at ${ms} ms`);
     }
     assert(group.members.every(({ group }) => group!.store.keys.has("a")));
   };
