@@ -312,7 +312,6 @@ Deno.test("restore: a changed byte in a block is refused, or leaves a file that 
     }
     return entries.map(({ key, value }) => [key, value]);
   };
-  assertEquals(restored(valid), [["k", bytes("new")], ["l", bytes("")]]);
   for (const [at, byte] of valid.entries()) {
     restored(valid.subarray(0, at));
     const others = Uint8Array.of(0, 1, byte - 2, byte + 1, byte + 2, 126, 255);
@@ -320,6 +319,7 @@ Deno.test("restore: a changed byte in a block is refused, or leaves a file that 
       if (other !== byte) restored(valid.with(at, other));
     }
   }
+  assertEquals(restored(valid), [["k", bytes("new")], ["l", bytes("")]]);
 });
 
 const lease = fc.constantFrom(0n, 0n, 1n, 2n);
