@@ -52,9 +52,9 @@ export function latin1At(
 }
 
 /**
- * `text.charCodeAt(at)` for loops over keys. V8 stores literal, joined and sliced strings in
- * different ways. Once a loop has seen more than four of these, V8 would look up the method again
- * for each character, which makes the loop four times slower.
+ * `text.charCodeAt(at)` for loops over keys. V8 has many representations of strings, such as joined
+ * and sliced strings. Once a loop has seen more than four representations, V8 would look up the
+ * method again for each character, which makes the loop about four times slower.
  */
 export function codeUnitAt(text: string, at: number): number {
   return String.prototype.charCodeAt.call(text, at);

@@ -156,7 +156,7 @@ export class MemoryShare {
     if (page !== undefined) this.memory.cache.delete(page);
   }
 
-  /** Gives everything back. Call it when the file is closed, cleared or rolled back. */
+  /** Gives everything back. Call it when the file is closed, cleared or replaced. */
   release(): void {
     for (const page of this.#pages.values()) this.memory.cache.delete(page);
     this.memory.report(this, null);

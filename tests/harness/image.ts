@@ -19,14 +19,14 @@ export function committedImage({ file }: SqliteRows): Uint8Array {
   });
 }
 
-/** Discards the open transaction. The rows keep their buffers, so only copy or close them then. */
+/** Discards the open transaction. That makes the buffers stale: only copy or close the file now. */
 export function loseUncommitted({ file }: SqliteRows): void {
   if (file.db.isTransaction) file.sql.rollback.run();
   file.sql.begin.run();
   file.isDirty = false;
 }
 
-/** Closes a file without a commit, and opens it again. */
+/** Closes a file without a commit, and opens the file again with the default options. */
 export function reopened(rows: SqliteRows): SqliteRows {
   loseUncommitted(rows);
   const { path } = rows.file;

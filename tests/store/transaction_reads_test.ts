@@ -59,7 +59,10 @@ function storeWith(
   return store;
 }
 
-/** A hundred reads of this store's keys exceed both limits, and a hundred empty reads don't. */
+/**
+ * A hundred reads of this store's keys exceed its limit of bytes. Its limit of work lies between a
+ * hundred counts of the past without keys (500,000 units) and with its keys (625,000 units).
+ */
 function limitedStore(): Store {
   const limits = { responseBytesMax: 1024 * KIB, transactionWorkMax: 562_500 };
   return storeWith(keys.slice(0, 2500), limits);

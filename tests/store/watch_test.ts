@@ -688,7 +688,8 @@ Deno.test("watch: a resumed watch reads few rows of other keys, however many key
 });
 
 Deno.test("watch: a patient watch outlasts an outage of an hour", () => {
-  const { watchers } = new TestStore(1 << 20, 100, 10);
+  const electionTicksMin = 10;
+  const { watchers } = new TestStore(1 << 20, 100, electionTicksMin);
   const consumer = new Consumer(watchers, { isPatient: true });
   for (let ticks = 0; ticks < 72_000; ticks++) watchers.tick(false);
   const ordinary = new Consumer(watchers, {});
