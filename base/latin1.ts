@@ -51,18 +51,9 @@ export function latin1At(
   return text;
 }
 
-/**
- * `text.charCodeAt(at)` for loops over keys. V8 has many representations of strings, such as joined
- * and sliced strings. Once a loop has seen more than four representations, V8 would look up the
- * method again for each character, which makes the loop about four times slower.
- */
-export function codeUnitAt(text: string, at: number): number {
-  return String.prototype.charCodeAt.call(text, at);
-}
-
 export function fromLatin1(text: string): Uint8Array<ArrayBuffer> {
   const bytes = new Uint8Array(text.length);
-  for (let at = 0; at < text.length; at++) bytes[at] = codeUnitAt(text, at);
+  for (let at = 0; at < text.length; at++) bytes[at] = text.charCodeAt(at);
   return bytes;
 }
 

@@ -10,7 +10,6 @@
  */
 
 import { crc32 } from "node:zlib";
-import { codeUnitAt } from "../base/latin1.ts";
 
 /** The high half has 21 bits, so that the digest is a safe integer. */
 const HIGH_MASK = (1 << 21) - 1;
@@ -93,11 +92,11 @@ export class Digest {
     let at = 0;
     for (; at + 4 <= length; at += 4) {
       this.#word(
-        codeUnitAt(value, at) | codeUnitAt(value, at + 1) << 8 |
-          codeUnitAt(value, at + 2) << 16 | codeUnitAt(value, at + 3) << 24,
+        value.charCodeAt(at) | value.charCodeAt(at + 1) << 8 |
+          value.charCodeAt(at + 2) << 16 | value.charCodeAt(at + 3) << 24,
       );
     }
-    for (; at < length; at++) this.#word(codeUnitAt(value, at));
+    for (; at < length; at++) this.#word(value.charCodeAt(at));
   }
 
   /**

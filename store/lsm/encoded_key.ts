@@ -6,7 +6,6 @@
  */
 
 import { toBuffer } from "../../base/bytes.ts";
-import { codeUnitAt } from "../../base/latin1.ts";
 import type { Key } from "../range.ts";
 import { NATIVE_BYTES_MIN } from "./buffers.ts";
 
@@ -36,7 +35,7 @@ export class EncodedKey {
       this.view = new DataView(this.#bytes.buffer);
     }
     const bytes = this.#bytes;
-    for (let at = 0; at < length; at++) bytes[at] = codeUnitAt(key, at);
+    for (let at = 0; at < length; at++) bytes[at] = key.charCodeAt(at);
     this.key = key;
     this.length = length;
     this.#hash = 0;
