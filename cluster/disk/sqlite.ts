@@ -349,15 +349,15 @@ export class SqliteRows implements Rows {
   #open(image: Uint8Array | undefined): void {
     this.file.open(image);
     try {
-      this.file.run(() => this.#forget());
+      this.file.run(() => this.#resetTables());
     } catch (error) {
       this.abandon();
       throw error;
     }
   }
 
-  /** Discards all buffers and caches. */
-  #forget(): void {
+  /** Binds the tables to the file that is open now, without the buffers and caches of another. */
+  #resetTables(): void {
     this.#timeline = new TimelineTable(this.file.sql, this.#path);
     this.#versions = new VersionTable(this.file.sql, this.#options);
     this.messages.reset(this.file.sql);
