@@ -45,10 +45,8 @@ function dormantCluster(
   cluster.network.heal();
   for (const machine of cluster.machines) machine.start();
   cluster.operator.start();
-  for (let ms = 0; !hasStarted(cluster); ms += 100) {
-    assertLess(ms, 10_000, "The databases have not started");
-    runFor(100);
-  }
+  cluster.runWhile(10_000, () => !hasStarted(cluster));
+  assert(hasStarted(cluster), "The databases have not started");
   // The simulated operator would visit all replicas, and wake them with an upgrade.
   cluster.operator.start = () => {};
   const leaders = cluster.liveGroups.filter((one) => one !== cluster.main).map((
