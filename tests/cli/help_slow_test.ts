@@ -66,7 +66,8 @@ terminalTest(
   async () => {
     const kvConnect = {};
     await using cluster = await TestCluster.start({ nodes: 1, kvConnect });
-    await Promise.all([runExamples(cluster), checkFormatting(cluster)]);
+    await runExamples(cluster);
+    await checkFormatting(cluster);
   },
 );
 
@@ -75,28 +76,15 @@ async function runExamples(cluster: TestCluster): Promise<void> {
   Deno.mkdirSync(cluster.path("config"));
   Deno.copyFileSync(cluster.configPath, cluster.path("config/nodes.json"));
   const skipped = [...ENDLESS, ...SEVERAL_NODES, ...LAST];
-  const examples = Object.values(COMMANDS).map(({ examples = [] }) =>
+  const examples = Object.values(COMMANDS).flatMap(({ examples = [] }) =>
     examples.filter((line) => !skipped.includes(line))
   );
-  const all = [...examples.flat(), ...LAST];
+  const all = [...examples, ...LAST];
   for (const line of Object.keys(OUTPUT)) {
     assert(all.includes(line), `no example ${line}`);
   }
   await runOn(cluster, "put", "greeting", "hello");
-  // In two shells at the same time, because each command takes a while to start.
-  const half = Object.keys(COMMANDS).indexOf("lease");
-  await Promise.all([
-    checkExamples(cluster, examples.slice(0, half).flat()),
-    checkExamples(cluster, examples.slice(half).flat()),
-  ]);
-  await checkExamples(cluster, LAST);
-}
-
-async function checkExamples(
-  cluster: TestCluster,
-  lines: readonly string[],
-): Promise<void> {
-  for (const { line, code, screen } of await runInShell(cluster, lines)) {
+  for (const { line, code, screen } of await runInShell(cluster, all)) {
     assertEquals(code, CODES[line] ?? 0, `${line}\n${screen}`);
     assertMatch(screen, OUTPUT[line] ?? /(?:)/, line);
     assert(!/^\s+at |Error/m.test(screen), `${line}\n${screen}`);
@@ -116,7 +104,8 @@ for (const shell of ["bash", "zsh", "fish"]) {
 
 terminalTest("cli: Ctrl-C in a terminal", async () => {
   await using cluster = await TestCluster.start({ nodes: 1 });
-  await Promise.all([interruptElect(cluster), interruptLock(cluster)]);
+  await interruptElect(cluster);
+  await interruptLock(cluster);
   await interruptNode(cluster);
 });
 
@@ -229,21 +218,20 @@ async function checkFormatting(cluster: TestCluster): Promise<void> {
     `long\t${"x".repeat(31)}…\n`,
   );
   assertEquals((await runOn(cluster, "list", "long")).out, `long\t${long}\n`);
-  const [colored, live, top, ...plain] = await Promise.all([
-    show("dkv status"),
-    watchScreen(cluster, "dkv status --watch --interval 100ms"),
-    watchScreen(cluster, `sh -c 'stty rows 10; exec dkv top'`),
-    show("export NO_COLOR=1; dkv status"),
-    show("export TERM=dumb; dkv status"),
-  ]);
-  assertStringIncludes(colored.screen, "\x1b[32mnode1");
-  for (const { code, screen } of plain) {
+  assertStringIncludes((await show("dkv status")).screen, "\x1b[32mnode1");
+  for (const variable of ["NO_COLOR=1", "TERM=dumb"]) {
+    const { code, screen } = await show(`export ${variable}; dkv status`);
     assert(!screen.includes("\x1b"), JSON.stringify(screen));
     assertEquals(code, 0);
   }
   // Each refresh clears the screen.
+  const live = await watchScreen(
+    cluster,
+    "dkv status --watch --interval 100ms",
+  );
   assert(live.screen.split("\x1b[H\x1b[J").length >= 3, live.screen);
   // A screen of `dkv top` fits the terminal, with the cursor in the last line.
+  const top = await watchScreen(cluster, `sh -c 'stty rows 10; exec dkv top'`);
   const [, firstScreen = ""] = top.screen.split("\x1b[H\x1b[J");
   assertStringIncludes(firstScreen, "SLOWEST");
   assert(firstScreen.split("\n").length <= 10, firstScreen);

@@ -196,7 +196,11 @@ export async function inTerminal(
   return { code, screen: stdout.replaceAll("\r\n", "\n") };
 }
 
-/** A shell command in an interactive terminal. */
+/**
+ * A shell command in an interactive terminal. A test should open one terminal at a time. Each
+ * terminal is a session, and Linux shares the CPU equally among sessions (autogroup in sched(7)).
+ * So seven busy terminals would leave an eighth of the CPU to the nodes of all other tests.
+ */
 export class Terminal {
   readonly screen: OutputReader;
   readonly #child: Deno.ChildProcess;
