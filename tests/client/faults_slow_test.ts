@@ -26,8 +26,6 @@ const PAUSE_STEP_MS = 10;
  * applied twice.
  */
 class Counters {
-  /** The options of the next puts. */
-  options: { timeoutMs?: number } = {};
   readonly #kv: Client;
   readonly #running: Promise<number>[];
   #stopping = false;
@@ -47,11 +45,7 @@ class Counters {
   async #loop(at: number): Promise<number> {
     let count = 0;
     while (!this.#stopping) {
-      const { version } = await this.#kv.put(
-        `counter${at}`,
-        String(count),
-        this.options,
-      );
+      const { version } = await this.#kv.put(`counter${at}`, String(count));
       count++;
       assertEquals(version, count, `counter${at}`);
       this.#counts[at] = count;
@@ -208,7 +202,7 @@ async function startWork(kv: Client) {
     assertComplete(taken);
     await checkLongLeases();
   };
-  return { counters, progress, checkShortLeases, check };
+  return { progress, checkShortLeases, check };
 }
 
 clusterTest(
@@ -231,10 +225,7 @@ clusterTest(
       await progress();
     }
     await Promise.all(works.map((work) => work.checkShortLeases()));
-    // On a busy machine, starting all nodes can take longer than a short lease lasts, and than the
-    // client's timeout. After more progress, only puts with the longer timeout are in flight.
-    for (const { counters } of works) counters.options = { timeoutMs: 60_000 };
-    await progress();
+    // On a busy machine, starting all nodes can take longer than a short lease lasts.
     await cluster.killAll();
     await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
     await progress();
