@@ -23,10 +23,10 @@ import {
   ROOT_NAMES_FILE,
 } from "../base/tls/certificate_files.ts";
 import {
+  type CertificateOwner,
   createAuthority,
   createCertificate,
   type KeyPair,
-  type Owner,
 } from "../base/tls/issuer.ts";
 import { subjectOf } from "../base/tls/subject.ts";
 import { CommandError, UsageError } from "./exit.ts";
@@ -93,7 +93,7 @@ export async function provideCertificate(
   return `Its certificate is in ${path}/${id}. On another machine, pass a copy as --certs.`;
 }
 
-function folderOf(owner: Owner): string {
+function folderOf(owner: CertificateOwner): string {
   if (owner.type === "node") return owner.id;
   return owner.name === "root" ? ADMIN : owner.name;
 }
@@ -150,7 +150,7 @@ export class CertificateFolder {
   }
 
   /** Creates or replaces the certificate of a node or a user. */
-  async add(owner: Owner, name = folderOf(owner)): Promise<void> {
+  async add(owner: CertificateOwner, name = folderOf(owner)): Promise<void> {
     if (!/^[\w.@-]+$/.test(name) || name === CA || name.startsWith(".")) {
       throw new UsageError(`${name} cannot be the name of a folder`);
     }
@@ -262,7 +262,7 @@ export class CertificateFolder {
     return this.#certificateOf(name).verify(this.#certificateOf(CA).publicKey);
   }
 
-  #ownerOf(name: string): Owner {
+  #ownerOf(name: string): CertificateOwner {
     const certificate = this.#certificateOf(name);
     const { nodeId, user } = namesOf(certificate);
     if (nodeId === null) return { type: "user", name: user ?? name };

@@ -64,7 +64,7 @@ interface FileVersion {
 }
 
 /** The file or stream to import, and the progress made. */
-export class Source {
+export class ImportSource {
   readonly #path: string;
   readonly #isUnverified: boolean;
   /** Null for a pipe. */
@@ -285,7 +285,7 @@ interface Put {
 }
 
 interface BatchWriterOptions {
-  readonly source: Source;
+  readonly source: ImportSource;
   readonly status: NodeStatus;
 }
 
@@ -294,7 +294,7 @@ export class BatchWriter implements AsyncDisposable {
   /** Records added so far. */
   records = 0;
   readonly #client: Client;
-  readonly #source: Source;
+  readonly #source: ImportSource;
   readonly #isSharded: boolean;
   readonly #database: string;
   /** The records that were skipped because their expiry time has passed. */

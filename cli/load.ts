@@ -11,7 +11,7 @@
 import { createHistogram } from "node:perf_hooks";
 
 /** The result of one measurement. */
-export interface Sample {
+export interface LoadSample {
   readonly count: number;
   readonly perSecond: number;
   readonly p50Ms: number;
@@ -40,7 +40,7 @@ export class Histogram {
    * The statistics so far. `elapsedMs` is the duration of the measurement; by default, the time
    * since the histogram was created.
    */
-  sample(elapsedMs = performance.now() - this.#startMs): Sample {
+  sample(elapsedMs = performance.now() - this.#startMs): LoadSample {
     const { count } = this.#microseconds;
     return {
       count,
@@ -71,7 +71,7 @@ export interface LoopOptions {
 export async function closedLoop(
   issue: (n: number, caller: number) => Promise<unknown>,
   { inFlight, forMs = Infinity, count = Infinity, signal }: LoopOptions,
-): Promise<Sample> {
+): Promise<LoadSample> {
   const histogram = new Histogram();
   const endMs = performance.now() + forMs;
   const errors: unknown[] = [];

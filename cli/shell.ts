@@ -17,7 +17,7 @@ import { EXIT, UsageError } from "./exit.ts";
 import { targetOf, typedAhead } from "./identity.ts";
 import type { Invocation, Shell } from "./invocation.ts";
 import { report, runCommandLine } from "./run.ts";
-import { History, HISTORY_LINES_MAX } from "./shell_history.ts";
+import { HISTORY_LINES_MAX, ShellHistory } from "./shell_history.ts";
 import { note, readVariable, StoppedError, StopSignals } from "./terminal.ts";
 
 /** Tab offers at most this many keys. */
@@ -102,16 +102,16 @@ function disconnect({ clients }: Shell): void {
   clients.clear();
 }
 
-function openHistory(commands: Commands): History {
+function openHistory(commands: Commands): ShellHistory {
   const home = readVariable("HOME");
   const path = readVariable("DKV_HISTORY") ?? (home && `${home}/.dkv_history`);
-  return new History(path, commands);
+  return new ShellHistory(path, commands);
 }
 
 /** The line editor. Its arrow keys recall the lines of `history`. */
 function openPrompt(
   cli: Invocation,
-  { commands, history }: { commands: Commands; history: History },
+  { commands, history }: { commands: Commands; history: ShellHistory },
 ) {
   const database = databaseOf(cli);
   const lines = createInterface({

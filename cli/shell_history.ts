@@ -19,7 +19,7 @@ const LOGIN_COMMANDS: readonly string[] = ["user", "auth"];
 const SECRET_REGEXP =
   /--[\w-]*(user|pass|token|secret)|(password|passwd|token|secret)\w*=|_PASSWORD|\bbearer\s/i;
 
-export class History {
+export class ShellHistory {
   /** The newest first, as `node:readline` wants them. */
   readonly lines: string[];
   readonly #path: string | undefined;

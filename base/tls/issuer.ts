@@ -40,7 +40,7 @@ export interface KeyPair {
 }
 
 /** Whom a certificate belongs to. */
-export type Owner =
+export type CertificateOwner =
   | {
     readonly type: "node";
     readonly id: string;
@@ -66,7 +66,7 @@ export async function createAuthority(cluster: string): Promise<KeyPair> {
 }
 
 export async function createCertificate(
-  owner: Owner,
+  owner: CertificateOwner,
   authority: KeyPair,
   days: number = CERTIFICATE_DAYS,
 ): Promise<KeyPair> {
@@ -94,7 +94,7 @@ export async function createCertificate(
   return await toPem(certificate, keys);
 }
 
-function extensionsOf(owner: Owner): x509.Extension[] {
+function extensionsOf(owner: CertificateOwner): x509.Extension[] {
   const { clientAuth, serverAuth } = x509.ExtendedKeyUsage;
   if (owner.type === "user") {
     return [new x509.ExtendedKeyUsageExtension([clientAuth])];

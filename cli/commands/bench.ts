@@ -14,7 +14,7 @@ import { connect, DATABASE_FLAGS } from "../connection.ts";
 import { EXIT, exitCodeOf } from "../exit.ts";
 import { invalid, number, valued } from "../flags.ts";
 import type { Invocation } from "../invocation.ts";
-import { closedLoop, type Sample } from "../load.ts";
+import { closedLoop, type LoadSample } from "../load.ts";
 import { note, oneLine, StopSignals, table } from "../terminal.ts";
 
 const CLIENTS = 64;
@@ -26,7 +26,7 @@ const VALUE_BYTES = 100;
 const KEYS_PER_CLIENT = 16;
 
 /** The result for one kind of operation. */
-type Measurement = Sample & { operation: string; failed: number };
+type Measurement = LoadSample & { operation: string; failed: number };
 
 /** The command `bench`: uses keys under a random prefix and deletes them at the end. */
 export const bench = command({
@@ -102,7 +102,7 @@ function parseSeconds(text: string, name: string): number {
   throw invalid(name, `a number up to ${SECONDS_MAX}`, text);
 }
 
-function rounded({ perSecond, p50Ms, p99Ms, maxMs }: Sample) {
+function rounded({ perSecond, p50Ms, p99Ms, maxMs }: LoadSample) {
   const round = (ms: number) => Number(ms.toPrecision(3));
   return {
     perSecond: Math.round(perSecond),

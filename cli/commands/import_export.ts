@@ -20,7 +20,7 @@ import { connect, DATABASE_FLAGS, timeoutFlag } from "../connection.ts";
 import { EXIT, exitCodeOf } from "../exit.ts";
 import { Exporter } from "../exporter.ts";
 import { defined, number, text, toggle } from "../flags.ts";
-import { BatchWriter, Source } from "../importer.ts";
+import { BatchWriter, ImportSource } from "../importer.ts";
 import { ExportChecksum, formatRecord } from "../json_lines.ts";
 import { describeCluster } from "../left_out.ts";
 import { noteRefused, refusedJson } from "../refused_keys.ts";
@@ -163,7 +163,7 @@ export const importing = command({
     const [path] = cli.expect("FILE");
     const { resume: isResumed, unverified: isUnverified } = cli.flags;
     const skipped = cli.flags["skip-lines"];
-    const source = new Source(path, { isResumed, skipped, isUnverified });
+    const source = new ImportSource(path, { isResumed, skipped, isUnverified });
     using stop = new StopSignals();
     let signals = 0;
     stop.onSignal((signal) => {

@@ -35,7 +35,7 @@ import {
 import {
   formatCursor,
   parseCursor,
-  type Progress,
+  type ShardProgress,
 } from "./migration_cursor.ts";
 import { type Conversion, type Plan, planFor } from "./migration_plan.ts";
 
@@ -256,13 +256,13 @@ class Migration<Old> implements MigrationCall {
     return { outcome: "skipped", writes: [] };
   }
 
-  async #walk(): Promise<ShardWalk<Progress>> {
+  async #walk(): Promise<ShardWalk<ShardProgress>> {
     const { requests } = this.records, { cursor } = this.#job;
     const { shards, prefix } = requests;
     const range = prefix.range({ prefix: "" });
     if (typeof cursor !== "string") {
       const progress = { cursor: undefined };
-      return ShardWalk.over<Progress>(requests, { range, progress });
+      return ShardWalk.over<ShardProgress>(requests, { range, progress });
     }
     const visits = await parseCursor(cursor, { ...this.limits, shards });
     return new ShardWalk(shards, { range, visits });

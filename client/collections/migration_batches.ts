@@ -28,7 +28,7 @@ import type { ShardVisit } from "../shard_walk.ts";
 import type { Shard } from "../shards.ts";
 import type { Deadline } from "../transport/deadline.ts";
 import { Checkpoint, transactIn } from "./migration_checkpoint.ts";
-import type { Progress } from "./migration_cursor.ts";
+import type { ShardProgress } from "./migration_cursor.ts";
 import type { Plan } from "./migration_plan.ts";
 
 /** A batch ends at this many keys, or once its values have this many bytes. */
@@ -98,10 +98,13 @@ type Attempt =
 export class ShardMigration {
   readonly #call: MigrationCall;
   readonly #shard: Shard;
-  readonly #progress: Progress;
+  readonly #progress: ShardProgress;
   readonly #checkpoint: Checkpoint | null;
 
-  constructor(call: MigrationCall, { shard, progress }: ShardVisit<Progress>) {
+  constructor(
+    call: MigrationCall,
+    { shard, progress }: ShardVisit<ShardProgress>,
+  ) {
     const { checkpointKey } = call.records;
     this.#call = call;
     this.#shard = shard;
@@ -276,7 +279,7 @@ export class ShardMigration {
   /** Runs a transaction, and moves the cursor if it succeeds. Null if it was overtaken. */
   async #commit(
     write: Transaction,
-    { cursor, deadline }: Progress & { deadline: Deadline },
+    { cursor, deadline }: ShardProgress & { deadline: Deadline },
   ): Promise<TransactResult | null> {
     const checkpoint = this.#checkpoint;
     try {

@@ -28,7 +28,7 @@ import {
 import { Prefix } from "../prefix.ts";
 import type { Entry } from "../result.ts";
 import type { Shard } from "../shards.ts";
-import type { Progress } from "./migration_cursor.ts";
+import type { ShardProgress } from "./migration_cursor.ts";
 
 /** The key of the checkpoint for a collection's whole prefix. @internal */
 export function checkpointKey(prefix: Key, name: string): Key {
@@ -65,7 +65,7 @@ export async function transactIn(
 export class Checkpoint {
   readonly #shard: Shard;
   readonly #key: Key;
-  #cursor: Progress["cursor"];
+  #cursor: ShardProgress["cursor"];
   #modRevision = 0;
 
   constructor(shard: Shard, key: Key) {
@@ -73,7 +73,7 @@ export class Checkpoint {
     this.#key = key;
   }
 
-  get cursor(): Progress["cursor"] {
+  get cursor(): ShardProgress["cursor"] {
     return this.#cursor;
   }
 
@@ -94,7 +94,7 @@ export class Checkpoint {
    */
   async commit(
     { compares = [], then = [], else: otherwise = [] }: Transaction,
-    { cursor, ...limits }: CallOptions & Progress,
+    { cursor, ...limits }: CallOptions & ShardProgress,
   ): Promise<TransactResult | null> {
     const key = this.#key;
     const result = await transactIn(this.#shard, {

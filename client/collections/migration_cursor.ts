@@ -15,14 +15,14 @@ import type { ShardVisit } from "../shard_walk.ts";
 import type { Shards } from "../shards.ts";
 
 /** The progress of a migration in one shard. @internal */
-export interface Progress {
+export interface ShardProgress {
   /** The last finished key, in Base64URL. Undefined at the start, and null at the end. */
   cursor: string | null | undefined;
 }
 
 /** Null if all shards are finished. @internal */
 export function formatCursor(
-  visits: readonly ShardVisit<Progress>[],
+  visits: readonly ShardVisit<ShardProgress>[],
 ): string | null {
   const parts = visits.flatMap(({ shard, progress: { cursor } }) => {
     if (cursor === null) return [];
@@ -37,7 +37,7 @@ export function formatCursor(
 export async function parseCursor(
   text: string,
   { shards, ...limits }: CallOptions & { shards: Shards },
-): Promise<ShardVisit<Progress>[]> {
+): Promise<ShardVisit<ShardProgress>[]> {
   // A lazy client only assumes a layout until a node has reported the real layout.
   if (shards.isSharded) await shards.learnShards(1, limits);
   return text.split("~").map((part) => {

@@ -101,7 +101,10 @@ export class InvalidValueError extends DkvError {
   readonly issues: readonly SchemaIssue[];
 
   /** @internal */
-  constructor(key: string, { problem, issues, advice, ...options }: Refusal) {
+  constructor(
+    key: string,
+    { problem, issues, advice, ...options }: SchemaRefusal,
+  ) {
     const details = issues.map(issueText).join("; ");
     const what = `The value of ${JSON.stringify(key)} ${problem}: ${details}`;
     const message = advice === undefined
@@ -117,7 +120,7 @@ export class InvalidValueError extends DkvError {
 }
 
 /** @internal */
-export interface Refusal extends ErrorOptions {
+export interface SchemaRefusal extends ErrorOptions {
   /** Continues the sentence "The value of KEY". */
   readonly problem: string;
   readonly issues: readonly SchemaIssue[];

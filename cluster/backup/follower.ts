@@ -28,7 +28,7 @@ import {
   sealChanges,
 } from "./changes_file.ts";
 import { type BackupRequest, FULL_BACKUP } from "./request.ts";
-import { completedMs, markCompleted, Retention } from "./retention.ts";
+import { BackupRetention, completedMs, markCompleted } from "./retention.ts";
 import { saveBackup, type Saved } from "./save.ts";
 import { headerOf } from "./scan.ts";
 import type { Cursor } from "./section.ts";
@@ -99,7 +99,7 @@ export async function follow(
     markCompleted(path, header.wallTimeMs);
     options.log(`saved the base ${path}`);
   }
-  const retention = new Retention(directory, options.retainMs);
+  const retention = new BackupRetention(directory, options.retainMs);
   do {
     try {
       await using follower = await resume(directory, options);
@@ -130,7 +130,7 @@ async function checkFormat(directory: string): Promise<void> {
 async function makeRoom(
   directory: string,
   { status, retention }: Pick<FollowOptions, "status"> & {
-    retention: Retention;
+    retention: BackupRetention;
   },
 ): Promise<boolean> {
   const base = archiveFiles(directory).findLast(({ kind }) => kind === "base")!;
@@ -211,7 +211,7 @@ class Follower implements AsyncDisposable {
     this.#nextBaseMs = performance.now() - ageMs + this.#baseIntervalMs;
   }
 
-  async run(retention: Retention): Promise<void> {
+  async run(retention: BackupRetention): Promise<void> {
     const { signal } = this.#options;
     while (!signal.aborted) {
       const startMs = performance.now();

@@ -31,7 +31,7 @@ const CANDIDATES_MAX = 8;
  * files. It yields a condition, and the caller passes back the two adjacent entries between which
  * the condition becomes true.
  */
-export type Search<Result> = Generator<
+export type TimelineSearch<Result> = Generator<
   (point: Point) => boolean,
   Result,
   Boundary
@@ -74,7 +74,10 @@ interface Reading extends Boundary {
  *
  * @throws {DkvError} TIME_AMBIGUOUS, naming the revisions that the time may mean
  */
-export function* findMoment(timeMs: number, period: Period): Search<Boundary> {
+export function* findMoment(
+  timeMs: number,
+  period: Period,
+): TimelineSearch<Boundary> {
   const readings: Reading[] = [];
   /** The revisions at which the clocks were set back. */
   const setBackAt: number[] = [];
@@ -127,7 +130,7 @@ export function* findMoment(timeMs: number, period: Period): Search<Boundary> {
 function* read(
   timeMs: number,
   { clocks, period: { first, now } }: { clocks: Point; period: Period },
-): Search<Reading> {
+): TimelineSearch<Reading> {
   const wantedMs = timeMs - clocks.shiftMs;
   const { before, after } = yield (point) => steadyMs(point) > wantedMs;
   const isInside = before !== null && wantedMs >= steadyMs(first) &&

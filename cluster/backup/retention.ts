@@ -7,7 +7,7 @@
 import { syncDirectory } from "../../base/files.ts";
 import { archiveFiles } from "./archive.ts";
 
-export class Retention {
+export class BackupRetention {
   readonly #directory: string;
   readonly #retainMs: number;
   /**

@@ -13,7 +13,7 @@ import type { LargeEntries } from "../disk/large_entries.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { TimeZones } from "../../base/time_zone.ts";
-import type { Moment, RequestTimes } from "./request_timer.ts";
+import type { ClockReading, RequestTimes } from "./request_timer.ts";
 import type { ChangeRefusal } from "./join.ts";
 import type { ClockReadings } from "./wall_clock.ts";
 import type { ReplicaOptions } from "../../replicate/effect.ts";
@@ -47,7 +47,7 @@ export interface GroupOutputs {
   /** The configuration of the group `default`, to which every node of the cluster belongs. */
   clusterConfiguration(): Configuration;
   /** The node's monotonic clock, and the time that the node has spent waiting for its disk. */
-  now(): Moment;
+  now(): ClockReading;
   /**
    * Reports where a request has spent its time. Of requests that were queued together, only the
    * first is reported, because it takes the longest.

@@ -17,25 +17,25 @@ export interface RequestTimes {
 }
 
 /** Two clocks of a node, in milliseconds. `diskMs` runs only while the node waits for its disk. */
-export interface Moment {
+export interface ClockReading {
   readonly nowMs: number;
   readonly diskMs: number;
 }
 
 /** Times the requests of one queue. */
 export class RequestTimer {
-  readonly #now: () => Moment;
+  readonly #now: () => ClockReading;
   /** The request that is being timed, while it is in the queue; null if there is none. */
-  #queued: { submitted?: Moment } | null = null;
+  #queued: { submitted?: ClockReading } | null = null;
 
-  constructor(now: () => Moment) {
+  constructor(now: () => ClockReading) {
     this.#now = now;
   }
 
   /** Call for each new request. If it is timed, returns the function to call at its end. */
   start(): (() => RequestTimes) | null {
     if (this.#queued !== null) return null;
-    const request: { submitted?: Moment } = this.#queued = {};
+    const request: { submitted?: ClockReading } = this.#queued = {};
     const start = this.#now();
     return () => {
       if (this.#queued === request) this.#queued = null;
@@ -65,10 +65,10 @@ export class RequestTimer {
  * The time spent waiting for the disk between two moments. An fsync is added to `diskMs` as a whole
  * when it ends, even if it began before `from`. So the result is limited to the time that passed.
  */
-function diskMsBetween(from: Moment, to: Moment): number {
+function diskMsBetween(from: ClockReading, to: ClockReading): number {
   return Math.round(Math.min(to.diskMs - from.diskMs, to.nowMs - from.nowMs));
 }
 
-function withoutDiskMs(from: Moment, to: Moment): number {
+function withoutDiskMs(from: ClockReading, to: ClockReading): number {
   return Math.round(to.nowMs - from.nowMs) - diskMsBetween(from, to);
 }

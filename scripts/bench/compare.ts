@@ -13,7 +13,7 @@
 
 import { resolve } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
-import type { Sample } from "../../cli/load.ts";
+import type { LoadSample } from "../../cli/load.ts";
 import { cpuMsDuring } from "../../tests/harness/memory.ts";
 import type { Cleanup } from "./cleanup.ts";
 import { deployCheckout, deployDkv } from "./dkv.ts";
@@ -187,7 +187,7 @@ async function measureSteps(
       seed: round,
     }] as const;
     const run = () => measure(...args);
-    let cold: Sample | undefined;
+    let cold: LoadSample | undefined;
     const outcome = await Promise.resolve(system.prepare?.())
       .then(async () => {
         if (round === steps[0]!.round) cold = await warmUp?.(...args);

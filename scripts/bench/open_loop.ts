@@ -5,7 +5,11 @@
  */
 
 import { setTimeout as delay } from "node:timers/promises";
-import { Histogram, type LoopOptions, type Sample } from "../../cli/load.ts";
+import {
+  Histogram,
+  type LoadSample,
+  type LoopOptions,
+} from "../../cli/load.ts";
 
 /** The maximum number of operations in flight in an open loop; it bounds the client's memory. */
 const OUTSTANDING_MAX = 20_000;
@@ -18,7 +22,7 @@ const OUTSTANDING_MAX = 20_000;
 export async function openLoop(
   issue: (n: number) => Promise<unknown>,
   options: { perSecond: number } & Pick<LoopOptions, "forMs" | "signal">,
-): Promise<Sample> {
+): Promise<LoadSample> {
   const { perSecond, forMs = Infinity, signal } = options;
   const histogram = new Histogram();
   const startMs = performance.now();

@@ -4,7 +4,7 @@
  * @module
  */
 
-import type { Sample } from "../../cli/load.ts";
+import type { LoadSample } from "../../cli/load.ts";
 import {
   median,
   numberText,
@@ -59,7 +59,9 @@ const PAIRS: readonly (readonly [SystemName, SystemName])[] = [
 /** Adds the next round of a row: a sample, or the text of an error. */
 export function addRound(
   rows: Row[],
-  { outcome, ...key }: Row & { outcome: Sample & { cpuUs?: number } | string },
+  { outcome, ...key }: Row & {
+    outcome: LoadSample & { cpuUs?: number } | string;
+  },
 ): void {
   const row = rowOf(rows, key) ?? key;
   if (row === key) rows.push(row);

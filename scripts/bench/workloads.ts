@@ -7,7 +7,7 @@
 
 import { Buffer } from "node:buffer";
 import { setTimeout as delay } from "node:timers/promises";
-import { closedLoop, Histogram, type Sample } from "../../cli/load.ts";
+import { closedLoop, Histogram, type LoadSample } from "../../cli/load.ts";
 import { h2load } from "./h2load.ts";
 import { openLoop } from "./open_loop.ts";
 import { eventually } from "../../tests/harness/cluster.ts";
@@ -53,9 +53,9 @@ export interface Workload {
    * Runs before the first round: a measurement without any warm-up, which it returns, and a long
    * warm-up.
    */
-  warmUp?(system: Required<System>, context: Context): Promise<Sample>;
+  warmUp?(system: Required<System>, context: Context): Promise<LoadSample>;
   /** Runs a short warm-up and then the measurement. */
-  measure(system: Required<System>, context: Context): Promise<Sample>;
+  measure(system: Required<System>, context: Context): Promise<LoadSample>;
 }
 
 /** Runs operation number `n`, counted from 0. */
@@ -165,7 +165,7 @@ export async function preload(system: System, keys: number): Promise<void> {
 }
 
 /** Makes `count` puts as fast as possible. */
-export function fill(count: number, put: Issue): Promise<Sample> {
+export function fill(count: number, put: Issue): Promise<LoadSample> {
   return closedLoop(put, { count, inFlight: 1024 });
 }
 
@@ -193,7 +193,7 @@ export function warmMsOf(forMs: number): number {
 export async function warmLoop(
   issue: Issue,
   load: { inFlight: number; forMs: number },
-): Promise<Sample> {
+): Promise<LoadSample> {
   await closedLoop(issue, { ...load, forMs: warmMsOf(load.forMs) });
   return await closedLoop(issue, load);
 }
@@ -260,7 +260,7 @@ function throughH2load(name: "put" | "get", inFlight: number): Workload {
   const run = async (
     system: Required<System>,
     end: object,
-  ): Promise<Sample> => {
+  ): Promise<LoadSample> => {
     const { calls, perSecond } = await h2load(system.etcdAddress(), {
       ...call,
       ...end,

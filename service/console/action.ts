@@ -14,7 +14,7 @@ const { button, code, dialog, div, form, h2, input, p, select, span } = tags;
 /** Returns what the user has entered for a question, by the question's name. */
 export type Answers = (name: string) => string;
 
-export interface Question {
+export interface FormQuestion {
   readonly name: string;
   /** The kind of field. An array makes a list of these choices. Default: one line of text. */
   readonly kind?: "number" | "password" | "lines" | readonly string[];
@@ -30,7 +30,7 @@ export interface Action {
   readonly isDestructive?: true;
   /** The user must type this to confirm. */
   readonly confirmation?: string;
-  readonly questions?: readonly Question[];
+  readonly questions?: readonly FormQuestion[];
   /**
    * The `dkv` command that does the same. For a required question without an answer, `answers`
    * returns a placeholder such as `NAME`.
@@ -107,7 +107,7 @@ function Questions({ action, signal, onDone }: QuestionsProps): VNode {
   const { handler, alert, isBusy } = useAttempt();
   const { about, verb, confirmation = "", isDestructive } = action;
   const typed = `Type ${confirmation} to confirm`;
-  const questions: Question[] = [
+  const questions: FormQuestion[] = [
     ...action.questions ?? [],
     ...confirmation ? [{ name: typed }] : [],
   ];
@@ -146,7 +146,7 @@ function Questions({ action, signal, onDone }: QuestionsProps): VNode {
 }
 
 function field(
-  { name, kind, isOptional }: Question,
+  { name, kind, isOptional }: FormQuestion,
   value: string,
   onText: (text: string) => void,
 ): VNode {

@@ -17,7 +17,7 @@ import type { DatabaseInfo, DatabaseList } from "../../client/databases.ts";
 import type { NodeStatus } from "../../proto/formats/node_status.ts";
 import { Dialog } from "./action.ts";
 import { node, session } from "./api.ts";
-import { currentPlace, href, type Place } from "./location.ts";
+import { type ConsolePlace, currentPlace, href } from "./location.ts";
 import { Overview, statusOf } from "./overview.ts";
 import { timeText } from "./units.ts";
 import {
@@ -106,7 +106,7 @@ function App(): VNode {
   return div(null, bar, main(null, content), h(Dialog, null));
 }
 
-interface ContentProps extends Place {
+interface ContentProps extends ConsolePlace {
   /** The status of the node that has served the console. */
   readonly status: Loaded<NodeStatus>;
   readonly list: Loaded<DatabaseList>;

@@ -16,7 +16,7 @@ import type { DatabaseInfo } from "../../client/databases.ts";
 import { LowLevel, type Transaction } from "../../client/low_level.ts";
 import { Users } from "../../client/users.ts";
 import { denoKvParts, folderRange } from "../../proto/formats/folder.ts";
-import { type Action, actionButton, type Question } from "./action.ts";
+import { type Action, actionButton, type FormQuestion } from "./action.ts";
 import {
   type Bytes,
   keyRange,
@@ -420,7 +420,7 @@ function FolderPanel(props: IndexesProps): VNode {
   );
 }
 
-const TTL: Question = {
+const TTL: FormQuestion = {
   name: "TTL in seconds",
   kind: "number",
   isOptional: true,

@@ -13,12 +13,12 @@ import type { Bytes } from "./api.ts";
  */
 export type Parameters = Readonly<Record<string, Bytes | undefined>>;
 
-export interface Place {
+export interface ConsolePlace {
   readonly page: string;
   readonly parameters: Parameters;
 }
 
-export function currentPlace(): Place {
+export function currentPlace(): ConsolePlace {
   const [, page = "", query = ""] = location.hash.match(/^#\/(\w*)\??(.*)/) ??
     [];
   const pairs = Array.from(

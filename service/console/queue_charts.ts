@@ -7,7 +7,7 @@
 import { h, type VNode } from "preact";
 import { formatCount } from "../../base/text.ts";
 import { Chart } from "./chart.ts";
-import type { Point, QueueSamples } from "./queue_samples.ts";
+import type { ChartPoint, QueueSamples } from "./queue_samples.ts";
 import { spanText } from "./queue_text.ts";
 import { card, columns, note } from "./view.ts";
 
@@ -29,7 +29,7 @@ export function queueCharts({ points }: QueueSamples): VNode {
   );
   const times = [startMs, ...points.map(({ atMs }) => atMs)]
     .map((ms) => ms / 1000);
-  const curve = (valueOf: (point: Point) => number | null) => [
+  const curve = (valueOf: (point: ChartPoint) => number | null) => [
     null,
     ...points.map(valueOf),
   ];

@@ -14,7 +14,7 @@ export type Figures = Pick<
 >;
 
 /** One moment in the charts. A value is null where it is unknown, which leaves a gap. */
-export interface Point {
+export interface ChartPoint {
   /** Unix time in milliseconds. */
   readonly atMs: number;
   /** Messages per second since the previous point, as are `completed` and `failed`. */
@@ -39,12 +39,12 @@ const NO_RATES = { enqueued: null, completed: null, failed: null };
 
 /** The recent past of one queue, or of several queues together. */
 export class QueueSamples {
-  #points: readonly Point[] = [];
+  #points: readonly ChartPoint[] = [];
   /** The figures of the last sample, by the path of their queue. */
   #previous = new Map<string, Figures>();
 
   /** The oldest first. */
-  get points(): readonly Point[] {
+  get points(): readonly ChartPoint[] {
     return this.#points;
   }
 
@@ -53,7 +53,7 @@ export class QueueSamples {
     const elapsedMs = atMs - (this.#points.at(-1)?.atMs ?? -Infinity);
     if (elapsedMs < INTERVAL_MS_MIN) return;
     const ageMs = queues.reduce((max, queue) => Math.max(max, queue.ageMs), 0);
-    const added: Point[] = elapsedMs <= INTERVAL_MS_MAX
+    const added: ChartPoint[] = elapsedMs <= INTERVAL_MS_MAX
       ? [{ atMs, ageMs, ...this.#ratesOf(queues, elapsedMs) }]
       : [
         { atMs: atMs - 1, ageMs: null, ...NO_RATES },

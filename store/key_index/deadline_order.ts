@@ -7,7 +7,7 @@
 
 import { QUEUE_KEYS } from "../../proto/formats/bookkeeping.ts";
 import { deadlineOf } from "../../proto/formats/deadline.ts";
-import type { Span } from "../lsm/layer.ts";
+import type { KeySpan } from "../lsm/layer.ts";
 import type { Key, KeyVersion } from "../range.ts";
 import {
   type DerivedKeys,
@@ -38,7 +38,7 @@ export function expiryOf(
 
 export class DeadlineOrder {
   readonly #derived: DerivedKeys;
-  readonly #span: Span;
+  readonly #span: KeySpan;
   /**
    * No derived key exists before this key. Searches begin here, and so pass none of the many
    * deleted keys before it.
@@ -107,7 +107,7 @@ export class DeadlineOrder {
       encodeNumber(position) + key;
   }
 
-  #spanOf({ afterMs = 0, untilMs }: DuePeriod): Span {
+  #spanOf({ afterMs = 0, untilMs }: DuePeriod): KeySpan {
     const keyAfter = (ms: number) =>
       this.#span.start +
       encodeNumber(Math.max(0, Math.min(Math.floor(ms) + 1, NUMBER_MAX)));

@@ -15,7 +15,7 @@
  */
 
 import { prefixEnd } from "../../base/latin1.ts";
-import type { Span } from "../lsm/layer.ts";
+import type { KeySpan } from "../lsm/layer.ts";
 import type { Tree } from "../lsm/tree.ts";
 import type { TreeReader } from "../lsm/tree_reader.ts";
 import { bareVersion } from "../lsm/version.ts";
@@ -66,7 +66,7 @@ export class DerivedKeys {
 }
 
 /** The derived keys that begin with a prefix. */
-export function spanBelow(prefix: Key): Span {
+export function spanBelow(prefix: Key): KeySpan {
   return { start: prefix, end: prefixEnd(prefix) };
 }
 

@@ -22,7 +22,7 @@ import {
 } from "../../proto/formats/bookkeeping.ts";
 import { isDeadline, isLease } from "../../proto/formats/deadline.ts";
 import { fillSlots, slotsOf } from "../key_slots.ts";
-import type { Span } from "../lsm/layer.ts";
+import type { KeySpan } from "../lsm/layer.ts";
 import { joinFigures } from "../lsm/memory.ts";
 import { PageFile, type PageRows } from "../lsm/page_file.ts";
 import { emptyLog } from "../lsm/page_log.ts";
@@ -630,7 +630,7 @@ function manifestOf(rows: PageRows): Manifest {
   return rows.manifest() as Manifest ?? EMPTY_MANIFEST;
 }
 
-function spanOf(range: Range): Span {
+function spanOf(range: Range): KeySpan {
   return { start: range.start, end: endOf(range) ?? NO_END };
 }
 

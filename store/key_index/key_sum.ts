@@ -18,7 +18,7 @@
 
 import { hasCode } from "../../base/errors.ts";
 import type { Steps } from "../../base/scheduler.ts";
-import type { Span } from "../lsm/layer.ts";
+import type { KeySpan } from "../lsm/layer.ts";
 import { changedAfter, PRESENT, type TreeReader } from "../lsm/tree_reader.ts";
 import { bareVersion, hashOfVersion, logicalBytesOf } from "../lsm/version.ts";
 import { type Key, keyAfter, type KeyVersion, NO_END } from "../range.ts";
@@ -123,11 +123,11 @@ export class KeySum {
   }
 
   /** Looks up the keys of one step, and returns their span; null if a lookup has gone wrong. */
-  #lookUpBefore(end: Key): Span | null {
+  #lookUpBefore(end: Key): KeySpan | null {
     const { reader } = this.#options;
     const { file } = reader.context;
     let bytesLeft = STEP_LEAVES * file.sizes.leafBytes;
-    let span: Span | null = { start: "", end };
+    let span: KeySpan | null = { start: "", end };
     reader.visit(span, EVERY_KEY, (newest) => {
       if (bytesLeft <= 0) span = { start: keyAfter(newest.key), end };
       else if (!this.#isFound(newest)) span = null;

@@ -9,7 +9,7 @@ import type { Key, KeyVersion } from "../range.ts";
 import type { Horizon } from "./version.ts";
 
 /** The keys from `start` to `end` (exclusive; `NO_END` for no bound). */
-export interface Span {
+export interface KeySpan {
   readonly start: Key;
   readonly end: Key;
 }
@@ -59,7 +59,7 @@ export interface Summary {
 }
 
 /** Selects items of a layer. */
-export interface IteratorOptions extends Span {
+export interface IteratorOptions extends KeySpan {
   readonly reverse: boolean;
   /** Selects the items with a version at this revision or later. */
   readonly changedFrom: number;
@@ -86,9 +86,9 @@ export interface Layer {
   skippedBytes: number;
   find(key: Key): Item | null;
   /** False if the layer has no key in a span whose keys share a prefix (`bloom_filter.ts`). */
-  mayHavePrefix(span: Span, prefixHash: number): boolean;
+  mayHavePrefix(span: KeySpan, prefixHash: number): boolean;
   /** The {@linkcode Summary.addedKeys} of the items in a span, which must not be empty. */
-  count(span: Span): number;
+  count(span: KeySpan): number;
   /** The layer must not change during the iteration. */
   iterate(options: IteratorOptions): Iterator<Item, undefined> & Iterable<Item>;
   /** Makes a binary search, in which `test` gets the layer's last key that passes, among others. */

@@ -18,10 +18,10 @@ import {
   isEffective,
   type Item,
   type IteratorOptions,
+  type KeySpan,
   type KeyTest,
   type Layer,
   selectsAny,
-  type Span,
   type Summary,
 } from "./layer.ts";
 import { logicalBytesOf } from "./version.ts";
@@ -103,7 +103,7 @@ export class Memtable implements Layer {
     return true;
   }
 
-  count(span: Span): number {
+  count(span: KeySpan): number {
     const start = this.#placeOf(span.start);
     const end = this.#placeOfEnd(span.end, start);
     let count = 0;

@@ -26,10 +26,10 @@ import {
   firstFailing,
   type Item,
   type IteratorOptions,
+  type KeySpan,
   type KeyTest,
   type Layer,
   selectsAny,
-  type Span,
 } from "./layer.ts";
 import type { PageBatch, PageFile } from "./page_file.ts";
 import { SortedPage } from "./sorted_page.ts";
@@ -82,7 +82,7 @@ export class Run implements Layer {
     return at < 0 ? null : new StoredItem(this.#file, key, leaf.valueAt(at));
   }
 
-  mayHavePrefix({ start, end }: Span, prefixHash: number): boolean {
+  mayHavePrefix({ start, end }: KeySpan, prefixHash: number): boolean {
     let node = this.root;
     while (node.height > SEGMENT_HEIGHT) {
       const branch = this.#open(node);
@@ -93,7 +93,7 @@ export class Run implements Layer {
     return !this.#lacks(node, FILTER_OFFSETS.prefixes, prefixHash);
   }
 
-  count(span: Span): number {
+  count(span: KeySpan): number {
     return this.#count(this.root, span);
   }
 
@@ -145,7 +145,7 @@ export class Run implements Layer {
    * up to `consumed.start`. Branches keep their references to the freed pages, so nothing before
    * `consumed.end` may be read afterwards. Overflow pages stay, because the merge takes them over.
    */
-  free(consumed: Span, batch: PageBatch): void {
+  free(consumed: KeySpan, batch: PageBatch): void {
     const freeBelow = (node: Child, nodeEnd: Key) => {
       if (nodeEnd <= consumed.end) {
         for (const id of pagesOf(node)) batch.remove(id);
@@ -190,7 +190,7 @@ export class Run implements Layer {
   /**
    * Reads only the children that have an end of the span. A span ends nowhere at "" or `NO_END`.
    */
-  #count(node: Child, { start, end }: Span): number {
+  #count(node: Child, { start, end }: KeySpan): number {
     const isWhole = start === "" && end === NO_END;
     if (isWhole || node.effectiveItems === 0) return node.addedKeys;
     const page = this.#open(node);

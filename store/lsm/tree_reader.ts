@@ -11,7 +11,7 @@ import type { StepTimer } from "../../base/step_timer.ts";
 import { slotsOf } from "../key_slots.ts";
 import { type Key, keyAfter, type KeyVersion } from "../range.ts";
 import { encoded } from "./encoded_key.ts";
-import type { IteratorOptions, Layer, Span } from "./layer.ts";
+import type { IteratorOptions, KeySpan, Layer } from "./layer.ts";
 import type { MergeContext } from "./merge.ts";
 import { type LayerIterator, MergingIterator } from "./merging_iterator.ts";
 import { Run } from "./run.ts";
@@ -107,7 +107,7 @@ export class TreeReader {
   }
 
   /** Counts the keys that exist now. It reads two paths of each run, whatever the count is. */
-  count({ start, end }: Span): number {
+  count({ start, end }: KeySpan): number {
     this.#timer.add(this.layers.length * ESTIMATED_MS.search);
     let count = 0;
     for (const open of this.layers) {
@@ -118,7 +118,7 @@ export class TreeReader {
   }
 
   /** Counts the keys that existed at a revision. It visits each item that has changed since. */
-  countAt(span: Span, revision: number): number {
+  countAt(span: KeySpan, revision: number): number {
     let count = this.count(span);
     for (const { items } of this.#iterators(span, changedAfter(revision))) {
       for (const item of items) {
@@ -131,9 +131,9 @@ export class TreeReader {
   }
 
   /** Visits the selected keys of a span in order. */
-  visit(span: Span, selection: KeySelector, visit: Visitor): void {
-    for (let rest: Span | null = span; rest !== null;) {
-      const unvisited: Span | null = this.#visitUntilGap(
+  visit(span: KeySpan, selection: KeySelector, visit: Visitor): void {
+    for (let rest: KeySpan | null = span; rest !== null;) {
+      const unvisited: KeySpan | null = this.#visitUntilGap(
         rest,
         selection,
         visit,
@@ -147,7 +147,7 @@ export class TreeReader {
    * The iterator reads ahead, so it may miss a change of the next few keys. Once the step's time is
    * up, each key takes a search of its own, so the caller should pause.
    */
-  *existing({ start, end }: Span): Generator<KeyVersion, undefined> {
+  *existing({ start, end }: KeySpan): Generator<KeyVersion, undefined> {
     const { first, max, factor } = READ_AHEAD_BYTES;
     for (
       let bytesMax: number = first;;
@@ -173,7 +173,7 @@ export class TreeReader {
    * Finds the existing key of a span that has `rank` existing keys of the span before it. That is
    * the last key of any layer with so few keys before it. `rank` must be below the span's count.
    */
-  keyAt(span: Span, rank: number): Key {
+  keyAt(span: KeySpan, rank: number): Key {
     // The result is `low` or later, and before `high`.
     let { start: low, end: high } = span;
     let keysFromLow = rank;
@@ -197,7 +197,7 @@ export class TreeReader {
   }
 
   #iterators(
-    { start, end }: Span,
+    { start, end }: KeySpan,
     selection: KeySelector,
   ): LayerIterator[] {
     const { reverse, changedFrom, withPresent } = selection;
@@ -228,7 +228,7 @@ export class TreeReader {
     return iterators;
   }
 
-  #prefixHashOf({ start, end }: Span): number | null {
+  #prefixHashOf({ start, end }: KeySpan): number | null {
     const prefixBytes = this.context.prefixExtractor(start);
     const hasOnePrefix = prefixBytes > 0 &&
       end <= prefixEnd(start.slice(0, prefixBytes));
@@ -241,10 +241,10 @@ export class TreeReader {
    * different layers. Returns null if the visit is complete.
    */
   #visitUntilGap(
-    span: Span,
+    span: KeySpan,
     selection: KeySelector,
     visit: Visitor,
-  ): Span | null {
+  ): KeySpan | null {
     const iterator = new MergingIterator(
       this.#iterators(span, selection),
       selection,
@@ -268,7 +268,10 @@ export class TreeReader {
   }
 
   /** Cuts the keys that aren't selected off the beginning of a span. Null if no key is left. */
-  #fromFirstSelected(span: Span, selection: KeySelector): Span | null {
+  #fromFirstSelected(
+    span: KeySpan,
+    selection: KeySelector,
+  ): KeySpan | null {
     const { reverse } = selection;
     const changed = this.#iterators(span, { ...selection, withPresent: false });
     const firstChanged = new MergingIterator(changed, selection).item?.key;
@@ -286,9 +289,9 @@ export class TreeReader {
 
 /** The part of a span that a visit has yet to pass when it reaches `key`. */
 function restFrom(
-  { start, end }: Span,
+  { start, end }: KeySpan,
   key: Key,
   { reverse }: KeySelector,
-): Span {
+): KeySpan {
   return reverse ? { start, end: keyAfter(key) } : { start: key, end };
 }

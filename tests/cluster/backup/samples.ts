@@ -9,7 +9,7 @@ import { Buffer } from "node:buffer";
 import { DatabaseSync } from "node:sqlite";
 import { toLatin1 } from "../../../base/latin1.ts";
 import { fetchBackup } from "../../../cli/backup.ts";
-import { Source } from "../../../cli/importer.ts";
+import { ImportSource } from "../../../cli/importer.ts";
 import { type Client, connect } from "../../../client/client.ts";
 import { LowLevel } from "../../../client/low_level.ts";
 import { isTransient } from "../../../client/transport/retry.ts";
@@ -138,7 +138,7 @@ async function readDirectory(data: string): Promise<Reading> {
 
 async function readExport(path: string): Promise<Reading> {
   const options = { isResumed: false, skipped: 0, isUnverified: false };
-  const source = new Source(path, options);
+  const source = new ImportSource(path, options);
   const lines: string[] = [];
   await source.each(new AbortController().signal, (one) => {
     lines.push(

@@ -7,7 +7,7 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { Buffer } from "node:buffer";
 import type * as Grpc from "@grpc/grpc-js";
-import type { KeyPair, Owner } from "../../../base/tls/issuer.ts";
+import type { CertificateOwner, KeyPair } from "../../../base/tls/issuer.ts";
 import { LowLevel } from "../../../client/low_level.ts";
 import {
   clusterTest,
@@ -140,7 +140,7 @@ clusterTest(
     const { PEER_SERVICE } = await import("../../../cluster/peer/rpc.ts");
     const methods = { ...await clientMethods(), ...peerMethods(PEER_SERVICE) };
     const [address = ""] = cluster.addresses;
-    const certificateOf = (owner: Owner, days?: number) =>
+    const certificateOf = (owner: CertificateOwner, days?: number) =>
       createCertificate(owner, cluster.authority!, days);
     const open = (pair?: KeyPair) => clientOf(cluster, pair);
     const admin = open({ certificate: cluster.tls.cert, key: cluster.tls.key });

@@ -2,7 +2,7 @@ import { assert, assertEquals, assertGreater, assertLess } from "@std/assert";
 import { toLatin1 } from "../../../base/latin1.ts";
 import { allSteps } from "../../../base/scheduler.ts";
 import { StepTimer } from "../../../base/step_timer.ts";
-import type { Span } from "../../../store/lsm/layer.ts";
+import type { KeySpan } from "../../../store/lsm/layer.ts";
 import { IndexMemory } from "../../../store/lsm/memory.ts";
 import { PageFile } from "../../../store/lsm/page_file.ts";
 import type { RunState } from "../../../store/lsm/run.ts";
@@ -14,7 +14,7 @@ import { Random } from "../../sim/random.ts";
 import { FakePageRows } from "../fake_page_rows.ts";
 import { forEachSeed } from "../../harness/seed.ts";
 
-const ALL: Span = { start: "", end: NO_END };
+const ALL: KeySpan = { start: "", end: NO_END };
 
 /** A tree, and next to it all versions that it must show, in a plain map. */
 class Pair {
@@ -99,7 +99,7 @@ class Pair {
   }
 
   visited(
-    span: Span,
+    span: KeySpan,
     selection: KeySelector,
     countMax = Infinity,
   ): KeyVersion[] {
@@ -337,7 +337,7 @@ Deno.test("tree: merges end even if the obsolete versions are in the memtable", 
 });
 
 /** An old run, a run with the tasks, and a memtable with the deletes of all but each tenth task. */
-function withFinishedTasks(): { pair: Pair; tasks: Span } {
+function withFinishedTasks(): { pair: Pair; tasks: KeySpan } {
   const sizes = { ...new IndexMemory().sizes, leafBytes: 200, fanout: 4 };
   const pair = new Pair(new IndexMemory(100_000_000, sizes));
   const flush = () => {
