@@ -183,7 +183,13 @@ function absentOf(program: string | undefined): string | null {
   return success ? null : program;
 }
 
-/** Runs a shell command in a terminal. `screen` is everything that the terminal received. */
+/**
+ * Runs a shell command in a terminal. `screen` is everything that the terminal received.
+ *
+ * A test should open one terminal at a time. Each terminal is a session, and Linux shares the CPU
+ * equally among sessions (autogroup in sched(7)). So seven busy terminals would leave an eighth of
+ * the CPU to the nodes of all other tests.
+ */
 export async function inTerminal(
   line: string,
   env: Readonly<Record<string, string>> = {},
@@ -196,11 +202,7 @@ export async function inTerminal(
   return { code, screen: stdout.replaceAll("\r\n", "\n") };
 }
 
-/**
- * A shell command in an interactive terminal. A test should open one terminal at a time. Each
- * terminal is a session, and Linux shares the CPU equally among sessions (autogroup in sched(7)).
- * So seven busy terminals would leave an eighth of the CPU to the nodes of all other tests.
- */
+/** Like {@linkcode inTerminal}, but the test can type while the command runs. */
 export class Terminal {
   readonly screen: OutputReader;
   readonly #child: Deno.ChildProcess;
