@@ -15,6 +15,7 @@ import { ObsoleteFiles } from "../../../cluster/disk/obsolete_files.ts";
 import { SnapshotWorkers } from "../../../cluster/disk/snapshots.ts";
 import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
 import { simpleConfiguration } from "../../../replicate/members.ts";
+import { IndexMemory } from "../../../store/lsm/memory.ts";
 import { directoryTest, needs, tempDir } from "../../harness/needs.ts";
 import { mayMount, SmallDisks } from "../../harness/small_disks.ts";
 import {
@@ -29,6 +30,8 @@ import { assertKeyIndex } from "../../harness/store.ts";
 
 const ROW_BYTES = 60_000;
 const RESERVE_BYTES = 6 * MIB;
+/** The test of merges writes more keys than its reserve holds, so a small reserve saves time. */
+const MERGE_RESERVE_BYTES = 3 * MIB;
 const bootstrap = simpleConfiguration(["a"]);
 
 interface SmallDisk {
@@ -40,13 +43,13 @@ interface SmallDisk {
 function smallDiskTest(
   name: string,
   run: (disk: SmallDisk) => unknown,
-  bytes = 32 * MIB,
+  { bytes = 32 * MIB, reserveBytes = RESERVE_BYTES } = {},
 ): void {
   needs(["read", "write", "mount"], name, async () => {
     await using dir = await tempDir();
     using disks = new SmallDisks(dir.path, { ids: ["a"], bytes });
     const path = disks.dataDir("a");
-    const reserve = new DiskReserve(`${path}.reserve`, RESERVE_BYTES);
+    const reserve = new DiskReserve(`${path}.reserve`, reserveBytes);
     reserve.refill();
     await run({ path, reserve, disks });
   }, { ignore: !mayMount() });
@@ -121,7 +124,7 @@ smallDiskTest(
     restarted.close();
     assertCommits(path, count);
   },
-  48 * MIB,
+  { bytes: 48 * MIB },
 );
 
 smallDiskTest(
@@ -214,9 +217,11 @@ smallDiskTest(
 smallDiskTest(
   "reserve: deletes in the middle of a merge free an index that is larger than the reserve",
   ({ path, reserve, disks }) => {
-    using keys = new StoredKeys({ path, reserve });
+    // With larger memtables, the merges would free the space even without `reclaim`.
+    const indexMemory = new IndexMemory(MIB / 2);
+    using keys = new StoredKeys({ path, reserve, indexMemory });
     const { disk, store } = keys;
-    while (disk.rows.pages.bytes < 1.5 * RESERVE_BYTES) keys.add(500);
+    while (disk.rows.pages.bytes < 1.5 * MERGE_RESERVE_BYTES) keys.add(500);
     while (!store.merges.isMerging) keys.add(1);
     disk.makeSpace();
     const { bytes } = disk.rows.file;
@@ -235,11 +240,12 @@ smallDiskTest(
     do disk.makeSpace(); while (mergeInBackground(store.merges, disk));
     assertEquals([store.merges.isMerging, disk.full], [false, false]);
     assert(
-      fileBytes(path) < bytes - MIB,
+      fileBytes(path) < bytes - MERGE_RESERVE_BYTES / 6,
       `${fileBytes(path)} of ${bytes} bytes`,
     );
     assertKeyIndex(store);
   },
+  { reserveBytes: MERGE_RESERVE_BYTES },
 );
 
 smallDiskTest(
