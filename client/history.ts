@@ -187,10 +187,11 @@ export class History {
    * console.log(reverted); // 1
    * ```
    *
-   * @throws {DkvError} UNDO_REFUSED if a key has another value by now, has a lease, had a TTL that
-   *   has ended, or was passed by a named migration since; UNIQUE_VIOLATION or INDEX_VALUE_INVALID
-   *   if an index refuses an earlier value; TOO_MANY_OPERATIONS or REQUEST_TOO_LARGE if the earlier
-   *   values don't fit into one transaction: use `revert` then. None of them has changed anything.
+   * @throws {DkvError} UNDO_REFUSED if a key has changed by now (a renewal of its TTL doesn't
+   *   count), has a lease, had a TTL that has ended, or was passed by a named migration since;
+   *   UNIQUE_VIOLATION or INDEX_VALUE_INVALID if an index refuses an earlier value;
+   *   TOO_MANY_OPERATIONS or REQUEST_TOO_LARGE if the earlier values don't fit into one
+   *   transaction: use `revert` then. None of them has changed anything.
    * @throws {OutcomeUnknownError} if the write may or may not have been undone.
    */
   async undo(

@@ -56,7 +56,8 @@ import { update, type Updater } from "./update.ts";
  *
  * Calls on one key take effect in the order in which they were made. A call that runs your function
  * (`update`, `transaction`) has no place in that order: await it. The order is among the calls of
- * one client, awaited or not. It doesn't cover prefixes, ranges, queries and stale reads.
+ * one client, awaited or not. It doesn't cover prefixes, ranges, queries, stale reads and
+ * `History`.
  *
  * Besides the errors that it names, each method throws a `TypeError` for a wrong argument, and a
  * {@linkcode DkvError}: NO_LEADER, UNREACHABLE or DEADLINE_EXCEEDED after its timeout,
