@@ -38,7 +38,10 @@ export interface CampaignOptions {
    * crashes or is disconnected. Default: 10,000; at least 1000.
    */
   readonly ttlMs?: number;
-  /** Stop waiting after this many milliseconds, with `DEADLINE_EXCEEDED`. Default: never. */
+  /**
+   * Stop waiting after this many milliseconds, with `DEADLINE_EXCEEDED`. Default: never. The time
+   * includes the requests that even a free lock needs, so use `tryLock` instead of 0.
+   */
   readonly waitMs?: number;
   /** Aborts the wait: the call rejects with the signal's reason. */
   readonly signal?: AbortSignal;
