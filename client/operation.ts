@@ -278,7 +278,7 @@ export interface EnqueueOperation extends MessageOptions {
   /** The kind of operation. */
   readonly type: "enqueue";
   /** The queue, or its name. */
-  readonly queue: string | Pick<QueueTarget<never>, typeof QUEUE_PATH>;
+  readonly queue: string | Omit<QueueTarget<never>, typeof ENCODE>;
   /** What the queue stores. No schema checks it. */
   readonly value: Value;
 }
@@ -1006,6 +1006,7 @@ export class Atomic {
    *
    * @throws {DkvError} VALUE_INVALID if the value doesn't match the schema; from `commit` if that
    *   is asynchronous.
+   * @throws {TypeError} from `commit`, if the queue comes from another call of `connect`.
    */
   enqueue<Input = Value>(
     queue: string | QueueTarget<Input>,

@@ -71,8 +71,10 @@ export const MESSAGE_OPTIONS = {
   rerun: "boolean",
 } as const satisfies OptionKinds<MessageOptions>;
 
-/** The key of a queue's path. Only the library uses the members with these two keys. */
+/** The key of a queue's path. Only the library uses the members with these three keys. */
 export const QUEUE_PATH: unique symbol = Symbol("path");
+/** The key of the member that tells which client a queue belongs to. */
+export const QUEUE_CLIENT: unique symbol = Symbol("client");
 /** The key of the method with which a queue turns a job into bytes. */
 export const ENCODE: unique symbol = Symbol("encode");
 
@@ -83,6 +85,8 @@ export interface QueueTarget<Input> {
    * shard treat this path like a key.
    */
   readonly [QUEUE_PATH]: Key;
+  /** The same object for all queues of one client, whatever their prefixes. */
+  readonly [QUEUE_CLIENT]: object;
   /**
    * Checks a value, and returns what the queue stores for it; a promise only if the schema is
    * asynchronous.

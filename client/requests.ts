@@ -51,6 +51,7 @@ import type { Request } from "./transport/pending_operation.ts";
 import type { PipelineResponse } from "./transport/pipeline.ts";
 import type { Owner } from "./owner.ts";
 import { Prefix } from "./prefix.ts";
+import { QUEUE_CLIENT } from "./queue_message.ts";
 import { HistoryHold } from "./history_hold.ts";
 import { NodeAffinity } from "./transport/node_affinity.ts";
 import { RangeDelete, type RangeDeleteOptions } from "./range_delete.ts";
@@ -381,6 +382,7 @@ export class Requests {
     transaction: CheckedTransaction,
     { timeoutMs, signal }: CallOptions,
   ): Promise<SnapshotResult> {
+    this.#checkQueues(transaction);
     const request = transactRequest(transaction, this.prefix);
     const { targets, write } = footprintOf(request);
     this.checkTogether(targets);
@@ -398,6 +400,21 @@ export class Requests {
   }
 
   /**
+   * Refuses the queues of other clients. A request names only the path of a queue, so a job for
+   * another database would go to the queue with the same path in this database.
+   */
+  #checkQueues(transaction: CheckedTransaction): void {
+    const isForeign = (operation: Operation) =>
+      operation.type === "enqueue" && typeof operation.queue === "object" &&
+      operation.queue[QUEUE_CLIENT] !== this.shards;
+    if (
+      transaction.then?.some(isForeign) || transaction.else?.some(isForeign)
+    ) {
+      throw new TypeError("Expected a queue of the transaction's client");
+    }
+  }
+
+  /**
    * Sends a change of a queue, in one commit with the program's `transaction` if there is one. The
    * change follows this client's earlier calls on the queue. A handler's change follows only the
    * earlier changes of its own message, so that handlers needn't wait for each other.
@@ -409,6 +426,7 @@ export class Requests {
       transaction?: CheckedTransaction;
     },
   ): Promise<TransactResult & api.QueueChangeResponse> {
+    this.#checkQueues(transaction);
     const request = transactRequest(transaction, this.prefix);
     const { targets } = footprintOf(request);
     this.checkTogether([queue, ...targets]);

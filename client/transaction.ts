@@ -46,6 +46,7 @@ import {
   checkQueueName,
   ENCODE,
   type MessageOptions,
+  QUEUE_CLIENT,
   QUEUE_PATH,
   type QueueTarget,
 } from "./queue_message.ts";
@@ -304,6 +305,7 @@ export class Tx {
     };
     return {
       [QUEUE_PATH]: this.#prefix.add(queuePath(name)),
+      [QUEUE_CLIENT]: this.run.requests.shards,
       [ENCODE]: encode,
     };
   }

@@ -43,6 +43,7 @@ export type {
 } from "../client/operation.ts";
 export type {
   ENCODE,
+  QUEUE_CLIENT,
   QUEUE_PATH,
   QueueTarget,
 } from "../client/queue_message.ts";

@@ -41,6 +41,7 @@ import {
   type MessageOptions,
   type MessageState,
   missingPart,
+  QUEUE_CLIENT,
   QUEUE_PATH,
   QueueMessage,
   type QueueTarget,
@@ -227,6 +228,11 @@ export class Queue<
   get prefix(): Key {
     const bytes = toBytes(this.#requests.prefix.add(""));
     return decodeUtf8(bytes) ?? bytes.slice();
+  }
+
+  /** The same object for all queues of one client, whatever their prefixes. */
+  get [QUEUE_CLIENT](): object {
+    return this.#requests.shards;
   }
 
   /** Checks a value. With a schema, the queue stores the schema's output. */

@@ -611,6 +611,33 @@ clientSteps("transactions", {
       assertEquals(await kv.count(), 0);
     },
 
+  async "refuses the queue of another client, and changes nothing"(
+    kv,
+    cluster,
+  ) {
+    await using other = await create(cluster, "with-queue");
+    const queue = other.queue("mail");
+    const enqueue = { type: "enqueue", queue, value: "" } as const;
+    const refused = (commit: Promise<unknown>) =>
+      assertRejects(() => commit, TypeError);
+    await refused(kv.atomic().put("a", "").enqueue(queue, "").commit());
+    await refused(
+      kv.transaction((tx) => (tx.put("a", ""), tx.enqueue(queue, ""))),
+    );
+    await refused(new LowLevel(kv).transact({ else: [enqueue] }));
+    const handled = Promise.withResolvers<unknown>();
+    await kv.queue("jobs").enqueue("");
+    await using _ = await kv.queue("jobs").listen(async (_, { atomic }) => {
+      handled.resolve(refused(atomic().enqueue(queue, "").complete().commit()));
+      await handled.promise;
+    });
+    await handled.promise;
+    assertEquals(await keysOf(kv.list()), []);
+    assertEquals((await kv.queue("mail").status()).ready, 0);
+    await other.prefix("a/").atomic().enqueue(queue, "").commit();
+    assertEquals((await queue.status()).ready, 1);
+  },
+
   "a collection stores the output of its schema, in the order of the calls":
     async (
       kv,
