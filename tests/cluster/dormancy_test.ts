@@ -38,10 +38,7 @@ function dormantCluster(
     balancer: { unevenMs: Infinity },
     settings: { historyMs, clockHoldMs: 0 },
   });
-  const runFor = (ms: number) => {
-    const endMs = cluster.clock.nowMs + ms;
-    while (cluster.clock.step(endMs));
-  };
+  const runFor = (ms: number) => cluster.runFor(ms);
   cluster.network.heal();
   for (const machine of cluster.machines) machine.start();
   cluster.operator.start();
