@@ -174,7 +174,7 @@ export function migrate<Old>(
     checkpointKey: name === undefined
       ? null
       : checkpointKey(prefix.add(""), name),
-    checkName: refuseNameOfAllTenants,
+    checkName: (options) => refuseNameOfAllTenants(requests.root, options),
   }, job);
 }
 
@@ -199,6 +199,7 @@ class Migration<Old> implements MigrationCall {
   readonly noteWrite: () => void;
   left: number;
   readonly #job: Job<Old>;
+  #hasClaimedName = false;
 
   constructor(
     records: Records,
@@ -236,6 +237,19 @@ class Migration<Old> implements MigrationCall {
       throw new MigrationError(error, result().cursor!);
     }
     return result();
+  }
+
+  /**
+   * Without the first check, a refused call would leave a checkpoint, which would stop the other
+   * migration. Without the second check, two migrations that begin at once would both run.
+   */
+  async claimName(create: () => Promise<void>): Promise<void> {
+    if (this.#hasClaimedName) return await create();
+    const options = { ...this.limits, key: this.records.checkpointKey! };
+    await this.records.checkName(options);
+    await create();
+    await this.records.checkName(options);
+    this.#hasClaimedName = true;
   }
 
   plan(entry: Entry): Promise<Plan> {

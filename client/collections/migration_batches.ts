@@ -45,8 +45,8 @@ export interface Records {
   ): AsyncIterable<Entry>;
   /** Null if the migration has no name. */
   readonly checkpointKey: Key | null;
-  /** Throws if another migration has the name. It runs before a shard gets its checkpoint. */
-  checkName(shard: Shard, limits: CallOptions & { key: Key }): Promise<void>;
+  /** Throws if another migration of some of these records has the name, in any shard. */
+  checkName(limits: CallOptions & { key: Key }): Promise<void>;
 }
 
 /** What the shards need from their call of `migrate`. @internal */
@@ -55,6 +55,8 @@ export interface MigrationCall {
   readonly limits: CallOptions;
   /** How many more records the call may finish. */
   readonly left: number;
+  /** Creates a checkpoint with `create`. Throws if another migration has the name. */
+  claimName(create: () => Promise<void>): Promise<void>;
   plan(entry: Entry): Promise<Plan>;
   /** Resolves if the program skips a record that has failed, and otherwise throws a `Failure`. */
   skip(entry: Entry, cause: unknown): Promise<Plan>;
@@ -125,9 +127,10 @@ export class ShardMigration {
     let keysMax = BATCH_KEYS_MAX;
     while (progress.cursor !== null && call.left > 0) {
       call.limits.signal?.throwIfAborted();
-      if (this.#checkpoint?.exists === false) {
-        await this.#createCheckpoint();
-        continue;
+      if (this.#checkpoint !== null && progress.cursor === undefined) {
+        await call.claimName(() => this.#createCheckpoint());
+        // Another call may have finished the shard meanwhile.
+        if (progress.cursor === null) return;
       }
       const { cursor } = progress;
       yield* this.#migrateBatch(Math.min(keysMax, call.left));
@@ -148,9 +151,7 @@ export class ShardMigration {
 
   /** The checkpoint exists before the first batch is read, so that an undo finds the migration. */
   async #createCheckpoint(): Promise<void> {
-    const { records, limits } = this.#call;
-    const key = records.checkpointKey!;
-    await records.checkName(this.#shard, { ...limits, key });
+    if (this.#checkpoint!.exists) return;
     await this.#commit({}, { cursor: undefined, deadline: this.#deadline() });
   }
 

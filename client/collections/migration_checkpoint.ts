@@ -18,7 +18,7 @@ import { cursorOf } from "../../proto/formats/migration_checkpoint.ts";
 import { declarationOf } from "../../proto/formats/tenant.ts";
 import { KEY_VALUE_TRANSACT } from "../../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "../arguments.ts";
-import { type Key, keyOf, nameOf } from "../keys.ts";
+import { type Key, keyOf, nameOf, toRange } from "../keys.ts";
 import {
   type Transaction,
   transactRequest,
@@ -26,6 +26,7 @@ import {
   transactResult,
 } from "../operation.ts";
 import { Prefix } from "../prefix.ts";
+import type { Requests } from "../requests.ts";
 import type { Entry } from "../result.ts";
 import type { Shard } from "../shards.ts";
 import type { ShardProgress } from "./migration_cursor.ts";
@@ -125,16 +126,21 @@ export class Checkpoint {
  * @internal
  */
 export async function refuseNameOfAllTenants(
-  shard: Shard,
+  root: Requests,
   { key, ...limits }: CallOptions & { key: Key },
 ): Promise<void> {
   const declaration = declarationOf(pathOf(nameOf(key)));
   if (declaration === null) return;
-  const shared = new Checkpoint(shard, keyOf(MIGRATIONS + declaration));
-  await shared.refresh(limits).catch((error) => {
-    if (!hasCode(error, "PERMISSION_DENIED")) throw error;
-  });
-  if (!shared.exists) return;
+  const existsIn = async (shard: Shard, left: CallOptions) => {
+    const shared = new Checkpoint(shard, keyOf(MIGRATIONS + declaration));
+    await shared.refresh(left).catch((error) => {
+      if (!hasCode(error, "PERMISSION_DENIED")) throw error;
+    });
+    return shared.exists;
+  };
+  // The migration of all tenants may not have reached the tenant's shard yet.
+  const found = await root.across(toRange({ prefix: "" }), limits, existsIn);
+  if (!found.includes(true)) return;
   throw new DkvError(
     "MALFORMED",
     "A migration of all tenants has this name, and covers these records",

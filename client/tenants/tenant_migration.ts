@@ -37,7 +37,6 @@ export function migrateTenants<Old>(
 ): Promise<MigrateResult> {
   checkJob(job);
   const declaration = keyOf(EVERY_TENANT + nameOf(prefix));
-  let check: Promise<void> | undefined;
   return migrateRecords({
     requests: root,
     read: (shard, { limit, ...scan }) =>
@@ -45,8 +44,7 @@ export function migrateTenants<Old>(
     checkpointKey: job.name === undefined
       ? null
       : checkpointKey(declaration, job.name),
-    // One check covers all shards.
-    checkName: (_, options) => check ??= refuseOwnCheckpoints(root, options),
+    checkName: (options) => refuseOwnCheckpoints(root, options),
   }, job);
 }
 
