@@ -165,6 +165,7 @@ export function migrate<Old>(
   }
   return migrateRecords({
     requests,
+    path: prefix.add(""),
     read: ({ endpoints }, { start, ...scan }) =>
       list(endpoints, {
         ...scan,
@@ -216,7 +217,7 @@ class Migration<Old> implements MigrationCall {
     const walk = await this.#walk();
     const counts = { rewritten: 0, deleted: 0, unchanged: 0 };
     const result = () => {
-      const cursor = formatCursor(walk.visits);
+      const cursor = formatCursor(walk.visits, this.records.path);
       const isNamed = this.#job.name !== undefined;
       return { ...counts, cursor: isNamed ? cursor && UNFINISHED : cursor };
     };
@@ -271,14 +272,14 @@ class Migration<Old> implements MigrationCall {
   }
 
   async #walk(): Promise<ShardWalk<ShardProgress>> {
-    const { requests } = this.records, { cursor } = this.#job;
+    const { requests, path } = this.records, { cursor } = this.#job;
     const { shards, prefix } = requests;
     const range = prefix.range({ prefix: "" });
     if (typeof cursor !== "string") {
       const progress = { cursor: undefined };
       return ShardWalk.over<ShardProgress>(requests, { range, progress });
     }
-    const visits = await parseCursor(cursor, { ...this.limits, shards });
+    const visits = await parseCursor(cursor, { ...this.limits, shards, path });
     return new ShardWalk(shards, { range, visits });
   }
 }

@@ -38,6 +38,8 @@ const [BATCH_KEYS_MAX, BATCH_BYTES_MAX] = [100, 1024 * 1024];
 export interface Records {
   /** Their prefix, followed by the key of an entry from `read`, is a whole key. */
   readonly requests: Requests;
+  /** The whole prefix of the records, or its declaration for all tenants. */
+  readonly path: Key;
   /** Reads the records of a shard from `start` on. The caller consumes at most `limit` records. */
   read(
     shard: Shard,

@@ -1,9 +1,10 @@
 /**
  * The cursor that a migration without a name gives to the program. A migration works in one shard
- * after the other, so the cursor lists the unfinished shards, each with its last finished key:
+ * after the other, so the cursor lists the unfinished shards, each with its last finished key. It
+ * begins with the path of the records, because it would skip records of any other collection:
  *
  * ```text
- *   1.3.3.YWNtZS83~2.3.3     shard 1 after the key "acme/7", and shard 2 from its start
+ *   dQ~1.3.3.Ny9h~2.3.3     the prefix "u": shard 1 after the key "7/a", and all of shard 2
  * ```
  *
  * @module
@@ -11,6 +12,7 @@
 
 import { DkvError } from "../../base/errors.ts";
 import type { CallOptions } from "../arguments.ts";
+import { type Key, toBase64Url, toBytes } from "../keys.ts";
 import type { ShardVisit } from "../shard_walk.ts";
 import type { Shards } from "../shards.ts";
 
@@ -23,6 +25,7 @@ export interface ShardProgress {
 /** Null if all shards are finished. @internal */
 export function formatCursor(
   visits: readonly ShardVisit<ShardProgress>[],
+  path: Key,
 ): string | null {
   const parts = visits.flatMap(({ shard, progress: { cursor } }) => {
     if (cursor === null) return [];
@@ -30,28 +33,40 @@ export function formatCursor(
     const name = `${number}.${known}.${base}`;
     return cursor === undefined ? name : `${name}.${cursor}`;
   });
-  return parts.join("~") || null;
+  if (parts.length === 0) return null;
+  return headOf(path) + parts.join("~");
+}
+
+function headOf(path: Key): string {
+  return `${toBase64Url(toBytes(path))}~`;
+}
+
+function foreignCursorError(): DkvError {
+  return new DkvError(
+    "MALFORMED",
+    "The cursor isn't from a migration without a name of these records",
+    {
+      advice:
+        "continue a named migration with its name, and any other with its own cursor",
+    },
+  );
 }
 
 /** @throws {DkvError} MALFORMED @internal */
 export async function parseCursor(
   text: string,
-  { shards, ...limits }: CallOptions & { shards: Shards },
+  { shards, path, ...limits }: CallOptions & { shards: Shards; path: Key },
 ): Promise<ShardVisit<ShardProgress>[]> {
+  const head = headOf(path);
+  if (!text.startsWith(head)) throw foreignCursorError();
   // A lazy client only assumes a layout until a node has reported the real layout.
   if (shards.isSharded) await shards.learnShards(1, limits);
-  return text.split("~").map((part) => {
+  return text.slice(head.length).split("~").map((part) => {
     const match = /^(\d+)\.(\d+)\.(\d+)(?:\.([\w-]*))?$/.exec(part) ?? [];
     const [number = 0, known = 0, base = 0] = match.slice(1, 4).map(Number);
     const isOwn = number < known && base === shards.layout.base &&
       (shards.isSharded || known === 1);
-    if (!isOwn) {
-      throw new DkvError(
-        "MALFORMED",
-        "The cursor isn't from a migration without a name in this database",
-        { advice: "continue a named migration with its name" },
-      );
-    }
+    if (!isOwn) throw foreignCursorError();
     const shard = shards.named({ number, known, base });
     return { shard, progress: { cursor: match[4] } };
   });

@@ -39,6 +39,7 @@ export function migrateTenants<Old>(
   const declaration = keyOf(EVERY_TENANT + nameOf(prefix));
   return migrateRecords({
     requests: root,
+    path: declaration,
     read: (shard, { limit, ...scan }) =>
       scanTenants(root, { ...scan, prefix, shard, expected: limit }),
     checkpointKey: job.name === undefined

@@ -239,7 +239,11 @@ clientSteps("values", {
       assertEquals([stop.key, stop.cursor], [keys.at(-3), cursor]);
       const last = await users.migrate(count, { cursor });
       assertEquals([last.rewritten, last.cursor], [3, null]);
-      await rejectsWith("MALFORMED", users.migrate(count, { cursor: "0.2.2" }));
+      const ofTwoShards = stop.cursor.replace(/~.*/, "~0.2.2");
+      await rejectsWith(
+        "MALFORMED",
+        users.migrate(count, { cursor: ofTwoShards }),
+      );
       assertEquals(
         await storedTexts(kv),
         keys.map(() => '{"logins":1,"plan":"free"}'),
