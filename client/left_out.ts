@@ -18,11 +18,13 @@ import { NO_BYTES } from "../base/protobuf.ts";
 import { counted, formatCount, listed, printable } from "../base/text.ts";
 import type { CallOptions } from "./arguments.ts";
 import type { Client } from "./client.ts";
+import type { Period } from "./history/period.ts";
 import { requestsOf } from "./key_reader.ts";
 import { toBytes, toRange } from "./keys.ts";
 import { list } from "./list.ts";
 import { Prefix } from "./prefix.ts";
 import type { Requests } from "./requests.ts";
+import type { ShardVisit } from "./shard_walk.ts";
 import type { Shard } from "./shards.ts";
 import { MIGRATIONS } from "../proto/formats/bookkeeping.ts";
 import { prefixOfCheckpoint } from "../proto/formats/migration_checkpoint.ts";
@@ -47,7 +49,10 @@ const NAMED_INDEXES_MAX = 5;
 
 /** State among some keys that a revert doesn't change. */
 export interface LeftOut {
-  /** After the revert of a named migration's writes, that migration doesn't run again. */
+  /**
+   * After the revert of a named migration's writes, that migration doesn't run again. It does run
+   * again if an erase or a clear has deleted its progress, and the description then says so.
+   */
   readonly kind: "queues" | "migrations";
   /** A readable description, such as "the progress of 1 named migration". */
   readonly description: string;
@@ -80,12 +85,17 @@ const QUEUE_COUNTS = [
 /** @internal */
 export async function leftOutOfRevert(
   requests: Requests,
-  scope: Scope,
+  { visits, ...scope }: Scope & { visits: readonly ShardVisit<Period>[] },
 ): Promise<LeftOut[]> {
-  const [queues, migrations] = await Promise.all([
+  const [queues, now, before] = await Promise.all([
     countInShards(requests, scope, countQueues).then(describeQueues),
-    countInShards(requests, scope, findMigrations).then(describeMigrations),
+    countInShards(requests, scope, findMigrations),
+    findMigrationsBefore(visits, scope),
   ]);
+  const migrations = now === null || before === null
+    ? describeMigrations(null)
+    : [describeMigrations(now), describeDeleted(before, now)].filter(Boolean)
+      .join("; ");
   const all: LeftOut[] = [];
   if (queues) all.push({ kind: "queues", description: queues });
   if (migrations) all.push({ kind: "migrations", description: migrations });
@@ -114,12 +124,21 @@ async function countInShards<Count>(
   { range, timeoutMs, signal }: Scope,
   count: (shard: Shard, scope: Scope) => Promise<Count>,
 ): Promise<Count[] | null> {
-  try {
-    return await requests.across(
+  return await unlessFailed(() =>
+    requests.across(
       range,
       { timeoutMs, signal },
       (shard, left) => count(shard, { ...left, range }),
-    );
+    )
+  );
+}
+
+/** The result of some calls; null if one of them throws a `DkvError`. */
+async function unlessFailed<Result>(
+  calls: () => Promise<Result>,
+): Promise<Result | null> {
+  try {
+    return await calls();
   } catch (error) {
     if (error instanceof DkvError) return null;
     throw error;
@@ -226,7 +245,7 @@ function describeLocks(
 /** The keys of the checkpoints that cover keys of a range, as far as the user may read them. */
 async function findMigrations(
   { endpoints }: Shard,
-  { range, ...limits }: Scope,
+  { range, ...limits }: Scope & { readonly revision?: number },
 ): Promise<string[]> {
   // A user who may not read all checkpoints may still read the checkpoints within the range.
   for (const start of ["", toLatin1(prefixOf(range))]) {
@@ -248,6 +267,37 @@ async function findMigrations(
     }
   }
   return [];
+}
+
+/** Like `findMigrations`, at the moment to which a revert goes back; null if a shard can't tell. */
+function findMigrationsBefore(
+  visits: readonly ShardVisit<Period>[],
+  { range, timeoutMs, signal }: Scope,
+): Promise<string[][] | null> {
+  // A shard that has split still shows its earlier revisions.
+  const findIn = ({ shard, progress }: ShardVisit<Period>) =>
+    findMigrations(shard, {
+      range,
+      timeoutMs,
+      signal,
+      revision: progress.fromRevision,
+    });
+  return unlessFailed(() => Promise.all(visits.map(findIn)));
+}
+
+/**
+ * Warns of the checkpoints that an erase or a clear has deleted; null if there are none. The revert
+ * brings back migrated records, which the next start of the program would migrate again.
+ */
+function describeDeleted(
+  before: readonly string[][],
+  now: readonly string[][],
+): string | null {
+  const kept = new Set(now.flat());
+  const { size } = new Set(before.flat().filter((key) => !kept.has(key)));
+  if (size === 0) return null;
+  const deleted = counted(size, "deleted migration");
+  return `the progress of ${deleted}, which would run again: if the records are migrated, first call migrate(undefined, { name })`;
 }
 
 /** Describes the named migrations of several shards; null if there are none. */

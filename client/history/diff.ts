@@ -131,6 +131,7 @@ export class Diff {
       const leftOut = await leftOutOfRevert(this.#requests, {
         ...options,
         range,
+        visits,
       });
       const reverter = new Reverter(this.#requests, { ...options, range });
       const counts = await reverter.run(visits);

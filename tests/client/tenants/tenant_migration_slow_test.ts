@@ -1,11 +1,12 @@
 /** Migrations of all tenants, on a real node. */
 
-import { assert, assertEquals, assertRejects } from "@std/assert";
+import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { z } from "zod";
 import { Admin } from "../../../client/admin.ts";
 import {
   type Client,
   connect,
+  DkvError,
   type MigrateOptions,
 } from "../../../client/client.ts";
 import { History } from "../../../client/history.ts";
@@ -26,6 +27,10 @@ const TENANTS = Array.from({ length: 250 }, (_, at) => `t${100 + at}`);
 const faresIn = (kv: Client) => kv.tenants.collection("fare/", z.number());
 const toCents = (kv: Client, options: MigrateOptions = {}) =>
   faresIn(kv).migrate((euros) => 100 * euros, { name: "cents", ...options });
+const oneToCents = (kv: Client, tenant: string) =>
+  kv.collection<number>(`${tenant}/fare/`).migrate((euros) => 100 * euros, {
+    name: "cents",
+  });
 
 /** Gives each tenant a fare of 2 euros, between two other keys. */
 async function fill(kv: Client): Promise<void> {
@@ -205,6 +210,79 @@ clientSteps("tenant migrations", {
         assertEquals((await toCents(kv, options)).cursor, null);
       },
     ),
+
+  "a tenant's prefix can't take the name in a shard that is still to come":
+    inEachLayout(async (kv) => {
+      await fill(kv);
+      await toCents(kv, { limit: 1 });
+      for (const tenant of TENANTS.slice(0, 20)) {
+        await rejectsWith("MALFORMED", oneToCents(kv, tenant));
+      }
+      await toCents(kv);
+      assertEquals(await countValues(kv), { 1: 500, 200: 250 });
+    }),
+
+  "if both kinds of migration begin at once, no record changes twice":
+    inEachLayout(async (kv) => {
+      const tenants = TENANTS.slice(0, 8);
+      for (const tenant of tenants) await faresIn(kv).of(tenant).put("OSL", 2);
+      // The second round is the next start of the programs.
+      for (let round = 0; round < 2; round++) {
+        const calls = [
+          toCents(kv),
+          ...tenants.map((one) => oneToCents(kv, one)),
+        ];
+        await Promise.allSettled(calls);
+        assertEquals((await countValues(kv))[20_000], undefined);
+        await assertRejects(() => Promise.all(calls), DkvError);
+      }
+    }),
+
+  "a cursor is refused for other records": inEachLayout(async (kv) => {
+    await fill(kv);
+    const fares = faresIn(kv);
+    await fares.of("t100").put("SFO", 2);
+    const all = [
+      fares,
+      fares.of("t100"),
+      fares.of("t101"),
+      kv.collection("fare/"),
+      kv.tenants.collection("rent/"),
+    ];
+    for (const source of all.slice(0, 2)) {
+      const { cursor } = await source.migrate(undefined, { limit: 1 });
+      for (const other of all.filter((one) => one !== source)) {
+        await rejectsWith("MALFORMED", other.migrate(undefined, { cursor }));
+      }
+      assertEquals((await source.migrate(undefined, { cursor })).cursor, null);
+    }
+  }),
+
+  "the revert of an erase or a clear warns of the deleted migration":
+    inEachLayout(async (kv) => {
+      const fares = kv.collection<number>("acme/fare/");
+      await fares.put("OSL", 2);
+      await oneToCents(kv, "acme");
+      for (
+        const remove of [
+          () => kv.tenants.erase("acme"),
+          () => new Admin(kv).clear(),
+        ]
+      ) {
+        const { revision: since } = await kv.put("acme/a", "");
+        await remove();
+        const { leftOut } = await new History(kv).revert({
+          prefix: "acme/",
+          since,
+        });
+        assertEquals(leftOut.map(({ kind }) => kind), ["migrations"]);
+        assertMatch(leftOut[0]!.description, /run again/);
+        // The advice of the warning.
+        await fares.migrate(undefined, { name: "cents" });
+        await oneToCents(kv, "acme");
+        assertEquals(await fares.get("OSL"), 200);
+      }
+    }),
 
   "only the last progress has no cursor": inEachLayout(
     async (kv, { shards = 1 }) => {
