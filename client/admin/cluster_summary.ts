@@ -240,10 +240,9 @@ function conditionOf(
   const own = rows.find(({ status }) => status?.nodeId === nodeId)?.status;
   const isVoter = suffrage === "voter";
   const row = rows.find((row) => row.address === address);
-  // A stalled node keeps its connections, and only a leader notices at once that it doesn't
-  // respond. So a follower's claim to be connected to a stalled node is ignored.
-  const isSilent = row?.isStalled && view.role !== "leader";
-  const isRunning = connected && !isSilent || own !== undefined;
+  // A stalled node keeps its connections, and even a leader needs a moment to notice that it
+  // doesn't respond. So a claim to be connected to a stalled node is ignored.
+  const isRunning = connected && !row?.isStalled || own !== undefined;
   const isStarted = !memberId.endsWith("/invited");
   const condition = { nodeId, address, isVoter, isStarted, isRunning };
   if (!isRunning && row?.hasResponded) {

@@ -218,3 +218,12 @@ Deno.test("cluster summary: says how many nodes can be lost", () => {
   }
   assertEquals(summaryOf([{ address: "a", error: "gone" }]), null);
 });
+
+Deno.test("cluster summary: a stalled node doesn't count, even before the leader notices", () => {
+  const rows = rowsOf([UP, UP, { connected: true }]);
+  const stalled = rows.with(2, { ...rows[2]!, isStalled: true });
+  assertEquals(
+    [rows, stalled].map((all) => summaryOf(all)!.mayStopNode ?? false),
+    [true, false],
+  );
+});
