@@ -1,10 +1,11 @@
 /**
- * Measures the CPU time and memory of other processes. Works on Linux only. A separate `deno`
+ * Measures CPU time and memory. For other processes, that works on Linux only: a separate `deno`
  * process reads `/proc`, because tests and benchmarks have no permission to.
  *
  * @module
  */
 
+import { collectGarbage } from "../../base/garbage.ts";
 import { outcomeOf, outputOf } from "./outcome.ts";
 
 /** Prints `ticks KiB` for each process that exists. */
@@ -40,6 +41,18 @@ export async function usageOf(pids: readonly number[]): Promise<Usage[]> {
     cpuMs: Number(ticks) * TICK_MS,
     rssBytes: Number(kib) * 1024,
   }));
+}
+
+/**
+ * The bytes of this thread's objects and buffers, without garbage. Resident memory includes
+ * garbage, which varies by 100 MB from one run with large values to the next.
+ */
+export function liveBytes(): number {
+  collectGarbage();
+  // V8 frees buffers in the background. The next collection waits for that.
+  collectGarbage();
+  const { heapUsed, external } = Deno.memoryUsage();
+  return heapUsed + external;
 }
 
 /** The highest resident memory of the processes, in bytes. Null without `/proc`. */

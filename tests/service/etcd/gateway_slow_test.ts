@@ -7,11 +7,12 @@ import { Users } from "../../../mod.ts";
 import {
   clusterTest,
   eventually,
+  ONE_NODE,
   type TestCluster,
 } from "../../harness/cluster.ts";
 import { createDatabase } from "../../harness/kinds.ts";
 import { bytes } from "../../harness/load.ts";
-import { memoryOf } from "../../harness/memory.ts";
+import { liveBytes } from "../../harness/memory.ts";
 import type { Message } from "./client.ts";
 import { GatewayClient, PATHS } from "./gateway_client.ts";
 import { openSocket } from "../../harness/raw_http2.ts";
@@ -87,6 +88,13 @@ async function checkStatuses(address: string): Promise<void> {
   assertEquals(await lost.json(), { error: message, code: 5, message });
 }
 
+/** Reads a range, and keeps none of its values, which would count as the memory of the node. */
+async function valueSizesOf(address: string, range: Message) {
+  const gateway = new GatewayClient(`http://${address}`);
+  const { kvs } = await gateway.call("KV.Range", range);
+  return (kvs as { value: string }[]).map(({ value }) => value.length);
+}
+
 async function checkLargeRange(cluster: TestCluster): Promise<void> {
   const [count, value] = [50, new Uint8Array(1_000_000).fill(7)];
   const address = cluster.address("node1");
@@ -97,22 +105,17 @@ async function checkLargeRange(cluster: TestCluster): Promise<void> {
     }, PATIENT);
   }
   const body = JSON.stringify({ key: btoa("l"), range_end: btoa("m") });
-  const memory = async () => await memoryOf(cluster.node("node1").pid) ?? 0;
-  const before = await memory();
+  const before = liveBytes();
   using unread = new DisposableStack();
   for (let at = 0; at < 8; at++) {
     await unread.use(await post(address, "/v3/kv/range", { body })).until(
       /kvs/,
     );
   }
-  const { kvs } = await new GatewayClient(`http://${address}`).call(
-    "KV.Range",
-    JSON.parse(body),
-  );
-  const sizes = (kvs as { value: string }[]).map((one) => one.value.length);
+  const sizes = await valueSizesOf(address, JSON.parse(body));
   assertEquals(sizes, Array(count).fill(value.length));
   // The unread responses have 533 MB.
-  assertLess(await memory() - before, 200_000_000);
+  assertLess(liveBytes() - before, 200_000_000);
   const url = `http://${address}/v3/kv/rangestream`;
   const lines = await (await fetch(url, { method: "POST", body })).text();
   assertEquals(lines.match(/"key":/g)?.length, count);
@@ -120,7 +123,7 @@ async function checkLargeRange(cluster: TestCluster): Promise<void> {
 
 clusterTest(
   "etcd/gateway: statuses, large responses, and one chunk per message",
-  { nodes: 1 },
+  ONE_NODE,
   async (cluster) => {
     const address = cluster.address("node1");
     await checkStatuses(address);
