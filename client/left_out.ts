@@ -18,13 +18,13 @@ import { NO_BYTES } from "../base/protobuf.ts";
 import { counted, formatCount, listed, printable } from "../base/text.ts";
 import type { CallOptions } from "./arguments.ts";
 import type { Client } from "./client.ts";
-import type { Period } from "./history/period.ts";
+import { type Period, readPage, turnPage } from "./history/period.ts";
 import { requestsOf } from "./key_reader.ts";
 import { toBytes, toRange } from "./keys.ts";
 import { list } from "./list.ts";
 import { Prefix } from "./prefix.ts";
 import type { Requests } from "./requests.ts";
-import type { ShardVisit } from "./shard_walk.ts";
+import { type ShardVisit, ShardWalk } from "./shard_walk.ts";
 import type { Shard } from "./shards.ts";
 import { MIGRATIONS } from "../proto/formats/bookkeeping.ts";
 import { prefixOfCheckpoint } from "../proto/formats/migration_checkpoint.ts";
@@ -85,16 +85,23 @@ const QUEUE_COUNTS = [
 /** @internal */
 export async function leftOutOfRevert(
   requests: Requests,
-  { visits, ...scope }: Scope & { visits: readonly ShardVisit<Period>[] },
+  { visits, range, timeoutMs, signal }: Scope & {
+    visits: readonly ShardVisit<Period>[];
+  },
 ): Promise<LeftOut[]> {
-  const [queues, now, before] = await Promise.all([
+  const scope = { range, timeoutMs, signal };
+  const walk = new ShardWalk(requests.shards, { range, visits });
+  const deletedByShard = walk.inTurn(scope, async function* (visit) {
+    yield await findDeletedMigrations(visit, scope);
+  });
+  const [queues, kept, deleted] = await Promise.all([
     countInShards(requests, scope, countQueues).then(describeQueues),
     countInShards(requests, scope, findMigrations),
-    findMigrationsBefore(visits, scope),
+    unlessFailed(() => Array.fromAsync(deletedByShard)),
   ]);
-  const migrations = now === null || before === null
+  const migrations = deleted === null
     ? describeMigrations(null)
-    : [describeMigrations(now), describeDeleted(before, now)].filter(Boolean)
+    : [describeMigrations(kept), describeDeleted(deleted)].filter(Boolean)
       .join("; ");
   const all: LeftOut[] = [];
   if (queues) all.push({ kind: "queues", description: queues });
@@ -242,22 +249,44 @@ function describeLocks(
   return `${formatCount(locks)} locks or elections`;
 }
 
-/** The keys of the checkpoints that cover keys of a range, as far as the user may read them. */
-async function findMigrations(
+/** The keys of the checkpoints that cover keys of a range. */
+function findMigrations(
   { endpoints }: Shard,
-  { range, ...limits }: Scope & { readonly revision?: number },
+  { range, ...limits }: Scope,
+): Promise<string[]> {
+  const scan = { ...limits, prefix: new Prefix(""), keysOnly: true };
+  return checkpointsCovering(range, async function* (checkpoints) {
+    const entries = list(endpoints, { ...scan, range: checkpoints });
+    for await (const { keyBytes } of entries) yield keyBytes;
+  });
+}
+
+/** Like `findMigrations`, for the checkpoints that were deleted since a period has begun. */
+function findDeletedMigrations(
+  { shard, progress: { fromRevision } }: ShardVisit<Period>,
+  { range, ...limits }: Scope,
+): Promise<string[]> {
+  return checkpointsCovering(range, async function* (checkpoints) {
+    const progress: Period = { fromRevision, toRevision: 0, rest: checkpoints };
+    while (progress.rest !== null) {
+      const { differences, next } = await readPage({ shard, progress }, limits);
+      turnPage(progress, next);
+      for (const { from, to } of differences) if (!to) yield from!.key;
+    }
+  });
+}
+
+/** The checkpoints from `read` that cover keys of a range, as far as the user may read them. */
+async function checkpointsCovering(
+  range: Range,
+  read: (checkpoints: Range) => AsyncIterable<Uint8Array>,
 ): Promise<string[]> {
   // A user who may not read all checkpoints may still read the checkpoints within the range.
   for (const start of ["", toLatin1(prefixOf(range))]) {
-    const scan = {
-      ...limits,
-      prefix: new Prefix(""),
-      range: toRange({ prefix: fromLatin1(MIGRATIONS + start) }),
-      keysOnly: true,
-    };
+    const checkpoints = toRange({ prefix: fromLatin1(MIGRATIONS + start) });
     try {
       const keys: string[] = [];
-      for await (const { keyBytes } of list(endpoints, scan)) {
+      for await (const keyBytes of read(checkpoints)) {
         const key = toLatin1(keyBytes);
         if (mayCover(prefixOfCheckpoint(key), range)) keys.push(key);
       }
@@ -269,32 +298,12 @@ async function findMigrations(
   return [];
 }
 
-/** Like `findMigrations`, at the moment to which a revert goes back; null if a shard can't tell. */
-function findMigrationsBefore(
-  visits: readonly ShardVisit<Period>[],
-  { range, timeoutMs, signal }: Scope,
-): Promise<string[][] | null> {
-  // A shard that has split still shows its earlier revisions.
-  const findIn = ({ shard, progress }: ShardVisit<Period>) =>
-    findMigrations(shard, {
-      range,
-      timeoutMs,
-      signal,
-      revision: progress.fromRevision,
-    });
-  return unlessFailed(() => Promise.all(visits.map(findIn)));
-}
-
 /**
  * Warns of the checkpoints that an erase or a clear has deleted; null if there are none. The revert
  * brings back migrated records, which the next start of the program would migrate again.
  */
-function describeDeleted(
-  before: readonly string[][],
-  now: readonly string[][],
-): string | null {
-  const kept = new Set(now.flat());
-  const { size } = new Set(before.flat().filter((key) => !kept.has(key)));
+function describeDeleted(shards: readonly string[][]): string | null {
+  const { size } = new Set(shards.flat());
   if (size === 0) return null;
   const deleted = counted(size, "deleted migration");
   return `the progress of ${deleted}, which would run again: if the records are migrated, first call migrate(undefined, { name })`;

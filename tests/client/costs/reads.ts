@@ -98,8 +98,8 @@ async function first<Item>(items: AsyncIterable<Item>) {
 }
 
 const USERS = { prefix: "user/" };
-/** A revert reports named migrations, and visits each twice for that: now, and at `since`. */
-const MIGRATION_VISITS = 2 * (SIZES.large - SIZES.small) / KEYS_PER_OBJECT;
+/** A revert reports the named migrations that it leaves out, and visits each once for that. */
+const MIGRATION_VISITS = (SIZES.large - SIZES.small) / KEYS_PER_OBJECT;
 const MIDDLE = { range: { start: "user/m", end: "user0" }, limit: 3 };
 const BY_CITY = { ...USERS, name: "city" };
 

@@ -284,6 +284,34 @@ clientSteps("tenant migrations", {
       }
     }),
 
+  async "the warning of a deleted migration outlasts a split, and ends with its cause"(
+    admin,
+    cluster,
+  ) {
+    await using kv = await create(cluster, "cleared", { shards: 1 });
+    await fill(kv);
+    await toCents(kv);
+    const { revision: since } = await kv.put("t100/a", "1");
+    await new Admin(kv).clear();
+    const diffs = await Promise.all(
+      TENANTS.slice(0, 8).map((tenant) =>
+        new History(kv).diff({ prefix: `${tenant}/`, since })
+      ),
+    );
+    await admin.databases.split("cleared", { shards: 3 });
+    const assertWarns = async (expected: boolean) => {
+      for (const diff of diffs) {
+        const { leftOut: [migrations] } = await diff.revert();
+        assertEquals(/run again/.test(migrations!.description), expected);
+      }
+    };
+    await assertWarns(true);
+    await faresIn(kv).migrate(undefined, { name: "cents" });
+    await assertWarns(false);
+    await toCents(kv);
+    assertEquals(await countValues(kv), { 1: 16, 200: 8 });
+  },
+
   "only the last progress has no cursor": inEachLayout(
     async (kv, { shards = 1 }) => {
       const ends: boolean[] = [];
