@@ -161,7 +161,10 @@ export async function replaceFile<Result>(
     await Deno.rename(partial, path);
   } catch (error) {
     await Deno.remove(partial);
-    throw error;
+    if (error instanceof DkvError || !isNoSpace(error)) throw error;
+    // Deno names no file, so an operator would search the nodes for the full disk.
+    const text = `Cannot write ${path}: ${(error as Error).message}`;
+    throw new Error(text, { cause: error });
   }
   syncDirectory(dirname(path));
   return result;

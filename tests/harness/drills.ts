@@ -42,6 +42,8 @@ export interface Drill extends Command {
    * any other disk is full.
    */
   readonly fills?: Disk;
+  /** The error while that disk is full. Default: any error about a full disk. */
+  readonly whenFull?: RegExp;
 }
 
 const NO_ROOM =
@@ -100,7 +102,8 @@ async function runOnFullDisks(site: DrillSite, drill: Drill): Promise<void> {
   const works = async () => {
     const { code, output } = await site.run(drill);
     assert(code === 0 || drill.fills !== undefined, `On full disks: ${output}`);
-    assertMatch(output, code === 0 ? drill.prints ?? /(?:)/ : NO_ROOM);
+    const { prints = /(?:)/, whenFull = NO_ROOM } = drill;
+    assertMatch(output, code === 0 ? prints : whenFull);
     return code === 0;
   };
   if (!await works()) {

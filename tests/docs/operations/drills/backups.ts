@@ -49,6 +49,7 @@ const BACKUPS: Drill[] = [{
   line: BACKUP,
   before: [...ORDERS, BACKUP, CHANGE],
   fills: "operator",
+  whenFull: /all\.backup.*No space left/,
   meanwhile: ["dkv backup --verify ./all.backup"],
   after: [hasBothKeys("all.backup")],
 }, {
@@ -80,6 +81,7 @@ const BACKUPS: Drill[] = [{
   ...FOLLOW,
   before: [...ORDERS, CHANGE],
   fills: "operator",
+  whenFull: /archive.*No space left/,
   after: [hasBothKeys("archive")],
 }, {
   // A shorter period must relieve the full disk of the archive.
