@@ -273,9 +273,7 @@ export const locks = command({
   details: [
     "Also prints the leaders and candidates of elections, and the locks of etcd's clients. To end a lock, revoke its lease, which --json prints. The exit code is 1 if no lock is held.",
   ],
-  examples: [
-    "dkv lock jobs/nightly -- sleep 3 & until dkv locks jobs/; do sleep 0.1; done",
-  ],
+  examples: ["dkv lock jobs/nightly -- dkv locks jobs/"],
   flags: DATABASE_FLAGS,
   async run(cli) {
     const prefix = prefixOf(cli);

@@ -51,6 +51,7 @@ const OUTPUT: Readonly<Record<string, RegExp>> = {
   "dkv count gre": /^1\n$/,
   "dkv incr visits": /^1\n$/,
   "dkv lease ttl $id --keys": /^\d+ ms of 60000 ms left\nworkers\/7\n$/,
+  "dkv lock jobs/nightly -- dkv locks jobs/": /^jobs\/nightly\s+holds/,
   "dkv status":
     /^cannot lose another node: only 1 node can vote\nNODE +ADDRESS[^\n]*\nnode1 .*leader/,
   "dkv compact": /^old versions before revision \d+ deleted\n$/,
