@@ -17,6 +17,7 @@ import {
   checkOptions,
   type OptionKinds,
 } from "../arguments.ts";
+import type { Key } from "../keys.ts";
 import { list } from "../list.ts";
 import type { Requests } from "../requests.ts";
 import type { Entry } from "../result.ts";
@@ -172,9 +173,6 @@ export function migrate<Old>(
         prefix,
         range: prefix.range({ range: { start } }),
       }),
-    checkpointKey: name === undefined
-      ? null
-      : checkpointKey(prefix.add(""), name),
     checkName: (options) => refuseNameOfAllTenants(requests.root, options),
   }, job);
 }
@@ -196,6 +194,7 @@ export function migrateRecords<Old>(
 /** One call of `migrate`. */
 class Migration<Old> implements MigrationCall {
   readonly records: Records;
+  readonly checkpointKey: Key | null;
   readonly limits: CallOptions;
   readonly noteWrite: () => void;
   left: number;
@@ -207,6 +206,9 @@ class Migration<Old> implements MigrationCall {
     { job, noteWrite }: { job: Job<Old>; noteWrite: () => void },
   ) {
     this.records = records;
+    this.checkpointKey = job.name === undefined
+      ? null
+      : checkpointKey(records.path, job.name);
     this.limits = { timeoutMs: job.timeoutMs, signal: job.signal };
     this.noteWrite = noteWrite;
     this.left = job.limit ?? Infinity;
@@ -246,7 +248,7 @@ class Migration<Old> implements MigrationCall {
    */
   async claimName(create: () => Promise<void>): Promise<void> {
     if (this.#hasClaimedName) return await create();
-    const options = { ...this.limits, key: this.records.checkpointKey! };
+    const options = { ...this.limits, key: this.checkpointKey! };
     await this.records.checkName(options);
     await create();
     await this.records.checkName(options);

@@ -45,8 +45,6 @@ export interface Records {
     shard: Shard,
     scan: CallOptions & { start: Key; limit: number },
   ): AsyncIterable<Entry>;
-  /** Null if the migration has no name. */
-  readonly checkpointKey: Key | null;
   /** Throws if another migration of some of these records has the name, in any shard. */
   checkName(limits: CallOptions & { key: Key }): Promise<void>;
 }
@@ -54,6 +52,8 @@ export interface Records {
 /** What the shards need from their call of `migrate`. @internal */
 export interface MigrationCall {
   readonly records: Records;
+  /** Null if the migration has no name. */
+  readonly checkpointKey: Key | null;
   readonly limits: CallOptions;
   /** How many more records the call may finish. */
   readonly left: number;
@@ -109,7 +109,7 @@ export class ShardMigration {
     call: MigrationCall,
     { shard, progress }: ShardVisit<ShardProgress>,
   ) {
-    const { checkpointKey } = call.records;
+    const { checkpointKey } = call;
     this.#call = call;
     this.#shard = shard;
     this.#progress = progress;

@@ -24,7 +24,6 @@ import {
   migrateRecords,
   type MigrateResult,
 } from "../collections/migration.ts";
-import { checkpointKey } from "../collections/migration_checkpoint.ts";
 import { type Key, keyOf, nameOf } from "../keys.ts";
 import type { Requests } from "../requests.ts";
 import { scanTenants } from "./tenant_scan.ts";
@@ -42,9 +41,6 @@ export function migrateTenants<Old>(
     path: declaration,
     read: (shard, { limit, ...scan }) =>
       scanTenants(root, { ...scan, prefix, shard, expected: limit }),
-    checkpointKey: job.name === undefined
-      ? null
-      : checkpointKey(declaration, job.name),
     checkName: (options) => refuseOwnCheckpoints(root, options),
   }, job);
 }
