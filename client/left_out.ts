@@ -18,13 +18,11 @@ import { NO_BYTES } from "../base/protobuf.ts";
 import { counted, formatCount, listed, printable } from "../base/text.ts";
 import type { CallOptions } from "./arguments.ts";
 import type { Client } from "./client.ts";
-import { type Period, readPage, turnPage } from "./history/period.ts";
 import { requestsOf } from "./key_reader.ts";
 import { toBytes, toRange } from "./keys.ts";
 import { list } from "./list.ts";
 import { Prefix } from "./prefix.ts";
 import type { Requests } from "./requests.ts";
-import { type ShardVisit, ShardWalk } from "./shard_walk.ts";
 import type { Shard } from "./shards.ts";
 import { MIGRATIONS } from "../proto/formats/bookkeeping.ts";
 import { prefixOfCheckpoint } from "../proto/formats/migration_checkpoint.ts";
@@ -49,10 +47,7 @@ const NAMED_INDEXES_MAX = 5;
 
 /** State among some keys that a revert doesn't change. */
 export interface LeftOut {
-  /**
-   * After the revert of a named migration's writes, that migration doesn't run again. It does run
-   * again if an erase or a clear has deleted its progress, and the description then says so.
-   */
+  /** After the revert of a named migration's writes, that migration doesn't run again. */
   readonly kind: "queues" | "migrations";
   /** A readable description, such as "the progress of 1 named migration". */
   readonly description: string;
@@ -85,24 +80,12 @@ const QUEUE_COUNTS = [
 /** @internal */
 export async function leftOutOfRevert(
   requests: Requests,
-  { visits, range, timeoutMs, signal }: Scope & {
-    visits: readonly ShardVisit<Period>[];
-  },
+  scope: Scope,
 ): Promise<LeftOut[]> {
-  const scope = { range, timeoutMs, signal };
-  const walk = new ShardWalk(requests.shards, { range, visits });
-  const deletedByShard = walk.inTurn(scope, async function* (visit) {
-    yield await findDeletedMigrations(visit, scope);
-  });
-  const [queues, kept, deleted] = await Promise.all([
+  const [queues, migrations] = await Promise.all([
     countInShards(requests, scope, countQueues).then(describeQueues),
-    countInShards(requests, scope, findMigrations),
-    unlessFailed(() => Array.fromAsync(deletedByShard)),
+    countInShards(requests, scope, findMigrations).then(describeMigrations),
   ]);
-  const migrations = deleted === null
-    ? describeMigrations(null)
-    : [describeMigrations(kept), describeDeleted(deleted)].filter(Boolean)
-      .join("; ");
   const all: LeftOut[] = [];
   if (queues) all.push({ kind: "queues", description: queues });
   if (migrations) all.push({ kind: "migrations", description: migrations });
@@ -131,21 +114,12 @@ async function countInShards<Count>(
   { range, timeoutMs, signal }: Scope,
   count: (shard: Shard, scope: Scope) => Promise<Count>,
 ): Promise<Count[] | null> {
-  return await unlessFailed(() =>
-    requests.across(
+  try {
+    return await requests.across(
       range,
       { timeoutMs, signal },
       (shard, left) => count(shard, { ...left, range }),
-    )
-  );
-}
-
-/** The result of some calls; null if one of them throws a `DkvError`. */
-async function unlessFailed<Result>(
-  calls: () => Promise<Result>,
-): Promise<Result | null> {
-  try {
-    return await calls();
+    );
   } catch (error) {
     if (error instanceof DkvError) return null;
     throw error;
@@ -249,44 +223,22 @@ function describeLocks(
   return `${formatCount(locks)} locks or elections`;
 }
 
-/** The keys of the checkpoints that cover keys of a range. */
-function findMigrations(
+/** The keys of the checkpoints that cover keys of a range, as far as the user may read them. */
+async function findMigrations(
   { endpoints }: Shard,
   { range, ...limits }: Scope,
 ): Promise<string[]> {
-  const scan = { ...limits, prefix: new Prefix(""), keysOnly: true };
-  return checkpointsCovering(range, async function* (checkpoints) {
-    const entries = list(endpoints, { ...scan, range: checkpoints });
-    for await (const { keyBytes } of entries) yield keyBytes;
-  });
-}
-
-/** Like `findMigrations`, for the checkpoints that were deleted since a period has begun. */
-function findDeletedMigrations(
-  { shard, progress: { fromRevision } }: ShardVisit<Period>,
-  { range, ...limits }: Scope,
-): Promise<string[]> {
-  return checkpointsCovering(range, async function* (checkpoints) {
-    const progress: Period = { fromRevision, toRevision: 0, rest: checkpoints };
-    while (progress.rest !== null) {
-      const { differences, next } = await readPage({ shard, progress }, limits);
-      turnPage(progress, next);
-      for (const { from, to } of differences) if (!to) yield from!.key;
-    }
-  });
-}
-
-/** The checkpoints from `read` that cover keys of a range, as far as the user may read them. */
-async function checkpointsCovering(
-  range: Range,
-  read: (checkpoints: Range) => AsyncIterable<Uint8Array>,
-): Promise<string[]> {
   // A user who may not read all checkpoints may still read the checkpoints within the range.
   for (const start of ["", toLatin1(prefixOf(range))]) {
-    const checkpoints = toRange({ prefix: fromLatin1(MIGRATIONS + start) });
+    const scan = {
+      ...limits,
+      prefix: new Prefix(""),
+      range: toRange({ prefix: fromLatin1(MIGRATIONS + start) }),
+      keysOnly: true,
+    };
     try {
       const keys: string[] = [];
-      for await (const keyBytes of read(checkpoints)) {
+      for await (const { keyBytes } of list(endpoints, scan)) {
         const key = toLatin1(keyBytes);
         if (mayCover(prefixOfCheckpoint(key), range)) keys.push(key);
       }
@@ -296,17 +248,6 @@ async function checkpointsCovering(
     }
   }
   return [];
-}
-
-/**
- * Warns of the checkpoints that an erase or a clear has deleted; null if there are none. The revert
- * brings back migrated records, which the next start of the program would migrate again.
- */
-function describeDeleted(shards: readonly string[][]): string | null {
-  const { size } = new Set(shards.flat());
-  if (size === 0) return null;
-  const deleted = counted(size, "deleted migration");
-  return `the progress of ${deleted}, which would run again: if the records are migrated, first call migrate(undefined, { name })`;
 }
 
 /** Describes the named migrations of several shards; null if there are none. */

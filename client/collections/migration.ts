@@ -198,8 +198,8 @@ class Migration<Old> implements MigrationCall {
   readonly limits: CallOptions;
   readonly noteWrite: () => void;
   left: number;
+  ownsName = false;
   readonly #job: Job<Old>;
-  #hasClaimedName = false;
 
   constructor(
     records: Records,
@@ -240,19 +240,6 @@ class Migration<Old> implements MigrationCall {
       throw new MigrationError(error, result().cursor!);
     }
     return result();
-  }
-
-  /**
-   * Without the first check, a refused call would leave a checkpoint, which would stop the other
-   * migration. Without the second check, two migrations that begin at once would both run.
-   */
-  async claimName(create: () => Promise<void>): Promise<void> {
-    if (this.#hasClaimedName) return await create();
-    const options = { ...this.limits, key: this.checkpointKey! };
-    await this.records.checkName(options);
-    await create();
-    await this.records.checkName(options);
-    this.#hasClaimedName = true;
   }
 
   plan(entry: Entry): Promise<Plan> {

@@ -45,7 +45,7 @@ export interface Records {
     shard: Shard,
     scan: CallOptions & { start: Key; limit: number },
   ): AsyncIterable<Entry>;
-  /** Throws if another migration of some of these records has the name, in any shard. */
+  /** Throws MALFORMED if another migration of some of these records has the name, in any shard. */
   checkName(limits: CallOptions & { key: Key }): Promise<void>;
 }
 
@@ -57,8 +57,8 @@ export interface MigrationCall {
   readonly limits: CallOptions;
   /** How many more records the call may finish. */
   readonly left: number;
-  /** Creates a checkpoint with `create`. Throws if another migration has the name. */
-  claimName(create: () => Promise<void>): Promise<void>;
+  /** True once the cursor has moved in any shard. No other migration can then get the name. */
+  ownsName: boolean;
   plan(entry: Entry): Promise<Plan>;
   /** Resolves if the program skips a record that has failed, and otherwise throws a `Failure`. */
   skip(entry: Entry, cause: unknown): Promise<Plan>;
@@ -130,9 +130,9 @@ export class ShardMigration {
     while (progress.cursor !== null && call.left > 0) {
       call.limits.signal?.throwIfAborted();
       if (this.#checkpoint !== null && progress.cursor === undefined) {
-        await call.claimName(() => this.#createCheckpoint());
+        await (call.ownsName ? this.#createCheckpoint() : this.#claimName());
         // Another call may have finished the shard meanwhile.
-        if (progress.cursor === null) return;
+        if (progress.cursor === null) break;
       }
       const { cursor } = progress;
       yield* this.#migrateBatch(Math.min(keysMax, call.left));
@@ -140,6 +140,27 @@ export class ShardMigration {
       keysMax = progress.cursor === cursor
         ? Math.ceil(keysMax / 2)
         : Math.min(2 * keysMax, BATCH_KEYS_MAX);
+    }
+    call.ownsName ||= progress.cursor !== undefined;
+  }
+
+  /**
+   * Creates the first checkpoint, unless another migration has the name. Without the second check,
+   * two migrations that begin at once would both run. Without the first check, a call that is too
+   * late could make the other migration fail.
+   */
+  async #claimName(): Promise<void> {
+    const { records, limits, checkpointKey } = this.#call;
+    const options = { ...limits, key: checkpointKey! };
+    try {
+      await records.checkName(options);
+      await this.#createCheckpoint();
+      await records.checkName(options);
+    } catch (error) {
+      if (hasCode(error, "MALFORMED")) {
+        await this.#checkpoint!.withdraw(this.#deadline().left());
+      }
+      throw error;
     }
   }
 

@@ -110,6 +110,16 @@ export class Checkpoint {
     return result;
   }
 
+  /** Deletes the checkpoint if it is still at the start, where it would only block the name. */
+  async withdraw(limits: CallOptions): Promise<void> {
+    if (!this.exists || this.#cursor !== undefined) return;
+    const key = this.#key;
+    await transactIn(this.#shard, {
+      compares: [{ key, modRevision: this.#modRevision }],
+      then: [{ type: "delete", key }],
+    }, limits);
+  }
+
   #adopt(entry: Entry | null): boolean {
     const before = this.#modRevision;
     this.#modRevision = entry?.modRevision ?? 0;

@@ -131,7 +131,6 @@ export class Diff {
       const leftOut = await leftOutOfRevert(this.#requests, {
         ...options,
         range,
-        visits,
       });
       const reverter = new Reverter(this.#requests, { ...options, range });
       const counts = await reverter.run(visits);
