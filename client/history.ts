@@ -235,7 +235,8 @@ export class History {
    * follow; queues, locks and the progress of migrations don't. A key that changes after `until`,
    * or during the call, stays as it is. The result reports everything that the revert left alone.
    *
-   * The cost grows with the database's named migrations, because it checks each for `leftOut`.
+   * If an erase or a clear has deleted the progress of a named migration, that progress comes back
+   * with its records. The cost grows with the database's named migrations, because it checks each.
    *
    * ```ts
    * import { connect } from "@dkv/client";

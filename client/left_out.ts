@@ -224,30 +224,44 @@ function describeLocks(
 }
 
 /** The keys of the checkpoints that cover keys of a range, as far as the user may read them. */
-async function findMigrations(
+function findMigrations(
   { endpoints }: Shard,
   { range, ...limits }: Scope,
 ): Promise<string[]> {
-  // A user who may not read all checkpoints may still read the checkpoints within the range.
-  for (const start of ["", toLatin1(prefixOf(range))]) {
-    const scan = {
-      ...limits,
-      prefix: new Prefix(""),
-      range: toRange({ prefix: fromLatin1(MIGRATIONS + start) }),
-      keysOnly: true,
-    };
+  const scan = { ...limits, prefix: new Prefix(""), keysOnly: true };
+  const found = checkpointsCovering(
+    range,
+    (checkpoints) => list(endpoints, { ...scan, range: checkpoints }),
+  );
+  return Array.fromAsync(found, ({ keyBytes }) => toLatin1(keyBytes));
+}
+
+/**
+ * The checkpoints from `read` that may cover keys of a range. A user who may not read all
+ * checkpoints gets those below the shortest readable prefix of the range that ends with a `/`, or
+ * else those within the range.
+ *
+ * @internal
+ */
+export async function* checkpointsCovering<
+  Found extends { readonly keyBytes: Uint8Array },
+>(
+  range: Range,
+  read: (checkpoints: Range) => AsyncIterable<Found>,
+): AsyncGenerator<Found> {
+  let path = MIGRATIONS;
+  for (const segment of ["", ...toLatin1(prefixOf(range)).split(/(?<=\/)/)]) {
+    path += segment;
     try {
-      const keys: string[] = [];
-      for await (const { keyBytes } of list(endpoints, scan)) {
-        const key = toLatin1(keyBytes);
-        if (mayCover(prefixOfCheckpoint(key), range)) keys.push(key);
+      for await (const found of read(toRange({ prefix: fromLatin1(path) }))) {
+        const prefix = prefixOfCheckpoint(toLatin1(found.keyBytes));
+        if (mayCover(prefix, range)) yield found;
       }
-      return keys;
+      return;
     } catch (error) {
       if (!hasCode(error, "PERMISSION_DENIED")) throw error;
     }
   }
-  return [];
 }
 
 /** Describes the named migrations of several shards; null if there are none. */

@@ -1,6 +1,6 @@
 /** Migrations of all tenants, on a real node. */
 
-import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
+import { assert, assertEquals, assertRejects, fail } from "@std/assert";
 import { z } from "zod";
 import { Admin } from "../../../client/admin.ts";
 import {
@@ -9,6 +9,7 @@ import {
   DkvError,
   type MigrateOptions,
 } from "../../../client/client.ts";
+import { checkpointKey } from "../../../client/collections/migration_checkpoint.ts";
 import { History } from "../../../client/history.ts";
 import { keyOf } from "../../../client/keys.ts";
 import { MIGRATIONS } from "../../../proto/formats/bookkeeping.ts";
@@ -27,10 +28,15 @@ const TENANTS = Array.from({ length: 250 }, (_, at) => `t${100 + at}`);
 const faresIn = (kv: Client) => kv.tenants.collection("fare/", z.number());
 const toCents = (kv: Client, options: MigrateOptions = {}) =>
   faresIn(kv).migrate((euros) => 100 * euros, { name: "cents", ...options });
-const oneToCents = (kv: Client, tenant: string) =>
+const oneToCents = (kv: Client, tenant: string, options: MigrateOptions = {}) =>
   kv.collection<number>(`${tenant}/fare/`).migrate((euros) => 100 * euros, {
     name: "cents",
+    ...options,
   });
+
+/** Acts as a tenant's migration that has crashed before its second check of the name. */
+const beginUnchecked = (kv: Client, tenant: string) =>
+  kv.put(checkpointKey(`${tenant}/fare/`, "cents"), "{}");
 
 /** Gives each tenant a fare of 2 euros, between two other keys. */
 async function fill(kv: Client): Promise<void> {
@@ -258,39 +264,79 @@ clientSteps("tenant migrations", {
     }
   }),
 
-  "the revert of an erase or a clear warns of the deleted migration":
+  "a checkpoint that has lost the race doesn't stop a migration halfway":
     inEachLayout(async (kv) => {
-      const fares = kv.collection<number>("acme/fare/");
-      await fares.put("OSL", 2);
-      await oneToCents(kv, "acme");
-      for (
-        const remove of [
-          () => kv.tenants.erase("acme"),
-          () => new Admin(kv).clear(),
-        ]
-      ) {
-        const { revision: since } = await kv.put("acme/a", "");
-        await remove();
-        const { leftOut } = await new History(kv).revert({
-          prefix: "acme/",
-          since,
-        });
-        assertEquals(leftOut.map(({ kind }) => kind), ["migrations"]);
-        assertMatch(leftOut[0]!.description, /run again/);
-        // The advice of the warning.
-        await fares.migrate(undefined, { name: "cents" });
-        await oneToCents(kv, "acme");
-        assertEquals(await fares.get("OSL"), 200);
-      }
+      await fill(kv);
+      await toCents(kv, { limit: 1 });
+      await beginUnchecked(kv, "t100");
+      await toCents(kv);
+      await rejectsWith("MALFORMED", oneToCents(kv, "t100"));
+      assertEquals(await countValues(kv), { 1: 500, 200: 250 });
     }),
 
-  async "the warning of a deleted migration outlasts a split, and ends with its cause"(
+  "a refused migration leaves the name to the other kind": inEachLayout(
+    async (kv) => {
+      await fill(kv);
+      // This migration stops at its first record.
+      await stopOf(faresIn(kv).migrate(() => fail(), { name: "cents" }));
+      await beginUnchecked(kv, "t100");
+      await assertRejects(() => oneToCents(kv, "t100"), DkvError);
+      await toCents(kv);
+      assertEquals(await countValues(kv), { 1: 500, 200: 250 });
+    },
+  ),
+
+  "after the revert of an erase or a clear, a migration continues where it was":
+    inEachLayout(async (kv) => {
+      const fares = kv.collection<number>("acme/fare/");
+      for (const key of ["AMS", "OSL", "SFO"]) await fares.put(key, 2);
+      const removals = [
+        () => kv.tenants.erase("acme"),
+        () => new Admin(kv).clear(),
+      ];
+      for (const remove of removals) {
+        await oneToCents(kv, "acme", { limit: 1 });
+        const { revision: since } = await kv.put("acme/a", "1");
+        await remove();
+        await new History(kv).revert({ prefix: "acme/", since });
+      }
+      await oneToCents(kv, "acme");
+      assertEquals(await countValues(kv), { 1: 1, 200: 3 });
+    }),
+
+  "a tenant's user brings the cursor back with one key": inEachLayout(
+    async (kv, layout) => {
+      await kv.put("acme/fare/OSL", "2");
+      await oneToCents(kv, "acme");
+      const { revision: since } = await kv.put("acme/a", "1");
+      await kv.tenants.erase("acme");
+      await asUserOf({ ...layout, keys: { prefix: "acme/" } }, async (own) => {
+        await new History(own).revert({ key: "acme/fare/OSL", since });
+        await oneToCents(own, "acme");
+      });
+      assertEquals(await countValues(kv), { 200: 1 });
+    },
+  ),
+
+  "a revert that changes none of its records leaves a cursor deleted":
+    inEachLayout(async (kv) => {
+      await oneToCents(kv, "acme");
+      const { revision: since } = await kv.put("acme/fare/OSL", "200");
+      const { revision: until } = await kv.put("acme/fare/OSL", "300");
+      await kv.tenants.erase("acme");
+      const history = new History(kv);
+      await history.revert({ prefix: "acme/", since, dryRun: true });
+      await history.revert({ prefix: "acme/", since, until });
+      assertEquals(await kv.count({ prefix: keyOf(MIGRATIONS) }), 0);
+    }),
+
+  async "a revert brings the cursor of all tenants back, also after a split"(
     admin,
     cluster,
   ) {
     await using kv = await create(cluster, "cleared", { shards: 1 });
     await fill(kv);
-    await toCents(kv);
+    await toCents(kv, { limit: 4 });
     const { revision: since } = await kv.put("t100/a", "1");
     await new Admin(kv).clear();
     const diffs = await Promise.all(
@@ -299,15 +345,7 @@ clientSteps("tenant migrations", {
       ),
     );
     await admin.databases.split("cleared", { shards: 3 });
-    const assertWarns = async (expected: boolean) => {
-      for (const diff of diffs) {
-        const { leftOut: [migrations] } = await diff.revert();
-        assertEquals(/run again/.test(migrations!.description), expected);
-      }
-    };
-    await assertWarns(true);
-    await faresIn(kv).migrate(undefined, { name: "cents" });
-    await assertWarns(false);
+    for (const diff of diffs) await diff.revert();
     await toCents(kv);
     assertEquals(await countValues(kv), { 1: 16, 200: 8 });
   },
