@@ -235,8 +235,10 @@ export class History {
    * follow; queues, locks and the progress of migrations don't. A key that changes after `until`,
    * or during the call, stays as it is. The result reports everything that the revert left alone.
    *
-   * If an erase or a clear has deleted the progress of a named migration, that progress comes back
-   * with its records. The cost grows with the database's named migrations, because it checks each.
+   * If an erase or a clear has deleted the progress of a named migration of these keys, even after
+   * `until`, the revert first brings that progress back.
+   *
+   * The cost grows with the database's named migrations, because it checks each for `leftOut`.
    *
    * ```ts
    * import { connect } from "@dkv/client";

@@ -120,7 +120,8 @@ export class Reverter {
     const { shards, prefix } = this.#requests;
     const { shard, progress } = visit;
     const { dryRun, timeoutMs, signal } = this.#options;
-    if (!dryRun) {
+    // The node refuses the first page of a backward period, and nothing may have changed by then.
+    if (!dryRun && progress.fromRevision <= progress.toRevision) {
       await restoreCheckpoints(visit, {
         range: this.#range,
         timeoutMs,

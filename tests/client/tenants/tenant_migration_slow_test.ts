@@ -318,16 +318,24 @@ clientSteps("tenant migrations", {
     },
   ),
 
-  "a revert that changes none of its records leaves a cursor deleted":
+  "a cursor without records comes back, but only by a real revert of its keys":
     inEachLayout(async (kv) => {
+      const { revision: until } = await kv.put("acme/a", "1");
       await oneToCents(kv, "acme");
-      const { revision: since } = await kv.put("acme/fare/OSL", "200");
-      const { revision: until } = await kv.put("acme/fare/OSL", "300");
+      const { revision: since } = await kv.put("acme/a", "1");
       await kv.tenants.erase("acme");
-      const history = new History(kv);
-      await history.revert({ prefix: "acme/", since, dryRun: true });
-      await history.revert({ prefix: "acme/", since, until });
+      const history = new History(kv), period = { prefix: "acme/", since };
+      await history.revert({ ...period, dryRun: true });
+      await history.revert({ key: "acme/a", since });
+      await rejectsWith(
+        "REVISION_INVALID",
+        history.revert({ ...period, until }),
+      );
       assertEquals(await kv.count({ prefix: keyOf(MIGRATIONS) }), 0);
+      await history.revert(period);
+      await kv.put("acme/fare/OSL", "200");
+      await oneToCents(kv, "acme");
+      assertEquals(await countValues(kv), { 1: 1, 200: 1 });
     }),
 
   async "a revert brings the cursor of all tenants back, also after a split"(
