@@ -199,6 +199,7 @@ class Migration<Old> implements MigrationCall {
   readonly noteWrite: () => void;
   left: number;
   ownsName = false;
+  hasCheckedName = false;
   readonly #job: Job<Old>;
 
   constructor(

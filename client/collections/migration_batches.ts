@@ -27,7 +27,11 @@ import type { Entry } from "../result.ts";
 import type { ShardVisit } from "../shard_walk.ts";
 import type { Shard } from "../shards.ts";
 import type { Deadline } from "../transport/deadline.ts";
-import { Checkpoint, transactIn } from "./migration_checkpoint.ts";
+import {
+  Checkpoint,
+  type NameCheck,
+  transactIn,
+} from "./migration_checkpoint.ts";
 import type { ShardProgress } from "./migration_cursor.ts";
 import type { Plan } from "./migration_plan.ts";
 
@@ -46,7 +50,7 @@ export interface Records {
     scan: CallOptions & { start: Key; limit: number },
   ): AsyncIterable<Entry>;
   /** Throws MALFORMED if another migration of some of these records has the name, in any shard. */
-  checkName(limits: CallOptions & { key: Key }): Promise<void>;
+  checkName(check: NameCheck): Promise<void>;
 }
 
 /** What the shards need from their call of `migrate`. @internal */
@@ -59,6 +63,8 @@ export interface MigrationCall {
   readonly left: number;
   /** True once the cursor has moved in any shard. No other migration can then get the name. */
   ownsName: boolean;
+  /** True once this call has looked for another migration with the name. */
+  hasCheckedName: boolean;
   plan(entry: Entry): Promise<Plan>;
   /** Resolves if the program skips a record that has failed, and otherwise throws a `Failure`. */
   skip(entry: Entry, cause: unknown): Promise<Plan>;
@@ -129,8 +135,10 @@ export class ShardMigration {
     let keysMax = BATCH_KEYS_MAX;
     while (progress.cursor !== null && call.left > 0) {
       call.limits.signal?.throwIfAborted();
-      if (this.#checkpoint !== null && progress.cursor === undefined) {
-        await (call.ownsName ? this.#createCheckpoint() : this.#claimName());
+      if (this.#checkpoint !== null) {
+        call.ownsName ||= progress.cursor !== undefined;
+        await (call.ownsName ? this.#confirmName() : this.#claimName());
+        call.hasCheckedName = true;
         // Another call may have finished the shard meanwhile.
         if (progress.cursor === null) break;
       }
@@ -151,7 +159,7 @@ export class ShardMigration {
    */
   async #claimName(): Promise<void> {
     const { records, limits, checkpointKey } = this.#call;
-    const options = { ...limits, key: checkpointKey! };
+    const options = { ...limits, key: checkpointKey!, onlyMoved: false };
     try {
       await records.checkName(options);
       await this.#createCheckpoint();
@@ -162,6 +170,17 @@ export class ShardMigration {
       }
       throw error;
     }
+  }
+
+  /**
+   * Continues under an owned name. Each call checks the name once, because a revert may have
+   * brought back a deleted checkpoint after another migration had taken its name.
+   */
+  async #confirmName(): Promise<void> {
+    const { records, limits, checkpointKey, hasCheckedName } = this.#call;
+    const options = { ...limits, key: checkpointKey!, onlyMoved: true };
+    if (!hasCheckedName) await records.checkName(options);
+    await this.#createCheckpoint();
   }
 
   /** Returns true if somebody else has written the checkpoint. */

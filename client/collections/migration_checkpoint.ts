@@ -128,6 +128,13 @@ export class Checkpoint {
   }
 }
 
+/** Asks whether another migration has the name of the checkpoint `key`. @internal */
+export interface NameCheck extends CallOptions {
+  readonly key: Key;
+  /** Ignore checkpoints at the start, which have lost the race for the name. */
+  readonly onlyMoved: boolean;
+}
+
 /**
  * Refuses the checkpoint of one tenant's prefix if all tenants have a migration with that name,
  * because the tenant's records would change a second time. A user who may not read all keys can't
@@ -137,7 +144,7 @@ export class Checkpoint {
  */
 export async function refuseNameOfAllTenants(
   root: Requests,
-  { key, ...limits }: CallOptions & { key: Key },
+  { key, onlyMoved, ...limits }: NameCheck,
 ): Promise<void> {
   const declaration = declarationOf(pathOf(nameOf(key)));
   if (declaration === null) return;
@@ -146,7 +153,7 @@ export async function refuseNameOfAllTenants(
     await shared.refresh(left).catch((error) => {
       if (!hasCode(error, "PERMISSION_DENIED")) throw error;
     });
-    return shared.exists;
+    return onlyMoved ? shared.cursor !== undefined : shared.exists;
   };
   // The migration of all tenants may not have reached the tenant's shard yet.
   const found = await root.across(toRange({ prefix: "" }), limits, existsIn);

@@ -12,19 +12,20 @@
 import { DkvError } from "../../base/errors.ts";
 import { textOfKey } from "../../base/latin1.ts";
 import { MIGRATIONS, pathOf } from "../../proto/formats/bookkeeping.ts";
+import { cursorOf } from "../../proto/formats/migration_checkpoint.ts";
 import {
   declarationOf,
   EVERY_TENANT,
   tenantPrefixOf,
 } from "../../proto/formats/tenant.ts";
-import type { CallOptions } from "../arguments.ts";
 import {
   checkJob,
   type Job,
   migrateRecords,
   type MigrateResult,
 } from "../collections/migration.ts";
-import { type Key, keyOf, nameOf } from "../keys.ts";
+import type { NameCheck } from "../collections/migration_checkpoint.ts";
+import { keyOf, nameOf } from "../keys.ts";
 import type { Requests } from "../requests.ts";
 import { scanTenants } from "./tenant_scan.ts";
 
@@ -51,13 +52,14 @@ export function migrateTenants<Old>(
  */
 async function refuseOwnCheckpoints(
   root: Requests,
-  { key, ...limits }: CallOptions & { key: Key },
+  { key, onlyMoved, ...limits }: NameCheck,
 ): Promise<void> {
   const path = pathOf(nameOf(key));
-  const scan = { ...limits, prefix: keyOf(MIGRATIONS), keysOnly: true };
-  for await (const { keyBytes } of root.list(scan)) {
+  const scan = { ...limits, prefix: keyOf(MIGRATIONS) };
+  for await (const { keyBytes, value } of root.list(scan)) {
     const own = pathOf(nameOf(keyBytes));
     if (declarationOf(own) !== path) continue;
+    if (onlyMoved && cursorOf(value) === undefined) continue;
     const tenant = JSON.stringify(textOfKey(tenantPrefixOf(own).slice(0, -1)));
     throw new DkvError(
       "MALFORMED",

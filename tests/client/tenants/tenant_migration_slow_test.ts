@@ -338,6 +338,24 @@ clientSteps("tenant migrations", {
       assertEquals(await countValues(kv), { 1: 1, 200: 1 });
     }),
 
+  "a cursor that comes back is refused if the other kind has taken its name":
+    inEachLayout(async (kv) => {
+      const one = (options = {}) => oneToCents(kv, "acme", options);
+      const all = (options = {}) => toCents(kv, options);
+      for (const [first, second] of [[one, all], [all, one]] as const) {
+        await new Admin(kv).clear();
+        for (const key of ["AMS", "OSL"]) await kv.put(`acme/fare/${key}`, "2");
+        await first({ limit: 1 });
+        const { revision: since } = await kv.put("acme/a", "1");
+        await new Admin(kv).clear();
+        await kv.put("acme/fare/SFO", "2");
+        await second();
+        await new History(kv).revert({ key: "acme/fare/AMS", since });
+        await assertRejects(() => first(), DkvError);
+        assertEquals(await countValues(kv), { 200: 2 });
+      }
+    }),
+
   async "a revert brings the cursor of all tenants back, also after a split"(
     admin,
     cluster,
