@@ -102,6 +102,7 @@ import client_databases_ts from "../../client/databases.ts" with { type: "text" 
 import client_deep_copy_ts from "../../client/deep_copy.ts" with { type: "text" };
 import client_every_shard_ts from "../../client/every_shard.ts" with { type: "text" };
 import client_history_ts from "../../client/history.ts" with { type: "text" };
+import client_history_deleted_checkpoints_ts from "../../client/history/deleted_checkpoints.ts" with { type: "text" };
 import client_history_diff_ts from "../../client/history/diff.ts" with { type: "text" };
 import client_history_last_change_ts from "../../client/history/last_change.ts" with { type: "text" };
 import client_history_period_ts from "../../client/history/period.ts" with { type: "text" };
@@ -349,6 +350,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/deep_copy.ts": client_deep_copy_ts,
   "client/every_shard.ts": client_every_shard_ts,
   "client/history.ts": client_history_ts,
+  "client/history/deleted_checkpoints.ts": client_history_deleted_checkpoints_ts,
   "client/history/diff.ts": client_history_diff_ts,
   "client/history/last_change.ts": client_history_last_change_ts,
   "client/history/period.ts": client_history_period_ts,
