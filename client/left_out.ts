@@ -224,7 +224,7 @@ function describeLocks(
 }
 
 /** The keys of the checkpoints that cover keys of a range, as far as the user may read them. */
-function findMigrations(
+async function findMigrations(
   { endpoints }: Shard,
   { range, ...limits }: Scope,
 ): Promise<string[]> {
@@ -233,7 +233,9 @@ function findMigrations(
     range,
     (checkpoints) => list(endpoints, { ...scan, range: checkpoints }),
   );
-  return Array.fromAsync(found, ({ keyBytes }) => toLatin1(keyBytes));
+  const keys: string[] = [];
+  for await (const { keyBytes } of found) keys.push(toLatin1(keyBytes));
+  return keys;
 }
 
 /**
