@@ -223,47 +223,47 @@ function describeLocks(
   return `${formatCount(locks)} locks or elections`;
 }
 
-/** The keys of the checkpoints that cover keys of a range, as far as the user may read them. */
+/** The keys of the checkpoints that cover keys of a range. */
 async function findMigrations(
   { endpoints }: Shard,
   { range, ...limits }: Scope,
 ): Promise<string[]> {
   const scan = { ...limits, prefix: new Prefix(""), keysOnly: true };
-  const found = checkpointsCovering(
-    range,
-    (checkpoints) => list(endpoints, { ...scan, range: checkpoints }),
-  );
   const keys: string[] = [];
-  for await (const { keyBytes } of found) keys.push(toLatin1(keyBytes));
+  await withPermittedCheckpoints(range, async (checkpoints) => {
+    const entries = list(endpoints, { ...scan, range: checkpoints });
+    for await (const { keyBytes } of entries) {
+      if (checkpointMayCover(keyBytes, range)) keys.push(toLatin1(keyBytes));
+    }
+  });
   return keys;
 }
 
 /**
- * The checkpoints from `read` that may cover keys of a range. A user who may not read all
- * checkpoints gets those below the shortest readable prefix of the range that ends with a `/`, or
- * else those within the range.
+ * Calls `use` with the range of all checkpoints. While `use` throws PERMISSION_DENIED, it gets the
+ * checkpoints below longer and longer prefixes of `range`, so that a user of some keys still
+ * reaches the checkpoints of those keys. If every call is denied, nothing is thrown.
  *
  * @internal
  */
-export async function* checkpointsCovering<
-  Found extends { readonly keyBytes: Uint8Array },
->(
+export async function withPermittedCheckpoints(
   range: Range,
-  read: (checkpoints: Range) => AsyncIterable<Found>,
-): AsyncGenerator<Found> {
+  use: (checkpoints: Range) => Promise<void>,
+): Promise<void> {
   let path = MIGRATIONS;
   for (const segment of ["", ...toLatin1(prefixOf(range)).split(/(?<=\/)/)]) {
     path += segment;
     try {
-      for await (const found of read(toRange({ prefix: fromLatin1(path) }))) {
-        const prefix = prefixOfCheckpoint(toLatin1(found.keyBytes));
-        if (mayCover(prefix, range)) yield found;
-      }
-      return;
+      return await use(toRange({ prefix: fromLatin1(path) }));
     } catch (error) {
       if (!hasCode(error, "PERMISSION_DENIED")) throw error;
     }
   }
+}
+
+/** True if the migration of a checkpoint can have records in a range. @internal */
+export function checkpointMayCover(key: Uint8Array, range: Range): boolean {
+  return mayCover(prefixOfCheckpoint(toLatin1(key)), range);
 }
 
 /** Describes the named migrations of several shards; null if there are none. */

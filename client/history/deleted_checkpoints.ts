@@ -9,45 +9,44 @@
 import type { Range } from "../../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "../arguments.ts";
 import { transactIn } from "../collections/migration_checkpoint.ts";
-import { checkpointsCovering } from "../left_out.ts";
+import { checkpointMayCover, withPermittedCheckpoints } from "../left_out.ts";
 import type { ShardVisit } from "../shard_walk.ts";
 import { type Period, readPage, turnPage } from "./period.ts";
 
-/** Some keys, and the limits of each call. */
-type Scope = CallOptions & { readonly range: Range };
-
-/** Restores the checkpoints for the revert of a range in one shard. @internal */
-export async function restoreCheckpoints(
-  visit: ShardVisit<Period>,
-  { range, noteWrite, ...limits }: Scope & { noteWrite: () => void },
-): Promise<void> {
-  const deleted = checkpointsCovering(
-    range,
-    (checkpoints) => deletedKeys(visit, { ...limits, range: checkpoints }),
-  );
-  for await (const { keyBytes: key, value } of deleted) {
-    const { succeeded } = await transactIn(visit.shard, {
-      compares: [{ key, modRevision: 0 }],
-      then: [{ type: "put", key, value }],
-    }, limits);
-    if (succeeded) noteWrite();
-  }
+interface RestoreOptions extends CallOptions {
+  /** The keys of the revert. */
+  readonly range: Range;
+  /** Called after each commit. */
+  readonly noteWrite: () => void;
 }
 
 /**
- * The keys that existed at the start of a period, and don't exist now. The end of the period would
- * be too early, because a clear deletes the checkpoints after the records.
+ * Restores the checkpoints for the revert of a range in one shard, with one commit for each page.
+ *
+ * @internal
  */
-async function* deletedKeys(
+export function restoreCheckpoints(
   { shard, progress: { fromRevision } }: ShardVisit<Period>,
-  { range, ...limits }: Scope,
-): AsyncGenerator<{ keyBytes: Uint8Array; value: Uint8Array }> {
-  const progress: Period = { fromRevision, toRevision: 0, rest: range };
-  while (progress.rest !== null) {
-    const { differences, next } = await readPage({ shard, progress }, limits);
-    turnPage(progress, next);
-    for (const { from, to } of differences) {
-      if (from && !to) yield { keyBytes: from.key, value: from.value };
+  { range, noteWrite, ...limits }: RestoreOptions,
+): Promise<void> {
+  return withPermittedCheckpoints(range, async (checkpoints) => {
+    // The period lasts until now, because a clear deletes the checkpoints after the records.
+    const progress: Period = { fromRevision, toRevision: 0, rest: checkpoints };
+    while (progress.rest !== null) {
+      const { differences, next } = await readPage({ shard, progress }, limits);
+      const deleted = differences.flatMap(({ from, to }) =>
+        from && !to && checkpointMayCover(from.key, range) ? [from] : []
+      );
+      if (deleted.length > 0) {
+        const { succeeded } = await transactIn(shard, {
+          compares: deleted.map(({ key }) => ({ key, modRevision: 0 })),
+          then: deleted.map(({ key, value }) => ({ type: "put", key, value })),
+        }, limits);
+        // A migration has created one of the checkpoints meanwhile, so read the page again.
+        if (!succeeded) continue;
+        noteWrite();
+      }
+      turnPage(progress, next);
     }
-  }
+  });
 }

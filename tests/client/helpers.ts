@@ -102,8 +102,10 @@ export function inEachLayout(
 
 /** Turns authentication on for the time of `run`, which gets a user with only these keys. */
 export async function asUserOf(
-  { cluster, database, keys }: Layout & {
+  { cluster, database, keys, readable = keys }: Layout & {
     keys: Keys;
+    /** Further keys that the user may only read. */
+    readable?: Keys;
   },
   run: (kv: Client) => Promise<void>,
 ): Promise<void> {
@@ -113,6 +115,7 @@ export async function asUserOf(
   await using admin = await connect(cluster.addresses, { timeoutMs });
   const users = new Users(admin);
   await users.addRole("ann");
+  await users.grantPermission("ann", "read", readable, { database });
   await users.grantPermission("ann", "readWrite", keys, { database });
   for (const name of ["root", "ann"]) {
     await users.add(name, password);

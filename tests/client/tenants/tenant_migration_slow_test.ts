@@ -1,6 +1,12 @@
 /** Migrations of all tenants, on a real node. */
 
-import { assert, assertEquals, assertRejects, fail } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertLess,
+  assertRejects,
+  fail,
+} from "@std/assert";
 import { z } from "zod";
 import { Admin } from "../../../client/admin.ts";
 import {
@@ -317,6 +323,41 @@ clientSteps("tenant migrations", {
       assertEquals(await countValues(kv), { 200: 1 });
     },
   ),
+
+  "a user who may only read the cursor of all tenants can still revert":
+    inEachLayout(async (kv, layout) => {
+      await kv.put("acme/fare/OSL", "2");
+      await toCents(kv);
+      const addFee = () =>
+        kv.collection<number>("acme/fare/").migrate((n) => n + 1, {
+          name: "fee",
+        });
+      await addFee();
+      const { revision: since } = await kv.put("acme/a", "1");
+      await new Admin(kv).clear();
+      const keys = { prefix: "acme/" }, readable = { prefix: "" };
+      await asUserOf({ ...layout, keys, readable }, async (own) => {
+        await new History(own).revert({ ...keys, since });
+      });
+      await addFee();
+      assertEquals(await countValues(kv), { 1: 1, 201: 1 });
+    }),
+
+  async "the cursors of many tenants come back in few commits"(_, cluster) {
+    await using kv = await create(cluster, "cursors");
+    await fill(kv);
+    const migrateEach = () =>
+      Promise.all(TENANTS.map((tenant) => oneToCents(kv, tenant)));
+    await migrateEach();
+    const { revision: since } = await kv.put("t100/a", "1");
+    await new Admin(kv).clear();
+    const before = await kv.put("before", "0");
+    await new History(kv).revert({ prefix: "t", since });
+    const after = await kv.put("after", "0");
+    assertLess(after.revision - before.revision, TENANTS.length / 10);
+    await migrateEach();
+    assertEquals(await countValues(kv), { 0: 2, 1: 500, 200: 250 });
+  },
 
   "a cursor without records comes back, but only by a real revert of its keys":
     inEachLayout(async (kv) => {
