@@ -301,10 +301,11 @@ async function describeIndexes(
 /** True if this prefix, which may be a declaration, can have records in a range. */
 function mayCover(prefix: string, range: Range): boolean {
   if (!isDeclaration(prefix)) return overlaps(range, fromLatin1(prefix));
-  const tenant = tenantPrefixOf(toLatin1(range.start));
-  const end = toLatin1(range.end);
-  const isInOneTenant = tenant !== "" && end.startsWith(tenant);
-  return !isInOneTenant ||
+  const [start, end] = [toLatin1(range.start), toLatin1(range.end)];
+  const tenant = tenantPrefixOf(start);
+  // A single key without a tenant is no record, but a longer key of the range may have a tenant.
+  if (tenant === "") return end !== `${start}\0`;
+  return !end.startsWith(tenant) ||
     overlaps(range, fromLatin1(inTenant(prefix, tenant)));
 }
 

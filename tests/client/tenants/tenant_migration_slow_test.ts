@@ -343,6 +343,17 @@ clientSteps("tenant migrations", {
       assertEquals(await countValues(kv), { 1: 1, 201: 1 });
     }),
 
+  "the revert of a key without a tenant leaves the cursor of all tenants deleted":
+    inEachLayout(async (kv) => {
+      await toCents(kv);
+      const { revision: since } = await kv.put("config", "1");
+      await new Admin(kv).clear();
+      await new History(kv).revert({ key: "config", since });
+      await fill(kv);
+      await toCents(kv);
+      assertEquals(await countValues(kv), { 1: 501, 200: 250 });
+    }),
+
   async "the cursors of many tenants come back in few commits"(_, cluster) {
     await using kv = await create(cluster, "cursors");
     await fill(kv);
