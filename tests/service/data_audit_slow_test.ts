@@ -1,6 +1,11 @@
 /** The lines of the audit log for the requests of real clients. */
 
-import { assert, assertEquals, assertRejects } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertGreater,
+  assertRejects,
+} from "@std/assert";
 import { Admin } from "../../client/admin.ts";
 import { connect } from "../../client/client.ts";
 import { passedMoment } from "../client/helpers.ts";
@@ -99,6 +104,13 @@ clusterTest(
     });
     assertEquals(newLines(), [done('delete by index "city" of "a/"', 2)]);
     await expect("tenant erase t --yes", done('erase tenant "t"', 1));
+    await Promise.all(
+      Array.from({ length: 1200 }, (_, at) => kv.put(`large/${at}`, "")),
+    );
+    await kv.tenants.erase("large");
+    const erased = newLines().map((line) => Number(line.split("changed=")[1]));
+    assertGreater(erased.length, 1);
+    assertEquals(erased.reduce((sum, keys) => sum + keys), 1200);
     await kv.queue("mail").enqueue("hello");
     await expect(
       "database clear default --yes",
