@@ -310,6 +310,32 @@ clientSteps("tenant migrations", {
       assertEquals(await countValues(kv), { 1: 1, 200: 3 });
     }),
 
+  "a tenant that was erased during a migration needs it again after a revert":
+    inEachLayout(async (kv) => {
+      for (const tenant of ["acme", "beta"]) {
+        await kv.put(`${tenant}/fare/OSL`, "2");
+      }
+      const { revision: since } = await kv.put("acme/a", "1");
+      await kv.tenants.erase("acme");
+      await toCents(kv);
+      await new History(kv).revert({ prefix: "acme/", since });
+      await toCents(kv);
+      assertEquals(await countValues(kv), { 1: 1, 2: 1, 200: 1 });
+      await faresIn(kv).of("acme").migrate((euros) => 100 * euros);
+      assertEquals(await countValues(kv), { 1: 1, 200: 2 });
+    }),
+
+  "a revert never replaces a cursor": inEachLayout(async (kv) => {
+    await oneToCents(kv, "acme");
+    const { revision: since } = await kv.put("acme/a", "1");
+    await kv.tenants.erase("acme");
+    for (const key of ["AMS", "OSL"]) await kv.put(`acme/fare/${key}`, "2");
+    await oneToCents(kv, "acme", { limit: 1 });
+    await new History(kv).revert({ key: "acme/fare/SFO", since });
+    await oneToCents(kv, "acme");
+    assertEquals(await countValues(kv), { 200: 2 });
+  }),
+
   "a tenant's user brings the cursor back with one key": inEachLayout(
     async (kv, layout) => {
       await kv.put("acme/fare/OSL", "2");
