@@ -12,15 +12,16 @@ export function hex(text: string): Uint8Array<ArrayBuffer> {
 
 /**
  * Replaces all bytes in a value by arrays, so that a `Buffer` equals a `Uint8Array`. Drops
- * undefined properties.
+ * undefined properties, and all properties with the name `omitted`.
  */
-export function plain(value: unknown): unknown {
-  if (value instanceof Uint8Array) return [...value];
-  if (Array.isArray(value)) return value.map(plain);
+export function plain(value: unknown, omitted?: string): unknown {
   if (typeof value !== "object" || value === null) return value;
-  return Object.fromEntries(
-    Object.entries(value).filter(([, one]) => one !== undefined).map((
-      [name, one],
-    ) => [name, plain(one)]),
-  );
+  if (value instanceof Uint8Array) return Array.from(value);
+  if (Array.isArray(value)) return value.map((item) => plain(item, omitted));
+  const copy: Record<string, unknown> = {};
+  for (const [name, member] of Object.entries(value)) {
+    if (member === undefined || name === omitted) continue;
+    copy[name] = plain(member, omitted);
+  }
+  return copy;
 }

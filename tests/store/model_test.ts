@@ -2,6 +2,7 @@ import { ANONYMOUS } from "../../store/caller.ts";
 import { assertEquals, assertThrows } from "@std/assert";
 import { serialize } from "node:v8";
 import fc from "fast-check";
+import { plain } from "../harness/bytes.ts";
 import type { AtomicWriteRequest, Request } from "../../store/command.ts";
 import type {
   Compare,
@@ -287,14 +288,8 @@ const action: fc.Arbitrary<Action> = fc.oneof(
 );
 
 /** Converts byte arrays to arrays of numbers, and removes error messages. */
-function plain(value: unknown): unknown {
-  if (value instanceof Uint8Array) return [...value];
-  if (Array.isArray(value)) return value.map(plain);
-  if (typeof value !== "object" || value === null) return value;
-  const members = Object.entries(value).filter(([name, one]) =>
-    name !== "message" && one !== undefined
-  );
-  return Object.fromEntries(members.map(([name, one]) => [name, plain(one)]));
+function comparable(value: unknown): unknown {
+  return plain(value, "message");
 }
 
 /** A few appends exceed the maximum value size. */
@@ -386,7 +381,10 @@ class Pair {
         : applyEntry(store, commands, this.#timeMs);
     const { results, events } = applyTo(this.store);
     applyTo(this.twin);
-    assertEquals(plain(results.map((one) => one.result)), plain(expected));
+    assertEquals(
+      comparable(results.map((one) => one.result)),
+      comparable(expected),
+    );
     const expectedEvents = this.model.events.filter((event) =>
       event.revision > from
     );
@@ -395,7 +393,10 @@ class Pair {
       previous: this.store.keys.previousOf(event),
       previousPosition: 0,
     }));
-    assertEquals(plain(found), plain(expectedEvents.map(toWatchEvent)));
+    assertEquals(
+      comparable(found),
+      comparable(expectedEvents.map(toWatchEvent)),
+    );
   }
 
   check(): void {
@@ -410,8 +411,8 @@ class Pair {
     assertEquals({ ...store.state, ...unremoved }, twin.state);
     assertEquals(store.usage.metrics.keys, model.now.size);
     assertEquals(
-      plain(shownCatalogue(store.catalogue)),
-      plain(model.catalogue.shown()),
+      comparable(shownCatalogue(store.catalogue)),
+      comparable(model.catalogue.shown()),
     );
     for (const [lease, { ttlMs, deadlineMs }] of model.leases) {
       const remainingMs = Math.max(0, deadlineMs - model.timeMs);
@@ -452,8 +453,8 @@ class Pair {
       const keys = model.at(revision);
       for (const key of ["a", "ab", "b", "b\0", "c", "\xff", "none"]) {
         assertEquals(
-          plain(store.keys.get(key, revision)),
-          plain(keys.get(key) ?? null),
+          comparable(store.keys.get(key, revision)),
+          comparable(keys.get(key) ?? null),
         );
       }
       for (const range of ranges) this.#checkList(range, revision);
@@ -467,8 +468,8 @@ class Pair {
         const options = { ...LIST, revision, limit, ...part };
         const { entries, more } = listPage(store, range, options);
         assertEquals(
-          plain({ entries, more }),
-          plain(model.list(range, options)),
+          comparable({ entries, more }),
+          comparable(model.list(range, options)),
         );
       }
     }
@@ -509,7 +510,7 @@ class Pair {
             : { ...event, previous: null },
         )
       );
-    assertEquals(plain(found), plain(expected));
+    assertEquals(comparable(found), comparable(expected));
   }
 }
 
@@ -619,7 +620,7 @@ Deno.test("store: a restore yields the model, despite an interrupted one, retrie
       leases.size,
     ]);
     for (const [key, entry] of now) {
-      assertEquals(plain(store.keys.get(key, 0)), plain(entry));
+      assertEquals(comparable(store.keys.get(key, 0)), comparable(entry));
     }
     for (const lease of leases.keys()) {
       assertEquals(

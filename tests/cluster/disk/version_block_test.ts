@@ -75,8 +75,8 @@ Deno.test("version block: returns all versions, and each one by its position", (
     fc.property(anyVersions(7), (versions) => {
       const blocks = blocksOf(versions).map((row) => new Block(row, PATH));
       assertEquals(
-        blocks.flatMap((block) => block.versions()).map(plain),
-        versions.map(plain),
+        plain(blocks.flatMap((block) => block.versions())),
+        plain(versions),
       );
       for (const expected of versions) {
         const { position } = expected;
