@@ -52,8 +52,22 @@ export function exportedBy(path: string): Declaration[] {
   });
 }
 
-/** The names that a module imports or exports from other modules of dkv. */
-function linksIn(path: string) {
+/** A name that a module imports or exports from another module of dkv. */
+interface Link {
+  readonly name: string;
+  readonly original: string;
+  readonly source: string;
+  readonly isExported: boolean;
+}
+
+/** By path. Without it, an entry point would be parsed again for each of its names. */
+const links = new Map<string, readonly Link[]>();
+
+function linksIn(path: string): readonly Link[] {
+  return links.getOrInsertComputed(path, readLinks);
+}
+
+function readLinks(path: string): Link[] {
   const text = Deno.readTextFileSync(ROOT + path);
   return [...text.matchAll(LINK)].flatMap(([, verb, list = "", from = ""]) =>
     list.split(",").filter((item) => item.trim()).map((item) => {
