@@ -308,11 +308,13 @@ function cycleIn(graph: ReadonlyMap<string, readonly string[]>): string[] {
 
 /** Every hit of an expression in some files, as `path:line: text`. */
 function hits(files: readonly Source[], regexp: RegExp): string[] {
-  return files.flatMap(({ path, text }) =>
-    text.split("\n").flatMap((line, at) =>
-      regexp.test(line) ? [`${path}:${at + 1}: ${line.trim()}`] : []
-    )
-  );
+  const found: string[] = [];
+  for (const { path, text } of files) {
+    text.split("\n").forEach((line, at) => {
+      if (regexp.test(line)) found.push(`${path}:${at + 1}: ${line.trim()}`);
+    });
+  }
+  return found;
 }
 
 /** Functions and methods of a formatted file: `[name, lines]`. */

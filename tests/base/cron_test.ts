@@ -193,12 +193,11 @@ function walk(
  */
 function distinctChanges(): { timeZone: string; changeMs: number }[] {
   const changes = new Map<string, { timeZone: string; changeMs: number }>();
+  const [firstMs, lastMs] = [Date.UTC(2000, 0), Date.UTC(2040, 0)];
   for (const timeZone of moment.tz.names()) {
     const { untils, offsets } = moment.tz.zone(timeZone)!;
     for (const [index, changeMs] of untils.entries()) {
-      if (changeMs < Date.UTC(2000, 0) || changeMs > Date.UTC(2040, 0)) {
-        continue;
-      }
+      if (changeMs < firstMs || changeMs > lastMs) continue;
       const kind = [changeMs % DAY_MS, offsets[index], offsets[index + 1]]
         .join();
       if (!changes.has(kind)) changes.set(kind, { timeZone, changeMs });

@@ -101,7 +101,10 @@ export class FakeRows implements Rows {
       row.position === this.#versions.length + 1,
       `Row ${row.position} after row ${this.#versions.length}`,
     );
-    this.#versions.push({ ...row, value: row.value.slice() });
+    // A spread with a further property in the same literal is several times slower.
+    const copy = { ...row };
+    copy.value = row.value.slice();
+    this.#versions.push(copy);
     if (row.position === BULK_ROWS && this.#hasDefaultMemory) {
       const { bytesMax, sizes } = BULK_MEMORY;
       Object.assign(this.pages.share.memory, { bytesMax, sizes });

@@ -4,7 +4,7 @@
  * @module
  */
 
-import { Buffer } from "node:buffer";
+import { fromLatin1 } from "../../base/latin1.ts";
 import { allSteps } from "../../base/scheduler.ts";
 import type {
   EnqueueRequest,
@@ -53,7 +53,7 @@ export const LIST = {
 export const CURRENT = { revision: 0, allowStale: false } as const;
 
 export function bytes(text: string): Uint8Array {
-  return new Uint8Array(Buffer.from(text, "latin1"));
+  return fromLatin1(text);
 }
 
 export function put(key: string, value = "v", lease = 0n): PutOperation {

@@ -25,7 +25,16 @@ export function concat(...pieces: readonly Uint8Array[]): Uint8Array {
 }
 
 export function uint32(value: number): Uint8Array {
-  return new Uint8Array([value >> 24, value >> 16, value >> 8, value]);
+  const bytes = new Uint8Array(4);
+  setUint32(bytes, { at: 0, value });
+  return bytes;
+}
+
+function setUint32(
+  bytes: Uint8Array,
+  { at, value }: { at: number; value: number },
+): void {
+  for (let shift = 24; shift >= 0; shift -= 8) bytes[at++] = value >> shift;
 }
 
 export function frameOf(
@@ -37,9 +46,9 @@ export function frameOf(
   } = {},
 ): Uint8Array {
   const bytes = new Uint8Array(9 + payload.length);
-  bytes.set(uint32(payload.length << 8 | type));
+  setUint32(bytes, { at: 0, value: payload.length << 8 | type });
   bytes[4] = flags;
-  bytes.set(uint32(streamId), 5);
+  setUint32(bytes, { at: 5, value: streamId });
   bytes.set(payload, 9);
   return bytes;
 }

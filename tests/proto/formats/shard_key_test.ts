@@ -1,5 +1,5 @@
 import { assert, assertEquals } from "@std/assert";
-import { Buffer } from "node:buffer";
+import { toLatin1 } from "../../../base/latin1.ts";
 import {
   shardKeyOf,
   shardKeyOfRange,
@@ -64,6 +64,7 @@ Deno.test("shard key: no key of a range has another one", () => {
       parts.flatMap((three) => parts.map((four) => one + two + three + four))
     )
   ).map(bytes);
+  const byName = new Map(keys.map((key) => [toLatin1(key), key]));
   let determined = 0;
   for (let at = 0; at < 400; at++) {
     const start = keys[at * 7919 % keys.length]!;
@@ -71,9 +72,9 @@ Deno.test("shard key: no key of a range has another one", () => {
       const expected = shardKeyOfRange(start, end);
       if (expected === null) continue;
       determined++;
-      for (const key of keys) {
-        const isInside = Buffer.compare(key, start) >= 0 &&
-          Buffer.compare(key, end) < 0;
+      const [first, after] = [toLatin1(start), toLatin1(end)];
+      for (const [name, key] of byName) {
+        const isInside = name >= first && name < after;
         if (isInside) assertEquals(shardKeyOf(key), expected);
       }
     }

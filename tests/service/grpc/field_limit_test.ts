@@ -1,6 +1,7 @@
 /** Requests with too many fields are refused while they are decoded. */
 
 import { assert, assertEquals, assertThrows } from "@std/assert";
+import { Buffer } from "node:buffer";
 import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import { encode, Reader } from "../../../base/protobuf.ts";
@@ -25,10 +26,7 @@ function limited(request: Uint8Array): Reader {
 }
 
 function repeat(part: ArrayLike<number>, count: number): Uint8Array {
-  return Uint8Array.from(
-    { length: part.length * count },
-    (_, at) => part[at % part.length]!,
-  );
+  return Buffer.alloc(part.length * count, Uint8Array.from(part));
 }
 
 function nested(field: number, body: Uint8Array): Uint8Array {
