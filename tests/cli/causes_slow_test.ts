@@ -32,6 +32,8 @@ clusterTest(
     Deno.removeSync(stall);
     await prints("status", new RegExp(`^${other}: its disk has stalled`, "m"));
 
+    // A long stall ends the node's connections, and the leader dials again only after a pause.
+    await cluster.connected();
     await kv.databases.create("cache", { shards: 3, replicas: 1 });
     const waited = await runOn(cluster, "status", "--wait", "30s");
     assertEquals(waited.code, 0, waited.out);

@@ -232,7 +232,7 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
     this.#spareAddresses = this.#spares.map(addressOf);
   }
 
-  /** Starts a cluster and waits until all nodes have the same leader. */
+  /** Starts a cluster and waits until all nodes are connected and have the same leader. */
   static async start(options: TestClusterOptions = {}): Promise<TestCluster> {
     if (options.program === undefined && !options.inProcess) {
       await (packages ??= fetchPackages());
@@ -492,6 +492,19 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
     );
   }
 
+  /**
+   * Waits until each node is connected to all members. A node responds to clients before that, but
+   * a new database may then get no shard on it. Default: the running nodes.
+   */
+  async connected(ids: readonly string[] = this.running()): Promise<void> {
+    for (const id of ids) {
+      await eventually(`${id} is connected to all members`, async () => {
+        const { members } = await this.status(id);
+        return members.every((member) => member.connected);
+      }, START_MS_MAX);
+    }
+  }
+
   /** All nodes except the leader. */
   async followers(): Promise<string[]> {
     const leader = await this.leader();
@@ -623,6 +636,7 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
       const states = await Promise.all(current.map((id) => this.status(id)));
       return states.every((state) => state.clusterId !== "");
     }, START_MS_MAX);
+    await this.connected(current);
   }
 
   async #writeConfig(
