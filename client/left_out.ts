@@ -303,7 +303,7 @@ function mayCover(prefix: string, range: Range): boolean {
   if (!isDeclaration(prefix)) return overlaps(range, fromLatin1(prefix));
   const [start, end] = [toLatin1(range.start), toLatin1(range.end)];
   const tenant = tenantPrefixOf(start);
-  // A single key without a tenant is no record, but a longer key of the range may have a tenant.
+  // A single key without a tenant isn't a record, but a longer key of the range may have a tenant.
   if (tenant === "") return end !== `${start}\0`;
   return !end.startsWith(tenant) ||
     overlaps(range, fromLatin1(inTenant(prefix, tenant)));
