@@ -6,11 +6,12 @@
  * @module
  */
 
-import type { Range } from "../../proto/generated/kvstore_client.ts";
+import type { Entry, Range } from "../../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "../arguments.ts";
 import { transactIn } from "../collections/migration_checkpoint.ts";
 import { checkpointMayCover, withPermittedCheckpoints } from "../left_out.ts";
 import type { ShardVisit } from "../shard_walk.ts";
+import type { Shard } from "../shards.ts";
 import { type Period, readPage, turnPage } from "./period.ts";
 
 interface RestoreOptions extends CallOptions {
@@ -37,16 +38,33 @@ export function restoreCheckpoints(
       const deleted = differences.flatMap(({ from, to }) =>
         from && !to && checkpointMayCover(from.key, range) ? [from] : []
       );
-      if (deleted.length > 0) {
-        const { succeeded } = await transactIn(shard, {
-          compares: deleted.map(({ key }) => ({ key, modRevision: 0 })),
-          then: deleted.map(({ key, value }) => ({ type: "put", key, value })),
-        }, limits);
-        // A migration has created one of the checkpoints meanwhile, so read the page again.
-        if (!succeeded) continue;
-        noteWrite();
-      }
+      if (await putMissing(shard, deleted, limits)) noteWrite();
       turnPage(progress, next);
     }
   });
+}
+
+/**
+ * Puts the entries whose keys don't exist, in one commit. Returns false if all keys exist.
+ *
+ * A migration or another revert may create some of the keys meanwhile. Each further attempt leaves
+ * those keys out, so there are no more attempts than entries.
+ */
+async function putMissing(
+  shard: Shard,
+  entries: readonly Entry[],
+  limits: CallOptions,
+): Promise<boolean> {
+  let missing = entries;
+  while (missing.length > 0) {
+    const { succeeded, results } = await transactIn(shard, {
+      compares: missing.map(({ key }) => ({ key, modRevision: 0 })),
+      then: missing.map(({ key, value }) => ({ type: "put", key, value })),
+      else: missing.map(({ key }) => ({ type: "get", key })),
+    }, limits);
+    if (succeeded) return true;
+    const exists = results.map((read) => read.type === "get" && !!read.entry);
+    missing = missing.filter((_, at) => !exists[at]);
+  }
+  return false;
 }

@@ -26,6 +26,7 @@ import {
   clientSteps,
   create,
   inEachLayout,
+  passedMoment,
   rejectsWith,
 } from "../helpers.ts";
 
@@ -395,6 +396,24 @@ clientSteps("tenant migrations", {
     await migrateEach();
     assertEquals(await countValues(kv), { 0: 2, 1: 500, 200: 250 });
   },
+
+  "reverts that overlap and run together bring all cursors back": inEachLayout(
+    async (kv) => {
+      const tenants = TENANTS.slice(0, 20);
+      const migrateEach = () =>
+        Promise.all(tenants.map((tenant) => oneToCents(kv, tenant)));
+      for (const tenant of tenants) await faresIn(kv).of(tenant).put("OSL", 2);
+      await migrateEach();
+      const since = await passedMoment(kv);
+      await new Admin(kv).clear();
+      const diffs = await Promise.all(
+        ["t10", "t1"].map((prefix) => new History(kv).diff({ prefix, since })),
+      );
+      await Promise.all(diffs.map((diff) => diff.revert()));
+      await migrateEach();
+      assertEquals(await countValues(kv), { 200: 20 });
+    },
+  ),
 
   "a cursor without records comes back, but only by a real revert of its keys":
     inEachLayout(async (kv) => {
