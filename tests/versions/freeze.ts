@@ -13,6 +13,7 @@ import { Buffer } from "node:buffer";
 import { rmSync } from "node:fs";
 import { RELEASE } from "../../base/version.ts";
 import { fetchBackup } from "../../cli/backup.ts";
+import { Admin } from "../../client/admin.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { openKv } from "../../client/denokv/kv.ts";
 import type { Keyspace } from "../../client/keyspace.ts";
@@ -147,6 +148,33 @@ async function fillCluster(
   }
 }
 
+/** Deletes keys in batches: a prefix in all shards and a tenant in `orders`, and all of `scratch`. */
+async function deleteInBatches(cluster: TestCluster): Promise<void> {
+  await using root = await connect(cluster.addresses);
+  const create = async (database: string, prefixOf: (at: number) => string) => {
+    await root.databases.create(database, { shards: 2 });
+    const kv = await connect(cluster.addresses, {
+      database,
+      timeoutMs: 60_000,
+    });
+    await Promise.all(
+      Array.from({ length: 3600 }, (_, at) => kv.put(prefixOf(at) + at, "")),
+    );
+    return kv;
+  };
+  await using orders = await create(
+    "orders",
+    (at) => at < 1100 ? "erased/" : `old${at}/`,
+  );
+  await orders.put("kept/1", "before");
+  await orders.delete({ prefix: "old" });
+  await orders.tenants.erase("erased");
+  await orders.put("old2000/2000", "after");
+  await using scratch = await create("scratch", (at) => `${at}/`);
+  await new Admin(scratch).clear();
+  await scratch.put("7/7", "after");
+}
+
 /** Calls that need nothing but the frozen directory, and the calls before them. */
 async function makeReplayableCalls(events: Client): Promise<void> {
   const kv = events.prefix("bob/");
@@ -261,6 +289,7 @@ async function freeze(folder: string): Promise<void> {
     });
     await based.promise;
     await fillCluster(cluster, stack);
+    await deleteInBatches(cluster);
   }
   Deno.removeSync(`${folder}/followed/lock`);
   await saveBackup(fetchBackup(client, { request: FULL_BACKUP }), {

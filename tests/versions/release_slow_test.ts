@@ -128,6 +128,21 @@ async function checkState(cluster: TestCluster): Promise<void> {
   assertEquals(await work.promise, "work");
 }
 
+/** The keys that `deleteInBatches` in `freeze.ts` has deleted are gone, and no others. */
+async function checkDeletes(cluster: TestCluster): Promise<void> {
+  const left = {
+    orders: ["kept/1 before", "old2000/2000 after"],
+    scratch: ["7/7 after"],
+  };
+  for (const [database, entries] of Object.entries(left)) {
+    await using kv = await connect(cluster.addresses, { ...PATIENT, database });
+    assertEquals(
+      await Array.fromAsync(kv.list(), (one) => `${one.key} ${one.text()}`),
+      entries,
+    );
+  }
+}
+
 /** The status of a call, and the codes of the errors in its messages. */
 function outcomeOf(body: Buffer, messages: object[]): string[] {
   const text = body.toString("latin1") + JSON.stringify(messages);
@@ -153,10 +168,10 @@ async function replayCalls(cluster: TestCluster): Promise<void> {
 }
 
 /**
- * The folder `dd269cc9` was written by `freeze.ts` with the code of that commit, and must never be
- * written again.
+ * A folder that is named after a commit was written by `freeze.ts` with the code of that commit,
+ * and must never be written again.
  */
-const BACKUPS = ["0.3.0", "dd269cc9"]
+const BACKUPS = ["0.3.0", "74f4e740", "dd269cc9"]
   .flatMap((folder) => [`${folder}/all.backup`, `${folder}/followed`]);
 
 for (const file of BACKUPS) {
@@ -168,6 +183,7 @@ for (const file of BACKUPS) {
         `restore '${ROOT}tests/versions/${file}'`,
       );
       await checkState(cluster);
+      if (file.startsWith("74f4e740")) await checkDeletes(cluster);
     },
   );
 }
