@@ -54,25 +54,16 @@ export function installedProgram(): Program {
 export function mayRunDeno(): boolean {
   const { state } = Deno.permissions.querySync({
     name: "run",
-    command: "deno",
+    command: Deno.execPath(),
   });
   return state === "granted" && !Deno.build.standalone;
-}
-
-/**
- * The executable with which to start dkv again. It is the running executable, or else the `deno` in
- * PATH if this process has permission to run only that.
- */
-export function executable(): string {
-  const { state } = Deno.permissions.querySync({ name: "run" });
-  return state === "granted" ? Deno.execPath() : "deno";
 }
 
 /** Downloads the packages that nodes need, before several of them start at the same time. */
 export async function fetchPackages(): Promise<void> {
   const { flags, modules } = installedProgram();
   if (modules.length === 0) return;
-  const { success, stderr } = await new Deno.Command(executable(), {
+  const { success, stderr } = await new Deno.Command(Deno.execPath(), {
     args: ["cache", "--quiet", ...flags, ...modules],
     stdin: "null",
     stdout: "null",
@@ -127,7 +118,7 @@ function installedPackages(): string {
 
 /** Deno's cache of npm packages. */
 function packageCache(): string {
-  const { stdout } = new Deno.Command(executable(), {
+  const { stdout } = new Deno.Command(Deno.execPath(), {
     args: ["info", "--json"],
     stderr: "null",
   }).outputSync();

@@ -9,7 +9,7 @@ import { CLIENT_ENTRIES } from "./client_entries.ts";
 
 const [out = "dist/docs"] = Deno.args.filter((arg) => arg !== "--");
 Deno.mkdirSync(out, { recursive: true });
-const { code } = await new Deno.Command("deno", {
+const { code } = await new Deno.Command(Deno.execPath(), {
   args: [
     ...["doc", "--quiet", "--html", "--name=dkv", `--output=${out}`],
     // `mod.ts` exports the main entry point, and `startNode`.

@@ -141,7 +141,10 @@ async function search(copy: string): Promise<Verdict> {
 
 /** Runs `deno` in the folder `cwd`, and returns its output. Spaces separate the arguments. */
 async function run(args: string, cwd: string) {
-  const command = new Deno.Command("deno", { args: args.split(" "), cwd });
+  const command = new Deno.Command(Deno.execPath(), {
+    args: args.split(" "),
+    cwd,
+  });
   const output = await command.output();
   const text = new TextDecoder().decode(output.stdout);
   const problem = new TextDecoder().decode(output.stderr);

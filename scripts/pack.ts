@@ -160,7 +160,7 @@ async function runDemo(
   { cwd, program }: { cwd: string; program: string },
 ): Promise<void> {
   // This process may only start `deno` and `npm`, so a task starts the program.
-  const output = await run("deno", [
+  const output = await run(Deno.execPath(), [
     ...["task", "--quiet", "--cwd", cwd, "--eval"],
     `NO_COLOR=1 ${quoteForShell(program)} demo --private`,
   ]);
@@ -213,7 +213,7 @@ async function compile(path: string): Promise<void> {
     `--output ${OUT}/dkv`,
     () => `--no-check --output ${quoteForShell(path)}`,
   );
-  await run("deno", ["task", "--quiet", "--eval", changed]);
+  await run(Deno.execPath(), ["task", "--quiet", "--eval", changed]);
 }
 
 /** Writes the file that `sha256sum --check` reads. */
@@ -230,7 +230,7 @@ function writeChecksums(out: string, names: readonly string[]): void {
 /** Writes the code and the types of both packages. */
 async function bundle(client: string, dkv: string): Promise<void> {
   const writable = [client, dkv].map((dir) => dir.replaceAll(",", ",,"));
-  await run("deno", [
+  await run(Deno.execPath(), [
     ...["run", "--quiet", "--frozen", "--no-prompt"],
     `--config=${ROOT}scripts/pack/deno.json`,
     "--allow-read",

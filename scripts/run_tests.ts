@@ -14,6 +14,7 @@
 import { createInterface } from "node:readline";
 import { Readable } from "node:stream";
 import { stripVTControlCharacters } from "node:util";
+import { quoteForShell } from "../cli/launch/exec.ts";
 import { NODE_V8_FLAGS } from "../cli/launch/node_flags.ts";
 import {
   createBatchFolder,
@@ -76,6 +77,17 @@ function showProgress(text: string): void {
   Deno.stdout.writeSync(new TextEncoder().encode(`\r\x1b[K${text}`));
 }
 
+/**
+ * Returns a PATH in which `deno` is the running Deno, for the tests that type the commands of the
+ * documents into a shell. Deno's own folder could hide other programs, so `folder` gets a script.
+ */
+function pathWithOwnDeno(folder: string): string {
+  Deno.mkdirSync(folder);
+  const script = `#!/bin/sh\nexec ${quoteForShell(Deno.execPath())} "$@"\n`;
+  Deno.writeTextFileSync(`${folder}/deno`, script, { mode: 0o755 });
+  return `${folder}:${Deno.env.get("PATH")}`;
+}
+
 /** Runs the tests, and returns the exit code. */
 async function main(suite: Suite, words: readonly string[]): Promise<number> {
   const paths = words.some(isPath) ? words.filter(isPath) : ["tests"];
@@ -97,7 +109,7 @@ async function main(suite: Suite, words: readonly string[]): Promise<number> {
   const cores = navigator.hardwareConcurrency;
   const jobs = Deno.env.get("DENO_JOBS") ??
     String(Math.max(JOBS_MIN, Math.floor(JOBS_PER_CORE[suite] * cores)));
-  const child = new Deno.Command("deno", {
+  const child = new Deno.Command(Deno.execPath(), {
     args: [
       ...["test", "-q", "--parallel", "--no-check", "--lock", "--frozen"],
       ...["--no-prompt", "-P=test", "--preload=./tests/harness/preload.ts"],
@@ -111,6 +123,7 @@ async function main(suite: Suite, words: readonly string[]): Promise<number> {
       // All processes share one code cache, and a process with other flags than the nodes' would
       // replace the cached code of each module that it loads.
       DENO_V8_FLAGS: NODE_V8_FLAGS,
+      PATH: pathWithOwnDeno(`${shared}/bin`),
       TESTS_SHARED_DIR: shared,
     },
     stdin: "null",

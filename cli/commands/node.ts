@@ -12,7 +12,6 @@ import { UsageError } from "../exit.ts";
 import { number, text, toggle, type ValuesOf, variableOf } from "../flags.ts";
 import {
   certificatesBeside,
-  executable,
   fetchPackages,
   mayRunDeno,
 } from "../installation.ts";
@@ -83,7 +82,7 @@ export const node = command({
     if (!readVariable(EXEC_VARIABLE)) {
       return await runInForeground(args, NODE_VARIABLES);
     }
-    const script = execScript([executable(), ...args], NODE_VARIABLES);
+    const script = execScript([Deno.execPath(), ...args], NODE_VARIABLES);
     await cli.out.write(new TextEncoder().encode(script));
     return EXEC_CODE;
   },

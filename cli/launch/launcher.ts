@@ -7,7 +7,8 @@
  *        ▲ └─────── SIGTERM, and SIGKILL if that takes too long ────────────┤
  *        └────────── stdout and stderr, line by line ───────────────────────┘
  *
- * A launcher needs `--allow-run=deno` and read access to the checkout.
+ * A launcher needs read access to the checkout, and `--allow-run` without a list. With a list, Deno
+ * starts no program while a variable such as `LD_LIBRARY_PATH` is set.
  *
  * Permissions can't grow. So that nodes can be added without restarts, a node may by default
  * connect to the cluster's ports on any IPv4 address; `allowedPeers` narrows that.
@@ -29,7 +30,6 @@ import manifest from "../../deno.json" with { type: "json" };
 import { variableOf } from "../flags.ts";
 import {
   certificatesBeside,
-  executable,
   installedProgram,
   readableFolders,
 } from "../installation.ts";
@@ -75,6 +75,8 @@ export interface NodeSpec {
   readonly certificates?: string | CertificatePaths | undefined;
   /** Additional arguments for `dkv node`. */
   readonly extraArgs?: readonly string[];
+  /** The path of the Deno that runs the node. Default: the Deno that runs this process. */
+  readonly executable?: string | undefined;
   /** Replaces `cli/node_main.ts` in tests of the launcher. */
   readonly program?: string | undefined;
   /** Replaces the result of {@linkcode denoFlags}, for a `program` that needs other flags. */
@@ -294,7 +296,8 @@ export class NodeProcess extends Subprocess {
       ...NODE_VARIABLES,
       ...AS_PARENT,
     };
-    const [command, ...args] = [...spec.wrapper ?? [], executable()];
+    const { wrapper = [], executable = Deno.execPath() } = spec;
+    const [command, ...args] = [...wrapper, executable];
     super(command, { id: spec.id, args: [...args, ...nodeArgs(spec)], env });
     this.spec = spec;
   }
@@ -371,7 +374,7 @@ export async function runInForeground(
   args: string[],
   env: Record<string, string> = {},
 ): Promise<number> {
-  const child = new Deno.Command(executable(), {
+  const child = new Deno.Command(Deno.execPath(), {
     args,
     env: { ...env, ...AS_PARENT },
     stdin: "null",

@@ -65,7 +65,7 @@ export function hashOfSources(): string {
 
 /** Returns an encoded `FileDescriptorSet`. It has no comments, like protoc's by default. */
 function compile(): Uint8Array {
-  const { success, stdout } = new Deno.Command("deno", {
+  const { success, stdout } = new Deno.Command(Deno.execPath(), {
     args: [
       ...RUN_BUF,
       ...["build", "--as-file-descriptor-set", "--exclude-source-info"],

@@ -17,7 +17,6 @@
 import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { constants } from "node:os";
-import { delimiter, dirname } from "node:path";
 import process from "node:process";
 import { NEEDS_WSL } from "../../base/platform.ts";
 import { KEY_COMMANDS } from "../../cli/commands/keys.ts";
@@ -128,9 +127,7 @@ async function runOnDeno(args: readonly string[]): Promise<void> {
   const launcher = LAUNCHERS.get(args[0] ?? "");
   const deno = findDeno(PACKAGE_ROOT);
   // The first lines of the bundle hide NODE_EXTRA_CA_CERTS from Node: see `bundle.ts`.
-  const { PATH = "", DKV_HIDDEN_CA_CERTS: caCerts, ...env } = process.env;
-  const path = launcher ? `${dirname(deno)}${delimiter}${PATH}` : PATH;
-  const variables = { ...NODE_VARIABLES, PATH: path };
+  const { DKV_HIDDEN_CA_CERTS: caCerts, ...env } = process.env;
   const command = [
     ...args[0] === "node" ? ["/bin/sh", `${PACKAGE_ROOT}bin/exec.sh`] : [],
     deno,
@@ -139,7 +136,7 @@ async function runOnDeno(args: readonly string[]): Promise<void> {
     ...args,
   ];
   if (env[EXEC_VARIABLE]) {
-    process.stdout.write(execScript(command, variables));
+    process.stdout.write(execScript(command, NODE_VARIABLES));
     process.exitCode = EXEC_CODE;
     return;
   }
@@ -149,7 +146,7 @@ async function runOnDeno(args: readonly string[]): Promise<void> {
     env: {
       ...env,
       ...caCerts && { NODE_EXTRA_CA_CERTS: caCerts },
-      ...variables,
+      ...NODE_VARIABLES,
       [PARENT_VARIABLE]: `${process.pid}`,
     },
   });

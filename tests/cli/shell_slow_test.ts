@@ -19,7 +19,10 @@ terminalTest("cli: the shell", async () => {
   await using cluster = await TestCluster.start(ONE_NODE);
   const history = cluster.path(".dkv_history");
   Deno.writeTextFileSync(history, "put old 1\n", { mode: 0o644 });
-  const words = ["deno", ...denoArgs(["--endpoints", `${cluster.addresses}`])];
+  const words = [
+    Deno.execPath(),
+    ...denoArgs(["--endpoints", `${cluster.addresses}`]),
+  ];
   const shell = new Terminal(`exec ${words.map(shellWord).join(" ")}`, {
     DKV_HISTORY: history,
   });

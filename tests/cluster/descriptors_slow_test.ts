@@ -187,7 +187,7 @@ needs(
     );
     await once(silent.listen(0, "127.0.0.1"), "listening");
     const address = `127.0.0.1:${(silent.address() as AddressInfo).port}`;
-    const deno = ["deno", "eval", "-q", FORWARDING_PROGRAM, address];
+    const deno = [Deno.execPath(), "eval", "-q", FORWARDING_PROGRAM, address];
     const args = [`--nofile=${FILES_MAX}`, ...deno];
     await using program = new Subprocess("prlimit", { args });
     await eventually(

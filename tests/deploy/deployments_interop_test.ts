@@ -267,7 +267,7 @@ async function startWithKubeadm(
     "--data=data/store",
     "--certs=data/certs/store",
   ]);
-  const node = new Subprocess("deno", { args, cwd });
+  const node = new Subprocess(Deno.execPath(), { args, cwd });
   stack.defer(async () => void await node.stop());
   await node.waitForLine(LISTENING);
   return stack.use(

@@ -78,6 +78,8 @@ export interface TestClusterOptions {
   readonly dataDir?: (id: string) => string;
   /** The program to run instead of `cli/node_main.ts`. */
   readonly program?: string;
+  /** Returns the path of the Deno that runs a node. Called at each of its starts. */
+  readonly executable?: (id: string) => string;
   /** See {@linkcode NodeSpec.wrapper}. */
   readonly wrapper?: readonly string[];
   /**
@@ -681,6 +683,7 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
       id,
       dataDir: this.dataDir(id),
       extraArgs,
+      executable: this.#options.executable?.(id),
       program,
       wrapper,
     };

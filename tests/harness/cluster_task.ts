@@ -18,7 +18,7 @@ export function clusterTask(
 ): ClusterTask {
   const options = ["--config", configPath, "--data", data, ...more];
   const args = ["task", "-q", "cluster", "--", ...options];
-  return new ClusterTask("deno", { args, cwd: ROOT });
+  return new ClusterTask(Deno.execPath(), { args, cwd: ROOT });
 }
 
 /** A running `deno task cluster`, or the same command of the npm package. */

@@ -251,7 +251,7 @@ export function shellWord(text: string): string {
 
 /** Shell commands after which `dkv` runs this checkout, in the directory of the test's cluster. */
 export function shellPrelude(cluster: TestCluster): string {
-  const words = ["deno", ...denoArgs([])].map(shellWord).join(" ");
+  const words = [Deno.execPath(), ...denoArgs([])].map(shellWord).join(" ");
   const bin = cluster.path("bin");
   // Written only once, because another shell may be executing it.
   if (!existsSync(bin)) {

@@ -32,7 +32,7 @@ const NEEDS = {
   write: [{ name: "write", path: `${ROOT}${TEMP_ROOT}` }],
   net: [{ name: "net", host: "127.0.0.1" }],
   env: [{ name: "env", variable: GRPC_VARIABLE }],
-  run: running("deno"),
+  run: [{ name: "run" }],
   statfs: [{ name: "sys", kind: "statfs" }],
   /** For tests with small file systems. */
   mount: running("mount", "umount"),
@@ -60,23 +60,22 @@ export const NODE_NEEDS: readonly Need[] = ["read", "write", "net", "env"];
 
 export type NeedsOptions = Omit<Deno.TestDefinition, "name" | "fn">;
 
-/** Registers a test that is ignored if a permission is missing. */
+/** Registers a test that is ignored if a permission or a program is missing. */
 export function needs(
   wanted: readonly Need[],
   name: string,
   fn: Deno.TestDefinition["fn"],
   options: NeedsOptions = {},
 ): void {
-  const missing = wanted.filter((need) => !granted(need));
+  const missing = wanted.flatMap(missingFor);
   if (missing.length === 0) return Deno.test({ ...options, name, fn });
-  const flags = missing.map((need) => `--allow-${NEEDS[need][0]!.name}`);
-  const reason = [...new Set(flags)].join(", ");
+  const reason = [...new Set(missing)].join(", ");
   Deno.test.ignore(`${name} (ignored: needs ${reason})`, fn);
 }
 
-/** Returns true if all permissions are granted. Never prompts. */
+/** Returns true if all permissions are granted, and their programs installed. Never prompts. */
 export function has(wanted: readonly Need[]): boolean {
-  return wanted.every(granted);
+  return wanted.flatMap(missingFor).length === 0;
 }
 
 /**
@@ -122,8 +121,22 @@ export function directoryTest(
   });
 }
 
-function granted(need: Need): boolean {
-  return NEEDS[need].every((descriptor) =>
-    Deno.permissions.querySync(descriptor).state === "granted"
-  );
+/** The flags and the programs that a need lacks. */
+function missingFor(need: Need): string[] {
+  return NEEDS[need].flatMap((descriptor) => {
+    if (!isGranted(descriptor)) return `--allow-${descriptor.name}`;
+    const isMissing = "command" in descriptor && !mayRun(descriptor.command);
+    return isMissing ? descriptor.command : [];
+  });
+}
+
+/** Returns true if this process may run programs, and the program is on the PATH. */
+export function mayRun(program: string): boolean {
+  const args = ["-c", 'command -v "$0"', program];
+  return isGranted({ name: "run" }) &&
+    new Deno.Command("/bin/sh", { args }).outputSync().success;
+}
+
+function isGranted(descriptor: Deno.PermissionDescriptor): boolean {
+  return Deno.permissions.querySync(descriptor).state === "granted";
 }

@@ -35,7 +35,8 @@ export interface OutcomeOptions {
  */
 export function spawn(
   args: readonly string[],
-  { env = {}, cwd = ROOT, command = "deno", input }: OutcomeOptions = {},
+  { env = {}, cwd = ROOT, command = Deno.execPath(), input }: OutcomeOptions =
+    {},
 ): Deno.ChildProcess {
   return new Deno.Command(command, {
     args: [...args],

@@ -4,7 +4,7 @@
  * @module
  */
 
-import { CLUSTER_NEEDS, needs } from "./needs.ts";
+import { CLUSTER_NEEDS, mayRun, needs } from "./needs.ts";
 import { type Outcome, outcomeOf, type OutcomeOptions } from "./outcome.ts";
 
 /** `.ci/programs` installs most of them. h2spec is at github.com/summerwind/h2spec. */
@@ -61,20 +61,13 @@ const VERSION_ARGS: Partial<Record<Program, string[]>> = {
 
 /** The reason why a program cannot be run; null if it can. */
 export function missingProgram(program: Program): string | null {
-  const reason = `needs ${program} and --allow-run=${program}`;
-  const descriptor = { name: "run", command: program } as const;
-  // Deno ignores permissions for programs that are not on the PATH when it starts.
-  if (Deno.permissions.querySync(descriptor).state !== "granted") return reason;
-  try {
-    const args = VERSION_ARGS[program] ?? ["--version"];
-    const command = new Deno.Command(program, { args, stdin: "null" });
-    const { success, stdout } = command.outputSync();
-    if (!success) return reason;
-    return program.startsWith("etcd") ? wrongVersion(program, stdout) : null;
-  } catch (error) {
-    if (error instanceof Deno.errors.NotFound) return reason;
-    throw error;
-  }
+  const reason = `needs ${program} and --allow-run`;
+  if (!mayRun(program)) return reason;
+  const args = VERSION_ARGS[program] ?? ["--version"];
+  const command = new Deno.Command(program, { args, stdin: "null" });
+  const { success, stdout } = command.outputSync();
+  if (!success) return reason;
+  return program.startsWith("etcd") ? wrongVersion(program, stdout) : null;
 }
 
 /** Even patch releases of etcd differ in their permissions and watches. */

@@ -20,7 +20,7 @@ import { connect, startNode } from "PACKAGE";
 await using node = await startNode();
 await using kv = await connect(node.address);
 await kv.put("greeting", "hello");
-const client = new Deno.Command("deno", {
+const client = new Deno.Command(Deno.execPath(), {
   args: ["run", "-q", "--no-prompt", "--allow-net", "--allow-import", "client.ts", node.address],
 });
 const { success, stderr } = await client.output();

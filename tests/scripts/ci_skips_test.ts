@@ -5,9 +5,9 @@ import { ROOT, tempDir } from "../harness/needs.ts";
 import { programTest, run } from "../harness/programs.ts";
 
 const LISTED =
-  "skipped: a_test.ts => a (ignored: needs h2spec and --allow-run=h2spec)";
+  "skipped: a_test.ts => a (ignored: needs h2spec and --allow-run)";
 const UNLISTED =
-  "skipped: a_test.ts => b (ignored: needs etcd and --allow-run=etcd)";
+  "skipped: a_test.ts => b (ignored: needs etcd and --allow-run)";
 
 programTest(["bash"], "ci: only the listed skips pass", async () => {
   await using dir = await tempDir();

@@ -125,7 +125,9 @@ async function runDkv(
   const startMs = performance.now();
   const args = denoArgs([...words, `--timeout=${timeoutMs}ms`]);
   const command = await cleanup.own(() =>
-    Promise.resolve(new Subprocess("deno", { args, env: endpoints(cluster) }))
+    Promise.resolve(
+      new Subprocess(Deno.execPath(), { args, env: endpoints(cluster) }),
+    )
   );
   assertEquals((await command.exited).code, 0, command.output);
   console.log(`  dkv ${words[0]}: ${timeSince(startMs)}`);

@@ -31,7 +31,7 @@ export class Programs implements AsyncDisposable {
 
   start(): void {
     const args = [...this.#args, `${this.#started++}`];
-    const program = new Subprocess("deno", { args, cwd: ROOT });
+    const program = new Subprocess(Deno.execPath(), { args, cwd: ROOT });
     program.follow((line) => line !== null && this.#onLine?.(line));
     this.#running.push(program);
   }

@@ -61,7 +61,7 @@ const random = new Random(seed);
 let lastLease = 0n;
 
 function dkv({ addresses }: TestCluster, ...args: string[]): Subprocess {
-  return new Subprocess("deno", {
+  return new Subprocess(Deno.execPath(), {
     args: denoArgs([...args, `--endpoints=${addresses}`]),
   });
 }

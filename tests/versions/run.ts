@@ -11,35 +11,37 @@
  */
 
 import { assertEquals } from "@std/assert";
-import { dirname } from "node:path";
 import { fileURLToPath } from "node:url";
 import { connect } from "../../mod.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
 import { Writers } from "../harness/load.ts";
 import { tempDir } from "../harness/needs.ts";
+import { outputOf } from "../harness/outcome.ts";
 
 export const CANNOT_INSTALL = 9;
 const INSTALL_MS_MAX = 20_000;
 /** Long enough for an election on a busy machine. */
 const CALL_MS = 20_000;
 
-/** Runs this module on the version of Deno. */
+/** An installed version of Deno. */
+interface Runtime {
+  readonly version: string;
+  readonly path: string;
+}
+
+const OWN: Runtime = { version: Deno.version.deno, path: Deno.execPath() };
+
+/** Runs this module on the version of Deno, and tells it which Deno to upgrade from. */
 async function runOn(version: string): Promise<number> {
   const program = await install(version);
   if (program === null) return CANNOT_INSTALL;
-  const programs = [program, Deno.execPath()];
-  // With permission for all programs, the launcher would start this version instead of the `deno`
-  // in PATH.
-  const run = `--allow-run=${programs}`;
-  const flags = ["run", "-q", "-RWNES", run, "--lock", "--frozen"];
-  const args = [...flags, fileURLToPath(import.meta.url), version];
+  const args = [
+    ...["run", "-q", "-A", "--lock", "--frozen"],
+    ...[fileURLToPath(import.meta.url), version, OWN.version, OWN.path],
+  ];
   await using cache = await tempDir();
-  const env = {
-    // The nodes run on the first of these programs, until `testUpgrade` removes it.
-    PATH: [...programs.map(dirname), Deno.env.get("PATH")].join(":"),
-    // Each version discards what another one has compiled, which would slow down all other tests.
-    DENO_DIR: cache.path,
-  };
+  // Each version discards what another one has compiled, which would slow down all other tests.
+  const env = { DENO_DIR: cache.path };
   return (await new Deno.Command(program, { args, env }).spawn().status).code;
 }
 
@@ -87,16 +89,26 @@ async function testCluster(secure: boolean): Promise<void> {
   await writers.verify();
 }
 
-/** Starts a cluster on the version that runs all other tests, and upgrades its nodes one by one. */
-async function testUpgrade(): Promise<void> {
-  const path = Deno.env.get("PATH") ?? "";
-  Deno.env.set("PATH", path.slice(path.indexOf(":") + 1));
-  await using cluster = await TestCluster.start({ secure: true });
-  Deno.env.set("PATH", path);
+/** The version of the Deno that a process runs on, according to Linux. */
+async function versionOf({ pid }: { pid: number }): Promise<string> {
+  const output = await outputOf(["-V"], { command: `/proc/${pid}/exe` });
+  return output.replace("deno", "").trim();
+}
+
+/** Starts a cluster on the old version, and upgrades its nodes one by one. */
+async function testUpgrade(old: Runtime): Promise<void> {
+  const upgraded = new Set<string>();
+  await using cluster = await TestCluster.start({
+    secure: true,
+    executable: (id) => upgraded.has(id) ? OWN.path : old.path,
+  });
   await using writers = new Writers(cluster, { writers: 4 });
   for (const id of cluster.ids) {
+    assertEquals(await versionOf(cluster.node(id)), old.version);
     assertEquals(await cluster.stop(id), { code: 0, signal: null });
+    upgraded.add(id);
     await cluster.restart(id);
+    assertEquals(await versionOf(cluster.node(id)), OWN.version);
     await writers.more(20);
   }
   await writers.stop();
@@ -105,8 +117,9 @@ async function testUpgrade(): Promise<void> {
 }
 
 if (import.meta.main) {
-  const [version = ""] = Deno.args;
-  if (Deno.version.deno !== version) Deno.exit(await runOn(version));
-  await testUpgrade();
+  const [wanted = "", version, path] = Deno.args;
+  if (!version || !path) Deno.exit(await runOn(wanted));
+  assertEquals(OWN.version, wanted);
+  await testUpgrade({ version, path });
   for (const secure of [false, true]) await testCluster(secure);
 }

@@ -47,7 +47,7 @@ programTest(
       "--id b --tls-ca volume/trust.pem --tls-cert volume/b.pem --tls-key volume/b.pem",
     ].map((line) =>
       stack.adopt(
-        new Subprocess("deno", {
+        new Subprocess(Deno.execPath(), {
           args: denoArgs(["node", ...line.split(" ")]),
           env: { DKV_NODES: `a=${addresses[0]},b=${addresses[1]}` },
           cwd: dir.path,

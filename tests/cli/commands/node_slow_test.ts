@@ -15,7 +15,7 @@ import { ROOT, tempDir } from "../../harness/needs.ts";
 import { programTest } from "../../harness/programs.ts";
 import { Proxy } from "../../harness/proxy.ts";
 
-const DKV = ["deno", ...denoArgs([])].map(shellWord).join(" ");
+const DKV = [Deno.execPath(), ...denoArgs([])].map(shellWord).join(" ");
 
 programTest(
   [],
@@ -36,7 +36,7 @@ programTest(
       /has no certificate.*--insecure/,
     );
     const start = (at: number, args: string[]) =>
-      new Subprocess("deno", { args, env: envOf(at), cwd: ROOT });
+      new Subprocess(Deno.execPath(), { args, env: envOf(at), cwd: ROOT });
     await using task = start(0, ["task", "-q", "node", "--", "--insecure"]);
     await using command = start(1, denoArgs(["node", "--insecure"]));
     await Promise.all([task, command].map((one) => one.waitForLine(LISTENING)));

@@ -8,7 +8,7 @@ import {
 } from "@std/assert";
 import { clusterTest } from "../../harness/cluster.ts";
 import { freeAddresses } from "../../harness/ports.ts";
-import { CLUSTER_NEEDS, needs, ROOT } from "../../harness/needs.ts";
+import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../../harness/needs.ts";
 import { type Outcome, outcomeOf } from "../../harness/outcome.ts";
 
 const DEMO = ["task", "-q", "demo", "--"];
@@ -33,7 +33,14 @@ needs(
   "demo: in a private cluster, which it deletes",
   async () => {
     const before = demoDirectories();
-    const { code, stdout, stderr } = await demo("--private");
+    // A shell with a path for libraries, and with another program that is called deno.
+    await using bin = await tempDir();
+    Deno.writeTextFileSync(`${bin.path}/deno`, "#!/bin/sh\nexit 1\n", {
+      mode: 0o755,
+    });
+    const { code, stdout, stderr } = await outcomeOf([...DEMO, "--private"], {
+      env: { LD_LIBRARY_PATH: "/opt/lib", PATH: bin.path },
+    });
     assertEquals({ code, stderr }, { code: 0, stderr: "" }, stdout);
     assertEquals(demoDirectories(), before);
     // deno-lint-ignore no-control-regex

@@ -193,7 +193,11 @@ needs(
     assertEquals(refused.code, 2);
     assertMatch(refused.stderr, /cannot pass DKV_LISTEN, DKV_ZONE on/);
 
-    await using task = new ClusterTask("deno", { args, cwd: ROOT, env });
+    await using task = new ClusterTask(Deno.execPath(), {
+      args,
+      cwd: ROOT,
+      env,
+    });
     await task.printed(" is the leader");
     const preflight = await fetch(`http://${http}/kvstore.v1.KeyValue/Get`, {
       method: "OPTIONS",

@@ -163,7 +163,7 @@ launchTest("a node has exactly its flags", WELL_BEHAVED, async (node) => {
   const line = await node.waitForLine("{", 1000);
   // Reading it requires all permissions.
   const read = `Deno.readTextFileSync("/proc/${node.pid}/environ")`;
-  const { stdout } = await new Deno.Command("deno", {
+  const { stdout } = await new Deno.Command(Deno.execPath(), {
     args: ["eval", `console.log(${read})`],
   }).output();
   const environment = new TextDecoder().decode(stdout);

@@ -75,7 +75,8 @@ clusterTest(
       console.log(kv.members.join());`,
     );
     const args = ["run", `--allow-net=${first},${second}`, path];
-    const { stdout } = await new Deno.Command("deno", { args }).output();
+    const { stdout } = await new Deno.Command(Deno.execPath(), { args })
+      .output();
     assertEquals(new TextDecoder().decode(stdout).trim(), `${first},${second}`);
   },
 );

@@ -23,7 +23,7 @@ interface Setting {
 }
 
 export async function runClient(browser: Browser): Promise<void> {
-  const { stdout, success } = await new Deno.Command("deno", {
+  const { stdout, success } = await new Deno.Command(Deno.execPath(), {
     args: [
       "run",
       "-qA",

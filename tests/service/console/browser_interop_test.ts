@@ -15,7 +15,7 @@ for (
     name,
     async () => {
       const args = ["task", "-q", "console", subcommand];
-      const { code, stdout, stderr } = await new Deno.Command("deno", {
+      const { code, stdout, stderr } = await new Deno.Command(Deno.execPath(), {
         args,
         cwd: ROOT,
         stdin: "null",

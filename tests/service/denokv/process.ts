@@ -59,7 +59,7 @@ export function start(name: string, options: ProgramOptions): Program {
   const isNode = client === "node" || packed !== undefined;
   const theirs = isNode ? packageLocation : "@deno/kv";
   const child = spawn([...isNode ? [] : flags(client), pathOf(name), ...args], {
-    command: isNode ? "node" : "deno",
+    command: isNode ? "node" : Deno.execPath(),
     env: {
       DENO_KV_ACCESS_TOKEN: token,
       KV_CLIENT: client,
