@@ -6,7 +6,7 @@
  */
 
 import * as colors from "@std/fmt/colors";
-import type { Config } from "../../base/config.ts";
+import { type Config, nodeOf } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
 import { makeDirectory } from "../../base/files.ts";
 import { LineWriter } from "../../base/line_writer.ts";
@@ -16,12 +16,7 @@ import type { GivenFlags } from "../arguments.ts";
 import { certificatesBeside, defaultConfig, typed } from "../installation.ts";
 import { quoteForShell } from "./exec.ts";
 import { hideFromGit } from "./git_ignore.ts";
-import {
-  ClusterLauncher,
-  exitText,
-  type NodeProcess,
-  onStop,
-} from "./launcher.ts";
+import { ClusterLauncher, exitText, NodeProcess, onStop } from "./launcher.ts";
 import { localConfig } from "./local_cluster.ts";
 import { configOf } from "./node_config.ts";
 
@@ -122,7 +117,10 @@ function checkCertificates({ nodes }: Config, data: string): void {
   );
 }
 
-/** Runs the nodes until a signal arrives or all have exited. Returns the exit code. */
+/**
+ * Runs the nodes until a signal arrives, a node can't start, or all have exited. Returns the exit
+ * code.
+ */
 async function run(
   config: Config,
   { data, nodeArgs }: { data: string; nodeArgs: readonly string[] },
@@ -141,6 +139,7 @@ async function run(
   const nodes = config.nodes.map(({ id }) => launcher.launch(id));
   const announce = createAnnouncer(config, data);
   let stopping = false;
+  const failedStart = Promise.withResolvers<NodeProcess>();
   const width = Math.max(...nodes.map((node) => node.id.length));
   for (const [at, node] of nodes.entries()) {
     const color = COLORS[at % COLORS.length] ?? dim;
@@ -149,9 +148,8 @@ async function run(
       if (line !== null) {
         printLine(`${prefix} ${formatLine(line)}`);
         announce(node, line);
-      } else if (!stopping && hasListened(node)) {
-        print(red(exitNotice(node, nodes)));
-      }
+      } else if (!node.hasListened) failedStart.resolve(node);
+      else if (!stopping) print(red(exitNotice(node, nodes)));
     });
   }
   const signalled = Promise.withResolvers<void>();
@@ -166,17 +164,27 @@ async function run(
     signalled.resolve();
   });
   const allEnded = Promise.all(nodes.map((node) => node.exited));
-  await Promise.race([signalled.promise, allEnded]);
-  if (!stopping) {
-    const started = nodes.some(hasListened);
-    print(red(started ? "all nodes have exited" : "no node could start"));
-    return 1;
-  }
+  const end = await Promise.race([
+    signalled.promise,
+    failedStart.promise,
+    allEnded,
+  ]);
+  if (stopping) return await stop(launcher);
+  stopping = true;
+  await launcher.stopAll();
+  const isFailedStart = end instanceof NodeProcess;
+  print(red(isFailedStart ? failedStartNotice(end) : "all nodes have exited"));
+  return 1;
+}
+
+/** Stops the nodes at the user's request. Returns the exit code. */
+async function stop(launcher: ClusterLauncher): Promise<number> {
   print("stopping");
+  const nodes = [...launcher.processes.values()];
   const running = nodes.filter((node) => node.exit === null);
   await launcher.stopAll();
-  const failed = running.filter(hasListened).filter(({ exit }) =>
-    exit?.code !== 0
+  const failed = running.filter(({ hasListened, exit }) =>
+    hasListened && exit?.code !== 0
   );
   for (const node of failed) {
     if (node.exit) print(red(`${node.id} exited with ${exitText(node.exit)}`));
@@ -229,9 +237,13 @@ function createAnnouncer(
   };
 }
 
-/** False for a node that could not start. It has printed the reason itself. */
-function hasListened(node: NodeProcess): boolean {
-  return node.lines.some((line) => line.includes(LISTENING));
+/** Says that a node has ended before it listened. The node has printed the reason itself. */
+function failedStartNotice({ id, spec: { config } }: NodeProcess): string {
+  const { port, http } = nodeOf(config, id);
+  const ports = http ? `ports ${port} and ${http.port}` : `port ${port}`;
+  return `${id} could not start on ${ports}, so all nodes were stopped; its reason is above. ` +
+    `To use other ports, change them in ${config.path}, or in a copy of that file: ` +
+    typed("cluster", "--config FILE");
 }
 
 /**
@@ -239,8 +251,8 @@ function hasListened(node: NodeProcess): boolean {
  * launcher, so the only sign of it is that the node's port is in use.
  */
 function isRestarted(node: NodeProcess): boolean {
-  const { port } = node.spec.config.nodes.find(({ id }) => id === node.id)!;
-  return hasListened(node) && !isFree(port);
+  const { port } = nodeOf(node.spec.config, node.id);
+  return node.hasListened && !isFree(port);
 }
 
 /** Explains what the exit of a node means for the cluster, and how to restart it. */

@@ -286,6 +286,8 @@ export class Subprocess implements AsyncDisposable {
 /** A node in its own process. */
 export class NodeProcess extends Subprocess {
   readonly spec: NodeSpec;
+  /** False until the node listens, and for good if it can't start. */
+  hasListened = false;
 
   constructor(spec: NodeSpec) {
     // Clear variables such as DKV_LISTEN. They are meant for a single node, and with the compiled
@@ -300,6 +302,9 @@ export class NodeProcess extends Subprocess {
     const [command, ...args] = [...wrapper, executable];
     super(command, { id: spec.id, args: [...args, ...nodeArgs(spec)], env });
     this.spec = spec;
+    this.follow((line) => {
+      if (line?.includes(LISTENING)) this.hasListened = true;
+    });
   }
 }
 

@@ -7,6 +7,7 @@ import {
   ClusterTask,
   clusterTask,
   freeNodes,
+  portsClosed,
 } from "../../harness/cluster_task.ts";
 import { runHere } from "../../harness/dkv.ts";
 import {
@@ -123,7 +124,7 @@ needs(
 
 needs(
   CLUSTER_NEEDS,
-  "cluster task: a node whose port is in use reports it in one line",
+  "cluster task: a node whose port is in use reports it in one line, and all nodes stop",
   async () => {
     await using dir = await tempDir();
     const nodes = freeNodes();
@@ -138,8 +139,15 @@ needs(
     assertEquals(lines, [
       `node1 │ dkv: Cannot listen on 127.0.0.1:${port}: another process uses this address. Stop it, or change the address in the configuration (CONFIG_INVALID)`,
     ]);
-    task.terminate();
-    assertEquals(await task.code(), 0, task.output);
+    await eventually("the end of the task", () => task.exit !== null);
+    assertEquals(await task.code(), 1, task.output);
+    assertMatch(task.lines.at(-1)!, new RegExp(`port ${port}.*--config`));
+    await portsClosed(nodes.slice(1).map(({ address }) => address));
+
+    // As the message advises, with the data that the other nodes have left.
+    writeConfig(dir, freeNodes());
+    await using moved = clusterTask(path, `${dir.path}/data`);
+    await moved.printed(" is the leader");
   },
 );
 
