@@ -16,6 +16,7 @@ import { Readable } from "node:stream";
 import { stripVTControlCharacters } from "node:util";
 import { quoteForShell } from "../cli/launch/exec.ts";
 import { NODE_V8_FLAGS } from "../cli/launch/node_flags.ts";
+import { ignoreCtrlZ } from "../cli/launch/suspend.ts";
 import {
   createBatchFolder,
   withoutBatch,
@@ -149,6 +150,7 @@ async function main(suite: Suite, words: readonly string[]): Promise<number> {
   return missed.length === 0 ? 0 : 1;
 }
 
+ignoreCtrlZ();
 // The tasks in deno.json pass the suite.
 const [suite, ...words] = Deno.args;
 Deno.exit(await main(suite as Suite, words));

@@ -3,8 +3,11 @@
 # Runs a launcher, and then becomes the program that the launcher has chosen. See exec.ts.
 
 # `deno task` can't name its own process id. The program needs that id to notice that the task was
-# killed while the launcher ran.
-if [ "$DKV_PARENT_PID" = 0 ]; then DKV_PARENT_PID=$PPID; fi
+# killed while the launcher ran. The task also ignores Ctrl-Z, so the program must: see suspend.ts.
+if [ "$DKV_PARENT_PID" = 0 ]; then
+  DKV_PARENT_PID=$PPID
+  trap '' TSTP
+fi
 
 output=$(DKV_EXEC=1 "$@")
 code=$?

@@ -6,15 +6,22 @@
  */
 
 import { PARENT_POLL_MS, PARENT_VARIABLE } from "./node_flags.ts";
+import { ignoreCtrlZ } from "./suspend.ts";
 import { readVariable } from "../terminal.ts";
 
 /** The process that adopts orphans. */
 const INIT_PID = 1;
+/** What the tasks in `deno.json` pass as the wrapper, because they can't name their process id. */
+const DENO_TASK = "0";
 
-/** If a wrapper has started this process, sends it SIGTERM as soon as the wrapper has exited. */
+/**
+ * If a wrapper has started this process, sends it SIGTERM as soon as the wrapper has exited. Under
+ * a wrapper that ignores Ctrl-Z, this process ignores it, too.
+ */
 export function stopWithParent(): void {
   const wrapper = readVariable(PARENT_VARIABLE);
   if (wrapper === undefined) return;
+  if (wrapper === DENO_TASK) ignoreCtrlZ();
   // Remove the variable, so that the programs that `dkv lock` runs don't inherit it.
   Deno.env.delete(PARENT_VARIABLE);
   // Watch for a change of the parent, instead of comparing it with the wrapper: `deno` may be a

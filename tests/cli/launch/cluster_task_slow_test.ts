@@ -9,7 +9,7 @@ import {
   freeNodes,
   portsClosed,
 } from "../../harness/cluster_task.ts";
-import { runHere } from "../../harness/dkv.ts";
+import { runHere, Terminal, terminalTest } from "../../harness/dkv.ts";
 import {
   CLUSTER_NEEDS,
   needs,
@@ -220,3 +220,20 @@ needs(
     await task.printed(` --http-origins=${origin} --settings=tickMs=20\n`);
   },
 );
+
+for (const task of ["cluster", "node --id node1"]) {
+  terminalTest(`task ${task}: Ctrl-C still works after Ctrl-Z`, async () => {
+    await using dir = await tempDir();
+    const nodes = freeNodes().slice(0, 1);
+    const terminal = new Terminal("bash --norc -i", {
+      DKV_CONFIG: writeConfig(dir, nodes),
+      DKV_DATA: `${dir.path}/data`,
+      HISTFILE: "/dev/null",
+    });
+    await terminal.type(`deno task ${task}; exit\n`, /became leader/);
+    await terminal.type("\x1a", /\^Z/);
+    await terminal.interrupt();
+    await portsClosed(nodes.map(({ address }) => address));
+    assertEquals((await terminal.end()).code, 0);
+  });
+}
