@@ -25,6 +25,8 @@ export type GivenFlags = ReadonlyMap<string, readonly string[]>;
 /** What the parser must know about a command. */
 export interface CommandSyntax {
   readonly flags: Flags;
+  /** Other names that run the command. */
+  readonly aliases?: readonly string[];
   /** Names that other tools use for the command. An error suggests the command for each of them. */
   readonly synonyms?: readonly string[];
 }
@@ -80,7 +82,8 @@ export function parseArguments(
   // it, and which flags take a value depends on the command. So this first pass uses the flags of
   // all commands.
   const all = Object.values(commands).map(({ flags }) => flags);
-  const [name = "shell"] = split(before, Object.assign({}, ...all)).words;
+  const [word = "shell"] = split(before, Object.assign({}, ...all)).words;
+  const name = resolveAlias(word, commands);
   const { flags } = commandNamed(name, commands);
   const { words, given, unknown: [wrong] } = split(before, flags);
   if (wrong === undefined) {
@@ -97,12 +100,21 @@ export function taskArgs(args: readonly string[]): readonly string[] {
   return args[0] === "--" ? args.slice(1) : args;
 }
 
+/** The name of the command that has `word` as an alias; `word` itself if there is none. */
+export function resolveAlias(
+  word: string,
+  commands: Readonly<Record<string, CommandSyntax>>,
+): string {
+  return Object.keys(commands)
+    .find((name) => commands[name]?.aliases?.includes(word)) ?? word;
+}
+
 /** @throws {UsageError} if the command doesn't exist. */
 export function commandNamed<Command extends CommandSyntax>(
   name: string,
   commands: Readonly<Record<string, Command>>,
 ): Command {
-  const found = lookUp(commands, name);
+  const found = lookUp(commands, resolveAlias(name, commands));
   if (found !== undefined) return found;
   const names = Object.keys(commands);
   const word =

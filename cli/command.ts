@@ -22,6 +22,8 @@ export interface Command<F extends Flags = Flags> extends DeclaredFlags<F> {
   readonly details?: readonly string[];
   /** Command lines that the help shows. The tests run them, in this order. */
   readonly examples?: readonly string[];
+  /** Other names that run this command. */
+  readonly aliases?: readonly string[];
   /** Names that other tools use for this command, which dkv answers with a suggestion. */
   readonly synonyms?: readonly string[];
   /** Possible values of the first argument, for shell completion. */

@@ -83,7 +83,7 @@ const put = command({
     "dkv put logo --file README.md",
     "dkv put temperature -- -5",
   ],
-  synonyms: ["set"],
+  aliases: ["set"],
   flags: { ...FILE_FLAGS, ...EXPIRY_FLAGS, ...DATABASE_FLAGS },
   async run(cli) {
     const { file, lease, ttl: ttlMs } = cli.flags;
@@ -233,7 +233,8 @@ const del = command({
     }s.`,
   ],
   examples: ["dkv del greeting", "dkv del --prefix to"],
-  synonyms: ["delete", "remove", "rm"],
+  aliases: ["delete"],
+  synonyms: ["remove", "rm"],
   flags: { ...KEYS_FLAGS, ...DATABASE_FLAGS },
   async run(cli) {
     const target = selectedKeys(cli);
@@ -319,7 +320,8 @@ export const list = command({
     "dkv list gre --limit 10",
     "dkv list --from a --to h --reverse",
   ],
-  synonyms: ["ls", "scan", "keys"],
+  aliases: ["ls"],
+  synonyms: ["scan", "keys"],
   flags: {
     ...KEYS_FLAGS,
     limit: LIST_FLAGS.limit,

@@ -25,6 +25,7 @@ import {
   namesIn,
   namesText,
   parseFlags,
+  resolveAlias,
   unquote,
 } from "../arguments.ts";
 import { command, type TxnOperation } from "../command.ts";
@@ -43,11 +44,11 @@ import { green, yellow } from "../terminal.ts";
  */
 const LINES_MAX = 10 * LIMITS.transactionOperationsMax;
 
+const COMMANDS = { ...KEY_COMMANDS, list };
+
 const OPERATIONS: Readonly<Record<string, TxnOperation>> = Object.assign(
   {},
-  ...[...Object.values(KEY_COMMANDS), list].map((definition) =>
-    definition.operations
-  ),
+  ...Object.values(COMMANDS).map((definition) => definition.operations),
 );
 
 const OPERATION_FORMS = Object.entries(OPERATIONS)
@@ -253,7 +254,7 @@ export function parseOperation(text: string): Step {
     const problem = name
       ? `unknown operation ${name}`
       : "the operation is missing";
-    const definition = lookUp(OPERATIONS, name) ??
+    const definition = lookUp(OPERATIONS, resolveAlias(name, COMMANDS)) ??
       refuse(`${problem}; use ${Object.keys(OPERATIONS).join(", ")}`);
     const { flags = {} } = definition;
     const { words, given } = splitTokens(tokens, { name, flags });

@@ -22,7 +22,7 @@ const WRONG_USAGE: Readonly<Record<string, RegExp>> = {
   "gte a": /Unknown command gte; did you mean get\? See: dkv help\n$/,
   "satus": /did you mean status\?/,
   "transfer": /did you mean transfer-leader\?/,
-  "ls": /did you mean list\?/,
+  "scan": /did you mean list\?/,
   "x": /Unknown command x\. See: dkv help\n$/,
   "constructor": /Unknown command constructor\. See/,
   "list --limt 3": /--limt; did you mean --limit\? See: dkv list --help\n$/,
