@@ -2,7 +2,7 @@
 # Deno 2.9.3 on Linux: if a server resets a connection right after the system has established it,
 # Deno.connect() can reject with NotConnected, besides ConnectionReset. A server does that to its
 # backlog when it closes its listener. So a client that expects refusals and resets must expect this
-# third error, too (tests/cluster/descriptors_slow_test.ts). It is a race, so the script repeats.
+# third error, too (tests/cluster/descriptors_e2e_test.ts). It is a race, so the script repeats.
 #
 # Output seen:
 #   NotConnected: Transport endpoint is not connected (os error 107)

@@ -1,12 +1,14 @@
 /**
- * `deno task test`, `test:slow` and `test:interop`: runs `deno test` on the files of one suite, and
- * prints failures, skipped tests and a summary instead of a line for each test.
+ * `deno task test`, `test:integration`, `test:e2e` and `test:interop`: runs `deno test` on the
+ * files of one suite, and prints failures, skipped tests and a summary instead of a line for each
+ * test.
  *
  *     deno task test                              the ordinary tests
  *     deno task test --times                      also prints the time of every file
  *     deno task test tests/store --filter lease   other arguments go to `deno test`
  *
- * The files of a folder run in batches. If an argument names a file, each file runs alone.
+ * The files of a folder run in batches. If an argument names a file, each file has its own isolate.
+ * The files that need the machine to themselves run last, each with a summary of its own.
  *
  * @module
  */
@@ -23,7 +25,12 @@ import {
   writeBatches,
 } from "./test_batches.ts";
 import { TestReport } from "./test_report.ts";
-import { selectFiles, type Suite, suiteOf } from "./test_suites.ts";
+import {
+  EXCLUSIVE_FILES,
+  selectFiles,
+  type Suite,
+  suiteOf,
+} from "./test_suites.ts";
 import { TEST_V8_FLAGS } from "./test_v8_flags.ts";
 
 /**
@@ -33,13 +40,15 @@ import { TEST_V8_FLAGS } from "./test_v8_flags.ts";
  */
 const JOBS_PER_CORE: Readonly<Record<Suite, number>> = {
   ordinary: 2,
-  slow: 1.5,
+  integration: 1.5,
+  e2e: 1.5,
   interop: 1.5,
 };
 /** How many files share an isolate at most. */
 const BATCH_FILES_MAX: Readonly<Record<Suite, number>> = {
   ordinary: 96,
-  slow: 10,
+  integration: 10,
+  e2e: 10,
   interop: 1,
 };
 /** With one job, `deno test` prints its results in a format that `TestReport` doesn't read. */
@@ -98,13 +107,46 @@ async function main(suite: Suite, words: readonly string[]): Promise<number> {
     console.error(`There are no ${suite} tests in ${paths.join(", ")}`);
     return 1;
   }
+  const interruption = new AbortController();
+  for (const signal of ["SIGINT", "SIGTERM"] as const) {
+    Deno.addSignalListener(signal, () => interruption.abort());
+  }
+  const { signal } = interruption;
+  const exclusive = files.filter((file) => EXCLUSIVE_FILES.includes(file));
+  const runs = [
+    files.filter((file) => !exclusive.includes(file)),
+    ...exclusive.map((file) => [file]),
+  ].filter((run) => run.length > 0);
+  let exitCode = 0;
+  for (const run of runs) {
+    const code = await runTogether(run, { suite, words, signal });
+    if (signal.aborted) return code || 1;
+    exitCode ||= code;
+  }
+  if (exitCode !== 0 && runs.length > 1) console.error("Tests failed above");
+  return exitCode;
+}
+
+interface RunOptions {
+  readonly suite: Suite;
+  /** The arguments of the task. */
+  readonly words: readonly string[];
+  /** Interrupts the tests. */
+  readonly signal: AbortSignal;
+}
+
+/** Runs files in parallel, with one `deno test`, and returns its exit code. */
+async function runTogether(
+  files: readonly string[],
+  { suite, words, signal }: RunOptions,
+): Promise<number> {
   const options = words.filter((word) =>
     !isPath(word) && word !== "--" && word !== "--times"
   );
   Deno.mkdirSync(".tmp", { recursive: true });
   const shared = Deno.realPathSync(Deno.makeTempDirSync({ dir: ".tmp" }));
   const folder = createBatchFolder();
-  const modules = paths.some(suiteOf)
+  const modules = words.filter(isPath).some(suiteOf)
     ? files
     : writeBatches(files, { folder, filesMax: BATCH_FILES_MAX[suite] });
   const cores = navigator.hardwareConcurrency;
@@ -132,13 +174,13 @@ async function main(suite: Suite, words: readonly string[]): Promise<number> {
     stderr: "piped",
   }).spawn();
   // After SIGINT, `deno test` names the tests that were still running.
-  for (const signal of ["SIGINT", "SIGTERM"] as const) {
-    Deno.addSignalListener(signal, () => child.kill("SIGINT"));
-  }
+  const interrupt = () => child.kill("SIGINT");
+  signal.addEventListener("abort", interrupt);
   const errors = new Response(child.stderr).text();
   const timesShown = words.includes("--times") ? Infinity : SLOWEST_SHOWN;
   const report = await printOutput(child.stdout, { timesShown });
   const { code } = await child.status;
+  signal.removeEventListener("abort", interrupt);
   // Deno also prints the errors that tests cause on purpose in workers.
   if (code !== 0) console.error(await errors);
   Deno.removeSync(shared, { recursive: true });

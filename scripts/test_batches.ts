@@ -7,7 +7,7 @@
  */
 
 import { pathToFileURL } from "node:url";
-import { LONGEST_FILES } from "./test_suites.ts";
+import { LONGEST_FILES, suiteOf } from "./test_suites.ts";
 
 /** The only part of `.tmp` that `deno.json` doesn't hide from `deno test`. */
 const BATCHES = ".tmp/batches";
@@ -53,7 +53,9 @@ export function writeBatches(
   }
   batches.push(...alone.map((file) => [file]));
   return batches.map((batch, at) => {
-    const path = `${folder}/batch_${at}.js`;
+    // The harness reads the suite from the name of the main module.
+    const suite = suiteOf(batch[0]!) ?? "ordinary";
+    const path = `${folder}/batch_${at}_${suite}_test.js`;
     Deno.writeTextFileSync(path, sourceOf(batch));
     return path;
   });
@@ -61,7 +63,7 @@ export function writeBatches(
 
 /** Rewrites a line that `deno test` prints for a batch, as if the test's file had run alone. */
 export function withoutBatch(line: string): string {
-  return line.replace(/\S+\/batch_\d+\.js => /, "");
+  return line.replace(/\S+\/batch_\d\w+\.js => /, "");
 }
 
 function sourceOf(files: readonly string[]): string {

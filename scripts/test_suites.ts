@@ -1,17 +1,38 @@
 /**
  * Decides which test files a task runs, and in which order. The name of a file puts it into one of
- * three suites.
+ * four suites.
  *
  * @module
  */
 
 /**
  * - `ordinary`: `NAME_test.ts`, for `deno task test`.
- * - `slow`: `NAME_slow_test.ts`, for `deno task test:slow`. Features and faults on real nodes.
+ * - `integration`: `NAME_integration_test.ts`, for `deno task test:integration`. Features on real
+ *   nodes, in tests that a busy machine doesn't disturb.
+ * - `e2e`: `NAME_e2e_test.ts`, for `deno task test:e2e`. Signals, mounts, floods, memory, costs and
+ *   packages, with the real timeouts.
  * - `interop`: `NAME_interop_test.ts`, for `deno task test:interop`. dkv together with other
  *   people's programs, the packages as users install them, and the procedures for operators.
  */
-export type Suite = "ordinary" | "slow" | "interop";
+export const SUITES = ["ordinary", "integration", "e2e", "interop"] as const;
+export type Suite = typeof SUITES[number];
+
+/**
+ * The files that measure a live node, flood it or fill its disk. No other test runs beside them,
+ * because it would change their figures, or be starved by them.
+ */
+export const EXCLUSIVE_FILES: readonly string[] = [
+  "tests/cluster/allocations_e2e_test.ts",
+  "tests/cluster/descriptors_e2e_test.ts",
+  "tests/cluster/disk/disk_full_e2e_test.ts",
+  "tests/cluster/disk/way_out_e2e_test.ts",
+  "tests/cluster/node_memory_e2e_test.ts",
+  "tests/service/denokv/unread_e2e_test.ts",
+  "tests/service/etcd/gateway_e2e_test.ts",
+  "tests/service/etcd/limits_e2e_test.ts",
+  "tests/service/grpc/tls_e2e_test.ts",
+  "tests/service/server/server_limits_e2e_test.ts",
+];
 
 /**
  * The files that run longest, which start first. A long file that started last would run alone
@@ -20,38 +41,35 @@ export type Suite = "ordinary" | "slow" | "interop";
 export const LONGEST_FILES: readonly string[] = [
   "tests/sim/sim_test.ts",
   "tests/client/transport/pipeline_test.ts",
-  "tests/costs/costs_slow_test.ts",
-  "tests/client/outcomes/outcomes_slow_test.ts",
-  "tests/cluster/disk/way_out_slow_test.ts",
-  "tests/docs/readme_slow_test.ts",
-  "tests/torture/torture_slow_test.ts",
-  "tests/cluster/backup/backup_slow_test.ts",
-  "tests/cluster/disk/disk_full_slow_test.ts",
-  "tests/base/tls/tls_slow_test.ts",
-  "tests/events/events_slow_test.ts",
-  "tests/service/etcd/limits_slow_test.ts",
-  "tests/docs/examples_slow_test.ts",
-  "tests/cluster/damage_slow_test.ts",
-  "tests/cluster/bootstrap_slow_test.ts",
-  "tests/client/faults_slow_test.ts",
-  "tests/cli/help_slow_test.ts",
-  "tests/cluster/backup/restore_slow_test.ts",
-  "tests/cluster/group/state_check_slow_test.ts",
-  "tests/torture/restart_slow_test.ts",
-  "tests/service/database_users_slow_test.ts",
-  "tests/versions/upgrade_slow_test.ts",
-  "tests/docs/state/table_slow_test.ts",
-  "tests/cluster/placement/redundancy_slow_test.ts",
-  "tests/cli/causes_slow_test.ts",
-  "tests/client/sharded_slow_test.ts",
-  "tests/cluster/recovery_slow_test.ts",
-  "tests/cli/launch/cluster_task_slow_test.ts",
-  "tests/service/history_slow_test.ts",
-  "tests/client/client_slow_test.ts",
-  "tests/service/databases_slow_test.ts",
-  "tests/service/console/browser_slow_test.ts",
-  "tests/cli/docs_slow_test.ts",
-  "tests/client/transport/heartbeats_slow_test.ts",
+  "tests/costs/costs_e2e_test.ts",
+  "tests/client/outcomes/outcomes_e2e_test.ts",
+  "tests/docs/readme_e2e_test.ts",
+  "tests/torture/torture_e2e_test.ts",
+  "tests/cluster/backup/backup_e2e_test.ts",
+  "tests/base/tls/tls_e2e_test.ts",
+  "tests/events/events_e2e_test.ts",
+  "tests/docs/examples_e2e_test.ts",
+  "tests/cluster/damage_e2e_test.ts",
+  "tests/cluster/bootstrap_e2e_test.ts",
+  "tests/client/faults_e2e_test.ts",
+  "tests/cli/help_e2e_test.ts",
+  "tests/cluster/backup/restore_e2e_test.ts",
+  "tests/cluster/group/state_check_e2e_test.ts",
+  "tests/torture/restart_e2e_test.ts",
+  "tests/service/database_users_e2e_test.ts",
+  "tests/versions/upgrade_e2e_test.ts",
+  "tests/docs/state/table_e2e_test.ts",
+  "tests/cluster/placement/redundancy_e2e_test.ts",
+  "tests/cli/causes_e2e_test.ts",
+  "tests/client/sharded_e2e_test.ts",
+  "tests/cluster/recovery_e2e_test.ts",
+  "tests/cli/launch/cluster_task_e2e_test.ts",
+  "tests/service/history_e2e_test.ts",
+  "tests/client/client_e2e_test.ts",
+  "tests/service/databases_e2e_test.ts",
+  "tests/service/console/browser_e2e_test.ts",
+  "tests/cli/docs_e2e_test.ts",
+  "tests/client/transport/heartbeats_e2e_test.ts",
   // The console has short timeouts, so it runs before the tests that saturate the machine.
   "tests/service/console/browser_interop_test.ts",
   "tests/docs/operations/drills/backups_interop_test.ts",
@@ -65,11 +83,11 @@ export const LONGEST_FILES: readonly string[] = [
   "tests/torture/power_interop_test.ts",
 ];
 
-/** Returns the suite of a file, or null if the file has no tests. */
+/** Returns the suite of a file or a batch, or null if the file has no tests. */
 export function suiteOf(path: string): Suite | null {
-  if (path.endsWith("_interop_test.ts")) return "interop";
-  if (path.endsWith("_slow_test.ts")) return "slow";
-  return path.endsWith("_test.ts") ? "ordinary" : null;
+  const [, name] = path.match(/^(.*)_test\.[jt]s$/) ?? [];
+  if (name === undefined) return null;
+  return SUITES.find((suite) => name.endsWith(`_${suite}`)) ?? "ordinary";
 }
 
 /**

@@ -13,6 +13,9 @@ jobs:
   test:
     uses: ./.github/workflows/ci.yml
 
+  e2e:
+    uses: ./.github/workflows/nightly.yml
+
   interop:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
@@ -30,7 +33,7 @@ jobs:
       - run: .ci/run interop
 
   build:
-    needs: [test, interop]
+    needs: [test, e2e, interop]
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     permissions:

@@ -1,4 +1,4 @@
-/** Parsing of the command line. `main_slow_test.ts` has the messages for mistakes. */
+/** Parsing of the command line. `main_e2e_test.ts` has the messages for mistakes. */
 
 import { assertEquals, assertThrows } from "@std/assert";
 import { parseArguments } from "../../cli/arguments.ts";

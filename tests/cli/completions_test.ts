@@ -1,5 +1,5 @@
 /**
- * The definitions of the commands, and what derives from them. `help_slow_test.ts` runs the shells.
+ * The definitions of the commands, and what derives from them. `help_e2e_test.ts` runs the shells.
  */
 
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";

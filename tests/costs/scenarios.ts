@@ -1,5 +1,5 @@
 /**
- * The most expensive requests of all three APIs. `costs_slow_test.ts` counts their work, and
+ * The most expensive requests of all three APIs. `costs_e2e_test.ts` counts their work, and
  * `deno task bench stall` measures how long other users wait for them.
  *
  * @module

@@ -1,5 +1,5 @@
 /**
- * The streams and waiting calls for keys, in all three APIs. `events_slow_test.ts` runs each across
+ * The streams and waiting calls for keys, in all three APIs. `events_e2e_test.ts` runs each across
  * every event.
  *
  * @module

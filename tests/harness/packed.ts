@@ -25,7 +25,7 @@ export async function packInto(
 ): Promise<boolean> {
   const args = ["cache", ...BUNDLER, "--frozen", "scripts/pack/bundle.ts"];
   if (await cannotFetch(t, await outcomeOf(args))) return false;
-  // Packing is slow, so the test files of one `deno task test:slow` share one build.
+  // Packing is slow, so the test files of one `deno task test:e2e` share one build.
   await using own = await tempDir();
   const shared = Deno.env.get("TESTS_SHARED_DIR") ?? own.path;
   using lock = await Deno.create(`${shared}/packed.lock`);

@@ -1,16 +1,19 @@
 /**
- * The seed of random tests: new in each run, unless the variable SEED has one. Importing this
- * module also gives it to fast-check.
+ * The seed of random tests: the same in each run, so that a commit passes or fails for everybody.
+ * The variable SEED replaces it, as in the nightly workflow. Importing this module also gives the
+ * seed to fast-check.
  *
  * @module
  */
 
 import fc from "fast-check";
 
+const DEFAULT_SEED = 20261226;
+
 const { state } = Deno.permissions.querySync({ name: "env", variable: "SEED" });
 
 export const SEED = Number(
-  state === "granted" && Deno.env.get("SEED") || Date.now() % 2 ** 31,
+  state === "granted" && Deno.env.get("SEED") || DEFAULT_SEED,
 );
 
 fc.configureGlobal({ seed: SEED });

@@ -1,9 +1,11 @@
 import { assertEquals } from "@std/assert";
 import { readdirSync } from "node:fs";
 import {
+  EXCLUSIVE_FILES,
   LONGEST_FILES,
   selectFiles,
   suiteOf,
+  SUITES,
 } from "../../scripts/test_suites.ts";
 import { needs } from "../harness/needs.ts";
 
@@ -11,8 +13,7 @@ needs(
   ["read"],
   "test suites: each test file is in one suite, and long files start first",
   () => {
-    const suites = ["ordinary", "slow", "interop"] as const;
-    const selected = suites.flatMap((suite) => {
+    const selected = SUITES.flatMap((suite) => {
       const files = selectFiles(suite, ["tests"]);
       const longest = LONGEST_FILES.filter((file) => suiteOf(file) === suite);
       assertEquals(files.slice(0, longest.length), longest);
@@ -23,5 +24,6 @@ needs(
         `tests/${path}`
       );
     assertEquals(selected.toSorted(), all.toSorted());
+    assertEquals(EXCLUSIVE_FILES.filter((file) => !all.includes(file)), []);
   },
 );

@@ -37,7 +37,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "tenant-cursor-ignored",
-    test: "tests/client/tenants/tenant_migration_slow_test.ts",
+    test: "tests/client/tenants/tenant_migration_integration_test.ts",
     what:
       "a migration of all tenants repeats what a tenant's own migration has done",
     file: "client/tenants/tenant_migration.ts",
@@ -55,7 +55,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "compacted-part-unnoticed",
-    test: "tests/client/range_delete_slow_test.ts",
+    test: "tests/client/range_delete_e2e_test.ts",
     what:
       "the revert of the last delete misses a shard whose part is compacted",
     file: "service/grpc/history.ts",
@@ -64,7 +64,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "delete-id-by-own-clock",
-    test: "tests/client/range_delete_slow_test.ts",
+    test: "tests/client/range_delete_e2e_test.ts",
     what: "the id of a delete has the time of its client's clock",
     file: "client/range_delete.ts",
     find: "endpoints.connections.reachedTimeMs",
@@ -88,7 +88,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "write-overtakes-range-delete",
-    test: "tests/client/range_delete_slow_test.ts",
+    test: "tests/client/range_delete_e2e_test.ts",
     what:
       "the retry of a first batch deletes what its client has written since",
     file: "client/transport/call_order.ts",
@@ -97,7 +97,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "undo-ignores-changes",
-    test: "tests/client/undo_slow_test.ts",
+    test: "tests/client/undo_integration_test.ts",
     what: "an undo overwrites a key that has changed since",
     file: "store/operations/undo.ts",
     find: '"has changed since"',
@@ -105,7 +105,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "undo-ignores-migrations",
-    test: "tests/client/undo_slow_test.ts",
+    test: "tests/client/undo_integration_test.ts",
     what: "an undo brings back the form of a record from before a migration",
     file: "store/operations/undo.ts",
     find: "checkpoint.modRevision >= undo.revision",
@@ -113,7 +113,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "empty-write-has-revision",
-    test: "tests/client/undo_slow_test.ts",
+    test: "tests/client/undo_integration_test.ts",
     what: "a write without a new version returns the revision of another write",
     file: "client/operation.ts",
     find: "results.some(hasNewVersion) ? revision : undefined",
@@ -121,7 +121,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "tenant-transaction-unconfined",
-    test: "tests/client/tenants/tenants_slow_test.ts",
+    test: "tests/client/tenants/tenants_integration_test.ts",
     what: "without shards, a tenant's transaction reaches other tenants",
     file: "client/requests.ts",
     find: 'this.tenantPrefix !== ""',
@@ -129,7 +129,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "count-unchecked",
-    test: "tests/client/transaction_run_slow_test.ts",
+    test: "tests/client/transaction_run_integration_test.ts",
     what: "a commit doesn't check the counts of keys",
     file: "client/transaction_run.ts",
     find: ", ...this.#keyCounts.seen]",
@@ -137,7 +137,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "replaced-key-counted-twice",
-    test: "tests/client/transaction_run_slow_test.ts",
+    test: "tests/client/transaction_run_integration_test.ts",
     what: "a count has a key that its transaction has replaced twice",
     file: "client/transaction_count.ts",
     find: "return count - replaced;",
@@ -193,7 +193,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "read-sees-expired",
-    test: "tests/client/expiry_slow_test.ts",
+    test: "tests/client/expiry_integration_test.ts",
     what: "a read sees the keys that await their delete",
     file: "cluster/group/read_gate.ts",
     find: "if (firstDeadlineMs > untilMs) return null;",
@@ -273,7 +273,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "entries-without-pause",
-    test: "tests/costs/costs_slow_test.ts",
+    test: "tests/costs/costs_e2e_test.ts",
     what: "all entries of a record change in one step",
     file: "store/indexes/upkeep.ts",
     find: "if (meter(tuples.length * WORK.lookup)) yield;",
@@ -281,7 +281,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "queues-without-pause",
-    test: "tests/costs/costs_slow_test.ts",
+    test: "tests/costs/costs_e2e_test.ts",
     what: "a transaction changes all its queues in one step",
     file: "store/queues/queues.ts",
     find: "if (keys.stepBudget.meter(WORK.lookup)) yield;",
@@ -289,7 +289,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "count-walks-keys",
-    test: "tests/client/costs/costs_slow_test.ts",
+    test: "tests/client/costs/costs_e2e_test.ts",
     what: "a count walks all keys of a run, instead of adding up its summaries",
     file: "store/lsm/run.ts",
     find: "return this.#count(this.root, span);",
@@ -300,7 +300,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "count-reads-all-leaves",
-    test: "tests/client/costs/costs_slow_test.ts",
+    test: "tests/client/costs/costs_e2e_test.ts",
     what: "a count opens the branches that lie wholly inside its range",
     file: "store/lsm/run.ts",
     find: "if (isWhole || node.effectiveItems === 0)",
@@ -308,7 +308,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "list-without-pause",
-    test: "tests/costs/costs_slow_test.ts",
+    test: "tests/costs/costs_e2e_test.ts",
     what: "a list of a past revision skips any number of keys in one step",
     file: "store/mvcc.ts",
     find: "Boolean(options.isPinned || filter)",
@@ -450,7 +450,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "first-cluster-chosen",
-    test: "tests/client/transport/cluster_choice_slow_test.ts",
+    test: "tests/client/transport/cluster_choice_integration_test.ts",
     what: "a client takes the cluster of the first node that responds",
     file: "client/transport/cluster_choice.ts",
     find: "2 * this.#count(clusterId) > this.#addresses.length",
@@ -458,7 +458,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "other-cluster-served",
-    test: "tests/client/transport/cluster_choice_slow_test.ts",
+    test: "tests/client/transport/cluster_choice_integration_test.ts",
     what: "a node serves the clients of another cluster",
     file: "service/server/call_headers.ts",
     find: "if (wanted !== own && path !== STATUS_PATH)",
@@ -474,7 +474,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "cancelled-lock-deletes-holder",
-    test: "tests/service/etcd/candidate_slow_test.ts",
+    test: "tests/service/etcd/candidate_e2e_test.ts",
     what:
       "a cancelled lock call deletes the key that a later call has taken over",
     file: "service/etcd/candidate.ts",
@@ -1431,7 +1431,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "one-merge-drops-key",
-    test: "tests/cluster/key_checks_slow_test.ts",
+    test: "tests/cluster/key_checks_e2e_test.ts",
     what: "one merge of one node drops a key",
     file: "store/lsm/merge.ts",
     find: "if (merged.keptCount > 0) writer.add(merged);",
@@ -1458,7 +1458,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "repaired-from-failed-replica",
-    test: "tests/cluster/key_checks_slow_test.ts",
+    test: "tests/cluster/key_checks_e2e_test.ts",
     what: "a replica is repaired although all others have failed their checks",
     file: "cluster/key_checks.ts",
     find: "this.hasPassedPeer(id) &&",
@@ -1520,7 +1520,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "refusal-uses-retry",
-    test: "tests/client/queues/queue_refusal_slow_test.ts",
+    test: "tests/client/queues/queue_refusal_e2e_test.ts",
     what: "a job that the store refuses becomes a dead letter",
     file: "client/queues/refused_messages.ts",
     find: 'if (kind !== "timeout") return kind === "refusal";',
@@ -2062,7 +2062,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "migration-ignores-other-instances",
-    test: "tests/client/collections/named_migration_slow_test.ts",
+    test: "tests/client/collections/named_migration_integration_test.ts",
     what:
       "a migration takes another instance's write for a conflict, and repeats it",
     file: "client/collections/migration_checkpoint.ts",
@@ -2071,7 +2071,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "migration-passes-a-failed-record",
-    test: "tests/client/collections/named_migration_slow_test.ts",
+    test: "tests/client/collections/named_migration_integration_test.ts",
     what: "a migration goes on after a record has failed, and uses up its name",
     file: "client/collections/migration.ts",
     find: "if (onError === undefined) throw new Failure(key, cause);",
@@ -2079,7 +2079,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "migration-passes-an-unseen-state",
-    test: "tests/client/collections/named_migration_slow_test.ts",
+    test: "tests/client/collections/named_migration_integration_test.ts",
     what: "a named migration compares only the records that it writes",
     file: "client/collections/migration_batches.ts",
     find: "const compared = this.#checkpoint === null",
@@ -2182,7 +2182,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "refused-job-keeps-credit",
-    test: "tests/client/tenants/tenant_queues_slow_test.ts",
+    test: "tests/client/tenants/tenant_queues_integration_test.ts",
     what: "the refused jobs of one tenant stop the other tenants",
     file: "client/queues/shard_share.ts",
     find: "this.credits && this.credits + waiting",
@@ -2279,7 +2279,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "page-before-moves-record",
-    test: "tests/client/collections/query_slow_test.ts",
+    test: "tests/client/collections/query_integration_test.ts",
     what: "on the way back, a record with an array is on another page",
     file: "proto/formats/index_selection.ts",
     find: "this.reverse !== this.isTurned",

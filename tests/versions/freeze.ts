@@ -1,5 +1,5 @@
 /**
- * Writes the files that freeze the formats of this release, for `release_slow_test.ts`:
+ * Writes the files that freeze the formats of this release, for `release_integration_test.ts`:
  *
  *     deno run -A --deny-sys=hostname tests/versions/freeze.ts
  *

@@ -33,7 +33,7 @@ needs(
     const conditionOf = (name: string) =>
       rules.find((rule) => rule.startsWith(`${name}\n`))?.split("labels:")[0] ??
         "";
-    // `metrics_slow_test.ts` compares this page with the metrics of a node.
+    // `metrics_e2e_test.ts` compares this page with the metrics of a node.
     const page = Deno.readTextFileSync(`${ROOT}docs/reference/metrics.md`);
     const warnings = [
       SUMMARY_WARNING,

@@ -1,5 +1,5 @@
 /**
- * A call of each public method that reads, on the database of `stage.ts`. `costs_slow_test.ts`
+ * A call of each public method that reads, on the database of `stage.ts`. `costs_e2e_test.ts`
  * compares their costs, and `reads_test.ts` checks that no method is missing.
  *
  * @module

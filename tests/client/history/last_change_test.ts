@@ -1,4 +1,4 @@
-/** Tests the order of writes in different shards. `range_delete_slow_test.ts` has real shards. */
+/** Tests the order of writes in different shards. `range_delete_e2e_test.ts` has real shards. */
 
 import { assertEquals, assertThrows } from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";

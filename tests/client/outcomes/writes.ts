@@ -1,5 +1,5 @@
 /**
- * A scenario for each public method that writes. `outcomes_slow_test.ts` runs them with faults, and
+ * A scenario for each public method that writes. `outcomes_e2e_test.ts` runs them with faults, and
  * `writes_test.ts` checks that no method is missing.
  *
  * @module

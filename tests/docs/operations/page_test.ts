@@ -23,7 +23,7 @@ const WITHOUT_DRILL = [
   // They touch neither the cluster nor a backup.
   /^(echo|grep|gunzip|journalctl|tail)\b/,
   // They start and stop nodes. The torture test kills nodes at any moment, and
-  // tests/cluster/disk/disk_full_slow_test.ts starts them on full disks.
+  // tests/cluster/disk/disk_full_e2e_test.ts starts them on full disks.
   /^(systemctl|deno task cluster)\b/,
 ];
 

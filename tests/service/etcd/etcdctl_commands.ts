@@ -241,7 +241,7 @@ const MAINTENANCE: readonly Group[] = [
 
 /**
  * Lists of members, errors, and a learner that is added, updated and removed but never started.
- * Nodes that do join are tested in `cluster_slow_test.ts`.
+ * Nodes that do join are tested in `cluster_integration_test.ts`.
  */
 const MEMBERS: readonly Group[] = [
   [
@@ -280,7 +280,7 @@ const MEMBERS: readonly Group[] = [
 
 /**
  * Users and roles. There is no user `root`, so `auth enable` fails on both servers;
- * `auth_slow_test.ts` compares the cases with that user.
+ * `auth_integration_test.ts` compares the cases with that user.
  */
 const AUTHENTICATION: readonly Group[] = [
   [

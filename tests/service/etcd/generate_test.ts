@@ -57,7 +57,7 @@ needs(["read"], "etcd/generate: uses every field of every request", () => {
     }
   }
   assertEquals([...unused.grpc], []);
-  // gateway_slow_test.ts sends these.
+  // gateway_e2e_test.ts sends these.
   assertEquals([...unused.json], [
     "WatchRequest.cancel_request",
     "WatchCancelRequest.watch_id",

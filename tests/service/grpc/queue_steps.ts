@@ -1,5 +1,5 @@
 /**
- * The steps of `services_slow_test.ts` that use queues as a program in another language would: with
+ * The steps of `services_integration_test.ts` that use queues as a program in another language would: with
  * only `proto/kvstore.proto`. `tests/store/queues/queue_model_test.ts` checks what the operations
  * do.
  *

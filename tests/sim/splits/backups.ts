@@ -4,7 +4,7 @@
  * moments on both sides of each split.
  *
  * The sections, and all that reads them, are the real code. The service and the follower, which ask
- * for the sections, are asynchronous: `tests/cluster/backup/split_slow_test.ts` covers them.
+ * for the sections, are asynchronous: `tests/cluster/backup/split_e2e_test.ts` covers them.
  *
  * @module
  */

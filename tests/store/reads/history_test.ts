@@ -1,4 +1,4 @@
-/** The cost of a diff. `tests/service/history_slow_test.ts` compares its results with a model. */
+/** The cost of a diff. `tests/service/history_e2e_test.ts` compares its results with a model. */
 
 import { assertEquals } from "@std/assert";
 import { allSteps } from "../../../base/scheduler.ts";

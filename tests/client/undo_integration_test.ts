@@ -1,4 +1,4 @@
-/** `split_slow_test.ts` has an undo during a split, and `outcomes/` its retries. */
+/** `split_integration_test.ts` has an undo during a split, and `outcomes/` its retries. */
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { hasCode } from "../../base/errors.ts";

@@ -1,4 +1,4 @@
-/** `deno task cluster`. `launch_slow_test.ts` tests the launcher. */
+/** `deno task cluster`. `launch_e2e_test.ts` tests the launcher. */
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { readConfig } from "../../../base/config.ts";

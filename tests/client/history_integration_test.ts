@@ -1,4 +1,4 @@
-/** `split_slow_test.ts` has the history during splits. */
+/** `split_integration_test.ts` has the history during splits. */
 
 import {
   assert,

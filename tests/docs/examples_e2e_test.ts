@@ -98,7 +98,7 @@ function read(path: string): string {
 
 /** The examples of a Markdown page, each as a complete program. */
 function programsOf(path: string): Example[] {
-  // `readme_slow_test.ts` runs the program for Deno KV.
+  // `readme_e2e_test.ts` runs the program for Deno KV.
   const examples = examplesOf(read(path), path)
     .filter(({ text }) => !text.includes("Deno.openKv"));
   const start = examples[0]?.text ?? "";

@@ -1,5 +1,5 @@
 /**
- * What is particular to shards. `faults_slow_test.ts` has the guarantees that all databases share.
+ * What is particular to shards. `faults_e2e_test.ts` has the guarantees that all databases share.
  */
 
 import { assertEquals } from "@std/assert";

@@ -1,5 +1,5 @@
 /**
- * The client on three real nodes. `faults_slow_test.ts` has the tests with failures of the network.
+ * The client on three real nodes. `faults_e2e_test.ts` has the tests with failures of the network.
  */
 
 import {

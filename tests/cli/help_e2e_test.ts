@@ -21,10 +21,10 @@ import {
 } from "../harness/dkv.ts";
 import { tempDir } from "../harness/needs.ts";
 
-/** Examples that run until Ctrl-C. `locks_slow_test.ts` tests such commands. */
+/** Examples that run until Ctrl-C. `locks_integration_test.ts` tests such commands. */
 const ENDLESS: readonly string[] = ["dkv elect team/lead worker-7"];
 
-/** Examples that need several nodes. `status_slow_test.ts` tests them. */
+/** Examples that need several nodes. `status_e2e_test.ts` tests them. */
 const SEVERAL_NODES: readonly string[] = ["dkv transfer-leader"];
 
 /** Examples that delete what others need. */

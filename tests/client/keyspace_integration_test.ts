@@ -526,7 +526,7 @@ clientSteps("keyspace", {
       assert(error instanceof Error, name);
       // The first line in this file is the line of the call.
       const line = error.stack?.split("\n").find((line) =>
-        line.includes("keyspace_slow_test.ts")
+        line.includes("keyspace_integration_test.ts")
       );
       if (!line?.includes(`async ${name}`)) {
         missing.push(`${name}: ${error.stack}`);
