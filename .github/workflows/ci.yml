@@ -22,3 +22,17 @@ jobs:
         with:
           persist-credentials: false
       - run: .ci/run
+
+  # Not a part of .ci/run, which needs only package registries: deno compile downloads a base binary.
+  binary:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: npx -y deno@2.9.3 task compile
+      - name: Run the demo, outside of the checkout
+        working-directory: ${{ runner.temp }}
+        run: |
+          "$GITHUB_WORKSPACE/dist/dkv" demo --private
