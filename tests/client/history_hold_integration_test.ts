@@ -10,16 +10,11 @@ import { History } from "../../client/history.ts";
 import { HistoryHold } from "../../client/history_hold.ts";
 import { requestsOf } from "../../client/key_reader.ts";
 import { type Client, connect, type Keyspace } from "../../mod.ts";
-import {
-  clusterTest,
-  eventually,
-  ONE_NODE,
-  PATIENT,
-} from "../harness/cluster.ts";
+import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
 import { Proxy } from "../harness/proxy.ts";
 
 const SHORT = { ...ONE_NODE, settings: { historyMs: 1000 } };
-const THREE = { inProcess: true, proxied: true, settings: PATIENT };
+const THREE = { inProcess: true, proxied: true };
 const STALE = { prefix: "user/", allowStale: true };
 /** More than the first call of a list or a query returns. */
 const RECORDS = 1100;
@@ -193,7 +188,7 @@ clusterTest(
 
 clusterTest(
   "history hold: a stale list at a node that is cut off keeps its revision",
-  { ...THREE, settings: { ...PATIENT, ...SHORT.settings } },
+  { ...THREE, settings: SHORT.settings },
   async (cluster) => {
     await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
     await fill(kv, "user/");

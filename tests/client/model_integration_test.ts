@@ -18,7 +18,6 @@ import {
   type StandardSchema,
   unchecked,
 } from "../../client/client.ts";
-import { PATIENT } from "../harness/cluster.ts";
 import "../harness/seed.ts";
 import { clientSteps } from "./helpers.ts";
 import { SMALL_REQUESTS } from "../harness/limits.ts";
@@ -434,5 +433,5 @@ clientSteps("model", {
   },
 }, {
   inProcess: true,
-  settings: { ...PATIENT, ...SMALL_REQUESTS },
+  settings: SMALL_REQUESTS,
 });

@@ -2,7 +2,7 @@
 
 import { assertGreater, assertLess } from "@std/assert";
 import { connect, unchecked } from "../../mod.ts";
-import { clusterTest, ONE_NODE, PATIENT } from "../harness/cluster.ts";
+import { clusterTest, ONE_NODE } from "../harness/cluster.ts";
 import {
   idOf,
   type User,
@@ -15,7 +15,7 @@ const RECORDS = 2000;
 
 clusterTest(
   "sizing: a record of 400 bytes with three indexes takes about 0.9 KB",
-  { ...ONE_NODE, settings: PATIENT },
+  ONE_NODE,
   async (cluster) => {
     await using kv = await connect(cluster.addresses, { timeoutMs: 60_000 });
     const users = kv.collection(

@@ -5,7 +5,6 @@
  * @module
  */
 
-import { BALANCER_DEFAULTS } from "../../cluster/placement/balancer.ts";
+import "../harness/resting_balancer.ts";
 
-Object.assign(BALANCER_DEFAULTS, { unevenMs: Infinity });
 await import("./jumping_clock_node.ts");

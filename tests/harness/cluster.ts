@@ -34,7 +34,8 @@ import {
   type NodeProcess,
   type NodeSpec,
 } from "../../cli/launch/launcher.ts";
-import { CLUSTER_NEEDS, needs, type TempDir, tempDir } from "./needs.ts";
+import { suiteOf } from "../../scripts/test_suites.ts";
+import { CLUSTER_NEEDS, needs, ROOT, type TempDir, tempDir } from "./needs.ts";
 import { fetchPackagesFor, inCheckout } from "./other_checkout.ts";
 import { freeAddresses, listenAnywhere } from "./ports.ts";
 import { type Direction, Proxy } from "./proxy.ts";
@@ -70,7 +71,7 @@ export interface TestClusterOptions {
   readonly zoneinfo?: string;
   /** `kvConnect` in the configuration file. If set, the nodes also serve HTTP. */
   readonly kvConnect?: object;
-  /** `settings` in the configuration file. */
+  /** `settings` in the configuration file. In integration tests, they add to {@linkcode PATIENT}. */
   readonly settings?: Partial<Settings>;
   /** Additional arguments for `dkv node`. */
   readonly extraArgs?: readonly string[];
@@ -110,6 +111,22 @@ export const PATIENT = {
   electionTicksMin: 50,
   requestTimeoutMs: 10_000,
 };
+
+/**
+ * Adds the defaults of integration tests: patient timeouts, and a resting balancer. Without them,
+ * an election or a move could change the state that a test examines.
+ */
+async function withSuiteDefaults(
+  options: TestClusterOptions,
+): Promise<TestClusterOptions> {
+  if (suiteOf(Deno.mainModule) !== "integration") return options;
+  if (options.inProcess) await import("./resting_balancer.ts");
+  return {
+    program: `${ROOT}tests/harness/resting_balancer.ts`,
+    ...options,
+    settings: { ...PATIENT, ...options.settings },
+  };
+}
 
 const START_MS_MAX = 60_000;
 const WAIT_MS_MAX = 30_000;
@@ -239,7 +256,10 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
     if (options.program === undefined && !options.inProcess) {
       await (packages ??= fetchPackages());
     }
-    const cluster = new TestCluster(options, await tempDir());
+    const cluster = new TestCluster(
+      await withSuiteDefaults(options),
+      await tempDir(),
+    );
     try {
       if (options.secure) await cluster.#createCertificates();
       await cluster.#start();

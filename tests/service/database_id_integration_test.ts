@@ -13,7 +13,7 @@ import {
 import { KEY_VALUE_METHODS } from "../../proto/generated/kvstore_client.ts";
 import { refusalOfDatabaseId } from "../../service/database_id.ts";
 import { rejectsWith } from "../client/helpers.ts";
-import { clusterTest, ONE_NODE, PATIENT } from "../harness/cluster.ts";
+import { clusterTest, ONE_NODE } from "../harness/cluster.ts";
 import { rawCalls } from "../harness/raw_calls.ts";
 
 const PATIENTLY = { timeoutMs: 30_000 };
@@ -31,7 +31,7 @@ Deno.test("database id: a call for an older database is refused for good, for a 
 
 clusterTest(
   "database id: calls end with their database",
-  { ...ONE_NODE, settings: PATIENT },
+  ONE_NODE,
   async ({ addresses }) => {
     await using admin = await connect(addresses, PATIENTLY);
     for (const layout of [{}, { shards: 2 }]) {

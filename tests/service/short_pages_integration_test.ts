@@ -8,12 +8,7 @@ import { StepTimer } from "../../base/step_timer.ts";
 import { type Client, connect, unchecked } from "../../mod.ts";
 import { openKv } from "../../client/denokv/kv.ts";
 import { History } from "../../client/history.ts";
-import {
-  clusterTest,
-  ONE_NODE,
-  PATIENT,
-  type TestCluster,
-} from "../harness/cluster.ts";
+import { clusterTest, ONE_NODE, type TestCluster } from "../harness/cluster.ts";
 import { outputOf } from "../harness/outcome.ts";
 import {
   idOf,
@@ -116,7 +111,7 @@ async function checkDenoKv(cluster: TestCluster): Promise<void> {
 
 clusterTest(
   "short pages: each API returns as much as on a fast disk",
-  { ...ONE_NODE, kvConnect: {}, settings: PATIENT },
+  { ...ONE_NODE, kvConnect: {} },
   async (cluster) => {
     await using kv = await connect(cluster.addresses, { timeoutMs });
     const users = kv.collection(prefix, unchecked<User>(), {

@@ -4,7 +4,7 @@ import { assertEquals } from "@std/assert";
 import { hasCode } from "../../../base/errors.ts";
 import { SingleNode } from "../../../client/admin/single_node.ts";
 import { type CallOptions, connect } from "../../../client/client.ts";
-import { clusterTest, ONE_NODE, PATIENT } from "../../harness/cluster.ts";
+import { clusterTest, ONE_NODE } from "../../harness/cluster.ts";
 import { smallerLimits } from "../../harness/limits.ts";
 import { rejectsWith } from "../helpers.ts";
 
@@ -46,7 +46,7 @@ class WriteProxy implements AsyncDisposable {
 
 clusterTest(
   "console: a write is retried, and a late or repeated copy has no effect",
-  { ...ONE_NODE, settings: PATIENT },
+  ONE_NODE,
   async (cluster) => {
     const [address = ""] = cluster.addresses;
     await using kv = await connect(address, { timeoutMs: 30_000 });
@@ -109,7 +109,7 @@ clusterTest(
 
 clusterTest(
   "fetch: SESSION_EXPIRED for a first attempt may be the response to a silent second copy",
-  { ...ONE_NODE, settings: PATIENT },
+  ONE_NODE,
   async (cluster) => {
     using _limits = smallerLimits({ sessionsMax: 1, sessionIdleMsMin: 0 });
     const [address = ""] = cluster.addresses;

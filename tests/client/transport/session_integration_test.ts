@@ -19,7 +19,6 @@ import {
   clusterTest,
   eventually,
   ONE_NODE,
-  PATIENT,
   TestCluster,
 } from "../../harness/cluster.ts";
 import { smallerLimits } from "../../harness/limits.ts";
@@ -35,7 +34,7 @@ const LARGE = "x".repeat(5000);
 
 clusterTest(
   "session: a retry gets the first result, and a late copy has no effect",
-  { ...ONE_NODE, settings: PATIENT, kvConnect: {} },
+  { ...ONE_NODE, kvConnect: {} },
   async (cluster) => {
     const [address = ""] = cluster.addresses;
     await using direct = await connect(address, { timeoutMs: 30_000 });
@@ -73,7 +72,7 @@ clusterTest(
 
 clusterTest(
   "session: a forgotten write is never applied again, and a forgotten client goes on",
-  { ...ONE_NODE, settings: PATIENT },
+  ONE_NODE,
   async (cluster) => {
     using _limits = smallerLimits({ sessionsMax: 1, sessionIdleMsMin: 0 });
     const [address = ""] = cluster.addresses;
@@ -119,7 +118,7 @@ clusterTest(
 
 clusterTest(
   "session: a client learns the log index through a node without a replica",
-  { nodes: 2, inProcess: true, settings: PATIENT },
+  { nodes: 2, inProcess: true },
   async (cluster) => {
     using _limits = smallerLimits({ sessionsMax: 1, sessionIdleMsMin: 0 });
     const options = { timeoutMs: 30_000, database: "shop" };

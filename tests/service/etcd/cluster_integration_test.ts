@@ -4,7 +4,6 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import {
   clusterTest,
   eventually,
-  PATIENT,
   type TestCluster,
 } from "../../harness/cluster.ts";
 import { EtcdClient } from "./client.ts";
@@ -19,7 +18,7 @@ function refused(call: Promise<unknown>, text: string): Promise<unknown> {
 clusterTest(
   "etcd: maintenance, locks, elections and changes of members",
   // The leader must stay the same, also if a node stalls on a busy machine.
-  { settings: PATIENT, inProcess: true },
+  { inProcess: true },
   async (cluster) => {
     const leader = await cluster.leader();
     const [follower = ""] = await cluster.followers();
