@@ -1,4 +1,4 @@
-/** README's program in a project that has only the `deno.json` of docs/runtimes.md. */
+/** The tutorial's first program in a project that has only the `deno.json` of docs/runtimes.md. */
 
 import { assertEquals } from "@std/assert";
 import { clusterTest, ONE_NODE } from "../harness/cluster.ts";
@@ -13,7 +13,7 @@ clusterTest(
     await using dir = await tempDir();
     const read = (page: string) => Deno.readTextFileSync(ROOT + page);
     const [config = ""] = blocksOf(read("docs/runtimes.md"), "json");
-    const [app = ""] = blocksOf(read("README.md"), "ts");
+    const [app = ""] = blocksOf(read("docs/tutorial.md"), "js");
     Deno.writeTextFileSync(
       `${dir.path}/deno.json`,
       config.replaceAll("../dkv/", ROOT),

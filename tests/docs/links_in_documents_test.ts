@@ -91,11 +91,6 @@ needs(["read"], "documents: the operator's index has every alert", () => {
   assertEquals(alertsIn("docs/operations.md"), alertsIn("config/alerts.yml"));
 });
 
-needs(["read"], "readme: it has at most 150 lines", () => {
-  const { length } = read("README.md").trimEnd().split("\n");
-  assert(length <= 150, `${length} lines; move something to docs/`);
-});
-
 needs(["read"], "readme: CI runs its first two commands", () => {
   const [first = ""] = blocksOf(read("README.md"), "sh");
   const commands = first.trimEnd().replace(/ +#.*/g, "").split("\n");

@@ -1,25 +1,47 @@
 /**
- * Follows README.md in an empty project, command by command, and compares the output. The nodes
- * listen on free ports instead of the default ports. Also installs the packages for systemd, as
- * docs/deployment.md says.
+ * Follows README.md in the checkout, and the tutorial's installation in an empty project, command
+ * by command, and compares the output. The nodes listen on free ports instead of the default ports.
+ * Also installs the packages for systemd, as docs/deployment.md says.
  */
 
-import { assertEquals } from "@std/assert";
-import { Subprocess } from "../../cli/launch/launcher.ts";
+import { assertEquals, assertMatch } from "@std/assert";
+import { readConfig } from "../../base/config.ts";
+import { nodeFlags, Subprocess } from "../../cli/launch/launcher.ts";
 import { blocksOf } from "../harness/markdown.ts";
 import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../harness/needs.ts";
 import { PackedProject } from "../harness/packed.ts";
-import { followReadme, installCommandOf } from "./readme_steps.ts";
+import {
+  followInstallation,
+  followReadme,
+  installCommandOf,
+} from "./readme_steps.ts";
+
+needs(CLUSTER_NEEDS, "readme: its commands and programs work", followReadme);
+
+needs(CLUSTER_NEEDS, "readme: it shows the flags of a node", () => {
+  const config = readConfig(`${ROOT}config/nodes.json`);
+  const flags = nodeFlags({
+    config,
+    id: "node1",
+    dataDir: `${ROOT}data/node1`,
+  });
+  const [, shown] = blocksOf(Deno.readTextFileSync(`${ROOT}README.md`), "text");
+  const pattern = shown!.trimEnd().split(",…").map(RegExp.escape).join(".*");
+  assertMatch(
+    flags.join("\n").replaceAll(ROOT, ""),
+    new RegExp(`^${pattern}$`),
+  );
+});
 
 needs(
   [...CLUSTER_NEEDS, "node", "npm"],
-  "readme: its commands and programs work in an empty project",
+  "tutorial: the installation works in an empty project",
   async (t) => {
     await using dir = await tempDir();
     const project = await PackedProject.create(t, dir);
     if (project === null) return;
     await project.run("bash", "-c", installCommandOf("npm"));
-    await followReadme(project);
+    await followInstallation(project);
   },
 );
 

@@ -1,49 +1,107 @@
 /**
- * The steps of README.md, for the tests that follow them with different package managers.
+ * The steps of README.md in the checkout, and the tutorial's installation with different package
+ * managers.
  *
  * @module
  */
 
 import { assertEquals, assertMatch } from "@std/assert";
+import {
+  type ClusterTask,
+  clusterTask,
+  freeNodes,
+} from "../harness/cluster_task.ts";
 import { assertConsoleComplete } from "../harness/console.ts";
-import { blocksOf, commandsOf } from "../harness/markdown.ts";
-import { ROOT } from "../harness/needs.ts";
+import {
+  blocksOf,
+  commandsOf,
+  excerptPattern,
+  type ShownCommand,
+} from "../harness/markdown.ts";
+import { ROOT, tempDir } from "../harness/needs.ts";
+import { outputOf } from "../harness/outcome.ts";
 import type { PackedProject } from "../harness/packed.ts";
+import { freeAddresses } from "../harness/ports.ts";
 import { missingProgram } from "../harness/programs.ts";
 
-/** The README with the packages and addresses of a project. */
-function readmeFor({ nodes, endpoints }: PackedProject): string {
-  return Deno.readTextFileSync(`${ROOT}README.md`)
-    .replace("connect()", `connect("${endpoints}")`)
-    .replaceAll("127.0.0.1:50051", nodes[0]!.address)
+const TUTORIAL = "docs/tutorial.md";
+
+/** A page with the addresses of these nodes. */
+function pageFor(path: string, nodes: PackedProject["nodes"]): string {
+  return Deno.readTextFileSync(ROOT + path)
+    .replace("connect()", `connect("${nodes.map(({ address }) => address)}")`)
+    .replace(/127\.0\.0\.1:5005(\d)/g, (_, nth) => nodes[nth - 1]!.address)
     .replaceAll("127.0.0.1:8051", nodes[0]!.http);
 }
 
-/** Matches the output of `dkv cluster` with any leader. A line `…` stands for any lines. */
-function startPattern(shown: string): RegExp {
-  const parts = shown.trimEnd().split(/\n…\n|(?<=node|process )\d+/);
-  return new RegExp(parts.map(RegExp.escape).join("[^]+"));
-}
-
-/** The README's command that installs the packages, whose files are in the current directory. */
+/** The tutorial's command that installs the packages, whose files are in the current directory. */
 export function installCommandOf(manager: "npm" | "pnpm"): string {
   const regexp = new RegExp(`\\b${manager} (install|add) .*\\.tgz`);
-  const [command] = Deno.readTextFileSync(`${ROOT}README.md`).match(regexp)!;
+  const [command] = Deno.readTextFileSync(ROOT + TUTORIAL).match(regexp)!;
   return command.replace("CHECKOUT/dist/", "./");
 }
 
-/** Runs the commands that follow the installation, and compares their output with the README's. */
-export async function followReadme(project: PackedProject): Promise<void> {
-  const readme = readmeFor(project);
-  const [app = "", cities = ""] = blocksOf(readme, "ts");
-  project.write("app.mjs", app);
-  project.write("cities.ts", cities);
-  const [, start, ...commands] = commandsOf(readme);
-  assertEquals(start!.line, "npx --no-install dkv cluster");
+/** Runs the commands that follow the installation, and compares their output with the tutorial's. */
+export async function followInstallation(
+  project: PackedProject,
+): Promise<void> {
+  const page = pageFor(TUTORIAL, project.nodes);
+  project.write("app.mjs", blocksOf(page, "js")[0]!);
+  const [, ...commands] = commandsOf(page);
+  assertEquals(commands[0]!.line, "npx --no-install dkv cluster");
   await using cluster = project.startCluster();
+  await follow(commands, {
+    cluster,
+    shell: (script) => project.run("bash", "-c", script),
+  });
+  await assertConsoleComplete(page.match(/<(http:.*?)>/)![1]!);
+}
+
+/** Runs the commands of README.md in a temporary folder of the checkout. */
+export async function followReadme(): Promise<void> {
+  await using dir = await tempDir();
+  const write = (name: string, text: string) =>
+    Deno.writeTextFileSync(`${dir.path}/${name}`, text);
+  const nodes = freeNodes().map((node) => ({
+    ...node,
+    http: freeAddresses(1)[0]!,
+  }));
+  const page = pageFor("README.md", nodes)
+    .replace("./mod.ts", `${ROOT}mod.ts`)
+    .replace("data in data/", `data in ${dir.path}/data/`);
+  const [app = "", cities = ""] = blocksOf(page, "ts");
+  write("app.ts", app);
+  write("cities.ts", cities);
+  write("nodes.json", JSON.stringify({ cluster: "dkv", nodes }));
+  const commands = commandsOf(page);
+  assertEquals(commands[0]!.line, "deno task cluster");
+  await using cluster = clusterTask(
+    `${dir.path}/nodes.json`,
+    `${dir.path}/data`,
+  );
+  await cluster.printed("all nodes are listening");
+  await assertConsoleComplete(page.match(/<(http:.*?)>/)![1]!);
+  const env = {
+    DKV_ENDPOINTS: nodes.map(({ address }) => address).join(),
+    NO_COLOR: "1",
+  };
+  await follow(commands, {
+    cluster,
+    shell: (script) =>
+      outputOf(["-c", script], { command: "bash", cwd: dir.path, env }),
+  });
+}
+
+/** Compares the output of commands with a page's. The first command has started `cluster`. */
+async function follow(
+  [start, ...commands]: readonly ShownCommand[],
+  { cluster, shell }: {
+    cluster: ClusterTask;
+    shell: (script: string) => Promise<string>;
+  },
+): Promise<void> {
   await cluster.printed("in another terminal, try");
-  assertMatch(cluster.output, startPattern(start!.output));
-  await assertConsoleComplete(readme.match(/<(http:.*?)>/)![1]!);
+  assertMatch(cluster.output, excerptPattern(start!.output));
   const [, leader] = cluster.output.match(/leader \(process (\d+)\)/)!;
   // Each command gets a new shell, which repeats the aliases and variables of the terminal.
   let terminal = "shopt -s expand_aliases\n";
@@ -51,8 +109,7 @@ export async function followReadme(project: PackedProject): Promise<void> {
     if (/^(alias|export) /.test(line)) terminal += `${line}\n`;
     else if (!words.includes("etcdctl") || !missingProgram("etcdctl")) {
       const command = line.replace(/^kill -9 \d+$/, `kill -9 ${leader}`);
-      const script = `${terminal}${command} 2>&1`;
-      const printed = await project.run("bash", "-c", script);
+      const printed = await shell(`${terminal}${command} 2>&1`);
       assertEquals(printed.trimEnd(), output.trimEnd(), line);
     }
   }

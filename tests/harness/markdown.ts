@@ -52,3 +52,12 @@ export function anchorsOf(text: string): string[] {
         .replaceAll(" ", "-"),
   );
 }
+
+/** Matches the output from which a page shows an excerpt: `…` is any text, and numbers may differ. */
+export function excerptPattern(excerpt: string): RegExp {
+  const withAnyNumbers = (text: string) =>
+    text.split(/\d+(?:,\d{3})*/).map(RegExp.escape).join("[\\d,]+");
+  return new RegExp(
+    excerpt.trimEnd().split("\n…\n").map(withAnyNumbers).join("[^]+"),
+  );
+}

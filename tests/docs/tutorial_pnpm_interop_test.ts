@@ -1,5 +1,5 @@
 /**
- * Follows README.md with pnpm. The names of dkv's packages are unclaimed, so a package manager that
+ * Installs dkv with pnpm. The names of dkv's packages are unclaimed, so a package manager that
  * looked them up in the registry would install whatever a stranger has published there.
  */
 
@@ -7,7 +7,7 @@ import { assert, assertEquals, assertMatch } from "@std/assert";
 import { CLUSTER_NEEDS, needs, tempDir } from "../harness/needs.ts";
 import { outcomeOf, outputOf } from "../harness/outcome.ts";
 import { PackedProject } from "../harness/packed.ts";
-import { followReadme, installCommandOf } from "./readme_steps.ts";
+import { followInstallation, installCommandOf } from "./readme_steps.ts";
 
 const PNPM = "pnpm@12.31.0";
 
@@ -33,7 +33,7 @@ async function startRegistry() {
 
 needs(
   [...CLUSTER_NEEDS, "node", "npm"],
-  "readme: works with pnpm, which never looks up dkv's names",
+  "tutorial: works with pnpm, which never looks up dkv's names",
   async (t) => {
     await using dir = await tempDir();
     const project = await PackedProject.create(t, dir);
@@ -61,6 +61,6 @@ needs(
     const { paths } = registry;
     assert(paths.includes("deno"), "pnpm has used another registry");
     assertEquals(paths.filter((path) => path.includes("dkv")), []);
-    await followReadme(project);
+    await followInstallation(project);
   },
 );
