@@ -730,3 +730,11 @@ needs(
     assertEquals(names.filter((name, at) => names.indexOf(name) !== at), []);
   },
 );
+
+needs(["read"], "style: tests with fast-check use the common seed", () => {
+  const unseeded = sources().filter(({ path, text }) =>
+    path.endsWith("_test.ts") && /^import .* "fast-check";$/m.test(text) &&
+    !text.includes("harness/seed.ts")
+  );
+  assertEquals(unseeded.map(({ path }) => path), []);
+});

@@ -4,6 +4,7 @@
 
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
+import "../harness/seed.ts";
 import protobuf from "protobufjs";
 import { DkvError } from "../../base/errors.ts";
 import { encode, Reader, type Writer } from "../../base/protobuf.ts";

@@ -2,6 +2,7 @@
 
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import fc from "fast-check";
+import "../harness/seed.ts";
 import type { CoreMessage, Input } from "../../replicate/effect.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import { impossibleReason } from "../../replicate/message_check.ts";

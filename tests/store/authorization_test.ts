@@ -6,6 +6,7 @@ import { KeyIndex } from "../../store/key_index/key_index.ts";
 import { LeaseIndex, Leases } from "../../store/leases.ts";
 import { assert, assertEquals } from "@std/assert";
 import fc from "fast-check";
+import "../harness/seed.ts";
 import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
 import { type Caller, TRUSTED } from "../../store/caller.ts";
 import type { Request } from "../../store/command.ts";

@@ -1,6 +1,7 @@
 import type { StoreLimits } from "../../store.ts";
 import { assert, assertEquals } from "@std/assert";
 import fc from "fast-check";
+import "../harness/seed.ts";
 import { Catalogue } from "../../store/catalogue.ts";
 import type {
   CatalogueChange,

@@ -6,6 +6,7 @@
 import { assert, assertEquals, assertLessOrEqual } from "@std/assert";
 import { serialize } from "node:v8";
 import fc from "fast-check";
+import "../harness/seed.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS, MIB } from "../../base/limits.ts";
 import { bookkeepingKey } from "../../proto/formats/bookkeeping.ts";

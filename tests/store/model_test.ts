@@ -2,6 +2,7 @@ import { ANONYMOUS } from "../../store/caller.ts";
 import { assertEquals, assertThrows } from "@std/assert";
 import { serialize } from "node:v8";
 import fc from "fast-check";
+import "../harness/seed.ts";
 import { plain } from "../harness/bytes.ts";
 import type { AtomicWriteRequest, Request } from "../../store/command.ts";
 import type {

@@ -8,6 +8,7 @@ import {
   assertThrows,
 } from "@std/assert";
 import fc from "fast-check";
+import "../harness/seed.ts";
 import { DkvError } from "../../base/errors.ts";
 import { RowRemoval } from "../../cluster/group/compaction.ts";
 import { SqliteRows } from "../../cluster/disk/sqlite.ts";

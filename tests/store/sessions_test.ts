@@ -2,6 +2,7 @@
 
 import { assertEquals, assertLess, assertThrows } from "@std/assert";
 import fc from "fast-check";
+import "../harness/seed.ts";
 import { Buffer } from "node:buffer";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";

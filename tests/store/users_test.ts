@@ -1,6 +1,7 @@
 import type { StoreLimits } from "../../store.ts";
 import { assert, assertEquals, assertNotEquals } from "@std/assert";
 import fc from "fast-check";
+import "../harness/seed.ts";
 import type { Permission, UserChange } from "../../proto/generated/entry.ts";
 import { Digest } from "../../store/digest.ts";
 import { type UserDirectory, Users } from "../../store/users.ts";

@@ -2,6 +2,7 @@ import { Budget } from "../../base/budget.ts";
 import { ANONYMOUS, type Caller, TRUSTED } from "../../store/caller.ts";
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
+import "../harness/seed.ts";
 import type { Request } from "../../store/command.ts";
 import { DkvError } from "../../base/errors.ts";
 import { EMPTY_STATE, type WatchEvent } from "../../store.ts";

@@ -2,6 +2,7 @@
 
 import { assertEquals } from "@std/assert";
 import fc from "fast-check";
+import "../../harness/seed.ts";
 import { z } from "zod";
 import { clientSteps, rejectsWith } from "../helpers.ts";
 

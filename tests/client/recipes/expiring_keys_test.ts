@@ -1,5 +1,6 @@
 import { assertEquals } from "@std/assert";
 import fc from "fast-check";
+import "../../harness/seed.ts";
 import { ExpiringKeys } from "../../../client/recipes/expiring_keys.ts";
 
 Deno.test("expiring keys: they agree with a map", () => {

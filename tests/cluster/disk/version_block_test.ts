@@ -12,6 +12,7 @@ import {
   assertThrows,
 } from "@std/assert";
 import fc from "fast-check";
+import "../../harness/seed.ts";
 import {
   Block,
   BlockMeta,

@@ -1,5 +1,6 @@
 import { assertEquals } from "@std/assert";
 import fc from "fast-check";
+import "../../harness/seed.ts";
 import type protobuf from "protobufjs";
 import { LIMITS } from "../../../base/limits.ts";
 import { Budget } from "../../../base/budget.ts";

@@ -1,5 +1,6 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
+import "../../harness/seed.ts";
 import {
   decodeExtendedJson,
   encodeExtendedJson,

@@ -2,6 +2,7 @@
 
 import { assert, assertEquals, assertLess, assertThrows } from "@std/assert";
 import fc from "fast-check";
+import "../../harness/seed.ts";
 import { DkvError } from "../../../base/errors.ts";
 import { LIMITS } from "../../../base/limits.ts";
 import { allSteps } from "../../../base/scheduler.ts";

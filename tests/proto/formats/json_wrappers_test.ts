@@ -3,6 +3,7 @@
 import { assertEquals } from "@std/assert";
 import * as bson from "bson";
 import fc from "fast-check";
+import "../../harness/seed.ts";
 import {
   decodeExtendedJson,
   encodeExtendedJson,

@@ -2,6 +2,7 @@
 
 import { assertEquals } from "@std/assert";
 import fc from "fast-check";
+import "../../harness/seed.ts";
 import { toLatin1 } from "../../../base/latin1.ts";
 import {
   decodeExtendedJson,

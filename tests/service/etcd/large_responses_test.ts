@@ -2,6 +2,7 @@
 
 import { assertEquals } from "@std/assert";
 import fc from "fast-check";
+import "../../harness/seed.ts";
 import { Buffer } from "node:buffer";
 import { joinBytes, lengthOf, piecesOf } from "../../../base/bytes.ts";
 import { encode } from "../../../base/protobuf.ts";

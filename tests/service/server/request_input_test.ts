@@ -1,5 +1,6 @@
 import { assertEquals } from "@std/assert";
 import fc from "fast-check";
+import "../../harness/seed.ts";
 import { crc32 } from "node:zlib";
 import { borrow, giveBack } from "../../../base/buffer_pool.ts";
 import { joinBytes } from "../../../base/bytes.ts";

@@ -1,5 +1,6 @@
 import { assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
+import "../../harness/seed.ts";
 import { Buffer } from "node:buffer";
 import { DkvError } from "../../../base/errors.ts";
 import { WebTextDecoder } from "../../../service/server/web_text.ts";

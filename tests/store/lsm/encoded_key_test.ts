@@ -1,5 +1,6 @@
 import { assertEquals } from "@std/assert";
 import fc from "fast-check";
+import "../../harness/seed.ts";
 import { ByteWriter, NATIVE_BYTES_MIN } from "../../../store/lsm/buffers.ts";
 import { encoded } from "../../../store/lsm/encoded_key.ts";
 import { separator } from "../../../store/lsm/sorted_page.ts";

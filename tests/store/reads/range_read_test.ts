@@ -1,5 +1,6 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
+import "../../harness/seed.ts";
 import { ANONYMOUS } from "../../../store/caller.ts";
 import type { Request } from "../../../store/command.ts";
 import type { Operation } from "../../../proto/generated/kvstore.ts";

@@ -2,6 +2,7 @@
 
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
+import "../../harness/seed.ts";
 import { Budget } from "../../../base/budget.ts";
 import { DkvError } from "../../../base/errors.ts";
 import { allSteps } from "../../../base/scheduler.ts";
