@@ -138,5 +138,6 @@ export function mayRun(program: string): boolean {
 }
 
 function isGranted(descriptor: Deno.PermissionDescriptor): boolean {
-  return Deno.permissions.querySync(descriptor).state === "granted";
+  // A copy, because Deno adds the missing fields to its argument.
+  return Deno.permissions.querySync({ ...descriptor }).state === "granted";
 }
