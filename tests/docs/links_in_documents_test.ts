@@ -68,7 +68,9 @@ needs(["read"], "documents: the files and tasks that they name exist", () => {
         existsSync(ROOT + resolved(page, path));
       if (!isKnown) missing.push(`${page}: ${path}`);
     }
-    for (const [, task = ""] of text.matchAll(/deno task (?:-q )?([a-z:]+)/g)) {
+    for (
+      const [, task = ""] of text.matchAll(/deno task (?:-q )?([a-z\d:]+)/g)
+    ) {
       if (!(task in tasks)) missing.push(`${page}: deno task ${task}`);
     }
   }

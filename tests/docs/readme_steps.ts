@@ -41,7 +41,9 @@ export function installCommandOf(manager: "npm" | "pnpm"): string {
   return command.replace("CHECKOUT/dist/", "./");
 }
 
-/** Runs the commands that follow the installation, and compares their output with the tutorial's. */
+/**
+ * Runs the commands that follow the installation, and compares their output with the tutorial's.
+ */
 export async function followInstallation(
   project: PackedProject,
 ): Promise<void> {

@@ -71,7 +71,9 @@ export interface TestClusterOptions {
   readonly zoneinfo?: string;
   /** `kvConnect` in the configuration file. If set, the nodes also serve HTTP. */
   readonly kvConnect?: object;
-  /** `settings` in the configuration file. In integration tests, they add to {@linkcode PATIENT}. */
+  /**
+   * `settings` in the configuration file. In integration tests, they add to {@linkcode PATIENT}.
+   */
   readonly settings?: Partial<Settings>;
   /** Additional arguments for `dkv node`. */
   readonly extraArgs?: readonly string[];

@@ -53,7 +53,9 @@ export function anchorsOf(text: string): string[] {
   );
 }
 
-/** Matches the output from which a page shows an excerpt: `…` is any text, and numbers may differ. */
+/**
+ * Matches the output from which a page shows an excerpt: `…` is any text, and numbers may differ.
+ */
 export function excerptPattern(excerpt: string): RegExp {
   const withAnyNumbers = (text: string) =>
     text.split(/\d+(?:,\d{3})*/).map(RegExp.escape).join("[\\d,]+");

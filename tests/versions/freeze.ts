@@ -148,7 +148,9 @@ async function fillCluster(
   }
 }
 
-/** Deletes keys in batches: a prefix in all shards and a tenant in `orders`, and all of `scratch`. */
+/**
+ * Deletes keys in batches: a prefix in all shards and a tenant in `orders`, and all of `scratch`.
+ */
 async function deleteInBatches(cluster: TestCluster): Promise<void> {
   await using root = await connect(cluster.addresses);
   const create = async (database: string, prefixOf: (at: number) => string) => {

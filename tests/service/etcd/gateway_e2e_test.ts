@@ -1,5 +1,6 @@
 /**
- * The gateway as an HTTP server. `diff_integration_test.ts` compares its messages with etcd's messages.
+ * The gateway as an HTTP server. `diff_integration_test.ts` compares its messages with etcd's
+ * messages.
  */
 
 import { assert, assertEquals, assertLess, assertMatch } from "@std/assert";

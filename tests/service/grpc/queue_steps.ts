@@ -1,7 +1,7 @@
 /**
- * The steps of `services_integration_test.ts` that use queues as a program in another language would: with
- * only `proto/kvstore.proto`. `tests/store/queues/queue_model_test.ts` checks what the operations
- * do.
+ * The steps of `services_integration_test.ts` that use queues as a program in another language
+ * would: with only `proto/kvstore.proto`. `tests/store/queues/queue_model_test.ts` checks what the
+ * operations do.
  *
  * @module
  */

@@ -284,7 +284,9 @@ export class MessageModel {
     return chosen.length;
   }
 
-  /** Removes one message, whatever its state is. `clear_integration_test.ts` clears whole queues. */
+  /**
+   * Removes one message, whatever its state is. `clear_integration_test.ts` clears whole queues.
+   */
   #clear(message: Message | undefined): number {
     if (message === undefined) return 0;
     this.#delete(message);
