@@ -85,12 +85,13 @@ clusterTest(
     await using kv = await connect(cluster.addresses, PATIENTLY);
     await using watch = kv.watch({ prefix: "" });
     await watch.started();
-    const written: string[] = [];
+    const written: { key: string; revision: number }[] = [];
     for (const id of cluster.ids) {
       const keys = Array.from({ length: 100 }, (_, at) => `${id}/${at}`);
-      const puts = keys.map((key) => kv.put(key, ""));
+      const puts = keys.map(async (key) => {
+        written.push({ key, revision: (await kv.put(key, "")).revision });
+      });
       await Promise.all([...puts, cluster.kill(id)]);
-      written.push(...keys);
       await cluster.restart(id);
     }
     await kv.put("end", "");
@@ -99,6 +100,7 @@ clusterTest(
       if (key === "end") break;
       seen.push(key);
     }
-    assertEquals(seen, written);
+    written.sort((a, b) => a.revision - b.revision);
+    assertEquals(seen, written.map(({ key }) => key));
   },
 );

@@ -277,7 +277,7 @@ clientSteps("queue", {
       assertEquals([error.name, error.cause.message], ["TypeError", "550"]);
       assertMatch(
         await dkv("show", "mail", first!),
-        /No such mailbox\n +at .*queue_slow_test.*Caused by: Error: 550\n/s,
+        /No such mailbox\n +at .*queue_integration_test.*Caused by: Error: 550\n/s,
       );
       await dkv("retry", "mail", first!);
       await dkv("drop", "mail", "--all");
