@@ -547,10 +547,13 @@ export class Replica implements ReplicaStatus {
     for (const id of this.#forwardedReads.takeAll()) {
       this.#outbox.emit({ type: "readLost", id });
     }
+    const isNewTerm = term > this.term;
     this.#termAndVote.advanceTo(term);
     this.#role = role;
     this.#leader = leader;
     this.#election.reset();
+    if (leader !== null) this.#election.noteLeader();
+    else if (isNewTerm) this.#election.noteElection();
   }
 
   /**

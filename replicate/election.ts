@@ -3,12 +3,20 @@
  * that one replica usually campaigns and wins before the others begin (Raft thesis, 3.4). They are
  * drawn from a seed, so that a simulated run can be repeated.
  *
+ * An election takes two syncs in a row: the candidate's and the voter's. On slow disks, they
+ * outlast the timeout, and every election would be given up. So each election that fails doubles
+ * the time for the next one. The waits for a silent leader and for a pre-vote never grow, so a
+ * failover is as quick after a long partition as at any other time.
+ *
  * @module
  */
 
 import { type VoteResult, voteResult } from "./members.ts";
 import type { Configuration, MemberId } from "./message.ts";
 import { Silence } from "./silence.ts";
+
+/** With the default settings, an election gets at most 8 to 16 seconds. */
+const DOUBLINGS_MAX = 4;
 
 /** One replica's election timer and vote count. */
 export class Election {
@@ -24,8 +32,10 @@ export class Election {
    * campaign.
    */
   readonly #elapsed = new Silence();
-  /** The current election timeout, in [ticksMin, 2 * ticksMin). */
+  /** The current election timeout, in [ticksMin, 2 * ticksMin) unless elections have failed. */
   #timeoutTicks = 0;
+  /** The elections since this replica last knew a leader, up to `DOUBLINGS_MAX`. */
+  #doublings = 0;
   #randomState: number;
 
   constructor(options: { seed: number; id: MemberId; ticksMin: number }) {
@@ -83,6 +93,17 @@ export class Election {
     this.#drawTimeout();
   }
 
+  /** Call after {@linkcode reset} when a term begins with an election, by any candidate. */
+  noteElection(): void {
+    this.#timeoutTicks *= 2 ** this.#doublings;
+    this.#doublings = Math.min(this.#doublings + 1, DOUBLINGS_MAX);
+  }
+
+  /** Call when the leader of the term becomes known. */
+  noteLeader(): void {
+    this.#doublings = 0;
+  }
+
   /** True if the member has granted or refused its vote. */
   hasVoteFrom(id: MemberId): boolean {
     return this.#votes.has(id);
@@ -104,6 +125,7 @@ export class Election {
       votes: [...this.#votes],
       elapsed: this.#elapsed.dump(),
       timeoutTicks: this.#timeoutTicks,
+      doublings: this.#doublings,
       randomState: this.#randomState,
     };
   }

@@ -141,6 +141,7 @@ export class Machine {
           case "isBehind":
           case "lacksRound":
           case "timeoutTicks":
+          case "doublings":
           case "randomState":
           case "ticks":
           case "commitSent":

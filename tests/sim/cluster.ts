@@ -212,6 +212,7 @@ export class Cluster {
     this.#heal();
     if (this.#progress()) {
       administrator.stop();
+      if (this.counts.has("slowDisk")) this.progressOnSlowDisks();
       this.#settle();
     }
     for (const { history } of this.groups.values()) history.finish();
@@ -272,6 +273,28 @@ export class Cluster {
     const isLost = this.counts.has("disaster") && !this.main.hasMajority;
     must(isLost || !problem, "progress after healing", () => `${problem}`);
     return !isLost;
+  }
+
+  /**
+   * Makes all disks so slow that a vote outlasts the election timeout, and pauses a leader. Every
+   * group must then have a leader that has committed an entry.
+   */
+  progressOnSlowDisks(): void {
+    const { tickMs, electionTicksMin } = this.config.settings;
+    const timeoutMs = tickMs * electionTicksMin;
+    for (const machine of this.machines) machine.syncMs = 2 * timeoutMs;
+    const paused = this.main.leader?.machine.process;
+    if (paused) paused.pausedUntilMs = this.clock.nowMs + 4 * timeoutMs;
+    this.runFor(8 * timeoutMs);
+    const stuck = this.runWhile(
+      MANY_GROUPS.progressMs,
+      () =>
+        this.liveGroups.find(({ leader }) =>
+          !leader?.group?.core.hasCommittedInTerm
+        ),
+    );
+    must(!stuck, "progress on slow disks", () => `${stuck}`);
+    for (const machine of this.machines) machine.syncMs = 0;
   }
 
   #settle(): void {

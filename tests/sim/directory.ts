@@ -142,7 +142,8 @@ export class SimFiles implements ReplicaFiles {
       },
       sync: () => this.#onSynced.length === 0 ? sync() : this.write(sync),
       startSync: (done) => {
-        const durationMs = process.machine.random.below(3) + process.writeMs();
+        const durationMs = process.machine.random.below(3) + process.writeMs() +
+          process.machine.syncMs;
         const end = () => {
           try {
             process.mayFail(sync);

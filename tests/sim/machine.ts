@@ -45,6 +45,8 @@ export class Machine {
   process: Process | null = null;
   /** Each write to the disk takes a random time up to this. */
   writeMsMax = 0;
+  /** Each sync of the journal in the background takes this much longer. */
+  syncMs = 0;
   /** How far the time of day is ahead. */
   wallErrorMs = 0;
   /**
