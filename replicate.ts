@@ -71,6 +71,12 @@ import { TermAndVote } from "./replicate/term_and_vote.ts";
 type Campaign = "preVote" | "election" | "transfer";
 
 /**
+ * A follower waits this many election timeouts for a read index. The answer takes two round trips,
+ * each of which may last nearly one timeout in a cluster that works.
+ */
+const READ_TIMEOUTS_MAX = 3;
+
+/**
  * The Raft state machine of one member. `Group` in `cluster/group/group.ts` adds the disk, the
  * network and the replicated state. Only the group calls {@linkcode step}; all other code gets the
  * replica as a {@linkcode ReplicaStatus}, which describes the getters.
@@ -269,8 +275,8 @@ export class Replica implements ReplicaStatus {
   // Inputs from the group.
 
   #tick(): void {
-    const { electionTicksMin } = this.#options;
-    for (const id of this.#forwardedReads.tick(electionTicksMin)) {
+    const readTicksMax = READ_TIMEOUTS_MAX * this.#options.electionTicksMin;
+    for (const id of this.#forwardedReads.tick(readTicksMax)) {
       this.#outbox.emit({ type: "readLost", id });
     }
     if (this.#leading !== null) return this.#leading.tick();

@@ -325,7 +325,7 @@ export const ERROR_TABLE = {
     advice:
       "retry it if applying it twice does no harm, or with a check that fails if it was applied",
   },
-  /** The node can't reach a leader, or hasn't applied the leader's writes in time. */
+  /** The node can't reach a leader. */
   NO_LEADER: {
     class: "unavailable",
     grpc: 14,

@@ -262,6 +262,9 @@ export class DeclaredIndexes implements CollectionIndexes {
       try {
         return await query();
       } catch (next) {
+        // The wait for the index has used up the time.
+        const isLate = hasCode(next, "DEADLINE_EXCEEDED");
+        if (isLate && hasCode(error, "INDEX_NOT_READY")) throw error;
         error = next;
       }
     }

@@ -121,6 +121,8 @@ export function afterFailure(error: DkvError, call: FailedCall): RetryDecision {
   // A node knows only the deadline of the attempt. After its timeout, the call may have time left.
   const mayRetry = isOutage(error) && !isFinal && !mayApplyTwice;
   if (mayRetry && pauseMs + attemptMs < call.leftMs) {
+    // A node that lets a read time out may be far behind the other nodes.
+    facts.avoidsNode ||= !isWrite && error.code === "DEADLINE_EXCEEDED";
     return { ...facts, type: "retry", pauseMs };
   }
   return { ...facts, type: "fail", error: finalError(error, { maybeApplied }) };

@@ -19,6 +19,8 @@ import type { Index } from "../../replicate/message.ts";
 const NOT_CONFIRMED =
   "The read was not confirmed before its deadline: this node cannot reach a leader. " +
   "Stale reads work without one";
+const CONFIRMED_LATE =
+  "The leader did not confirm the read before its deadline. Retry with a longer timeout";
 const NOT_APPLIED =
   "The leader has confirmed the read, but this node didn't apply the earlier writes before the " +
   "deadline: it is catching up, or busy with a large delete. Retry with a longer timeout";
@@ -52,6 +54,8 @@ export class PendingReads {
   /** The rounds that wait for their read index, or for the store to reach it; the oldest first. */
   #rounds: Round[] = [];
   #lastId: number;
+  /** True if another round must start, even without reads of its own. */
+  #mustAskAgain = false;
   #size = 0;
   #dueTick = Infinity;
 
@@ -65,9 +69,9 @@ export class PendingReads {
     return this.#size;
   }
 
-  /** The reads that aren't part of a round yet. */
-  get waiting(): number {
-    return this.#waiting.length;
+  /** True if reads wait for the start of a round. */
+  get needsRound(): boolean {
+    return this.#waiting.length > 0 || this.#mustAskAgain;
   }
 
   /** @throws {DkvError} OVERLOADED */
@@ -90,30 +94,38 @@ export class PendingReads {
     const reads = this.#waiting;
     this.#rounds.push({ id, reads, startedTick, index: Infinity });
     this.#waiting = [];
+    this.#mustAskAgain = false;
     return id;
   }
 
-  /** Call when the read index of a round has arrived. */
+  /**
+   * Call when the read index of a round has arrived. It also serves the earlier rounds, whose reads
+   * all began before it was requested.
+   */
   confirm(id: number, index: Index): void {
-    const round = this.#rounds.findLast((round) => round.id === id);
-    if (round?.index === Infinity) round.index = index;
+    if (!this.#rounds.some((round) => round.id === id)) return;
+    for (const round of this.#rounds) {
+      if (round.id <= id && round.index === Infinity) round.index = index;
+    }
   }
 
   /** Call when a round has failed. Its reads join the next round. */
   lose(id: number): void {
-    this.#repeat((round) => round.id === id);
-  }
-
-  /** Gives up on the rounds that started before `tick`: a message was probably lost. */
-  loseBefore(tick: number): void {
-    this.#repeat(({ startedTick }) => startedTick < tick);
-  }
-
-  #repeat(isLost: (round: Round) => boolean): void {
     const lost = this.#take((round) =>
-      round.index === Infinity && isLost(round)
+      round.index === Infinity && round.id === id
     );
     for (const { reads } of lost) this.#waiting = [...reads, ...this.#waiting];
+  }
+
+  /**
+   * Asks for another round if the newest round started before `tick`, and has no answer: a message
+   * may be lost. The old rounds stay, or no read would ever succeed on a slow link.
+   */
+  repeatBefore(tick: number): void {
+    if (this.#size === 0) this.#rounds = [];
+    const newest = this.#rounds.at(-1);
+    this.#mustAskAgain = newest?.index === Infinity &&
+      newest.startedTick < tick;
   }
 
   /** Call when this replica has applied the log up to `index`. */
@@ -154,8 +166,12 @@ export class PendingReads {
     return this.#dueTick;
   }
 
-  /** Ends the reads whose deadline has passed. */
-  expire(tick: number, error?: DkvError): void {
+  /** Ends the reads whose deadline has passed: with `error`, or else with the cause of the wait. */
+  expire(
+    tick: number,
+    { hasLeader = false, error }: { hasLeader?: boolean; error?: DkvError } =
+      {},
+  ): void {
     if (tick < this.#dueTick) return;
     this.#dueTick = Infinity;
     const expired = new Map<Read, string>();
@@ -165,21 +181,22 @@ export class PendingReads {
         else this.#dueTick = Math.min(this.#dueTick, read.deadlineTick);
         return read.deadlineTick > tick;
       });
-    this.#waiting = withoutExpired(this.#waiting, NOT_CONFIRMED);
+    const unconfirmed = hasLeader ? CONFIRMED_LATE : NOT_CONFIRMED;
+    this.#waiting = withoutExpired(this.#waiting, unconfirmed);
     for (const round of this.#rounds) {
-      const reason = round.index === Infinity ? NOT_CONFIRMED : NOT_APPLIED;
+      const reason = round.index === Infinity ? unconfirmed : NOT_APPLIED;
       round.reads = withoutExpired(round.reads, reason);
     }
-    // The callbacks come last, because they may add reads. At the code NO_LEADER, the clients of
-    // all APIs try another node, which may be further ahead.
+    const code = hasLeader ? "DEADLINE_EXCEEDED" : "NO_LEADER";
+    // The callbacks come last, because they may add reads.
     for (const [read, reason] of expired) {
-      this.#end(read, error ?? new DkvError("NO_LEADER", reason));
+      this.#end(read, error ?? new DkvError(code, reason));
     }
   }
 
   /** Ends all reads, because this replica serves no more requests. */
   close(error = new DkvError("SHUTTING_DOWN", "The node is stopping")): void {
-    this.expire(Infinity, error);
+    this.expire(Infinity, { error });
   }
 
   #end(read: Read, error: DkvError | null): void {

@@ -163,7 +163,9 @@ export class Requests {
       if (!(outcome instanceof DkvError)) return done(null);
       const text =
         "The read has waited in vain for the leader to confirm that keys have expired";
-      done(new DkvError("NO_LEADER", text, { cause: outcome }));
+      const hasLeader = this.#options.core.leader !== null;
+      const code = hasLeader ? "DEADLINE_EXCEEDED" : "NO_LEADER";
+      done(new DkvError(code, text, { cause: outcome }));
     };
     // Each entry has the time, so the command needs no effect of its own.
     const options = { caller: TRUSTED, writeId: null, timeoutMs, settle };
@@ -208,7 +210,7 @@ export class Requests {
   /** Requests one read index for all waiting reads. Without a leader, they keep waiting. */
   startReadRound(): void {
     const { core, clock, reads, step } = this.#options;
-    if (reads.waiting === 0 || core.leader === null) return;
+    if (!reads.needsRound || core.leader === null) return;
     this.#readTimer.submitted();
     step({ type: "read", id: reads.start(clock.ticks) });
   }
@@ -237,14 +239,14 @@ export class Requests {
     const endsAll = this.#leaderlessMs > settings.requestTimeoutMs;
     if (endsAll) this.#leaderlessMs = 0;
     proposals.expire(endsAll ? Infinity : clock.ticks);
-    reads.expire(endsAll ? Infinity : clock.ticks);
+    reads.expire(endsAll ? Infinity : clock.ticks, { hasLeader });
   }
 
   /** Repeats the read rounds and forwarded proposals whose message or response may be lost. */
   #retry(): void {
     const { core, clock: { ticks }, proposals, reads } = this.#options;
     const before = ticks - RETRY_TICKS + 1;
-    reads.loseBefore(before);
+    reads.repeatBefore(before);
     const { role, leader, term } = core;
     if (role === "leader" || leader === null) return;
     const bytesMax = LIMITS.batchBytesMax;

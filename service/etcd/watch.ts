@@ -235,7 +235,8 @@ class EtcdWatchStream {
       await service.admit({ type: "read", range }, call);
       this.#readyMs = nowMs;
     } catch (error) {
-      if (this.#requiresLeader || !hasCode(error, "NO_LEADER")) throw error;
+      const isUnconfirmed = hasCode(error, "NO_LEADER", "DEADLINE_EXCEEDED");
+      if (this.#requiresLeader || !isUnconfirmed) throw error;
     }
   }
 

@@ -28,7 +28,7 @@ Deno.test("PendingReads: a read that arrives during a round waits for the next o
   reads.confirm(first, 5);
   reads.applied(5);
   assertEquals(results, ["early ready"]);
-  assertEquals(reads.waiting, 1);
+  assertEquals(reads.needsRound, true);
   const second = reads.start(2);
   assert(second > first);
   reads.confirm(second, 5);
@@ -42,7 +42,7 @@ Deno.test("PendingReads: ignores a late response to a lost round", () => {
   fixture.add("a");
   const first = reads.start(1);
   reads.lose(first);
-  assertEquals(reads.waiting, 1);
+  assertEquals(reads.needsRound, true);
   reads.confirm(first, 5);
   reads.applied(5);
   assertEquals(results, []);
@@ -55,20 +55,37 @@ Deno.test("PendingReads: ignores a late response to a lost round", () => {
   assertEquals(results, ["a ready"]);
 });
 
-Deno.test("PendingReads: repeats a round without a response under a new id", () => {
+Deno.test("PendingReads: repeats a round without a response, and takes the answer to either", () => {
+  for (const answered of ["first", "second"] as const) {
+    const fixture = new Fixture();
+    const { reads, results } = fixture;
+    fixture.add("a");
+    const first = reads.start(1);
+    reads.repeatBefore(1);
+    assertEquals(reads.needsRound, false);
+    reads.repeatBefore(8);
+    assertEquals(reads.needsRound, true);
+    const second = reads.start(9);
+    assertEquals(new Set([first, second, 40]).size, 3);
+    fixture.add("later");
+    reads.start(10);
+    reads.confirm({ first, second }[answered], 1);
+    reads.applied(1);
+    assertEquals(results, ["a ready"]);
+  }
+});
+
+Deno.test("PendingReads: a read that times out under a leader doesn't blame the leader", () => {
   const fixture = new Fixture();
-  fixture.add("old");
-  const first = fixture.reads.start(1);
-  fixture.add("new");
-  const second = fixture.reads.start(8);
-  fixture.reads.loseBefore(8);
-  assertEquals(fixture.reads.waiting, 1);
-  const third = fixture.reads.start(9);
-  assertEquals(new Set([first, second, third, 40]).size, 4);
-  fixture.reads.confirm(second, 1);
-  fixture.reads.confirm(third, 1);
-  fixture.reads.applied(1);
-  assertEquals(fixture.results, ["new ready", "old ready"]);
+  const { reads, results } = fixture;
+  fixture.add("behind", 5);
+  reads.confirm(reads.start(1), 10);
+  fixture.add("hasty", 5);
+  reads.expire(5, { hasLeader: true });
+  assertEquals(results, [
+    "hasty DEADLINE_EXCEEDED",
+    "behind DEADLINE_EXCEEDED",
+  ]);
 });
 
 Deno.test("PendingReads: a read ends once at its deadline or on closing, in any state", () => {
