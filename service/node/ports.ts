@@ -5,7 +5,9 @@
  * @module
  */
 
+import { isLoopback } from "../../base/address.ts";
 import {
+  type Address,
   type Config,
   hostNamesOf,
   isBehindProxy,
@@ -103,8 +105,32 @@ export class Ports {
         }
       }
     }
+    this.#warnOfLoopback(listen, { field: "listen", flag: "--listen" });
+    this.#warnOfLoopback(listenHttp, {
+      field: "listenHttp",
+      flag: "--listen-http",
+    });
     // The node was stopped while it opened a port.
     if (!isStarting()) this.server.destroy();
+  }
+
+  /**
+   * Debian and Ubuntu resolve a machine's own name to 127.0.1.1. Nodes that are listed by such
+   * names would wait for each other without saying why.
+   */
+  #warnOfLoopback(
+    address: Address | null,
+    { field, flag }: { field: string; flag: string },
+  ): void {
+    if (address === null || isLoopback(address.host)) return;
+    const { host, port } = address;
+    const ipAddress = this.server.ipAddressOf(port);
+    if (ipAddress === undefined || !isLoopback(ipAddress)) return;
+    this.#options.monitor.logger.warn(
+      `other machines cannot reach port ${port}: ${host} resolves to the loopback address ` +
+        `${ipAddress} here. Correct /etc/hosts, or name this machine's address with ` +
+        `${flag} ADDRESS:${port}, or with "${field}" in the configuration file`,
+    );
   }
 
   /**

@@ -45,6 +45,8 @@ export class Listener {
   #server: Server | null = null;
   /** 0 until the listener is open. */
   port = 0;
+  /** The IP address that the host has resolved to; empty until the listener is open. */
+  ipAddress = "";
   #isOpening = false;
   #isClosed = false;
 
@@ -75,7 +77,10 @@ export class Listener {
     });
     server.on("error", () => {});
     const bound = server.address();
-    if (typeof bound === "object" && bound !== null) this.port = bound.port;
+    if (typeof bound === "object" && bound !== null) {
+      this.port = bound.port;
+      this.ipAddress = bound.address;
+    }
     this.#server = server;
     if (this.#isClosed) this.close();
   }

@@ -209,6 +209,11 @@ export class GrpcServer {
     return listener.port;
   }
 
+  /** The IP address at which an open port listens. */
+  ipAddressOf(port: number): string | undefined {
+    return this.#listeners.find((one) => one.port === port)?.ipAddress;
+  }
+
   /** Call when the files of the certificate have changed. */
   renewCertificate(): void {
     for (const listener of this.#listeners) listener.renewCertificate();
