@@ -30,6 +30,7 @@ import { LISTENING, type Logger } from "./base/log.ts";
 import { processEnvironment } from "./cluster/environment.ts";
 import type { Peers } from "./cluster/peer/peers.ts";
 import { NodeHost } from "./cluster/host.ts";
+import { QuestionConnections } from "./cluster/peer/question_connections.ts";
 import { checkRuntime } from "./cluster/runtime_check.ts";
 import { TimeZoneSource } from "./cluster/time_zone_source.ts";
 import { type MemberIdentity, saveIdentity } from "./cluster/peer/identity.ts";
@@ -88,6 +89,7 @@ export class Node {
   readonly #monitor: Monitor;
   readonly #timeZones: TimeZoneSource;
   readonly #credentials: PeerCredentials;
+  readonly #questionConnections = new QuestionConnections();
   readonly #enrollment: Enrollment;
   readonly #ports: Ports;
   readonly #ended = Promise.withResolvers<unknown>();
@@ -147,7 +149,7 @@ export class Node {
     this.#enrollment = new Enrollment({
       ...this.#options,
       absent,
-      ask: askWith(this.#credentials),
+      ask: askWith(this.#credentials, this.#questionConnections),
       data: () => this.#host?.data ?? null,
       onWaiting: (reason) => {
         this.#ports.server.setNotReady(`${id} is ${reason}`);
@@ -281,7 +283,7 @@ export class Node {
       defaultLoader,
       saveIdentity: (next) => saveIdentity(directory, next),
       known: this.#enrollment.known,
-      ask: askWith(this.#credentials),
+      ask: askWith(this.#credentials, this.#questionConnections),
       logger,
       metrics: this.#monitor.metrics,
       credentials: this.#credentials,
@@ -324,6 +326,7 @@ export class Node {
     this.#enrollment.retireAfter(error);
     this.#monitor.stopPolling();
     this.#enrollment.bootstrap.stop();
+    this.#questionConnections.close();
     this.#host?.abandon();
     this.#ports.server.destroy();
     this.#end(error);

@@ -12,6 +12,7 @@ import {
   parseHostPort,
   splitHostPort,
 } from "./host_port.ts";
+import { LIMITS } from "./limits.ts";
 
 const HOST_NAME_REGEXP = /^[a-z0-9][a-z0-9.-]{0,252}$/i;
 
@@ -89,4 +90,15 @@ export function canonicalAddress(address: string): string {
 export function isSameAddress(address: string, other: string): boolean {
   return address === other ||
     canonicalAddress(address) === canonicalAddress(other);
+}
+
+/**
+ * The time that a connection to `host:port` gets for the look-up of its name, on top of its other
+ * timeouts; 0 if it needs no name server.
+ */
+export function lookupMsOf(address: string): number {
+  const parsed = parseHostPort(address);
+  const isName = typeof parsed !== "string" && !isIpAddress(parsed.host) &&
+    !isLoopback(parsed.host);
+  return isName ? LIMITS.lookupMsMax : 0;
 }

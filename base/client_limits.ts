@@ -31,5 +31,7 @@ export const CLIENT_LIMITS = {
   indexQueryAlternativesMax: 1000,
   indexQueryBytesMax: 1 * MIB,
   shardsMax: 1024,
+  clientWaitingCallsMax: 500_000,
+  lookupMsMax: 25_000,
   historyHoldMsMax: 86_400_000,
 } as const;

@@ -369,6 +369,13 @@ export const LIMITS = {
 
   /** Calls on one connection, besides watches, other streams and waits for locks. */
   concurrentStreamsMax: 1024,
+  /** Calls that wait in one line of the client library. A further call gets OVERLOADED at once. */
+  clientWaitingCallsMax: CLIENT_LIMITS.clientWaitingCallsMax,
+  /**
+   * How long a node or a client waits for the look-up of a host name. With glibc, each name server
+   * that is down adds 5 seconds.
+   */
+  lookupMsMax: CLIENT_LIMITS.lookupMsMax,
   /**
    * The responses of a node that clients haven't read yet. Reads of ranges already wait above half
    * of this limit, and large responses earlier still.

@@ -185,6 +185,10 @@ export abstract class Channel<Call extends ClientCall = ClientCall> {
   abstract readonly isEstablished: boolean;
   /** True if the connection can take another call. */
   abstract readonly isUsable: boolean;
+  /** True if the connection takes no new calls: see {@linkcode retire}. */
+  isRetired = false;
+  /** True while the connection waits for the look-up of its host name. */
+  isLookingUp = false;
   /** The calls that have not ended. */
   protected readonly calls: Set<Call> = new Set();
 
@@ -198,6 +202,13 @@ export abstract class Channel<Call extends ClientCall = ClientCall> {
     handlers: CallHandlers,
     settings: CallSettings,
   ): ClientCall;
+
+  /** The error for a call that has got no response in time. */
+  silenceError(): DkvError {
+    return this.isLookingUp
+      ? cannotReach(this.address, "the look-up of its name in DNS hasn't ended")
+      : noResponse(this.address);
+  }
 
   /** Sends everything that is ready. */
   flush(): void {}
@@ -267,7 +278,7 @@ export abstract class ClientCall {
     this.handlers = handlers;
     this.hasHeartbeats = needsHeartbeats(timeoutMs);
     const { address } = channel;
-    const timer = after(timeoutMs, () => this.fail(noResponse(address)));
+    const timer = after(timeoutMs, () => this.fail(channel.silenceError()));
     const abort = () => this.fail(cannotReach(address, "the call was aborted"));
     signal?.addEventListener("abort", abort);
     this.#unlimit = () => {

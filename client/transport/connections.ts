@@ -110,10 +110,13 @@ export class NodeConnection {
     for (const channel of this.#channels) channel.flush();
   }
 
-  /** The next call opens a new connection. Calls on the current connection may still end. */
+  /**
+   * The next call opens a new connection, unless the current connection still looks up its name.
+   * Calls on the current connection may still end.
+   */
   reset(): void {
     this.#channel?.retire();
-    this.#channel = null;
+    if (!this.#channel?.isLookingUp) this.#channel = null;
   }
 
   /** Closes all connections. Calls fail with UNREACHABLE. */

@@ -15,6 +15,7 @@
 
 import { connect, isIP, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
+import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import { splitHostPort } from "../../base/host_port.ts";
 import { DkvError } from "../../base/errors.ts";
 import { Http2Connection } from "../../base/http2/connection.ts";
@@ -43,7 +44,6 @@ import {
   metadataOf,
   type Method,
   noPermission,
-  noResponse,
   statusError,
   TICK_MS,
   tooLarge,
@@ -92,7 +92,6 @@ export class SocketChannel extends Channel<SocketCall> {
   /** True until the socket is connected, and while its buffer is full. */
   #isBlocked = true;
   #hasReceived = false;
-  #isRetired = false;
   #isClosed = false;
   /** How long the connection has waited for the node's first bytes. */
   #setupTicks = 0;
@@ -112,6 +111,14 @@ export class SocketChannel extends Channel<SocketCall> {
       ALPNProtocols: ["h2"],
     });
     this.#socket = socket;
+    this.isLookingUp = !isIP(target.host);
+    // A runtime may not have the first event.
+    for (const event of ["lookup", "connect"]) {
+      socket.once(event, () => {
+        this.isLookingUp = false;
+        this.#setupTicks = 0;
+      });
+    }
     socket.on(tls === null ? "connect" : "secureConnect", () => {
       socket.setNoDelay(true);
       this.#unblock();
@@ -130,7 +137,7 @@ export class SocketChannel extends Channel<SocketCall> {
   }
 
   get isUsable(): boolean {
-    if (this.#isRetired || this.#isClosed) return false;
+    if (this.isRetired || this.#isClosed) return false;
     return this.#hasReceived
       ? this.#http2.streamsLeft > 0
       : this.calls.size < this.#options.limits.callsMax;
@@ -150,7 +157,7 @@ export class SocketChannel extends Channel<SocketCall> {
       settings,
       onClose: () => {
         this.calls.delete(call);
-        if (this.#isRetired) this.retire();
+        if (this.isRetired) this.retire();
       },
     });
     stream.owner = call;
@@ -180,7 +187,10 @@ export class SocketChannel extends Channel<SocketCall> {
   }
 
   override retire(): void {
-    this.#isRetired = true;
+    // A look-up can't be cancelled. The next one would take as long, and on Node, they would all
+    // hold up the program's own look-ups.
+    if (this.isLookingUp) return;
+    this.isRetired = true;
     if (this.calls.size === 0 && this.#hasReceived) this.close();
   }
 
@@ -217,9 +227,9 @@ export class SocketChannel extends Channel<SocketCall> {
       const reason = "the node only accepts encrypted connections: use TLS";
       return this.fail(cannotReach(this.address, reason, { kind: "needsTls" }));
     }
-    const isLate = this.#isRetired && !this.#hasReceived;
+    const isLate = this.isRetired && !this.#hasReceived;
     this.#hasReceived = true;
-    if (isLate && this.#options.onLate()) this.#isRetired = false;
+    if (isLate && this.#options.onLate()) this.isRetired = false;
     else if (isLate) this.retire();
     // The chunk is a `Buffer`. Parsing makes many subarrays, which is faster with a plain array.
     const bytes = new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.length);
@@ -261,9 +271,11 @@ export class SocketChannel extends Channel<SocketCall> {
     this.#http2.tick();
     if (this.#hasReceived) return this.failSilentCalls();
     const { setupMsMax = 0 } = this.#options.connecting;
-    const ticksMax = Math.min(setupMsMax / TICK_MS, SETUP_TICKS_MAX);
+    const ticksMax = this.isLookingUp
+      ? CLIENT_LIMITS.lookupMsMax / TICK_MS
+      : Math.min(setupMsMax / TICK_MS, SETUP_TICKS_MAX);
     if (++this.#setupTicks > Math.max(SILENT_TICKS_MAX, ticksMax)) {
-      this.fail(noResponse(this.address));
+      this.fail(this.silenceError());
     }
   }
 }

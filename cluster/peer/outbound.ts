@@ -262,8 +262,11 @@ export class Outbound {
     // If this process was paused, responses may be waiting in the socket.
     if (wasPaused && isOpen) stream.movedMs = performance.now();
     const silentMs = Math.round(performance.now() - stream.movedMs);
-    if (silentMs > (isOpen ? silenceMsMax : peerHandshakeMsMax)) {
-      const text = `no ${isOpen ? "response" : "handshake"} for ${silentMs} ms`;
+    const lookupMs = isOpen ? 0 : stream.dial.lookupMs;
+    if (silentMs > (isOpen ? silenceMsMax : peerHandshakeMsMax + lookupMs)) {
+      const text =
+        `no ${isOpen ? "response" : "handshake"} for ${silentMs} ms` +
+        (lookupMs > 0 ? ", including the look-up of its name in DNS" : "");
       this.#lose(stream, leaving ?? new DkvError("UNREACHABLE", text));
     } else if (isOpen) {
       stream.write({ type: "ping" });

@@ -19,10 +19,9 @@ import {
   writeReport,
 } from "../../proto/generated/peer.ts";
 import { decodeFrame, encodeForPeer, encodeFrame } from "./frame.ts";
+import { QuestionConnections } from "./question_connections.ts";
 import {
   certificateRefusal,
-  clientOf,
-  closeLater,
   errorOf,
   PEER_SERVICE,
   statusOfError,
@@ -43,11 +42,25 @@ export type Ask = (
   question: Question,
 ) => void;
 
-export function askWith(credentials: PeerCredentials): Ask {
-  return ({ nodeId, address }, { hello, timeoutMs, respond }) => {
-    const client = clientOf(address, credentials.to(nodeId));
-    const { promise, resolve, reject } = Promise.withResolvers<Buffer>();
-    const { path, requestSerialize, responseDeserialize } = PEER_SERVICE.Ask;
+/** A node passes its `connections`, so that it can close them when it stops. */
+export function askWith(
+  credentials: PeerCredentials,
+  connections = new QuestionConnections(),
+): Ask {
+  return ({ nodeId, address }, { respond, ...question }) => {
+    const to = { address, credentials: credentials.to(nodeId) };
+    connections.use(to, (client) => send(client, question))
+      .then((bytes) => readReport(new Reader(bytes, "Report")))
+      .catch(toDkvError).then(respond);
+  };
+}
+
+function send(
+  client: grpc.Client,
+  { hello, timeoutMs }: Omit<Question, "respond">,
+): Promise<Buffer> {
+  const { path, requestSerialize, responseDeserialize } = PEER_SERVICE.Ask;
+  return new Promise((resolve, reject) =>
     client.makeUnaryRequest(
       path,
       requestSerialize,
@@ -55,11 +68,8 @@ export function askWith(credentials: PeerCredentials): Ask {
       encodeFrame({ ...hello, type: "hello" }),
       { deadline: Date.now() + timeoutMs },
       (error, bytes) => bytes ? resolve(bytes) : reject(errorOf(error!)),
-    );
-    promise.finally(() => closeLater(client))
-      .then((bytes) => readReport(new Reader(bytes, "Report")))
-      .catch(toDkvError).then(respond);
-  };
+    )
+  );
 }
 
 /** Adds the gRPC method `Ask` to a server. `node` answers the questions. */

@@ -12,6 +12,7 @@ import { targetOf } from "../../base/name_resolver.ts";
 import type { Buffer } from "node:buffer";
 import * as grpc from "@grpc/grpc-js";
 import { KIB, LIMITS, MIB } from "../../base/limits.ts";
+import { lookupMsOf } from "../../base/address.ts";
 import { ERROR_TABLE } from "../../base/error_table.ts";
 import { DkvError, isErrorCode } from "../../base/errors.ts";
 import { SERVER_NAME } from "../../base/tls/peer_credentials.ts";
@@ -45,7 +46,7 @@ export const PEER_LIMITS = {
   peerPingMs: 1000,
   /** A connection ends after this time without a response; with pulses, after twice the time. */
   peerSilenceMsMax: 5000,
-  /** The maximum time from dialing to the welcome. */
+  /** The maximum time from dialing to the welcome, besides the look-up of a name. */
   peerHandshakeMsMax: 3000,
   /** The maximum number of accepted calls without a hello. */
   peerHandshakesMax: 64,
@@ -124,6 +125,8 @@ export interface PeerTraffic {
 /** A call to another node, on its own connection. */
 export interface Dial {
   readonly call: grpc.ClientDuplexStream<Buffer, Buffer>;
+  /** How much longer the first response may take, because a name must be looked up. */
+  readonly lookupMs: number;
   /** Resolves when gRPC reports the end of the call, with the reason. */
   readonly ended: Promise<DkvError>;
   /** Ends the call immediately, and closes the connection shortly after. Returns `ended`. */
@@ -175,6 +178,7 @@ export function dial(
   );
   return {
     call,
+    lookupMs: lookupMsOf(address),
     ended,
     close() {
       call.cancel();

@@ -203,7 +203,8 @@ export class SnapshotSender {
   }
 
   #expectReply(): void {
-    const msMax = this.#options.limits.snapshotStallMsMax;
+    const msMax = this.#options.limits.snapshotStallMsMax +
+      (this.#state === "dialing" ? this.#dial.lookupMs : 0);
     clearTimeout(this.#timer);
     this.#timer = setTimeout(() => {
       const { bytes } = this.#snapshot;
