@@ -11,11 +11,30 @@
 
 import { isAbortSignal, isBytes } from "../base/realms.ts";
 
+/**
+ * The key of an option that only the client sets. It is a symbol, so that the checks of a program's
+ * options pass it by.
+ *
+ * @internal
+ */
+export const STEP_OF: unique symbol = Symbol();
+
+/** A call of several steps, as one of its steps sees it (`transport/deadline.ts`). @internal */
+export interface WholeCall {
+  /** True if the call has the client's timeout, which starts again while the call waits in line. */
+  readonly isPatient: boolean;
+  /** Call when the store has answered a call ahead of the step, at `performance.now()`. */
+  moveUp(atMs: number): void;
+  /** Call when the store has answered the step. */
+  noteAnswer(): void;
+}
+
 /** Options of every operation. */
 export interface CallOptions {
   /**
    * Milliseconds after which the operation fails, retries included. Default: the `timeoutMs` passed
-   * to `connect`, or 5000.
+   * to `connect`, or 5000. That default starts again while the operation waits in the client behind
+   * others that the store answers; a timeout that you pass here never does.
    */
   readonly timeoutMs?: number | undefined;
   /**
@@ -23,6 +42,8 @@ export interface CallOptions {
    * it is a write that was already sent.
    */
   readonly signal?: AbortSignal | undefined;
+  /** Set if `timeoutMs` is the time that a larger call has left. @internal */
+  readonly [STEP_OF]?: WholeCall | undefined;
 }
 
 /** What an argument must be, in words for the error message, and the function that checks it. */
@@ -209,7 +230,13 @@ export const CALL_OPTIONS = {
 
 /** Splits options into `timeoutMs` and `signal`, which limit the call, and all other options. */
 export function splitOptions<Options extends CallOptions>(
-  { timeoutMs, signal, ...others }: Options,
+  { timeoutMs, signal, [STEP_OF]: whole, ...others }: Options,
 ): [CallOptions, Omit<Options, keyof CallOptions>] {
-  return [{ timeoutMs, signal }, others];
+  return [{ timeoutMs, signal, [STEP_OF]: whole }, others];
+}
+
+/** Only the options that limit a call. */
+export function limitsOf(options: CallOptions): CallOptions {
+  const { timeoutMs, signal, [STEP_OF]: whole } = options;
+  return { timeoutMs, signal, [STEP_OF]: whole };
 }

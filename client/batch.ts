@@ -58,7 +58,10 @@ export async function getMany(
         partsOf(group, { prefix: requests.prefix, keysMax }).map(
           (part) => {
             const compares = part.map((key) => ({ key, version: 0 }));
-            return requests.transact({ compares, isSnapshot: true }, options);
+            return requests.transact(
+              { compares, isSnapshot: true },
+              deadline.left(),
+            );
           },
         ),
       );

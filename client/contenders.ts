@@ -7,9 +7,9 @@
  *   first attempt ─▶ conflict ─▶ wait ─▶ next attempt ─▶ done: wake the oldest waiting call
  * ```
  *
- * This only chooses a pause, and promises no order. A call waits here for at most half of the time
- * that it has left, and then takes the place of the running call. So a function of the program that
- * hangs, or that itself updates the key, makes no other call fail.
+ * This only chooses a pause, and promises no order. If the queue stands still for half of the time
+ * that a waiting call has left, that call takes the place of the running call. So a function of the
+ * program that hangs, or that itself updates the key, makes no other call fail.
  *
  * An update waits here only if it has left the queue of its key, or gives way (`update_queue.ts`).
  *
@@ -18,12 +18,14 @@
 
 import {
   clearTimeout,
+  performance,
   setTimeout,
   type Timer,
   TIMER_MS_MAX,
 } from "../base/timer.ts";
 import { overlap, type Span } from "./span.ts";
 import type { Deadline } from "./transport/deadline.ts";
+import { checkRoomInLine, type Line } from "./transport/line.ts";
 
 /**
  * What an attempt has both read and written. Of concurrent attempts that share such a key or range,
@@ -48,7 +50,7 @@ export interface ContestedRange extends Span {
 const RANGES_MAX = 100;
 
 /** The calls that have had a conflict on one key, or on overlapping ranges, and have not ended. */
-interface ConflictQueue {
+interface ConflictQueue extends Line {
   /** The call that may try again now. */
   running: Contender;
   /** The other calls, oldest first, each with the function that ends its wait. */
@@ -95,7 +97,8 @@ export class Contender {
   async waitForOthers({ keys, ranges = [] }: Contested): Promise<boolean> {
     // All calls join their queues in one order, and join no others later. Otherwise, two calls
     // could wait for each other.
-    if (this.#names.length === 0) {
+    const isJoining = this.#names.length === 0;
+    if (isJoining) {
       this.#ranges = new Map(
         ranges.slice(0, RANGES_MAX).map((span) => [this.#queueOf(span), span]),
       );
@@ -104,8 +107,9 @@ export class Contender {
     let hasWaited = false;
     for (const name of this.#names) {
       const queue = this.#queues.get(name) ??
-        { running: this, waiting: new Map() };
+        { running: this, waiting: new Map(), movedMs: 0 };
       this.#queues.set(name, queue);
+      if (isJoining) this.#deadline.join(queue);
       if (queue.running === this) continue;
       await this.#waitIn(queue);
       hasWaited = true;
@@ -142,6 +146,7 @@ export class Contender {
 
   #waitIn(queue: ConflictQueue): Promise<void> {
     const { timeoutMs: leftMs = this.#timeoutMs } = this.#deadline.left();
+    checkRoomInLine(queue.waiting.size);
     const { promise, resolve } = Promise.withResolvers<void>();
     const wake = () => {
       clearTimeout(this.#timer);
@@ -150,7 +155,17 @@ export class Contender {
       resolve();
     };
     queue.waiting.set(this, wake);
-    this.#timer = setTimeout(wake, Math.min(leftMs / 2, TIMER_MS_MAX));
-    return this.#deadline.wait(promise);
+    const takeOverIn = (ms: number) => {
+      const { movedMs } = queue;
+      const takeOver = () => {
+        const hasMoved = queue.movedMs > movedMs;
+        if (!hasMoved || !this.#deadline.isPatient) return wake();
+        takeOverIn(queue.movedMs + this.#timeoutMs / 2 - performance.now());
+      };
+      const delayMs = Math.max(0, Math.min(ms, TIMER_MS_MAX));
+      this.#timer = setTimeout(takeOver, delayMs);
+    };
+    takeOverIn(leftMs / 2);
+    return this.#deadline.waitInLine(promise, [queue]);
   }
 }

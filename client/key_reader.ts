@@ -135,7 +135,7 @@ export class KeyReader {
     const { results: [read] } = await requests.transact({
       compares: [{ key, version: 0, relation: "greater" }],
       then: [{ type: "list", range, keysOnly: true }],
-    }, options);
+    }, deadline.left());
     const lease = read?.type === "list" ? read.entries[0]?.lease : undefined;
     if (!lease) return lease === undefined ? null : Infinity;
     try {

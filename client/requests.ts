@@ -14,7 +14,7 @@ import {
   INDEXES_QUERY,
   KEY_VALUE_COUNT,
 } from "../proto/generated/kvstore_client.ts";
-import type { CallOptions } from "./arguments.ts";
+import { type CallOptions, limitsOf, STEP_OF } from "./arguments.ts";
 import { Contender } from "./contenders.ts";
 import { deepCopy } from "./deep_copy.ts";
 import { closedError, type Connections } from "./transport/connections.ts";
@@ -190,7 +190,10 @@ export class Requests {
     const deadline = this.deadline(options);
     const turn = this.shards.turns.take(options.targets);
     try {
-      if (turn.ready !== null) await deadline.wait(turn.ready);
+      for (const line of turn.lines) deadline.join(line);
+      if (turn.ready !== null) {
+        await deadline.waitInLine(turn.ready, turn.lines);
+      }
       return await call(this.withTurn(), deadline, turn);
     } finally {
       turn.end();
@@ -255,6 +258,7 @@ export class Requests {
       convert: this.#convert,
       timeoutMs: operation.timeoutMs,
       signal: operation.signal,
+      [STEP_OF]: operation[STEP_OF],
     };
     return this.#submit(request, options);
   }
@@ -289,8 +293,7 @@ export class Requests {
       shardHash: this.#shardHashOfIndex(request.range.index),
       targets: [],
       convert: this.#convertQuery,
-      timeoutMs: query.timeoutMs,
-      signal: query.signal,
+      ...limitsOf(query),
     });
   }
 
@@ -380,7 +383,7 @@ export class Requests {
   /** @throws {DkvError} CROSS_SHARD, also for the guard of a lock in another shard. */
   transact(
     transaction: CheckedTransaction,
-    { timeoutMs, signal }: CallOptions,
+    options: CallOptions,
   ): Promise<SnapshotResult> {
     this.#checkQueues(transaction);
     const request = transactRequest(transaction, this.prefix);
@@ -394,8 +397,7 @@ export class Requests {
       targets,
       complete: completion(transaction, 0),
       convert: (response) => transactResult(response, this.prefix),
-      timeoutMs,
-      signal,
+      ...limitsOf(options),
     });
   }
 

@@ -11,12 +11,15 @@
  */
 
 import { type FullTarget, isKey, nameOf } from "./keys.ts";
+import { checkRoomInLine, type Line } from "./transport/line.ts";
 import { keepRequestAlive } from "./transport/worker_requests.ts";
 
 /** The place of one call in the order of the calls on its keys. @internal */
 export interface Turn {
   /** Resolves when all earlier turns on the keys have ended; null if there are none. */
   readonly ready: Promise<unknown> | null;
+  /** One line for each key. */
+  readonly lines: readonly Line[];
   /** The number of later turns on the keys. Call it only before `end`. */
   countWaiting(): number;
   /** Call when later calls can no longer overtake the call, or when the call has failed. */
@@ -29,12 +32,15 @@ interface LastTurn {
   readonly ended: Promise<void>;
   /** Counts up from 0 while the key has turns. */
   readonly position: number;
+  readonly line: Line;
 }
 
 /** @internal */
 export class Turns {
   /** By the name of a key. */
   readonly #last = new Map<string, LastTurn>();
+  /** For each turn that has not ended, the promise of its end. */
+  readonly #open = new Set<Promise<void>>();
 
   /** For each key with turns, a promise that resolves when its present turns have ended. */
   get pending(): Promise<unknown>[] {
@@ -52,8 +58,9 @@ export class Turns {
       targets.some((target) => isKey(target) && this.#last.has(nameOf(target)));
   }
 
-  /** Takes the next turn on each of the keys. */
+  /** Takes the next turn on each of the keys. @throws {DkvError} OVERLOADED */
   take(targets: readonly FullTarget[]): Turn {
+    checkRoomInLine(this.#open.size);
     const names = targets.filter(isKey).map(nameOf);
     const earlier = names.map((name) => this.#last.get(name));
     const ready = earlier.some(Boolean)
@@ -61,18 +68,26 @@ export class Turns {
       : null;
     const { promise: ended, resolve } = Promise.withResolvers<void>();
     const positions = earlier.map((turn) => turn ? turn.position + 1 : 0);
+    const lines = earlier.map((turn) => turn?.line ?? { movedMs: 0 });
     names.forEach((name, at) =>
-      this.#last.set(name, { ended, position: positions[at]! })
+      this.#last.set(name, {
+        ended,
+        position: positions[at]!,
+        line: lines[at]!,
+      })
     );
+    this.#open.add(ended);
     keepRequestAlive(ended);
     const release = () => {
       for (const name of names) {
         if (this.#last.get(name)?.ended === ended) this.#last.delete(name);
       }
+      this.#open.delete(ended);
       resolve();
     };
     return {
       ready,
+      lines,
       countWaiting: () =>
         names.reduce(
           (sum, name, at) =>

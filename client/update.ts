@@ -18,7 +18,6 @@
 import { isBytes } from "../base/realms.ts";
 import { performance } from "../base/timer.ts";
 import { type CallOptions, checkBytes } from "./arguments.ts";
-import type { Contender } from "./contenders.ts";
 import { describeKey, type Key, nameOf, toBytes, type Value } from "./keys.ts";
 import type { Operation, Transaction } from "./operation.ts";
 import type { Requests } from "./requests.ts";
@@ -103,7 +102,7 @@ class Update {
           return { value: value.slice(), revision: state!.modRevision };
         }
         const hasWaited = !place.isFirst &&
-          await this.#waitForOthers(contender);
+          await contender.waitForOthers({ keys: [this.#name] });
         // The failed write has read the key, which saves a get unless the update has waited since.
         // That gives the loser of a conflict a head start: otherwise, another client that updates
         // the key without a break could win every time.
@@ -117,15 +116,7 @@ class Update {
 
   /** Counts the client's timeout from now, unless the call has its own timeout. */
   #startTimeout(): void {
-    if (this.#hasOwnTimeout) return;
     this.#deadline.restart(this.#requests.connections.timeoutMs);
-  }
-
-  /** Waits after a conflict outside of the queue. False if no other call was ahead. */
-  async #waitForOthers(contender: Contender): Promise<boolean> {
-    const pause = contender.waitForOthers({ keys: [this.#name] });
-    if (await this.#place.movesUpDuring(pause)) this.#startTimeout();
-    return await pause;
   }
 
   /** Waits for the earlier updates. Returns what they hand over, or else reads the key. */
@@ -205,8 +196,9 @@ class Update {
       ? result.entry
       : { value, modRevision: storeRevision, lease: old?.lease ?? 0n };
     this.#place.noteOutcome(state);
-    if (succeeded) this.#place.noteSuccess();
-    else this.#deadline.noteConflict(startMs, describeKey(this.#name));
+    if (!succeeded) {
+      this.#deadline.noteConflict(startMs, describeKey(this.#name));
+    }
     return { succeeded, state };
   }
 }

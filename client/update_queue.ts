@@ -22,6 +22,7 @@ import { SlidingMap } from "../base/sliding_map.ts";
 import { performance } from "../base/timer.ts";
 import type { Entry } from "./result.ts";
 import { watchDeadlines } from "./transport/deadline_watcher.ts";
+import { checkRoomInLine } from "./transport/line.ts";
 
 /**
  * One in this many updates gives way: it lets the client's calls that have lost a conflict on the
@@ -42,8 +43,6 @@ interface UpdateQueue {
   lastTicket: number;
   /** How many updates have not ended, including the updates that have left the queue. */
   unfinished: number;
-  /** How many updates have succeeded. */
-  successes: number;
   /** The outcome of the latest request; undefined while it is in flight, or if it has failed. */
   state: KeyState | undefined;
   /** `lastTicket` when that request was made. Updates with higher tickets can't use `state`. */
@@ -67,8 +66,6 @@ export class QueuePlace {
   readonly #ticket: number;
   readonly #joinedMs = performance.now();
   #endWait: (() => void) | undefined;
-  /** How many more successes of other updates can move this update up: see `movesUpDuring`. */
-  #ahead: number | undefined;
 
   /** Joins the queue of the key with this name, at its end. */
   constructor(queues: UpdateQueues, name: string) {
@@ -78,13 +75,13 @@ export class QueuePlace {
       places: new SlidingMap(),
       lastTicket: 0,
       unfinished: 0,
-      successes: 0,
       state: undefined,
       coveredTicket: 0,
       requestedMs: 0,
       roundTripMs: 0,
       advancedMs: 0,
     };
+    checkRoomInLine(this.#queue.unfinished);
     queues.set(name, this.#queue);
     this.#ticket = ++this.#queue.lastTicket;
     this.#queue.places.set(this.#ticket, this);
@@ -133,20 +130,6 @@ export class QueuePlace {
     });
   }
 
-  /**
-   * Awaits a pause of an update that has left the queue. True if an update ahead of it has
-   * succeeded meanwhile. Only as many updates count as were unfinished at the first pause, so that
-   * a stream of new updates can't keep this update waiting forever.
-   */
-  async movesUpDuring(pause: Promise<unknown>): Promise<boolean> {
-    const { successes, unfinished } = this.#queue;
-    this.#ahead ??= unfinished - 1;
-    await pause;
-    const steps = Math.min(this.#ahead, this.#queue.successes - successes);
-    this.#ahead -= steps;
-    return steps > 0;
-  }
-
   /** Call just before each request of the update. */
   noteRequest(): void {
     if (!this.isFirst) return;
@@ -161,11 +144,6 @@ export class QueuePlace {
     const queue = this.#queue;
     queue.state = state;
     queue.roundTripMs = performance.now() - queue.requestedMs;
-  }
-
-  /** Call when the update has written its value. */
-  noteSuccess(): void {
-    this.#queue.successes++;
   }
 
   /** Leaves the queue, which lets the next update run. Further calls do nothing. */

@@ -6,7 +6,12 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
-import { CALL_OPTIONS, checkOptions, describe } from "../arguments.ts";
+import {
+  CALL_OPTIONS,
+  checkOptions,
+  describe,
+  limitsOf,
+} from "../arguments.ts";
 import {
   checkDefined,
   checkHasFilter,
@@ -63,8 +68,7 @@ const BOUNDS = { start: "any", end: "any" } as const;
  * @internal
  */
 export function queryOf(index: Declaration, options: UncheckedQuery): Query {
-  const { anyOf, range, startsWith, reverse, cursor, timeoutMs, signal } =
-    options;
+  const { anyOf, range, startsWith, reverse, cursor } = options;
   const { revision = 0, allowStale = false } = options;
   const refuse = (text: string) =>
     new TypeError(`A query of the index ${describe(index.name)} ${text}`);
@@ -98,8 +102,7 @@ export function queryOf(index: Declaration, options: UncheckedQuery): Query {
     after: cursor ? positionOf(cursor) : undefined,
     revision,
     allowStale,
-    timeoutMs,
-    signal,
+    ...limitsOf(options),
   };
 }
 

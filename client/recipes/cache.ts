@@ -157,7 +157,12 @@ export class Cache implements Disposable {
     this.misses++;
     const { timeoutMs = this.#requests.connections.timeoutMs, signal } =
       options ?? {};
-    return this.#miss(name, { startMs: performance.now(), timeoutMs, signal });
+    return this.#miss(name, {
+      startMs: performance.now(),
+      timeoutMs,
+      signal,
+      hasWholeTimeout: options?.timeoutMs === undefined,
+    });
   }
 
   /** Ends the watch and frees the memory. Closing the client does that, too. */
@@ -238,7 +243,7 @@ export class Cache implements Disposable {
       return await joiners.fallback.resultFor(caller);
     }
     // The key had no turn when the caller joined, so its present turns belong to later calls.
-    return await this.#miss(name, caller, {
+    return await this.#miss(name, { ...caller, hasWholeTimeout: false }, {
       requests: this.#requests.withTurn(),
     });
   }
@@ -268,7 +273,9 @@ export class Cache implements Disposable {
   ): Promise<Entry | null> {
     const slot = this.#replaceSlot(name);
     const limits = {
-      timeoutMs: timeLeftMs(starter, startMs),
+      timeoutMs: starter.hasWholeTimeout
+        ? undefined
+        : timeLeftMs(starter, startMs),
       signal: starter.signal,
     };
     const read = requests.get(keyOf(name), limits);

@@ -19,6 +19,8 @@ import { attend } from "../transport/worker_requests.ts";
 export interface Caller {
   readonly startMs: number;
   readonly timeoutMs: number;
+  /** True if the call has the client's timeout, and hasn't used any of it for a shared read. */
+  readonly hasWholeTimeout?: boolean;
   readonly signal: AbortSignal | undefined;
 }
 

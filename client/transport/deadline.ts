@@ -6,7 +6,8 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { performance } from "../../base/timer.ts";
-import type { CallOptions } from "../arguments.ts";
+import { type CallOptions, STEP_OF, type WholeCall } from "../arguments.ts";
+import type { Line } from "./line.ts";
 import { watchDeadlines } from "./deadline_watcher.ts";
 import { attend } from "./worker_requests.ts";
 
@@ -16,13 +17,18 @@ import { attend } from "./worker_requests.ts";
  * The last part is twice as long as the slowest commit, but within these shares of the timeout.
  */
 const LAST_PART = { min: 0.05, max: 0.25 };
+/**
+ * After this many conflicts, a call's timeout no longer starts again, and the answers to the call
+ * don't move its lines. A call that can never commit would otherwise never end in a busy client.
+ */
+const PATIENT_CONFLICTS_MAX = 20;
 
 /**
  * The timeout and the abort signal of one call, which all steps of the call share.
  *
  * @internal
  */
-export class Deadline {
+export class Deadline implements WholeCall {
   #timeoutMs: number;
   #endMs: number;
   readonly #signal: AbortSignal | undefined;
@@ -30,13 +36,22 @@ export class Deadline {
   #hasTimeout: boolean;
   /** Names the call at the start of an error message. */
   readonly #describe: (() => string) | undefined;
+  readonly #hasOwnTimeout: boolean;
+  /** The larger call of which this call is a step. */
+  readonly #whole: WholeCall | undefined;
+  /** The client's timeout, with which the call starts again. */
+  #defaultMs: number | undefined;
+  /** The lines in which other calls may wait for this call. */
+  readonly #lines: Line[] = [];
   #lastPartMs = 0;
   #conflicts = 0;
   /** What the last conflict was about. */
   #contested = "";
 
   constructor(
-    { timeoutMs, signal, describe }: CallOptions & { describe?: () => string },
+    { timeoutMs, signal, describe, [STEP_OF]: whole }: CallOptions & {
+      describe?: () => string;
+    },
     defaultMs?: number,
   ) {
     this.#hasTimeout = (timeoutMs ?? defaultMs) !== undefined;
@@ -44,10 +59,47 @@ export class Deadline {
     this.#endMs = performance.now() + this.#timeoutMs;
     this.#signal = signal;
     this.#describe = describe;
+    this.#whole = whole;
+    this.#hasOwnTimeout = timeoutMs !== undefined && !whole?.isPatient;
+    this.#defaultMs = defaultMs;
   }
 
-  /** Gives the call a new timeout, which counts from now. */
+  get isPatient(): boolean {
+    return !this.#hasOwnTimeout && this.#conflicts < PATIENT_CONFLICTS_MAX;
+  }
+
+  /** The time until the deadline; negative after it. */
+  get leftMs(): number {
+    return this.#endMs - performance.now();
+  }
+
+  /** From now on, each progress of this call moves the line. */
+  join(line: Line): void {
+    this.#lines.push(line);
+  }
+
+  moveUp(atMs: number): void {
+    this.#whole?.moveUp(atMs);
+    this.#moveLines(atMs);
+    if (!this.isPatient) return;
+    const endMs = atMs + (this.#defaultMs ?? this.#timeoutMs);
+    this.#endMs = Math.max(this.#endMs, endMs);
+  }
+
+  noteAnswer(): void {
+    this.#whole?.noteAnswer();
+    if (this.#lines.length > 0) this.#moveLines(performance.now());
+  }
+
+  #moveLines(atMs: number): void {
+    if (this.#conflicts >= PATIENT_CONFLICTS_MAX) return;
+    for (const line of this.#lines) line.movedMs = Math.max(line.movedMs, atMs);
+  }
+
+  /** Counts the client's timeout from now, unless the call has its own timeout. */
   restart(timeoutMs: number): void {
+    if (this.#hasOwnTimeout) return;
+    this.#defaultMs = timeoutMs;
     this.#hasTimeout = true;
     this.#timeoutMs = timeoutMs;
     this.#endMs = performance.now() + timeoutMs;
@@ -63,9 +115,9 @@ export class Deadline {
     const signal = this.#signal;
     signal?.throwIfAborted();
     if (!this.#hasTimeout) return { signal };
-    const timeoutMs = this.#endMs - performance.now();
+    const timeoutMs = this.leftMs;
     if (timeoutMs <= 0 || timeoutMs < this.#lastPartMs) throw this.#late();
-    return { timeoutMs, signal };
+    return { timeoutMs, signal, [STEP_OF]: this };
   }
 
   /**
@@ -97,11 +149,38 @@ export class Deadline {
     step: Promise<Result>,
     failure?: string | (() => string),
   ): Promise<Result> {
+    return this.#wait(step, { failure });
+  }
+
+  /** Like {@linkcode wait}, but the client's timeout starts again whenever one of `lines` moves. */
+  async waitInLine(
+    turn: Promise<unknown>,
+    lines: readonly Line[],
+  ): Promise<void> {
+    let seenMs = performance.now();
+    const follow = () => {
+      for (const { movedMs } of lines) {
+        if (movedMs > seenMs) this.moveUp(seenMs = movedMs);
+      }
+    };
+    await this.#wait(turn, { beforeCheck: follow });
+    follow();
+  }
+
+  #wait<Result>(
+    step: Promise<Result>,
+    { failure, beforeCheck }: {
+      failure?: string | (() => string) | undefined;
+      beforeCheck?: () => void;
+    },
+  ): Promise<Result> {
     const signal = this.#signal;
     return attend(
       new Promise((resolve, reject) => {
-        const check = (nowMs: number) =>
-          nowMs >= this.#endMs && fail(this.#late(failure));
+        const check = (nowMs: number) => {
+          beforeCheck?.();
+          if (nowMs >= this.#endMs) fail(this.#late(failure));
+        };
         const abort = () => fail(signal?.reason);
         const fail = (error: unknown) => (end(), reject(error));
         const end = () => {

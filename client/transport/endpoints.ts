@@ -39,6 +39,7 @@ import {
   CLUSTER_STATUS,
   USERS_LOG_IN,
 } from "../../proto/generated/kvstore_client.ts";
+import { CallSlots } from "./call_slots.ts";
 import { withCaller } from "./caller.ts";
 import {
   type CallHandlers,
@@ -133,6 +134,11 @@ export interface RetryOptions extends CallOptions {
   readonly firstAttemptMs?: number | undefined;
   /** True for a step of a write that has its turn (`turns.ts`). A closing client still sends it. */
   readonly hasTurn?: boolean;
+  /**
+   * True if the call waits while too many others are in flight (`call_slots.ts`). That is the
+   * default for `read`, and in `call` and `write`. Renewals of leases and streams never wait.
+   */
+  readonly needsSlot?: boolean;
 }
 
 /** Options of the retries of a write that has a write id. */
@@ -157,6 +163,8 @@ export class Endpoint {
   nodeId = "";
   /** True if its last status named a leader and it hasn't been avoided since. */
   serving = false;
+  /** True from the silence of another node until this node has answered a status query. */
+  isInDoubt = false;
   /** True if the node has no replica of the database, and would pass reads on to another node. */
   proxies = false;
   /**
@@ -189,7 +197,7 @@ export class Endpoint {
 
   /** True if the node is serving, and reads from a replica of its own. */
   get hasData(): boolean {
-    return this.serving && !this.proxies;
+    return this.serving && !this.proxies && !this.isInDoubt;
   }
 
   /** True if the node isn't serving, and not merely because its first status is still to come. */
@@ -287,6 +295,7 @@ export class Endpoints {
   /** The last error of a status query; null once a node with a leader was found. */
   #reason: DkvError | null = null;
   #isClosed = false;
+  readonly #slots = new CallSlots();
   /** Position of the round-robin over `all`. */
   #readerAt = 0;
   /**
@@ -401,7 +410,7 @@ export class Endpoints {
     if (leader === "" || this.#current?.nodeId === leader) return;
     if (this.connections.mustLogIn) return;
     const endpoint = this.all.find(({ nodeId }) => nodeId === leader);
-    if (!endpoint?.serving) return;
+    if (!endpoint?.serving || endpoint.isInDoubt) return;
     this.#current = endpoint;
     endpoint.isWitness = false;
   }
@@ -438,6 +447,13 @@ export class Endpoints {
       this.connections.endLogin();
     if (isLoginOver) this.#current = null;
     if (this.#current === endpoint) this.#current = null;
+    const wasTrusted = endpoint.serving && !endpoint.isInDoubt;
+    if (wasTrusted && connectionFailure(error)?.kind === "silent") {
+      // A NAT may have dropped all connections. The next search tries them all at once, whereas
+      // the attempts of a call would wait for one after the other.
+      for (const other of this.all) other.isInDoubt = true;
+      this.#current = null;
+    }
     endpoint.avoidedMs = performance.now();
     // The node may come back on another machine, so its distance must be measured again.
     if (hasCode(error, "UNREACHABLE")) {
@@ -459,23 +475,33 @@ export class Endpoints {
   ): Promise<Result> {
     const { readOnce } = this.connections;
     const { write, timeoutMs, signal } = options;
-    if (!readOnce || write || timeoutMs) return this.#retry(attempt, options);
+    if (!readOnce || write || timeoutMs) return this.#admit(attempt, options);
     return readOnce(() => {
       signal?.throwIfAborted();
       return attempt(this.all[0]!, { signal });
     });
   }
 
-  async #retry<Result>(
+  /** Starts the timeout of a call, and runs the call once it has the slot that it may need. */
+  #admit<Result>(
     attempt: (endpoint: Endpoint, limits: CallLimits) => Promise<Result>,
     options: WriteOptions,
   ): Promise<Result> {
+    const { isClosing, timeoutMs } = this.connections;
+    if (isClosing && !options.hasTurn) return Promise.reject(closedError());
+    const deadline = new Deadline(options, timeoutMs);
+    const call = () => this.#retry(attempt, { ...options, deadline });
+    const { needsSlot = options.read !== undefined } = options;
+    return needsSlot ? this.#slots.run(call, deadline) : call();
+  }
+
+  async #retry<Result>(
+    attempt: (endpoint: Endpoint, limits: CallLimits) => Promise<Result>,
+    options: WriteOptions & { deadline: Deadline },
+  ): Promise<Result> {
     const { signal, write: isWrite = false, read, position } = options;
-    const { timeoutMs: totalMs = this.connections.timeoutMs } = options;
-    const { firstAttemptMs = ATTEMPT_MS } = options;
-    if (this.connections.isClosing && !options.hasTurn) throw closedError();
-    const deadlineMs = performance.now() + totalMs;
-    const leftMs = () => Math.max(1, deadlineMs - performance.now());
+    const { firstAttemptMs = ATTEMPT_MS, deadline } = options;
+    const leftMs = () => Math.max(1, deadline.leftMs);
     let maybeApplied = false;
     // The last attempt may have so little time that its node seems unreachable. If a node has said
     // before that it has no leader, the caller learns that instead.
@@ -547,7 +573,10 @@ export class Endpoints {
     const call = callOf(method, request);
     const attempt = (endpoint: Endpoint, limits: CallLimits) =>
       endpoint.call(call, limits);
-    return await this.traced(method, () => this.retry(attempt, options));
+    return await this.traced(
+      method,
+      () => this.retry(attempt, { needsSlot: true, ...options }),
+    );
   }
 
   /**
@@ -589,7 +618,7 @@ export class Endpoints {
             }
             throw error;
           }
-        }, { ...options, write: true, position });
+        }, { needsSlot: true, ...options, write: true, position });
         for (const feeds of connections.feeds) {
           write = feeds.track(write, options);
         }
@@ -891,6 +920,7 @@ export class Endpoints {
 
   #setServing(endpoint: Endpoint, { serving }: { serving: boolean }): void {
     endpoint.serving = serving;
+    endpoint.isInDoubt = false;
     if (serving || this.#isClosed) return;
     this.#recheck ??= setInterval(() => this.#queryAvoided(), AVOID_MS);
   }

@@ -9,7 +9,7 @@
 
 import { assert, DkvError } from "../../base/errors.ts";
 import { performance } from "../../base/timer.ts";
-import type { CallOptions } from "../arguments.ts";
+import { type CallOptions, STEP_OF } from "../arguments.ts";
 import type { FullTarget } from "../keys.ts";
 import { CallOrder, commonPrefixOf, namesOf } from "./call_order.ts";
 import { rejected } from "./caller.ts";
@@ -19,7 +19,8 @@ import {
   type Request,
   type Response,
 } from "./pending_operation.ts";
-import { finalError } from "./retry.ts";
+import { checkRoomInLine } from "./line.ts";
+import { finalError, isAnswer } from "./retry.ts";
 import type { SendQueue } from "./send_queue.ts";
 import { SEQUENCES_MAX, type Session } from "./session.ts";
 
@@ -72,7 +73,7 @@ export interface ClientState {
 export interface LifecycleOptions {
   readonly client: ClientState;
   readonly session: Session;
-  readonly queue: Pick<SendQueue, "push" | "unparkBehind">;
+  readonly queue: Pick<SendQueue, "size" | "push" | "unparkBehind">;
   /**
    * Takes over an operation that belongs in another shard, and settles its promise. Without this
    * function, the caller gets WRONG_SHARD.
@@ -113,6 +114,8 @@ export class OperationLifecycle {
           `Too many operations wait in this client: ${waitingBytes} bytes, at most ${WAITING_BYTES_MAX}`;
         throw new DkvError("OVERLOADED", text);
       }
+      checkRoomInLine(this.#queue.size);
+      const { timeoutMs, [STEP_OF]: whole } = options;
       const id = this.#lastId + 1;
       const keys = namesOf(options.targets);
       const sequence = options.write ? this.#nextSequence(keys) : 0;
@@ -129,7 +132,9 @@ export class OperationLifecycle {
         signal: options.signal,
         id,
         sequence,
-        timeoutMs: options.timeoutMs ?? this.#client.timeoutMs,
+        timeoutMs: timeoutMs ?? this.#client.timeoutMs,
+        isPatient: timeoutMs === undefined || whole?.isPatient === true,
+        whole,
         convert: options.convert,
         resolve,
         reject,
@@ -158,6 +163,7 @@ export class OperationLifecycle {
   /** Gives the caller the result of an operation. */
   succeed(pending: PendingOperation, response: Response): void {
     pending.follows = pending.earlier = null;
+    pending.whole?.noteAnswer();
     const { resolve } = this.#settle(pending);
     resolve(pending.convert(response));
   }
@@ -166,6 +172,7 @@ export class OperationLifecycle {
   fail(pending: PendingOperation, error: DkvError): void {
     const isElsewhere = error.code === "WRONG_SHARD" && !mayTakeEffect(pending);
     if (isElsewhere && this.#reroute) return this.handOver(pending);
+    if (isAnswer(error)) pending.whole?.noteAnswer();
     // A node treats a read in the log like a write, but a read has no outcome to be unsure of.
     if (!pending.isWrite && error.code === "OUTCOME_UNKNOWN") {
       const text = "The read got no result in time";

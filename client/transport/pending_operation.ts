@@ -11,6 +11,7 @@ import { encode, type Writer } from "../../base/protobuf.ts";
 import { performance } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { writePipelineOperation } from "../../proto/generated/kvstore_client.ts";
+import type { WholeCall } from "../arguments.ts";
 import type { OrderedCall } from "./call_order.ts";
 import { afterFailure, type FailedCall, type RetryDecision } from "./retry.ts";
 
@@ -63,6 +64,8 @@ type PendingFields = Pick<
   | "shardHash"
   | "signal"
   | "timeoutMs"
+  | "isPatient"
+  | "whole"
   | "convert"
   | "resolve"
   | "reject"
@@ -106,12 +109,18 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
   finalRequest: (() => Request) | undefined = undefined;
   allowStale = false;
   readonly timeoutMs: number;
+  /** True if the operation has the client's timeout, which may start again (`line.ts`). */
+  readonly isPatient: boolean;
+  /** The call of which the operation is a step. */
+  readonly whole: WholeCall | undefined;
   /** Turns the node's response into the caller's result. */
   readonly convert: (response: unknown) => unknown;
   readonly resolve: (result: unknown) => void;
   readonly reject: (reason: unknown) => void;
   /** Infinity until the end of the event loop's iteration in which the program made the call. */
   deadlineMs = Infinity;
+  /** When the timeout first started; Infinity until then. */
+  startedMs = Infinity;
   /** Removes the listener from the caller's abort signal. */
   unlisten: (() => void) | null = null;
   /** How often the operation was sent. */
@@ -150,6 +159,8 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
     this.shardHash = fields.shardHash;
     this.signal = fields.signal;
     this.timeoutMs = fields.timeoutMs;
+    this.isPatient = fields.isPatient;
+    this.whole = fields.whole;
     this.convert = fields.convert;
     this.resolve = fields.resolve;
     this.reject = fields.reject;
@@ -236,6 +247,12 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
     this.encoded = encode(writeJoined, [head, rest]);
     this.#followedBytes = head.length;
     return head.length - oldBytes;
+  }
+
+  /** Call when the store has answered an operation ahead. `timeoutMs` is the client's timeout. */
+  moveUp(nowMs: number, timeoutMs: number): void {
+    this.whole?.moveUp(nowMs);
+    if (this.isPatient) this.deadlineMs = nowMs + timeoutMs;
   }
 
   /** Gives the current attempt its whole time, from now on. */

@@ -53,7 +53,7 @@ import {
   type Request,
   type Response,
 } from "./pending_operation.ts";
-import type { FailedCall, RetryDecision } from "./retry.ts";
+import { type FailedCall, isAnswer, type RetryDecision } from "./retry.ts";
 import { SendQueue } from "./send_queue.ts";
 import { SEQUENCES_MAX, type Session } from "./session.ts";
 import { attend } from "./worker_requests.ts";
@@ -77,6 +77,11 @@ const MESSAGE_BYTES = 128 * 1024;
 const MESSAGE_READS_MAX = 128;
 /** An upper bound on the bytes that a message needs besides its operations. */
 const HEAD_BYTES = 128;
+/**
+ * Starting the timeouts again passes all waiting operations. So it happens only once in this share
+ * of the client's timeout, but at least once in `msMax`.
+ */
+const MOVE_UP_INTERVAL = { share: 0.05, msMax: 250 };
 
 /** The response to an operation of this type that has succeeded. */
 export type PipelineResponse<Type> = Extract<Response, { readonly type: Type }>;
@@ -92,6 +97,10 @@ interface Stream {
   readonly inFlight: SlidingMap<PendingOperation>;
   /** Until this time, by `performance.now()`, a large operation may hold up later operations. */
   uploadDueMs: number;
+  /** When the answers on this stream last started timeouts again, by `performance.now()`. */
+  movedMs: number;
+  /** The lowest id that the store has answered since then; Infinity if there is none. */
+  firstAnswered: number;
 }
 
 /** Sends the operations of one client to one database, or to one shard of a database. */
@@ -463,7 +472,14 @@ export class Pipeline {
         this.#connections.learnTime({ timeMs, leader: header.leader });
       }
       const unsettled = this.#session.unsettled.size;
-      for (const result of results) this.#onResult(stream, result);
+      let firstAnswered = Infinity;
+      for (const result of results) {
+        this.#onResult(stream, result);
+        if (result.id < firstAnswered && isFinalResult(result)) {
+          firstAnswered = result.id;
+        }
+      }
+      if (firstAnswered < Infinity) this.#moveUp(stream, firstAnswered);
       const hasWritten = this.#session.unsettled.size < unsettled &&
         results.every(isSuccess);
       if (hasWritten) this.#position.confirm();
@@ -483,6 +499,29 @@ export class Pipeline {
       this.#drop(stream);
     }
     if (this.#queue.next !== undefined) this.#schedule();
+  }
+
+  /**
+   * Gives more time to the operations that have waited behind an answered operation (`line.ts`).
+   * That includes those in flight on its stream: on a slow link, they still wait in the socket.
+   */
+  #moveUp(stream: Stream, answered: number): void {
+    const first = stream.firstAnswered = Math.min(
+      stream.firstAnswered,
+      answered,
+    );
+    const { timeoutMs } = this.#connections;
+    const { share, msMax } = MOVE_UP_INTERVAL;
+    const nowMs = performance.now();
+    const beforeMs = nowMs - Math.min(share * timeoutMs, msMax);
+    if (stream.movedMs > beforeMs) return;
+    stream.movedMs = nowMs;
+    stream.firstAnswered = Infinity;
+    for (const pending of stream.inFlight.values().concat(this.#queue.all)) {
+      if (pending.id < first || pending.startedMs > beforeMs) continue;
+      if (pending.isInFlight) pending.awaitResponse(nowMs);
+      if (!pending.settled) pending.moveUp(nowMs, timeoutMs);
+    }
   }
 
   #onResult(stream: Stream, response: api.PipelineResult): void {
@@ -564,7 +603,11 @@ export class Pipeline {
   /** The open stream to a node; a new stream if there is none. */
   #streamTo(endpoint: Endpoint): Stream {
     const open = this.#open.get(endpoint);
-    if (open !== undefined) return open;
+    if (open !== undefined) {
+      // Another call may have found out that the connection is dead.
+      if (open.inFlight.size > 0 || !open.call.channel.isRetired) return open;
+      this.#drop(open);
+    }
     const call = endpoint.open(KEY_VALUE_PIPELINE, {
       onMessage: (bytes) => this.#receive(stream, bytes),
       onHeartbeat: () => prolongUploads(stream),
@@ -585,6 +628,8 @@ export class Pipeline {
       call,
       inFlight: new SlidingMap(),
       uploadDueMs: 0,
+      movedMs: 0,
+      firstAnswered: Infinity,
     };
     this.#streams.add(stream);
     this.#open.set(endpoint, stream);
@@ -733,6 +778,11 @@ function prolongUploads({ inFlight }: Stream): void {
   if (!mayWait) return;
   const nowMs = performance.now();
   for (const pending of operations) pending.awaitResponse(nowMs);
+}
+
+/** False for an error that the client would retry. */
+function isFinalResult({ result }: api.PipelineResult): boolean {
+  return result.type !== "error" || isAnswer(errorOf(result));
 }
 
 function isSuccess({ result }: api.PipelineResult): boolean {

@@ -201,3 +201,8 @@ export function isOutage(error: unknown): boolean {
   return error instanceof DkvError &&
     (isTransient(error) || hasClass(error, "timeout"));
 }
+
+/** True if the error is the store's answer to a call, such as the refusal of a duplicate. */
+export function isAnswer(error: unknown): boolean {
+  return error instanceof DkvError && !isOutage(error);
+}

@@ -58,9 +58,14 @@ export class SendQueue {
     return [...this.#parked, ...this.inLine, ...this.#paused];
   }
 
+  /** The number of operations. Some may be settled. */
+  get size(): number {
+    return this.#line.length - this.#head + this.#unparked.length +
+      this.#parked.size + this.#paused.length;
+  }
+
   get isEmpty(): boolean {
-    return this.next === undefined && this.#parked.size === 0 &&
-      this.#paused.length === 0;
+    return this.size === 0;
   }
 
   /** Adds a new operation at the end of the line. */
@@ -130,6 +135,7 @@ export class SendQueue {
     for (let at = this.#line.length - 1; at >= this.#head; at--) {
       const pending = this.#line[at] as PendingOperation;
       if (pending.deadlineMs < Infinity) break;
+      pending.startedMs = nowMs;
       pending.deadlineMs = nowMs + pending.timeoutMs;
       earliestMs = Math.min(earliestMs, pending.deadlineMs);
     }

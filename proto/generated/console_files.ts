@@ -188,6 +188,7 @@ import client_transaction_query_ts from "../../client/transaction_query.ts" with
 import client_transaction_run_ts from "../../client/transaction_run.ts" with { type: "text" };
 import client_transport_addresses_ts from "../../client/transport/addresses.ts" with { type: "text" };
 import client_transport_call_order_ts from "../../client/transport/call_order.ts" with { type: "text" };
+import client_transport_call_slots_ts from "../../client/transport/call_slots.ts" with { type: "text" };
 import client_transport_caller_ts from "../../client/transport/caller.ts" with { type: "text" };
 import client_transport_channel_ts from "../../client/transport/channel.ts" with { type: "text" };
 import client_transport_cluster_choice_ts from "../../client/transport/cluster_choice.ts" with { type: "text" };
@@ -199,6 +200,7 @@ import client_transport_elapsed_time_ts from "../../client/transport/elapsed_tim
 import client_transport_endpoints_ts from "../../client/transport/endpoints.ts" with { type: "text" };
 import client_transport_fetch_channel_ts from "../../client/transport/fetch_channel.ts" with { type: "text" };
 import client_transport_known_layout_ts from "../../client/transport/known_layout.ts" with { type: "text" };
+import client_transport_line_ts from "../../client/transport/line.ts" with { type: "text" };
 import client_transport_log_positions_ts from "../../client/transport/log_positions.ts" with { type: "text" };
 import client_transport_members_ts from "../../client/transport/members.ts" with { type: "text" };
 import client_transport_messages_ts from "../../client/transport/messages.ts" with { type: "text" };
@@ -436,6 +438,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/transaction_run.ts": client_transaction_run_ts,
   "client/transport/addresses.ts": client_transport_addresses_ts,
   "client/transport/call_order.ts": client_transport_call_order_ts,
+  "client/transport/call_slots.ts": client_transport_call_slots_ts,
   "client/transport/caller.ts": client_transport_caller_ts,
   "client/transport/channel.ts": client_transport_channel_ts,
   "client/transport/cluster_choice.ts": client_transport_cluster_choice_ts,
@@ -447,6 +450,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/transport/endpoints.ts": client_transport_endpoints_ts,
   "client/transport/fetch_channel.ts": client_transport_fetch_channel_ts,
   "client/transport/known_layout.ts": client_transport_known_layout_ts,
+  "client/transport/line.ts": client_transport_line_ts,
   "client/transport/log_positions.ts": client_transport_log_positions_ts,
   "client/transport/members.ts": client_transport_members_ts,
   "client/transport/messages.ts": client_transport_messages_ts,

@@ -46,6 +46,7 @@ export class Proxy implements AsyncDisposable {
   readonly #gates = { forward: new Gate(), back: new Gate() };
   readonly #connections = new Set<Deno.TcpConn>();
   readonly #running = new Set<Promise<void>>();
+  #forgotten = new Set<Deno.TcpConn>();
   #refusing = false;
   /**
    * The distance that the proxy simulates. Unlike {@linkcode delay}, it doesn't limit the
@@ -109,6 +110,11 @@ export class Proxy implements AsyncDisposable {
     this.#refusing = false;
   }
 
+  /** Discards all further data of the open connections without closing them, as a NAT may. */
+  forget(): void {
+    this.#forgotten = new Set(this.#connections);
+  }
+
   /** Closes all connections. New ones are accepted. */
   drop(): void {
     for (const connection of this.#connections) close(connection);
@@ -164,6 +170,7 @@ export class Proxy implements AsyncDisposable {
     try {
       while (true) {
         const count = await from.read(buffer);
+        if (count !== null && this.#forgotten.has(from)) continue;
         const chunk = buffer.slice(0, count ?? 0);
         await gate.pass(chunk);
         const travel = this.roundTripMs > 0 && delay(this.roundTripMs / 2);

@@ -1,0 +1,73 @@
+/**
+ * Limits how many reads and writes outside of the pipeline, such as lists and counts, are in flight
+ * to one database. The others wait in a line (`line.ts`). Without the limit, a large `Promise.all`
+ * would open hundreds of connections, and its calls would time out in the nodes.
+ *
+ * @module
+ */
+
+import { SlidingMap } from "../../base/sliding_map.ts";
+import { performance } from "../../base/timer.ts";
+import type { Deadline } from "./deadline.ts";
+import { checkRoomInLine, type Line } from "./line.ts";
+import { isAnswer } from "./retry.ts";
+
+const IN_FLIGHT_MAX = 128;
+
+/** @internal */
+export class CallSlots {
+  readonly #line: Line = { movedMs: 0 };
+  /** For each waiting call, the function that hands it a slot, in the order of the calls. */
+  readonly #waiting = new SlidingMap<() => void>();
+  #lastTicket = 0;
+  #inFlight = 0;
+
+  /**
+   * Runs a call as soon as a slot is free, which is usually before this method returns.
+   *
+   * @throws {DkvError} OVERLOADED, DEADLINE_EXCEEDED, the reason of the abort, or the call's error.
+   */
+  async run<Result>(
+    call: () => Promise<Result>,
+    deadline: Deadline,
+  ): Promise<Result> {
+    if (this.#inFlight < IN_FLIGHT_MAX) this.#inFlight++;
+    else await this.#waitForSlot(deadline);
+    try {
+      const result = await call();
+      this.#noteAnswer(deadline);
+      return result;
+    } catch (error) {
+      if (isAnswer(error)) this.#noteAnswer(deadline);
+      throw error;
+    } finally {
+      this.#release();
+    }
+  }
+
+  #noteAnswer(deadline: Deadline): void {
+    this.#line.movedMs = performance.now();
+    deadline.noteAnswer();
+  }
+
+  async #waitForSlot(deadline: Deadline): Promise<void> {
+    checkRoomInLine(this.#waiting.size);
+    const ticket = ++this.#lastTicket;
+    const slot = new Promise<void>((give) => this.#waiting.set(ticket, give));
+    try {
+      await deadline.waitInLine(slot, [this.#line]);
+    } catch (error) {
+      // The call may have got its slot just after it had given up.
+      if (this.#waiting.get(ticket) === undefined) this.#release();
+      else this.#waiting.delete(ticket);
+      throw error;
+    }
+  }
+
+  #release(): void {
+    const ticket = this.#waiting.first;
+    if (ticket === undefined) return void this.#inFlight--;
+    this.#waiting.get(ticket)!();
+    this.#waiting.delete(ticket);
+  }
+}

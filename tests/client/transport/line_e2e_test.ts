@@ -1,0 +1,138 @@
+/** Calls that wait inside the client, on a link that is too slow to finish them in one timeout. */
+
+import { assert, assertEquals, assertGreater, assertThrows } from "@std/assert";
+import { setTimeout as delay } from "node:timers/promises";
+import { z } from "zod";
+import { LIMITS } from "../../../base/limits.ts";
+import { checkRoomInLine } from "../../../client/transport/line.ts";
+import { type Client, connect, DkvError } from "../../../mod.ts";
+import {
+  clusterTest,
+  ONE_NODE,
+  PATIENT,
+  type TestCluster,
+} from "../../harness/cluster.ts";
+import { Proxy } from "../../harness/proxy.ts";
+
+const TIMEOUT_MS = 2500;
+const BYTES_PER_MS = 500;
+const LATENCY_MS = 10;
+const LONG = "x".repeat(300);
+
+async function slowClient(cluster: TestCluster, stack: AsyncDisposableStack) {
+  const proxy = stack.use(new Proxy(cluster.addresses[0]!));
+  proxy.before(
+    "forward",
+    ({ length }) => delay(LATENCY_MS + length / BYTES_PER_MS),
+  );
+  const options = { timeoutMs: TIMEOUT_MS, followMembers: false };
+  return { proxy, kv: stack.use(await connect(proxy.address, options)) };
+}
+
+function times<Result>(length: number, call: (at: number) => Result): Result[] {
+  return Array.from({ length }, (_, at) => call(at));
+}
+
+function increment(kv: Client, key: string): Promise<unknown> {
+  return kv.transaction(async (tx) => {
+    tx.put(key, `${Number((await tx.get(key))?.text() ?? 0) + 1}`);
+  });
+}
+
+async function errorsOf(calls: Promise<unknown>[]): Promise<string[]> {
+  const outcomes = await Promise.allSettled(calls);
+  return outcomes.flatMap((one) => "reason" in one ? `${one.reason}` : []);
+}
+
+const BURSTS: Record<string, (kv: Client) => Promise<unknown>[]> = {
+  "puts, and then other calls": (kv) => [
+    ...times(6000, (at) => kv.put(`put/${at}`, LONG)),
+    kv.getMany(["put/1", "put/5999"]),
+    kv.update("put/2", () => "updated"),
+    increment(kv, "last"),
+    kv.lease({ ttlMs: 60_000 }),
+    kv.count({ prefix: "none/" }),
+    kv.delete({ prefix: "none/" }),
+  ],
+  "puts that all wait in the socket": (kv) =>
+    times(600, (at) => kv.put(`large/${at}`, LONG.repeat(10))),
+  "transactions on one key": (kv) => times(150, () => increment(kv, "busy")),
+  "transactions on many keys": (kv) =>
+    times(1500, (at) => increment(kv, LONG + at)),
+  "counts": (kv) => times(2500, (at) => kv.count({ prefix: LONG + at })),
+  "records with a unique index": (kv) => {
+    const Note = z.object({ id: z.int(), text: z.string() });
+    const notes = kv.collection("note/", Note, {
+      indexes: { id: { unique: true } },
+    });
+    return times(4000, (id) => notes.put(`${id}`, { id, text: LONG }));
+  },
+};
+
+for (const [name, burst] of Object.entries(BURSTS)) {
+  clusterTest(
+    `line: ${name} outlast the timeout, and keep a lock`,
+    ONE_NODE,
+    async (cluster) => {
+      await using stack = new AsyncDisposableStack();
+      const { kv } = await slowClient(cluster, stack);
+      await using lock = await kv.lock("lock", { ttlMs: 2 * TIMEOUT_MS });
+      const startMs = performance.now();
+      assertEquals((await errorsOf(burst(kv))).slice(0, 3), []);
+      assertGreater(
+        performance.now() - startMs,
+        TIMEOUT_MS,
+        "nothing had to wait",
+      );
+      assertEquals(lock.signal.reason, undefined);
+    },
+  );
+}
+
+clusterTest(
+  "line: a call's own timeout, and the store's silence, end the wait",
+  ONE_NODE,
+  async (cluster) => {
+    await using stack = new AsyncDisposableStack();
+    const { kv, proxy } = await slowClient(cluster, stack);
+    const errors = errorsOf(
+      Object.values(BURSTS).flatMap((burst) => burst(kv)),
+    );
+    const hasty = kv.put("hasty", "", { timeoutMs: 1000 });
+    assertEquals(
+      (await hasty.catch((error) => error)).code,
+      "DEADLINE_EXCEEDED",
+    );
+    proxy.pause();
+    const late = delay(1.8 * TIMEOUT_MS, [], { ref: false });
+    assertGreater((await Promise.race([errors, late])).length, 0);
+    proxy.resume();
+  },
+);
+
+Deno.test("line: it is bounded", () => {
+  checkRoomInLine(LIMITS.clientWaitingCallsMax - 1);
+  assertThrows(() => checkRoomInLine(LIMITS.clientWaitingCallsMax), DkvError);
+});
+
+clusterTest(
+  "connections: calls succeed after a NAT has dropped the connections to all nodes",
+  { inProcess: true, settings: PATIENT },
+  async (cluster) => {
+    await using stack = new AsyncDisposableStack();
+    const proxies = cluster.addresses.map((to) => stack.use(new Proxy(to)));
+    await using kv = await connect(proxies.map(({ address }) => address), {
+      followMembers: false,
+    });
+    const calls = [
+      () => kv.put("key", ""),
+      () => kv.get("key"),
+      () => kv.count(),
+    ];
+    for (const call of calls) {
+      for (const usual of [...calls, ...calls]) await usual();
+      for (const proxy of proxies) proxy.forget();
+      assert(await call());
+    }
+  },
+);
