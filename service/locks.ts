@@ -51,9 +51,23 @@ export interface Ticket {
 /** A key that is in the queue. The key with the lowest `createRevision` holds the lock. */
 export interface Place extends Ticket {
   readonly createRevision: number;
+  /**
+   * The key that was last seen right before this key. {@linkcode waitUntilFirst} keeps it up to
+   * date, and reads the whole queue only if that key has gone.
+   */
+  ahead?: Key | undefined;
 }
 
-export type PlaceInQueue = Omit<Place, "prefix">;
+export type PlaceInQueue = Omit<Place, "prefix" | "ahead">;
+
+/** What a candidate knows of its queue at one revision. */
+interface QueueState {
+  /** The key right before the candidate's key; null if the candidate is first. */
+  readonly ahead: PlaceInQueue | null;
+  /** False if the candidate's key has been deleted. */
+  readonly isQueued: boolean;
+  readonly revision: number;
+}
 
 interface EnterOptions {
   readonly value: Uint8Array;
@@ -103,7 +117,9 @@ export async function waitUntilFirst(
   signal: AbortSignal,
 ): Promise<"first" | "lost" | "aborted"> {
   do {
-    const { isQueued, ahead, revision } = await aheadOf(client, place);
+    const { isQueued, ahead, revision } = await confirmAhead(client, place) ??
+      await aheadOf(client, place);
+    place.ahead = ahead?.key;
     if (!isQueued) return "lost";
     if (ahead === null) return "first";
     const changes = changesOf(client, {
@@ -113,6 +129,7 @@ export async function waitUntilFirst(
     });
     try {
       for await (const { type } of changes) if (type === "delete") break;
+      if (!signal.aborted) place.ahead = undefined;
     } catch (error) {
       // The watch has missed changes. That does no harm: the next round reads the queue anew.
       if (!hasCode(error, "REVISION_COMPACTED")) throw error;
@@ -121,16 +138,33 @@ export async function waitUntilFirst(
   return "aborted";
 }
 
-/**
- * Reads the queue. `ahead` is the key right before the place, or null if the place is first.
- * `isQueued` is false if the key of the place has been deleted.
- */
+/** Reads only the key of a place and `place.ahead`. Null if that key isn't ahead of the place. */
+async function confirmAhead(
+  { service, write }: LockClient,
+  place: Place,
+): Promise<QueueState | null> {
+  if (!place.ahead?.startsWith(place.prefix)) return null;
+  const read = (key: Key) =>
+    service.reads.getAs(
+      key,
+      write,
+      (entry) => ({ entry, revision: service.replica.store.revision }),
+    );
+  const [own, ahead] = await Promise.all([read(place.key), read(place.ahead)]);
+  if (ahead.entry === null || !isBefore(ahead.entry, place)) return null;
+  const { key, lease, createRevision } = ahead.entry;
+  return {
+    ahead: { key, lease, createRevision },
+    isQueued: own.entry?.createRevision === place.createRevision,
+    revision: Math.min(own.revision, ahead.revision),
+  };
+}
+
+/** Reads the whole queue. */
 export async function aheadOf(
   { service, write }: LockClient,
   place: Place,
-): Promise<
-  { ahead: PlaceInQueue | null; isQueued: boolean; revision: number }
-> {
+): Promise<QueueState> {
   let ahead: PlaceInQueue | null = null;
   let revision = 0;
   let isQueued = false;

@@ -99,6 +99,8 @@ export function contestOf(requests: Requests, name: string): Contest {
   const lock: Contest["lock"] = (request, options) =>
     own.ownerOf(home).call(KEY_VALUE_LOCK, { ...request, name: path }, {
       ...options,
+      // A waiter would keep its slot for seconds.
+      needsSlot: request.ifFree,
       ...!request.ifFree && { timeoutMs: CALL_MS, firstAttemptMs: CALL_MS },
     });
   return { name, prefix, candidates: new KeyValue(own), lock };
@@ -180,15 +182,16 @@ async function enter(
   try {
     // A lease that is about to be lost would only block the queue.
     await new Deadline(limits).wait(lease.untilFresh());
+    let ahead: Uint8Array | undefined;
     for (let revision = 0;;) {
-      const place = await contest.lock({ ...request, revision }, limits)
+      const place = await contest.lock({ ...request, revision, ahead }, limits)
         .catch((error) => {
           // During an outage, a waiter keeps its place until its lease is lost.
           if (ifFree || either.aborted || !isOutage(error)) throw error;
           return null;
         });
       if (place === null) continue;
-      ({ revision } = place);
+      ({ revision, ahead } = place);
       if (place.isHeld) {
         // A waiter that loses its lease queues again, whereas a holder must give up its work.
         await new Deadline(limits).wait(lease.untilFresh());

@@ -4204,6 +4204,8 @@ export interface LockRequest {
    * The revision of the previous response, to go on waiting without a write; 0 in the first call.
    */
   readonly revision: number;
+  /** `ahead` of the previous response. Without it, the node reads the whole queue in each call. */
+  readonly ahead?: string | undefined;
 }
 
 export function readLockRequest(reader: pb.Reader): LockRequest {
@@ -4213,6 +4215,7 @@ export function readLockRequest(reader: pb.Reader): LockRequest {
   let $value: LockRequest["value"] = pb.NO_BYTES;
   let $ifFree: LockRequest["ifFree"] = false;
   let $revision: LockRequest["revision"] = 0;
+  let $ahead: LockRequest["ahead"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -4239,10 +4242,14 @@ export function readLockRequest(reader: pb.Reader): LockRequest {
         $revision = reader.revision("revision");
         break;
       }
-      default: reader.skipUnknown(tag, 6);
+      case 58: {
+        $ahead = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, 7);
     }
   }
-  return { name: $name, lease: $lease, holder: $holder, value: $value, ifFree: $ifFree, revision: $revision };
+  return { name: $name, lease: $lease, holder: $holder, value: $value, ifFree: $ifFree, revision: $revision, ahead: $ahead };
 }
 
 export interface LockResponse {
@@ -4259,6 +4266,8 @@ export interface LockResponse {
    * entered.
    */
   readonly revision: number;
+  /** While the candidate waits: the key of the candidate before it. */
+  readonly ahead?: string | undefined;
 }
 
 export function writeLockResponse(writer: pb.Writer, message: LockResponse): void {
@@ -4275,6 +4284,9 @@ export function writeLockResponse(writer: pb.Writer, message: LockResponse): voi
   }
   if (message.revision !== 0) {
     writer.int64(4, message.revision);
+  }
+  if (message.ahead !== undefined) {
+    writer.latin1(5, message.ahead);
   }
 }
 

@@ -3308,6 +3308,8 @@ export interface LockRequest {
    * The revision of the previous response, to go on waiting without a write; 0 in the first call.
    */
   readonly revision: number;
+  /** `ahead` of the previous response. Without it, the node reads the whole queue in each call. */
+  readonly ahead?: string | Uint8Array | undefined;
 }
 
 export function writeLockRequest(writer: pb.Writer, message: LockRequest): void {
@@ -3329,6 +3331,9 @@ export function writeLockRequest(writer: pb.Writer, message: LockRequest): void 
   if (message.revision !== 0) {
     writer.int64(6, message.revision);
   }
+  if (message.ahead !== undefined) {
+    writer.textOrBytes(7, message.ahead);
+  }
 }
 
 export interface LockResponse {
@@ -3345,6 +3350,8 @@ export interface LockResponse {
    * entered.
    */
   readonly revision: number;
+  /** While the candidate waits: the key of the candidate before it. */
+  readonly ahead?: Uint8Array | undefined;
 }
 
 export function readLockResponse(reader: pb.Reader): LockResponse {
@@ -3352,6 +3359,7 @@ export function readLockResponse(reader: pb.Reader): LockResponse {
   let $isHeld: LockResponse["isHeld"] = false;
   let $key: LockResponse["key"] = pb.NO_BYTES;
   let $revision: LockResponse["revision"] = 0;
+  let $ahead: LockResponse["ahead"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3370,10 +3378,14 @@ export function readLockResponse(reader: pb.Reader): LockResponse {
         $revision = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, 4);
+      case 42: {
+        $ahead = reader.copy();
+        break;
+      }
+      default: reader.skipUnknown(tag, 5);
     }
   }
-  return { header: $header, isHeld: $isHeld, key: $key, revision: $revision };
+  return { header: $header, isHeld: $isHeld, key: $key, revision: $revision, ahead: $ahead };
 }
 
 export interface EraseTenantRequest {

@@ -48,7 +48,7 @@ export async function serveLock(
   const revision = request.revision ||
     (await enter(client, ticket, request)).entry?.createRevision;
   if (revision === undefined) return { isHeld: false, key, revision: 0 };
-  const place = { ...ticket, createRevision: revision };
+  const place = { ...ticket, createRevision: revision, ahead: request.ahead };
   // Stop waiting after half of the timeout, so that the client gets a response with its place in
   // the queue before its deadline.
   const late = new AbortController();
@@ -57,7 +57,9 @@ export async function serveLock(
   const end = await waitUntilFirst(client, place, signal).finally(() =>
     clearTimeout(timer)
   );
-  if (end !== "lost") return { isHeld: end === "first", key, revision };
+  if (end !== "lost") {
+    return { isHeld: end === "first", key, revision, ahead: place.ahead };
+  }
   const text = `The place in the queue for ${
     printable(name)
   } was lost with lease ${lease}`;

@@ -33,6 +33,14 @@ Deno.test("locks: fifty candidates get the lock in order, and a release wakes on
     service.write({ type: "revoke", lease }, write);
   await eventually("each waiter watches two keys", () => watches === 2 * 49);
 
+  // A further call of a waiter doesn't read the queue, unless it names a wrong key.
+  const again = (ahead: string | undefined) =>
+    waitUntilFirst(client, { ...places[9]!, ahead }, AbortSignal.abort());
+  assertEquals([await again(places[9]!.ahead), lists], ["aborted", 50]);
+  for (const wrong of ["jobs/11", "jobs/gone", "other"]) {
+    assertEquals([await again(wrong), lists--], ["aborted", 51]);
+  }
+
   // A candidate that gives up wakes itself and the next one, which continues to wait.
   await release(30n);
   await eventually("two candidates have woken", () => lists === 52);
