@@ -1,12 +1,15 @@
 /**
  * Leases: keys that expire unless a program keeps them alive. {@linkcode Lease} renews itself.
  *
+ * Only the store ends a plain lease. The store keeps leases through an outage, so the client goes
+ * on renewing. The lease of a lock or an election also has a _local deadline_:
+ *
  * ```text
  *   granted ───── renewed ───── renewed ─ ─ ─ ✗ ─ ─ ─ ✗ ─ ─ ─ ┐
  *      │◀─ ttl/3 ─▶│               │◀──────── ttl ───────────▶│ lost
  * ```
  *
- * A lease counts as lost one TTL after the last successful renewal was sent, so the program notices
+ * It counts as lost one TTL after the last successful renewal was sent, so the program notices
  * before the cluster deletes the keys. A suspended program can't notice, which is why locks and
  * elections have fencing tokens. When the wall clock jumps ahead, as it does after a suspension of
  * the machine, the lease is renewed at once, and the cluster's answer tells whether it is lost.
@@ -26,7 +29,7 @@ import {
 import { CALL_OPTIONS, type CallOptions, checkOptions } from "./arguments.ts";
 import { watchJumps } from "./transport/elapsed_time.ts";
 import { Condition } from "./condition.ts";
-import { backoffMs } from "./transport/retry.ts";
+import { backoffMs, isAnswer } from "./transport/retry.ts";
 import { closedError, type Connections } from "./transport/connections.ts";
 
 /** Options of {@linkcode Client.lease}. */
@@ -89,16 +92,18 @@ export class Lease implements AsyncDisposable {
   readonly #lost = new AbortController();
   readonly #renewals = new Condition();
   /**
-   * Aborted when the lease and its keys are lost: another program revoked it, or it could not be
-   * renewed for `ttlMs`. The reason is a {@linkcode DkvError} `LEASE_NOT_FOUND`, or `CANCELLED` if
-   * the client was closed. `revoke` does not abort it.
+   * Aborted when the store says that the lease and its keys are gone, or has refused to renew it
+   * for `ttlMs`. A program that is cut off from the cluster learns that only when it is back; use a
+   * lock for work that must stop in time. The reason is a {@linkcode DkvError} `LEASE_NOT_FOUND`,
+   * or `CANCELLED` if the client was closed. `revoke` does not abort it.
    */
   readonly signal: AbortSignal = this.#lost.signal;
   /** The number of renewals that have failed in a row. */
   #failures = 0;
   #renewal: Timer | undefined;
   #expiry: Timer | undefined;
-  /** When the lease counts as lost, by `performance.now()`. Each renewal moves it forward. */
+  #hasLocalDeadline = false;
+  /** The earliest time at which the store may let the lease expire, by `performance.now()`. */
   #expiresMs = 0;
   readonly #unwatchJumps = watchJumps(() => void this.#renew());
   #isRevoked = false;
@@ -158,6 +163,17 @@ export class Lease implements AsyncDisposable {
   }
 
   /**
+   * From now on, the lease counts as lost as soon as the store may have let it expire. Without
+   * that, the holder of a lock that is cut off would go on beside the next holder.
+   *
+   * @internal
+   */
+  useLocalDeadline(): void {
+    this.#hasLocalDeadline = true;
+    if (this.#isRenewing) this.#setExpiry();
+  }
+
+  /**
    * Resolves once more than half of the TTL is left, which is usually at once. A lease that was
    * granted or renewed across an outage may be about to be lost. If it is, the promise stays
    * pending.
@@ -183,6 +199,10 @@ export class Lease implements AsyncDisposable {
     // After a slow response, the usual pause could outlast the lease.
     const pauseMs = this.ttlMs * RENEW_SHARE;
     this.#renewIn(performance.now() - sentMs < pauseMs ? pauseMs : 0);
+    if (this.#hasLocalDeadline) this.#setExpiry();
+  }
+
+  #setExpiry(): void {
     clearTimeout(this.#expiry);
     this.#expiry = after(this.#expiresMs - performance.now(), () => {
       const text = `Lease ${this.id} could not be renewed for ${this.ttlMs} ms`;
@@ -199,21 +219,26 @@ export class Lease implements AsyncDisposable {
   async #renew(): Promise<void> {
     const sentMs = performance.now();
     try {
-      const timeoutMs = Math.max(1, this.#expiresMs - sentMs);
+      const timeoutMs = this.#hasLocalDeadline
+        ? Math.max(1, this.#expiresMs - sentMs)
+        : this.ttlMs;
       await this.#calls.keepAlive(this.id, { timeoutMs });
       if (this.#isRenewing) this.#renewed(sentMs);
     } catch (error) {
       if (!this.#isRenewing) return;
-      if (hasCode(error, "DATABASE_REPLACED")) {
-        const text = `Lease ${this.id} is gone: ${error.message}`;
+      if (hasCode(error, "LEASE_NOT_FOUND", "CANCELLED")) {
+        return this.fail(error);
+      }
+      // A store that refuses the renewals, say of a deleted user, never says that the lease is
+      // gone.
+      const isRefused = isAnswer(lastFailureOf(error)) &&
+        sentMs > this.#expiresMs;
+      if (isRefused || hasCode(error, "DATABASE_REPLACED")) {
+        const text = `Lease ${this.id} is gone: ${(error as DkvError).message}`;
         return this.fail(
           new DkvError("LEASE_NOT_FOUND", text, { cause: error }),
         );
       }
-      if (hasCode(error, "LEASE_NOT_FOUND", "CANCELLED")) {
-        return this.fail(error);
-      }
-      // The attempts end when the timer `#expiry` fires.
       this.#renewIn(backoffMs(++this.#failures, { random: Math.random() }));
     }
   }

@@ -173,6 +173,7 @@ async function enter(
 ): Promise<Candidate | null> {
   const { value = "", ttlMs = TTL_MS, signal, ifFree = false } = options;
   const lease = await contest.candidates.lease({ ttlMs, signal });
+  lease.useLocalDeadline();
   const ended = new AbortController();
   const either = ended.signal;
   const stopForwarding = forwardAbort(signal, ended);

@@ -43,6 +43,43 @@ Deno.test("lease: revoke succeeds if the lease has already expired", async () =>
   assertEquals(outcomes, []);
 });
 
+Deno.test("lease: a lock that is cut off is lost after its TTL", async () => {
+  using time = new FakeTime();
+  const lease = leaseOf([], { ttlMs: 3000 });
+  const store: Pick<KeyValue, "lease"> = {
+    lease: () => Promise.resolve(lease),
+  };
+  const held = { isHeld: true, key: new Uint8Array(1), revision: 2 };
+  await win({
+    name: "q",
+    prefix: new Prefix(""),
+    candidates: store as KeyValue,
+    lock: () => Promise.resolve(held as Awaited<ReturnType<Contest["lock"]>>),
+  }, {});
+  await time.advance(3000);
+  assertEquals(lease.signal.reason?.code, "LEASE_NOT_FOUND");
+});
+
+for (const code of ["LEASE_NOT_FOUND", "PERMISSION_DENIED"] as const) {
+  Deno.test(`lease: a plain lease outlasts an outage, and ends with ${code}`, async () => {
+    using time = new FakeTime();
+    let error = new DkvError("UNREACHABLE", "away");
+    const lease = new Lease(
+      {
+        keepAlive: () => Promise.reject(error),
+        revoke: () => Promise.resolve(),
+      },
+      { id: 1n, ttlMs: 3000, sentMs: 0 },
+      { dependents: new Set() },
+    );
+    await time.advance(30_000);
+    assertEquals(lease.signal.aborted, false);
+    error = new DkvError(code, "refused");
+    await time.advance(1000);
+    assertEquals(lease.signal.reason.code, "LEASE_NOT_FOUND");
+  });
+}
+
 Deno.test("lease: a tryLock that loses its lease while entering the queue gets LEASE_NOT_FOUND", async () => {
   const lease = leaseOf([], { ttlMs: 20 });
   const store: Pick<KeyValue, "lease"> = {
@@ -68,7 +105,7 @@ Deno.test("lease: a tryLock that loses its lease while entering the queue gets L
   assertEquals(lost.code, "LEASE_NOT_FOUND");
 });
 
-Deno.test("lease: it is renewed, and lost one TTL after the last successful renewal was sent", async () => {
+Deno.test("lease: with a local deadline, it is lost one TTL after the last successful renewal was sent", async () => {
   using time = new FakeTime();
   const sentMs: number[] = [];
   const lease = new Lease(
@@ -84,6 +121,7 @@ Deno.test("lease: it is renewed, and lost one TTL after the last successful rene
     { id: 1n, ttlMs: 3000, sentMs: 0 },
     { dependents: new Set() },
   );
+  lease.useLocalDeadline();
   await time.advance(5800 + 2999);
   assertEquals(sentMs.slice(0, 6), [1000, 2200, 3400, 4600, 5800, 7000]);
   assertLess(sentMs[6]!, 7100);

@@ -2189,6 +2189,23 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "this.credits",
   },
   {
+    name: "elections-never-lengthen",
+    options: "--groups 1 --only slowDisk",
+    what: "a failed election doesn't lengthen the timeout of the next one",
+    file: "replicate/election.ts",
+    find: "this.#timeoutTicks *= 2 ** this.#doublings;",
+    replace: "",
+  },
+  {
+    name: "lock-without-local-deadline",
+    test: "tests/client/lease_test.ts",
+    what:
+      "the holder of a lock that is cut off believes that it still holds it",
+    file: "client/recipes/candidate.ts",
+    find: "lease.useLocalDeadline();",
+    replace: "",
+  },
+  {
     name: "answer-waits-for-credit",
     test: "tests/client/queues/listener_session_test.ts",
     what: "a stalled job gets the store's answer only when a credit is free",
