@@ -215,7 +215,7 @@ export class Databases {
   ): Promise<void> {
     checkOptions(options, CREATE_OPTIONS);
     const { shards = 0, replicas = 0, quota = {}, ...call } = options;
-    const deadline = new Deadline(call, this.#endpoints.connections.timeoutMs);
+    const deadline = new Deadline(call, this.#endpoints.connections);
     const database = { name, shards, replicas, quota: quotaOf(quota) };
     await this.#change({ type: "create", ...database }, call);
     const parts = shards === 0

@@ -162,7 +162,7 @@ export class Requests {
   }
 
   deadline(limits: CallOptions): Deadline {
-    return new Deadline(limits, this.connections.timeoutMs);
+    return new Deadline(limits, this.connections);
   }
 
   /**

@@ -297,7 +297,7 @@ export class Shards {
   }
 
   #deadline(limits: CallOptions): Deadline {
-    return new Deadline(limits, this.endpoints.connections.timeoutMs);
+    return new Deadline(limits, this.endpoints.connections);
   }
 
   /** True if the layout that the client knows has replaced a name. */

@@ -116,7 +116,7 @@ class Update {
 
   /** Counts the client's timeout from now, unless the call has its own timeout. */
   #startTimeout(): void {
-    this.#deadline.restart(this.#requests.connections.timeoutMs);
+    this.#deadline.restart(this.#requests.connections);
   }
 
   /** Waits for the earlier updates. Returns what they hand over, or else reads the key. */

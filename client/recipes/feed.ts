@@ -383,7 +383,7 @@ export class Feed {
     const watch = new ShardWatch(endpoints, { ...options, from: from ?? 0 });
     this.#watch = watch;
     watch.signal.onabort = () => this.#endPause();
-    const first = await new Deadline({}, endpoints.connections.timeoutMs)
+    const first = await new Deadline({}, endpoints.connections)
       .wait(watch.started.promise, "The watch did not open");
     if (!this.#isLoaded) await copy.load(this, first - 1);
     this.#isLoaded = true;

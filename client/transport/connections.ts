@@ -192,6 +192,7 @@ export class Connections {
   #loggingIn: Promise<void> | null = null;
   /** When the client last logged in, by `performance.now()`. */
   #loggedInMs = -Infinity;
+  #iteration = { endMs: 0 };
   /** The last Unix time that a node has reported, minus `performance.now()` at its arrival. */
   #timeOffsetMs = -Infinity;
 
@@ -246,6 +247,15 @@ export class Connections {
       for (const send of senders) send();
       for (const connection of this.all) connection.flush();
     });
+  }
+
+  /** See `ClientTimeout.iteration`. */
+  get iteration(): { readonly endMs: number } {
+    if (this.#iteration.endMs < Infinity) {
+      const iteration = this.#iteration = { endMs: Infinity };
+      this.atEndOfIteration(() => iteration.endMs = performance.now());
+    }
+    return this.#iteration;
   }
 
   /** True before the first login, and after a node has refused the client's token. */

@@ -23,6 +23,13 @@ const LAST_PART = { min: 0.05, max: 0.25 };
  */
 const PATIENT_CONFLICTS_MAX = 20;
 
+/** What a call without its own timeout needs from its client. @internal */
+export interface ClientTimeout {
+  readonly timeoutMs: number;
+  /** The present iteration of the event loop. `endMs` is Infinity until the iteration has ended. */
+  readonly iteration: { readonly endMs: number };
+}
+
 /**
  * The timeout and the abort signal of one call, which all steps of the call share.
  *
@@ -41,6 +48,11 @@ export class Deadline implements WholeCall {
   readonly #whole: WholeCall | undefined;
   /** The client's timeout, with which the call starts again. */
   #defaultMs: number | undefined;
+  /**
+   * As in the pipeline, the client's timeout counts from the end of this iteration, when requests
+   * are sent. Otherwise, making the calls of a large `Promise.all` could use up their time.
+   */
+  #iteration: ClientTimeout["iteration"] | undefined;
   /** The lines in which other calls may wait for this call. */
   readonly #lines: Line[] = [];
   #lastPartMs = 0;
@@ -52,8 +64,9 @@ export class Deadline implements WholeCall {
     { timeoutMs, signal, describe, [STEP_OF]: whole }: CallOptions & {
       describe?: () => string;
     },
-    defaultMs?: number,
+    client?: ClientTimeout,
   ) {
+    const defaultMs = client?.timeoutMs;
     this.#hasTimeout = (timeoutMs ?? defaultMs) !== undefined;
     this.#timeoutMs = timeoutMs ?? defaultMs ?? Infinity;
     this.#endMs = performance.now() + this.#timeoutMs;
@@ -62,6 +75,7 @@ export class Deadline implements WholeCall {
     this.#whole = whole;
     this.#hasOwnTimeout = timeoutMs !== undefined && !whole?.isPatient;
     this.#defaultMs = defaultMs;
+    this.#iteration = this.#hasOwnTimeout ? undefined : client?.iteration;
   }
 
   get isPatient(): boolean {
@@ -70,7 +84,13 @@ export class Deadline implements WholeCall {
 
   /** The time until the deadline; negative after it. */
   get leftMs(): number {
-    return this.#endMs - performance.now();
+    return this.#leftAt(performance.now());
+  }
+
+  #leftAt(nowMs: number): number {
+    if (this.#iteration === undefined) return this.#endMs - nowMs;
+    const startMs = Math.min(this.#iteration.endMs, nowMs);
+    return Math.max(this.#endMs, startMs + this.#timeoutMs) - nowMs;
   }
 
   /** From now on, each progress of this call moves the line. */
@@ -97,8 +117,9 @@ export class Deadline implements WholeCall {
   }
 
   /** Counts the client's timeout from now, unless the call has its own timeout. */
-  restart(timeoutMs: number): void {
+  restart({ timeoutMs, iteration }: ClientTimeout): void {
     if (this.#hasOwnTimeout) return;
+    this.#iteration = iteration;
     this.#defaultMs = timeoutMs;
     this.#hasTimeout = true;
     this.#timeoutMs = timeoutMs;
@@ -179,7 +200,7 @@ export class Deadline implements WholeCall {
       new Promise((resolve, reject) => {
         const check = (nowMs: number) => {
           beforeCheck?.();
-          if (nowMs >= this.#endMs) fail(this.#late(failure));
+          if (this.#leftAt(nowMs) <= 0) fail(this.#late(failure));
         };
         const abort = () => fail(signal?.reason);
         const fail = (error: unknown) => (end(), reject(error));

@@ -487,9 +487,11 @@ export class Endpoints {
     attempt: (endpoint: Endpoint, limits: CallLimits) => Promise<Result>,
     options: WriteOptions,
   ): Promise<Result> {
-    const { isClosing, timeoutMs } = this.connections;
-    if (isClosing && !options.hasTurn) return Promise.reject(closedError());
-    const deadline = new Deadline(options, timeoutMs);
+    const { connections } = this;
+    if (connections.isClosing && !options.hasTurn) {
+      return Promise.reject(closedError());
+    }
+    const deadline = new Deadline(options, connections);
     const call = () => this.#retry(attempt, { ...options, deadline });
     const { needsSlot = options.read !== undefined } = options;
     return needsSlot ? this.#slots.run(call, deadline) : call();

@@ -110,6 +110,24 @@ clusterTest(
   },
 );
 
+clusterTest(
+  "line: the time in which a program makes its calls doesn't count",
+  ONE_NODE,
+  async (cluster) => {
+    await using kv = await connect(cluster.addresses, {
+      timeoutMs: TIMEOUT_MS,
+    });
+    const errors = errorsOf([
+      increment(kv, "a"),
+      kv.getMany(["b", "c"]),
+      kv.update("d", () => ""),
+      kv.count(),
+    ]);
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, TIMEOUT_MS);
+    assertEquals(await errors, []);
+  },
+);
+
 Deno.test("line: it is bounded", () => {
   checkRoomInLine(LIMITS.clientWaitingCallsMax - 1);
   assertThrows(() => checkRoomInLine(LIMITS.clientWaitingCallsMax), DkvError);
