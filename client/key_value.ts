@@ -480,9 +480,10 @@ export class KeyValue extends KeyReader {
    */
   async lease(options: LeaseOptions): Promise<Lease> {
     checkOptions(options, { ...CALL_OPTIONS, ttlMs: "number" });
-    const sentMs = performance.now();
+    let sentMs = 0;
+    const onStart = () => sentMs = performance.now();
     const calls = new LeaseCalls(this.#requests);
-    const { lease: id, ttlMs } = await calls.grant(options);
+    const { lease: id, ttlMs } = await calls.grant({ ...options, onStart });
     return new Lease(calls, { id, ttlMs, sentMs }, this.#requests.connections);
   }
 }

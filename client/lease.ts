@@ -30,6 +30,7 @@ import { CALL_OPTIONS, type CallOptions, checkOptions } from "./arguments.ts";
 import { watchJumps } from "./transport/elapsed_time.ts";
 import { Condition } from "./condition.ts";
 import { backoffMs, isAnswer } from "./transport/retry.ts";
+import type { RetryOptions } from "./transport/endpoints.ts";
 import { closedError, type Connections } from "./transport/connections.ts";
 
 /** Options of {@linkcode Client.lease}. */
@@ -62,7 +63,7 @@ export interface LeaseStatus {
 /** The calls that a {@linkcode Lease} makes. @internal */
 export interface Renewals {
   keepAlive(lease: bigint, options: CallOptions): Promise<unknown>;
-  revoke(lease: bigint, options: CallOptions): Promise<void>;
+  revoke(lease: bigint, options: RetryOptions): Promise<void>;
 }
 
 /** A lease is renewed when this fraction of its TTL has passed, which leaves time for retries. */
@@ -137,6 +138,11 @@ export class Lease implements AsyncDisposable {
    */
   async revoke(options: CallOptions = {}): Promise<void> {
     checkOptions(options, CALL_OPTIONS);
+    await this.end(options);
+  }
+
+  /** Like {@linkcode revoke}, with the options of the client's own calls. @internal */
+  async end(options: RetryOptions): Promise<void> {
     if (this.#isRevoked) return;
     this.#isRevoked = true;
     this.#stop();

@@ -13,7 +13,7 @@ import {
 } from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
 import type { Owner } from "./owner.ts";
-import { callOf } from "./transport/endpoints.ts";
+import { callOf, type RetryOptions } from "./transport/endpoints.ts";
 import { toBytes } from "./keys.ts";
 import { errorOf, toInteger } from "./transport/messages.ts";
 import type { Requests } from "./requests.ts";
@@ -27,7 +27,7 @@ export class LeaseCalls {
   }
 
   async grant(
-    options: CallOptions & { ttlMs: number; lease?: bigint },
+    options: RetryOptions & { ttlMs: number; lease?: bigint },
   ): Promise<{ lease: bigint; ttlMs: number }> {
     // The client chooses a random id. The store's own ids would start over if the database were
     // created again, and an old holder could then renew or revoke another program's lease.
@@ -41,7 +41,7 @@ export class LeaseCalls {
     return { lease, ttlMs };
   }
 
-  async revoke(lease: bigint, options: CallOptions = {}): Promise<void> {
+  async revoke(lease: bigint, options: RetryOptions = {}): Promise<void> {
     await this.owner.write(KEY_VALUE_REVOKE, { lease }, options);
   }
 

@@ -300,7 +300,8 @@ const REVOKE_MS = 1000;
  */
 async function revoke(lease: Lease): Promise<boolean> {
   try {
-    await lease.revoke({ timeoutMs: REVOKE_MS });
+    // Behind many other calls, the revoke would time out, and the lease would block the lock.
+    await lease.end({ timeoutMs: REVOKE_MS, needsSlot: false });
     // A closed client revokes nothing.
     return !hasCode(lease.signal.reason, "CANCELLED");
   } catch (error) {

@@ -139,6 +139,8 @@ export interface RetryOptions extends CallOptions {
    * default for `read`, and in `call` and `write`. Renewals of leases and streams never wait.
    */
   readonly needsSlot?: boolean;
+  /** Called before the first attempt, when the call no longer waits for a slot. */
+  readonly onStart?: () => void;
 }
 
 /** Options of the retries of a write that has a write id. */
@@ -503,6 +505,7 @@ export class Endpoints {
   ): Promise<Result> {
     const { signal, write: isWrite = false, read, position } = options;
     const { firstAttemptMs = ATTEMPT_MS, deadline } = options;
+    options.onStart?.();
     const leftMs = () => Math.max(1, deadline.leftMs);
     let maybeApplied = false;
     // The last attempt may have so little time that its node seems unreachable. If a node has said
@@ -593,7 +596,12 @@ export class Endpoints {
     const call = callOf(method, request);
     const { session, connections } = this;
     return this.traced(method, async () => {
-      const sequence = session.begin();
+      // A write that waited for a slot with its number would hold up the writes of the pipeline.
+      let sequence = 0;
+      const onStart = () => {
+        sequence = session.begin();
+        options.onStart?.();
+      };
       connections.beginWrite();
       try {
         const position = this.positions.of(method);
@@ -620,13 +628,13 @@ export class Endpoints {
             }
             throw error;
           }
-        }, { needsSlot: true, ...options, write: true, position });
+        }, { needsSlot: true, ...options, write: true, position, onStart });
         for (const feeds of connections.feeds) {
           write = feeds.track(write, options);
         }
         return await write;
       } finally {
-        session.unsettled.delete(sequence);
+        if (sequence > 0) session.unsettled.delete(sequence);
         connections.endWrite();
       }
     });

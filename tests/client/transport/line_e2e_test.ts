@@ -4,6 +4,7 @@ import { assert, assertEquals, assertGreater, assertThrows } from "@std/assert";
 import { setTimeout as delay } from "node:timers/promises";
 import { z } from "zod";
 import { LIMITS } from "../../../base/limits.ts";
+import { LowLevel } from "../../../client/low_level.ts";
 import { checkRoomInLine } from "../../../client/transport/line.ts";
 import { type Client, connect, DkvError } from "../../../mod.ts";
 import {
@@ -13,6 +14,7 @@ import {
   type TestCluster,
 } from "../../harness/cluster.ts";
 import { Proxy } from "../../harness/proxy.ts";
+import { untilCandidates } from "../helpers.ts";
 
 const TIMEOUT_MS = 2500;
 const BYTES_PER_MS = 500;
@@ -60,6 +62,14 @@ const BURSTS: Record<string, (kv: Client) => Promise<unknown>[]> = {
   "transactions on many keys": (kv) =>
     times(1500, (at) => increment(kv, LONG + at)),
   "counts": (kv) => times(2500, (at) => kv.count({ prefix: LONG + at })),
+  "leases, and then a put": (kv) => [
+    ...times(4500, () => new LowLevel(kv).grant({ ttlMs: 600_000 })),
+    Promise.resolve().then(() => kv.put("behind", "")),
+  ],
+  "counts, and then a tryLock": (kv) => [
+    ...times(6000, (at) => kv.count({ prefix: LONG + at })),
+    kv.tryLock("try", { ttlMs: TIMEOUT_MS }),
+  ],
   "records with a unique index": (kv) => {
     const Note = z.object({ id: z.int(), text: z.string() });
     const notes = kv.collection("note/", Note, {
@@ -125,6 +135,25 @@ clusterTest(
     ]);
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, TIMEOUT_MS);
     assertEquals(await errors, []);
+  },
+);
+
+clusterTest(
+  "line: a waiter that gives up leaves the queue of its lock at once",
+  ONE_NODE,
+  async (cluster) => {
+    await using stack = new AsyncDisposableStack();
+    const { kv } = await slowClient(cluster, stack);
+    const other = stack.use(await connect(cluster.addresses));
+    const held = await other.lock("lock");
+    const stop = new AbortController();
+    const waiting = errorsOf([kv.lock("lock", { signal: stop.signal })]);
+    await untilCandidates(other, "lock", 2);
+    const counts = errorsOf(BURSTS["counts"]!(kv));
+    stop.abort();
+    await Promise.all([waiting, held.release()]);
+    assert(await other.tryLock("lock"));
+    await counts;
   },
 );
 
