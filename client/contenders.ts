@@ -7,7 +7,7 @@
  *   first attempt ─▶ conflict ─▶ wait ─▶ next attempt ─▶ done: wake the oldest waiting call
  * ```
  *
- * This only chooses a pause, and promises no order. If the queue stands still for half of the time
+ * This only chooses a pause, and promises no order. If no call of the queue ends for half of the time
  * that a waiting call has left, that call takes the place of the running call. So a function of the
  * program that hangs, or that itself updates the key, makes no other call fail.
  *
@@ -53,6 +53,8 @@ const RANGES_MAX = 100;
 interface ConflictQueue extends Line {
   /** The call that may try again now. */
   running: Contender;
+  /** When a running call last ended, by `performance.now()`; 0 if none has. */
+  endedMs: number;
   /** The other calls, oldest first, each with the function that ends its wait. */
   readonly waiting: Map<Contender, () => void>;
 }
@@ -107,7 +109,7 @@ export class Contender {
     let hasWaited = false;
     for (const name of this.#names) {
       const queue = this.#queues.get(name) ??
-        { running: this, waiting: new Map(), movedMs: 0 };
+        { running: this, waiting: new Map(), movedMs: 0, endedMs: 0 };
       this.#queues.set(name, queue);
       if (isJoining) this.#deadline.join(queue);
       if (queue.running === this) continue;
@@ -124,6 +126,7 @@ export class Contender {
       const queue = this.#queues.get(name);
       queue?.waiting.delete(this);
       if (queue?.running !== this) continue;
+      queue.endedMs = performance.now();
       const [wakeOldest] = queue.waiting.values();
       if (wakeOldest === undefined) this.#queues.delete(name);
       else wakeOldest();
@@ -156,11 +159,11 @@ export class Contender {
     };
     queue.waiting.set(this, wake);
     const takeOverIn = (ms: number) => {
-      const { movedMs } = queue;
+      const { endedMs } = queue;
       const takeOver = () => {
-        const hasMoved = queue.movedMs > movedMs;
+        const hasMoved = queue.endedMs > endedMs;
         if (!hasMoved || !this.#deadline.isPatient) return wake();
-        takeOverIn(queue.movedMs + this.#timeoutMs / 2 - performance.now());
+        takeOverIn(queue.endedMs + this.#timeoutMs / 2 - performance.now());
       };
       const delayMs = Math.max(0, Math.min(ms, TIMER_MS_MAX));
       this.#timer = setTimeout(takeOver, delayMs);

@@ -6,7 +6,7 @@ import { z } from "zod";
 import { LIMITS } from "../../../base/limits.ts";
 import { LowLevel } from "../../../client/low_level.ts";
 import { checkRoomInLine } from "../../../client/transport/line.ts";
-import { type Client, connect, DkvError } from "../../../mod.ts";
+import { type Client, connect, DkvError, type Tx } from "../../../mod.ts";
 import {
   clusterTest,
   ONE_NODE,
@@ -154,6 +154,34 @@ clusterTest(
     await Promise.all([waiting, held.release()]);
     assert(await other.tryLock("lock"));
     await counts;
+  },
+);
+
+clusterTest(
+  "line: a function that keeps reading blocks no other transaction",
+  ONE_NODE,
+  async (cluster) => {
+    await using kv = await connect(cluster.addresses, {
+      timeoutMs: TIMEOUT_MS,
+    });
+    /** A transaction that has a conflict, and calls `again` in its later runs. */
+    const contend = (again: (tx: Tx) => Promise<void>) => {
+      let runs = 0;
+      return kv.transaction(async (tx) => {
+        await tx.get("busy");
+        tx.put("busy", "");
+        await (runs++ === 0 ? kv.put("busy", "") : again(tx));
+      });
+    };
+    let other: Promise<void> | undefined;
+    let isDone = false;
+    await contend(async (tx) => {
+      other ??= contend(() => Promise.resolve()).then(() =>
+        void (isDone = true)
+      );
+      for (let at = 0; !isDone; at++) await tx.get(`flag/${at}`);
+    });
+    await other;
   },
 );
 
