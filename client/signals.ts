@@ -1,14 +1,27 @@
 /**
- * Combines abort signals without `AbortSignal.any`, which Vercel's edge runtime lacks.
+ * Follows and combines abort signals, without `AbortSignal.any`, which Vercel's edge runtime lacks.
  *
  * @module
  */
 
 /**
- * For each signal, the controllers that are aborted with it. They share one listener, because Node
- * warns of a leak if a signal has more than ten listeners.
+ * For each signal, the functions that are called at its abort. They share one listener, because
+ * Node warns of a leak if a signal has more than ten listeners, and because adding a listener
+ * searches all others.
  */
-const followers = new WeakMap<AbortSignal, Set<AbortController>>();
+const followers = new WeakMap<AbortSignal, Set<() => void>>();
+
+/** Calls `follow` when the signal is aborted, unless the returned function is called before. */
+export function onAbort(signal: AbortSignal, follow: () => void): () => void {
+  const all = followers.get(signal) ?? new Set();
+  followers.set(signal, all.add(follow));
+  // A signal ignores a listener that it already has.
+  signal.addEventListener("abort", callFollowers);
+  return () => {
+    all.delete(follow);
+    if (all.size === 0) signal.removeEventListener("abort", callFollowers);
+  };
+}
 
 /**
  * Aborts `controller` with the reason of `signal`, as soon as `signal` is aborted. Returns a
@@ -21,15 +34,7 @@ export function forwardAbort(
 ): () => void {
   if (signal?.aborted) controller.abort(signal.reason);
   if (signal === undefined || signal.aborted) return () => {};
-  const controllers = followers.get(signal) ?? new Set();
-  followers.set(signal, controllers.add(controller));
-  // A signal ignores a listener that it already has.
-  signal.addEventListener("abort", abortFollowers);
-  return () => {
-    controllers.delete(controller);
-    if (controllers.size > 0) return;
-    signal.removeEventListener("abort", abortFollowers);
-  };
+  return onAbort(signal, () => controller.abort(signal.reason));
 }
 
 /**
@@ -42,6 +47,6 @@ export function anySignal(signals: readonly AbortSignal[]): AbortSignal {
   return controller.signal;
 }
 
-function abortFollowers(this: AbortSignal): void {
-  for (const controller of followers.get(this)!) controller.abort(this.reason);
+function callFollowers(this: AbortSignal): void {
+  for (const follow of followers.get(this)!) follow();
 }

@@ -7,6 +7,7 @@
 import { DkvError } from "../../base/errors.ts";
 import { performance } from "../../base/timer.ts";
 import { type CallOptions, STEP_OF, type WholeCall } from "../arguments.ts";
+import { onAbort } from "../signals.ts";
 import type { Line } from "./line.ts";
 import { watchDeadlines } from "./deadline_watcher.ts";
 import { attend } from "./worker_requests.ts";
@@ -205,11 +206,11 @@ export class Deadline implements WholeCall {
         const abort = () => fail(signal?.reason);
         const fail = (error: unknown) => (end(), reject(error));
         const end = () => {
-          signal?.removeEventListener("abort", abort);
+          unlisten?.();
           stopChecking();
         };
         const stopChecking = watchDeadlines(check);
-        signal?.addEventListener("abort", abort);
+        const unlisten = signal && onAbort(signal, abort);
         step.then((result) => (end(), resolve(result)), fail);
         if (signal?.aborted) abort();
       }),

@@ -11,6 +11,7 @@ import { assert, DkvError } from "../../base/errors.ts";
 import { performance } from "../../base/timer.ts";
 import { type CallOptions, STEP_OF } from "../arguments.ts";
 import type { FullTarget } from "../keys.ts";
+import { onAbort } from "../signals.ts";
 import { CallOrder, commonPrefixOf, namesOf } from "./call_order.ts";
 import { rejected } from "./caller.ts";
 import {
@@ -285,8 +286,7 @@ export class OperationLifecycle {
       const reason = this.#giveUp(pending, signal.reason);
       this.#settle(pending).reject(reason);
     };
-    signal.addEventListener("abort", abort);
-    pending.unlisten = () => signal.removeEventListener("abort", abort);
+    pending.unlisten = onAbort(signal, abort);
   }
 
   /** Marks an operation as settled, and releases the calls that have waited for it. */

@@ -1,6 +1,7 @@
 /** Calls that wait inside the client, on a link that is too slow to finish them in one timeout. */
 
 import { assert, assertEquals, assertGreater, assertThrows } from "@std/assert";
+import { getEventListeners } from "node:events";
 import { setTimeout as delay } from "node:timers/promises";
 import { z } from "zod";
 import { LIMITS } from "../../../base/limits.ts";
@@ -182,6 +183,21 @@ clusterTest(
       for (let at = 0; !isDone; at++) await tx.get(`flag/${at}`);
     });
     await other;
+  },
+);
+
+clusterTest(
+  "line: many calls share one listener of their signal",
+  ONE_NODE,
+  async (cluster) => {
+    await using kv = await connect(cluster.addresses);
+    const { signal } = new AbortController();
+    const calls = times(50, (at) => [
+      kv.put(`${at}`, "", { signal }),
+      kv.transaction((tx) => tx.get(`${at}`), { signal }),
+    ]);
+    assertEquals(getEventListeners(signal, "abort").length, 1);
+    await Promise.all(calls.flat());
   },
 );
 
