@@ -101,6 +101,8 @@ export class Lease implements AsyncDisposable {
   readonly signal: AbortSignal = this.#lost.signal;
   /** The number of renewals that have failed in a row. */
   #failures = 0;
+  /** Since when the store has refused every renewal; Infinity if it has not refused the last. */
+  #refusedMs = Infinity;
   #renewal: Timer | undefined;
   #expiry: Timer | undefined;
   #hasLocalDeadline = false;
@@ -201,6 +203,7 @@ export class Lease implements AsyncDisposable {
     // The renewal after a jump may overtake an earlier renewal.
     this.#expiresMs = Math.max(this.#expiresMs, sentMs + this.ttlMs);
     this.#failures = 0;
+    this.#refusedMs = Infinity;
     this.#renewals.notify();
     // After a slow response, the usual pause could outlast the lease.
     const pauseMs = this.ttlMs * RENEW_SHARE;
@@ -237,8 +240,10 @@ export class Lease implements AsyncDisposable {
       }
       // A store that refuses the renewals, say of a deleted user, never says that the lease is
       // gone.
-      const isRefused = isAnswer(lastFailureOf(error)) &&
-        sentMs > this.#expiresMs;
+      this.#refusedMs = isAnswer(lastFailureOf(error))
+        ? Math.min(this.#refusedMs, sentMs)
+        : Infinity;
+      const isRefused = sentMs - this.#refusedMs >= this.ttlMs;
       if (isRefused || hasCode(error, "DATABASE_REPLACED")) {
         const text = `Lease ${this.id} is gone: ${(error as DkvError).message}`;
         return this.fail(

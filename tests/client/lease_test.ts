@@ -76,6 +76,8 @@ for (const code of ["LEASE_NOT_FOUND", "PERMISSION_DENIED"] as const) {
     assertEquals(lease.signal.aborted, false);
     error = new DkvError(code, "refused");
     await time.advance(1000);
+    assertEquals(lease.signal.aborted, code === "LEASE_NOT_FOUND");
+    await time.advance(4000);
     assertEquals(lease.signal.reason.code, "LEASE_NOT_FOUND");
   });
 }
