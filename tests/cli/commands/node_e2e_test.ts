@@ -30,6 +30,8 @@ programTest(
       DKV_NODES: `n0=${first.address},n1=${second.address}`,
       DKV_LISTEN: `0.0.0.0:${splitHostPort(inner[at]!).port}`,
       DKV_DATA: `${dir.path}/n${at}`,
+      // The task must run the Deno that the user has called, even if the PATH has none.
+      PATH: "/usr/bin:/bin",
     });
     assertMatch(
       (await run(["node"], { env: envOf(0) })).err,
