@@ -22,6 +22,10 @@ export const CHECK_INTERVAL_MS = 25;
 /** Ends the calls whose deadlines have passed. `nowMs` is `performance.now()`. */
 type Check = (nowMs: number) => void;
 
+/** A check that is this late follows a pause of the event loop. */
+const PAUSE_MS_MIN = 10 * CHECK_INTERVAL_MS;
+
+let checkedMs = 0;
 const checks = new Set<Check>();
 let timer: Timer | undefined;
 
@@ -32,7 +36,10 @@ let timer: Timer | undefined;
  * @internal
  */
 export function watchDeadlines(check: Check): () => void {
-  if (checks.size === 0) timer = setInterval(checkAll, CHECK_INTERVAL_MS);
+  if (checks.size === 0) {
+    checkedMs = performance.now();
+    timer = setInterval(checkAll, CHECK_INTERVAL_MS);
+  }
   checks.add(check);
   return () => {
     if (checks.delete(check) && checks.size === 0) clearInterval(timer);
@@ -41,5 +48,10 @@ export function watchDeadlines(check: Check): () => void {
 
 function checkAll(): void {
   const nowMs = performance.now();
+  // Timers run before sockets are read. After a pause, the responses that have arrived meanwhile
+  // get one turn first. Otherwise, a busy program would take a healthy node for silent.
+  const wasPaused = nowMs - checkedMs > PAUSE_MS_MIN;
+  checkedMs = wasPaused ? Infinity : nowMs;
+  if (wasPaused) return;
   for (const check of checks) check(nowMs);
 }

@@ -2,7 +2,10 @@
 
 import { assert, assertEquals, assertGreater, assertThrows } from "@std/assert";
 import { getEventListeners } from "node:events";
-import { setTimeout as delay } from "node:timers/promises";
+import {
+  setImmediate as nextIteration,
+  setTimeout as delay,
+} from "node:timers/promises";
 import { z } from "zod";
 import { LIMITS } from "../../../base/limits.ts";
 import { LowLevel } from "../../../client/low_level.ts";
@@ -40,6 +43,11 @@ function increment(kv: Client, key: string): Promise<unknown> {
   return kv.transaction(async (tx) => {
     tx.put(key, `${Number((await tx.get(key))?.text() ?? 0) + 1}`);
   });
+}
+
+/** Blocks the event loop, as a long computation would. */
+function block(ms: number): void {
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 }
 
 async function errorsOf(calls: Promise<unknown>[]): Promise<string[]> {
@@ -134,7 +142,7 @@ clusterTest(
       kv.update("d", () => ""),
       kv.count(),
     ]);
-    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, TIMEOUT_MS);
+    block(TIMEOUT_MS);
     assertEquals(await errors, []);
   },
 );
@@ -198,6 +206,25 @@ clusterTest(
     ]);
     assertEquals(getEventListeners(signal, "abort").length, 1);
     await Promise.all(calls.flat());
+  },
+);
+
+clusterTest(
+  "line: a response that arrives while the program is busy counts",
+  { nodes: 1 },
+  async (cluster) => {
+    await using kv = await connect(cluster.addresses, {
+      timeoutMs: TIMEOUT_MS,
+    });
+    await kv.put("first", "");
+    cluster.freeze("node1");
+    const errors = errorsOf([kv.put("second", "")]);
+    // The second iteration begins after the request has left.
+    await nextIteration();
+    await nextIteration();
+    cluster.thaw("node1");
+    block(TIMEOUT_MS);
+    assertEquals(await errors, []);
   },
 );
 
