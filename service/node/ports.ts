@@ -128,7 +128,7 @@ export class Ports {
     if (ipAddress === undefined || !isLoopback(ipAddress)) return;
     this.#options.monitor.logger.warn(
       `other machines cannot reach port ${port}: ${host} resolves to the loopback address ` +
-        `${ipAddress} here. Correct /etc/hosts, or name this machine's address with ` +
+        `${ipAddress} here. Correct /etc/hosts. If you cannot, name this machine's address with ` +
         `${flag} ADDRESS:${port}, or with "${field}" in the configuration file`,
     );
   }
