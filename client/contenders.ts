@@ -7,9 +7,9 @@
  *   first attempt ─▶ conflict ─▶ wait ─▶ next attempt ─▶ done: wake the oldest waiting call
  * ```
  *
- * This only chooses a pause, and promises no order. If no call of the queue ends for half of the time
- * that a waiting call has left, that call takes the place of the running call. So a function of the
- * program that hangs, or that itself updates the key, makes no other call fail.
+ * This only chooses a pause, and promises no order. If no call of the queue ends for half of the
+ * time that a waiting call has left, that call takes the place of the running call. So a function
+ * of the program that hangs, or that itself updates the key, makes no other call fail.
  *
  * An update waits here only if it has left the queue of its key, or gives way (`update_queue.ts`).
  *

@@ -21,10 +21,10 @@ export interface Line {
 
 /** @throws {DkvError} OVERLOADED if a line with this many calls has no room for another. */
 export function checkRoomInLine(calls: number): void {
-  const { clientWaitingCallsMax } = CLIENT_LIMITS;
-  if (calls < clientWaitingCallsMax) return;
+  const callsMax = CLIENT_LIMITS.clientWaitingCallsMax;
+  if (calls < callsMax) return;
   const text = `Too many calls wait in this client: ${
     calls + 1
-  }, at most ${clientWaitingCallsMax} (clientWaitingCallsMax)`;
+  }, at most ${callsMax} (clientWaitingCallsMax)`;
   throw new DkvError("OVERLOADED", text);
 }

@@ -211,7 +211,8 @@ export class GrpcServer {
 
   /** The IP address at which an open port listens. */
   ipAddressOf(port: number): string | undefined {
-    return this.#listeners.find((one) => one.port === port)?.ipAddress;
+    return this.#listeners.find((listener) => listener.port === port)
+      ?.ipAddress;
   }
 
   /** Call when the files of the certificate have changed. */
