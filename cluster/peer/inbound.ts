@@ -22,7 +22,11 @@ import { type PeerLimits, statusOfError } from "./rpc.ts";
 /** The accepting end of a call from another node. */
 export type InboundCall =
   & grpc.ServerDuplexStream<Buffer, Buffer>
-  & Partial<CertifiedCall>;
+  & Partial<CertifiedCall>
+  & {
+    /** Includes the bytes of an incomplete frame. The server of grpc-js doesn't count them. */
+    readonly receivedBytes?: number;
+  };
 
 /** What the accepting end of a call needs from its node. */
 export interface AcceptOptions {
@@ -127,10 +131,30 @@ export class Inbound extends AcceptedCall {
   #bytes = 0;
   #unacknowledgedBytes = 0;
   #unacknowledgedFrames = 0;
+  /** The call's `receivedBytes` at the last {@linkcode takeProgress}. */
+  #seenBytes = 0;
+  /** True if a frame has arrived since the last {@linkcode takeProgress}. */
+  #hasNewFrame = false;
 
   get silenceMsMax(): number {
     const { peerSilenceMsMax, peerHandshakeMsMax } = this.options.limits;
     return this.isOpen ? 2 * peerSilenceMsMax : peerHandshakeMsMax;
+  }
+
+  /**
+   * Call on each tick. Returns true if a frame has grown since the last call, but none has become
+   * complete, and tells the dialer so with an acknowledgement. On a slow link, a large frame takes
+   * longer than the timeouts of both nodes, and a new stream would send it from its beginning.
+   */
+  takeProgress(): boolean {
+    const { receivedBytes = 0 } = this.call;
+    const isGrowing = receivedBytes > this.#seenBytes && !this.#hasNewFrame;
+    this.#seenBytes = receivedBytes;
+    this.#hasNewFrame = false;
+    if (!isGrowing || !this.isOpen) return false;
+    this.movedMs = performance.now();
+    this.#write({ type: "acknowledge", bytes: this.#bytes });
+    return true;
   }
 
   protected onInputEnd(): void {
@@ -139,6 +163,7 @@ export class Inbound extends AcceptedCall {
   }
 
   protected receive(bytes: Buffer): void {
+    this.#hasNewFrame = true;
     let frame: PeerFrame;
     try {
       frame = decodeFrame(bytes);

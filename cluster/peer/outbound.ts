@@ -392,6 +392,8 @@ export class Outbound {
         `it acknowledged ${bytes} bytes, after ${acknowledgedBytes} of ${sentBytes}`,
       );
     }
+    // A repeated acknowledgement says that the next frame is arriving slowly.
+    if (bytes === acknowledgedBytes) this.pulses.received();
     stream.movedMs = performance.now();
     stream.acknowledgedBytes = bytes;
     const count = inFlight.findLastIndex((frame) => frame.endBytes <= bytes) +

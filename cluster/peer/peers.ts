@@ -186,9 +186,14 @@ export class Peers {
 
   /**
    * The nodes that have sent or answered a pulse since the last call. These nodes are running and
-   * connected in both directions, but the messages between them and this node are late.
+   * connected in both directions, but the messages between them and this node are late. A part of a
+   * large frame counts as a pulse, because the heartbeats wait behind that frame.
    */
   takeDelayedNodes(): NodeId[] {
+    for (const stream of this.#streams) {
+      if (!(stream instanceof Inbound && stream.takeProgress())) continue;
+      this.outbound.get(stream.claimedId)?.pulses.received();
+    }
     const delayed: NodeId[] = [];
     for (const [nodeId, { pulses }] of this.outbound) {
       if (pulses.take() && this.isReachedBy(nodeId)) delayed.push(nodeId);

@@ -52,7 +52,7 @@ export class Pulses {
     this.#state?.report(Date.now() + delayMs, options);
   }
 
-  /** Call when the other node has sent or answered a pulse. */
+  /** Call when the other node has sent or answered a pulse, or a frame is arriving slowly. */
   received(): void {
     this.#hasReceived = true;
     this.#heardMs = performance.now();

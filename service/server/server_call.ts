@@ -252,6 +252,11 @@ export class ServerCall extends EventEmitter
     this.#run();
   }
 
+  /** The bytes of the request so far, also if a message is incomplete. */
+  get receivedBytes(): number {
+    return this.#receivedBytes;
+  }
+
   /** Takes data from the client. */
   receive(data: Uint8Array, isEnd: boolean): void {
     if (this.#isDone) return;

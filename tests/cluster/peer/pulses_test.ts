@@ -5,9 +5,19 @@ import type { Buffer } from "node:buffer";
 import { watchFreezes } from "../../../base/freezes.ts";
 import { MIB } from "../../../base/limits.ts";
 import { encodeForPeer } from "../../../cluster/peer/frame.ts";
+import type { InboundCall } from "../../../cluster/peer/inbound.ts";
 import { writePulseRequest } from "../../../proto/generated/peer.ts";
 import { needs, NODE_NEEDS } from "../../harness/needs.ts";
-import { append, connected, pair, type TestPeer, until } from "./test_peer.ts";
+import {
+  append,
+  bind,
+  connected,
+  pair,
+  startedPeer,
+  type TestPeer,
+  testPeer,
+  until,
+} from "./test_peer.ts";
 
 const HOUR_MS = 3_600_000;
 
@@ -42,6 +52,39 @@ for (const [name, delay] of Object.entries(DELAYS)) {
     assertEquals([...delayed].sort(), ["n1 waits for n2", "n2 waits for n1"]);
   });
 }
+
+needs(NODE_NEEDS, "pulses: a part of a frame counts as a pulse", async () => {
+  const bound = await bind();
+  // The server of grpc-js doesn't count the bytes of a call, so the test stands in for a slow link.
+  let receivedBytes = 0;
+  const addService = bound.server.addService.bind(bound.server);
+  bound.server.addService = (service, handlers) =>
+    addService(service, {
+      ...handlers,
+      Exchange(call: InboundCall) {
+        const get = () => receivedBytes;
+        Object.defineProperty(call, "receivedBytes", { get });
+        (handlers["Exchange"] as (call: InboundCall) => void)(call);
+      },
+    });
+  await using n1 = await testPeer("n1", { addresses: { n2: bound.address } });
+  await using n2 = await startedPeer("n2", {
+    bound,
+    addresses: { n1: n1.address },
+  });
+  n1.peers.start();
+  await connected(n1, n2);
+  await until(() => n1.peers.isReachedBy("n2") && n2.peers.isReachedBy("n1"));
+  // The first call may see a whole frame, which would end the delay.
+  n2.peers.takeDelayedNodes();
+  assertEquals(n2.peers.takeDelayedNodes(), []);
+  for (let parts = 0; parts < 2; parts++) {
+    receivedBytes++;
+    assertEquals(n2.peers.takeDelayedNodes(), ["n1"]);
+  }
+  assertEquals(n2.peers.takeDelayedNodes(), []);
+  await until(() => n1.peers.takeDelayedNodes().includes("n2"));
+});
 
 needs(
   NODE_NEEDS,
