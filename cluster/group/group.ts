@@ -375,6 +375,7 @@ export class Group {
   /** Call before a tick if the messages to or from a member are late. The tick starts the cycle. */
   delayed(member: MemberId): void {
     this.#inbox.push({ type: "delayed", member });
+    if (member === this.#core.leader) this.#parts.requests.leaderIsDelayed();
   }
 
   /** Call when the connection from a member has ended, or its whole node has fallen silent. */

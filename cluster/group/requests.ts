@@ -11,6 +11,7 @@ import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Input } from "../../replicate/effect.ts";
 import type { MemberId } from "../../replicate/message.ts";
+import { EXCUSED_TIMEOUTS_MAX } from "../../replicate/silence.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import type { Request } from "../../store/command.ts";
@@ -61,6 +62,8 @@ export class Requests {
   readonly #endedSessions = new EndedSessions();
   /** The time without a leader since the last leader, or since all requests were last ended. */
   #leaderlessMs = 0;
+  /** The last tick at which the messages of the leader were known to be late. */
+  #delayedTick = -Infinity;
   /** Until this tick, having no leader is normal; see {@linkcode lacksLeader}. */
   #leaderDueTick: number;
 
@@ -242,13 +245,23 @@ export class Requests {
     reads.expire(endsAll ? Infinity : clock.ticks, { hasLeader });
   }
 
+  /** Call when the messages between this node and the leader's node are known to be late. */
+  leaderIsDelayed(): void {
+    this.#delayedTick = this.#options.clock.ticks;
+  }
+
   /** Repeats the read rounds and forwarded proposals whose message or response may be lost. */
   #retry(): void {
-    const { core, clock: { ticks }, proposals, reads } = this.#options;
-    const before = ticks - RETRY_TICKS + 1;
-    reads.repeatBefore(before);
+    const { core, clock: { ticks }, proposals, reads, settings } =
+      this.#options;
+    const recent = ticks - RETRY_TICKS + 1;
+    reads.repeatBefore(recent);
     const { role, leader, term } = core;
     if (role === "leader" || leader === null) return;
+    // A slow link is probably still carrying the proposals, and copies would only clog that link.
+    const before = this.#delayedTick < recent
+      ? recent
+      : ticks - EXCUSED_TIMEOUTS_MAX * settings.electionTicksMin;
     const bytesMax = LIMITS.batchBytesMax;
     const again = proposals.overdue(term, { before, bytesMax });
     if (again.length === 0) return;

@@ -250,6 +250,24 @@ function writeThrough(
   return outcome;
 }
 
+Deno.test("failover: a follower sends no copies of a write into a slow link", () => {
+  using idle = idleCluster(6, 3, REAL_TIMEOUT);
+  const { cluster, runFor } = idle;
+  const { main } = cluster;
+  const machine = cluster.machines.find((one) => one !== main.leader!.machine)!;
+  const group = main.on(machine).group!;
+  const sent = main.sent.bind(main);
+  let copies = 0;
+  main.sent = (from, message) => {
+    if (from === machine && message.type === "forward") copies++;
+    sent(from, message);
+  };
+  slowDown(cluster, machine, 3000);
+  writeThrough(idle, { machine, id: group.id });
+  runFor(2000);
+  assertEquals(copies, 1);
+});
+
 function detourCount({ liveGroups, machines }: Cluster): number {
   return liveGroups.flatMap((group) =>
     machines.filter((machine) => group.on(machine).group?.detours.isInUse)
