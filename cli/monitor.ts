@@ -5,6 +5,7 @@
  * @module
  */
 
+import { CLIENT_LIMITS } from "../base/client_limits.ts";
 import { DkvError, hasClass } from "../base/errors.ts";
 import type {
   Client,
@@ -150,15 +151,25 @@ export class Monitor implements AsyncDisposable {
 
   async #statuses(addresses: readonly string[]): Promise<NodeRow[]> {
     const client = this.#client ??= await this.#connect();
-    const timeoutMs = this.#timeoutMs;
     const rows = await Promise.all(
-      addresses.map((address) =>
-        rowOf(address, client.status(address, { timeoutMs }))
-      ),
+      addresses.map((address) => rowOf(address, this.#status(client, address))),
     );
     if (client.clusterId === "") await this[Symbol.asyncDispose]();
     else this.#cli.clusterId = this.#clusterId ??= client.clusterId;
     return rows;
+  }
+
+  /** A slow look-up doesn't count for the timeout, or every node would seem to be unreachable. */
+  async #status(client: Client, address: string): Promise<NodeStatus> {
+    const endMs = performance.now() + CLIENT_LIMITS.lookupMsMax;
+    while (true) {
+      try {
+        return await client.status(address, { timeoutMs: this.#timeoutMs });
+      } catch (error) {
+        const isLookingUp = connectionFailure(error)?.kind === "lookingUp";
+        if (!isLookingUp || performance.now() > endMs) throw error;
+      }
+    }
   }
 
   async #connect(): Promise<Client> {

@@ -68,7 +68,7 @@ const STATUS_FLAGS = {
   ),
   ...CLIENT_FLAGS,
   timeout: duration(
-    "time limit for each node; at most 2s, the default. Also limits --wait",
+    "limit per node, after DNS; at most 2s, the default. Also limits --wait",
   ),
 };
 

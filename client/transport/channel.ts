@@ -205,9 +205,9 @@ export abstract class Channel<Call extends ClientCall = ClientCall> {
 
   /** The error for a call that has got no response in time. */
   silenceError(): DkvError {
-    return this.isLookingUp
-      ? cannotReach(this.address, "the look-up of its name in DNS hasn't ended")
-      : noResponse(this.address);
+    if (!this.isLookingUp) return noResponse(this.address);
+    const reason = "the look-up of its name in DNS hasn't ended";
+    return cannotReach(this.address, reason, { kind: "lookingUp" });
   }
 
   /** Sends everything that is ready. */

@@ -14,6 +14,7 @@ export interface ConnectionFailure {
     | "silent"
     | "refused" // The machine answered that no program listens on the port.
     | "unknownHost"
+    | "lookingUp" // The look-up of the name goes on, and a later call may use its result.
     | "needsTls"
     | "lacksTls"
     | "untrusted"

@@ -10,6 +10,7 @@ import { Buffer } from "node:buffer";
 import { createSocket } from "node:dgram";
 import { Subprocess } from "../../../cli/launch/launcher.ts";
 import { connect } from "../../../mod.ts";
+import { runHere } from "../../harness/dkv.ts";
 
 // The format of DNS is in RFC 1035, section 4.1.
 const HEADER_BYTES = 12;
@@ -63,5 +64,9 @@ const kv = await connect("client.dkv.test:7001", {
 });
 await kv.put("key", "value");
 assertEquals(clientLookups, 1);
+// A look-up takes longer than the command waits for the status of a node.
+const endpoints = listed.map((node) => node.split("=")[1]).join();
+const status = await runHere(["status", "--endpoints", endpoints]);
+assertMatch(status.out, /node1 .*(leader|follower)/, status.err);
 // The end of the namespace's first process also ends the nodes.
 Deno.exit(0);
