@@ -190,6 +190,9 @@ export function noResponseText(
   if (tlsProblem !== null) {
     return `Cannot connect to ${endpoints.join(", ")}: ${tlsProblem}`;
   }
+  if (failure?.kind === "lookingUp") {
+    return `Cannot reach ${failure.address}: ${failure.reason}. Check the name servers, or raise --timeout`;
+  }
   const reason = failure?.kind === "unknownHost" ? ` (${failure.reason})` : "";
   const advice = endpoints.join() === DEFAULT_ENDPOINTS
     ? `Start a cluster with: ${typed("cluster")}`

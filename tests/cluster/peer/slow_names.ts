@@ -68,5 +68,13 @@ assertEquals(clientLookups, 1);
 const endpoints = listed.map((node) => node.split("=")[1]).join();
 const status = await runHere(["status", "--endpoints", endpoints]);
 assertMatch(status.out, /node1 .*(leader|follower)/, status.err);
+const hasty = await runHere([
+  "get",
+  "key",
+  "--timeout=1s",
+  "--endpoints",
+  endpoints,
+]);
+assertMatch(hasty.err, /DNS/);
 // The end of the namespace's first process also ends the nodes.
 Deno.exit(0);
