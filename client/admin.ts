@@ -84,8 +84,7 @@ export class Admin extends ClusterAdmin {
    * working.
    *
    * It takes several writes, each with the timeout of `options`. So what programs write meanwhile
-   * may stay. Keys that this client writes after the call do stay, except for handlers' commits and
-   * the keys of older leases. Its later messages may be deleted.
+   * may stay or go: await the call before you write again.
    *
    * ```ts
    * import { connect } from "@dkv/client";

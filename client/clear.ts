@@ -71,7 +71,7 @@ export async function clearDatabase(
       (index) => indexes.drop(index, options),
     );
     // Until now, handlers of messages and holders of locks could still write keys. But another pass
-    // would also delete what the program has written since its call.
+    // would also delete the keys that the program has created since its call.
     if (requests.shards.keyWrites === keyWrites) {
       await requests.deleteRange(allKeys);
     }

@@ -162,8 +162,8 @@ export class KeyValue extends KeyReader {
    *
    * Up to 1,000 keys of a range in one shard are one revision, if they fit into a transaction. A
    * larger range goes in batches, in key order, and `timeoutMs` applies to each batch. The result
-   * then has a `period` instead of a `revision`. Keys that are written after the first batch stay,
-   * and so does all that this client writes after the call.
+   * then has a `period` instead of a `revision`. It deletes every key that existed at its first
+   * batch, even if the key is updated meanwhile. So await it before you write these keys again.
    *
    * An array is atomic, too, except across shards, and beyond the limits of a transaction, such as
    * 10,000 keys. With `returnPrevious`, a write throws REQUEST_TOO_LARGE above 8 MiB of entries.

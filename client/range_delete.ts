@@ -2,7 +2,7 @@
  * Deletes a range: one batch after the other in each shard, and in all shards at the same time.
  *
  * The client's later writes follow the first batch (`transport/call_order.ts`), and later batches
- * skip newer keys. So these writes survive the delete, and need not wait for its end.
+ * skip the keys that were created since. So new keys survive the delete, but updated keys don't.
  *
  * @see docs/decisions.md#a-large-delete-goes-in-batches
  * @module

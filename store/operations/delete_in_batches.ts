@@ -1,6 +1,7 @@
 /**
  * A `delete` with `batch` deletes the first keys of a range, and says where the next batch begins.
- * The client repeats it, so the store keeps no state between two batches.
+ * The client repeats it, so the store keeps no state between two batches. Later batches skip only
+ * the keys that were created after the first batch, so an update doesn't save a key.
  *
  * @see docs/decisions.md#a-large-delete-goes-in-batches
  * @module
@@ -46,7 +47,7 @@ export const DELETE_IN_BATCHES: CommandDefinition<DeleteOperation, "delete"> = {
     const sinceRevision = Math.min(given || Infinity, mvcc.revision);
     const isOwned = store.ownership.currentFilter;
     const skips = (record: KeyVersion) =>
-      record.modRevision > sinceRevision || store.expired.has(record) ||
+      record.createRevision > sinceRevision || store.expired.has(record) ||
       isOwned?.(record.key) === false;
     const { deleteId } = request;
     const options = { skips, firstRevision: sinceRevision + 1, deleteId };

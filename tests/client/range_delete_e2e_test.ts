@@ -36,7 +36,7 @@ clusterTest(
     using _ = smallerLimits({ singleBatchKeysMax: 4, queryDeleteBatchKeys: 4 });
     for (const database of await createKinds(cluster)) {
       await using kv = await database.connect();
-      await keepsLaterWrites(kv);
+      await keepsNewKeys(kv);
       await stopsMidway(kv);
       await stopsInBatch(kv);
       await revertsBothPasses(kv, { cluster, database });
@@ -294,7 +294,7 @@ async function fill(kv: Client, prefix = ANN.prefix): Promise<string[]> {
   return keys;
 }
 
-async function keepsLaterWrites(kv: Client): Promise<void> {
+async function keepsNewKeys(kv: Client): Promise<void> {
   const deletes = [
     () => kv.delete(ANN),
     () => Promise.all(["b", "a"].map((prefix) => kv.delete({ prefix }))),
@@ -307,11 +307,13 @@ async function keepsLaterWrites(kv: Client): Promise<void> {
     await Promise.all([
       kv.delete("ann/1"),
       empty(),
+      // The first batch has deleted this key, and hasn't reached the next two.
+      kv.put("ann/0", ""),
       kv.put("ann/9", ""),
       kv.put("ann/new", ""),
     ]);
     const left = await Array.fromAsync(kv.list(ANN), ({ key }) => key);
-    assertEquals(left, ["ann/9", "ann/new"]);
+    assertEquals(left, ["ann/0", "ann/new"]);
     assert((await kv.delete(ANN)).revision !== undefined);
   }
 }

@@ -45,13 +45,21 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "true",
   },
   {
-    name: "batch-deletes-later-writes",
-    seed: 12,
+    name: "batch-deletes-new-keys",
+    test: "tests/store/delete_batch_test.ts",
     what:
-      "a later batch of a delete takes keys that were written after the first",
+      "a later batch of a delete takes keys that were created after the first",
     file: "store/operations/delete_in_batches.ts",
-    find: "record.modRevision > sinceRevision",
+    find: "record.createRevision > sinceRevision",
     replace: "false",
+  },
+  {
+    name: "batch-spares-updated-keys",
+    test: "tests/store/delete_batch_test.ts",
+    what: "the keys that are in use survive the delete of their range",
+    file: "store/operations/delete_in_batches.ts",
+    find: "record.createRevision > sinceRevision",
+    replace: "record.modRevision > sinceRevision",
   },
   {
     name: "compacted-part-unnoticed",

@@ -13,6 +13,7 @@ import { emptyStore } from "./fake_rows.ts";
 import {
   applyOne,
   compact,
+  del,
   delBatch,
   nextBatch,
   put,
@@ -38,14 +39,15 @@ function filled(records: number, limits: Partial<StoreLimits> = {}) {
 }
 
 /** Deletes the range, and returns how many keys each batch has deleted. */
-function batchesOf(store: Store, between?: () => Request): number[] {
+function batchesOf(store: Store, between?: () => Request[]): number[] {
   const counts = [];
   for (let request: Request | null = delBatch(RANGE); request !== null;) {
     const result = applyOne(store, request);
     assert(result.type === "delete");
     counts.push(result.deleted);
     request = nextBatch(RANGE, result);
-    if (request !== null && between) applyOne(store, between());
+    if (request === null) break;
+    for (const write of between?.() ?? []) applyOne(store, write);
   }
   return counts;
 }
@@ -64,20 +66,23 @@ Deno.test("delete in batches: a few keys are one batch, if they fit into a trans
 
 Deno.test("delete in batches: it goes on after a compaction", () => {
   const { store } = filled(6);
-  assertEquals(batchesOf(store, () => compact(store.revision)), [2, 2, 2]);
+  assertEquals(batchesOf(store, () => [compact(store.revision)]), [2, 2, 2]);
 });
 
-Deno.test("delete in batches: later writes stay, and the last change is the whole delete", () => {
-  const { store, rows } = filled(6);
-  const firstRevision = store.revision + 1;
-  assertEquals(batchesOf(store, () => put("r/5", "{}")), [2, 2, 1]);
-  const restarted = loadStore(rows, store.state, LIMITS);
-  const history = new HistoryView(() => restarted, () => null);
-  assertEquals(allSteps(history.lastChange({ range: RANGE, revision: 0 })), {
-    revision: store.revision,
-    firstRevision,
-    deleteId: 0,
-  });
+Deno.test("delete in batches: ahead of the cursor, only new keys stay", () => {
+  const rename = { type: "rename", from: "r/4", to: "r/9" } as const;
+  const cases: [Request[], string[]][] = [
+    [[put("r/5", "{}")], []],
+    [[put("r/6", "{}"), put("r/6", "{}")], ["r/6"]],
+    [[del("r/5"), put("r/5", "{}")], ["r/5"]],
+    [[rename], ["r/9"]],
+  ];
+  for (const [writes, left] of cases) {
+    const { store } = filled(6);
+    batchesOf(store, () => writes.splice(0));
+    const keys = Array.from(store.keys.existing(RANGE), ({ key }) => key);
+    assertEquals(keys, left);
+  }
 });
 
 Deno.test("delete in batches: its id finds a delete below later writes", () => {

@@ -308,7 +308,7 @@ export class Model {
     const sinceRevision = request.batch!.sinceRevision || this.revision;
     const rest = inRange(this.now, targetOf(request));
     const gone = rest.splice(0, LIMITS.deleteBatchVisitsMax).filter((entry) =>
-      entry.modRevision <= sinceRevision && !this.#isHidden(entry) &&
+      entry.createRevision <= sinceRevision && !this.#isHidden(entry) &&
       deadlineOf(entry.lease) > this.wallTimeMs
     );
     this.#deleteAll(gone);

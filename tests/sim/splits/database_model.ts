@@ -87,7 +87,7 @@ export class DatabaseModel {
   /** The keys that don't expire. */
   readonly #values = new Map<
     Key,
-    { text: string; version: number; revision: number }
+    { text: string; version: number; revision: number; createRevision: number }
   >();
   /** The revision of each key's last delete. */
   readonly #deleteRevisions = new Map<Key, number>();
@@ -328,8 +328,14 @@ export class DatabaseModel {
       "each position has one owner",
       () => `${key} is written at index ${shard.index} of another shard`,
     );
-    const version = (this.#values.get(key)?.version ?? 0) + 1;
-    this.#values.set(key, { text, version, revision });
+    const { version = 0, createRevision = revision } = this.#values.get(key) ??
+      {};
+    this.#values.set(key, {
+      text,
+      version: version + 1,
+      revision,
+      createRevision,
+    });
     this.#stamp(shard, key, text);
   }
 
@@ -345,7 +351,7 @@ export class DatabaseModel {
     if (isLockKey(range.start)) return this.#locks.release(range.start);
     const keys = [...this.#values.keys()].filter((key) =>
       isIn(range, key) && owns(shard.range, key) &&
-      this.#values.get(key)!.revision <= since
+      this.#values.get(key)!.createRevision <= since
     );
     for (const key of keys) {
       this.#values.delete(key);
