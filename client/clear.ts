@@ -21,7 +21,6 @@ import { Indexes } from "./indexes.ts";
 import { keyOf } from "./keys.ts";
 import type { DeleteOptions } from "./operation.ts";
 import { queuesOf } from "./queues/queue_list.ts";
-import { newDeleteId } from "./range_delete.ts";
 import type { Requests } from "./requests.ts";
 import { Tenants } from "./tenants/tenants.ts";
 
@@ -36,10 +35,8 @@ export async function clearDatabase(
   { onProgress, ...options }: Omit<DeleteOptions, "returnPrevious">,
 ): Promise<void> {
   const { keyWrites } = requests.shards;
-  // Both passes over the keys are one change, which `dkv revert --last` takes back as a whole.
-  const deleteId = newDeleteId(requests.shards);
   // This step comes first, so that a user who may not read and write all keys changes nothing.
-  const allKeys = { ...options, prefix: "", requiresRead: true, deleteId };
+  const allKeys = { ...options, prefix: "", requiresRead: true };
   const deleting = requests.deleteRange({ ...allKeys, onProgress });
   // A later list would have the leases that the client gets during a long delete.
   const listing = listLeases(requests, options);

@@ -9,6 +9,7 @@ import { isDate } from "../base/realms.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import {
   HISTORY_DENSITY,
+  HISTORY_LAST_CHANGE,
   HISTORY_UNDO,
   HISTORY_VERSIONS,
 } from "../proto/generated/kvstore_client.ts";
@@ -20,10 +21,10 @@ import {
   checkOptions,
   describe,
   type Kinds,
+  limitsOf,
 } from "./arguments.ts";
 import { deepCopy } from "./deep_copy.ts";
 import { Diff, type DiffPlan, type RevertResult } from "./history/diff.ts";
-import { findLastChange } from "./history/last_change.ts";
 import { justBefore, locate } from "./history/period.ts";
 import { REVERT_OPTIONS, type RevertOptions } from "./history/reverter.ts";
 import { HistoryHold } from "./history_hold.ts";
@@ -64,14 +65,6 @@ export interface WriteTime {
   readonly revision: number;
   /** Its Unix time in milliseconds; null if that is no longer known. */
   readonly timeMs: number | null;
-}
-
-/** The result of {@linkcode History.lastChange}. */
-export interface LastChange extends WriteTime {
-  /** The `since` with which a revert takes back the write, or all batches of a delete. */
-  readonly since: Moment;
-  /** The Unix time of the write, or of the first batch; null if that is no longer known. */
-  readonly firstTimeMs: number | null;
 }
 
 /** One put or delete of a key. */
@@ -266,39 +259,26 @@ export class History {
   }
 
   /**
-   * Finds the last write to some keys, up to `until`; null if the history has none. All batches of
-   * a delete are one change, in all shards. Its revision is 0 if the keys can be in different
-   * shards. The times of the writes then decide which is the last, and a delete that had begun by
-   * `until` is found as a whole.
-   *
-   * For a delete in several shards, and for a clear, the cost grows with the selected keys that
-   * have changed within the history.
-   *
-   * @throws {DkvError} CROSS_SHARD if the times don't tell which change is the last;
-   *   REVISION_COMPACTED if the history of a shard begins after the change has begun.
-   */
-  async lastChange(
-    options: Target & CallOptions & Pick<DiffOptions, "until">,
-  ): Promise<LastChange | null> {
-    return (await this.lastDiff(options))?.change ?? null;
-  }
-
-  /**
-   * Like {@linkcode lastChange}, with the differences between the revisions before and after that
-   * change. Unlike a period of time, these revisions are exact in each shard.
+   * Finds the last write to some keys, up to `until`; null if the history has none. If the keys can
+   * be in different shards, the revision is 0, and the time is the latest of all shards.
    *
    * @internal
    */
-  async lastDiff(
+  async lastChange(
     options: Target & CallOptions & Pick<DiffOptions, "until">,
-  ): Promise<{ change: LastChange; diff: Diff } | null> {
+  ): Promise<WriteTime | null> {
     const range = this.#checkedRange(options, { until: "any" });
-    const { until, timeoutMs, signal } = options;
-    if (until !== undefined) this.#checkMoment(until, range);
-    const search = { range, until, timeoutMs, signal };
-    const found = await findLastChange(this.#requests, search);
-    return found &&
-      { change: found.change, diff: new Diff(this.#requests, found.plan) };
+    const { until: moment } = options;
+    if (moment !== undefined) this.#checkMoment(moment, range);
+    const findIn = async (shard: Shard, left: CallOptions) => {
+      const { revision } = await locate(shard, { ...left, moment });
+      const query = { range, revision };
+      return await shard.endpoints.call(HISTORY_LAST_CHANGE, query, left);
+    };
+    const all = await this.#requests.across(range, limitsOf(options), findIn);
+    const timeMs = Math.max(...all.map((found) => found.timeMs)) || null;
+    const revision = this.#hasOneRevision(range) ? all[0]!.revision : 0;
+    return revision === 0 && timeMs === null ? null : { revision, timeMs };
   }
 
   /** Returns the revision at which `get` and `list` show some keys as they were at a time. */

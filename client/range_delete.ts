@@ -11,7 +11,6 @@
 import { DkvError, hasCode, OutcomeUnknownError } from "../base/errors.ts";
 import { LeftoverError } from "../base/outcome.ts";
 import { counted } from "../base/text.ts";
-import { DELETE_IDS_PER_MS, deleteIdOf } from "../proto/formats/delete_id.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import { deepCopy } from "./deep_copy.ts";
 import type { DeleteOptions, DeleteResult } from "./operation.ts";
@@ -24,24 +23,6 @@ import type { Shard, Shards } from "./shards.ts";
 export interface RangeDeleteOptions extends DeleteOptions {
   /** Delete nothing unless the user may also read the range. */
   readonly requiresRead?: boolean;
-  /** Deletes with the same id are one change in the history. */
-  readonly deleteId?: (() => number) | undefined;
-}
-
-let idCounter: number | undefined;
-
-/**
- * The id of a new delete, which each deleted key's row stores. The id is chosen when the first
- * batch is sent, because by then a node has recently told its time. With this program's clock,
- * which may be ahead, a revert could miss a part that a compaction has removed.
- *
- * @internal
- */
-export function newDeleteId({ endpoints }: Shards): () => number {
-  idCounter ??= Math.floor(Math.random() * DELETE_IDS_PER_MS);
-  const counter = idCounter++;
-  let id: number | undefined;
-  return () => id ??= deleteIdOf(endpoints.connections.reachedTimeMs, counter);
 }
 
 /** What a delete needs from `Requests`. */
@@ -78,12 +59,7 @@ export class RangeDelete {
 
   constructor(sender: Sender, options: Options) {
     this.#sender = sender;
-    // In one shard, the revision that each batch names already connects the batches.
-    const {
-      shardHash,
-      deleteId = shardHash === null ? newDeleteId(sender.shards) : undefined,
-    } = options;
-    this.#options = { ...options, deleteId };
+    this.#options = options;
   }
 
   async run(keys: api.Range): Promise<DeleteResult> {
@@ -128,13 +104,12 @@ export class RangeDelete {
 
   #send({ shard, range, sinceRevision }: Rest): Promise<Outcome> {
     const { shards, hasTurn } = this.#sender;
-    const { shardHash, deleteId, timeoutMs, signal } = this.#options;
+    const { shardHash, timeoutMs, signal } = this.#options;
     const { returnPrevious = false, requiresRead = false } = this.#options;
     const batch = returnPrevious ? undefined : { sinceRevision, requiresRead };
     const { pipeline } = shardHash === null ? shard : shards.at(shardHash);
     const request = { type: "delete", range, returnPrevious, batch } as const;
     return pipeline.submit(request, {
-      finalRequest: deleteId && (() => ({ ...request, deleteId: deleteId() })),
       write: true,
       shardHash,
       targets: [range],

@@ -4,8 +4,8 @@
  * encoding.
  *
  * It begins with the position of the last version. For each version follow its position, revision,
- * version number, create revision, length of the value, lease, delete id and key. Positions count
- * from the position of the block, so a restore can put a block anywhere without changing its bytes.
+ * version number, create revision, length of the value, lease and key. Positions count from the
+ * position of the block, so a restore can put a block anywhere without changing its bytes.
  *
  * @module
  */
@@ -27,13 +27,13 @@ export const VERSION_OVERHEAD_BYTES = 20;
  */
 export const BLOCK_VERSIONS_MAX = BLOCK_BYTES / VERSION_OVERHEAD_BYTES;
 
-// The protobuf field numbers of a version's lease, key and delete id. They follow its numbers,
-// which have no tags.
+// The protobuf field numbers of a version's lease and key. They follow its numbers, which have no
+// tags.
 const LEASE = 1;
 const LEASE_TAG = LEASE << 3 | 1;
 const KEY = 2;
-const DELETE_ID = 3;
-const DELETE_ID_TAG = DELETE_ID << 3;
+/** In backups that precede dkv 0.3.0, a delete may have an id in field 3. Readers skip it. */
+const DELETE_ID_TAG = 3 << 3;
 
 const writer = new Writer();
 
@@ -56,7 +56,6 @@ export function encodeMeta(
     writer.packedSint64(revision - row.createRevision);
     writer.packedSint64(row.value.length);
     if (row.lease !== 0n) writer.sfixed64(LEASE, row.lease);
-    if (row.deleteId) writer.int64(DELETE_ID, row.deleteId);
     writer.latin1(KEY, row.key);
   }
   return writer.finish();
@@ -73,7 +72,6 @@ export class VersionCursor implements VersionView {
   version = 0;
   createRevision = 0;
   lease = 0n;
-  deleteId: number | undefined;
   valueBytes = 0;
   /** Where the value begins among the values of the block. */
   valueStart = 0;
@@ -108,7 +106,7 @@ export class VersionCursor implements VersionView {
       // Only a put can have a lease, and only a delete can have a delete id.
       const tag = reader.tag();
       this.lease = tag === LEASE_TAG ? reader.sfixed64() : 0n;
-      this.deleteId = tag === DELETE_ID_TAG ? reader.int64() : undefined;
+      if (tag === DELETE_ID_TAG) reader.int64();
       if (tag === LEASE_TAG || tag === DELETE_ID_TAG) reader.tag();
       this.keyBytes = reader.skipBytes();
       if (this.position >= from) return true;

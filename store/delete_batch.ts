@@ -20,10 +20,6 @@ export type BatchParts = Pick<
 export interface BatchOptions {
   /** True for a key that the batch leaves alone. */
   readonly skips?: (record: KeyVersion) => boolean;
-  /** See `KeyChange.firstRevision`. */
-  readonly firstRevision?: number;
-  /** See `KeyChange.deleteId`. */
-  readonly deleteId?: number | undefined;
 }
 
 export interface Batch {
@@ -37,7 +33,7 @@ export interface Batch {
 export function* deleteBatch(
   records: Iterable<KeyVersion | null>,
   { mvcc, keys, expired, limits, budget }: BatchParts,
-  { skips, firstRevision, deleteId }: BatchOptions = {},
+  { skips }: BatchOptions = {},
 ): Steps<Batch> {
   const revision = mvcc.revision + 1;
   // Each deleted key or index entry takes one version.
@@ -59,7 +55,7 @@ export function* deleteBatch(
     roomBytes -= deletedBytesOf(record.key);
     const isExpired = expired.has(record);
     if (!isExpired) deleted++;
-    keys.deleteRecord(record, revision, { isExpired, firstRevision, deleteId });
+    keys.deleteRecord(record, revision, { isExpired });
     if (keys.hasUpkeep) yield* keys.finishUpkeep();
   }
   return { deleted, next: null };

@@ -32,17 +32,8 @@ export interface KeyHistoryNeeds {
     KeyIndex,
     "get" | "asOf" | "visit" | "positionsSince" | "renewed"
   >;
-  readonly rows: Pick<Rows, "scanVersions" | "readVersion">;
+  readonly rows: Pick<Rows, "scanVersions">;
   readonly mvcc: Pick<Mvcc, "pointOf" | "read">;
-}
-
-/** One write, or the batches of a delete up to one of them. */
-export interface Change {
-  readonly revision: number;
-  /** The revision with which the change began: earlier for a later batch of a delete. */
-  readonly firstRevision: number;
-  /** See `KeyChange.deleteId`; 0 for none. */
-  readonly deleteId: number;
 }
 
 /** The bounds of one search for changed keys. */
@@ -72,28 +63,6 @@ export class KeyHistory {
    */
   revisionAt(key: Key, revision: number): number {
     return this.#index.get(key, revision)?.modRevision ?? 0;
-  }
-
-  /** The revision of a key's last delete up to `revision`; 0 if the index has no such version. */
-  deletedAt(key: Key, revision: number): number {
-    const record = this.#index.get(key, revision);
-    if (record === undefined || record.version === 0) {
-      return record?.modRevision ?? 0;
-    }
-    return this.revisionAt(key, record.createRevision - 1);
-  }
-
-  /** The whole change to which a key's version of this revision belongs. */
-  changeOf(key: Key, revision: number): Change {
-    const record = this.#index.get(key, revision);
-    if (record?.version !== 0) {
-      return { revision, firstRevision: revision, deleteId: 0 };
-    }
-    const { createRevision, deleteId = 0 } = this.#rows.readVersion(
-      record.position,
-    );
-    const firstRevision = createRevision > EXPIRED ? createRevision : revision;
-    return { revision, firstRevision, deleteId };
   }
 
   /**
@@ -130,18 +99,17 @@ export class KeyHistory {
   /**
    * Finds the revision of a range's last change after `after` and up to `through`; it is `after` if
    * there was none. One call examines at most `keysMax` keys, and `rest` is the part of the range
-   * that it hasn't examined, or null. `key` is one of the keys of that change.
+   * that it hasn't examined, or null.
    */
   lastChange(
     range: Range,
     options: Search & { after: number; through: number },
-  ): { revision: number; key: Key; rest: Range | null } {
-    let last = { revision: options.after, key: "" };
-    const rest = this.visitChanged(range, options, (revisionAt, { key }) => {
-      const revision = revisionAt(options.through);
-      if (revision > last.revision) last = { revision, key };
+  ): { revision: number; rest: Range | null } {
+    let revision = options.after;
+    const rest = this.visitChanged(range, options, (revisionAt) => {
+      revision = Math.max(revision, revisionAt(options.through));
     });
-    return { ...last, rest };
+    return { revision, rest };
   }
 
   /**

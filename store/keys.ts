@@ -45,10 +45,6 @@ export interface KeyWrite {
 export interface DeleteOptions extends Pick<RecordEntries, "oldTuples"> {
   /** True if the key is deleted because its TTL or its lease ran out. */
   readonly isExpired?: boolean;
-  /** See `KeyChange.firstRevision`. */
-  readonly firstRevision?: number | undefined;
-  /** See `KeyChange.deleteId`. */
-  readonly deleteId?: number | undefined;
 }
 
 /** What {@linkcode Keys} needs from the store. */
@@ -202,11 +198,7 @@ export class Keys {
    * Deletes all keys of a range at `revision`, in steps, except for the keys that belong to another
    * shard. Returns the number of deleted keys.
    */
-  *deleteRange(
-    range: Range,
-    revision: number,
-    options?: DeleteOptions,
-  ): Steps<number> {
+  *deleteRange(range: Range, revision: number): Steps<number> {
     if (this.hasUpkeep) yield* this.finishUpkeep();
     const isOwned = this.#ownership.currentFilter;
     let deleted = 0;
@@ -214,7 +206,7 @@ export class Keys {
       if (this.stepBudget.meter(WORK.row)) yield;
       if (isOwned !== null && !isOwned(record.key)) continue;
       deleted++;
-      this.deleteRecord(record, revision, options);
+      this.deleteRecord(record, revision);
       if (this.hasUpkeep) yield* this.finishUpkeep();
     }
     return deleted;
@@ -238,8 +230,6 @@ export class Keys {
       lease: 0n,
       revision,
       isExpired: options.isExpired ?? false,
-      firstRevision: options.firstRevision,
-      deleteId: options.deleteId,
     }));
   }
 

@@ -149,10 +149,6 @@ export interface KeyChange {
   readonly revision: number;
   /** True if the key is deleted because its TTL or its lease ran out. */
   readonly isExpired?: boolean;
-  /** For a delete of several batches, the revision with which it began. */
-  readonly firstRevision?: number | undefined;
-  /** For a delete of a range, the number that its parts in all shards share. */
-  readonly deleteId?: number | undefined;
 }
 
 /** What {@linkcode Mvcc} needs from the store. */
@@ -321,15 +317,12 @@ export class Mvcc {
       revision,
       key,
       type,
-      createRevision: change.isExpired
-        ? EXPIRED
-        : change.firstRevision ?? createRevision,
+      createRevision: change.isExpired ? EXPIRED : createRevision,
       version,
       lease,
       value,
     };
-    const { deleteId } = change;
-    this.#rows.appendVersion(deleteId ? { ...row, deleteId } : row);
+    this.#rows.appendVersion(row);
     this.#index.append(recordOf(row, value.length), record);
     this.#state.position = position;
     const event = {

@@ -19,7 +19,8 @@ import type { DeletedSpan } from "./removed_deletes.ts";
 
 /**
  * Marks a delete that happened because a TTL or a lease ran out. The row of such a delete has this
- * number as its `createRevision`. Other deletes have their `KeyChange.firstRevision` there, or 0.
+ * number as its `createRevision`. Other deletes have 0 there, or a higher number if they come from
+ * a backup that precedes dkv 0.3.0.
  */
 export const EXPIRED = 1;
 
@@ -33,8 +34,6 @@ export interface VersionMeta {
   readonly createRevision: number;
   readonly version: number;
   readonly lease: bigint;
-  /** Only in a delete whose request had a `deleteId`. */
-  readonly deleteId?: number | undefined;
 }
 
 /** A version of a key. */

@@ -41,8 +41,6 @@ import { bold, dim, green, note, red, yellow } from "../terminal.ts";
 
 /** How much of a value a line shows. `--json` prints all of it. */
 const SHOWN_CHARACTERS = 60;
-const NO_LAST_CHANGE =
-  "The history has no change of these keys. For a change before the last compaction, restore a backup";
 const NEEDS_ONE_SHARD =
   "Each shard has its own revisions, so this needs a prefix in one shard, such as ann/";
 
@@ -89,14 +87,12 @@ function printVersion(
 const PERIOD_USAGE = [
   "KEY --at TIME",
   "--prefix P --at TIME [--until TIME]",
-  "--prefix P --last",
 ];
 
 const PERIOD_FLAGS = {
   ...KEYS_FLAGS,
   at: STATE_FLAGS.at,
   revision: number("the past state as a revision, instead of --at", { min: 1 }),
-  last: toggle("the moment before the last change of these keys"),
   until: moment("a later moment, like --at; default: now"),
   ...DATABASE_FLAGS,
 };
@@ -113,7 +109,6 @@ export const diff = command({
     const target = checkedTarget(cli);
     await using client = await connect(cli);
     const diff = await selectedDiff(cli, { client, target });
-    if (diff === null) return notFound(NO_LAST_CHANGE);
     let count = 0;
     for await (const difference of diff.list()) {
       await printDifference(cli, difference);
@@ -149,14 +144,13 @@ export const revert = command({
     "It leaves keys alone that have changed after --until, or while it runs; the exit code is then 1. It also leaves alone keys with a lease, and old values whose TTL has ended. It never changes queues, locks or users.",
     "Indexes follow the keys. If an old value would be a duplicate in a unique index at the end, the command leaves that key alone, names it, and exits with 1. --dry-run doesn't find such keys.",
   ],
-  examples: ["dkv put draft oops", "dkv revert draft --last"],
+  examples: ["dkv put draft oops", "dkv revert draft --revision 1"],
   flags: { ...PERIOD_FLAGS, "dry-run": toggle("only print what would happen") },
   async run(cli) {
     const { "dry-run": dryRun = false } = cli.flags;
     const target = checkedTarget(cli);
     await using client = await connect(cli);
     const diff = await selectedDiff(cli, { client, target });
-    if (diff === null) return notFound(NO_LAST_CHANGE);
     const result = await diff.revert({ dryRun });
     const { reverted, conflicts, skipped, leftOut } = result;
     const refused = result.refused.map(({ keyBytes, error }) => ({
@@ -183,26 +177,25 @@ export const revert = command({
 
 /** Checks the flags of `diff` or `revert`, and returns the keys that they select. */
 function checkedTarget(cli: Invocation<typeof PERIOD_FLAGS>): Target {
-  const { at, revision, last, prefix } = cli.flags;
+  const { at, revision, prefix } = cli.flags;
   // Unlike for `del`, an empty prefix is allowed, because a revert can be reverted.
   const target = prefix === "" && selectsAll(cli)
     ? { prefix }
     : selectedKeys(cli);
-  if ([at, revision, last].filter(Boolean).length === 1) return target;
-  throw new UsageError(`${cli.name} takes --at TIME, --revision N or --last`);
+  if ([at, revision].filter(Boolean).length === 1) return target;
+  throw new UsageError(`${cli.name} takes --at TIME or --revision N`);
 }
 
-/** The differences between the moments that the flags select; null if `--last` finds no change. */
+/** The differences between the moments that the flags select. */
 async function selectedDiff(
   { flags }: Invocation<typeof PERIOD_FLAGS>,
   { client, target }: { client: Client; target: Target },
-): Promise<Diff | null> {
+): Promise<Diff> {
   const history = new History(client);
   const { timeMs: nowMs } = await client.status();
   const toDate = (momentMs: number) => new Date(unixMsOf(momentMs, nowMs));
   const isWide = !history.hasOneRevision(target);
   const given = flags.until === undefined ? undefined : toDate(flags.until);
-  if (flags.last) return await lastDiff(history, { ...target, until: given });
   if (isWide && flags.at === undefined) throw new UsageError(NEEDS_ONE_SHARD);
   // Reaching all shards can take seconds, so their newest revisions may be later than the start of
   // the command. A single group needs no clock.
@@ -212,27 +205,6 @@ async function selectedDiff(
     ? flags.revision!
     : new Date(unixMsOf(flags.at, nowMs) + 1);
   return await history.diff({ ...target, since, until });
-}
-
-/**
- * Tells the user how to select the same change again. Repeating an interrupted revert with only
- * `--last` would undo the revert itself, which is the last change by then.
- */
-async function lastDiff(
-  history: History,
-  options: Target & { until: Date | undefined },
-): Promise<Diff | null> {
-  const last = await history.lastDiff(options);
-  if (last === null) return null;
-  const { revision, since, timeMs } = last.change;
-  note(
-    revision > 0
-      ? `The moment before the last change is ${flagOfMoment(since)}`
-      : `To select this change again, add --until ${
-        new Date(timeMs!).toJSON()
-      }`,
-  );
-  return last.diff;
 }
 
 /** The flag that selects the same state as the option `since` of a diff. */

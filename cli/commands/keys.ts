@@ -227,7 +227,7 @@ const del = command({
   usage: ["KEY", "--prefix P", "--from KEY --to KEY"],
   about: "delete a key or a range of keys",
   details: [
-    "A range of more than 1,000 keys goes in batches, in key order. Keys that are created meanwhile stay. If the command is interrupted, repeat it. dkv revert --last takes back all batches of one run, and the writes to the range between these batches.",
+    "A range of more than 1,000 keys goes in batches, in key order. Keys that are created meanwhile stay. If the command is interrupted, repeat it.",
     `For a range, --timeout applies to each batch, and its default is ${
       BULK_TIMEOUT_MS / 1000
     }s.`,

@@ -7,7 +7,7 @@
  */
 
 import { DkvError, hasCode } from "../../base/errors.ts";
-import { performance, wallClockMs } from "../../base/timer.ts";
+import { performance } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
   type Channel,
@@ -193,8 +193,6 @@ export class Connections {
   /** When the client last logged in, by `performance.now()`. */
   #loggedInMs = -Infinity;
   #iteration = { endMs: 0 };
-  /** The last Unix time that a node has reported, minus `performance.now()` at its arrival. */
-  #timeOffsetMs = -Infinity;
 
   constructor(
     addresses: readonly string[],
@@ -301,23 +299,6 @@ export class Connections {
       this.#connecting.token = toBase64Url(toBytes(this.#login!.user));
     }
     this.#connecting.mustLogIn = false;
-  }
-
-  /**
-   * Call with the Unix time and the leader in a node's response. A node without a leader may have
-   * only its own clock. Its time then counts only as far as this program's clock has come, too.
-   */
-  learnTime({ timeMs, leader }: { timeMs: number; leader: string }): void {
-    const reachedMs = leader === "" ? Math.min(timeMs, wallClockMs()) : timeMs;
-    this.#timeOffsetMs = reachedMs - performance.now();
-  }
-
-  /**
-   * A Unix time that the clocks of the nodes have reached; -Infinity before the first response.
-   * Unlike the estimate of `ClusterClock`, this time may go back, so that it doesn't stay ahead.
-   */
-  get reachedTimeMs(): number {
-    return performance.now() + this.#timeOffsetMs;
   }
 
   /** Counts a write, which {@linkcode finish} waits for, until `endWrite`. */

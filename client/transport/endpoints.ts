@@ -654,11 +654,8 @@ export class Endpoints {
   }
 
   #refreshPosition(position: LogPosition, endpoint: Endpoint): Promise<void> {
-    const query = async (nodeId?: string) => {
-      const status = await endpoint.status({ timeoutMs: ATTEMPT_MS, nodeId });
-      this.connections.learnTime(status);
-      return status;
-    };
+    const query = (nodeId?: string) =>
+      endpoint.status({ timeoutMs: ATTEMPT_MS, nodeId });
     const refreshed = this.positions.refresh(position, query);
     keepRequestAlive(refreshed);
     return refreshed;
@@ -785,7 +782,6 @@ export class Endpoints {
         const status = found.lastStatus!;
         this.pin.id ||= status.databaseId;
         this.positions.learn(status);
-        this.connections.learnTime(status);
         this.#current = found;
         found.isWitness = false;
         return found;

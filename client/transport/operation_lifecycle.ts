@@ -51,8 +51,6 @@ export interface SubmitOptions<Response, Result> extends CallOptions {
    * new calls, but still sends such steps.
    */
   readonly hasTurn?: boolean;
-  /** Replaces the request just before its first attempt, when the client has heard from a node. */
-  readonly finalRequest?: (() => Request) | undefined;
   /**
    * Turns the node's response into the caller's result. Doing that in a `then` would cost each call
    * another promise.
@@ -145,7 +143,6 @@ export class OperationLifecycle {
         pending.barrierPrefix = operation.range &&
           commonPrefixOf(operation.range);
       }
-      pending.finalRequest = options.finalRequest;
       pending.allowStale = "allowStale" in operation &&
         operation.allowStale;
       this.#add(pending);

@@ -105,8 +105,6 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
   isInFlight = false;
   isGet = false;
   barrierPrefix: string | undefined = undefined;
-  /** As in `SubmitOptions`, until {@linkcode finalize}. */
-  finalRequest: (() => Request) | undefined = undefined;
   allowStale = false;
   readonly timeoutMs: number;
   /** True if the operation has the client's timeout, which may start again (`line.ts`). */
@@ -206,26 +204,7 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
     copy.barrierPrefix = this.barrierPrefix;
     copy.isGet = this.isGet;
     copy.allowStale = this.allowStale;
-    copy.finalRequest = this.finalRequest;
     return copy;
-  }
-
-  /** Encodes the final request, if the operation has one. That changes {@linkcode bytes}. */
-  finalize(): void {
-    if (this.finalRequest === undefined) return;
-    const { id, sequence } = this;
-    const operation = this.finalRequest();
-    this.finalRequest = undefined;
-    this.encoded = encode(writeJoined, [
-      this.encoded.subarray(0, this.#followedBytes),
-      encode(writePipelineOperation, {
-        id,
-        sequence,
-        timeoutMs: 0,
-        operation,
-        after: 0,
-      }),
-    ]);
   }
 
   /**

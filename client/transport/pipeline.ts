@@ -371,7 +371,6 @@ export class Pipeline {
         count > 0 && this.#connections.inFlightBytes > IN_FLIGHT_BYTES_MAX;
       if (isFull) break;
       queue.shift();
-      pending.finalize();
       batch.push(pending);
       pending.isInFlight = true;
       queue.unparkBehind(pending);
@@ -462,15 +461,12 @@ export class Pipeline {
 
   #receive(stream: Stream, bytes: Uint8Array): void {
     try {
-      const { header, results, isWitness = false, appliedIndex, timeMs } =
+      const { header, results, isWitness = false, appliedIndex } =
         readPipelineResponse(
           responseReader(bytes),
         );
       stream.endpoint.isWitness = isWitness;
       if (appliedIndex !== undefined) this.#position.learn(appliedIndex);
-      if (timeMs !== undefined) {
-        this.#connections.learnTime({ timeMs, leader: header.leader });
-      }
       const unsettled = this.#session.unsettled.size;
       let firstAnswered = Infinity;
       for (const result of results) {

@@ -252,11 +252,10 @@ export class Block extends BlockMeta {
   }
 
   #withValue(row: VersionCursor): VersionRow {
-    const { position, revision, createRevision, version, lease } = row;
-    const { key, deleteId } = row;
+    const { position, revision, key, createRevision, version, lease } = row;
     const type = version === 0 ? "delete" : "put";
     const value = this.#valueOf(row);
-    const copy: VersionRow = {
+    return {
       position,
       revision,
       key,
@@ -266,6 +265,5 @@ export class Block extends BlockMeta {
       lease,
       value,
     };
-    return deleteId ? { ...copy, deleteId } : copy;
   }
 }

@@ -76,11 +76,6 @@ interface Selection {
   readonly revision: number;
   /** The time of the second state; 0 for now. */
   readonly untilMs: number;
-  /**
-   * True if the states are those before and after the last change up to `untilMs`. That selects a
-   * change of several shards exactly, which neither a revision nor a time can.
-   */
-  readonly isLast: boolean;
 }
 
 /** A selection whose two moments have been resolved to revisions. */
@@ -112,7 +107,6 @@ export function HistoryPage(
     atMs: Number(parameters["at"]) || nowMs,
     revision: Number(parameters["revision"]) || 0,
     untilMs: Number(parameters["until"]) || 0,
-    isLast: parameters["last"] !== undefined,
   };
   const loaded = useLoad(async (signal) => {
     if (bounds.data === undefined) return;
@@ -157,17 +151,14 @@ async function resolve(
 
 async function diffOf(
   history: History,
-  { range, revision, atMs, untilMs, isLast }: Selection,
+  { range, revision, atMs, untilMs }: Selection,
   signal: AbortSignal,
 ): Promise<Diff> {
   const until = untilMs ? new Date(untilMs) : undefined;
   const options = { ...keysIn(range), until, signal };
   // The page shows the state after the millisecond `atMs`, which may be the time of a version.
   const since = revision || new Date(atMs + 1);
-  if (!isLast) return await history.diff({ ...options, since });
-  const last = await history.lastDiff(options);
-  if (last === null) throw new Error("The history no longer has this change.");
-  return last.diff;
+  return await history.diff({ ...options, since });
 }
 
 function fromText({ revision, atMs }: Span): string {
@@ -175,8 +166,8 @@ function fromText({ revision, atMs }: Span): string {
 }
 
 /**
- * Moves the first moment to just before the last change of the keys up to `until`. For keys in
- * several shards, the second moment moves to the end of that change. False if no key has changed.
+ * Moves the first moment to just before the last change of the keys up to `until`. False if no
+ * key has changed.
  */
 async function stepBack(
   selection: Selection,
@@ -189,9 +180,8 @@ async function stepBack(
   });
   if (last === null) return false;
   location.replace(hrefWith({
-    at: last.firstTimeMs ? String(last.firstTimeMs - 1) : undefined,
-    revision: last.revision ? String(last.since) : undefined,
-    ...last.revision === 0 && { last: "1", until: String(last.timeMs) },
+    at: last.timeMs ? String(last.timeMs - 1) : undefined,
+    revision: last.revision ? String(last.revision - 1) : undefined,
   }));
   return true;
 }
@@ -268,9 +258,7 @@ function Changes({ span }: { span: Span }): VNode {
     viewSwitch(undefined),
     total > 0 && actionButton("Revert", revertAction(span), "primary"),
   ];
-  const title = span.isLast
-    ? `The change at ${timeText(span.untilMs)}`
-    : `Changes since ${fromText(span)}`;
+  const title = `Changes since ${fromText(span)}`;
   const loaded = { ...list, error: list.error ?? error };
   return cardOf({ title, tools }, loaded, (all) => {
     if (all.length === 0) {
@@ -327,13 +315,12 @@ function endText(lease: bigint): string {
 }
 
 function revertAction(span: Span): Action {
-  const { key, prefix, database, atMs, revision, untilMs, isLast } = span;
+  const { key, prefix, database, atMs, revision, untilMs } = span;
   const operands = key === undefined ? [] : [keyWord(key)];
   const options = {
     prefix: key === undefined && keyWord(prefix),
     revision: revision > 0 && String(revision),
-    last: isLast,
-    at: revision === 0 && !isLast && new Date(atMs).toJSON(),
+    at: revision === 0 && new Date(atMs).toJSON(),
     until: new Date(untilMs).toJSON(),
     database,
   };
@@ -418,7 +405,7 @@ function State({ span }: { span: Span }): VNode {
     const rows = all.slice(0, limit).map(({ key, version, modRevision }) => {
       const link = keyView(
         key,
-        hrefWith({ key, prefix: undefined, last: undefined }),
+        hrefWith({ key, prefix: undefined }),
       );
       return [link, formatCount(version), modRevision];
     });
@@ -462,7 +449,7 @@ function KeyVersions(
       const at = timeMs ? String(timeMs) : undefined;
       return [
         a({
-          href: hrefWith({ revision: String(revision), at, last: undefined }),
+          href: hrefWith({ revision: String(revision), at }),
         }, revision),
         timeMs ? timeText(timeMs) : "earlier",
         text === null ? badge("deleted", "bad") : code(null, text),

@@ -144,6 +144,5 @@ function pick(ends: Ends, { whole, picked }: TimelineProps): void {
   location.replace(hrefWith({
     ...atMs !== picked[0] && { at: String(atMs), revision: undefined },
     until: untilMs < whole[1] ? String(untilMs) : undefined,
-    last: undefined,
   }));
 }

@@ -52,8 +52,6 @@ import type { Context, HandlersOf } from "../server/handler.ts";
 import { checkRange } from "./requests.ts";
 import type { TimelineView, Views } from "../../cluster/group/views.ts";
 import type { View } from "../../store/reads/view.ts";
-import { callTimeMsOf } from "../../proto/formats/delete_id.ts";
-import { EMPTY_STATE } from "../../store/rows.ts";
 
 /** The most keys or versions on a page. A revert makes one transaction of a page. */
 const PAGE_KEYS = 100;
@@ -84,17 +82,8 @@ export const HISTORY: HandlersOf<typeof api.HISTORY_METHODS, Context> = {
       access,
       options,
       function* ({ history, timeline }) {
-        const { deleteId } = query;
-        const change = yield* deleteId
-          ? history.findDelete({ ...query, deleteId })
-          : history.lastChange(query);
-        if (deleteId) checkReach(timeline, callTimeMsOf(deleteId));
-        const { revision, firstRevision } = change;
-        const timeMs = revision && timeOf(timeline, revision);
-        const firstTimeMs = firstRevision === revision
-          ? timeMs
-          : timeOf(timeline, firstRevision);
-        return { ...change, timeMs, firstTimeMs };
+        const revision = yield* history.lastChange(query);
+        return { revision, timeMs: revision && timeOf(timeline, revision) };
       },
     );
   },
@@ -307,25 +296,6 @@ export function* locateSteps(
   throw new DkvError(
     "REVISION_COMPACTED",
     `The history of ${database} doesn't have ${time}: ${reason}`,
-  );
-}
-
-/**
- * Refuses the search for a delete if a compaction has passed the time of its call. The compaction
- * may have removed a part of the delete without a trace, and a revert would silently miss that
- * part.
- */
-function checkReach({ search, state }: TimelineView, callTimeMs: number): void {
-  if (state.compactRevision <= EMPTY_STATE.revision) return;
-  // Like the time of the call, this time is not corrected for later jumps of the clocks.
-  const oldestMs = startOfHistory(search, state).first.wallTimeMs;
-  if (oldestMs < callTimeMs) return;
-  const [oldest, call] = [oldestMs, callTimeMs].map((ms) =>
-    new Date(ms).toJSON()
-  );
-  throw new DkvError(
-    "REVISION_COMPACTED",
-    `The history begins at ${oldest}, but the delete was called at ${call}`,
   );
 }
 

@@ -678,15 +678,11 @@ class PipelineStream {
       ? service.replica.store.appliedIndex
       : undefined;
     const witness = service.isWitness || undefined;
-    const timeMs = isShown
-      ? Math.floor(service.replica.clock.wallMs)
-      : undefined;
     this.#writer.write({
       header,
       results,
       isWitness: witness,
       appliedIndex,
-      timeMs,
     });
     return end;
   }

@@ -76,7 +76,7 @@ function changeOf(
     isOneKey(range)
       ? resultOf(previous, Number(execution.delete(range.start)))
       : mapSteps(
-        keys.deleteRange(range, revision, { deleteId: request.deleteId }),
+        keys.deleteRange(range, revision),
         (deleted) => resultOf(previous, deleted),
       );
   return () => andThen(readPrevious(), deleteAfter);

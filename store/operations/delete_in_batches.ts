@@ -49,8 +49,7 @@ export const DELETE_IN_BATCHES: CommandDefinition<DeleteOperation, "delete"> = {
     const skips = (record: KeyVersion) =>
       record.createRevision > sinceRevision || store.expired.has(record) ||
       isOwned?.(record.key) === false;
-    const { deleteId } = request;
-    const options = { skips, firstRevision: sinceRevision + 1, deleteId };
+    const options = { skips };
     let done = given === 0
       ? yield* deleteIfSmall(mvcc.existing(range), store, options)
       : null;
@@ -76,9 +75,10 @@ export const DELETE_IN_BATCHES: CommandDefinition<DeleteOperation, "delete"> = {
 function* deleteIfSmall(
   records: Iterable<KeyVersion>,
   store: StoreParts,
-  { skips, firstRevision, deleteId }: Required<BatchOptions>,
+  { skips }: Required<BatchOptions>,
 ): Steps<Batch | null> {
-  const { keys, budget, limits } = store;
+  const { mvcc, keys, budget, limits } = store;
+  const revision = mvcc.revision + 1;
   const found: KeyVersion[] = [];
   let visited = 0;
   let bytes = 0;
@@ -97,10 +97,7 @@ function* deleteIfSmall(
   }
   for (const [at, record] of found.entries()) {
     if (keys.stepBudget.meter(WORK.row)) yield;
-    keys.deleteRecord(record, firstRevision, {
-      oldTuples: tuples[at],
-      deleteId,
-    });
+    keys.deleteRecord(record, revision, { oldTuples: tuples[at] });
     if (keys.hasUpkeep) yield* keys.finishUpkeep();
   }
   return { deleted: found.length, next: null };

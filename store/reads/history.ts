@@ -14,8 +14,6 @@ import type { Steps } from "../../base/scheduler.ts";
 import { KEYS_PER_STEP, stepsOf, WORK } from "../../base/work.ts";
 import type { Store } from "../../store.ts";
 import { VISITED_KEYS_MAX } from "./browse.ts";
-import type { Change } from "../key_history.ts";
-import { compactedError } from "../mvcc.ts";
 import type { KeyFilter } from "../ownership.ts";
 import { isSame, type Key } from "../range.ts";
 import type { Entry, Range } from "../../proto/generated/kvstore.ts";
@@ -86,8 +84,6 @@ const ONLY_KEYS = {
   bytesMax: PAGE_BYTES,
 } as const;
 
-const NO_CHANGE: Change = { revision: 0, firstRevision: 0, deleteId: 0 };
-
 /** What the history is read from. */
 export type HistorySource = Pick<
   Store,
@@ -152,20 +148,19 @@ export class HistoryView {
    * The last revision up to `revision` that has changed a key of the range; 0 if the state before
    * that change is compacted. It is a binary search over the revisions. Each probe is cheap,
    * because the key index skips the keys that haven't changed since the probed revision, and the
-   * probe ends with the first change that it finds. See also `KeyHistory.changeOf`.
+   * probe ends with the first change that it finds.
    */
   *lastChange(
     { range, revision }: { range: Range; revision: number },
-  ): Steps<Change> {
+  ): Steps<number> {
     const through = this.#store().keys.pointOf(revision).revision;
     const oldest = Math.max(1, this.#store().compactRevision);
     const filter = this.#filterSince(oldest);
     // The result is at least `low` and at most `high`. If `low` stays `oldest`, there is none.
     let [low, high] = [oldest, through];
-    let key = "";
     while (low < high) {
       const after = Math.floor((low + high) / 2);
-      let part = { revision: after, key, rest: range as Range | null };
+      let part = { revision: after, rest: range as Range | null };
       while (part.rest !== null && part.revision === after) {
         part = this.#store().keyHistory.lastChange(part.rest, {
           after,
@@ -176,54 +171,10 @@ export class HistoryView {
         });
         yield;
       }
-      if (part.revision > after) [low, key] = [part.revision, part.key];
+      if (part.revision > after) low = part.revision;
       else high = after;
     }
-    if (low === oldest) return NO_CHANGE;
-    return this.#store().keyHistory.changeOf(key, low);
-  }
-
-  /**
-   * Like {@linkcode lastChange}, for the delete with an id, which later writes may have buried. So
-   * the search looks at all deletes that the history has of the range.
-   *
-   * @throws {DkvError} REVISION_COMPACTED if the history begins within the delete, or at its end
-   */
-  *findDelete(
-    query: { range: Range; revision: number; deleteId: number },
-  ): Steps<Change> {
-    const through = this.#store().keys.pointOf(query.revision).revision;
-    const oldest = Math.max(1, this.#store().compactRevision);
-    const filter = this.#filterSince(oldest);
-    // A compaction keeps the tombstones of its own revision, which prove that a part is gone.
-    const after = oldest - 1;
-    const meter = stepsOf(KEYS_PER_STEP, this.#store().timer);
-    let found = NO_CHANGE;
-    // Neighbouring keys were mostly deleted together, so the row of one key serves for the others.
-    let change = NO_CHANGE;
-    for (let rest: Range | null = query.range; rest !== null; yield) {
-      const keys: Key[] = [];
-      rest = this.#store().keyHistory.visitChanged(
-        rest,
-        { after, filter, keysMax: KEYS_PER_STEP, timer: this.#store().timer },
-        (_, { key }) => keys.push(key),
-      );
-      for (const key of keys) {
-        for (let at = through;; at--) {
-          if (meter(WORK.lookup)) yield;
-          const { keyHistory, compactRevision } = this.#store();
-          at = keyHistory.deletedAt(key, at);
-          if (at === 0 || at < compactRevision) break;
-          if (at !== change.revision) change = keyHistory.changeOf(key, at);
-          if (change.deleteId === query.deleteId) found = joined(found, change);
-        }
-      }
-    }
-    const { compactRevision } = this.#store();
-    if (found.revision > 0 && found.firstRevision <= compactRevision) {
-      throw compactedError(found.firstRevision - 1, compactRevision);
-    }
-    return found;
+    return low === oldest ? 0 : low;
   }
 
   /**
@@ -422,16 +373,6 @@ export class HistoryView {
     const entry = this.#store().keys.get(key, revision);
     return entry && this.#store().keyHistory.withLastDeadline(entry);
   }
-}
-
-/** Extends the period of `part` by the parts of the same delete that were found before. */
-function joined(found: Change, part: Change): Change {
-  if (found === NO_CHANGE) return part;
-  return {
-    revision: Math.max(found.revision, part.revision),
-    firstRevision: Math.min(found.firstRevision, part.firstRevision),
-    deleteId: part.deleteId,
-  };
 }
 
 function tooLargeToUndo(

@@ -168,12 +168,6 @@ function* readsOfManyKeys(user: User, before: number): Generator<WorstRequest> {
     };
   }
   yield {
-    name: "the search for the parts of a delete",
-    covers: "History.LastChange",
-    exemption: "read",
-    send: () => user.call("History.LastChange", { range, deleteId: 1 }),
-  };
-  yield {
     name: "the names of the tenants",
     covers: "KeyValue.ScanTenants",
     // A user of one prefix may not make this call.

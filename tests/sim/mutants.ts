@@ -62,37 +62,12 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "record.modRevision > sinceRevision",
   },
   {
-    name: "compacted-part-unnoticed",
-    test: "tests/client/range_delete_e2e_test.ts",
-    what:
-      "the revert of the last delete misses a shard whose part is compacted",
-    file: "service/grpc/history.ts",
-    find: "if (deleteId) checkReach(timeline, callTimeMsOf(deleteId));",
-    replace: "",
-  },
-  {
-    name: "delete-id-by-own-clock",
-    test: "tests/client/range_delete_e2e_test.ts",
-    what: "the id of a delete has the time of its client's clock",
-    file: "client/range_delete.ts",
-    find: "endpoints.connections.reachedTimeMs",
-    replace: "Date.now()",
-  },
-  {
     name: "erased-names-stay",
     test: "tests/store/erasing_test.ts",
     what: "the summary of removed deletes names the keys of an erased tenant",
     file: "store/removed_deletes.ts",
     find: "return !isImplied;",
     replace: "return true;",
-  },
-  {
-    name: "batch-forgets-its-period",
-    test: "tests/store/delete_batch_test.ts",
-    what: "the revert of the last change takes back only the last batch",
-    file: "store/delete_batch.ts",
-    find: "{ isExpired, firstRevision, deleteId }",
-    replace: "{ isExpired, deleteId }",
   },
   {
     name: "write-overtakes-range-delete",

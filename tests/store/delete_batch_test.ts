@@ -3,12 +3,10 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { allSteps } from "../../base/scheduler.ts";
 import type { Store, StoreLimits } from "../../store.ts";
 import type { Request } from "../../store/command.ts";
 import { prefixRange } from "../../store/indexes/layout.ts";
 import { checkRequest } from "../../store/operations/table.ts";
-import { HistoryView } from "../../store/reads/history.ts";
 import { emptyStore } from "./fake_rows.ts";
 import {
   applyOne,
@@ -19,13 +17,12 @@ import {
   put,
   transact,
 } from "./requests.ts";
-import { loadStore } from "../harness/store.ts";
 
 const RANGE = prefixRange("r/");
 
 /** A store whose records take four rows each, so that a batch has two records. */
 function filled(records: number, limits: Partial<StoreLimits> = {}) {
-  const { store, rows } = emptyStore({
+  const { store } = emptyStore({
     singleBatchKeysMax: 5,
     queryDeleteBatchKeys: 8,
     ...limits,
@@ -35,7 +32,7 @@ function filled(records: number, limits: Partial<StoreLimits> = {}) {
   for (let at = 0; at < records; at++) {
     applyOne(store, put(`r/${at}`, '{"n":[1,2,3]}'));
   }
-  return { store, rows };
+  return store;
 }
 
 /** Deletes the range, and returns how many keys each batch has deleted. */
@@ -54,10 +51,10 @@ function batchesOf(store: Store, between?: () => Request[]): number[] {
 
 Deno.test("delete in batches: a few keys are one batch, if they fit into a transaction", () => {
   const tiny = { queryDeleteBatchBytes: 1 };
-  assertEquals(batchesOf(filled(5, tiny).store), [5]);
-  assertEquals(batchesOf(filled(6, tiny).store), [1, 1, 1, 1, 1, 1]);
-  assertEquals(batchesOf(filled(6).store), [2, 2, 2]);
-  assertEquals(batchesOf(filled(5, { derivedBytesMax: 1000 }).store), [
+  assertEquals(batchesOf(filled(5, tiny)), [5]);
+  assertEquals(batchesOf(filled(6, tiny)), [1, 1, 1, 1, 1, 1]);
+  assertEquals(batchesOf(filled(6)), [2, 2, 2]);
+  assertEquals(batchesOf(filled(5, { derivedBytesMax: 1000 })), [
     2,
     2,
     1,
@@ -65,7 +62,7 @@ Deno.test("delete in batches: a few keys are one batch, if they fit into a trans
 });
 
 Deno.test("delete in batches: it goes on after a compaction", () => {
-  const { store } = filled(6);
+  const store = filled(6);
   assertEquals(batchesOf(store, () => [compact(store.revision)]), [2, 2, 2]);
 });
 
@@ -78,33 +75,11 @@ Deno.test("delete in batches: ahead of the cursor, only new keys stay", () => {
     [[rename], ["r/9"]],
   ];
   for (const [writes, left] of cases) {
-    const { store } = filled(6);
+    const store = filled(6);
     batchesOf(store, () => writes.splice(0));
     const keys = Array.from(store.keys.existing(RANGE), ({ key }) => key);
     assertEquals(keys, left);
   }
-});
-
-Deno.test("delete in batches: its id finds a delete below later writes", () => {
-  const { store, rows } = filled(3);
-  const firstRevision = store.revision + 1;
-  const deleteId = 7;
-  // Two passes, as in a clear.
-  applyOne(store, { ...delBatch(RANGE), deleteId });
-  applyOne(store, put("r/0", "{}"));
-  applyOne(store, { ...delBatch(RANGE), deleteId });
-  const { revision } = store;
-  for (const later of [8, undefined]) {
-    for (const at of [0, 0, 1, 2]) applyOne(store, put(`r/${at}`, "{}"));
-    applyOne(store, { ...delBatch(RANGE), deleteId: later });
-  }
-  applyOne(store, put("r/0", "{}"));
-  const restarted = loadStore(rows, store.state, LIMITS);
-  const history = new HistoryView(() => restarted, () => null);
-  const find = (deleteId: number) =>
-    allSteps(history.findDelete({ range: RANGE, revision: 0, deleteId }));
-  assertEquals(find(deleteId), { revision, firstRevision, deleteId });
-  assertEquals(find(9).revision, 0);
 });
 
 Deno.test("delete in batches: what must be atomic can't be a batch", () => {

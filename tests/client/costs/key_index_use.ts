@@ -30,7 +30,6 @@ export const READ_NO_PAGE: readonly string[] = [
   "Watch.synced",
   // The rows of messages, of versions and of the timeline answer these calls.
   "History.diff",
-  "History.lastChange",
   "History.revisionAt",
   "Queue.get",
   "Queue.messages",

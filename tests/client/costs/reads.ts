@@ -381,10 +381,6 @@ const HISTORY = reads(({ kv }) => new History(kv), {
     history.revisionAt(time, USERS).then((found) => found < revision),
   "History.diff": (history, { time }) =>
     history.diff({ ...USERS, since: time }),
-  "History.lastChange of a key": (history) =>
-    history.lastChange({ key: "old" }),
-  "History.lastChange": (history) =>
-    history.lastChange({ range: { start: "user/a01", end: "user/z03" } }),
   "History.undo": (history, { revision }) =>
     history.undo({ ...USERS, revision: revision - 1 }),
   "History.revert": {

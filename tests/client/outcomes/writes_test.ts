@@ -12,7 +12,7 @@ const EXEMPT: Record<string, Record<string, string>> = {
     Admin: "browse locks",
     ClusterAdmin: "activity startVerification top backup",
     Diff: "list count",
-    History: "versions diff lastChange revisionAt",
+    History: "versions diff revisionAt",
     Cache: "get close",
     Client: "status",
     Databases: "list",

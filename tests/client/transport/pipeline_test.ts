@@ -21,9 +21,7 @@ import { DkvError, hasCode } from "../../../base/errors.ts";
 import type { CallOptions } from "../../../client/arguments.ts";
 import { requestsOf } from "../../../client/key_reader.ts";
 import { LowLevel } from "../../../client/low_level.ts";
-import { newDeleteId } from "../../../client/range_delete.ts";
 import { watchDeadlines } from "../../../client/transport/deadline_watcher.ts";
-import { callTimeMsOf } from "../../../proto/formats/delete_id.ts";
 import { eventually } from "../../harness/cluster.ts";
 import { needs, NODE_NEEDS } from "../../harness/needs.ts";
 import { type FakeCall, serveFake, stopClock } from "../fake_node.ts";
@@ -77,8 +75,6 @@ class FakeNode implements Disposable {
   /** Makes the node seem far. */
   statusDelayMs = 0;
   isWitness = false;
-  /** The Unix time in its responses. */
-  timeMs: number | undefined;
   #server: Disposable | null = null;
   #call: FakeCall<Message> | null = null;
 
@@ -97,8 +93,8 @@ class FakeNode implements Disposable {
       node.#call = call;
       node.messages.push(message);
       const results = node.behave(message);
-      const { isWitness, timeMs } = node;
-      if (results !== null) call.write({ header, results, isWitness, timeMs });
+      const { isWitness } = node;
+      if (results !== null) call.write({ header, results, isWitness });
     });
     node.#server = server;
     return Object.assign(node, { behave, address: server.address });
@@ -318,23 +314,6 @@ test("timeouts longer than setTimeout supports don't expire at once", async () =
   assertEquals(ended, false);
   stop.abort(new Error("enough"));
   await assertRejects(() => away, Error, "enough");
-});
-
-test("the clock of a node without a leader can't postdate a delete", async () => {
-  using _clock = stopClock();
-  using node = await FakeNode.start(done);
-  await using kv = await open(node);
-  const hourMs = 3_600_000;
-  const hoursAhead = async (leader: string, hours: number) => {
-    node.leader = leader;
-    node.timeMs = Date.now() + hours * hourMs;
-    await kv.put("a", "b");
-    const timeMs = callTimeMsOf(newDeleteId(requestsOf(kv).shards)());
-    return Math.floor((timeMs - Date.now()) / hourMs + 0.5);
-  };
-  assertEquals(await hoursAhead("x", 1), 1);
-  assertEquals(await hoursAhead("", 1), 0);
-  assertEquals(await hoursAhead("", -1), -1);
 });
 
 test("a status query can be aborted", async () => {

@@ -41,7 +41,6 @@ const anyChange = fc.record({
     fc.bigInt({ min: -(2n ** 63n), max: 2n ** 63n - 1n }),
   ),
   valueBytes: fc.oneof(fc.nat({ max: 200 }), fc.nat({ max: 5000 })),
-  deleteId: fc.oneof(fc.constant(0), fc.maxSafeInteger()),
 });
 
 /** Versions as a store makes them, from a position on. */
@@ -49,7 +48,7 @@ function anyVersions(first: number): fc.Arbitrary<VersionRow[]> {
   return fc.array(anyChange, { minLength: 1, maxLength: 60 }).map((changes) => {
     let revision = 10 + first;
     return changes.map((change, at) => {
-      const { step, key, age, version, lease, valueBytes, deleteId } = change;
+      const { step, key, age, version, lease, valueBytes } = change;
       revision += step;
       const isPut = version > 0;
       return {
@@ -61,13 +60,12 @@ function anyVersions(first: number): fc.Arbitrary<VersionRow[]> {
         version,
         lease: isPut ? lease : 0n,
         value: new Uint8Array(isPut ? valueBytes : 0).fill(at + 1),
-        ...!isPut && deleteId !== 0 && { deleteId },
       };
     });
   });
 }
 
-function metaOf({ value, deleteId: _, ...meta }: VersionRow): unknown {
+function metaOf({ value, ...meta }: VersionRow): unknown {
   return { ...meta, valueBytes: value.length };
 }
 

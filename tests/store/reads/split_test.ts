@@ -197,7 +197,7 @@ function checkShard(shard: TestShard, owns: (key: Key) => boolean): void {
       [new Set(later.map(({ key }) => key)).size],
     );
     assertEquals(
-      allSteps(history.lastChange({ range: ALL, revision })).revision,
+      allSteps(history.lastChange({ range: ALL, revision })),
       writes.findLast((write) => write.revision <= revision)?.revision ?? 0,
     );
   }
