@@ -303,7 +303,10 @@ export class StopSignals implements Disposable {
 
 /** Quotes a word for a shell if necessary, as for IPv6 addresses and wildcards. */
 export function shellWord(word: string): string {
-  return /^[\w=,:./-]+$/.test(word)
-    ? word
-    : `'${word.replaceAll("'", `'\\''`)}'`;
+  if (/^[\w=,:./-]+$/.test(word)) return word;
+  // Control characters are printed as escape sequences, which a shell reads only within $'…'.
+  if (escaped(word) !== word) {
+    return `$'${escaped(word.replace(/['\\]/g, "\\$&"))}'`;
+  }
+  return `'${word.replaceAll("'", `'\\''`)}'`;
 }
