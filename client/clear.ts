@@ -41,7 +41,7 @@ export async function clearDatabase(
   // A later list would have the leases that the client gets during a long delete.
   const listing = listLeases(requests, options);
   listing.catch(() => {});
-  await deleting;
+  const { deleted } = await deleting;
   const rest = async () => {
     const leases = await listing;
     const queues = [];
@@ -70,7 +70,11 @@ export async function clearDatabase(
     // Until now, handlers of messages and holders of locks could still write keys. But another pass
     // would also delete the keys that the program has created since its call.
     if (requests.shards.keyWrites === keyWrites) {
-      await requests.deleteRange(allKeys);
+      await requests.deleteRange({
+        ...allKeys,
+        onProgress: (more, total, timeMs) =>
+          onProgress?.(deleted + more, deleted + total, timeMs),
+      });
     }
     await requests.deleteRange({ ...options, prefix: keyOf(MIGRATIONS) });
   };

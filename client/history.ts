@@ -57,6 +57,11 @@ export type DiffOptions = Target & CallOptions & {
   readonly since: Moment;
   /** The later state. Default: now. */
   readonly until?: Moment | undefined;
+  /**
+   * Selects only the keys whose newest change between the two moments is a delete, each with its
+   * value just before that delete. A revert then never deletes or overwrites a key.
+   */
+  readonly deletedOnly?: boolean | undefined;
 };
 
 /** The revision and the time of a write. */
@@ -81,7 +86,7 @@ export interface UndoResult {
   readonly revision: number | undefined;
 }
 
-const MOMENTS = { since: "any", until: "any" } as const;
+const PERIOD = { since: "any", until: "any", deletedOnly: "boolean" } as const;
 
 /**
  * The recent past of keys, by default their last hour. Like a list, each method sees the writes
@@ -218,7 +223,7 @@ export class History {
    * ```
    */
   async diff(options: DiffOptions): Promise<Diff> {
-    const range = this.#checkedRange(options, MOMENTS);
+    const range = this.#checkedRange(options, PERIOD);
     return new Diff(this.#requests, await this.#plan(range, options));
   }
 
@@ -227,6 +232,7 @@ export class History {
    * created later. It makes new writes of up to 100 keys each, so a revert can be reverted. Indexes
    * follow; queues, locks and the progress of migrations don't. A key that changes after `until`,
    * or during the call, stays as it is. The result reports everything that the revert left alone.
+   * After a mistaken delete, pass `deletedOnly`, which spares all other writes since.
    *
    * If an erase or a clear has deleted the progress of a named migration of these keys, even after
    * `until`, the revert first brings that progress back.
@@ -240,7 +246,8 @@ export class History {
    * await using kv = await connect("127.0.0.1:50051");
    * const { revision } = await kv.put("price/plum", "3");
    * await kv.delete({ prefix: "price/" });
-   * console.log(await new History(kv).revert({ prefix: "price/", since: revision }));
+   * const history = new History(kv);
+   * console.log(await history.revert({ prefix: "price/", since: revision, deletedOnly: true }));
    * ```
    *
    * @throws {OutcomeUnknownError} if some keys may have been reverted. Call it again, with the
@@ -250,7 +257,7 @@ export class History {
    */
   async revert(options: DiffOptions & RevertOptions): Promise<RevertResult> {
     const range = this.#checkedRange(options, {
-      ...MOMENTS,
+      ...PERIOD,
       ...REVERT_OPTIONS,
     });
     const { dryRun, onProgress, timeoutMs, signal } = options;
@@ -336,7 +343,7 @@ export class History {
    */
   async #plan(
     range: api.Range,
-    { since, until, timeoutMs, signal }: DiffOptions,
+    { since, until, deletedOnly, timeoutMs, signal }: DiffOptions,
   ): Promise<DiffPlan> {
     this.#checkMoment(since, range);
     if (until !== undefined) this.#checkMoment(until, range);
@@ -352,7 +359,7 @@ export class History {
       return {
         shard,
         nowMs,
-        progress: { fromRevision, toRevision, rest: range },
+        progress: { fromRevision, toRevision, deletedOnly, rest: range },
       };
     };
     const visits = await this.#requests.across(

@@ -135,8 +135,13 @@ export function committed<Value, Flag extends boolean, Revision>(
 export interface DeleteOptions extends CallOptions {
   /** Return the deleted entries. A range must then fit into one transaction in each shard. */
   readonly returnPrevious?: boolean;
-  /** Called after each batch of a range, with the keys deleted so far and their estimated total. */
-  readonly onProgress?: ((deleted: number, total: number) => void) | undefined;
+  /**
+   * Called after each batch of a range, with the keys deleted so far and their estimated total. If
+   * the batch has deleted anything, `timeMs` is its Unix time by the clocks of the nodes.
+   */
+  readonly onProgress?:
+    | ((deleted: number, total: number, timeMs?: number) => void)
+    | undefined;
 }
 
 export const EXPIRY = {
@@ -310,8 +315,8 @@ export interface DeleteResult {
   /** The revision of this delete; undefined if no key matched, or if it took several writes. */
   readonly revision: number | undefined;
   /**
-   * For a range that took several batches or shards: the moments for `History.revert`. They are
-   * revisions, or times if the keys can be in different shards.
+   * For a range that took several batches or shards: the moments for `History.revert` with
+   * `deletedOnly`. They are revisions, or times if the keys can be in different shards.
    */
   readonly period?: {
     readonly since: number | Date;

@@ -139,7 +139,8 @@ export class RangeDelete {
       this.#since = Math.min(this.#since, since);
       this.#until = Math.max(this.#until, until);
     }
-    onProgress?.(this.#deleted, this.#total);
+    const timeMs = deleted > 0 ? batch?.timeMs : undefined;
+    onProgress?.(this.#deleted, this.#total, timeMs);
   }
 
   #period(): Pick<DeleteResult, "period"> {

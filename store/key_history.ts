@@ -65,6 +65,12 @@ export class KeyHistory {
     return this.#index.get(key, revision)?.modRevision ?? 0;
   }
 
+  /** Like {@linkcode revisionAt}, but 0 unless that version is a delete. */
+  deleteRevisionAt(key: Key, revision: number): number {
+    const record = this.#index.get(key, revision);
+    return record?.version === 0 ? record.modRevision : 0;
+  }
+
   /**
    * Visits at most `keysMax` keys of a range that have changed after the revision `after`. `visit`
    * gets a {@linkcode revisionAt} function for the key, and its newest version. Returns the part of
@@ -113,12 +119,16 @@ export class KeyHistory {
   }
 
   /**
-   * Finds the keys of a range that have different versions at two revisions. One call examines at
-   * most `keysMax` keys, and `rest` is the part of the range that it hasn't examined, or null.
+   * Finds the keys of a range that have different versions at two revisions; with `deletedOnly`,
+   * the changed keys that are deleted at the second revision. One call examines at most `keysMax`
+   * keys, and `rest` is the part of the range that it hasn't examined, or null.
    */
   changedKeys(
     range: Range,
-    { revisions, ...search }: Search & { revisions: [number, number] },
+    { revisions, deletedOnly, ...search }: Search & {
+      revisions: [number, number];
+      deletedOnly?: boolean | undefined;
+    },
   ): { keys: Key[]; rest: Range | null } {
     const index = this.#index;
     const [a, b] = revisions;
@@ -127,11 +137,11 @@ export class KeyHistory {
     const putPosition = (record: KeyVersion | undefined) =>
       record?.version ? record.position : 0;
     const rest = this.visitChanged(range, { ...search, after }, (_, newest) => {
-      if (
-        putPosition(index.asOf(newest, a)) ===
-          putPosition(index.asOf(newest, b))
-      ) return;
-      keys.push(newest.key);
+      const last = index.asOf(newest, b);
+      const isSelected = deletedOnly
+        ? last?.version === 0
+        : putPosition(index.asOf(newest, a)) !== putPosition(last);
+      if (isSelected) keys.push(newest.key);
     });
     return { keys, rest };
   }

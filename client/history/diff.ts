@@ -28,7 +28,10 @@ export interface Difference {
   readonly key: string;
   /** The key as bytes. */
   readonly keyBytes: Uint8Array;
-  /** The entry at the first moment; null if the key was created later. */
+  /**
+   * The entry at the first moment, or with `deletedOnly` just before the delete; null if the key
+   * was created later.
+   */
   readonly from: Entry | null;
   /** The entry at the second moment; null if the key was deleted. */
   readonly to: Entry | null;

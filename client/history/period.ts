@@ -19,6 +19,8 @@ import type { Shard } from "../shards.ts";
 export interface Period {
   readonly fromRevision: number;
   readonly toRevision: number;
+  /** See `DiffOptions`. */
+  readonly deletedOnly?: boolean | undefined;
   /** The keys whose pages are still to come; null after the last page. */
   rest: api.Range | null;
 }

@@ -180,11 +180,12 @@ export class Reverter {
   }
 
   async #send(
-    { shard, progress: { fromRevision, toRevision } }: ShardVisit<Progress>,
+    { shard, progress }: ShardVisit<Progress>,
     keys: Pick<api.RevertRequest, "range" | "keys">,
   ): Promise<api.RevertResponse> {
     const { dryRun, onProgress, ...limits } = this.#options;
-    const request = { ...keys, fromRevision, toRevision, dryRun };
+    const { fromRevision, toRevision, deletedOnly } = progress;
+    const request = { ...keys, fromRevision, toRevision, deletedOnly, dryRun };
     const call = { ...limits, write: !dryRun };
     const response = await shard.endpoints.call(HISTORY_REVERT, request, call);
     this.#counts.reverted += response.reverted;

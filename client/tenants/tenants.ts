@@ -17,6 +17,7 @@ import {
 } from "../arguments.ts";
 import { Indexes } from "../indexes.ts";
 import { keyOf } from "../keys.ts";
+import type { DeleteOptions } from "../operation.ts";
 import type { Value } from "../keys.ts";
 import { Keyspace } from "../keyspace.ts";
 import { declaredNames } from "../queues/queue_list.ts";
@@ -195,7 +196,8 @@ export class Tenants {
    * leases, listeners and the history stay.
    *
    * It takes steps, each with the timeout of `options`, until the tenant is empty. Programs can
-   * write to the tenant during and after the call, so stop them first.
+   * write to the tenant during and after the call, so stop them first. The `total` of
+   * `onProgress` is only the number so far.
    *
    * ```ts
    * import { connect } from "@dkv/client";
@@ -211,9 +213,10 @@ export class Tenants {
    */
   async erase(
     tenant: string,
-    options: CallOptions = {},
+    options: Omit<DeleteOptions, "returnPrevious"> = {},
   ): Promise<{ readonly deleted: number }> {
-    checkOptions(options, CALL_OPTIONS);
+    checkOptions(options, { ...CALL_OPTIONS, onProgress: "callback" });
+    const { onProgress, ...limits } = options;
     const requests = requestsOfTenant(this.#requests, tenant);
     const owner = requests.ownerOf(requests.prefix.add(""));
     return await inSteps(async (noteChange) => {
@@ -222,9 +225,10 @@ export class Tenants {
         const step = await owner.write(
           KEY_VALUE_ERASE_TENANT,
           { tenant },
-          options,
+          limits,
         );
         deleted += step.deleted;
+        if (step.deleted > 0) onProgress?.(deleted, deleted, step.timeMs);
         if (!step.more) return { deleted };
         noteChange("A part of the tenant was erased");
       }

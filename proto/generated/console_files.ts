@@ -104,7 +104,6 @@ import client_every_shard_ts from "../../client/every_shard.ts" with { type: "te
 import client_history_ts from "../../client/history.ts" with { type: "text" };
 import client_history_deleted_checkpoints_ts from "../../client/history/deleted_checkpoints.ts" with { type: "text" };
 import client_history_diff_ts from "../../client/history/diff.ts" with { type: "text" };
-import client_history_last_change_ts from "../../client/history/last_change.ts" with { type: "text" };
 import client_history_period_ts from "../../client/history/period.ts" with { type: "text" };
 import client_history_reverter_ts from "../../client/history/reverter.ts" with { type: "text" };
 import client_history_hold_ts from "../../client/history_hold.ts" with { type: "text" };
@@ -230,7 +229,6 @@ import proto_formats_bookkeeping_ts from "../../proto/formats/bookkeeping.ts" wi
 import proto_formats_case_folding_ts from "../../proto/formats/case_folding.ts" with { type: "text" };
 import proto_formats_deadline_ts from "../../proto/formats/deadline.ts" with { type: "text" };
 import proto_formats_decimal_ts from "../../proto/formats/decimal.ts" with { type: "text" };
-import proto_formats_delete_id_ts from "../../proto/formats/delete_id.ts" with { type: "text" };
 import proto_formats_denokv_key_ts from "../../proto/formats/denokv_key.ts" with { type: "text" };
 import proto_formats_denokv_key_text_ts from "../../proto/formats/denokv_key_text.ts" with { type: "text" };
 import proto_formats_denokv_keys_ts from "../../proto/formats/denokv_keys.ts" with { type: "text" };
@@ -354,7 +352,6 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/history.ts": client_history_ts,
   "client/history/deleted_checkpoints.ts": client_history_deleted_checkpoints_ts,
   "client/history/diff.ts": client_history_diff_ts,
-  "client/history/last_change.ts": client_history_last_change_ts,
   "client/history/period.ts": client_history_period_ts,
   "client/history/reverter.ts": client_history_reverter_ts,
   "client/history_hold.ts": client_history_hold_ts,
@@ -480,7 +477,6 @@ export const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/case_folding.ts": proto_formats_case_folding_ts,
   "proto/formats/deadline.ts": proto_formats_deadline_ts,
   "proto/formats/decimal.ts": proto_formats_decimal_ts,
-  "proto/formats/delete_id.ts": proto_formats_delete_id_ts,
   "proto/formats/denokv_key.ts": proto_formats_denokv_key_ts,
   "proto/formats/denokv_key_text.ts": proto_formats_denokv_key_text_ts,
   "proto/formats/denokv_keys.ts": proto_formats_denokv_keys_ts,

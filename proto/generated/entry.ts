@@ -4513,7 +4513,6 @@ function imported_readDeleteRequestInOneof<Tag extends string>(reader: pb.Reader
   let $returnPrevious: imported.DeleteRequest["returnPrevious"] = false;
   let $writeId: imported.DeleteRequest["writeId"];
   let $batch: imported.DeleteRequest["batch"];
-  let $deleteId: imported.DeleteRequest["deleteId"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -4538,14 +4537,10 @@ function imported_readDeleteRequestInOneof<Tag extends string>(reader: pb.Reader
         $batch = reader.message(imported.readDeleteBatch);
         break;
       }
-      case 48: {
-        $deleteId = reader.int64("deleteId");
-        break;
-      }
-      default: reader.skipUnknown(tag, 6);
+      default: reader.skipUnknown(tag, 5);
     }
   }
-  return { type, key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId, batch: $batch, deleteId: $deleteId };
+  return { type, key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId, batch: $batch };
 }
 
 function imported_readTransactRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
@@ -6113,6 +6108,7 @@ function imported_readEraseTenantResponseInOneof<Tag extends string>(reader: pb.
   let $header: imported.EraseTenantResponse["header"];
   let $deleted: imported.EraseTenantResponse["deleted"] = 0;
   let $more: imported.EraseTenantResponse["more"] = false;
+  let $timeMs: imported.EraseTenantResponse["timeMs"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -6127,8 +6123,12 @@ function imported_readEraseTenantResponseInOneof<Tag extends string>(reader: pb.
         $more = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, 3);
+      case 32: {
+        $timeMs = reader.int64("timeMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
     }
   }
-  return { type, header: $header, deleted: $deleted, more: $more };
+  return { type, header: $header, deleted: $deleted, more: $more, timeMs: $timeMs };
 }

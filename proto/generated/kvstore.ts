@@ -1439,12 +1439,6 @@ export interface DeleteRequest {
    * transaction, or with `return_previous`.
    */
   readonly batch?: DeleteBatch | undefined;
-  /**
-   * A number that all parts of one delete of a range share, in all shards: 2048 times a `time_ms`
-   * that a node has just reported, plus a random number below 2048. With this number,
-   * `History.LastChange` finds the parts, unless a compaction has passed that time.
-   */
-  readonly deleteId?: number | undefined;
 }
 
 export function readDeleteRequest(reader: pb.Reader): DeleteRequest {
@@ -1453,7 +1447,6 @@ export function readDeleteRequest(reader: pb.Reader): DeleteRequest {
   let $returnPrevious: DeleteRequest["returnPrevious"] = false;
   let $writeId: DeleteRequest["writeId"];
   let $batch: DeleteRequest["batch"];
-  let $deleteId: DeleteRequest["deleteId"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1478,14 +1471,10 @@ export function readDeleteRequest(reader: pb.Reader): DeleteRequest {
         $batch = reader.message(readDeleteBatch);
         break;
       }
-      case 48: {
-        $deleteId = reader.int64("deleteId");
-        break;
-      }
-      default: reader.skipUnknown(tag, 6);
+      default: reader.skipUnknown(tag, 5);
     }
   }
-  return { key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId, batch: $batch, deleteId: $deleteId };
+  return { key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId, batch: $batch };
 }
 
 export function writeDeleteRequest(writer: pb.Writer, message: DeleteRequest): void {
@@ -1510,14 +1499,11 @@ export function writeDeleteRequest(writer: pb.Writer, message: DeleteRequest): v
     writeDeleteBatch(writer, message.batch);
     writer.close(opened);
   }
-  if (message.deleteId !== undefined) {
-    writer.int64(6, message.deleteId);
-  }
 }
 
 /** One of the calls that delete a range in key order. */
 export interface DeleteBatch {
-  /** 0 for the first batch, and then its `since_revision`. Keys that were written later stay. */
+  /** 0 for the first batch, and then its `since_revision`. Keys that were created later stay. */
   readonly sinceRevision: number;
   /** Refuse the batch unless the caller may also read the range. */
   readonly requiresRead: boolean;
@@ -1553,7 +1539,7 @@ export function writeDeleteBatch(writer: pb.Writer, message: DeleteBatch): void 
 
 /** How far a delete in batches has come. */
 export interface DeletedBatch {
-  /** The revision before the first batch. A revert to this revision takes back the whole delete. */
+  /** The revision before the first batch. */
   readonly sinceRevision: number;
   /** True if another batch must follow. */
   readonly more: boolean;
@@ -3511,12 +3497,6 @@ export interface PipelineResponse {
    * Absent if the client may not use the database.
    */
   readonly appliedIndex?: number | undefined;
-  /**
-   * The Unix time in milliseconds by the clocks of a majority, for the `delete_id` of later
-   * deletes; by the node's own clock if it hears no majority. Absent if the client may not use the
-   * database.
-   */
-  readonly timeMs?: number | undefined;
 }
 
 export function writePipelineResponse(writer: pb.Writer, message: PipelineResponse): void {
@@ -3535,9 +3515,6 @@ export function writePipelineResponse(writer: pb.Writer, message: PipelineRespon
   }
   if (message.appliedIndex !== undefined) {
     writer.int64(4, message.appliedIndex);
-  }
-  if (message.timeMs !== undefined) {
-    writer.int64(5, message.timeMs);
   }
 }
 
@@ -4333,6 +4310,8 @@ export interface EraseTenantResponse {
   readonly deleted: number;
   /** False if nothing was left of the tenant after this step. */
   readonly more: boolean;
+  /** The Unix time of the step in milliseconds. */
+  readonly timeMs: number;
 }
 
 export function writeEraseTenantResponse(writer: pb.Writer, message: EraseTenantResponse): void {
@@ -4346,6 +4325,9 @@ export function writeEraseTenantResponse(writer: pb.Writer, message: EraseTenant
   }
   if (message.more !== false) {
     writer.boolean(3, message.more);
+  }
+  if (message.timeMs !== 0) {
+    writer.int64(4, message.timeMs);
   }
 }
 
@@ -7410,17 +7392,11 @@ export interface LastChangeRequest {
   readonly range: Range;
   /** Ignore later changes; 0 for the current revision. */
   readonly revision: number;
-  /**
-   * If set, ignore all changes but the parts of the delete with this `delete_id`. The search then
-   * visits each key of the range that has changed within the history.
-   */
-  readonly deleteId?: number | undefined;
 }
 
 export function readLastChangeRequest(reader: pb.Reader): LastChangeRequest {
   let $range: LastChangeRequest["range"] | null = null;
   let $revision: LastChangeRequest["revision"] = 0;
-  let $deleteId: LastChangeRequest["deleteId"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -7431,15 +7407,11 @@ export function readLastChangeRequest(reader: pb.Reader): LastChangeRequest {
         $revision = reader.revision("revision");
         break;
       }
-      case 24: {
-        $deleteId = reader.int64("deleteId");
-        break;
-      }
-      default: reader.skipUnknown(tag, 3);
+      default: reader.skipUnknown(tag, 2);
     }
   }
   $range ??= reader.absent(readRange);
-  return { range: $range, revision: $revision, deleteId: $deleteId };
+  return { range: $range, revision: $revision };
 }
 
 export interface LastChangeResponse {
@@ -7450,12 +7422,6 @@ export interface LastChangeResponse {
   readonly revision: number;
   /** Its time; 0 if that is no longer known. */
   readonly timeMs: number;
-  /** For a batch of a delete, the revision with which that delete began. Otherwise `revision`. */
-  readonly firstRevision: number;
-  /** The time of `first_revision`; 0 if that is no longer known. */
-  readonly firstTimeMs: number;
-  /** The `delete_id` of the last change; 0 if that change has none. */
-  readonly deleteId: number;
 }
 
 export function writeLastChangeResponse(writer: pb.Writer, message: LastChangeResponse): void {
@@ -7469,15 +7435,6 @@ export function writeLastChangeResponse(writer: pb.Writer, message: LastChangeRe
   }
   if (message.timeMs !== 0) {
     writer.int64(3, message.timeMs);
-  }
-  if (message.firstRevision !== 0) {
-    writer.int64(4, message.firstRevision);
-  }
-  if (message.firstTimeMs !== 0) {
-    writer.int64(5, message.firstTimeMs);
-  }
-  if (message.deleteId !== 0) {
-    writer.int64(6, message.deleteId);
   }
 }
 
@@ -7624,6 +7581,11 @@ export interface DiffRequest {
   readonly toRevision: number;
   /** Return only the counts, for a much larger page. */
   readonly countOnly: boolean;
+  /**
+   * Return only the keys whose newest change up to `to_revision` is a delete after `from_revision`.
+   * The `from` of such a difference is the entry just before that delete.
+   */
+  readonly deletedOnly?: boolean | undefined;
 }
 
 export function readDiffRequest(reader: pb.Reader): DiffRequest {
@@ -7631,6 +7593,7 @@ export function readDiffRequest(reader: pb.Reader): DiffRequest {
   let $fromRevision: DiffRequest["fromRevision"] = 0;
   let $toRevision: DiffRequest["toRevision"] = 0;
   let $countOnly: DiffRequest["countOnly"] = false;
+  let $deletedOnly: DiffRequest["deletedOnly"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -7649,11 +7612,15 @@ export function readDiffRequest(reader: pb.Reader): DiffRequest {
         $countOnly = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, 4);
+      case 40: {
+        $deletedOnly = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 5);
     }
   }
   $range ??= reader.absent(readRange);
-  return { range: $range, fromRevision: $fromRevision, toRevision: $toRevision, countOnly: $countOnly };
+  return { range: $range, fromRevision: $fromRevision, toRevision: $toRevision, countOnly: $countOnly, deletedOnly: $deletedOnly };
 }
 
 export interface DiffResponse {
@@ -7753,6 +7720,8 @@ export interface RevertRequest {
    * most 9,999 keys, whose old values must fit into one request together.
    */
   readonly keys: readonly (string)[];
+  /** As in DiffRequest. Such a revert never deletes or overwrites a key. */
+  readonly deletedOnly?: boolean | undefined;
 }
 
 export function readRevertRequest(reader: pb.Reader): RevertRequest {
@@ -7761,6 +7730,7 @@ export function readRevertRequest(reader: pb.Reader): RevertRequest {
   let $toRevision: RevertRequest["toRevision"] = 0;
   let $dryRun: RevertRequest["dryRun"];
   const $keys: RevertRequest["keys"][number][] = [];
+  let $deletedOnly: RevertRequest["deletedOnly"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -7784,11 +7754,15 @@ export function readRevertRequest(reader: pb.Reader): RevertRequest {
         $keys.push(reader.latin1());
         break;
       }
-      default: reader.skipUnknown(tag, 5);
+      case 48: {
+        $deletedOnly = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 6);
     }
   }
   $range ??= reader.absent(readRange);
-  return { range: $range, fromRevision: $fromRevision, toRevision: $toRevision, dryRun: $dryRun, keys: $keys };
+  return { range: $range, fromRevision: $fromRevision, toRevision: $toRevision, dryRun: $dryRun, keys: $keys, deletedOnly: $deletedOnly };
 }
 
 export interface RevertResponse {
@@ -10137,7 +10111,6 @@ function readDeleteRequestInOneof<Tag extends string>(reader: pb.Reader, type: T
   let $returnPrevious: DeleteRequest["returnPrevious"] = false;
   let $writeId: DeleteRequest["writeId"];
   let $batch: DeleteRequest["batch"];
-  let $deleteId: DeleteRequest["deleteId"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -10162,14 +10135,10 @@ function readDeleteRequestInOneof<Tag extends string>(reader: pb.Reader, type: T
         $batch = reader.message(readDeleteBatch);
         break;
       }
-      case 48: {
-        $deleteId = reader.int64("deleteId");
-        break;
-      }
-      default: reader.skipUnknown(tag, 6);
+      default: reader.skipUnknown(tag, 5);
     }
   }
-  return { type, key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId, batch: $batch, deleteId: $deleteId };
+  return { type, key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId, batch: $batch };
 }
 
 function readListRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {

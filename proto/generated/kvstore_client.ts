@@ -1198,12 +1198,6 @@ export interface DeleteRequest {
    * transaction, or with `return_previous`.
    */
   readonly batch?: DeleteBatch | undefined;
-  /**
-   * A number that all parts of one delete of a range share, in all shards: 2048 times a `time_ms`
-   * that a node has just reported, plus a random number below 2048. With this number,
-   * `History.LastChange` finds the parts, unless a compaction has passed that time.
-   */
-  readonly deleteId?: number | undefined;
 }
 
 export function writeDeleteRequest(writer: pb.Writer, message: DeleteRequest): void {
@@ -1228,14 +1222,11 @@ export function writeDeleteRequest(writer: pb.Writer, message: DeleteRequest): v
     writeDeleteBatch(writer, message.batch);
     writer.close(opened);
   }
-  if (message.deleteId !== undefined) {
-    writer.int64(6, message.deleteId);
-  }
 }
 
 /** One of the calls that delete a range in key order. */
 export interface DeleteBatch {
-  /** 0 for the first batch, and then its `since_revision`. Keys that were written later stay. */
+  /** 0 for the first batch, and then its `since_revision`. Keys that were created later stay. */
   readonly sinceRevision: number;
   /** Refuse the batch unless the caller may also read the range. */
   readonly requiresRead: boolean;
@@ -1252,7 +1243,7 @@ export function writeDeleteBatch(writer: pb.Writer, message: DeleteBatch): void 
 
 /** How far a delete in batches has come. */
 export interface DeletedBatch {
-  /** The revision before the first batch. A revert to this revision takes back the whole delete. */
+  /** The revision before the first batch. */
   readonly sinceRevision: number;
   /** True if another batch must follow. */
   readonly more: boolean;
@@ -2630,12 +2621,6 @@ export interface PipelineResponse {
    * Absent if the client may not use the database.
    */
   readonly appliedIndex?: number | undefined;
-  /**
-   * The Unix time in milliseconds by the clocks of a majority, for the `delete_id` of later
-   * deletes; by the node's own clock if it hears no majority. Absent if the client may not use the
-   * database.
-   */
-  readonly timeMs?: number | undefined;
 }
 
 export function readPipelineResponse(reader: pb.Reader): PipelineResponse {
@@ -2643,7 +2628,6 @@ export function readPipelineResponse(reader: pb.Reader): PipelineResponse {
   const $results: PipelineResponse["results"][number][] = [];
   let $isWitness: PipelineResponse["isWitness"];
   let $appliedIndex: PipelineResponse["appliedIndex"];
-  let $timeMs: PipelineResponse["timeMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2663,15 +2647,11 @@ export function readPipelineResponse(reader: pb.Reader): PipelineResponse {
         $appliedIndex = reader.int64();
         break;
       }
-      case 40: {
-        $timeMs = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, 5);
+      default: reader.skipUnknown(tag, 4);
     }
   }
   $header ??= reader.absent(readHeader);
-  return { header: $header, results: $results, isWitness: $isWitness, appliedIndex: $appliedIndex, timeMs: $timeMs };
+  return { header: $header, results: $results, isWitness: $isWitness, appliedIndex: $appliedIndex };
 }
 
 /** The result of one operation. The responses in it have no headers. */
@@ -3412,12 +3392,15 @@ export interface EraseTenantResponse {
   readonly deleted: number;
   /** False if nothing was left of the tenant after this step. */
   readonly more: boolean;
+  /** The Unix time of the step in milliseconds. */
+  readonly timeMs: number;
 }
 
 export function readEraseTenantResponse(reader: pb.Reader): EraseTenantResponse {
   let $header: EraseTenantResponse["header"] | null = null;
   let $deleted: EraseTenantResponse["deleted"] = 0;
   let $more: EraseTenantResponse["more"] = false;
+  let $timeMs: EraseTenantResponse["timeMs"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3432,10 +3415,14 @@ export function readEraseTenantResponse(reader: pb.Reader): EraseTenantResponse 
         $more = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, 3);
+      case 32: {
+        $timeMs = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
     }
   }
-  return { header: $header, deleted: $deleted, more: $more };
+  return { header: $header, deleted: $deleted, more: $more, timeMs: $timeMs };
 }
 
 export interface ListLocksRequest {
@@ -6088,11 +6075,6 @@ export interface LastChangeRequest {
   readonly range: Range | null;
   /** Ignore later changes; 0 for the current revision. */
   readonly revision: number;
-  /**
-   * If set, ignore all changes but the parts of the delete with this `delete_id`. The search then
-   * visits each key of the range that has changed within the history.
-   */
-  readonly deleteId?: number | undefined;
 }
 
 export function writeLastChangeRequest(writer: pb.Writer, message: LastChangeRequest): void {
@@ -6104,9 +6086,6 @@ export function writeLastChangeRequest(writer: pb.Writer, message: LastChangeReq
   if (message.revision !== 0) {
     writer.int64(2, message.revision);
   }
-  if (message.deleteId !== undefined) {
-    writer.int64(3, message.deleteId);
-  }
 }
 
 export interface LastChangeResponse {
@@ -6117,21 +6096,12 @@ export interface LastChangeResponse {
   readonly revision: number;
   /** Its time; 0 if that is no longer known. */
   readonly timeMs: number;
-  /** For a batch of a delete, the revision with which that delete began. Otherwise `revision`. */
-  readonly firstRevision: number;
-  /** The time of `first_revision`; 0 if that is no longer known. */
-  readonly firstTimeMs: number;
-  /** The `delete_id` of the last change; 0 if that change has none. */
-  readonly deleteId: number;
 }
 
 export function readLastChangeResponse(reader: pb.Reader): LastChangeResponse {
   let $header: LastChangeResponse["header"] | null = null;
   let $revision: LastChangeResponse["revision"] = 0;
   let $timeMs: LastChangeResponse["timeMs"] = 0;
-  let $firstRevision: LastChangeResponse["firstRevision"] = 0;
-  let $firstTimeMs: LastChangeResponse["firstTimeMs"] = 0;
-  let $deleteId: LastChangeResponse["deleteId"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -6146,22 +6116,10 @@ export function readLastChangeResponse(reader: pb.Reader): LastChangeResponse {
         $timeMs = reader.int64();
         break;
       }
-      case 32: {
-        $firstRevision = reader.int64();
-        break;
-      }
-      case 40: {
-        $firstTimeMs = reader.int64();
-        break;
-      }
-      case 48: {
-        $deleteId = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, 6);
+      default: reader.skipUnknown(tag, 3);
     }
   }
-  return { header: $header, revision: $revision, timeMs: $timeMs, firstRevision: $firstRevision, firstTimeMs: $firstTimeMs, deleteId: $deleteId };
+  return { header: $header, revision: $revision, timeMs: $timeMs };
 }
 
 export interface DensityRequest {
@@ -6319,6 +6277,11 @@ export interface DiffRequest {
   readonly toRevision: number;
   /** Return only the counts, for a much larger page. */
   readonly countOnly: boolean;
+  /**
+   * Return only the keys whose newest change up to `to_revision` is a delete after `from_revision`.
+   * The `from` of such a difference is the entry just before that delete.
+   */
+  readonly deletedOnly?: boolean | undefined;
 }
 
 export function writeDiffRequest(writer: pb.Writer, message: DiffRequest): void {
@@ -6335,6 +6298,9 @@ export function writeDiffRequest(writer: pb.Writer, message: DiffRequest): void 
   }
   if (message.countOnly !== false) {
     writer.boolean(4, message.countOnly);
+  }
+  if (message.deletedOnly !== undefined) {
+    writer.boolean(5, message.deletedOnly);
   }
 }
 
@@ -6460,6 +6426,8 @@ export interface RevertRequest {
    * most 9,999 keys, whose old values must fit into one request together.
    */
   readonly keys?: readonly (string | Uint8Array)[] | undefined;
+  /** As in DiffRequest. Such a revert never deletes or overwrites a key. */
+  readonly deletedOnly?: boolean | undefined;
 }
 
 export function writeRevertRequest(writer: pb.Writer, message: RevertRequest): void {
@@ -6481,6 +6449,9 @@ export function writeRevertRequest(writer: pb.Writer, message: RevertRequest): v
     for (const element of message.keys) {
       writer.textOrBytes(5, element);
     }
+  }
+  if (message.deletedOnly !== undefined) {
+    writer.boolean(6, message.deletedOnly);
   }
 }
 

@@ -47,10 +47,10 @@ export const ERASE_TENANT: CommandDefinition<
     );
   },
 
-  *apply({ tenant }, { store: { kinds, compactor } }) {
+  *apply({ tenant }, { store: { kinds, compactor, keys } }) {
     const erased = yield* eraseStep(`${tenant}/`, kinds);
     if (!erased.more) compactor.releaseNames(`${tenant}/`);
-    return { type: "eraseTenant", ...erased };
+    return { type: "eraseTenant", ...erased, timeMs: keys.wallTimeMs };
   },
 };
 

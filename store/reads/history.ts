@@ -33,11 +33,20 @@ export interface Difference {
   readonly to: Entry | null;
 }
 
-export interface DiffQuery {
-  readonly range: Range;
+/** The two states that a diff compares. */
+export interface DiffPeriod {
   readonly fromRevision: number;
   /** 0 for the current one. */
   readonly toRevision: number;
+  /**
+   * Selects only the keys whose newest change in the period is a delete. Their `from` is the entry
+   * just before that delete, even if it was written within the period.
+   */
+  readonly deletedOnly?: boolean | undefined;
+}
+
+export interface DiffQuery extends DiffPeriod {
+  readonly range: Range;
   /** The size of the page. With 0, the differences are only counted. */
   readonly limit: number;
 }
@@ -218,9 +227,9 @@ export class HistoryView {
    * @throws {DkvError} REVISION_COMPACTED, REVISION_FUTURE
    */
   *diff(query: DiffQuery): Steps<DiffPage> {
-    const [from = 0, toRevision = 0] = [query.fromRevision, query.toRevision]
-      .map((revision) => this.#store().keys.pointOf(revision).revision);
-    const filter = this.#filterSince(Math.min(from, toRevision));
+    const period = this.#resolve(query);
+    const { fromRevision, toRevision } = period;
+    const filter = this.#filterSince(Math.min(fromRevision, toRevision));
     const differences: Difference[] = [];
     const counts = { created: 0, changed: 0, deleted: 0 };
     const page = (next: Key) => ({ differences, counts, toRevision, next });
@@ -235,7 +244,8 @@ export class HistoryView {
         ? query.limit + 1
         : Infinity;
       const part = this.#store().keyHistory.changedKeys(rest, {
-        revisions: [from, toRevision],
+        revisions: [fromRevision, toRevision],
+        deletedOnly: query.deletedOnly,
         filter,
         keysMax: Math.min(wanted, KEYS_PER_STEP),
         timer: this.#store().timer,
@@ -243,11 +253,7 @@ export class HistoryView {
       for (const key of part.keys) {
         if (steps >= STEPS_MAX) return page(key);
         if (meter(WORK.lookup)) yield;
-        const difference = {
-          key,
-          from: this.#entryAt(key, from),
-          to: this.#entryAt(key, toRevision),
-        };
+        const difference = this.#differenceOf(key, period);
         const bytes = differenceBytes(difference);
         if (!isSame(difference.from, difference.to)) {
           if (query.limit > 0) {
@@ -279,24 +285,20 @@ export class HistoryView {
    * @throws {DkvError} REQUEST_TOO_LARGE if several differences have more than `bytesMax` together
    */
   *diffKeys(
-    query: Pick<DiffQuery, "fromRevision" | "toRevision"> & {
+    query: DiffPeriod & {
       readonly keys: readonly Key[];
       readonly bytesMax: number;
     },
   ): Steps<Omit<DiffPage, "counts">> {
-    const [from = 0, toRevision = 0] = [query.fromRevision, query.toRevision]
-      .map((revision) => this.#store().keys.pointOf(revision).revision);
-    const filter = this.#filterSince(Math.min(from, toRevision));
+    const period = this.#resolve(query);
+    const { fromRevision, toRevision } = period;
+    const filter = this.#filterSince(Math.min(fromRevision, toRevision));
     const differences: Difference[] = [];
     const meter = stepsOf(PAGE_BYTES, this.#store().timer);
     let totalBytes = 0;
     for (const key of new Set(query.keys)) {
       if (filter !== null && !filter(key)) continue;
-      const difference = {
-        key,
-        from: this.#entryAt(key, from),
-        to: this.#entryAt(key, toRevision),
-      };
+      const difference = this.#differenceOf(key, period);
       if (!isSame(difference.from, difference.to)) {
         differences.push(difference);
         totalBytes += differenceBytes(difference);
@@ -363,6 +365,31 @@ export class HistoryView {
       if (page.throughRevision >= revision) return keys;
       fromPosition = page.nextPosition;
     }
+  }
+
+  /** Checks the revisions of a period, and replaces 0 with the current revision. */
+  #resolve({ fromRevision, toRevision, deletedOnly }: DiffPeriod): DiffPeriod {
+    const { keys } = this.#store();
+    return {
+      fromRevision: keys.pointOf(fromRevision).revision,
+      toRevision: keys.pointOf(toRevision).revision,
+      deletedOnly,
+    };
+  }
+
+  #differenceOf(
+    key: Key,
+    { fromRevision, toRevision, deletedOnly }: DiffPeriod,
+  ): Difference {
+    if (!deletedOnly) {
+      const from = this.#entryAt(key, fromRevision);
+      return { key, from, to: this.#entryAt(key, toRevision) };
+    }
+    const deleted = this.#store().keyHistory.deleteRevisionAt(key, toRevision);
+    const from = deleted > fromRevision
+      ? this.#entryAt(key, deleted - 1)
+      : null;
+    return { key, from, to: null };
   }
 
   /**

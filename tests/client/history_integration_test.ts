@@ -11,6 +11,7 @@ import { counted } from "../../base/text.ts";
 import { Admin } from "../../client/admin.ts";
 import { connect } from "../../client/client.ts";
 import { History } from "../../client/history.ts";
+import { eventually } from "../harness/cluster.ts";
 import { Proxy } from "../harness/proxy.ts";
 import {
   clientSteps,
@@ -24,6 +25,99 @@ import {
 const NOTHING = { reverted: 0, conflicts: 0, skipped: 0, refused: [] };
 
 clientSteps("history", {
+  "deletedOnly brings back deleted keys, and changes no other": inEachKind(
+    async (kv) => {
+      const ann = kv.tenants.of("ann");
+      const names = [
+        "again",
+        "changed",
+        "earlier",
+        "later",
+        "moved",
+        "updated",
+      ];
+      await Promise.all(names.map((key) => ann.put(key, "old")));
+      await using lease = await ann.lease({ ttlMs: 60_000 });
+      await ann.put("leased", "old", { lease: lease.id });
+      const { revision: since = 0 } = await ann.delete("earlier");
+      for (const key of ["changed", "created", "short", "updated"]) {
+        await ann.put(key, "new");
+      }
+      await ann.put("expired", "new", { ttlMs: 1 });
+      await eventually("the delete of the expired key", async () => {
+        const { value } = await new History(ann).versions("expired").next();
+        return value?.entry === null;
+      });
+      await ann.rename("moved", "renamed");
+      await ann.delete(["again", "leased", "short", "updated"]);
+      const { revision: until } = await ann.put("again", "new");
+      await ann.delete("later");
+
+      const diff = await new History(ann).diff({
+        prefix: "",
+        since,
+        until,
+        deletedOnly: true,
+      });
+      assertEquals(await diff.count(), { created: 0, changed: 0, deleted: 5 });
+      assertEquals(
+        await Array.fromAsync(
+          diff.list(),
+          ({ key, mayRevert }) => [key, mayRevert],
+        ),
+        [["expired", false], ["leased", false], ["moved", true], [
+          "short",
+          true,
+        ], ["updated", true]],
+      );
+      assertEquals(await diff.revert(), {
+        ...NOTHING,
+        reverted: 3,
+        skipped: 2,
+        leftOut: [],
+      });
+      assertEquals(
+        await Array.fromAsync(
+          ann.list(),
+          (entry) => `${entry.key} ${entry.text()}`,
+        ),
+        [
+          "again new",
+          "changed new",
+          "created new",
+          "moved old",
+          "renamed old",
+          "short new",
+          "updated new",
+        ],
+      );
+    },
+  ),
+
+  "deletedOnly leaves a key deleted whose unique value is taken": inEachKind(
+    async (kv) => {
+      await kv.indexes.create({ prefix: "bob/", name: "email", unique: true });
+      const ann = '{"email":"ann"}';
+      await kv.put("bob/1", '{"email":"old"}');
+      const { revision: since } = await kv.put("bob/2", '{"email":"bob"}');
+      await kv.put("bob/2", '{"email":"newer"}');
+      await kv.put("bob/1", ann);
+      await kv.delete({ prefix: "bob/" });
+      await kv.put("bob/3", ann);
+      const { reverted, refused } = await new History(kv).revert({
+        prefix: "bob/",
+        since,
+        deletedOnly: true,
+      });
+      assertEquals([
+        reverted,
+        refused.map(({ key }) => key),
+      ], [1, ["bob/1"]]);
+      assertEquals((await kv.get("bob/2"))?.text(), '{"email":"newer"}');
+      await kv.indexes.drop({ prefix: "bob/", name: "email" });
+    },
+  ),
+
   "a tenant sees and reverts only its own keys": inEachKind(async (kv) => {
     const ann = kv.tenants.of("ann");
     const history = new History(ann);

@@ -70,6 +70,24 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "return true;",
   },
   {
+    name: "deleted-keys-get-older-values",
+    test: "tests/client/history_integration_test.ts",
+    what:
+      "the revert of a delete loses the writes between its moment and the delete",
+    file: "store/reads/history.ts",
+    find: "this.#entryAt(key, deleted - 1)",
+    replace: "this.#entryAt(key, fromRevision)",
+  },
+  {
+    name: "way-back-reverts-everything",
+    test: "tests/client/history_integration_test.ts",
+    what:
+      "the revert of a delete also deletes the keys that were created since",
+    file: "client/history/reverter.ts",
+    find: "toRevision, deletedOnly, dryRun }",
+    replace: "toRevision, dryRun }",
+  },
+  {
     name: "write-overtakes-range-delete",
     test: "tests/client/range_delete_e2e_test.ts",
     what:

@@ -67,7 +67,7 @@ Deno.test("delete in batches: it goes on after a compaction", () => {
 });
 
 Deno.test("delete in batches: ahead of the cursor, only new keys stay", () => {
-  const rename = { type: "rename", from: "r/4", to: "r/9" } as const;
+  const rename = transact({ type: "rename", from: "r/4", to: "r/9" });
   const cases: [Request[], string[]][] = [
     [[put("r/5", "{}")], []],
     [[put("r/6", "{}"), put("r/6", "{}")], ["r/6"]],

@@ -1,6 +1,11 @@
 /** Tests which state `eraseTenant` deletes, and in which order. */
 
-import { assert, assertEquals, assertLess, assertThrows } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertLess,
+  assertThrows,
+} from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import {
@@ -105,9 +110,13 @@ Deno.test("erase: bounded steps delete jobs, keys and indexes in this order, of 
   assertEquals(total, 2 * size + 4);
   assertEquals(counts(), before);
   const { revision } = store;
-  assertEquals(step(store), { type: "eraseTenant", deleted: 0, more: false });
+  assertEquals(step(store), lastStep(0, store));
   assertEquals(store.revision, revision);
 });
+
+function lastStep(deleted: number, { wallTimeMs: timeMs }: Store) {
+  return { type: "eraseTenant", deleted, more: false, timeMs } as const;
+}
 
 Deno.test("erase: later steps find what was written meanwhile", () => {
   const store = newStore();
@@ -118,7 +127,7 @@ Deno.test("erase: later steps find what was written meanwhile", () => {
   succeed(store, ...keys.map((key) => put(key)));
   assert(step(store).more);
   succeed(store, put("acme/"), enqueue(MAIL));
-  assertEquals(step(store), { type: "eraseTenant", deleted: 3, more: false });
+  assertEquals(step(store), lastStep(3, store));
   assertEquals(store.usage.quotaKeys, 0);
 });
 

@@ -19,7 +19,6 @@ import {
 } from "../../../client/client.ts";
 import { DkvError, hasCode } from "../../../base/errors.ts";
 import type { CallOptions } from "../../../client/arguments.ts";
-import { requestsOf } from "../../../client/key_reader.ts";
 import { LowLevel } from "../../../client/low_level.ts";
 import { watchDeadlines } from "../../../client/transport/deadline_watcher.ts";
 import { eventually } from "../../harness/cluster.ts";
