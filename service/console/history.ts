@@ -76,6 +76,8 @@ interface Selection {
   readonly revision: number;
   /** The time of the second state; 0 for now. */
   readonly untilMs: number;
+  /** True to compare and revert only the keys whose newest change is a delete. */
+  readonly deletedOnly: boolean;
 }
 
 /** A selection whose two moments have been resolved to revisions. */
@@ -107,6 +109,7 @@ export function HistoryPage(
     atMs: Number(parameters["at"]) || nowMs,
     revision: Number(parameters["revision"]) || 0,
     untilMs: Number(parameters["until"]) || 0,
+    deletedOnly: view === "deleted",
   };
   const loaded = useLoad(async (signal) => {
     if (bounds.data === undefined) return;
@@ -151,14 +154,19 @@ async function resolve(
 
 async function diffOf(
   history: History,
-  { range, revision, atMs, untilMs }: Selection,
+  { range, revision, atMs, untilMs, deletedOnly }: Selection,
   signal: AbortSignal,
 ): Promise<Diff> {
   const until = untilMs ? new Date(untilMs) : undefined;
-  const options = { ...keysIn(range), until, signal };
   // The page shows the state after the millisecond `atMs`, which may be the time of a version.
   const since = revision || new Date(atMs + 1);
-  return await history.diff({ ...options, since });
+  return await history.diff({
+    ...keysIn(range),
+    since,
+    until,
+    deletedOnly,
+    signal,
+  });
 }
 
 function fromText({ revision, atMs }: Span): string {
@@ -221,10 +229,14 @@ function controls(
   );
 }
 
-function viewSwitch(current: "state" | undefined): VNode {
+function viewSwitch(current: "state" | "deleted" | undefined): VNode {
   const link = (text: string, view: typeof current) =>
     a({ href: hrefWith({ view }), "aria-current": view === current }, text);
-  const links = [link("Changes", undefined), link("As it was", "state")];
+  const links = [
+    link("Changes", undefined),
+    link("Deleted keys", "deleted"),
+    link("As it was", "state"),
+  ];
   return div({ class: "switch" }, links);
 }
 
@@ -255,10 +267,12 @@ function Changes({ span }: { span: Span }): VNode {
     return card("Changes", null, empty("From must not be later than Until."));
   }
   const tools = [
-    viewSwitch(undefined),
+    viewSwitch(span.deletedOnly ? "deleted" : undefined),
     total > 0 && actionButton("Revert", revertAction(span), "primary"),
   ];
-  const title = `Changes since ${fromText(span)}`;
+  const title = `${span.deletedOnly ? "Keys deleted" : "Changes"} since ${
+    fromText(span)
+  }`;
   const loaded = { ...list, error: list.error ?? error };
   return cardOf({ title, tools }, loaded, (all) => {
     if (all.length === 0) {
@@ -318,6 +332,7 @@ function revertAction(span: Span): Action {
   const { key, prefix, database, atMs, revision, untilMs } = span;
   const operands = key === undefined ? [] : [keyWord(key)];
   const options = {
+    deleted: span.deletedOnly,
     prefix: key === undefined && keyWord(prefix),
     revision: revision > 0 && String(revision),
     at: revision === 0 && new Date(atMs).toJSON(),
@@ -325,7 +340,9 @@ function revertAction(span: Span): Action {
     database,
   };
   return {
-    title: `Revert to ${fromText(span)}`,
+    title: span.deletedOnly
+      ? "Revert the deletes"
+      : `Revert to ${fromText(span)}`,
     verb: "Revert",
     about: h(RevertPreview, { span }),
     isDestructive: true,

@@ -572,15 +572,18 @@ function deleteFolderAction(
         const size = counted(now, "key");
         throw new Error(`Not deleted: the folder has grown to ${size}.`);
       }
-      const { deleted, revision, period } = await kv.delete(folder, {
+      let firstMs = Infinity;
+      let lastMs = 0;
+      const { deleted } = await kv.delete(folder, {
         timeoutMs: DELETE_TIMEOUT_MS,
+        onProgress(_deleted, _total, timeMs) {
+          firstMs = Math.min(firstMs, timeMs ?? Infinity);
+          lastMs = Math.max(lastMs, timeMs ?? 0);
+        },
       });
-      const since = revision === undefined ? period?.since : revision - 1;
-      const place = {
-        prefix,
-        ...typeof since === "number" && { revision: String(since) },
-        ...since instanceof Date && { at: String(since.getTime() - 1) },
-      };
+      if (deleted === 0) return "The folder was empty already.";
+      const period = { at: String(firstMs - 1), until: String(lastMs) };
+      const place = { prefix, view: "deleted", ...period };
       const link = a({ href: href("history", place) }, "the history");
       const text = `${counted(deleted, "key")} deleted.`;
       return p(null, text, " You can bring them back from ", link, ".");

@@ -445,7 +445,9 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
   async "revert a deleted prefix"({ kv, tab, dkv }) {
     await tab.go("keys?folder=many/");
     await tab.act("Delete this folder", "Delete 450 keys");
-    await tab.press("Close");
+    await tab.follow("the history");
+    await tab.see(/^Keys deleted since/);
+    await tab.see("0 created, 0 changed, 450 deleted");
     assertEquals(await kv.count({ prefix: "many/" }), 0);
     await new Admin(kv).transferLeadership();
     await tab.go("history?prefix=many/");
@@ -504,14 +506,17 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
       (_, at) => `t${at < 20 ? at : 0}/${at}`,
     );
     await Promise.all(keys.map((key) => wide.put(key, "")));
-    await wide.delete({ prefix: "t" });
-    await tab.go("history?database=wide&prefix=t");
+    const { period } = await wide.delete({ prefix: "t" });
+    await wide.put("t1/new", "");
+    await tab.go(`history?database=wide&prefix=t&at=${+period!.since - 1}`);
+    await tab.see(/^1 created/);
+    await tab.follow("Deleted keys");
     await tab.see("0 created, 0 changed, 3,020 deleted");
     const command = await tab.act(/^Revert/, "Revert");
     await tab.see("3,020 keys reverted.");
     await tab.press("Close");
-    assertEquals(await wide.count({ prefix: "t" }), keys.length);
-    assertMatch(command, / --last /);
+    assertEquals(await wide.count({ prefix: "t" }), keys.length + 1);
+    assertMatch(command, / --deleted /);
     assertMatch(await dkv(command), /^0 keys reverted/);
     await kv.databases.delete("wide");
   },
