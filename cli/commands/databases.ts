@@ -17,11 +17,11 @@ import type {
 } from "../../client/client.ts";
 import { command } from "../command.ts";
 import { CLIENT_FLAGS, connect, timeoutFlag } from "../connection.ts";
-import { withDeleteProgress } from "../delete_progress.ts";
 import { UsageError } from "../exit.ts";
 import { defined, number, text, toggle } from "../flags.ts";
 import { type Actions, formsOf, type Invocation } from "../invocation.ts";
 import { note, StoppedError, StopSignals, table } from "../terminal.ts";
+import { deleteWithWayBack } from "../way_back.ts";
 import {
   DATABASE_WARNINGS,
   troubleOf,
@@ -86,7 +86,12 @@ const ACTIONS: Actions<Action> = {
       shard: name,
       timeoutMs: TIMEOUT_MS,
     });
-    await withDeleteProgress((options) => new Admin(client).clear(options));
+    await deleteWithWayBack(cli, {
+      client,
+      keys: { prefix: "" },
+      database: name,
+      run: (batches) => new Admin(client).clear(batches),
+    });
   },
   "del NAME --yes": ({ databases }, name, { flags }) => {
     if (flags.yes) return databases.delete(name);

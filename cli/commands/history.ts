@@ -11,7 +11,6 @@ import {
   type Diff,
   type Difference,
   History,
-  type Moment,
   type Version,
 } from "../../client/history.ts";
 import type { Target } from "../../client/keys.ts";
@@ -38,6 +37,7 @@ import {
   STATE_FLAGS,
 } from "../selection.ts";
 import { bold, dim, green, note, red, yellow } from "../terminal.ts";
+import { noteMomentBefore } from "../way_back.ts";
 
 /** How much of a value a line shows. `--json` prints all of it. */
 const SHOWN_CHARACTERS = 60;
@@ -87,6 +87,7 @@ function printVersion(
 const PERIOD_USAGE = [
   "KEY --at TIME",
   "--prefix P --at TIME [--until TIME]",
+  "--deleted --prefix P --at TIME [--until TIME]",
 ];
 
 const PERIOD_FLAGS = {
@@ -94,6 +95,7 @@ const PERIOD_FLAGS = {
   at: STATE_FLAGS.at,
   revision: number("the past state as a revision, instead of --at", { min: 1 }),
   until: moment("a later moment, like --at; default: now"),
+  deleted: toggle("only the keys whose newest change is a delete"),
   ...DATABASE_FLAGS,
 };
 
@@ -140,17 +142,23 @@ export const revert = command({
   usage: PERIOD_USAGE,
   about: "undo the changes since a moment",
   details: [
-    "Undoes what dkv diff prints for the same arguments, with new writes, so a revert can be reverted. Keys get their old values and expiry times back. Up to 100 keys change in one transaction. If the command is interrupted, repeat it with the same time or revision, and with the time of its start as --until.",
+    "Undoes what dkv diff prints for the same arguments, with new writes, so a revert can be reverted: it prints the moment before its first write. Keys get their old values and expiry times back. Up to 100 keys change in one transaction. If the command is interrupted, repeat it with the same time or revision, and with the time of its start as --until.",
+    "With --deleted, it only brings back deleted keys, whoever has deleted them, each with its last value. It then never deletes or overwrites a key.",
     "It leaves keys alone that have changed after --until, or while it runs; the exit code is then 1. It also leaves alone keys with a lease, and old values whose TTL has ended. It never changes queues, locks or users.",
     "Indexes follow the keys. If an old value would be a duplicate in a unique index at the end, the command leaves that key alone, names it, and exits with 1. --dry-run doesn't find such keys.",
   ],
-  examples: ["dkv put draft oops", "dkv revert draft --revision 1"],
+  examples: [
+    "dkv put draft text",
+    "dkv del draft",
+    "dkv revert draft --deleted --revision 1",
+  ],
   flags: { ...PERIOD_FLAGS, "dry-run": toggle("only print what would happen") },
   async run(cli) {
     const { "dry-run": dryRun = false } = cli.flags;
     const target = checkedTarget(cli);
     await using client = await connect(cli);
     const diff = await selectedDiff(cli, { client, target });
+    if (!dryRun) await noteMomentBefore(cli, client);
     const result = await diff.revert({ dryRun });
     const { reverted, conflicts, skipped, leftOut } = result;
     const refused = result.refused.map(({ keyBytes, error }) => ({
@@ -204,14 +212,12 @@ async function selectedDiff(
   const since = flags.at === undefined
     ? flags.revision!
     : new Date(unixMsOf(flags.at, nowMs) + 1);
-  return await history.diff({ ...target, since, until });
-}
-
-/** The flag that selects the same state as the option `since` of a diff. */
-export function flagOfMoment(since: Moment): string {
-  return typeof since === "number"
-    ? `--revision ${since}`
-    : `--at ${new Date(since.getTime() - 1).toJSON()}`;
+  return await history.diff({
+    ...target,
+    since,
+    until,
+    deletedOnly: flags.deleted,
+  });
 }
 
 export const compact = command({

@@ -26,6 +26,7 @@ import { describeCluster } from "../left_out.ts";
 import { noteRefused, refusedJson } from "../refused_keys.ts";
 import { KEYS_FLAGS, listedKeys, STATE_FLAGS } from "../selection.ts";
 import { note, Output, ProgressBar, StopSignals } from "../terminal.ts";
+import { noteMomentBefore } from "../way_back.ts";
 
 type Range = ReturnType<typeof toRange>;
 
@@ -150,6 +151,7 @@ export const importing = command({
     "Import into a new cluster before anything else uses it: a database in which no key was ever written continues after the revisions of the export, so that fencing tokens of locks don't recur. Any other database keeps its revisions and its history.",
     "The whole input is checked first: if a line is invalid, or an export fails its checksum, nothing is imported. --resume continues an interrupted import; its progress is in FILE.progress. Standard input, -, is first copied to a temporary file.",
     "Indexes follow the keys. If a record would be a duplicate in a unique index at the end, the command leaves that record out, names it, and exits with 1.",
+    "The command prints the moment before its first write, for dkv revert.",
   ],
   permissions: ["write"],
   examples: ["dkv import all.jsonl", "dkv export | dkv import -"],
@@ -182,7 +184,10 @@ export const importing = command({
       await using writer = new BatchWriter(client, { source, status });
       const progress = new ProgressBar("importing");
       await source.each(stop.abortSignal, async (record, line) => {
-        if (isFirst) await continueAfter(source.revision, client);
+        if (isFirst) {
+          await continueAfter(source.revision, client);
+          await noteMomentBefore(cli, client);
+        }
         isFirst = false;
         await writer.add(record, line);
         progress.update(writer.records, source.fraction);

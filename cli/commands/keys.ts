@@ -8,19 +8,11 @@ import { Admin, type TreeNode } from "../../client/admin.ts";
 import { format } from "@std/fmt/bytes";
 import { assert, DkvError, hasCode } from "../../base/errors.ts";
 import { formatCount, printable, shortened } from "../../base/text.ts";
-import type {
-  Change,
-  Client,
-  DeleteResult,
-  Entry,
-  Key,
-  Keys,
-} from "../../client/client.ts";
+import type { Change, Client, Entry, Key } from "../../client/client.ts";
 import { bytesField } from "../../client/result.ts";
 import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import { command, operation } from "../command.ts";
 import { BULK_TIMEOUT_MS, connect, DATABASE_FLAGS } from "../connection.ts";
-import { withDeleteProgress } from "../delete_progress.ts";
 import { denoKvText, shownKey } from "../denokv_text.ts";
 import { EXIT, notFound, UsageError } from "../exit.ts";
 import {
@@ -56,7 +48,8 @@ import {
   StopSignals,
   terminalColumns,
 } from "../terminal.ts";
-import { flagOfMoment, stateOf } from "./history.ts";
+import { deleteWithWayBack } from "../way_back.ts";
+import { stateOf } from "./history.ts";
 
 const TAB = new Uint8Array([0x09]);
 const NEWLINE = new Uint8Array([0x0a]);
@@ -227,7 +220,7 @@ const del = command({
   usage: ["KEY", "--prefix P", "--from KEY --to KEY"],
   about: "delete a key or a range of keys",
   details: [
-    "A range of more than 1,000 keys goes in batches, in key order. Keys that are created meanwhile stay. If the command is interrupted, repeat it.",
+    "A range of more than 1,000 keys goes in batches, in key order. Keys that are created meanwhile stay. If the command is interrupted, repeat it. For a range, it prints the dkv revert command that brings the keys back.",
     `For a range, --timeout applies to each batch, and its default is ${
       BULK_TIMEOUT_MS / 1000
     }s.`,
@@ -242,9 +235,12 @@ const del = command({
     await using client = await connect(cli, options);
     const { revision, deleted, period } = "key" in target
       ? await client.delete(target.key)
-      : await deleteRange(client, target);
+      : await deleteWithWayBack(cli, {
+        client,
+        keys: cli.flags,
+        run: (batches) => client.delete(target, batches),
+      });
     const when = revision ? `, revision ${revision}` : "";
-    noteWayBack(period);
     await cli.print(
       { revision, deleted, period },
       `${keysText(deleted)} deleted${when}`,
@@ -269,20 +265,6 @@ const del = command({
     }),
   },
 });
-
-async function deleteRange(client: Client, keys: Keys): Promise<DeleteResult> {
-  try {
-    return await withDeleteProgress((options) => client.delete(keys, options));
-  } catch (error) {
-    if (error instanceof DkvError) noteWayBack(error.period);
-    throw error;
-  }
-}
-
-function noteWayBack(period: DkvError["period"]): void {
-  if (period === undefined) return;
-  note(`The moment before the delete is ${flagOfMoment(period.since)}`);
-}
 
 function keysText(count: number): string {
   return `${count} ${count === 1 ? "key" : "keys"}`;

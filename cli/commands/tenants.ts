@@ -12,6 +12,7 @@ import { notFound, UsageError } from "../exit.ts";
 import { toggle } from "../flags.ts";
 import { type Actions, formsOf, type Invocation } from "../invocation.ts";
 import { note } from "../terminal.ts";
+import { deleteWithWayBack } from "../way_back.ts";
 
 const FLAGS = {
   yes: toggle("erase: really delete the tenant"),
@@ -27,7 +28,7 @@ export const tenant = command({
   ...formsOf(ACTIONS),
   about: "list the tenants, or erase one with its keys and jobs",
   details: [
-    "A tenant is the part of a key before its first /. list prints the tenants that have a key. erase works in steps; if it fails, run it again. Locks, leases, listeners and the history stay.",
+    "A tenant is the part of a key before its first /. list prints the tenants that have a key. erase works in steps; if it fails, run it again. It prints the dkv revert command that brings the keys back. Locks, leases, listeners and the history stay.",
   ],
   examples: [
     "dkv put acme/plan free",
@@ -62,7 +63,11 @@ async function erase(cli: Cli, name: string) {
     );
   }
   await using client = await connect(cli);
-  const { deleted } = await client.tenants.erase(name);
+  const { deleted } = await deleteWithWayBack(cli, {
+    client,
+    keys: { prefix: `${name}/` },
+    run: (steps) => client.tenants.erase(name, steps),
+  });
   await cli.print({ deleted }, `${counted(deleted, "item")} deleted`);
 }
 

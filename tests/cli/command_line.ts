@@ -14,6 +14,7 @@ import {
   type Result,
   run,
   type RunOptions,
+  splitWayBack,
   start,
 } from "../harness/dkv.ts";
 
@@ -44,10 +45,14 @@ export class CommandLine {
     return run(wordsOf(line), { ...this.#options, ...asProcess });
   }
 
-  /** Expects success without a note. Returns the output. */
+  /** Expects success without a note, other than a way back. Returns the output. */
   async prints(line: string, expected: Expected = /(?:)/): Promise<string> {
     const { code, out, err } = await this.run(line);
-    assertEquals([code, err], [0, ""], `dkv ${line}: ${code} ${err}`);
+    assertEquals(
+      [code, splitWayBack(err).rest],
+      [0, ""],
+      `dkv ${line}: ${code} ${err}`,
+    );
     check(out, expected);
     return out;
   }

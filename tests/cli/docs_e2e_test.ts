@@ -21,7 +21,7 @@ function masked(output: string): string {
     .replace(/^[0-9a-z]{16}$/gm, "MESSAGE")
     .replace(/ \d+:\d\d(?= |$)/gm, " AGE")
     .replace(/in [\d.]+ s, [\d,]+\/s/g, "in TIME")
-    .replace(/(?<=of the files: )\S+Z/g, "TIME")
+    .replace(/(?<=of the files: |--at |--until )\S+Z/g, "TIME")
     .replace(/\d+ ms left/g, "TIME left")
     .replace(/ {2,}/g, "  ");
 }

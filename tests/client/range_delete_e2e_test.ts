@@ -3,22 +3,26 @@
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { Admin } from "../../client/admin.ts";
 import { History } from "../../client/history.ts";
-import { callTimeMsOf, deleteIdOf } from "../../proto/formats/delete_id.ts";
-import { type Client, connect, DkvError, Users } from "../../mod.ts";
+import {
+  type Client,
+  connect,
+  type DeleteResult,
+  DkvError,
+  Users,
+} from "../../mod.ts";
 import {
   clusterTest,
   eventually,
   ONE_NODE,
   type TestCluster,
 } from "../harness/cluster.ts";
-import { endpoints, runHere } from "../harness/dkv.ts";
+import { endpoints, runHere, splitWayBack } from "../harness/dkv.ts";
 import {
   createDatabase,
   createKinds,
   type TestDatabase,
 } from "../harness/kinds.ts";
 import { smallerLimits } from "../harness/limits.ts";
-import { outcomeOf } from "../harness/outcome.ts";
 import { Proxy } from "../harness/proxy.ts";
 import { passedMoment, rejectsWith } from "./helpers.ts";
 import { DELETE_IN_BATCHES } from "../../store/operations/delete_in_batches.ts";
@@ -40,7 +44,7 @@ clusterTest(
       await stopsMidway(kv);
       await stopsInBatch(kv);
       await revertsBothPasses(kv, { cluster, database });
-      await revertsWritesBetweenBatches(kv, { cluster, database });
+      await sparesWritesBetweenBatches(kv, { cluster, database });
       await endsBeforeClose(kv, database);
       if (database.parts.length > 1) await followsSplit(cluster, database);
     }
@@ -52,7 +56,7 @@ clusterTest(
 );
 
 clusterTest(
-  "client: the last change is the whole delete, in all shards",
+  "client: the way back from a delete covers all shards",
   ONE_NODE,
   async (cluster) => {
     using _ = smallerLimits({ singleBatchKeysMax: 4, queryDeleteBatchKeys: 4 });
@@ -64,23 +68,11 @@ clusterTest(
     );
     await fill(kv, large);
     for (const folder of small) await kv.put(`${folder}a`, "1");
-    const revertLast = (...flags: string[]) =>
-      runHere(
-        ["revert", "--prefix", "t", "--last", "--database", "wide", ...flags],
-        {
-          env: endpoints(cluster),
-        },
-      );
-    const shop = { database, kv, large: large!, small, revertLast };
-    await revertsEachKindOfDelete(shop);
+    const shop = { database, kv, large: large!, small };
     await revertsWholeMilliseconds(shop);
     await revertsAmongOtherWrites(cluster, shop);
     await refusesPart(cluster, shop);
-    await refusesEarlyPart(cluster, shop, { laterWrites: 0 });
-    await refusesEarlyPart(cluster, shop, { laterWrites: 2 });
-    await ignoresOwnClock(cluster, shop);
     await revertsAcrossSplits(cluster, shop);
-    await failsWithoutHistory(shop);
   },
 );
 
@@ -90,34 +82,15 @@ interface Shop {
   readonly kv: Client;
   readonly large: string;
   readonly small: readonly string[];
-  revertLast(...flags: string[]): ReturnType<typeof runHere>;
 }
 
 function contentsOf(kv: Client): Promise<string[]> {
   return Array.fromAsync(kv.list(WIDE), (entry) => entry.key + entry.text());
 }
 
-async function revertsEachKindOfDelete({ kv, small, revertLast }: Shop) {
-  const deletes = [
-    () => kv.delete(WIDE),
-    () => kv.delete(WIDE, { returnPrevious: true }),
-    () => new Admin(kv).clear(),
-  ];
-  for (const [at, empty] of deletes.entries()) {
-    // This write may have the same time as the first batch, and must not be taken back.
-    await kv.put(`${small[0]}a`, String(at));
-    const before = await contentsOf(kv);
-    await empty();
-    await passedMoment(kv);
-    await kv.put("elsewhere", "");
-    const { out, err } = await revertLast();
-    assertEquals([out, await contentsOf(kv)], [
-      `${KEYS + 2} keys reverted\n`,
-      before,
-    ]);
-    const again = await revertLast(...err.match(/--until \S+/)![0].split(" "));
-    assertEquals(again.out, "0 keys reverted\n");
-  }
+/** Brings back the keys of a delete, as the guide advises. */
+function revertDelete(kv: Client, { period }: DeleteResult) {
+  return new History(kv).revert({ ...WIDE, ...period!, deletedOnly: true });
 }
 
 /** The put and the delete usually share a log entry, and so their time. */
@@ -135,28 +108,29 @@ async function revertsWholeMilliseconds({ kv }: Shop) {
       return put!.timeMs === Number(period!.since) ? period : undefined;
     },
   );
-  await history.revert({ ...range, ...period });
-  assertEquals(await kv.count(range), 0);
+  await history.revert({ ...range, ...period, deletedOnly: true });
+  assertEquals(await kv.count(range), 1);
 }
 
 /** Runs a delete through a proxy, which pauses from the first result until `during` has ended. */
-async function withPause(
+async function withPause<Result>(
   { proxy, during }: { proxy: Proxy; during: () => Promise<unknown> },
-  remove: (options: { onProgress(): void }) => Promise<unknown>,
-): Promise<void> {
+  remove: (options: { onProgress(): void }) => Promise<Result>,
+): Promise<Result> {
   let pause: Promise<unknown> | undefined;
   const onProgress = () => {
     if (pause !== undefined) return;
     proxy.pause("forward");
     pause = during().finally(() => proxy.resume());
   };
-  await remove({ onProgress });
+  const result = await remove({ onProgress });
   await pause;
+  return result;
 }
 
 /** Later writes bury the parts of the small shards, while the large shard is still at work. */
 async function revertsAmongOtherWrites(cluster: TestCluster, shop: Shop) {
-  const { database, kv, small, revertLast } = shop;
+  const { database, kv, small } = shop;
   await using proxy = new Proxy(cluster.addresses[0]!);
   await using client = await database.connect({ addresses: [proxy.address] });
   // With open pipelines, the first batches of all shards leave before the pause.
@@ -171,18 +145,18 @@ async function revertsAmongOtherWrites(cluster: TestCluster, shop: Shop) {
     await kv.put(`${small[1]}a`, "again");
     await passedMoment(kv);
   };
-  await withPause({ proxy, during }, (options) => client.delete(WIDE, options));
-  const { out, code } = await revertLast();
-  assertEquals([out, code], [
-    `${KEYS + 1} keys reverted; 1 left alone because of later changes\n`,
-    1,
-  ]);
+  const done = await withPause(
+    { proxy, during },
+    (options) => client.delete(WIDE, options),
+  );
+  assertEquals((await revertDelete(kv, done)).reverted, KEYS + 1);
   assertEquals(await kv.count(WIDE), KEYS + 3);
+  assertEquals((await kv.get(`${small[1]}a`))?.text(), "again");
 }
 
 /** A shard that has split refuses its first batch, and so begins after the others have ended. */
 async function revertsAcrossSplits(cluster: TestCluster, shop: Shop) {
-  const { database, kv, revertLast } = shop;
+  const { database, kv } = shop;
   await Promise.all(FOLDERS.map((folder) => kv.put(`${folder}b`, "")));
   const before = await contentsOf(kv);
   const split = (shards: number) =>
@@ -190,101 +164,32 @@ async function revertsAcrossSplits(cluster: TestCluster, shop: Shop) {
   await using proxy = new Proxy(cluster.addresses[0]!);
   await using client = await database.connect({ addresses: [proxy.address] });
   await split(4);
-  let midway: Date | undefined;
-  const during = async () => {
-    midway = await passedMoment(kv);
-    await split(5);
-  };
-  await withPause({ proxy, during }, (options) => client.delete(WIDE, options));
+  const done = await withPause(
+    { proxy, during: () => split(5) },
+    (options) => client.delete(WIDE, options),
+  );
   await split(6);
   assertEquals(await kv.count(WIDE), 0);
-  for (const flags of [["--dry-run", "--until", midway!.toJSON()], []]) {
-    const { out } = await revertLast(...flags);
-    assert(out.startsWith(`${before.length} keys `), out);
-  }
+  assertEquals((await revertDelete(kv, done)).reverted, before.length);
   assertEquals(await contentsOf(kv), before);
 }
 
 /** A compaction of one shard removes its whole part of the delete. */
 async function refusesPart(cluster: TestCluster, shop: Shop): Promise<void> {
-  const { database, kv, small, revertLast } = shop;
+  const { database, kv, small } = shop;
   await passedMoment(kv);
-  await kv.delete(WIDE);
+  const done = await kv.delete(WIDE);
   await passedMoment(kv);
   const { revision } = await kv.put(`${small[0]}a`, "");
   await cluster.call("node1", "KeyValue.Compact", { revision }, {
     database: database.partOf(small[0]!),
   });
-  const { code, err } = await revertLast();
-  assert(code > 1 && err.includes("restore a backup"), err);
+  await rejectsWith("REVISION_COMPACTED", revertDelete(kv, done));
   assertEquals(await kv.count(WIDE), 1);
   // A tenant in another shard can still take back its own part.
   const history = new History(kv.tenants.of(shop.large.slice(0, -1)));
-  const { since } = (await history.lastChange({ prefix: "" }))!;
-  assertEquals((await history.revert({ prefix: "", since })).reverted, KEYS);
-}
-
-/** After a compaction of all shards, a script must not take the revert for a success. */
-async function failsWithoutHistory({ kv, revertLast }: Shop): Promise<void> {
-  await kv.delete(WIDE);
-  await new Admin(kv).compactAll();
-  const { code, out } = await revertLast();
-  assertEquals([code, out], [1, ""]);
-}
-
-/** One shard has ended its part, and was compacted, before another shard begins. */
-async function refusesEarlyPart(
-  cluster: TestCluster,
-  shop: Shop,
-  { laterWrites }: { laterWrites: number },
-) {
-  const { database, kv, small, revertLast } = shop;
-  for (const folder of small) await kv.put(`${folder}a`, "");
-  const deleteId = deleteIdOf(Date.now(), 0);
-  const deletePart = async (folder: string) => {
-    const shard = { database: database.partOf(folder) };
-    const range = { start: btoa(folder), end: btoa(`${folder}z`) };
-    const request = { range, deleteId };
-    await cluster.call("node1", "KeyValue.Delete", request, shard);
-    return await new History(kv).lastChange({ prefix: folder });
-  };
-  let { revision } = (await deletePart(small[0]!))!;
-  for (let written = 0; written < laterWrites; written++) {
-    ({ revision } = await kv.put(`${small[0]}later`, ""));
-  }
-  await cluster.call("node1", "KeyValue.Compact", { revision }, {
-    database: database.partOf(small[0]!),
-  });
-  await passedMoment(kv);
-  await deletePart(small[1]!);
-  const { code, out, err } = await revertLast();
-  assert(code > 1 && err.includes("restore a backup"), out + err);
-  assertEquals(await kv.count({ prefix: small[1]! }), 0);
-}
-
-/** The id of a delete has a recent time that precedes the first batch, by the clock of the node. */
-async function ignoresOwnClock(cluster: TestCluster, shop: Shop) {
-  const { database, kv, small } = shop;
-  for (const [leadMs, lazy] of [[3_600_000, true], [-3_600_000, false]]) {
-    await kv.put(`${small[0]}a`, "");
-    const before = await passedMoment(kv);
-    const options = { database: database.name, ...lazy && { lazy, shards: 3 } };
-    const program = `
-      import { connect } from "./mod.ts";
-      const { now } = Date;
-      Date.now = () => now() + ${leadMs};
-      await using kv = await connect("${cluster.addresses[0]}", ${
-      JSON.stringify(options)
-    });
-      await kv.delete(${JSON.stringify(WIDE)}, { timeoutMs: 60_000 });`;
-    assertEquals((await outcomeOf(["eval", "-q", program])).stderr, "");
-    const found = await cluster.call("node1", "History.LastChange", {}, {
-      database: database.partOf(small[0]!),
-    }) as { deleteId: string; firstTimeMs: string };
-    const timeMs = callTimeMsOf(Number(found.deleteId));
-    assert(+before <= timeMs && timeMs <= Number(found.firstTimeMs));
-  }
-  await fill(kv, shop.large);
+  const own = { prefix: "", ...done.period!, deletedOnly: true };
+  assertEquals((await history.revert(own)).reverted, KEYS);
 }
 
 /** Writes keys with a prefix, and returns them. */
@@ -363,33 +268,42 @@ async function revertsBothPasses(
 ): Promise<void> {
   await using proxy = new Proxy(cluster.addresses[0]!);
   await using slow = await database.connect({ addresses: [proxy.address] });
+  const timesMs: number[] = [];
+  await passedMoment(kv);
   await withPause(
     { proxy, during: () => kv.put("ann/late", "") },
-    (options) => new Admin(slow).clear(options),
+    (pause) =>
+      new Admin(slow).clear({
+        onProgress(_deleted, _total, timeMs) {
+          if (timeMs !== undefined) timesMs.push(timeMs);
+          pause.onProgress();
+        },
+      }),
   );
   assertEquals(await kv.count(ANN), 0);
-  const revert = `revert --prefix= --last --database ${database.name}`;
-  await runHere(revert.split(" "), { env: endpoints(cluster) });
-  const range = { start: "ann/", end: "ann/late" };
-  assertEquals(await kv.count({ range }), KEYS);
+  const since = new Date(Math.min(...timesMs));
+  const until = new Date(Math.max(...timesMs));
+  await new History(kv).revert({ ...ANN, since, until, deletedOnly: true });
+  assertEquals(await kv.count(ANN), KEYS + 1);
 }
 
-async function revertsWritesBetweenBatches(
+async function sparesWritesBetweenBatches(
   kv: Client,
   { cluster, database }: { cluster: TestCluster; database: TestDatabase },
 ): Promise<void> {
   await using proxy = new Proxy(cluster.addresses[0]!);
   await using slow = await database.connect({ addresses: [proxy.address] });
   const before = await kv.count(ANN);
-  await withPause(
-    { proxy, during: () => kv.put("ann/between", "") },
+  const during = () =>
+    Promise.all([kv.put("ann/between", ""), kv.put("ann/9", "updated")]);
+  const { period } = await withPause(
+    { proxy, during },
     (options) => slow.delete(ANN, options),
   );
   assertEquals(await kv.count(ANN), 1);
-  const revert = `revert --prefix ann/ --last --database ${database.name}`;
-  await runHere(revert.split(" "), { env: endpoints(cluster) });
-  assertEquals(await kv.get("ann/between"), null);
-  assertEquals(await kv.count(ANN), before);
+  await new History(kv).revert({ ...ANN, ...period!, deletedOnly: true });
+  assertEquals((await kv.get("ann/9"))?.text(), "updated");
+  assertEquals(await kv.count(ANN), before + 1);
 }
 
 async function endsBeforeClose(
@@ -455,12 +369,9 @@ async function hasWayBack(cluster: TestCluster, kv: Client): Promise<void> {
     cluster.linesOf("node1").slice(seen)
       .filter((line) => line.includes("audit: delete"))
       .map((line) => line.split("result=done ")[1]);
-  for (const command of ["del --prefix ann/", "revert --prefix ann/ --last"]) {
-    const { err } = await runHere(command.split(" "), {
-      env: endpoints(cluster),
-    });
-    assert(err.includes(`--revision ${revision}\n`), err);
-  }
+  const dkv = (line: string) =>
+    runHere(line.split(" ").slice(1), { env: endpoints(cluster) });
+  await dkv(splitWayBack((await dkv("dkv del --prefix ann/")).err).wayBack);
   assertEquals(await kv.count(ANN), KEYS);
   assertEquals(audited(), [`keys=${KEYS} revision=${revision}`]);
 

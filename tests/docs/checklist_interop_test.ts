@@ -4,7 +4,7 @@ import { assert, assertEquals, assertLess } from "@std/assert";
 import { MIB } from "../../base/limits.ts";
 import { connect } from "../../client/client.ts";
 import { PATIENT, type TestCluster } from "../harness/cluster.ts";
-import { runOn } from "../harness/dkv.ts";
+import { runOn, splitWayBack } from "../harness/dkv.ts";
 import { ROOT } from "../harness/needs.ts";
 import { smallDisksTest } from "../harness/small_disks.ts";
 
@@ -24,13 +24,14 @@ function readRule(): { factor: number; extraBytes: number } {
   return { factor: Number(rule[1]), extraBytes: Number(rule[2]) * MIB };
 }
 
-async function dkv(cluster: TestCluster, line: string): Promise<void> {
+async function dkv(cluster: TestCluster, line: string): Promise<string> {
   const { code, err } = await runOn(
     cluster,
     ...line.split(" "),
     "--timeout=5m",
   );
   assertEquals(code, 0, `${line}: ${err}`);
+  return splitWayBack(err).wayBack.replace(/^dkv /, "");
 }
 
 async function replaceDisk(cluster: TestCluster): Promise<void> {
@@ -84,9 +85,9 @@ for (const [name, { records, valueBytes, indexes }] of Object.entries(SHAPES)) {
 
       await replaceDisk(cluster);
       await restoreTenant(cluster);
-      await dkv(cluster, "del --prefix t --database shop");
+      const wayBack = await dkv(cluster, "del --prefix t --database shop");
       assertEquals(await kv.count({ prefix: "t" }), 0);
-      await dkv(cluster, "revert --prefix t --last --database shop");
+      await dkv(cluster, wayBack);
       assertEquals(await kv.count({ prefix: "t" }), records);
 
       // With a thousand times the data, the fixed part of the rule wouldn't help.

@@ -12,6 +12,7 @@ import {
   freeNodes,
 } from "../harness/cluster_task.ts";
 import { assertConsoleComplete } from "../harness/console.ts";
+import { splitWayBack } from "../harness/dkv.ts";
 import {
   blocksOf,
   commandsOf,
@@ -107,12 +108,23 @@ async function follow(
   const [, leader] = cluster.output.match(/leader \(process (\d+)\)/)!;
   // Each command gets a new shell, which repeats the aliases and variables of the terminal.
   let terminal = "shopt -s expand_aliases\n";
+  let wayBack = { shown: "", printed: "" };
   for (const { line, words, output } of commands) {
     if (/^(alias|export) /.test(line)) terminal += `${line}\n`;
     else if (!words.includes("etcdctl") || !missingProgram("etcdctl")) {
-      const command = line.replace(/^kill -9 \d+$/, `kill -9 ${leader}`);
+      const command = line === wayBack.shown
+        ? wayBack.printed
+        : line.replace(/^kill -9 \d+$/, `kill -9 ${leader}`);
       const printed = await shell(`${terminal}${command} 2>&1`);
-      assertEquals(printed.trimEnd(), output.trimEnd(), line);
+      assertEquals(withoutTimes(printed), withoutTimes(output), line);
+      wayBack = {
+        shown: splitWayBack(output).wayBack,
+        printed: splitWayBack(printed).wayBack,
+      };
     }
   }
+}
+
+function withoutTimes(output: string): string {
+  return output.trimEnd().replace(/\d{4}-\S+Z/g, "TIME");
 }

@@ -299,3 +299,11 @@ export async function runInShell(
     return result;
   });
 }
+
+/** Splits the standard error of a command into the line with its way back, and all other lines. */
+export function splitWayBack(err: string): { wayBack: string; rest: string } {
+  const [line = "", wayBack = ""] =
+    err.match(/^(?:To get the keys back:|The moment before .* is) (.*)\n/m) ??
+      [];
+  return { wayBack, rest: err.replace(line, "") };
+}

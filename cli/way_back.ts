@@ -1,0 +1,95 @@
+/**
+ * Tells the user how to take back a command that has changed many keys. All times come from the
+ * nodes, because the history has their times, and the clock of this machine may be wrong.
+ *
+ * @module
+ */
+
+import { setTimeout as delay } from "node:timers/promises";
+import { DkvError } from "../base/errors.ts";
+import type { Client, DeleteOptions } from "../client/client.ts";
+import { databaseOf } from "./connection.ts";
+import { withDeleteProgress } from "./delete_progress.ts";
+import type { ValuesOf } from "./flags.ts";
+import { IDENTITY_FLAGS } from "./identity.ts";
+import type { Invocation } from "./invocation.ts";
+import type { KEYS_FLAGS } from "./selection.ts";
+import { note, shellWord } from "./terminal.ts";
+
+/** The state at a time includes the writes of that millisecond, so later writes wait this long. */
+const NEXT_MILLISECOND_MS = 2;
+
+/** A delete of many keys, with the flags that select these keys. */
+interface Deleting<Result> {
+  readonly client: Client;
+  readonly keys: Partial<ValuesOf<typeof KEYS_FLAGS>>;
+  /** Default: the database of the command's flags. */
+  readonly database?: string;
+  run(options: DeleteOptions): Promise<Result>;
+}
+
+/** Prints the `--at` with which a revert takes back the writes that follow this call. */
+export async function noteMomentBefore(
+  cli: Invocation,
+  client: Client,
+): Promise<void> {
+  const at = new Date(await passedTimeMs(client)).toJSON();
+  note(`The moment before this ${cli.name} is --at ${at}`);
+}
+
+/** Runs a delete with a progress bar, and prints the command that brings its keys back. */
+export async function deleteWithWayBack<Result>(
+  cli: Invocation,
+  { client, keys, database = databaseOf(cli) ?? "default", run }: Deleting<
+    Result
+  >,
+): Promise<Result> {
+  const calledMs = await passedTimeMs(client);
+  let firstMs = Infinity;
+  let lastMs = 0;
+  const onBatch = (timeMs: number) => {
+    firstMs = Math.min(firstMs, timeMs);
+    lastMs = Math.max(lastMs, timeMs);
+  };
+  const noteRevert = (atMs: number, untilMs?: number) => {
+    const { endpoints, user, certs } = cli.connecting(IDENTITY_FLAGS);
+    const flags = flagsText({
+      prefix: keys.prefix,
+      from: keys.from,
+      to: keys.to,
+      database,
+      at: new Date(atMs).toJSON(),
+      until: untilMs === undefined ? undefined : new Date(untilMs).toJSON(),
+      ...{ endpoints, user, certs },
+    });
+    note(`To get the keys back: dkv revert --deleted ${flags}`);
+  };
+  try {
+    const result = await withDeleteProgress(run, onBatch);
+    if (lastMs > 0) noteRevert(firstMs - 1, lastMs);
+    return result;
+  } catch (error) {
+    // A batch without a response has no known time. It may be the first of all, or the last.
+    const mayHaveDeleted = lastMs > 0 ||
+      error instanceof DkvError && !error.noEffect;
+    if (mayHaveDeleted) noteRevert(Math.min(calledMs, firstMs - 1));
+    throw error;
+  }
+}
+
+/** A Unix time between the earlier and the later writes. */
+async function passedTimeMs(client: Client): Promise<number> {
+  const { timeMs } = await client.status();
+  await delay(NEXT_MILLISECOND_MS);
+  return timeMs;
+}
+
+/** The flags that have a value, as a user types them into a shell. */
+function flagsText(values: Record<string, string | undefined>): string {
+  return Object.entries(values).flatMap(([name, value]) => {
+    if (value === undefined) return [];
+    // As a word of its own, such a value would be another flag.
+    const separator = value.startsWith("-") ? "=" : " ";
+    return `--${name}${separator}${shellWord(value)}`;
+  }).join(" ");
+}

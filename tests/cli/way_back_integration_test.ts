@@ -1,0 +1,53 @@
+/** The lines that deletes print. `way_back_e2e_test.ts` runs them under faults. */
+
+import { assert, assertEquals } from "@std/assert";
+import { shellWord } from "../../cli/terminal.ts";
+import { DELETE_IN_BATCHES } from "../../store/operations/delete_in_batches.ts";
+import { clientSteps } from "../client/helpers.ts";
+import { observe } from "../costs/counters.ts";
+import { splitWayBack } from "../harness/dkv.ts";
+import { outputOf } from "../harness/outcome.ts";
+import { Proxy } from "../harness/proxy.ts";
+import { CommandLine } from "./command_line.ts";
+
+/** The printed command, without `dkv`. */
+function wayBackIn({ err }: { err: string }): string {
+  return splitWayBack(err).wayBack.replace(/^dkv /, "");
+}
+
+clientSteps("way back", {
+  async "it has the keys and the addresses of the delete"(kv, cluster) {
+    const dkv = new CommandLine();
+    const address = `--endpoints ${cluster.addresses}`;
+    for (const keys of ["--prefix=-a", "--from=-a --to b", "--to b"]) {
+      await kv.put("-a", keys);
+      const line = wayBackIn(await dkv.run(`del ${keys} ${address}`));
+      await dkv.prints(
+        line.replace("revert", "diff"),
+        `deleted\t-a\t${keys}\n`,
+      );
+      await dkv.prints(line, "1 key reverted\n");
+    }
+    assertEquals(wayBackIn(await dkv.run(`del --prefix none ${address}`)), "");
+  },
+
+  async "it covers a first batch whose response is lost"(kv, cluster) {
+    await kv.put("lost/a", "");
+    await using proxy = new Proxy(cluster.addresses[0]!);
+    using _ = observe(DELETE_IN_BATCHES, "apply", () => proxy.pause("back"));
+    const dkv = new CommandLine(cluster, {
+      env: { DKV_ENDPOINTS: proxy.address },
+    });
+    const failed = await dkv.run("del --prefix lost/ --timeout 2s");
+    proxy.resume();
+    assert(failed.code > 1 && !failed.err.includes("--until"), failed.err);
+    await dkv.prints(wayBackIn(failed), "1 key reverted\n");
+  },
+
+  async "a shell reads its words as they were"() {
+    for (const word of ["a b", "it's \\n", "it's\t\\x01\x01a\n."]) {
+      const script = `printf %s ${shellWord(word)}`;
+      assertEquals(await outputOf(["-c", script], { command: "bash" }), word);
+    }
+  },
+});
