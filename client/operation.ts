@@ -135,14 +135,19 @@ export function committed<Value, Flag extends boolean, Revision>(
 export interface DeleteOptions extends CallOptions {
   /** Return the deleted entries. A range must then fit into one transaction in each shard. */
   readonly returnPrevious?: boolean;
-  /**
-   * Called after each batch of a range, with the keys deleted so far and their estimated total. If
-   * the batch has deleted anything, `timeMs` is its Unix time by the clocks of the nodes.
-   */
-  readonly onProgress?:
-    | ((deleted: number, total: number, timeMs?: number) => void)
-    | undefined;
+  /** Called after each batch of a range. */
+  readonly onProgress?: DeleteProgress | undefined;
 }
+
+/**
+ * Gets the number of keys deleted so far, and their estimated total. If the batch has deleted
+ * anything, `timeMs` is its Unix time by the clocks of the nodes.
+ */
+export type DeleteProgress = (
+  deleted: number,
+  total: number,
+  timeMs?: number,
+) => void;
 
 export const EXPIRY = {
   lease: "lease",

@@ -36,6 +36,7 @@ export type { SchemaResult } from "../client/collections/schema.ts";
 export type { KeyReader } from "../client/key_reader.ts";
 export type { KeyValue, NumberLike } from "../client/key_value.ts";
 export type {
+  DeleteProgress,
   Increment,
   KeyProperty,
   ListingOptions,
