@@ -80,7 +80,8 @@ export interface WatchOptions {
   readonly from?: number | string;
   /**
    * Deliver the current entries first, as puts, and then every later change. Can't be combined with
-   * a revision in `from`. Default: false.
+   * a revision in `from`. A key that has just expired is left out, but its delete may still follow.
+   * Default: false.
    */
   readonly withCurrent?: boolean;
   /** Deliver the replaced or deleted entry with each change, as `previous`. */
@@ -452,6 +453,8 @@ export class ShardWatch {
    * not changes yet. Meanwhile, `#consumed.changes` counts these entries.
    */
   isInCurrent: boolean;
+  /** Set once the watch has started: see `WatchCreated` in `proto/kvstore.proto`. */
+  hiddenUntilMs = 0;
   readonly #endpoints: Endpoints;
   readonly #options: ShardWatchOptions;
   readonly #closing = new AbortController();
@@ -639,6 +642,11 @@ export class ShardWatch {
     for await (const entry of entries) {
       if (this.#skipped > 0 && this.#skipped--) continue;
       signal.throwIfAborted();
+      // The token counts expired entries, too, because a later watch would find more of them.
+      if ((entry.expiresAtMs ?? Infinity) <= this.hiddenUntilMs) {
+        this.#consumed.changes++;
+        continue;
+      }
       this.#current = changeOf(entry, { type: "put", previous: null });
       onReady();
       await this.#taken.until(() => this.#current === undefined);
@@ -783,6 +791,7 @@ export class ShardWatch {
         if (this.#isOtherCluster(response.clusterId, header.revision)) {
           return replacedHistory();
         }
+        if (!this.#hasOpened) this.hiddenUntilMs = response.hiddenUntilMs ?? 0;
         this.#hasOpened = true;
         this.#next = response.fromRevision;
         this.started.resolve(response.fromRevision);

@@ -72,7 +72,9 @@ export interface ReplicaHandle {
   /** The id of the group. */
   readonly id: string;
   readonly core: { readonly term: number };
-  readonly store: Pick<Store, "appliedIndex" | "revision">;
+  readonly store: Pick<Store, "appliedIndex" | "revision"> & {
+    readonly expiry: Pick<Store["expiry"], "untilMs">;
+  };
   /** Tells streams when queues have changed. */
   readonly queueSignals: Pick<QueueSignals, "subscribe">;
   /** Tells streams how messages have ended. A stream must check the permission itself. */

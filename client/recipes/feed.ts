@@ -43,6 +43,7 @@ import {
 } from "../transport/connections.ts";
 import { Deadline } from "../transport/deadline.ts";
 import { type FullTarget, isKey, type Key, nameOf, toBytes } from "../keys.ts";
+import type { ScanOptions } from "../list.ts";
 import { elapsedMs, watchJumps } from "../transport/elapsed_time.ts";
 import { backoffMs } from "../transport/retry.ts";
 import type { Prefix } from "../prefix.ts";
@@ -72,15 +73,18 @@ export const CACHE_OPTIONS = {
   bytesMax: "count",
 } as const satisfies OptionKinds<CacheOptions>;
 
+/** The options of a list that returns the keys from which a watch begins. @internal */
+export type LoadedState = Pick<ScanOptions, "revision" | "hiddenUntilMs">;
+
 /** What the feeds need of a cache or a mirror. @internal */
 export interface Copy {
   /** True if the copy only needs to know which keys have changed. Changes then have no values. */
   readonly keysOnly: boolean;
   /**
-   * Called when a new watch has opened, which delivers the changes after `revision`. The copy must
+   * Called when a new watch has opened, which delivers the changes after `state`. The copy must
    * drop or reload its keys. The feed applies no change until this has resolved.
    */
-  load(feed: Feed, revision: number): Promise<void> | void;
+  load(feed: Feed, state: LoadedState): Promise<void> | void;
   /**
    * Called when a node has confirmed a stale feed, and has sent the time of the cluster. The copy
    * stays stale until this has resolved.
@@ -385,7 +389,8 @@ export class Feed {
     watch.signal.onabort = () => this.#endPause();
     const first = await new Deadline({}, endpoints.connections)
       .wait(watch.started.promise, "The watch did not open");
-    if (!this.#isLoaded) await copy.load(this, first - 1);
+    const state = { revision: first - 1, hiddenUntilMs: watch.hiddenUntilMs };
+    if (!this.#isLoaded) await copy.load(this, state);
     this.#isLoaded = true;
     forward = this.#forwarder(watch);
     forward();

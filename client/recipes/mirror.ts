@@ -21,7 +21,13 @@ import { Deadline } from "../transport/deadline.ts";
 import { elapsedMs } from "../transport/elapsed_time.ts";
 import { isOutage } from "../transport/retry.ts";
 import { ExpiringKeys } from "./expiring_keys.ts";
-import { bytesOf, type CacheOptions, type Feed, Feeds } from "./feed.ts";
+import {
+  bytesOf,
+  type CacheOptions,
+  type Feed,
+  Feeds,
+  type LoadedState,
+} from "./feed.ts";
 import { type Key, nameOf } from "../keys.ts";
 import { list } from "../list.ts";
 import type { Requests } from "../requests.ts";
@@ -80,7 +86,7 @@ export class Mirror implements Disposable {
     this.#bytesMax = options.bytesMax ?? BYTES_DEFAULT;
     this.#feeds = new Feeds(requests, {
       keysOnly: false,
-      load: (feed, revision) => this.#load(feed, revision),
+      load: (feed, state) => this.#load(feed, state),
       prepare: () => this.#renew(),
       onTime: () => this.#scheduleRenewal(),
       handOver: (feed, heirOf) => {
@@ -185,9 +191,9 @@ export class Mirror implements Disposable {
   }
 
   /** Replaces the keys of a feed in one step. */
-  async #load(feed: Feed, revision: number): Promise<void> {
+  async #load(feed: Feed, state: LoadedState): Promise<void> {
     const { prefix, range, closing: { signal } } = this.#feeds;
-    const options = { prefix, range, revision, signal };
+    const options = { prefix, range, ...state, signal };
     const entries: Entry[] = [];
     let bytes = 0;
     for await (const entry of list(feed.shard.endpoints, options)) {

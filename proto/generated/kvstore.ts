@@ -3068,6 +3068,12 @@ export interface WatchCreated {
    * shards of a split keep that id.
    */
   readonly clusterId: string;
+  /**
+   * The keys whose TTL had ended by this Unix time have expired, although the revision before
+   * `from_revision` may still have them. To read the current entries at that revision, pass this
+   * time as `hidden_until_ms`. The watch delivers the deletes of these keys later.
+   */
+  readonly hiddenUntilMs?: number | undefined;
 }
 
 export function writeWatchCreated(writer: pb.Writer, message: WatchCreated): void {
@@ -3076,6 +3082,9 @@ export function writeWatchCreated(writer: pb.Writer, message: WatchCreated): voi
   }
   if (message.clusterId !== "") {
     writer.string(2, message.clusterId);
+  }
+  if (message.hiddenUntilMs !== undefined) {
+    writer.int64(3, message.hiddenUntilMs);
   }
 }
 

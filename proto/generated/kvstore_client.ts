@@ -2294,6 +2294,12 @@ export interface WatchCreated {
    * shards of a split keep that id.
    */
   readonly clusterId: string;
+  /**
+   * The keys whose TTL had ended by this Unix time have expired, although the revision before
+   * `from_revision` may still have them. To read the current entries at that revision, pass this
+   * time as `hidden_until_ms`. The watch delivers the deletes of these keys later.
+   */
+  readonly hiddenUntilMs?: number | undefined;
 }
 
 /**
@@ -8955,6 +8961,7 @@ function readQueryResponseInOneof<Tag extends string>(reader: pb.Reader, type: T
 function readWatchCreatedInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
   let $fromRevision: WatchCreated["fromRevision"] = 0;
   let $clusterId: WatchCreated["clusterId"] = "";
+  let $hiddenUntilMs: WatchCreated["hiddenUntilMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -8965,10 +8972,14 @@ function readWatchCreatedInOneof<Tag extends string>(reader: pb.Reader, type: Ta
         $clusterId = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, 2);
+      case 24: {
+        $hiddenUntilMs = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 3);
     }
   }
-  return { type, fromRevision: $fromRevision, clusterId: $clusterId };
+  return { type, fromRevision: $fromRevision, clusterId: $clusterId, hiddenUntilMs: $hiddenUntilMs };
 }
 
 function readWatchEventsInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {

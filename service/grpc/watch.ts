@@ -170,7 +170,11 @@ class WatchStream {
     };
     this.#watches.set(watchId, { stop: watch.stop, confirm });
     const clusterId = historyIdOf(this.#context);
-    const created = { fromRevision: watch.fromRevision, clusterId };
+    const created = {
+      fromRevision: watch.fromRevision,
+      clusterId,
+      hiddenUntilMs: service.replica.store.expiry.untilMs,
+    };
     this.#count("OK");
     this.#write(watchId, { type: "created", ...created });
     if (watch.progress() !== null) caughtUp();

@@ -46,6 +46,18 @@ clusterTest(
         1,
       );
     }
+    await using watch = kv.watch({ ...all, withCurrent: true });
+    await watch.started();
+    await kv.put("k/alive", JSON.stringify({ n: -1 }));
+    const changes = [await watch.next(), await watch.next()];
+    assertEquals(changes.map(({ value }) => value?.key), [
+      "k/alive",
+      "k/alive",
+    ]);
+    // The expired keys would not fit.
+    using mirror = await kv.mirror("k/", { bytesMax: 5000 });
+    assertEquals(mirror.list().map(({ key }) => key), ["alive"]);
+    assertEquals(await records.by("n").count(), 1);
     const read = () =>
       kv.transaction(async (tx) => {
         await tx.get("k/other");
@@ -72,6 +84,30 @@ clusterTest(
     assertEquals(await kv.count({ ...all, allowStale: true }), 3);
     stalled[Symbol.dispose]();
     assertEquals((await waiting).deleted, 3);
+  },
+);
+
+clusterTest(
+  "expiry: a watch that continues among the current entries skips none, and shows no expired key",
+  ONE_NODE,
+  async (cluster) => {
+    using _limits = smallerLimits({ expiryBatchWork: 1 });
+    using _stalled = wrap(Expiry.prototype, "advance", () => [].values());
+    await using kv = await connect(cluster.addresses);
+    const write = kv.atomic();
+    for (const key of ["a", "b", "c", "e", "g"]) {
+      write.put(key, "", { ttlMs: 1 });
+    }
+    for (const key of ["d", "f", "h"]) write.put(key, "");
+    await write.commit();
+    await eventually("the expiry", async () => await kv.get("g") === null);
+    const keys = [];
+    for (let from = ""; keys.length < 3;) {
+      await using watch = kv.watch({ withCurrent: true, ...from && { from } });
+      keys.push((await watch.next()).value?.key);
+      from = watch.token;
+    }
+    assertEquals(keys, ["d", "f", "h"]);
   },
 );
 
