@@ -28,7 +28,11 @@ import { refusalOf, usesData } from "./store/authorization.ts";
 import type { Caller } from "./store/caller.ts";
 import { type CatalogueReader, DEFAULT } from "./store/catalogue.ts";
 import type { Command, CommandBatch } from "./proto/generated/entry.ts";
-import { isProvisional, POSTPONED } from "./store/command_budget.ts";
+import {
+  AWAITS_EXPIRY,
+  isProvisional,
+  POSTPONED,
+} from "./store/command_budget.ts";
 import type { Compactor } from "./store/compactor.ts";
 import { stepBefore } from "./store/eras.ts";
 import type { EventHistory } from "./store/event_history.ts";
@@ -461,15 +465,27 @@ export class Store {
   }
 
   /** Runs a command during a backlog of the expiry, as if all expired keys were deleted already. */
-  *#runAmongExpired(request: Request, context: CommandContext): Steps<Result> {
+  *#runAmongExpired(
+    request: Request,
+    context: CommandContext,
+    { withQueries = false } = {},
+  ): Steps<Result> {
     const { expiry, keys, mvcc, budget } = this.#parts;
-    const delay = yield* expiry.clear(context.footprint);
+    const delay = yield* expiry.clear(context.footprint, { withQueries });
     if (delay !== null || this.#mustPostpone(request)) {
       return delay ?? POSTPONED;
     }
     const [ttlPuts, bytes] = [keys.ttlPuts, mvcc.writtenBytes];
     const work = commandOf(request).apply(request, context);
     const result = isSteps(work) ? yield* work : work;
+    // The queries are too large to skip their expired records. A later log entry would be too late
+    // for the second run, because further records may have expired by then.
+    if (budget.refusal === AWAITS_EXPIRY && !withQueries) {
+      budget.restart();
+      return yield* this.#runAmongExpired(request, context, {
+        withQueries: true,
+      });
+    }
     if (keys.ttlPuts > ttlPuts) {
       expiry.addDebt(
         budget.work + (mvcc.writtenBytes - bytes) * WORK.writtenByte,

@@ -173,6 +173,13 @@ export class CommandBudget {
     this.#refusal ??= result;
   }
 
+  /** Lets a command that {@linkcode stop} has stopped run again, with a whole budget. */
+  restart(): void {
+    this.end();
+    this.#work = this.#derivedBytes = this.#deletedBytes = 0;
+    this.#refusal = null;
+  }
+
   /** Runs steps that change nothing, and abandons them as soon as the command must stop. */
   *guard<T>(steps: Steps<T>): Steps<T | ErrorResult> {
     while (true) {

@@ -43,9 +43,7 @@ export function* reserveDelete(
 ): Steps<Tuples[] | undefined> {
   const { key } = record;
   const { meter } = budget;
-  if (!isKeyFree) budget.reserveBytes(deletedBytesOf(key));
-  budget.reserveDeleteRoom(deletedBytesOf(key));
-  if (meter(workToWrite(key.length))) yield;
+  if (reserveKeyDelete(key, budget, { isKeyFree })) yield;
   const indexes = indexUpkeep.covering(key);
   if (indexes === null) return undefined;
   const stored = yield* indexUpkeep.storedTuples(record, { indexes, meter });
@@ -57,6 +55,17 @@ export function* reserveDelete(
     budget.reserve(tuples.length * WORK.row + bytes * WORK.writtenByte);
   }
   return stored;
+}
+
+/** Like {@linkcode reserveDelete}, without the index entries. Returns true to end the step. */
+export function reserveKeyDelete(
+  key: Key,
+  budget: DeleteCostNeeds["budget"],
+  { isKeyFree }: { isKeyFree: boolean },
+): boolean {
+  if (!isKeyFree) budget.reserveBytes(deletedBytesOf(key));
+  budget.reserveDeleteRoom(deletedBytesOf(key));
+  return budget.meter(workToWrite(key.length));
 }
 
 /** A budget for deletes that stop at its limits, and go on in a later batch. */
@@ -77,6 +86,12 @@ export class DeleteAllowance {
   get isExceeded(): boolean {
     return this.work > this.#limits.workMax ||
       this.#bytes > this.#limits.bytesMax;
+  }
+
+  /** False if this many keys exceed the limits, however short they are. The first key is free. */
+  mayFit(keys: number): boolean {
+    return keys * workToWrite(0) <= this.#limits.workMax &&
+      (keys - 1) * deletedBytesOf("") <= this.#limits.bytesMax;
   }
 
   readonly meter: Meter = (work) => {

@@ -51,7 +51,7 @@ import {
   type RangeQuery,
   readOf,
 } from "./range.ts";
-import type { IndexSource } from "./reads/index_query.ts";
+import { type IndexSource, recordsAccess } from "./reads/index_query.ts";
 import { PAGE_BYTES, RangeReader } from "./reads/range_read.ts";
 import {
   ENTRY_OVERHEAD_BYTES,
@@ -140,8 +140,10 @@ export class Execution {
     readonly deletes: { range: Range; count: number }[];
   } | null = null;
   #bytesLeft: number;
-  /** The entries and records that queries have met while keys have expired. */
+  /** The entries and records that queries have met in indexes with expired records. */
   #queriedKeys = 0;
+  /** Whether an index has expired records, by its prefix; undefined until a query has asked. */
+  #hasExpiredRecords: Map<Key, boolean> | undefined;
 
   /** The announced writes that matter for indexes; undefined as long as there are none. */
   #indexCheck: WriteCheck | undefined;
@@ -176,27 +178,47 @@ export class Execution {
   }
 
   /** What a read of an index needs. Such a read is only valid in the first phase. */
-  indexSource(): IndexSource {
+  *indexSource(index: Index): Steps<IndexSource> {
     const { mvcc, indexReader, expired } = this.#store;
     const point = mvcc.pointOf(0);
+    const isHiding = expired.exist && (yield* this.#searchRecords(index));
     return {
       point,
-      hiddenUntilMs: expired.exist ? expired.untilMs : undefined,
+      hiddenUntilMs: isHiding ? expired.untilMs : undefined,
       timer: mvcc.timer,
       readyIndex: (index) => indexReader.findReady(index, point.revision),
-      scan: (range, options) => this.#withoutExpired(mvcc.scan(range, options)),
+      scan: isHiding
+        ? (range, options) => this.#withoutExpired(mvcc.scan(range, options))
+        : (range, options) => mvcc.scan(range, options),
       countIfCurrent: (range, at) => mvcc.countIfCurrent(range, at),
       values: (metas, at) => mvcc.values(metas, at),
     };
   }
 
+  /** True if any record of an index has expired. */
+  *#searchRecords(index: Index): Steps<boolean> {
+    const known = this.#hasExpiredRecords ??= new Map<Key, boolean>();
+    const { prefix } = index;
+    if (known.has(prefix)) return known.get(prefix)!;
+    const { range } = recordsAccess(index);
+    const search = this.mvcc.searchExpired(range, this.#store.expired.untilMs);
+    let isFound = false;
+    for (const { work, record } of search) {
+      if (this.budget.meter(work)) yield;
+      isFound = record !== null;
+      if (isFound) break;
+    }
+    known.set(prefix, isFound);
+    return isFound;
+  }
+
   /**
    * Hides expired records from a query. Even a count must then look at each record, so a command
-   * whose queries meet more than one batch of keys waits for the expiry.
+   * whose queries meet more than one batch of keys stops, and the store deletes these records
+   * first.
    */
   #withoutExpired(part: ScanPart): ScanPart {
     const { expired, budget, limits } = this.#store;
-    if (!expired.exist) return part;
     this.#queriedKeys += part.count;
     if (this.#queriedKeys > limits.expiryBatchWork) budget.stop(AWAITS_EXPIRY);
     const metas = part.metas.filter((meta) => !expired.has(meta));

@@ -20,7 +20,7 @@
 import { assert } from "../base/errors.ts";
 import type { Mutable } from "../base/protobuf.ts";
 import type { Steps } from "../base/scheduler.ts";
-import { WORK, workToCount } from "../base/work.ts";
+import { WORK } from "../base/work.ts";
 import {
   AWAITS_EXPIRY,
   type CommandBudget,
@@ -30,22 +30,16 @@ import {
   DeleteAllowance,
   type DeleteCostNeeds,
   reserveDelete,
+  reserveKeyDelete,
 } from "./delete_cost.ts";
 import type { ExpiredKeys } from "./expired_keys.ts";
 import { type Access, accessesOf, type Footprint } from "./footprint.ts";
-import { slotsOf } from "./key_slots.ts";
 import type { Keys } from "./keys.ts";
 import type { Leases } from "./leases.ts";
 import type { StoreLimits } from "./limits.ts";
 import type { Mvcc } from "./mvcc.ts";
 import type { Queues } from "./queues/queues.ts";
-import {
-  isOneKey,
-  isWithin,
-  type Key,
-  type KeyVersion,
-  rangeOf,
-} from "./range.ts";
+import { isOneKey, type Key, type KeyVersion, rangeOf } from "./range.ts";
 import type { Range } from "../proto/generated/kvstore.ts";
 import type { VisibleKeys } from "./reads/visible_keys.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
@@ -153,18 +147,29 @@ export class Expiry {
     state.expiryDebt = Math.min(debt, limits.transactionWorkMax);
   }
 
-  /** Deletes the expired keys that a command uses. Returns its result if it must not run now. */
-  *clear(footprint: Footprint): Steps<ErrorResult | null> {
+  /**
+   * Deletes the expired keys that a command uses. Returns its result if it must not run now. A
+   * query skips expired records, so these records are only deleted `withQueries`.
+   */
+  *clear(
+    footprint: Footprint,
+    { withQueries }: { withQueries: boolean },
+  ): Steps<ErrorResult | null> {
+    const used = accessesOf(footprint)
+      .filter((access) => withQueries || !isQuery(access));
     const { keys = [], ranges = [] } = Object.groupBy(
-      accessesOf(footprint).flatMap(rangesUsedBy),
+      used.flatMap(rangesUsedBy),
       (range) => isOneKey(range) ? "keys" : "ranges",
     );
-    const batch = this.#allow(this.#store.limits.expiryBatchWork);
+    const { limits, state } = this.#store;
+    const search = this.#allow(limits.transactionWorkMax);
     const isClear = yield* this.#deleteForCommand(
-      this.#expiredIn(ranges, batch),
-      batch,
+      this.#expiredIn(ranges, search),
+      this.#allow(limits.expiryBatchWork),
     );
+    state.work += Math.floor(search.work);
     if (!isClear) return this.isPaused ? NO_ROOM : AWAITS_EXPIRY;
+    if (search.isExceeded) return AWAITS_EXPIRY;
     return yield* this.#clearKeys(keys.map(({ start }) => start));
   }
 
@@ -182,14 +187,17 @@ export class Expiry {
 
   /**
    * Ends a lease, and deletes its keys in one revision if they fit into a transaction. Otherwise,
-   * the remaining keys join the backlog. Returns the work.
+   * it deletes one batch, and the remaining keys join the backlog. Returns the work.
    */
   *endLease(lease: bigint, cause: "expired" | "revoked"): Steps<number> {
-    const allowance = this.#allow(this.#store.limits.transactionWorkMax);
+    const { transactionWorkMax, expiryBatchWork } = this.#store.limits;
+    const trial = this.#allow(transactionWorkMax);
+    const fits = yield* this.#fits(lease, trial);
+    const allowance = this.#allow(fits ? transactionWorkMax : expiryBatchWork);
     const isExpired = cause === "expired";
     const hasEnded = yield* this.#deleteLeased(lease, { allowance, isExpired });
     if (!hasEnded) this.#store.leases.markEnding(lease, cause);
-    return WORK.row + allowance.work;
+    return WORK.row + allowance.work + (fits ? 0 : trial.work);
   }
 
   // ---------------------------------------------------------------- leases
@@ -200,6 +208,24 @@ export class Expiry {
     return next !== undefined && next.deadlineMs <= state.timeMs
       ? next
       : undefined;
+  }
+
+  /** True if one revision can delete all keys of a lease. It counts as `#delete` does. */
+  *#fits(lease: bigint, allowance: DeleteAllowance): Steps<boolean> {
+    const { mvcc, leases, indexUpkeep } = this.#store;
+    const count = leases.countKeys(lease);
+    if (count <= 1 || this.isPaused) return count <= 1;
+    if (!allowance.mayFit(count)) return false;
+    const costs = { indexUpkeep, budget: allowance };
+    let isKeyFree = true;
+    for (const key of leases.keys(lease)) {
+      if (indexUpkeep.covering(key) !== null) {
+        yield* reserveDelete(mvcc.find(key)!, costs, { isKeyFree });
+      } else if (reserveKeyDelete(key, allowance, { isKeyFree })) yield;
+      if (allowance.isExceeded) return false;
+      isKeyFree = false;
+    }
+    return true;
   }
 
   /** No further lease begins to end after the work of one batch. */
@@ -255,24 +281,14 @@ export class Expiry {
     return this.isPaused ? NO_ROOM : POSTPONED;
   }
 
-  /** Searches each range, or the backlog if that has fewer keys. */
+  /** Ends early if the search exceeds its allowance. */
   *#expiredIn(ranges: readonly Range[], allowance: DeleteAllowance): Found {
-    const { mvcc, expired } = this.#store;
     for (const range of ranges) {
-      const count = mvcc.count(range, 0);
-      allowance.meter(workToCount(count));
-      if (count <= mvcc.deadlines.countDue(this)) {
-        for (const record of mvcc.existing(range)) {
-          allowance.meter(WORK.visit * slotsOf(record));
-          yield expired.has(record) ? record : null;
-        }
-      } else {
-        for (const key of mvcc.deadlines.due(this)) {
-          allowance.meter(WORK.visit * slotsOf(key));
-          yield isWithin(range, key) ? mvcc.find(key)! : null;
-        }
+      for (const step of this.#store.mvcc.searchExpired(range, this.untilMs)) {
+        allowance.meter(step.work);
+        if (allowance.isExceeded) return;
+        yield step.record;
       }
-      yield null;
     }
   }
 
@@ -321,9 +337,11 @@ export class Expiry {
   }
 }
 
-/**
- * The keys whose present state an access uses. Batches and queries skip expired keys themselves.
- */
+function isQuery(access: Access): boolean {
+  return "isQuery" in access && access.isQuery === true;
+}
+
+/** The keys whose present state an access uses. Batches skip expired keys themselves. */
 function rangesUsedBy(access: Access): Range[] {
   switch (access.type) {
     case "store":
@@ -331,11 +349,11 @@ function rangesUsedBy(access: Access): Range[] {
     case "delete":
       return access.inBatches ? [] : [access.range];
     case "compare":
-      return access.isQuery ? [] : [access.range];
+      return [access.range];
     case "return": {
-      const { selection, isQuery } = access;
+      const { selection } = access;
       const isPast = "revision" in selection && selection.revision !== 0;
-      return isQuery || isPast ? [] : [selection.range];
+      return isPast ? [] : [selection.range];
     }
     default:
       return [];

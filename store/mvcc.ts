@@ -12,6 +12,7 @@ import { assert, DkvError } from "../base/errors.ts";
 import type { Mutable } from "../base/protobuf.ts";
 import { allSteps } from "../base/scheduler.ts";
 import type { StepTimer } from "../base/step_timer.ts";
+import type { SearchStep } from "./key_index/expiry_minutes.ts";
 import type { KeyIndex } from "./key_index/key_index.ts";
 import type {
   LeasedKey,
@@ -256,6 +257,11 @@ export class Mvcc {
   /** The keys with a TTL. */
   get deadlines(): KeyIndex["deadlines"] {
     return this.#index.deadlines;
+  }
+
+  /** Searches a range for the keys that exist, but have expired by a Unix time. */
+  searchExpired(range: Range, untilMs: number): Generator<SearchStep> {
+    return this.#index.searchExpired(range, untilMs);
   }
 
   /** The Unix time at which the next timer of a schedule is due; Infinity if never. */

@@ -4,6 +4,7 @@
  * ```text
  *   kind       rest of the key             `lease`
  *   deadline   Unix time, position, key                      the order in which keys expire
+ *   minute     minute of the deadline, key                   see `expiry_minutes.ts`
  *   timer      Unix time, position, key                      the same for the timers of schedules
  *   leased     lease, key                  the lease         the keys of each lease
  *   renewal    position                    the new deadline  see `../renewals.ts`
@@ -26,6 +27,7 @@ import { KeySum, onlyKey } from "./key_sum.ts";
 export const KINDS = {
   deadline: "d",
   leased: "l",
+  minute: "m",
   renewal: "r",
   timer: "t",
 } as const;

@@ -51,6 +51,7 @@ import type { Range } from "../../proto/generated/kvstore.ts";
 import type { VersionView } from "../rows.ts";
 import { DeadlineOrder } from "./deadline_order.ts";
 import { DerivedKeys, KINDS } from "./derived_keys.ts";
+import { ExpiryMinutes, type SearchStep } from "./expiry_minutes.ts";
 import { KeyCensus } from "./key_census.ts";
 import { KeySum, onlyKey } from "./key_sum.ts";
 import {
@@ -132,6 +133,7 @@ export class KeyIndex {
   #entries!: Mutable<KeySummary>;
   #unpurged!: Mutable<Unpurged>;
   #deadlines!: DeadlineOrder;
+  #minutes!: ExpiryMinutes;
   #timers!: DeadlineOrder;
   #leased!: LeasedKeys;
   #renewed!: RenewedDeadlines;
@@ -201,6 +203,11 @@ export class KeyIndex {
   /** The keys with a TTL, by their deadlines. */
   get deadlines(): Omit<DeadlineOrder, "add" | "delete"> {
     return this.#deadlines;
+  }
+
+  /** See {@linkcode ExpiryMinutes.search}. */
+  searchExpired(range: Range, untilMs: number): Generator<SearchStep> {
+    return this.#minutes.search(range, untilMs);
   }
 
   /**
@@ -349,6 +356,7 @@ export class KeyIndex {
     if (existed && old.lease === record.lease && !isDeadline(old.lease)) return;
     if (existed) this.#listOf(old)?.delete(old);
     this.#listOf(record)?.add(record);
+    this.#minutes.replace(existed ? old : undefined, record);
   }
 
   /**
@@ -377,6 +385,7 @@ export class KeyIndex {
     const renewed = { ...record, lease };
     this.#listOf(record)!.delete(record);
     this.#listOf(renewed)!.add(renewed);
+    this.#minutes.replace(record, renewed);
     this.#renewed.set(renewed);
     this.#sums.keys.subtract(record);
     this.#sums.keys.add(renewed);
@@ -532,6 +541,7 @@ export class KeyIndex {
     this.#sums = { keys: keySum, derived: derived.sum };
     this.#fault = manifest.fault;
     this.#deadlines = new DeadlineOrder(derived, KINDS.deadline);
+    this.#minutes = new ExpiryMinutes(derived, this);
     this.#timers = new DeadlineOrder(derived, KINDS.timer);
     this.#leased = new LeasedKeys(derived);
     this.#renewed = new RenewedDeadlines(derived);

@@ -49,7 +49,8 @@ export const QUERY: OperationDefinition<QueryRequest> = {
   *apply(request, execution) {
     const { meter } = execution.budget;
     try {
-      const result = yield* queryIndex(request, execution.indexSource(), meter);
+      const source = yield* execution.indexSource(request.range.index);
+      const result = yield* queryIndex(request, source, meter);
       return execution.spend(resultBytes(result)) ?? (() => result);
     } catch (error) {
       return refusalOfQuery(error);

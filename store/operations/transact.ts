@@ -113,7 +113,7 @@ function* areAllTrue(
       try {
         holds = yield* isUnchanged(
           compare.queried,
-          execution.indexSource(),
+          yield* execution.indexSource(compare.queried.range.index),
           meter,
         );
       } catch (error) {

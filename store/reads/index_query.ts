@@ -57,6 +57,11 @@ export interface IndexSource
   readonly point: ReadPoint;
   /** Set if `scan` hides expired records. Their entries still exist, and must be skipped. */
   readonly hiddenUntilMs: number | undefined;
+  /**
+   * See `View.mayHideKeysIn`. A command has no such method: it sets `hiddenUntilMs` only if the
+   * index has expired records.
+   */
+  mayHideKeysIn?(range: Range, meter: Meter): Steps<boolean>;
   /** See `IndexReader.findReady`. */
   readyIndex(index: Index): FoundIndex;
   /**
@@ -230,6 +235,8 @@ class EntryWalk {
   readonly #seen: Map<number, string | null> | null;
   /** True while `#seen` has the record of every earlier entry of the query, or is null. */
   #hasSeenAll: boolean;
+  /** Undefined until a count has asked the source. */
+  #mayHideRecords: boolean | undefined;
 
   constructor(source: IndexSource, stored: FoundIndex, bounds: Bounds) {
     const { reverse } = bounds;
@@ -255,14 +262,20 @@ class EntryWalk {
   }
 
   /** True if the ranges have exactly one entry for each record of the walk. */
-  get #hasEntryPerRecord(): boolean {
-    return this.#seen === null && this.#source.hiddenUntilMs === undefined;
+  *#hasEntryPerRecord(meter: Meter): Steps<boolean> {
+    const source = this.#source;
+    if (this.#seen !== null) return false;
+    if (source.hiddenUntilMs === undefined) return true;
+    if (source.mayHideKeysIn === undefined) return false;
+    const { range } = recordsAccess(this.#place.index);
+    this.#mayHideRecords ??= yield* source.mayHideKeysIn(range, meter);
+    return !this.#mayHideRecords;
   }
 
   /** The number of records, if the key index can tell it without visiting them; otherwise null. */
   *knownCount(meter: Meter): Steps<number | null> {
     const source = this.#source;
-    if (!this.#hasEntryPerRecord) return null;
+    if (!(yield* this.#hasEntryPerRecord(meter))) return null;
     let sum = 0;
     for (const range of this.#ranges) {
       if (meter(0)) yield;
@@ -278,7 +291,8 @@ class EntryWalk {
     if (meter(workToCount(known ?? 0))) yield;
     if (known !== null) return known;
     let count = 0;
-    if (!this.#hasEntryPerRecord || this.#source.count === undefined) {
+    const hasEntryPerRecord = yield* this.#hasEntryPerRecord(meter);
+    if (!hasEntryPerRecord || this.#source.count === undefined) {
       yield* this.visit(() => ++count > 0, meter);
       return count;
     }

@@ -11,8 +11,9 @@
 
 import type { Steps } from "../../base/scheduler.ts";
 import type { StepTimer } from "../../base/step_timer.ts";
-import { KEYS_PER_STEP, stepsOf, WORK } from "../../base/work.ts";
+import { KEYS_PER_STEP, type Meter, stepsOf, WORK } from "../../base/work.ts";
 import { expiryOf } from "../key_index/deadline_order.ts";
+import type { SearchStep } from "../key_index/expiry_minutes.ts";
 import { slotsOf } from "../key_slots.ts";
 import type { KeyHistory } from "../key_history.ts";
 import type { LeasedKey } from "../key_index/leased_keys.ts";
@@ -27,7 +28,6 @@ import { hasOneShardKey, type KeyFilter } from "../ownership.ts";
 import {
   entryWith,
   isOneKey,
-  isWithin,
   type Key,
   type KeyVersion,
   rangeAfter,
@@ -60,7 +60,7 @@ export interface ViewSource {
     & RangeSource
     & Pick<
       VisibleKeys,
-      "findPage" | "countAt" | "leasedAfter" | "deadlines"
+      "findPage" | "countAt" | "leasedAfter" | "searchExpired"
     >;
   readonly keyHistory: Pick<KeyHistory, "visitChanged">;
   readonly indexes: Pick<IndexReader, "findReady" | "infoOf">;
@@ -215,49 +215,57 @@ export class View implements RangeSource, IndexSource {
     const known = this.countIfCurrent(range, this.point);
     if (known !== null) return known;
     const stored = yield* this.#countStored(range);
-    if (this.#expired === null) return stored;
-    const { deadlines } = this.#source().keys;
-    const hidden = deadlines.countDue(this.#expired) < stored
-      ? yield* this.#countHidden(range)
-      : null;
+    if (stored === 0 || !this.#hidesKeysIn(range, this.point)) return stored;
+    // Looking up a hidden key takes as long as scanning many keys.
+    const hidden = yield* this.#countHidden(range, {
+      countMax: Math.min(HIDDEN_COUNTED_MAX, stored * WORK.visit / WORK.lookup),
+      meter: stepsOf(KEYS_PER_STEP, this.timer),
+    });
     return hidden === null ? yield* this.#countByScan(range) : stored - hidden;
   }
 
-  /** Counts the expired keys of a range without a scan. Null if they are too many to remember. */
-  *#countHidden(range: Range): Steps<number | null> {
+  /** False if the view hides no key of a range. Expired keys elsewhere cost no work. */
+  *mayHideKeysIn(range: Range, meter: Meter): Steps<boolean> {
+    if (this.#expired === null) return false;
+    return (yield* this.#countHidden(range, { countMax: 0, meter })) !== 0;
+  }
+
+  /** Counts the expired keys of a range without a scan. Null if they are more than `countMax`. */
+  *#countHidden(
+    range: Range,
+    { countMax, meter }: { countMax: number; meter: Meter },
+  ): Steps<number | null> {
     const source = this.#source();
     const positions = new Set<number>();
-    const meter = stepsOf(KEYS_PER_STEP, this.timer);
     const options = { at: this.point, keysMax: 1 };
-    for (const key of this.#mayBeHidden(range)) {
-      const [meta] = isWithin(range, key)
-        ? source.keys.scan(rangeOf(key), options).metas
+    for (const { work, record } of this.#mayBeHidden(range)) {
+      const [meta] = record
+        ? source.keys.scan(rangeOf(record.key), options).metas
         : [];
       if (meta && this.#isHidden(meta)) positions.add(meta.position);
-      if (meter(slotsOf(key))) yield;
+      if (meter(record ? work + WORK.lookup : work)) yield;
       // After a snapshot, the iteration would go on in the pages of the replaced store.
-      if (positions.size > HIDDEN_COUNTED_MAX || this.#source() !== source) {
-        return null;
-      }
+      if (positions.size > countMax || this.#source() !== source) return null;
     }
     return positions.size;
   }
 
   /** The keys that are due, and then the changed keys, which may have left the order of expiry. */
-  *#mayBeHidden(range: Range): Generator<Key> {
+  *#mayBeHidden(range: Range): Generator<SearchStep> {
     const { keys, keyHistory } = this.#source();
-    yield* keys.deadlines.due(this.#expired!);
+    yield* keys.searchExpired(range, this.#expired!.untilMs);
     const search = {
       after: this.revision,
       keysMax: CHANGED_KEYS_AT_ONCE,
       timer: this.timer,
     };
     for (let rest: Range | null = range; rest !== null;) {
-      const changed: Key[] = [];
+      const changed: SearchStep[] = [];
       rest = keyHistory.visitChanged(
         rest,
         search,
-        (_, { key }) => changed.push(key),
+        (_, record) =>
+          changed.push({ work: WORK.lookup * slotsOf(record), record }),
       );
       yield* changed;
     }
@@ -350,19 +358,21 @@ export class View implements RangeSource, IndexSource {
     const { keys } = this.#source();
     const filter = this.#filterIn(range);
     const owned = filter === null ? options : { ...options, filter };
-    if (!this.#hidesKeysAt(options.at)) return keys.scan(range, owned);
+    if (!this.#hidesKeysIn(range, options.at)) return keys.scan(range, owned);
     const part = keys.scan(range, { ...owned, countOnly: false });
     const metas = part.metas.filter((meta) => !this.#isHidden(meta));
     return { ...part, metas, count: metas.length };
   }
 
   countIfCurrent(range: Range, at: ReadPoint): number | null {
-    if (this.#mayHaveForeignKeys(range) || this.#hidesKeysAt(at)) return null;
+    if (this.#mayHaveForeignKeys(range)) return null;
+    if (this.#hidesKeysIn(range, at)) return null;
     return this.#source().keys.countIfCurrent(range, at);
   }
 
   countIfHiding(range: Range, at: ReadPoint): Steps<number> | null {
-    return this.#hidesKeysAt(at) && !isOneKey(range) ? this.count(range) : null;
+    const isHiding = this.#hidesKeysIn(range, at) && !isOneKey(range);
+    return isHiding ? this.count(range) : null;
   }
 
   metaAt(key: Key, at: ReadPoint): KeyVersion {
@@ -383,9 +393,12 @@ export class View implements RangeSource, IndexSource {
     return filter !== null && !(hasOneShardKey(range) && filter(range.start));
   }
 
-  /** Compares the objects, because a named revision may have the same number as the view's. */
-  #hidesKeysAt(at: ReadPoint): boolean {
-    return at === this.point && this.#expired !== null;
+  /**
+   * Compares the objects, because a named revision may have the same number as the view's. The keys
+   * of indexes have no TTL: their readers call {@linkcode mayHideKeysIn} for the records.
+   */
+  #hidesKeysIn({ start }: Range, at: ReadPoint): boolean {
+    return at === this.point && this.#expired !== null && !isIndexKey(start);
   }
 
   /** True for an expired key. Call only for an entry of the view's revision. */

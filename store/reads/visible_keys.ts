@@ -9,6 +9,7 @@
  */
 
 import type { StepTimer } from "../../base/step_timer.ts";
+import type { SearchStep } from "../key_index/expiry_minutes.ts";
 import type {
   LeasedKey,
   LeasedPage,
@@ -104,6 +105,11 @@ export class VisibleKeys {
   /** Only the newest versions are listed by deadline, so it includes a paused command's changes. */
   get deadlines(): Pick<Mvcc["deadlines"], "due" | "countDue"> {
     return this.#mvcc.deadlines;
+  }
+
+  /** Like {@linkcode deadlines}, it includes a paused command's changes. */
+  searchExpired(range: Range, untilMs: number): Generator<SearchStep> {
+    return this.#mvcc.searchExpired(range, untilMs);
   }
 
   pointOf(revision: number): ReadPoint {

@@ -27,6 +27,7 @@ import { prefixRange } from "../../store/indexes/layout.ts";
 import { readOf } from "../../store/range.ts";
 import { queryIndex } from "../../store/reads/index_query.ts";
 import { View } from "../../store/reads/view.ts";
+import { countDuring } from "../costs/counters.ts";
 import { SEED } from "../harness/seed.ts";
 import { emptyStore } from "./fake_rows.ts";
 import {
@@ -56,6 +57,36 @@ function keysBelow(prefix: string, length: number): string[] {
 
 function expiring(key: string, value = "1", ttlMs = 10) {
   return { ...put(key, value), ttlMs };
+}
+
+/** The commit of a transaction that has counted the records of the index. */
+function ifRecords(count: number): Request {
+  const { range } = indexQuery(INDEX);
+  const revision = Number.MAX_SAFE_INTEGER;
+  const queried = {
+    range,
+    reverse: false,
+    cursor: "",
+    last: "",
+    count,
+    revision,
+  };
+  return {
+    ...transact(put("sold")),
+    compares: [{ key: "", relation: "equal", queried }],
+  };
+}
+
+function ifKeys(prefix: string, count: number): Request {
+  const { start: key, end } = prefixRange(prefix);
+  return {
+    ...transact(put("sold")),
+    compares: [{ key, end, relation: "equal", count }],
+  };
+}
+
+function succeeded(result: Result): boolean | string {
+  return result.type === "transact" ? result.succeeded : outcome(result);
 }
 
 /** A store with a clock, which applies each entry in the smallest steps. */
@@ -189,6 +220,7 @@ const request = fc.oneof<fc.MaybeWeightedArbitrary<Request>[]>(
     ...transact(),
     compares: [{ key, end, relation: "equal", count }],
   })),
+  fc.nat(3).map(ifRecords),
   fc.constantFrom<Request[]>(
     EXPIRE,
     transact(list({ limit: 2 })),
@@ -258,6 +290,66 @@ Deno.test("expiry: single keys never wait for the backlog, and a range only for 
   );
   assertEquals(results.map(isProvisional), [false, false, true]);
   assertEquals(site.store.keys.get("old/49", 0)?.version, 1);
+});
+
+/** 1000 records with an index. Unless `hasBacklog` is false, keys on both sides have expired. */
+function withRecords({ ttlMs = 0, hasBacklog = true }): Site {
+  const site = new Site();
+  site.write(CREATE);
+  site.entry(
+    ...keysBelow("r/", 1000).map((key, n) => {
+      const value = JSON.stringify({ n });
+      return ttlMs ? expiring(key, value, ttlMs) : put(key, value);
+    }),
+    ...["a/", "z/"].flatMap((prefix) => keysBelow(prefix, 1000))
+      .map((key) => expiring(key)),
+  );
+  if (hasBacklog) site.nowMs = 100;
+  site.entry();
+  return site;
+}
+
+for (const ttlMs of [0, 600_000]) {
+  Deno.test(`expiry: counts outside the backlog neither wait nor pass their keys${ttlMs ? ", which expire later" : ""}`, async () => {
+    const site = withRecords({ ttlMs });
+    const records = prefixRange("r/");
+    const { total } = await countDuring(() => {
+      const count = indexQuery(INDEX, { countOnly: true });
+      const results = site.entry(
+        ifRecords(1000),
+        ifKeys("r/", 1000),
+        ifRecords(999),
+      );
+      assertEquals(results.map(succeeded), [true, true, false]);
+      assertEquals(allSteps(site.view.count(records)), 1000);
+      assertEquals(
+        allSteps(queryIndex(count, site.view, UNMETERED)).count,
+        1000,
+      );
+      return Promise.resolve();
+    });
+    assertLess(total.visits + total.lookups, 100);
+    assert(site.store.expiry.isBehind);
+  });
+}
+
+Deno.test("expiry: a large query deletes the few expired records of its index, and doesn't wait for others", () => {
+  const site = withRecords({ hasBacklog: false });
+  site.entry(expiring("r/7", '{"n":7}', 20));
+  site.nowMs = 100;
+  site.entry();
+  const { view } = site;
+  assertEquals(site.entry(ifRecords(999)).map(succeeded), [true]);
+  assert(site.store.expiry.isBehind);
+  // The older view still has the record that the commit has deleted.
+  const count = indexQuery(INDEX, { countOnly: true });
+  assertEquals(allSteps(queryIndex(count, view, UNMETERED)).count, 999);
+});
+
+Deno.test("expiry: a large query waits if more than a batch of its own records have expired", () => {
+  const site = withRecords({ ttlMs: 20 });
+  assertEquals(site.entry(ifRecords(0)), [AWAITS_EXPIRY]);
+  assertEquals(succeeded(site.write(ifRecords(0))), true);
 });
 
 Deno.test("expiry: expired records neither keep a unique value nor make a build fail", () => {
@@ -339,7 +431,7 @@ for (const isExpired of [false, true]) {
     if (isExpired) site.nowMs = 100;
     site.entry(...isExpired ? [] : [{ type: "revoke", lease: 1n } as const]);
     const first = site.store.changes.takeEvents();
-    assertLess(first.length, 50);
+    assertLess(first.length, 10);
     site.reload();
     const late = site.entry(
       { type: "keepAlive", lease: 1n },
@@ -365,6 +457,22 @@ for (const isExpired of [false, true]) {
     assertEquals(site.store.usage.metrics.leases, 0);
   });
 }
+
+Deno.test("expiry: a lease ends in one revision or begins with a batch, also if only its index entries don't fit", () => {
+  const sizes = new Set<string>();
+  for (let length = 5; length < 30; length++) {
+    const site = new Site({ expiryBatchWork: 10, derivedBytesMax: 4000 });
+    site.write(CREATE);
+    site.entry(
+      grant(1n, 10),
+      ...keysBelow("r/", length).map((key, n) => put(key, `{"n":${n}}`, 1n)),
+    );
+    site.entry({ type: "revoke", lease: 1n });
+    const deleted = length - site.store.keys.count(prefixRange("r/"), 0);
+    sizes.add(deleted === length ? "all" : deleted < 5 ? "a batch" : "more");
+  }
+  assertEquals([...sizes], ["all", "a batch"]);
+});
 
 Deno.test("expiry: leases that end together take one revision each, in several entries", () => {
   const site = new Site();

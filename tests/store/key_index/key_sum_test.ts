@@ -106,6 +106,7 @@ const DEFECTS: Record<string, (item: NewItem) => NewItem | null> = {
   "loses a key": lose("key"),
   "loses an index entry": lose(ENTRY),
   "loses a deadline": lose(KINDS.deadline),
+  "loses the minute of a deadline": lose(KINDS.minute),
   "loses a key of a lease": lose(KINDS.leased),
   "loses a renewal": lose(KINDS.renewal),
   "brings a deleted key back": (item) => {
@@ -176,7 +177,8 @@ Deno.test("key sum: a check ends although a log grows faster than the check read
   while (lines < 50) append();
   for (const _step of scene.index.check()) {
     for (let count = 0; count < 10; count++) append();
-    assertGreater(2000, lines);
+    // Each list of derived keys grows while the check reads the lists after it.
+    assertGreater(10_000, lines);
   }
   assertEquals(scene.index.fault, null);
 });
