@@ -565,6 +565,11 @@ function ifPut(record: KeyVersion | undefined): KeyVersion | undefined {
   return record?.version === 0 ? undefined : record;
 }
 
+/** About what a version takes on the disk. */
+export function storedBytesOf({ key, valueBytes }: KeyVersion): number {
+  return ROW_OVERHEAD_BYTES + key.length + valueBytes;
+}
+
 export function recordOf(
   row: Omit<VersionMeta, "type">,
   valueBytes: number,

@@ -40,12 +40,16 @@ import {
   type VersionView,
 } from "./rows.ts";
 import type { Mutable } from "../base/protobuf.ts";
-import { recordOf } from "./mvcc.ts";
+import { recordOf, storedBytesOf } from "./mvcc.ts";
 import type { Compactor } from "./compactor.ts";
 import type { Leases } from "./leases.ts";
 import type { Users } from "./users.ts";
 
 export type StepOf<Type> = Extract<RestoreStep, { type: Type }>;
+
+type LoadedSizes = Mutable<
+  Pick<RestoreState, "existingBytes" | "obsoleteBytes">
+>;
 
 /** What {@linkcode Restore} needs from the store. */
 export interface RestoreNeeds extends DerivationNeeds {
@@ -76,6 +80,12 @@ export interface RestoreNeeds extends DerivationNeeds {
  */
 const REVISION_MAX = 2 ** 51;
 const ID_BYTES_MAX = 32;
+/**
+ * A load compacts when the replaced versions take this part of the size of the existing keys.
+ * Otherwise, an archive with a long history would fill the disk. A smaller part would slow the load
+ * down, because each removal may rewrite all blocks.
+ */
+const OBSOLETE_PART = 1 / 4;
 const DONE: Result = { type: "done" };
 
 /** The result of a step whose restore is no longer in progress. */
@@ -262,7 +272,8 @@ export class Restore {
       blocks: 0,
       lastRevision: 1,
       lastPosition: mvcc.nextPosition - 1,
-      obsoleteRows: 0,
+      existingBytes: 0,
+      obsoleteBytes: 0,
       leasedKeys: 0,
     };
   }
@@ -328,7 +339,9 @@ export class Restore {
    */
   *#install(data: Uint8Array, state: RestoreState): Steps<ErrorResult | null> {
     const { rows, mvcc, compactor } = this.#store;
-    let { lastRevision, obsoleteRows } = state;
+    let { lastRevision } = state;
+    const { existingBytes, obsoleteBytes } = state;
+    const sizes = { existingBytes, obsoleteBytes };
     const records: KeyVersion[] = [];
     const visit = (row: VersionView) => {
       const { revision } = row;
@@ -345,7 +358,7 @@ export class Restore {
     const position = mvcc.nextPosition;
     try {
       for (const block of placeBlocks(data, { position, visit })) {
-        obsoleteRows += yield* this.#index(records.splice(0));
+        yield* this.#index(records.splice(0), sizes);
         rows.appendBlocks([block]);
       }
     } catch (error) {
@@ -355,45 +368,46 @@ export class Restore {
       this.#clear("", 0);
       return errorResult(error.code, error.message);
     }
-    // Compacts once replaced versions outnumber the existing keys. Otherwise a backup with a long
-    // history of few keys could fill the disk.
-    if (obsoleteRows > mvcc.size && lastRevision > mvcc.compactRevision) {
+    const isDue = sizes.obsoleteBytes > OBSOLETE_PART * sizes.existingBytes;
+    if (isDue && lastRevision > mvcc.compactRevision) {
       compactor.compact(lastRevision);
-      obsoleteRows = 0;
+      sizes.obsoleteBytes = 0;
     }
     this.#store.state.restore = {
       ...state,
       lastRevision,
       lastPosition: mvcc.nextPosition - 1,
-      obsoleteRows,
+      ...sizes,
     };
     return null;
   }
 
   /**
-   * Adds the versions of one block to the index, and returns how many rows they make obsolete. It
-   * pauses only before the first change, because the disk doesn't have these versions yet.
+   * Adds the versions of one block to the index, and counts them in `sizes`. It pauses only before
+   * the first change, because the disk doesn't have these versions yet.
    *
    * @throws {DkvError} MALFORMED
    */
-  *#index(records: readonly KeyVersion[]): Steps<number> {
+  *#index(records: readonly KeyVersion[], sizes: LoadedSizes): Steps<void> {
     const { mvcc, stepBudget } = this.#store;
     const newest = new Map<Key, KeyVersion | undefined>();
     for (const { key } of records) {
       if (stepBudget.meter(WORK.row)) yield;
       newest.set(key, mvcc.record(key));
     }
-    let obsoleteRows = 0;
     for (const record of records) {
       const { key, modRevision, version } = record;
       const old = newest.get(key);
       if (old?.modRevision === modRevision) throw outOfOrder(modRevision);
       mvcc.load(record, old);
       newest.set(key, record);
-      if (old !== undefined && old.version > 0) obsoleteRows++;
-      if (version === 0) obsoleteRows++;
+      if (old !== undefined && old.version > 0) {
+        sizes.existingBytes -= storedBytesOf(old);
+        sizes.obsoleteBytes += storedBytesOf(old);
+      }
+      if (version > 0) sizes.existingBytes += storedBytesOf(record);
+      else sizes.obsoleteBytes += storedBytesOf(record);
     }
-    return obsoleteRows;
   }
 
   #commit(step: StepOf<"commit">): Result {

@@ -403,11 +403,10 @@ export interface RestoreState {
   /** The revision and the position of the last loaded version. */
   readonly lastRevision: number;
   readonly lastPosition: number;
-  /**
-   * How many of the rows loaded since the last compaction are deletes or have been replaced. When
-   * they outnumber the existing keys, the restore compacts.
-   */
-  readonly obsoleteRows: number;
+  /** The size of the loaded keys that exist, with their values. */
+  readonly existingBytes: number;
+  /** The size of the deletes and the replaced versions since the last compaction of the load. */
+  readonly obsoleteBytes: number;
   /**
    * The row position at which the derivation of index entries goes on; null after its last step.
    * Absent before its first step.

@@ -322,7 +322,7 @@ export class RowRemoval {
 function compactedRows(state: StoreState): number {
   const revisions = state.compactRevision - state.physicalRevision;
   const { isLoading, revision = 0, lastPosition = 0 } = state.restore ?? {};
-  // A restore that is loading compacts only when it has counted enough rows for a removal. So any
+  // A restore that is loading compacts only when it has counted enough bytes for a removal. So any
   // compacted revision makes a removal due.
   if (isLoading) return revisions > 0 ? Infinity : 0;
   // A revision has one row for each key that it changed, so use the average since the last restore.

@@ -1,9 +1,11 @@
 /** The checklist's rule for the size of a disk, on disks that are as small as the rule allows. */
 
-import { assert, assertEquals, assertLess } from "@std/assert";
+import { assert, assertEquals, assertGreater, assertLess } from "@std/assert";
+import { randomBytes } from "node:crypto";
 import { MIB } from "../../base/limits.ts";
-import { connect } from "../../client/client.ts";
-import { PATIENT, type TestCluster } from "../harness/cluster.ts";
+import { type Client, connect } from "../../client/client.ts";
+import { followInto } from "../cluster/backup/contents.ts";
+import { eventually, PATIENT, type TestCluster } from "../harness/cluster.ts";
 import { runOn, splitWayBack } from "../harness/dkv.ts";
 import { ROOT } from "../harness/needs.ts";
 import { smallDisksTest } from "../harness/small_disks.ts";
@@ -101,3 +103,86 @@ for (const [name, { records, valueBytes, indexes }] of Object.entries(SHAPES)) {
     },
   );
 }
+
+/** With `--retain 168h`, the newest base of an archive is up to a quarter of a week old. */
+const BASE_AGE_HOURS = 42;
+const REWRITES_PER_HOUR = 32;
+const DOCUMENT_BYTES = 500_000;
+
+function bytesIn(directory: string): number {
+  return [...Deno.readDirSync(directory)].reduce(
+    (sum, { name }) => sum + Deno.statSync(`${directory}/${name}`).size,
+    0,
+  );
+}
+
+/**
+ * Rewrites one document while an archive follows. A compaction stands for the end of each hour.
+ * Returns the size of the database after its first hour.
+ */
+async function ageArchive(
+  cluster: TestCluster,
+  { kv, archive }: { kv: Client; archive: string },
+): Promise<number> {
+  const log: string[] = [];
+  await using client = await connect(cluster.addresses, { timeoutMs: 120_000 });
+  await using _follower = followInto(archive, {
+    client,
+    log: (text) => log.push(text),
+  });
+  await eventually("a base", () => log.includes("following"));
+  const document = randomBytes(DOCUMENT_BYTES);
+  let sizeBytes = 0;
+  for (let hour = 1; hour <= BASE_AGE_HOURS; hour++) {
+    const wanted = bytesIn(archive) + REWRITES_PER_HOUR * DOCUMENT_BYTES;
+    await Promise.all(
+      Array.from(
+        { length: REWRITES_PER_HOUR },
+        () => kv.put("board", document),
+      ),
+    );
+    await eventually("an archived hour", () => bytesIn(archive) >= wanted);
+    sizeBytes ||= (await kv.status()).diskBytes;
+    await dkv(cluster, "compact --database shop");
+  }
+  await kv.put("board", "last");
+  return sizeBytes;
+}
+
+smallDisksTest(
+  "checklist: a disk by the rule has room for an archive whose base is as old as it can get",
+  { diskBytes: 2048 * MIB, settings: PATIENT },
+  async (cluster, disks) => {
+    const open = (database: string) =>
+      connect(cluster.addresses, { database, timeoutMs: 120_000 });
+    const records = 5000;
+    const checkRestored = async (database: string) => {
+      await using restored = await open(database);
+      assertEquals(await restored.count({ prefix: "customer/" }), records);
+      assertEquals((await restored.get("board"))?.text(), "last");
+    };
+    await dkv(cluster, `database create shop --max-bytes ${200 * MIB}`);
+    await using kv = await open("shop");
+    await Promise.all(
+      Array.from({ length: records }, (_, at) => kv.put(`customer/${at}`, "x")),
+    );
+    const archive = cluster.path("archive");
+    const sizeBytes = await ageArchive(cluster, { kv, archive });
+    await kv.close();
+    const { factor, extraBytes } = readRule();
+    const diskBytes = factor * sizeBytes + extraBytes;
+    assertGreater(bytesIn(archive), diskBytes);
+    disks.resize(diskBytes);
+
+    await dkv(cluster, `restore ${archive} --database shop --as old`);
+    await checkRestored("old");
+
+    await cluster.killAll();
+    for (const id of cluster.ids) {
+      Deno.removeSync(cluster.dataDir(id), { recursive: true });
+    }
+    await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
+    await dkv(cluster, `restore ${archive}`);
+    await checkRestored("shop");
+  },
+);

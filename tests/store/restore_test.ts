@@ -4,6 +4,7 @@ import {
   assert,
   assertEquals,
   assertGreater,
+  assertLess,
   assertNotEquals,
   assertThrows,
 } from "@std/assert";
@@ -259,6 +260,29 @@ Deno.test("restore: replaced versions leave the disk during the load, and after 
       transact(...keys.map((key) => put(key))),
       compact(store.revision + 1),
     ]);
+  }
+});
+
+Deno.test("restore: the old versions of a large value leave the disk, although few keys are replaced", () => {
+  const large = { ...versionOf("large", 0), value: new Uint8Array(10_000) };
+  const histories = {
+    rewritten: (revision: number) => [{ ...large, revision }],
+    deleted: (revision: number): BackupVersion[] => [
+      { ...large, key: `large${revision}`, revision },
+      { ...versionOf(`large${revision}`, revision + 1), type: "delete" },
+    ],
+  };
+  for (const [name, versionsAt] of Object.entries(histories)) {
+    const { store } = emptyStore();
+    const removal = new RowRemoval();
+    const small = Array.from({ length: 500 }, (_, at) => versionOf(`${at}`, 2));
+    run(store, BEGIN, { ...LOAD, value: encodeVersions(small) });
+    for (let block = 1; block < 50; block++) {
+      const value = encodeVersions(versionsAt(2 * block + 1));
+      assertEquals(run(store, { ...LOAD, block, value }), "done");
+      while (removal.isDue(store) && removal.step(store));
+      assertLess(store.usage.historyBytes, 2 * large.value.length, name);
+    }
   }
 });
 
