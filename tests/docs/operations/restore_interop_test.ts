@@ -11,6 +11,7 @@ import {
 } from "../../harness/operations.ts";
 
 const DATABASES = ["default", "orders", "events"];
+const GROUPS = ["default", "orders", "events#0", "events#1"];
 const HOUR_MS = 3_600_000;
 
 function open({ addresses, tls }: TestCluster, database = "default") {
@@ -143,25 +144,43 @@ operationsTest(
   },
 );
 
-operationsTest(
-  "operations: two commands bring everything back after two of three disks are lost",
-  { kvConnect: {} },
-  async (page) => {
-    const { cluster } = page;
-    const check = await prepare(cluster);
-    for (
-      const name of ["default", "orders", "events#0", "events#1"]
-    ) await cluster.agreed(name);
-    await cluster.killAll();
-    await Deno.mkdir(cluster.path("old"));
-    await Deno.rename(cluster.dataDir("node1"), cluster.path("old/node1"));
-    for (const id of ["node2", "node3"]) {
-      await Deno.remove(cluster.dataDir(id), { recursive: true });
-    }
-    const section = page.section("Recover from a lost majority");
-    await section.until("restore");
-    await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
-    await section.rest();
-    await check(cluster);
-  },
-);
+for (const source of ["archive", "rescued.backup"]) {
+  operationsTest(
+    `operations: ${source} brings everything back after two of three disks are lost`,
+    { kvConnect: {} },
+    async (page) => {
+      const { cluster } = page;
+      await using follower = page.start("dkv backup archive --follow");
+      await follower.waitForLine("following");
+      // The other source misses the last writes.
+      if (source === "archive") {
+        for (const name of GROUPS) await cluster.agreed(name);
+        await cluster.stop("node1");
+      } else await follower.stop();
+      const check = await prepare(cluster);
+      if (source === "archive") await follower.stop();
+      else for (const name of GROUPS) await cluster.agreed(name);
+      await cluster.killAll();
+      await Deno.mkdir(cluster.path("old"));
+      await Deno.rename(cluster.dataDir("node1"), cluster.path("old/node1"));
+      for (const id of ["node2", "node3"]) {
+        await Deno.remove(cluster.dataDir(id), { recursive: true });
+      }
+      const section = page.section("Recover from a lost majority");
+      const archived = revisionOfOrders(await section.next());
+      await section.next();
+      const rescued = revisionOfOrders(await section.next());
+      assertEquals(archived > rescued ? "archive" : "rescued.backup", source);
+      // An operator runs only one of the two restores.
+      section.commands.splice(source === "archive" ? 1 : 0, 1);
+      await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
+      await section.rest();
+      await check(cluster);
+    },
+  );
+}
+
+/** Reads the table of `dkv backup --verify`. */
+function revisionOfOrders(output: string): number {
+  return Number(output.match(/^orders +\d+ +(\d+)/m)![1]);
+}
