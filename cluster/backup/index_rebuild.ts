@@ -19,8 +19,6 @@ import {
   leaseOfDeadline,
   renewedPosition,
 } from "../../proto/formats/deadline.ts";
-import { Digest } from "../../store/digest.ts";
-import { Derivation } from "../../store/indexes/derivation.ts";
 import { ALL_DISCARDED, definitionsRange } from "../../store/indexes/layout.ts";
 import type { KeyVersion } from "../../store/range.ts";
 import {
@@ -29,12 +27,11 @@ import {
   savedSummary,
 } from "../../store/key_index/key_index.ts";
 import type { PageRows } from "../../store/lsm/page_file.ts";
-import { Mvcc, recordOf } from "../../store/mvcc.ts";
-import { filterOf } from "../../store/ownership.ts";
-import { StepBudget } from "../../store/step_budget.ts";
+import { recordOf } from "../../store/mvcc.ts";
 import { EMPTY_STATE, type StoreState } from "../../store/rows.ts";
 import type { SqliteRows } from "../disk/sqlite.ts";
 import { decodeEvents } from "../disk/timeline_block.ts";
+import { derivationOf } from "./entry_check.ts";
 
 /** How many versions one scan reads. They are few, because a key can have megabytes. */
 const SCAN_VERSIONS = 64;
@@ -147,15 +144,10 @@ class Rebuild {
   }
 
   #deriveEntries(): void {
-    const rows = this.#rows;
-    const { timer } = rows.pages;
-    const state = { ...this.#state };
-    const derivation = new Derivation({
-      mvcc: new Mvcc({ rows, state, index: this.#index, timer }),
-      rows,
-      digest: new Digest(0),
-      stepBudget: new StepBudget(),
-      ownership: { historyFilter: filterOf(state.shard?.range) },
+    const derivation = derivationOf({
+      rows: this.#rows,
+      state: this.#state,
+      index: this.#index,
     });
     for (let start: number | null = 1; start !== null; this.#limitMemory()) {
       start = allSteps(derivation.step(start));

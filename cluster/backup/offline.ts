@@ -185,6 +185,7 @@ class Salvage {
           `and the logs of ${absent} are not available`,
       );
     }
+    this.#reportWrongEntries(newest, name);
     yield* this.#reportRebuild(newest, name);
     yield* framesOf(
       { ...name, store, rows: storage.rows },
@@ -222,6 +223,7 @@ class Salvage {
         }: ${NO_COPY}, so its keys come from ${origin}`,
       );
     }
+    this.#reportWrongEntries(copy, name);
     yield* this.#reportRebuild(copy, name);
     const { rows } = copy.storage;
     yield* framesOf({ ...name, store: withoutSplits(store), rows }, []);
@@ -326,6 +328,17 @@ class Salvage {
     yield describe("section", { ...name, sinceIndex: null, end, keys: 0 });
     if (settings !== null) yield* settingsFrames(settings.rows, settings.state);
     yield describe("sectionEnd", null);
+  }
+
+  #reportWrongEntries(
+    { hasWrongEntries, node, storage }: VerifiedCopy,
+    { name }: GroupName,
+  ): void {
+    if (!hasWrongEntries) return;
+    this.#warnings.add(
+      `An index of ${name} has wrong entries in ${node.path}. The records are saved, but the ` +
+        `writes after revision ${storage.storeState.revision} may differ if they used these entries`,
+    );
   }
 
   /** Says that a copy comes from the rows alone, and lists its group as missing if data may be. */

@@ -27,6 +27,8 @@ import type { InitialShard } from "../../store/ownership.ts";
 import { toAppliedEntry } from "../disk/applied_entry.ts";
 import { copyWithoutKeyIndex } from "../disk/row_copy.ts";
 import { KeyIndex, savedSummary } from "../../store/key_index/key_index.ts";
+import { StoreLoader } from "../../store/store_loader.ts";
+import { deleteExtraEntries, hasWrongEntries } from "./entry_check.ts";
 import { rebuildKeyIndex } from "./index_rebuild.ts";
 
 /** Few, because each key may have megabytes. */
@@ -60,6 +62,8 @@ export interface VerifiedCopy extends Disposable {
   readonly last: { readonly term: number; readonly index: number };
   /** Set if the key index was rebuilt. `loss` says what may be missing; null if nothing is. */
   readonly rebuilt?: { readonly loss: string | null };
+  /** True if the log must be replayed with index entries that don't match the records. */
+  readonly hasWrongEntries?: boolean;
 }
 
 export class StoppedNode implements Disposable {
@@ -123,7 +127,17 @@ export class StoppedNode implements Disposable {
     const isIntact = path !== null &&
       this.#readRows(path, (rows) => (verify(rows, path), true));
     if (path !== null && !isIntact) this.#damagedGroups.add(group);
-    return this.#openStorage(group, { path: isIntact ? path : null, cleanup });
+    const copy = this.#openStorage(group, {
+      path: isIntact ? path : null,
+      cleanup,
+    });
+    if (copy === null) return null;
+    const { rows, storeState: state } = copy.storage;
+    if (copy.last.index <= state.appliedIndex) return copy;
+    const index = allSteps(KeyIndex.open(rows.pages));
+    return Object.assign(copy, {
+      hasWrongEntries: hasWrongEntries({ rows, state, index }),
+    });
   }
 
   /** True if {@linkcode open} has found damage in the SQLite file of a group. */
@@ -342,15 +356,19 @@ function countCurrentRows(rows: SqliteRows, index: KeyIndex): number {
 
 /**
  * True if a copy has a later last entry than another copy of the same group. With the same last
- * entry, a copy that lacks nothing counts as newer than a copy that may.
+ * entry, a copy whose replay is exact counts as newer than a copy whose replay may not be.
  */
-export function isNewer(
-  { last, rebuilt }: VerifiedCopy,
-  other: VerifiedCopy,
-): boolean {
+export function isNewer(copy: VerifiedCopy, other: VerifiedCopy): boolean {
+  const { last } = copy;
   const lead = last.term - other.last.term || last.index - other.last.index;
   if (lead !== 0) return lead > 0;
-  return !rebuilt?.loss && Boolean(other.rebuilt?.loss);
+  return doubtOf(copy) < doubtOf(other);
+}
+
+/** A loss weighs more than wrong entries, with which a replay still saves all records. */
+function doubtOf({ rebuilt, hasWrongEntries }: VerifiedCopy): number {
+  if (rebuilt?.loss) return 2;
+  return hasWrongEntries ? 1 : 0;
 }
 
 /**
@@ -361,12 +379,17 @@ export function isNewer(
  * returns true for the store's state.
  */
 export function replay(
-  { storage, last }: VerifiedCopy,
+  { storage, last, hasWrongEntries }: VerifiedCopy,
   initialShard: InitialShard | undefined,
   isDone?: (state: StoreState) => boolean,
 ): Store {
   const { rows, storeState: state } = storage;
-  const store = new Store(rows, { state, limits: LIMITS, initialShard });
+  const loader = new StoreLoader();
+  while (loader.step(rows));
+  loader.keys.distrustsEntries = true;
+  if (hasWrongEntries) deleteExtraEntries({ rows, state, index: loader.keys });
+  const options = { state, limits: LIMITS, initialShard, loader };
+  const store = new Store(rows, options);
   for (let index = store.appliedIndex + 1; index <= last.index; index++) {
     if (isDone?.(store.state)) break;
     const entry = storage.entries(index, index + 1, Infinity)[0]!;

@@ -49,6 +49,12 @@ interface Covered extends KeyVersion {
   readonly indexes: readonly ActiveIndex[];
 }
 
+/** The keys of some entries, and the row position of the records that follow; null at the end. */
+export interface Derived {
+  readonly entries: Key[];
+  readonly next: number | null;
+}
+
 /** Knows the definitions that the store has when it is created. */
 export class Derivation {
   readonly #store: DerivationNeeds;
@@ -62,6 +68,10 @@ export class Derivation {
     this.#definitions.load({ isRestoring: false });
   }
 
+  get definitions(): Pick<Definitions, "withId" | "isForeign"> {
+    return this.#definitions;
+  }
+
   /** False if the store has no index. */
   get isNeeded(): boolean {
     return this.#definitions.hasActive;
@@ -72,21 +82,37 @@ export class Derivation {
    * the position for the next step, or null after the last step.
    */
   *step(start: number): Steps<number | null> {
-    if (!this.isNeeded) return null;
+    const { entries, next } = yield* this.entriesFrom(start);
+    yield* this.#writer.addEntries(entries, this.#store.mvcc.revision);
+    return next;
+  }
+
+  /** Like {@linkcode step}, but only returns the keys of the entries. */
+  *entriesFrom(start: number): Steps<Derived> {
+    if (!this.isNeeded) return { entries: [], next: null };
+    const { records, next } = yield* this.#nextRecords(start);
+    const derived = yield* this.#derive(records);
+    return { entries: derived.entries, next: derived.next ?? next };
+  }
+
+  /** The keys of the entries that a record must have; none if the record doesn't exist. */
+  *entriesOf(key: Key): Steps<Key[]> {
+    const record = this.#store.mvcc.find(key);
+    const covered = record && this.#coveredAt(record);
+    return covered ? (yield* this.#derive([covered])).entries : [];
+  }
+
+  /** Takes at least the first record. `next` is null if it has taken all of them. */
+  *#derive(records: readonly Covered[]): Steps<Derived> {
     const { mvcc, stepBudget } = this.#store;
-    const { revision } = mvcc;
-    let { records, next } = yield* this.#nextRecords(start);
     const values = yield* readValues(records, {
       source: mvcc,
-      at: { revision },
+      at: { revision: mvcc.revision },
     });
     const entries: Key[] = [];
     let bytes = 0;
     for (const [at, { key, position, indexes }] of records.entries()) {
-      if (bytes >= STEP.entryBytes) {
-        next = position;
-        break;
-      }
+      if (bytes >= STEP.entryBytes) return { entries, next: position };
       const value = values[at]!;
       if (stepBudget.meter(workToRead(value.length))) yield;
       const all = yield* tuplesIn(indexes, { key, value }, stepBudget.meter);
@@ -98,8 +124,7 @@ export class Derivation {
         }
       }
     }
-    yield* this.#writer.addEntries(entries, revision);
-    return next;
+    return { entries, next: null };
   }
 
   /** Only current records count for the limits, because replicas differ in their other rows. */
@@ -134,7 +159,9 @@ export class Derivation {
   }
 
   /** Null unless a row is the current version of a record that has entries. */
-  #coveredAt({ key, position }: VersionMeta): Covered | null {
+  #coveredAt(
+    { key, position }: Pick<VersionMeta, "key" | "position">,
+  ): Covered | null {
     const definitions = this.#definitions;
     const covering = definitions.covering(key);
     const record = covering && this.#store.mvcc.find(key);

@@ -124,6 +124,11 @@ const ENTRY_HEAD_BYTES = bookkeepingKey("indexEntry", "").length + 2;
 const ROW_BYTES = 8;
 
 export class KeyIndex {
+  /**
+   * Makes {@linkcode changeEntry} look each entry up, and skip a change that is made already. A
+   * rescue sets it, because a wrong entry must not keep the rescue from saving the records.
+   */
+  distrustsEntries = false;
   #file!: PageFile;
   #keys!: Tree;
   #derived!: Tree;
@@ -365,6 +370,7 @@ export class KeyIndex {
    */
   changeEntry(key: Key, change: { exists: boolean; revision: number }): void {
     const { exists, revision } = change;
+    if (this.distrustsEntries && this.#exists(key) === exists) return;
     const sign = exists ? 1 : -1;
     const summed = onlyKey(key);
     this.#keys.add(bareVersion(key, change), !exists);
@@ -563,6 +569,11 @@ export class KeyIndex {
       unpurged: this.#unpurged,
       fault: this.#fault,
     };
+  }
+
+  #exists(key: Key): boolean {
+    const newest = this.get(key);
+    return newest !== undefined && isPut(newest);
   }
 
   #recordOf(version: KeyVersion): KeyVersion {
