@@ -36,6 +36,11 @@ const APISERVER_ARGS = [
   "--event-ttl=3s",
   "--etcd-compaction-interval=10s",
 ];
+/** The apiserver leaves compaction to the store, as docs/etcd.md advises. */
+export const WITHOUT_COMPACTION = [
+  "--event-ttl=3s",
+  "--etcd-compaction-interval=0",
+];
 
 const SECRET_BYTES = 500_000;
 const WAIT_MS_MAX = 180_000;
@@ -55,11 +60,15 @@ export function storeOf(cluster: TestCluster): Store {
 /**
  * Uses a running control plane, with `megabytes` of Secrets. Throws if a result is wrong. Returns
  * the number of elections before the first fault, which other programs on the machine can cause,
- * too.
+ * too. `compacts` is false for an apiserver that runs {@linkcode WITHOUT_COMPACTION}.
  */
 export async function exercise(
   plane: ControlPlane,
-  { store, megabytes }: { store: Store; megabytes: number },
+  { store, megabytes, compacts = true }: {
+    store: Store;
+    megabytes: number;
+    compacts?: boolean;
+  },
 ): Promise<number> {
   const { term } = await leadership(store);
   plane.startControllers();
@@ -68,18 +77,23 @@ export async function exercise(
   await deployment(plane);
   const secrets = await fill(plane, megabytes);
   await checkLists(plane, secrets);
-  await eventually(
-    "the history is compacted",
-    () =>
-      plane.list(
-        `${CORE}/configmaps?resourceVersionMatch=Exact&resourceVersion=${oldVersion}`,
-      )
-        .then(() => false, (error) => error.status === 410),
-    WAIT_MS_MAX,
-  );
+  if (compacts) {
+    await eventually(
+      "the history is compacted",
+      () =>
+        plane.list(
+          `${CORE}/configmaps?resourceVersionMatch=Exact&resourceVersion=${oldVersion}`,
+        )
+          .then(() => false, (error) => error.status === 410),
+      WAIT_MS_MAX,
+    );
+  }
   await plane.killControllers();
   await plane.killApiserver();
-  await plane.startApiserver(store.addresses, APISERVER_ARGS);
+  await plane.startApiserver(
+    store.addresses,
+    compacts ? APISERVER_ARGS : WITHOUT_COMPACTION,
+  );
   plane.startControllers();
   await checkLists(plane, secrets);
   await preflight(store);
