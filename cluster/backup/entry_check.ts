@@ -94,7 +94,7 @@ export function deleteExtraEntries(replica: SavedReplica): void {
 
 /**
  * The entries that must match the records. That leaves out flaws, and the entries that await their
- * delete: those of dropped indexes, and those of the records that a split has given away.
+ * delete, because their index was dropped, or a split has given their record away.
  */
 function* storedEntries(
   index: KeyIndex,
