@@ -93,7 +93,7 @@ function writeDirectory(parent: string, content: Directory): string {
   return directory;
 }
 
-/** Saves the directories, and restores the backup into `replica`. Returns its warnings on indexes. */
+/** Saves the directories, restores them into `replica`, and returns the warnings on indexes. */
 async function rescue(
   replica: Replica,
   contents: readonly Directory[],

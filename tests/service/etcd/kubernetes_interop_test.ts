@@ -1,6 +1,6 @@
-import { assert, assertEquals, assertGreater } from "@std/assert";
+import { assert, assertEquals } from "@std/assert";
 import { connect } from "../../../client/client.ts";
-import { TestCluster } from "../../harness/cluster.ts";
+import { eventually, TestCluster } from "../../harness/cluster.ts";
 import { runOn } from "../../harness/dkv.ts";
 import { ControlPlane } from "../../harness/kubernetes.ts";
 import { programTest } from "../../harness/programs.ts";
@@ -12,6 +12,8 @@ import {
   WITHOUT_COMPACTION,
 } from "../../torture/kubernetes.ts";
 import { startEtcd } from "./real_etcd.ts";
+
+const WAIT_MS_MAX = 120_000;
 
 programTest(
   PROGRAMS,
@@ -48,11 +50,16 @@ programTest(
     const reverted = await plane.request("GET", `${path}/settings`);
     assertEquals(reverted.data, object.data);
 
+    await using kv = await connect(addresses, { timeoutMs: WAIT_MS_MAX });
+    await eventually(
+      "dkv has compacted",
+      async () =>
+        (await kv.status()).compactRevision > Number(metadata.resourceVersion),
+      WAIT_MS_MAX,
+    );
     const store = storeOf(cluster);
     await exercise(plane, { store, megabytes: 5, compacts: false });
-    await using kv = await connect(addresses);
     // The apiserver writes this key before each of its compactions.
     assertEquals(await kv.get("compact_rev_key"), null);
-    assertGreater((await kv.status()).compactRevision, 0);
   },
 );
