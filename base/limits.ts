@@ -450,7 +450,7 @@ export const LIMITS = {
 
   /**
    * How long a slowly read response can keep compaction from deleting the versions that the
-   * response still needs.
+   * response still needs. The response gives way sooner if a disk or a quota is nearly full.
    */
   pinnedHistoryMsMax: 10 * 60_000,
   /**

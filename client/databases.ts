@@ -116,9 +116,25 @@ export interface DatabaseInfo {
    * How far back all shards can be read and reverted, and about how much of their size is old
    * versions. Undefined until all shards have reported, and unless the user may read all keys.
    */
-  readonly history?:
-    | { readonly reachMs: number; readonly bytes: number }
-    | undefined;
+  readonly history?: {
+    readonly reachMs: number;
+    readonly bytes: number;
+    /**
+     * About how many bytes the jobs of queues take besides that size, also after they have
+     * finished. Undefined if they take none.
+     */
+    readonly jobBytes?: number | undefined;
+    /**
+     * The work, such as an open list, that keeps the oldest history from being compacted: its
+     * revision, its client, and its age. Undefined unless the user has the role root.
+     */
+    readonly oldestHold?: {
+      readonly revision: number;
+      readonly user: string;
+      readonly address: string;
+      readonly ageMs: number;
+    } | undefined;
+  } | undefined;
 }
 
 /** All databases. */

@@ -4,7 +4,8 @@
  *
  * As the free space shrinks, the node takes four steps:
  *
- * 1. The disk is _tight_: the node keeps its journal short, and returns unused space at once.
+ * 1. The disk is _tight_: the node keeps its journal short, and returns unused space at once. The
+ *    holds and pins of readers give way, but the history keeps its length of `historyMs`.
  * 2. The disk is _full_: the node refuses writes that add data. Deletes and queues use the reserve.
  * 3. The _reserve is low_: jobs of queues can't fail or start over either. The rest of the reserve
  *    is for the deletes that end all this.
@@ -174,7 +175,7 @@ export class DiskMaintenance {
     return this.#ticks - this.#filledTick < FILLING_TICKS;
   }
 
-  /** True if the disk is full or nearly full, so that the groups should keep only a short log. */
+  /** True if the disk is full or nearly full, so that the groups should give up what they can. */
   get isTight(): boolean {
     return this.#isFull || this.#roomBytes < ROOM_BYTES.tight;
   }

@@ -234,6 +234,9 @@ export class HostedReplica {
     });
     this.counts = new ReplicaCounts({
       quotaBytes: () => this.quotaBytes,
+      jobBytes: () =>
+        disk.rows.messages.logBytes + this.group.store.usage.exemptBytes,
+      oldestHold: () => this.group.holds.oldest,
       store: () => this.group.store,
       rows: disk.rows,
       isHalted: () => this.isHalted,

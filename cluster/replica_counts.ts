@@ -5,7 +5,7 @@
  * @module
  */
 
-import type { GroupHistory } from "../proto/generated/peer.ts";
+import type { GroupHistory, GroupHold } from "../proto/generated/peer.ts";
 import type { HistoryExtent } from "../proto/generated/kvstore.ts";
 import { startOfHistory } from "./group/compaction.ts";
 import type { Store } from "../store.ts";
@@ -16,6 +16,9 @@ import type { SqliteRows } from "./disk/sqlite.ts";
 export interface ReplicaCountsOptions {
   /** The size of the data, including the history. */
   readonly quotaBytes: () => number;
+  /** What the jobs of queues take besides that size. */
+  readonly jobBytes: () => number;
+  readonly oldestHold: () => GroupHold | undefined;
   readonly store: () => Pick<Store, "appliedIndex" | "state" | "isPaused"> & {
     readonly usage: Pick<
       Store["usage"],
@@ -56,7 +59,7 @@ export class ReplicaCounts {
 
   /** The extent of the history. */
   get history(): GroupHistory {
-    const { rows, store, quotaBytes } = this.#options;
+    const { rows, store, quotaBytes, jobBytes, oldestHold } = this.#options;
     const { state, usage: { historyBytes } } = store();
     if (state.appliedIndex !== this.#oldest.index) {
       const start = this.#read(() =>
@@ -72,6 +75,8 @@ export class ReplicaCounts {
     return {
       oldestMs: Math.max(0, this.#oldest.timeMs),
       bytes: Math.max(0, bytes),
+      jobBytes: this.#read(jobBytes),
+      oldestHold: oldestHold(),
     };
   }
 
@@ -101,7 +106,16 @@ export function extentOf(
   nowMs: number,
 ): HistoryExtent {
   const oldestMs = Math.max(...shards.map((shard) => shard.oldestMs || nowMs));
+  const jobBytes = shards.reduce(
+    (sum, shard) => sum + (shard.jobBytes ?? 0),
+    0,
+  );
+  // The revisions of two shards can't be compared, but the starts of their histories can.
+  const [held] = shards.filter(({ oldestHold }) => oldestHold !== undefined)
+    .sort((a, b) => a.oldestMs - b.oldestMs);
   return {
+    ...jobBytes > 0 && { jobBytes },
+    ...held && { oldestHold: held.oldestHold },
     reachMs: Math.max(0, Math.round(nowMs - oldestMs)),
     bytes: shards.reduce((sum, { bytes }) => sum + bytes, 0),
   };

@@ -8,6 +8,7 @@
 import { afterChange } from "../base/outcome.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
+import { HISTORY_ADVICE } from "../base/space_advice.ts";
 import { nodeOfMember } from "../cluster/peer/identity.ts";
 import type {
   CatalogueChange,
@@ -545,7 +546,10 @@ export class AdminService {
     const ids = name === DEFAULT ? [DEFAULT] : groups;
     const known = ids.flatMap((id) => this.#options.historyOf(id) ?? []);
     if (known.length < ids.length) return undefined;
-    return extentOf(known, this.#group.clock.wallMs);
+    const extent = extentOf(known, this.#group.clock.wallMs);
+    const access = { type: "administer", action: "see the holds" } as const;
+    if (this.admission.isAllowed(access, caller)) return extent;
+    return { ...extent, oldestHold: undefined };
   }
 
   /**
@@ -806,7 +810,7 @@ function noHostError({ nodes }: ClusterState): DkvError {
     : "";
   return new DkvError(
     "DISK_FULL",
-    `${text}: the disks of all nodes${others} are full or nearly full`,
+    `${text}: the disks of all nodes${others} are full or nearly full. ${HISTORY_ADVICE}`,
   );
 }
 

@@ -103,7 +103,7 @@ interface ServedReplica extends ParallelReader {
   readonly divergence: DkvError | null;
   readonly detours: { readonly members: readonly string[] };
   useQuota(
-    quota: Pick<QuotaCheck, "isUsedUp" | "isOutOfBytes" | "bytesMax">,
+    quota: Pick<QuotaCheck, "isUsedUp" | "isTight" | "bytesMax">,
   ): void;
 }
 

@@ -38,6 +38,8 @@ import { type RequestBucket, RequestBuckets } from "./request_buckets.ts";
 
 /** How often the size on disk is measured at most. */
 const MEASURE_MS = 100;
+/** From this part of a quota of bytes on, readers give way. The status warns from there on, too. */
+const TIGHT_PERCENT = 90;
 
 export interface QuotaCheckOptions {
   readonly database: string;
@@ -135,15 +137,14 @@ export class QuotaCheck {
       return true;
     }
     const { keys } = this.#limits;
-    return this.isOutOfBytes ||
+    return this.#hasReached(100) ||
       keys > 0 &&
         this.#options.store().usage.quotaKeys + KEYS_PER_MESSAGE > keys;
   }
 
-  /** True if the data has reached a quota of bytes. */
-  get isOutOfBytes(): boolean {
-    const { bytesMax } = this;
-    return bytesMax > 0 && this.#measuredBytes() >= bytesMax;
+  /** True if the data has nearly reached a quota of bytes, so that readers must give way. */
+  get isTight(): boolean {
+    return this.#hasReached(TIGHT_PERCENT);
   }
 
   /**
@@ -288,6 +289,12 @@ export class QuotaCheck {
     if (keys + messageKeys + growth <= limit + margin) return added;
     const note = indexKeys > 0 ? " (indexes count, too)" : "";
     throw this.#noRoom(`${counted(added, "more key")}${note}`, limit);
+  }
+
+  /** True if the data has reached this part of a quota of bytes. */
+  #hasReached(percent: number): boolean {
+    const { bytesMax } = this;
+    return bytesMax > 0 && 100 * this.#measuredBytes() >= percent * bytesMax;
   }
 
   #measuredBytes(): number {

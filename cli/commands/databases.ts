@@ -6,8 +6,8 @@
 
 import { format } from "@std/fmt/bytes";
 import { DkvError } from "../../base/errors.ts";
-import { LIMITS } from "../../base/limits.ts";
-import { counted } from "../../base/text.ts";
+import { LIMITS, MIB } from "../../base/limits.ts";
+import { counted, escaped } from "../../base/text.ts";
 import { Admin } from "../../client/admin.ts";
 import type {
   Client,
@@ -200,6 +200,7 @@ export function overviewOf(list: DatabaseList): string[] {
   return [
     ...databaseTable(list.databases),
     ...list.databases.flatMap(splitNotesOf),
+    ...list.databases.flatMap(spaceNotesOf),
     ...warningsOf(DATABASE_WARNINGS, list),
     ...list.databases.flatMap(({ name, leaderPlace }) =>
       leaderPlace ? [`${name}: leaders belong at ${leaderPlace}`] : []
@@ -214,6 +215,20 @@ function splitNotesOf(database: DatabaseInfo): string[] {
   return [
     splittingShard !== undefined && `shard ${splittingShard} is being split`,
     shardsMax && `splits by itself up to ${counted(shardsMax, "shard")}`,
+  ].flatMap((line) => line ? [`${name}: ${line}`] : []);
+}
+
+/** Lines about the uses of space that a database's keys and messages don't explain. */
+export function spaceNotesOf({ name, history }: DatabaseInfo): string[] {
+  const { oldestHold: hold, jobBytes = 0 } = history ?? {};
+  return [
+    hold &&
+    `the oldest hold has kept revision ${hold.revision} for ${
+      ageText(hold.ageMs)
+    }: user ${escaped(hold.user)} at ${escaped(hold.address)}`,
+    jobBytes >= MIB &&
+    `finished jobs take ${sizeText(jobBytes)} besides its size, as results ` +
+      "and as a log for backups. The space returns by itself",
   ].flatMap((line) => line ? [`${name}: ${line}`] : []);
 }
 
@@ -276,11 +291,12 @@ function sizeText(bytes: number | undefined): string {
 export function historyText(
   { reachMs, bytes }: NonNullable<DatabaseInfo["history"]>,
 ): string {
-  const seconds = Math.floor(reachMs / 1000);
-  const reach = seconds < 120
-    ? `${seconds} s`
-    : `${Math.floor(seconds / 60)} min`;
-  return `${reach}, ${format(bytes, { binary: true })}`;
+  return `${ageText(reachMs)}, ${sizeText(bytes)}`;
+}
+
+function ageText(ageMs: number): string {
+  const seconds = Math.floor(ageMs / 1000);
+  return seconds < 120 ? `${seconds} s` : `${Math.floor(seconds / 60)} min`;
 }
 
 function shardsText(shards: DatabaseInfo["shards"]): string {

@@ -52,7 +52,7 @@ import {
   SUMMARY_WARNING,
   warningsOf,
 } from "../../client/admin/warnings.ts";
-import { historyText, overviewOf } from "./databases.ts";
+import { historyText, overviewOf, spaceNotesOf } from "./databases.ts";
 
 const INTERVAL_MS = 1000;
 const WAIT_INTERVAL_MS = 250;
@@ -79,7 +79,7 @@ export const status = command({
     "The first line says how many nodes the cluster can lose. If it doesn't accept writes, the exit code is 5.",
     "LAG is the number of log entries that a node is behind. --json prints more, such as a hash of each node's data.",
     "SIZE is what all databases take on a node, and FREE is the space left on its disk.",
-    "History is how far back a database can be read and reverted, and how much of its size is old versions.",
+    "History is how far back a database can be read and reverted, and how much of its size is old versions. Further lines name the space of finished jobs and, for administrators, the oldest hold on the history.",
     "TZDATA is the release of the time zone rules with which the node computes schedules.",
     "KEYS and MESSAGES count the database default. A second table has all databases, if there are others. A line names each database with an index that has failed or is being built.",
   ],
@@ -211,6 +211,7 @@ async function show(
   if (database.history) {
     await out.line(`History: ${historyText(database.history)}`);
   }
+  for (const line of spaceNotesOf(database)) await out.line(line);
   const list = { databases: [database], drainingNodes: [] };
   const warnings = warningsOf(DATABASE_WARNINGS, list);
   for (const line of warnings) await out.line(yellow(line));

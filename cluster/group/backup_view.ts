@@ -23,9 +23,12 @@ export class BackupView {
   /** The revision at which the backup began. */
   readonly revision: number;
   readonly #replica: BackupViewSource;
+  /** The log time at which the backup began. */
+  readonly #beganMs: number;
 
   constructor(replica: BackupViewSource) {
     this.#replica = replica;
+    this.#beganMs = replica.logTimeMs;
     this.store = replica.store;
     this.revision = replica.store.revision;
   }
@@ -51,7 +54,10 @@ export class BackupView {
 
   /** Keeps the rows from a revision on, or `ALL_ROWS`, until the result is called. */
   pin(revision: number): () => void {
-    return this.#replica.rowRemoval.pin(revision, this.#replica.logTimeMs);
+    const { rowRemoval, logTimeMs } = this.#replica;
+    return rowRemoval.pin(revision, logTimeMs, {
+      backupBeganMs: this.#beganMs,
+    });
   }
 }
 

@@ -198,6 +198,23 @@ const WAITING_TIME = { perRowMs: 10, historyPart: 1 / 8 } as const;
  */
 export const ALL_ROWS = -1;
 
+/** What a replica is about to run out of: the space on its disk, or in its quota of bytes. */
+export type Shortage = "disk" | "quota";
+
+/**
+ * During a shortage, a read keeps its pins only for this time after it began. That is enough for
+ * ordinary reads, and for a `dkv backup --follow` that keeps up with the writes.
+ */
+const SHORTAGE_PIN_MS = 2000;
+
+interface Pin {
+  readonly revision: number;
+  /** The log time of the pin. */
+  readonly timeMs: number;
+  /** Only for a backup, which renews its pin in each step: the log time at which it began. */
+  readonly backupBeganMs?: number;
+}
+
 /**
  * Deletes the rows of compacted versions from one replica's disk.
  *
@@ -215,6 +232,8 @@ export class RowRemoval {
    * stands still while no entry is applied.
    */
   timeMs = 0;
+  /** The group sets this, too. During a shortage, compacted rows don't wait for slow readers. */
+  shortage: Shortage | null = null;
   readonly #waitMsMax: number;
   /** The log time of the last step. */
   #removedMs = 0;
@@ -222,8 +241,7 @@ export class RowRemoval {
   #isRunning = false;
   /** The number of the last written row at the previous call of {@linkcode stepsInTick}. */
   #position = 0;
-  /** The revisions that readers have pinned, each with the log time of its pin. */
-  readonly #pins = new Set<{ revision: number; timeMs: number }>();
+  readonly #pins = new Set<Pin>();
 
   constructor(historyMs = Infinity) {
     this.#waitMsMax = WAITING_TIME.historyPart * historyMs;
@@ -232,10 +250,15 @@ export class RowRemoval {
   /**
    * Keeps the rows that a read of `revision` or a later revision needs, even if they are compacted,
    * until the returned function is called. `timeMs` is the current log time. A pin expires after
-   * `pinnedHistoryMsMax`, so that a client that stops reading can't fill the disk.
+   * `pinnedHistoryMsMax`, and much sooner during a shortage, so that a client that stops reading
+   * can't fill the disk.
    */
-  pin(revision: number, timeMs: number): () => void {
-    const pin = { revision, timeMs };
+  pin(
+    revision: number,
+    timeMs: number,
+    backup?: Pick<Pin, "backupBeganMs">,
+  ): () => void {
+    const pin = { revision, timeMs, ...backup };
     this.#pins.add(pin);
     return () => this.#pins.delete(pin);
   }
@@ -267,7 +290,8 @@ export class RowRemoval {
     const rows = compactedRows(state);
     const hasBegun = state.physicalPosition > 0;
     const waitMs = Math.min(WAITING_TIME.perRowMs * rows, this.#waitMsMax);
-    const isWorthwhile = rows >= this.#rowsMin(state, metrics) ||
+    const isWorthwhile = this.shortage !== null ||
+      rows >= this.#rowsMin(state, metrics) ||
       this.timeMs - this.#removedMs >= waitMs;
     this.#isRunning = hasBegun || rows > 0 && isWorthwhile || this.#isForced;
     return this.#isRunning;
@@ -283,7 +307,7 @@ export class RowRemoval {
 
   /**
    * How many steps a removal should take in this tick to outpace the writes. Infinity if a client
-   * waits, or if enough rows for the next removal have piled up already.
+   * waits, if the disk is tight, or if enough rows for the next removal have piled up already.
    */
   stepsInTick({ state, usage: { metrics } }: CompactableStore): number {
     const hasBegun = state.physicalPosition > 0;
@@ -291,7 +315,7 @@ export class RowRemoval {
     this.#position = state.position;
     const isBehind = hasBegun &&
       compactedRows(state) > this.#rowsMin(state, metrics);
-    if (isBehind || this.#isForced) return Infinity;
+    if (isBehind || this.#isForced || this.shortage === "disk") return Infinity;
     return Math.max(TICK_STEPS_MIN, REMOVED_PER_NEW_ROW * newRows / STEP_ROWS);
   }
 
@@ -311,10 +335,24 @@ export class RowRemoval {
     return false;
   }
 
-  /** The pins that haven't expired. */
+  /** The pins that have neither expired nor given way. */
   #livePins() {
-    return this.#pins.values()
-      .filter((pin) => this.timeMs - pin.timeMs < LIMITS.pinnedHistoryMsMax);
+    return this.#pins.values().filter((pin) =>
+      this.timeMs - pin.timeMs < LIMITS.pinnedHistoryMsMax &&
+      !this.#givesWay(pin)
+    );
+  }
+
+  /**
+   * A backup gives way only to the disk. A database may stay near its quota for months, and would
+   * have no backups then.
+   */
+  #givesWay({ timeMs, backupBeganMs }: Pin): boolean {
+    const isShort = backupBeganMs === undefined
+      ? this.shortage !== null
+      : this.shortage === "disk";
+    return isShort &&
+      this.timeMs - (backupBeganMs ?? timeMs) >= SHORTAGE_PIN_MS;
   }
 }
 

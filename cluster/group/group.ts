@@ -68,8 +68,8 @@ const DIVERGED = "The replica on this node has other data than the others";
 interface QuotaState {
   /** True while the quota has no room for another message in a queue. */
   readonly isUsedUp: boolean;
-  /** True while the data has reached a quota of bytes. */
-  readonly isOutOfBytes?: boolean;
+  /** True while the data has nearly reached a quota of bytes. */
+  readonly isTight?: boolean;
   /** The quota of bytes; 0 for none. */
   readonly bytesMax?: number;
 }
@@ -142,6 +142,7 @@ export class Group {
       clusterVersion: () => this.clusterVersion,
       isQuotaUsedUp: () => this.#quota?.isUsedUp ?? false,
       hasBytesQuota: () => Boolean(this.#quota?.bytesMax),
+      isQuotaTight: () => this.#quota?.isTight ?? false,
       isReviewingSchedules: () => this.#leading?.planner.isReviewing ?? false,
     });
     this.budgets = parts.budgets;
@@ -308,7 +309,7 @@ export class Group {
     const { compactRevision, physicalRevision } = this.store.state;
     return this.quiescence.isQuiescent && this.#parts.lag.isCaughtUp &&
       physicalRevision >= compactRevision && !this.watchers.isReporting &&
-      !this.store.merges.isMerging;
+      !this.store.merges.isMerging && this.holds.oldest === undefined;
   }
 
   /** Takes a message from another replica. */
@@ -656,9 +657,7 @@ export class Group {
 
   #reviewHolds(): void {
     this.holds.prune();
-    if (this.#out.writeRefusal() !== null || this.#quota?.isOutOfBytes) {
-      this.holds.override();
-    }
+    if (this.#parts.housekeeping.shortage !== null) this.holds.override();
   }
 
   /**

@@ -93,7 +93,7 @@ export interface GroupOutputs {
   refused(message: Message, reason: string): void;
   /** The reason if the disk is full and the leader must refuse writes, otherwise null. */
   writeRefusal(): string | null;
-  /** True if the disk is full or nearly full, so that the replica should keep only a short log. */
+  /** True if the disk is full or nearly full, so that the log is short and readers give way. */
   isDiskTight(): boolean;
   /** True if the disk is full, and what is left of its reserved space is needed for deletes. */
   isReserveLow(): boolean;

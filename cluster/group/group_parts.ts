@@ -97,6 +97,7 @@ export interface CycleHooks {
   readonly clusterVersion: () => number;
   readonly isQuotaUsedUp: () => boolean;
   readonly hasBytesQuota: () => boolean;
+  readonly isQuotaTight: () => boolean;
   readonly isReviewingSchedules: () => boolean;
 }
 

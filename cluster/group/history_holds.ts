@@ -12,7 +12,7 @@
 
 import type { Settings } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
-import type { HoldHistory } from "../../proto/generated/peer.ts";
+import type { GroupHold, HoldHistory } from "../../proto/generated/peer.ts";
 import { membersOf } from "../../replicate/members.ts";
 import type { MemberId, Message } from "../../replicate/message.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
@@ -24,13 +24,19 @@ const RENEWALS = { perHistory: 4, msMax: 5000 } as const;
 const LATE_MS = 3000;
 /** A hold outlasts the silence of its client for `historyMs`, but at most for this time. */
 const SILENCE_MS_MAX = 60_000;
-/** How long holds don't count after a replica has lacked space. */
+/** How long holds don't count after a replica was short of space. */
 const OVERRIDE_MS = 3000;
 
 /** What the replicas tell each other about holds. */
 type Notice =
   | { readonly type: "holdHistory" } & HoldHistory
   | { readonly type: "overrideHolds" };
+
+/** A hold, with the log times at which this replica learned of it, and at which it lapses. */
+interface Hold extends Omit<HoldHistory, "id"> {
+  readonly beganMs: number;
+  readonly untilMs: number;
+}
 
 export interface HistoryHoldsOptions {
   readonly member: MemberId;
@@ -49,10 +55,7 @@ export class HistoryHolds {
   readonly learningMs: number;
   readonly #lapseMs: number;
   readonly #options: HistoryHoldsOptions;
-  readonly #holds = new Map<
-    number | string,
-    { readonly revision: number; readonly untilMs: number }
-  >();
+  readonly #holds = new Map<number | string, Hold>();
   #overriddenUntilMs = -Infinity;
 
   constructor(options: HistoryHoldsOptions) {
@@ -66,23 +69,26 @@ export class HistoryHolds {
     this.#lapseMs = Math.min(historyMs, SILENCE_MS_MAX) + LATE_MS;
   }
 
-  /** The oldest revision that is held; Infinity if there is none. */
-  get oldestRevision(): number {
-    return this.#holds.values()
-      .reduce((oldest, { revision }) => Math.min(oldest, revision), Infinity);
+  /** The hold with the oldest revision; undefined if there is no hold. */
+  get oldest(): GroupHold | undefined {
+    if (this.#holds.size === 0) return undefined;
+    const { revision, user, address, beganMs } = this.#holds.values()
+      .reduce(olderOf);
+    const ageMs = Math.floor(this.#options.logClock.timeMs - beganMs);
+    return { revision, user, address, ageMs: Math.max(0, ageMs) };
   }
 
-  /** True while a full disk or quota needs the compaction, whatever is held. */
+  /** True while a tight disk or quota needs the compaction, whatever is held. */
   get areOverridden(): boolean {
     return this.#options.logClock.timeMs < this.#overriddenUntilMs;
   }
 
   /** Takes or renews the hold of a client of this node. The revision 0 ends the hold. */
-  set({ id, revision }: HoldHistory): void {
-    this.#tellAll({ type: "holdHistory", id, revision });
+  set(hold: HoldHistory): void {
+    this.#tellAll({ type: "holdHistory", ...hold });
   }
 
-  /** Call when this replica lacks space, on its disk or in its quota of bytes. */
+  /** Call when this replica is short of space, on its disk or in its quota of bytes. */
   override(): void {
     if (this.areOverridden) return;
     const notice = { type: "overrideHolds" } as const;
@@ -105,9 +111,10 @@ export class HistoryHolds {
     }
   }
 
-  #store({ id, revision }: HoldHistory): void {
+  #store({ id, revision, user, address }: HoldHistory): void {
     const { logClock: { timeMs }, store } = this.#options;
     const holds = this.#holds;
+    const beganMs = holds.get(id)?.beganMs ?? timeMs;
     holds.delete(id);
     if (revision === 0 || revision < store().compactRevision) return;
     // The holds beyond the limit share one place for each period. With a single place for all time,
@@ -115,10 +122,9 @@ export class HistoryHolds {
     const place = holds.size < LIMITS.historyHoldsMax
       ? id
       : `period ${Math.floor(timeMs / this.#lapseMs)}`;
-    holds.set(place, {
-      revision: Math.min(revision, holds.get(place)?.revision ?? Infinity),
-      untilMs: timeMs + this.#lapseMs,
-    });
+    const untilMs = timeMs + this.#lapseMs;
+    const hold = { revision, user, address, beganMs, untilMs };
+    holds.set(place, { ...olderOf(holds.get(place) ?? hold, hold), untilMs });
   }
 
   #tellAll(notice: Notice): void {
@@ -129,4 +135,8 @@ export class HistoryHolds {
       if (to !== from) outputs.send({ ...notice, from, to, term });
     }
   }
+}
+
+function olderOf(first: Hold, second: Hold): Hold {
+  return second.revision < first.revision ? second : first;
 }

@@ -20,6 +20,7 @@ import {
   type CompactableStore,
   hasCompactedRows,
   RowRemoval,
+  type Shortage,
 } from "./compaction.ts";
 import type { GroupClock } from "./group_clock.ts";
 import type { GroupOutputs } from "./group_options.ts";
@@ -58,6 +59,8 @@ export interface HousekeepingOptions {
   >;
   /** True if the database has a quota of bytes. */
   readonly hasBytesQuota: () => boolean;
+  /** True if the data has nearly reached that quota. */
+  readonly isQuotaTight: () => boolean;
   /** Gives an input to the Raft core, and performs its effects. */
   readonly step: (input: Input) => void;
 }
@@ -73,6 +76,16 @@ export class Housekeeping {
   constructor(options: HousekeepingOptions) {
     this.#options = options;
     this.rowRemoval = new RowRemoval(options.settings.historyMs);
+  }
+
+  /**
+   * What the replica is about to run out of; null if it has room. Readers must give way while
+   * writes are still accepted, because it takes a moment until their space is free.
+   */
+  get shortage(): Shortage | null {
+    const { outputs, isQuotaTight } = this.#options;
+    if (outputs.isDiskTight()) return "disk";
+    return isQuotaTight() ? "quota" : null;
   }
 
   /** Keeps the entries that follow the snapshot of a member, for a while. */
@@ -139,6 +152,7 @@ export class Housekeeping {
     const { disk, jobs, logClock, outputs, store } = this.#options;
     const { rowRemoval } = this;
     rowRemoval.timeMs = logClock.timeMs;
+    rowRemoval.shortage = this.shortage;
     this.#pruneBackupLogs();
     if (hasCompactedRows(disk.storeState) && this.#isSpaceAwaited) {
       rowRemoval.force();

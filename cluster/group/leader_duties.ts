@@ -51,7 +51,7 @@ export interface LeaderDutiesOptions {
   readonly timeline: Timeline;
   readonly holds: Pick<
     HistoryHolds,
-    "oldestRevision" | "areOverridden" | "learningMs"
+    "oldest" | "areOverridden" | "learningMs"
   >;
   /** The revision of the store when this replica started. */
   readonly startRevision: number;
@@ -166,7 +166,7 @@ export class LeaderDuties {
     }
     if (holds.areOverridden) return Infinity;
     return timeMs >= (this.#knowsHoldsAtMs ?? Infinity)
-      ? holds.oldestRevision
+      ? holds.oldest?.revision ?? Infinity
       : 0;
   }
 

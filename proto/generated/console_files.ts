@@ -60,6 +60,7 @@ import base_refused_writes_ts from "../../base/refused_writes.ts" with { type: "
 import base_scheduler_ts from "../../base/scheduler.ts" with { type: "text" };
 import base_segmented_map_ts from "../../base/segmented_map.ts" with { type: "text" };
 import base_sliding_map_ts from "../../base/sliding_map.ts" with { type: "text" };
+import base_space_advice_ts from "../../base/space_advice.ts" with { type: "text" };
 import base_step_timer_ts from "../../base/step_timer.ts" with { type: "text" };
 import base_text_ts from "../../base/text.ts" with { type: "text" };
 import base_timer_ts from "../../base/timer.ts" with { type: "text" };
@@ -308,6 +309,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "base/scheduler.ts": base_scheduler_ts,
   "base/segmented_map.ts": base_segmented_map_ts,
   "base/sliding_map.ts": base_sliding_map_ts,
+  "base/space_advice.ts": base_space_advice_ts,
   "base/step_timer.ts": base_step_timer_ts,
   "base/text.ts": base_text_ts,
   "base/timer.ts": base_timer_ts,

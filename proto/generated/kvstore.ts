@@ -514,7 +514,7 @@ export const HISTORY_UNDO: pb.ServerMethod<UndoRequest, UndoResponse, "unary"> =
 
 /**
  * Takes, renews or ends a hold, which delays the automatic compaction of a revision by up to a day.
- * A compaction by hand overrides all holds, and so does a full disk or quota of bytes.
+ * A compaction by hand overrides all holds, and so does a nearly full disk or quota of bytes.
  */
 export const HISTORY_HOLD: pb.ServerMethod<HoldRequest, HoldResponse, "unary"> = {
   path: "/kvstore.v1.History/Hold",
@@ -9789,6 +9789,16 @@ export interface HistoryExtent {
   readonly reachMs: number;
   /** About how much of the size of all shards is replaced and deleted versions. */
   readonly bytes: number;
+  /**
+   * About how much the jobs of queues take besides that size, also after they have finished: the
+   * log of their changes for backups, and the results that are kept by default. Absent if 0.
+   */
+  readonly jobBytes?: number | undefined;
+  /**
+   * The hold that keeps the oldest history. Absent if there is no hold, and unless the user has the
+   * role root.
+   */
+  readonly oldestHold?: OldestHold | undefined;
 }
 
 export function writeHistoryExtent(writer: pb.Writer, message: HistoryExtent): void {
@@ -9797,6 +9807,41 @@ export function writeHistoryExtent(writer: pb.Writer, message: HistoryExtent): v
   }
   if (message.bytes !== 0) {
     writer.int64(2, message.bytes);
+  }
+  if (message.jobBytes !== undefined) {
+    writer.int64(3, message.jobBytes);
+  }
+  if (message.oldestHold !== undefined) {
+    const opened = writer.open(4);
+    writeOldestHold(writer, message.oldestHold);
+    writer.close(opened);
+  }
+}
+
+/** Work that keeps a revision from being compacted: see `History.Hold`. */
+export interface OldestHold {
+  /** The revision, in its shard. */
+  readonly revision: number;
+  /** The name of the user; `anonymous` without a login. */
+  readonly user: string;
+  /** The IP address of the client, without a port. */
+  readonly address: string;
+  /** For how long the leader has known the hold, in milliseconds. */
+  readonly ageMs: number;
+}
+
+export function writeOldestHold(writer: pb.Writer, message: OldestHold): void {
+  if (message.revision !== 0) {
+    writer.int64(1, message.revision);
+  }
+  if (message.user !== "") {
+    writer.string(2, message.user);
+  }
+  if (message.address !== "") {
+    writer.string(3, message.address);
+  }
+  if (message.ageMs !== 0) {
+    writer.int64(4, message.ageMs);
   }
 }
 

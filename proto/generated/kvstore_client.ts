@@ -514,7 +514,7 @@ export const HISTORY_UNDO: pb.ClientMethod<UndoRequest, UndoResponse, "unary"> =
 
 /**
  * Takes, renews or ends a hold, which delays the automatic compaction of a revision by up to a day.
- * A compaction by hand overrides all holds, and so does a full disk or quota of bytes.
+ * A compaction by hand overrides all holds, and so does a nearly full disk or quota of bytes.
  */
 export const HISTORY_HOLD: pb.ClientMethod<HoldRequest, HoldResponse, "unary"> = {
   path: "/kvstore.v1.History/Hold",
@@ -8315,11 +8315,23 @@ export interface HistoryExtent {
   readonly reachMs: number;
   /** About how much of the size of all shards is replaced and deleted versions. */
   readonly bytes: number;
+  /**
+   * About how much the jobs of queues take besides that size, also after they have finished: the
+   * log of their changes for backups, and the results that are kept by default. Absent if 0.
+   */
+  readonly jobBytes?: number | undefined;
+  /**
+   * The hold that keeps the oldest history. Absent if there is no hold, and unless the user has the
+   * role root.
+   */
+  readonly oldestHold?: OldestHold | undefined;
 }
 
 export function readHistoryExtent(reader: pb.Reader): HistoryExtent {
   let $reachMs: HistoryExtent["reachMs"] = 0;
   let $bytes: HistoryExtent["bytes"] = 0;
+  let $jobBytes: HistoryExtent["jobBytes"];
+  let $oldestHold: HistoryExtent["oldestHold"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -8330,10 +8342,59 @@ export function readHistoryExtent(reader: pb.Reader): HistoryExtent {
         $bytes = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, 2);
+      case 24: {
+        $jobBytes = reader.int64();
+        break;
+      }
+      case 34: {
+        $oldestHold = reader.message(readOldestHold);
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
     }
   }
-  return { reachMs: $reachMs, bytes: $bytes };
+  return { reachMs: $reachMs, bytes: $bytes, jobBytes: $jobBytes, oldestHold: $oldestHold };
+}
+
+/** Work that keeps a revision from being compacted: see `History.Hold`. */
+export interface OldestHold {
+  /** The revision, in its shard. */
+  readonly revision: number;
+  /** The name of the user; `anonymous` without a login. */
+  readonly user: string;
+  /** The IP address of the client, without a port. */
+  readonly address: string;
+  /** For how long the leader has known the hold, in milliseconds. */
+  readonly ageMs: number;
+}
+
+export function readOldestHold(reader: pb.Reader): OldestHold {
+  let $revision: OldestHold["revision"] = 0;
+  let $user: OldestHold["user"] = "";
+  let $address: OldestHold["address"] = "";
+  let $ageMs: OldestHold["ageMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $revision = reader.int64();
+        break;
+      }
+      case 18: {
+        $user = reader.string();
+        break;
+      }
+      case 26: {
+        $address = reader.string();
+        break;
+      }
+      case 32: {
+        $ageMs = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
+    }
+  }
+  return { revision: $revision, user: $user, address: $address, ageMs: $ageMs };
 }
 
 /** A shard of a database, or all of a database that isn't sharded. */

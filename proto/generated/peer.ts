@@ -1241,6 +1241,10 @@ export interface HoldHistory {
   readonly id: number;
   /** The revision that must stay readable; 0 ends the hold. */
   readonly revision: number;
+  /** The client's user, for the status. */
+  readonly user: string;
+  /** The client's IP address, for the status. */
+  readonly address: string;
 }
 
 export function writeHoldHistory(writer: pb.Writer, message: HoldHistory): void {
@@ -1249,6 +1253,12 @@ export function writeHoldHistory(writer: pb.Writer, message: HoldHistory): void 
   }
   if (message.revision !== 0) {
     writer.uint64(2, message.revision);
+  }
+  if (message.user !== "") {
+    writer.string(3, message.user);
+  }
+  if (message.address !== "") {
+    writer.string(4, message.address);
   }
 }
 
@@ -1946,11 +1956,17 @@ export interface GroupHistory {
   readonly oldestMs: number;
   /** About how much the replaced and deleted versions take. */
   readonly bytes: number;
+  /** About how much the message log and the results outside the quota take. */
+  readonly jobBytes?: number | undefined;
+  /** The hold with the oldest revision; absent if there is no hold. */
+  readonly oldestHold?: GroupHold | undefined;
 }
 
 export function readGroupHistory(reader: pb.Reader): GroupHistory {
   let $oldestMs: GroupHistory["oldestMs"] = 0;
   let $bytes: GroupHistory["bytes"] = 0;
+  let $jobBytes: GroupHistory["jobBytes"];
+  let $oldestHold: GroupHistory["oldestHold"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -1961,10 +1977,18 @@ export function readGroupHistory(reader: pb.Reader): GroupHistory {
         $bytes = reader.uint64("bytes");
         break;
       }
-      default: reader.skipUnknown(tag, 2);
+      case 24: {
+        $jobBytes = reader.uint64("jobBytes");
+        break;
+      }
+      case 34: {
+        $oldestHold = reader.message(readGroupHold);
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
     }
   }
-  return { oldestMs: $oldestMs, bytes: $bytes };
+  return { oldestMs: $oldestMs, bytes: $bytes, jobBytes: $jobBytes, oldestHold: $oldestHold };
 }
 
 export function writeGroupHistory(writer: pb.Writer, message: GroupHistory): void {
@@ -1973,6 +1997,70 @@ export function writeGroupHistory(writer: pb.Writer, message: GroupHistory): voi
   }
   if (message.bytes !== 0) {
     writer.uint64(2, message.bytes);
+  }
+  if (message.jobBytes !== undefined) {
+    writer.uint64(3, message.jobBytes);
+  }
+  if (message.oldestHold !== undefined) {
+    const opened = writer.open(4);
+    writeGroupHold(writer, message.oldestHold);
+    writer.close(opened);
+  }
+}
+
+/** A hold, as `OldestHold` in kvstore.proto. */
+export interface GroupHold {
+  /** The revision that stays readable. */
+  readonly revision: number;
+  /** The client's user. */
+  readonly user: string;
+  /** The client's IP address. */
+  readonly address: string;
+  /** For how long the replica has known the hold. */
+  readonly ageMs: number;
+}
+
+export function readGroupHold(reader: pb.Reader): GroupHold {
+  let $revision: GroupHold["revision"] = 0;
+  let $user: GroupHold["user"] = "";
+  let $address: GroupHold["address"] = "";
+  let $ageMs: GroupHold["ageMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $revision = reader.uint64("revision");
+        break;
+      }
+      case 18: {
+        $user = reader.string();
+        break;
+      }
+      case 26: {
+        $address = reader.string();
+        break;
+      }
+      case 32: {
+        $ageMs = reader.uint64("ageMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
+    }
+  }
+  return { revision: $revision, user: $user, address: $address, ageMs: $ageMs };
+}
+
+export function writeGroupHold(writer: pb.Writer, message: GroupHold): void {
+  if (message.revision !== 0) {
+    writer.uint64(1, message.revision);
+  }
+  if (message.user !== "") {
+    writer.string(2, message.user);
+  }
+  if (message.address !== "") {
+    writer.string(3, message.address);
+  }
+  if (message.ageMs !== 0) {
+    writer.uint64(4, message.ageMs);
   }
 }
 
@@ -3167,6 +3255,8 @@ function readKeepLogInMessage<Tag extends string>(reader: pb.Reader, type: Tag) 
 function readHoldHistoryInMessage<Tag extends string>(reader: pb.Reader, type: Tag) {
   let $id: HoldHistory["id"] = 0;
   let $revision: HoldHistory["revision"] = 0;
+  let $user: HoldHistory["user"] = "";
+  let $address: HoldHistory["address"] = "";
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -3177,10 +3267,18 @@ function readHoldHistoryInMessage<Tag extends string>(reader: pb.Reader, type: T
         $revision = reader.uint64("revision");
         break;
       }
-      default: reader.skipUnknown(tag, 2);
+      case 26: {
+        $user = reader.string();
+        break;
+      }
+      case 34: {
+        $address = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
     }
   }
-  return { type, from: "", to: "", term: 0, id: $id, revision: $revision };
+  return { type, from: "", to: "", term: 0, id: $id, revision: $revision, user: $user, address: $address };
 }
 
 function readEmptyInLogEntry<Tag extends string>(reader: pb.Reader, type: Tag) {

@@ -13,6 +13,7 @@
  */
 
 import type * as api from "../../proto/generated/kvstore.ts";
+import { withoutPort } from "../../base/call.ts";
 import { commandBytesMaxOf } from "../../base/config.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { afterChange } from "../../base/outcome.ts";
@@ -48,6 +49,7 @@ import { entryBytes, sumBytes } from "../../store/result.ts";
 import { isBookkeeping } from "../../proto/formats/bookkeeping.ts";
 import type { CallOptions } from "../admission.ts";
 import type { KeyValueService } from "../key_value_service.ts";
+import { namesOf } from "../requester.ts";
 import type { Context, HandlersOf } from "../server/handler.ts";
 import { checkRange } from "./requests.ts";
 import type { TimelineView, Views } from "../../cluster/group/views.ts";
@@ -143,7 +145,9 @@ async function hold(
   const oldest = request.orOldest && revision > 0
     ? service.status.compactRevision
     : 0;
-  holds.set({ id, revision: Math.max(revision, oldest) });
+  const { user, from } = namesOf(options);
+  const address = withoutPort(from);
+  holds.set({ id, revision: Math.max(revision, oldest), user, address });
   // A node that is cut off from the leader fails here, so that the client tries another node.
   if (!request.allowStale) await service.admit(access, options);
   if (followsSplits) service.gate.checkShard(options.caller);

@@ -10,7 +10,13 @@ import { History } from "../../client/history.ts";
 import { HistoryHold } from "../../client/history_hold.ts";
 import { requestsOf } from "../../client/key_reader.ts";
 import { type Client, connect, type Keyspace } from "../../mod.ts";
-import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
+import {
+  clusterTest,
+  eventually,
+  eventuallyMatches,
+  ONE_NODE,
+} from "../harness/cluster.ts";
+import { runOn } from "../harness/dkv.ts";
 import { Proxy } from "../harness/proxy.ts";
 
 const SHORT = { ...ONE_NODE, settings: { historyMs: 1000 } };
@@ -149,6 +155,27 @@ clusterTest(
     await assertRejects(write, DkvError, "quota");
     await eventually("no history", async () => (await history()).bytes === 0);
     await assertRejects(() => Array.fromAsync(entries), DkvError, "compacted");
+  },
+);
+
+clusterTest(
+  "history hold: the status names the oldest hold and the space of finished jobs, while they last",
+  ONE_NODE,
+  async (cluster) => {
+    await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    const status = async () => (await runOn(cluster, "status")).out;
+    await fill(kv, "user/");
+    const entries = kv.list({ prefix: "user/" });
+    await entries.next();
+    const queue = kv.queue("mail");
+    await queue.enqueue("x".repeat(3 * 2 ** 20));
+    await queue.cancel({ all: true });
+    await eventuallyMatches(
+      status,
+      /default: .*hold.* anonymous at 127\.0\.0\.1\ndefault: .*jobs take 3\S* MiB/,
+    );
+    await entries.return();
+    await eventually("no hold", async () => !/hold/.test(await status()));
   },
 );
 

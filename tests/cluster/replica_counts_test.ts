@@ -21,6 +21,8 @@ class FakeReplica {
     store: () => this,
     rows: this.rows,
     quotaBytes: () => 0,
+    jobBytes: () => 0,
+    oldestHold: () => undefined,
     isHalted: () => this.isHalted,
     rouse: () => this.isRoused = true,
   });

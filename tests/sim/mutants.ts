@@ -1273,6 +1273,14 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "timeMs",
   },
   {
+    name: "holds-wait-for-a-full-disk",
+    test: "tests/cluster/group/group_test.ts",
+    what: "readers give way only when the disk already refuses writes",
+    file: "cluster/group/housekeeping.ts",
+    find: 'if (outputs.isDiskTight()) return "disk";',
+    replace: 'if (outputs.writeRefusal() !== null) return "disk";',
+  },
+  {
     name: "sleep-through-requests",
     options: "--groups 3 --only drain",
     seed: 38,

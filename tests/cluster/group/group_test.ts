@@ -21,6 +21,8 @@ import { SqliteRows } from "../../../cluster/disk/sqlite.ts";
 import { versionAt } from "../disk/sqlite_rows.ts";
 import type { ReplicaStorage } from "../../../cluster/disk/replica_storage.ts";
 import { DkvError } from "../../../base/errors.ts";
+import { BackupView } from "../../../cluster/group/backup_view.ts";
+import { ALL_ROWS } from "../../../cluster/group/compaction.ts";
 import { Group } from "../../../cluster/group/group.ts";
 import { STOPPING } from "../../../cluster/group/leadership.ts";
 import { Membership } from "../../../service/membership.ts";
@@ -64,6 +66,7 @@ class World {
   readonly disks: ReadonlyMap<MemberId, ReplicaStorage>;
   readonly clock = new TestClock();
   readonly full = new Set<MemberId>();
+  readonly tight = new Set<MemberId>();
   readonly lowOnReserve = new Set<MemberId>();
   readonly withoutHeadroom = new Set<MemberId>();
   readonly withoutMemory = new Set<MemberId>();
@@ -136,7 +139,7 @@ class World {
             if (level !== "info" || cause === undefined) return;
             this.causes.push(`${member} ${text}: ${cause}`);
           },
-          isDiskTight: () => this.full.has(member),
+          isDiskTight: () => this.full.has(member) || this.tight.has(member),
           deleteRoomBytes: () => this.deleteRoom.get(member) ?? Infinity,
           isReserveLow: () => this.lowOnReserve.has(member),
           headroomRefusal: () => {
@@ -1723,7 +1726,7 @@ Deno.test("group: the history of an idle group ages although all replicas keep r
 
 /** 80 ticks. A hold is renewed every 20 ticks, and lapses after 140. */
 const HELD_HISTORY = { historyMs: 4000 };
-const HOLD = { id: 7, revision: 3 };
+const HOLD = { id: 7, revision: 3, user: "ann", address: "a" };
 
 /** Renews the hold through a follower for 200 ticks, and returns the compact revision. */
 function renewHold(world: World): number {
@@ -1774,13 +1777,15 @@ Deno.test("group: renewals shorten the timeline only with a quota of bytes", () 
   assertEquals([leader, limited!].map(hasGrant), [true, false]);
 });
 
-Deno.test("group: a hold ends with its work, its client, any full disk or quota, and a compaction by hand", () => {
+Deno.test("group: a hold ends with its work, its client, any tight disk or quota, and a compaction by hand", () => {
   const ends: Record<string, (world: World, follower: Group) => unknown> = {
     work: (_, { holds }) => holds.set({ ...HOLD, revision: 0 }),
     client: (world) => world.tick(120),
-    disk: (world, { member }) => world.full.add(member),
+    "tight disk": (world, { member }) => world.tight.add(member),
+    "tight disk of the leader": (world) => world.tight.add(world.leader.member),
+    "full disk": (world, { member }) => world.full.add(member),
     quota: (_, follower) =>
-      follower.useQuota({ isUsedUp: true, isOutOfBytes: true }),
+      follower.useQuota({ isUsedUp: false, isTight: true }),
     hand: (world, follower) => world.propose(follower, compact(4)),
   };
   for (const [name, end] of Object.entries(ends)) {
@@ -1791,11 +1796,71 @@ Deno.test("group: a hold ends with its work, its client, any full disk or quota,
   }
 });
 
+Deno.test("group: a lack of space never shortens the history", () => {
+  const { world, leader } = mayQuiesce(SHORT_HISTORY);
+  for (const key of "aaaaa") world.write(leader, key);
+  for (const group of world.groups.values()) {
+    world.full.add(group.member);
+    group.useQuota({ isUsedUp: true, isTight: true });
+  }
+  world.tick(2300);
+  assertEquals(world.leader.store.compactRevision, 0);
+});
+
+Deno.test("group: pins give way on the replica that is short of space, and those of backups only to its disk", () => {
+  const removedWith = (pin: (group: Group) => void) => {
+    const { world, leader } = mayQuiesce(HELD_HISTORY);
+    for (const key of "aaaaa") world.write(leader, key);
+    world.tight.add("n1");
+    world.group("n2").useQuota({ isUsedUp: false, isTight: true });
+    for (const group of world.groups.values()) pin(group);
+    world.tick(200);
+    return removedIn(world);
+  };
+  const read = (group: Group) => group.rowRemoval.pin(0, group.logTimeMs);
+  assertEquals(removedWith(read), [6, 6, 0]);
+  for (const revision of [ALL_ROWS, 0]) {
+    const backUp = (group: Group) => new BackupView(group).pin(revision);
+    assertEquals(removedWith(backUp), [6, 0, 0]);
+  }
+});
+
+Deno.test("group: on a tight disk, a quick backup keeps its rows, but not a slow one that renews its pin", () => {
+  const { world, leader } = mayQuiesce();
+  for (const key of "aaaaa") world.write(leader, key);
+  world.tight.add(leader.member);
+  const backup = new BackupView(leader);
+  let release = backup.pin(0);
+  world.finish(world.propose(leader, compact(6)));
+  const removedAfter = (ticks: number) => {
+    for (let count = 0; count < ticks; count++) {
+      release();
+      release = backup.pin(0);
+      world.tick();
+    }
+    return leader.store.state.physicalRevision;
+  };
+  assertEquals([removedAfter(30), removedAfter(30)], [0, 6]);
+});
+
+Deno.test("group: every replica knows who has the oldest hold, and since when", () => {
+  const world = held();
+  world.leader.holds.set({ id: 8, revision: 4, user: "bob", address: "b" });
+  world.run();
+  for (const { holds } of world.groups.values()) {
+    const { ageMs, ...hold } = holds.oldest!;
+    assertEquals(hold, { revision: 3, user: "ann", address: "a" });
+    assertEquals(Math.round(ageMs / 1000), 10);
+  }
+  world.leader.holds.set({ ...HOLD, revision: 0 });
+  assertEquals(world.leader.holds.oldest?.user, "bob");
+});
+
 Deno.test("group: a hold beyond the limit of holds counts, and ends although others go on", () => {
   using _ = smallerLimits({ historyHoldsMax: 0 });
   const world = held();
   for (let id = 0; id < 16; id++) {
-    world.leader.holds.set({ id, revision: 5 });
+    world.leader.holds.set({ ...HOLD, id, revision: 5 });
     world.tick(20);
   }
   assertEquals(world.leader.store.compactRevision, 5);

@@ -26,6 +26,7 @@ function housekeepingOf({ disk, store }: StoredKeys) {
       writeRefusal: () => node.isDiskFull ? "The disk is full" : null,
     },
     hasBytesQuota: () => false,
+    isQuotaTight: () => false,
     step() {},
   });
   return { node, housekeeping };
