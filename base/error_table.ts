@@ -367,7 +367,7 @@ export const ERROR_TABLE = {
     grpc: 8,
     http: 507,
     advice:
-      "free up space, or delete keys with `dkv reclaim`; then writes are accepted again",
+      "free up space; `dkv database` shows the size of old versions, and `dkv reclaim` drops them",
   },
   /** The user name is empty. */
   USER_NAME_EMPTY: {
@@ -551,7 +551,7 @@ export const ERROR_TABLE = {
     grpc: 8,
     http: 429,
     advice:
-      "delete keys or messages, send fewer requests, or raise the limit that the message names; for a quota: dkv database quota",
+      "delete keys, messages or old versions, send fewer requests, or raise the limit that the message names; for a quota: dkv database quota",
   },
   /** The configuration is invalid, or an address or a file in it can't be used. */
   CONFIG_INVALID: {

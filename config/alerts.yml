@@ -282,7 +282,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "The disk of {{ $labels.instance }} is full: the node only accepts deletes"
+          summary: "The disk of {{ $labels.instance }} is full: the node only accepts deletes. dkv database shows the size of old versions, and dkv reclaim drops them"
 
       - alert: DkvDiskFillsUp
         expr: predict_linear(dkv_disk_available_bytes[30m], 4 * 3600) < 0
@@ -304,7 +304,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has no room for a copy, so a lost disk couldn't be replaced. It needs at least {{ $value | humanize1024 }}B more"
+          summary: "{{ $labels.instance }} has no room for a copy, so a lost disk couldn't be replaced. It needs at least {{ $value | humanize1024 }}B more. dkv database shows the size of old versions, and dkv reclaim drops them"
 
       - alert: DkvMessagesFillMemory
         expr: dkv_message_memory_bytes > 0.8 * dkv_message_memory_limit_bytes

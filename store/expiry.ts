@@ -50,7 +50,7 @@ const DEBT_FACTOR = 2;
 
 const NO_ROOM = errorResult(
   "DISK_FULL",
-  "The request uses expired keys, and the disk has no room to delete them. Compact the history",
+  "The request uses expired keys, and the disk has no room to delete them. Compact the history with `dkv reclaim`",
 );
 
 /** What {@linkcode Expiry} needs from the store. */

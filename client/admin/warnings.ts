@@ -8,6 +8,7 @@
  * @module
  */
 
+import { HISTORY_ADVICE } from "../../base/space_advice.ts";
 import { counted, formatCount } from "../../base/text.ts";
 import {
   type NodeRow,
@@ -72,7 +73,9 @@ export const NODE_WARNINGS: readonly Warning<readonly NodeRow[]>[] = [
     lines: ofEachNode(({ copyLacksBytes }) => {
       if (!copyLacksBytes) return "";
       return "no room for a copy of its largest database or shard: " +
-        `its disk needs at least ${mebibytesText(copyLacksBytes)} more`;
+        `its disk needs at least ${
+          mebibytesText(copyLacksBytes)
+        } more. ${HISTORY_ADVICE}`;
     }),
   },
   {

@@ -20,6 +20,7 @@ import { checkCommand } from "../../store/operations/table.ts";
 import type { Command } from "../../proto/generated/entry.ts";
 import type { Budget } from "../../base/budget.ts";
 import { DkvError, NOTHING_CHANGED } from "../../base/errors.ts";
+import { HISTORY_ADVICE } from "../../base/space_advice.ts";
 import type { Message } from "../../replicate/message.ts";
 import { oldest, type Proposal, type Proposals } from "./proposals.ts";
 import type { Footprint } from "../../store/footprint.ts";
@@ -146,13 +147,15 @@ export function refusalError(code: RefusalCode): DkvError {
       return new DkvError(
         "DISK_FULL",
         `The leader's disk or the disks of most nodes are nearly full. ${NOTHING_CHANGED}. Deletes ` +
-          "are accepted while the reserve lasts, other writes once there is free space",
+          "are accepted while the reserve lasts, other writes once there is free space. " +
+          HISTORY_ADVICE,
       );
     case "noDeleteRoom":
       return new DkvError(
         "DISK_FULL",
         "The leader's disk or the disks of most nodes have no room for more deletes before a " +
-          "compaction (compactionReserveBytes). `dkv reclaim` deletes and compacts in turns",
+          "compaction (compactionReserveBytes). `dkv reclaim` deletes and compacts in turns. " +
+          HISTORY_ADVICE,
       );
     case "noDiskHeadroom":
       return new DkvError(

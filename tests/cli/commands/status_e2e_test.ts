@@ -2,6 +2,7 @@
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { setColorEnabled } from "@std/fmt/colors";
+import { HISTORY_ADVICE } from "../../../base/space_advice.ts";
 import type { DatabaseInfo } from "../../../client/databases.ts";
 import { overviewOf } from "../../../cli/commands/databases.ts";
 import { statusTable } from "../../../cli/commands/status.ts";
@@ -101,7 +102,7 @@ Deno.test("status: lag is counted from the highest index", () => {
       "?      d:1      unreachable",
       "Last verification of the files: 1970-01-01T00:00:04.000Z",
       "Copy of a#1 from node1 to node3: sending, 1 kiB of 4 kiB (25 %)",
-      "node1: no room for a copy of its largest database or shard: its disk needs at least 1 MiB more",
+      `node1: no room for a copy of its largest database or shard: its disk needs at least 1 MiB more. ${HISTORY_ADVICE}`,
       "node1: has set aside 3 MiB of damaged files. Check its disk, and delete *.damaged* once no replica is missing",
       "node2: the verification of its files is overdue",
       "node1: last error of the copy of a#1 to node3: reset",
@@ -310,7 +311,8 @@ clusterTest(
     const [line = ""] = (await status("--json")).split("\n");
     assertEquals(
       JSON.parse(line).databases.map(({ history, ...counts }: DatabaseInfo) => {
-        assertEquals(Object.keys(history ?? {}), ["reachMs", "bytes"]);
+        const { jobBytes: _, ...extent } = history ?? {};
+        assertEquals(Object.keys(extent), ["reachMs", "bytes"]);
         return counts;
       }),
       layouts.map(({ name }) => ({ name, keys: 4, messages: 3 })),

@@ -94,7 +94,8 @@ smallDisksTest(
       return refusals >= 100 &&
         await put().then(() => false, (one) => hasCode(one, "DISK_FULL"));
     }, 60_000);
-    await new OperationsPage(cluster).section("A disk is full").rest();
+    await new OperationsPage(cluster).section("If the keys take the space")
+      .rest();
     await eventually("the node accepts writes", put);
   },
 );

@@ -25,6 +25,8 @@ const KEYS: Drill[] = [
   { line: inEvents("get ann/1"), before: EVENTS, prints: /old/ },
   { line: inEvents("count"), before: EVENTS, prints: /^3/ },
   { line: inEvents("browse"), before: EVENTS, prints: /ann\// },
+  { line: inEvents("history ann/1"), before: EVENTS, prints: /old/ },
+  { line: "dkv top --once", before: EVENTS, prints: /WRITES/ },
   {
     line: ORDERS,
     again: /DATABASE_EXISTS/,
