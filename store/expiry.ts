@@ -17,6 +17,7 @@
  * @module
  */
 
+import { HISTORY_ADVICE } from "../base/space_advice.ts";
 import { assert } from "../base/errors.ts";
 import type { Mutable } from "../base/protobuf.ts";
 import type { Steps } from "../base/scheduler.ts";
@@ -50,7 +51,7 @@ const DEBT_FACTOR = 2;
 
 const NO_ROOM = errorResult(
   "DISK_FULL",
-  "The request uses expired keys, and the disk has no room to delete them. Compact the history with `dkv reclaim`",
+  `The request uses expired keys, and the disk has no room to delete them. ${HISTORY_ADVICE}`,
 );
 
 /** What {@linkcode Expiry} needs from the store. */

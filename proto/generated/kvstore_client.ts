@@ -514,7 +514,7 @@ export const HISTORY_UNDO: pb.ClientMethod<UndoRequest, UndoResponse, "unary"> =
 
 /**
  * Takes, renews or ends a hold, which delays the automatic compaction of a revision by up to a day.
- * A compaction by hand overrides all holds, and so does a nearly full disk or quota of bytes.
+ * A compaction by hand overrides all holds. So does a nearly full disk or quota of bytes.
  */
 export const HISTORY_HOLD: pb.ClientMethod<HoldRequest, HoldResponse, "unary"> = {
   path: "/kvstore.v1.History/Hold",
