@@ -1,11 +1,6 @@
 /** Tests which state `eraseTenant` deletes, and in which order. */
 
-import {
-  assert,
-  assertEquals,
-  assertLess,
-  assertThrows,
-} from "@std/assert";
+import { assert, assertEquals, assertLess, assertThrows } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import {
