@@ -74,6 +74,13 @@ export class PendingReads {
     return this.#waiting.length > 0 || this.#mustAskAgain;
   }
 
+  /** True if a round that started at `tick` or earlier still waits for its read index. */
+  isUnconfirmedSince(tick: number): boolean {
+    return this.#rounds.some(({ index, startedTick }) =>
+      index === Infinity && startedTick <= tick
+    );
+  }
+
   /** @throws {DkvError} OVERLOADED */
   add(done: ReadCallback, deadlineTick: number): Read {
     this.#budget.check(1, "reads are pending on this node");

@@ -242,7 +242,12 @@ export class Requests {
     const endsAll = this.#leaderlessMs > settings.requestTimeoutMs;
     if (endsAll) this.#leaderlessMs = 0;
     proposals.expire(endsAll ? Infinity : clock.ticks);
-    reads.expire(endsAll ? Infinity : clock.ticks, { hasLeader });
+    // A leader that is cut off keeps its role for a whole election timeout. With NO_LEADER, clients
+    // try another node before that.
+    const silentSince = clock.ticks - settings.electionTicksMin / 2;
+    reads.expire(endsAll ? Infinity : clock.ticks, {
+      hasLeader: hasLeader && !reads.isUnconfirmedSince(silentSince),
+    });
   }
 
   /** Call when the messages between this node and the leader's node are known to be late. */
