@@ -35,7 +35,8 @@ const CASES: Record<string, [ErrorCode, FailedCall, string][]> = {
     ["DISK_FULL", WRITE, "DISK_FULL"],
   ],
   "the deadline that a node knows ends only the attempt": [
-    ["DEADLINE_EXCEEDED", READ, "pause 20"],
+    // The node may be far behind the others.
+    ["DEADLINE_EXCEEDED", READ, "pause 20, avoid"],
     ["DEADLINE_EXCEEDED", WRITE, "pause 20"],
     ["DEADLINE_EXCEEDED", RESENT, "pause 40, maybe applied"],
     ["DEADLINE_EXCEEDED", { ...READ, leftMs: 300 }, "DEADLINE_EXCEEDED"],
