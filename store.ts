@@ -468,8 +468,8 @@ export class Store {
   *#runAmongExpired(
     request: Request,
     context: CommandContext,
-    { withQueries = false } = {},
   ): Steps<Result> {
+    const { areQueriesClear: withQueries = false } = context;
     const { expiry, keys, mvcc, budget } = this.#parts;
     const delay = yield* expiry.clear(context.footprint, { withQueries });
     if (delay !== null || this.#mustPostpone(request)) {
@@ -482,8 +482,9 @@ export class Store {
     // for the second run, because further records may have expired by then.
     if (budget.refusal === AWAITS_EXPIRY && !withQueries) {
       budget.restart();
-      return yield* this.#runAmongExpired(request, context, {
-        withQueries: true,
+      return yield* this.#runAmongExpired(request, {
+        ...context,
+        areQueriesClear: true,
       });
     }
     if (keys.ttlPuts > ttlPuts) {

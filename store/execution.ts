@@ -18,7 +18,13 @@
  */
 
 import type { Steps } from "../base/scheduler.ts";
-import { KEYS_PER_STEP, WORK, workToCount, workToRead } from "../base/work.ts";
+import {
+  KEYS_PER_STEP,
+  type Meter,
+  WORK,
+  workToCount,
+  workToRead,
+} from "../base/work.ts";
 import type { Tuples } from "../proto/formats/index_entry.ts";
 import type { Entry, Index, Range } from "../proto/generated/kvstore.ts";
 import { AWAITS_EXPIRY, type CommandBudget } from "./command_budget.ts";
@@ -51,7 +57,7 @@ import {
   type RangeQuery,
   readOf,
 } from "./range.ts";
-import { type IndexSource, recordsAccess } from "./reads/index_query.ts";
+import type { IndexSource } from "./reads/index_query.ts";
 import { PAGE_BYTES, RangeReader } from "./reads/range_read.ts";
 import {
   ENTRY_OVERHEAD_BYTES,
@@ -140,10 +146,9 @@ export class Execution {
     readonly deletes: { range: Range; count: number }[];
   } | null = null;
   #bytesLeft: number;
-  /** The entries and records that queries have met in indexes with expired records. */
+  /** The entries and records that queries have met while keys have expired. */
   #queriedKeys = 0;
-  /** Whether an index has expired records, by its prefix; undefined until a query has asked. */
-  #hasExpiredRecords: Map<Key, boolean> | undefined;
+  readonly #areQueriesClear: boolean;
 
   /** The announced writes that matter for indexes; undefined as long as there are none. */
   #indexCheck: WriteCheck | undefined;
@@ -155,7 +160,10 @@ export class Execution {
 
   constructor(
     store: ExecutionNeeds,
-    { deferReads }: { deferReads: boolean },
+    { deferReads, areQueriesClear = false }: {
+      deferReads: boolean;
+      areQueriesClear?: boolean;
+    },
   ) {
     this.mvcc = store.mvcc;
     this.keys = store.keys;
@@ -165,6 +173,7 @@ export class Execution {
     this.budget = store.budget;
     this.#store = store;
     this.#deferReads = deferReads;
+    this.#areQueriesClear = areQueriesClear;
     this.#bytesLeft = store.limits.responseBytesMax;
   }
 
@@ -178,13 +187,14 @@ export class Execution {
   }
 
   /** What a read of an index needs. Such a read is only valid in the first phase. */
-  *indexSource(index: Index): Steps<IndexSource> {
+  indexSource(): IndexSource {
     const { mvcc, indexReader, expired } = this.#store;
     const point = mvcc.pointOf(0);
-    const isHiding = expired.exist && (yield* this.#searchRecords(index));
+    const isHiding = expired.exist && !this.#areQueriesClear;
     return {
       point,
       hiddenUntilMs: isHiding ? expired.untilMs : undefined,
+      mayHideKeysIn: (range, meter) => this.#hasExpiredKeysIn(range, meter),
       timer: mvcc.timer,
       readyIndex: (index) => indexReader.findReady(index, point.revision),
       scan: isHiding
@@ -195,21 +205,14 @@ export class Execution {
     };
   }
 
-  /** True if any record of an index has expired. */
-  *#searchRecords(index: Index): Steps<boolean> {
-    const known = this.#hasExpiredRecords ??= new Map<Key, boolean>();
-    const { prefix } = index;
-    if (known.has(prefix)) return known.get(prefix)!;
-    const { range } = recordsAccess(index);
+  /** True if any key of a range has expired. */
+  *#hasExpiredKeysIn(range: Range, meter: Meter): Steps<boolean> {
     const search = this.mvcc.searchExpired(range, this.#store.expired.untilMs);
-    let isFound = false;
     for (const { work, record } of search) {
-      if (this.budget.meter(work)) yield;
-      isFound = record !== null;
-      if (isFound) break;
+      if (record !== null) return true;
+      if (meter(work)) yield;
     }
-    known.set(prefix, isFound);
-    return isFound;
+    return false;
   }
 
   /**

@@ -90,6 +90,8 @@ export interface CommandContext {
    * reads them alone, in any size. See `defer_reads` in `proto/entry.proto`.
    */
   readonly deferReads: boolean;
+  /** True if the store has just deleted all expired records of the command's queries. */
+  readonly areQueriesClear?: boolean;
 }
 
 /**

@@ -49,8 +49,7 @@ export const QUERY: OperationDefinition<QueryRequest> = {
   *apply(request, execution) {
     const { meter } = execution.budget;
     try {
-      const source = yield* execution.indexSource(request.range.index);
-      const result = yield* queryIndex(request, source, meter);
+      const result = yield* queryIndex(request, execution.indexSource(), meter);
       return execution.spend(resultBytes(result)) ?? (() => result);
     } catch (error) {
       return refusalOfQuery(error);

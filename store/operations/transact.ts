@@ -113,7 +113,7 @@ function* areAllTrue(
       try {
         holds = yield* isUnchanged(
           compare.queried,
-          yield* execution.indexSource(compare.queried.range.index),
+          execution.indexSource(),
           meter,
         );
       } catch (error) {

@@ -57,11 +57,8 @@ export interface IndexSource
   readonly point: ReadPoint;
   /** Set if `scan` hides expired records. Their entries still exist, and must be skipped. */
   readonly hiddenUntilMs: number | undefined;
-  /**
-   * See `View.mayHideKeysIn`. A command has no such method: it sets `hiddenUntilMs` only if the
-   * index has expired records.
-   */
-  mayHideKeysIn?(range: Range, meter: Meter): Steps<boolean>;
+  /** See `View.mayHideKeysIn`. Call it only if `hiddenUntilMs` is set. */
+  mayHideKeysIn(range: Range, meter: Meter): Steps<boolean>;
   /** See `IndexReader.findReady`. */
   readyIndex(index: Index): FoundIndex;
   /**
@@ -266,7 +263,6 @@ class EntryWalk {
     const source = this.#source;
     if (this.#seen !== null) return false;
     if (source.hiddenUntilMs === undefined) return true;
-    if (source.mayHideKeysIn === undefined) return false;
     const { range } = recordsAccess(this.#place.index);
     this.#mayHideRecords ??= yield* source.mayHideKeysIn(range, meter);
     return !this.#mayHideRecords;

@@ -333,6 +333,14 @@ for (const ttlMs of [0, 600_000]) {
   });
 }
 
+Deno.test("expiry: a small query passes no records that expire later in the backlog's minute", () => {
+  const site = withRecords({ ttlMs: 50_000 });
+  const query = transact(indexQuery(INDEX, { equals: ["7"] }), put("sold"));
+  const { work } = site.store.state;
+  assertEquals(site.entry(query).map(succeeded), [true]);
+  assertLess(site.store.state.work - work, 100);
+});
+
 Deno.test("expiry: a large query deletes the few expired records of its index, and doesn't wait for others", () => {
   const site = withRecords({ hasBacklog: false });
   site.entry(expiring("r/7", '{"n":7}', 20));
