@@ -8,7 +8,7 @@
 
 import type { Steps } from "../base/scheduler.ts";
 import { WORK } from "../base/work.ts";
-import { deletedBytesOf } from "./delete_cost.ts";
+import { deletedBytesOf, expiryRoomOf } from "./delete_cost.ts";
 import type { StoreParts } from "./parts.ts";
 import type { Key, KeyVersion } from "./range.ts";
 
@@ -52,7 +52,7 @@ export function* deleteBatch(
     bytes += record.key.length;
     if (skips?.(record)) continue;
     bytes += record.valueBytes;
-    roomBytes -= deletedBytesOf(record.key);
+    roomBytes -= deletedBytesOf(record.key) + expiryRoomOf(record);
     const isExpired = expired.has(record);
     if (!isExpired) deleted++;
     keys.deleteRecord(record, revision, { isExpired });

@@ -8,6 +8,7 @@
 
 import type { Steps } from "../base/scheduler.ts";
 import { type Meter, WORK, workToWrite } from "../base/work.ts";
+import { isDeadline } from "../proto/formats/deadline.ts";
 import { isUnindexable, type Tuples } from "../proto/formats/index_entry.ts";
 import type { CommandBudget } from "./command_budget.ts";
 import { entriesBytes, ENTRY_OVERHEAD_BYTES } from "./indexes/entries.ts";
@@ -21,6 +22,11 @@ const KEY_WEIGHT = 2;
 /** What the delete of a key counts as, without its index entries. */
 export function deletedBytesOf(key: Key): number {
   return KEY_WEIGHT * (key.length + ENTRY_OVERHEAD_BYTES);
+}
+
+/** The further room on disk for the delete of a key with a TTL, which two lists have. */
+export function expiryRoomOf({ key, lease }: KeyVersion): number {
+  return isDeadline(lease) ? key.length : 0;
 }
 
 export interface DeleteCostNeeds {
@@ -43,6 +49,7 @@ export function* reserveDelete(
 ): Steps<Tuples[] | undefined> {
   const { key } = record;
   const { meter } = budget;
+  budget.reserveDeleteRoom(expiryRoomOf(record));
   if (reserveKeyDelete(key, budget, { isKeyFree })) yield;
   const indexes = indexUpkeep.covering(key);
   if (indexes === null) return undefined;
