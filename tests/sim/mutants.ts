@@ -1895,8 +1895,8 @@ export const MUTANTS: readonly Mutant[] = [
     what:
       "the keys that a shard has given away seem deleted, and a revert brings them back",
     file: "store/reads/history.ts",
-    find: "revisions: [from, toRevision],\n        filter,",
-    replace: "revisions: [from, toRevision],\n        filter: null,",
+    find: "deletedOnly: query.deletedOnly,\n        filter,",
+    replace: "deletedOnly: query.deletedOnly,\n        filter: null,",
   },
   {
     name: "restore-keeps-foreign-keys",
