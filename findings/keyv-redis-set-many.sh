@@ -1,7 +1,7 @@
 #!/bin/sh
 # keyv 5.6.0 with @keyv/redis 5.1.6: `setMany` stores the entries, but resolves with undefined. Its type is
 # Promise<boolean[]>, and that is what it gives for a store without a `setMany` of its own, such as the default
-# one. So a program sees another result when it changes the store. client/adapters/keyv5.ts has no `setMany`.
+# one. So a program sees another result when it changes the store. client/adapters/keyv.ts has no `setMany`.
 #
 # Output seen: [ true ] undefined 1
 set -eu

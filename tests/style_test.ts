@@ -720,8 +720,8 @@ needs(
   "style: no two exported types of a program have one name",
   () => {
     const names = modules().flatMap(({ path, text }) => {
-      // The protocols name the generated types, and each version of keyv has its own entry point.
-      if (/^proto\/generated\/|\/keyv5\.ts$/.test(path)) return [];
+      // The protocols name the generated types.
+      if (path.startsWith("proto/generated/")) return [];
       const program = path.match(/^(client|cli|service\/console)\//)?.[1] ??
         "node";
       const types = text.matchAll(/^export (?:class|interface|type) (\w+)/gm);

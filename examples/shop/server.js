@@ -5,7 +5,7 @@
 
 import { DkvRateLimitStore } from "@dkv/client/express-rate-limit";
 import { DkvSessionStore } from "@dkv/client/express-session";
-import { KeyvDkv } from "@dkv/client/keyv5";
+import { KeyvDkv } from "@dkv/client/keyv";
 import express from "express";
 import { rateLimit } from "express-rate-limit";
 import session from "express-session";

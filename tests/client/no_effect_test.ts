@@ -4,7 +4,6 @@
  */
 
 import { assertEquals, assertRejects } from "@std/assert";
-import { KeyvDkv } from "../../client/adapters/keyv6.ts";
 import { DkvError } from "../../base/errors.ts";
 import { Admin } from "../../client/admin.ts";
 import { type Client, connect } from "../../client/client.ts";
@@ -46,13 +45,6 @@ const CASES: Record<string, Case> = {
     (kv) => kv.put("a", "b"),
     UNAVAILABLE,
     { results: [{ id: 1, error: { code: "REQUEST_TOO_LARGE" } }] },
-  ],
-  "keyv's setMany": [
-    (client) =>
-      new KeyvDkv({ client }).setMany(
-        ["a", "b"].map((key) => ({ key, value: "" })),
-      ),
-    { results: [{ id: 1, put: {} }, { id: 2, error: { code: REFUSAL } }] },
   ],
   "a put whose streams break": [
     (kv) => kv.put("a", "b", { timeoutMs: 1000 }),

@@ -7,7 +7,7 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
-import { KeyvDkv } from "../../client/adapters/keyv5.ts";
+import { KeyvDkv } from "../../client/adapters/keyv.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { openKv } from "../../client/denokv/kv.ts";
 import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";

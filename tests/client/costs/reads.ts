@@ -6,7 +6,7 @@
  */
 
 import { DkvRateLimitStore } from "../../../client/adapters/express_rate_limit.ts";
-import { KeyvDkv } from "../../../client/adapters/keyv6.ts";
+import { KeyvDkv } from "../../../client/adapters/keyv.ts";
 import { RateLimiterDkv } from "../../../client/adapters/rate_limiter_flexible.ts";
 import { dkvDriver } from "../../../client/adapters/unstorage.ts";
 import { Admin } from "../../../client/admin.ts";
@@ -465,10 +465,10 @@ const ADAPTERS = [
     "DkvSessionStore.get": ({ sessions }) => sessions.get(":m1"),
     "DkvSessionStore.length": async ({ sessions }, { hitCount }) =>
       await sessions.length() === hitCount,
-    "KeyvStore.get": ({ keyv }) => keyv.get("m1"),
-    "KeyvStore.getMany": ({ keyv }) => keyv.getMany(FEW),
-    "KeyvStore.has": ({ keyv }) => keyv.has("m1"),
-    "KeyvStore.hasMany": ({ keyv }) => keyv.hasMany(FEW),
+    "KeyvDkv.get": ({ keyv }) => keyv.get("m1"),
+    "KeyvDkv.getMany": ({ keyv }) => keyv.getMany(FEW),
+    "KeyvDkv.has": ({ keyv }) => keyv.has("m1"),
+    "KeyvDkv.hasMany": ({ keyv }) => keyv.hasMany(FEW),
     "Driver.hasItem": ({ driver }) => driver.hasItem(":m1"),
     "Driver.getItem": ({ driver }) => driver.getItem(":m1"),
     "Driver.getMeta": async ({ driver }) =>
@@ -482,7 +482,7 @@ const ADAPTERS = [
   }),
   ...reads(({ kv }) => adaptersOf(kv, "few/"), {
     "DkvSessionStore.all": ({ sessions }) => sessions.all(),
-    "KeyvStore.iterator": ({ keyv }) => all(keyv.iterator()),
+    "KeyvDkv.iterator": ({ keyv }) => all(keyv.iterator()),
   }),
 ];
 

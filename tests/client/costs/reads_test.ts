@@ -54,8 +54,7 @@ const EXEMPT: Record<string, Record<string, string>> = {
     Indexes: "create drop",
     KeyValue:
       "put putIfAbsent delete increment min max append rename expire lease",
-    KeyvDkv: "set setMany deleteMany",
-    KeyvStore: "delete clear",
+    KeyvDkv: "set delete deleteMany clear",
     Kv: "set delete enqueue listenQueue",
     Leadership: "proclaim",
     Lease: "revoke",

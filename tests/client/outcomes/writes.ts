@@ -6,8 +6,7 @@
  */
 
 import { DkvRateLimitStore } from "../../../client/adapters/express_rate_limit.ts";
-import { KeyvDkv as Keyv5 } from "../../../client/adapters/keyv5.ts";
-import { KeyvDkv as Keyv6 } from "../../../client/adapters/keyv6.ts";
+import { KeyvDkv } from "../../../client/adapters/keyv.ts";
 import { RateLimiterDkv } from "../../../client/adapters/rate_limiter_flexible.ts";
 import { dkvDriver } from "../../../client/adapters/unstorage.ts";
 import { Admin } from "../../../client/admin.ts";
@@ -442,8 +441,7 @@ const ADAPTERS = scenarios(async ({ client, kv, name }) => {
   return [{
     hits: new DkvRateLimitStore(options),
     sessions: new DkvSessionStore(options),
-    keyv5: new Keyv5(options),
-    keyv6: new Keyv6(options),
+    keyv: new KeyvDkv(options),
     driver: dkvDriver(options),
     limiter: new RateLimiterDkv({
       storeClient: client,
@@ -461,15 +459,10 @@ const ADAPTERS = scenarios(async ({ client, kv, name }) => {
   "DkvSessionStore.touch": ({ sessions }) => sessions.touch("a", SESSION),
   "DkvSessionStore.destroy": ({ sessions }) => sessions.destroy("a"),
   "DkvSessionStore.clear": ({ sessions }) => sessions.clear(),
-  "KeyvDkv.set of version 5": ({ keyv5 }) => keyv5.set("a", ""),
-  "KeyvDkv.deleteMany of version 5": ({ keyv5 }) =>
-    keyv5.deleteMany(["a", "b"]),
-  "KeyvDkv.set": ({ keyv6 }) => keyv6.set("a", ""),
-  "KeyvDkv.setMany": ({ keyv6 }) =>
-    keyv6.setMany(["a", "b"].map((key) => ({ key, value: "" }))),
-  "KeyvDkv.deleteMany": ({ keyv6 }) => keyv6.deleteMany(["a", "b"]),
-  "KeyvStore.delete": ({ keyv6 }) => keyv6.delete("a"),
-  "KeyvStore.clear": ({ keyv6 }) => keyv6.clear(),
+  "KeyvDkv.set": ({ keyv }) => keyv.set("a", ""),
+  "KeyvDkv.deleteMany": ({ keyv }) => keyv.deleteMany(["a", "b"]),
+  "KeyvDkv.delete": ({ keyv }) => keyv.delete("a"),
+  "KeyvDkv.clear": ({ keyv }) => keyv.clear(),
   "Driver.setItem": ({ driver }) => driver.setItem("a", ""),
   "Driver.removeItem": ({ driver }) => driver.removeItem("a"),
   "Driver.clear": ({ driver }) => driver.clear(),

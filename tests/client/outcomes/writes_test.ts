@@ -30,7 +30,7 @@ const EXEMPT: Record<string, Record<string, string>> = {
     Keyspace: "prefix collection cache mirror queue queues election seemsDown",
     KeyValue: "atomic",
     LowLevel: "timeToLive",
-    KeyvStore: "get getMany has hasMany iterator",
+    KeyvDkv: "get getMany has hasMany iterator",
     Kv: "get getMany list atomic watch commitVersionstamp",
     KvListIterator: "next",
     Mirror: "get list close",

@@ -3,11 +3,11 @@
 import { connect } from "@dkv/client";
 import { DkvRateLimitStore } from "@dkv/client/express-rate-limit";
 import { DkvSessionStore } from "@dkv/client/express-session";
-import { KeyvDkv as KeyvDkv5 } from "@dkv/client/keyv5";
-import { KeyvDkv as KeyvDkv6 } from "@dkv/client/keyv6";
+import { KeyvDkv } from "@dkv/client/keyv";
 import { RateLimiterDkv } from "@dkv/client/rate-limiter-flexible";
 import { dkvDriver } from "@dkv/client/unstorage";
 import KeyvRedis5 from "@keyv/redis";
+import { Cacheable } from "cacheable";
 import { RedisStore as RedisSessionStore } from "connect-redis";
 import { Hono } from "hono";
 import { rateLimiter } from "hono-rate-limiter";
@@ -180,9 +180,9 @@ describe.each(["default", "sharded"])("the database %s", (database) => {
   );
 
   test.each([
-    [5, Keyv5, KeyvDkv5, KeyvRedis5],
-    [6, Keyv6, KeyvDkv6, KeyvRedis6],
-  ])("keyv %d", async (version, Keyv, KeyvDkv, KeyvRedis) => {
+    [5, Keyv5, KeyvRedis5],
+    [6, Keyv6, KeyvRedis6],
+  ])("keyv %d", async (version, Keyv, KeyvRedis) => {
     const { client } = await open();
     const prefix = `keyv${version}:`;
     const ours = new Keyv({
@@ -228,6 +228,21 @@ describe.each(["default", "sharded"])("the database %s", (database) => {
     await gone(async () =>
       await client.count({ prefix: `${prefix}n:` }) === 1 ? null : "more"
     );
+  });
+
+  test("cacheable", async () => {
+    const { client } = await open();
+    const prefix = "cacheable:";
+    // Each cache has a first tier in its own memory, like the caches of two programs.
+    const program = () =>
+      new Cacheable({ secondary: new KeyvDkv({ client, prefix }) });
+    expect(await program().set("page", "Home", HOUR_MS)).toBe(true);
+    expect(await program().get("page")).toBe("Home");
+    const { entries } = await client.page({ prefix });
+    expect(entries.map(({ expiresAtMs }) => hours(expiresAtMs - Date.now())))
+      .toEqual([1]);
+    await program().delete("page");
+    expect(await program().get("page")).toBe(undefined);
   });
 
   test("unstorage", async () => {

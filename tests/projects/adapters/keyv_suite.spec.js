@@ -1,7 +1,7 @@
 /** The conformance suite of keyv 5. */
 
 import { connect } from "@dkv/client";
-import { KeyvDkv } from "@dkv/client/keyv5";
+import { KeyvDkv } from "@dkv/client/keyv";
 import suite, { keyvIteratorTests } from "@keyv/test-suite";
 import Keyv from "keyv";
 import * as vitest from "vitest";

@@ -3,11 +3,11 @@
 import { connect } from "@dkv/client";
 import { DkvRateLimitStore } from "@dkv/client/express-rate-limit";
 import { DkvSessionStore } from "@dkv/client/express-session";
-import { KeyvDkv as KeyvDkv5 } from "@dkv/client/keyv5";
-import { KeyvDkv as KeyvDkv6 } from "@dkv/client/keyv6";
+import { KeyvDkv } from "@dkv/client/keyv";
 import { openKv } from "@dkv/client/kv";
 import { RateLimiterDkv } from "@dkv/client/rate-limiter-flexible";
 import { dkvDriver } from "@dkv/client/unstorage";
+import { Cacheable } from "cacheable";
 import { rateLimit } from "express-rate-limit";
 import session from "express-session";
 import { rateLimiter } from "hono-rate-limiter";
@@ -21,8 +21,9 @@ export async function main(): Promise<number> {
   const store = new DkvRateLimitStore({ client: await client });
   rateLimit({ store });
   rateLimiter({ store, keyGenerator: () => "" });
-  new Keyv5({ store: new KeyvDkv5({ client }) });
-  new Keyv6({ store: new KeyvDkv6({ client }) });
+  new Keyv5({ store: new KeyvDkv({ client }) });
+  new Keyv6({ store: new KeyvDkv({ client }) });
+  new Cacheable({ secondary: new KeyvDkv({ client }) });
   createStorage({ driver: dkvDriver({ client }) });
   // @ts-expect-error: an address is no client.
   dkvDriver({ client: "127.0.0.1:50051" });

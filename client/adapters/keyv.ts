@@ -1,20 +1,32 @@
 /**
- * What the stores for keyv 5 and 6 share. They are two classes, because the third argument of `set`
- * is a duration in one version and a Unix time in the other, and keyv 5 doesn't tell its version to
- * a store.
+ * A store for keyv, cache-manager and cacheable. `docs/redis.md` has an example.
+ *
+ * It has the interface of keyv 5.6.0, which keyv 6.2.0 accepts, too. The interface of keyv 6 would
+ * be a trap: cacheable 2.6.0 wraps every store in its own keyv 5, which passes a duration where
+ * such a store expects a Unix time.
  *
  * @module
  */
 
 import { EventEmitter } from "node:events";
 import type { Keyspace } from "../client.ts";
-import { type AdapterOptions, checkNames, keysOf } from "./adapter_keys.ts";
+import {
+  type AdapterOptions,
+  checkNames,
+  keysOf,
+  putFor,
+} from "./adapter_keys.ts";
 
 /** Keeps the text that keyv makes of each value. Each `Keyv` needs a store of its own. */
-export class KeyvStore extends EventEmitter {
+export class KeyvDkv extends EventEmitter {
   /** Keyv sets it. `clear` and `iterator` see only the keys of this namespace. */
   namespace?: string | undefined;
-  readonly #keys: () => Promise<Keyspace>;
+  /**
+   * Keyv 5.6.0 offers `iterator` only for the dialects on a fixed list, so this store claims to be
+   * etcd.
+   */
+  readonly opts: { dialect: string } = { dialect: "etcd" };
+  readonly #keyspace: () => Promise<Keyspace>;
 
   /**
    * The default prefix is `keyv:`.
@@ -25,12 +37,12 @@ export class KeyvStore extends EventEmitter {
     super();
     checkNames(options, "client");
     const { client, prefix = "keyv:" } = options;
-    this.#keys = keysOf(client, prefix);
+    this.#keyspace = keysOf(client, prefix);
   }
 
   /** Undefined if the key doesn't exist. */
   async get(key: string): Promise<string | undefined> {
-    return (await (await this.keys()).get(key))?.text();
+    return (await (await this.#keys()).get(key))?.text();
   }
 
   /** Like `get`, for several keys. */
@@ -48,19 +60,30 @@ export class KeyvStore extends EventEmitter {
     return Promise.all(keys.map((key) => this.has(key)));
   }
 
-  /** Returns whether the key existed. */
-  async delete(key: string): Promise<boolean> {
-    return (await (await this.keys()).delete(key)).deleted > 0;
+  /** Stores text for `ttlMs`, or without one forever. */
+  async set(key: string, value: string, ttlMs?: number): Promise<boolean> {
+    await putFor(await this.#keys(), { key, value, ttlMs: ttlMs || undefined });
+    return true;
   }
 
-  /** Deletes the keys of the namespace. */
+  /** Returns whether the key existed. */
+  async delete(key: string): Promise<boolean> {
+    return (await (await this.#keys()).delete(key)).deleted > 0;
+  }
+
+  /** Returns whether any of the keys existed. */
+  async deleteMany(keys: string[]): Promise<boolean> {
+    return (await (await this.#keys()).delete(keys)).deleted > 0;
+  }
+
+  /** Deletes the keys of the namespace. Await it before you set these keys again. */
   async clear(): Promise<void> {
-    await (await this.keys()).delete({ prefix: "" });
+    await (await this.#keys()).delete({ prefix: "" });
   }
 
   /** Iterates over the keys and values of the namespace. */
   async *iterator(): AsyncGenerator<string[], void> {
-    for await (const entry of (await this.keys()).list()) {
+    for await (const entry of (await this.#keys()).list()) {
       yield [entry.key, entry.text()];
     }
   }
@@ -69,8 +92,8 @@ export class KeyvStore extends EventEmitter {
    * The keys of the namespace. The namespace is URL-encoded, which escapes `:`. Otherwise, the
    * namespace `a` would include the keys of the namespace `a:b`.
    */
-  protected async keys(): Promise<Keyspace> {
+  async #keys(): Promise<Keyspace> {
     const prefix = `${encodeURIComponent(this.namespace ?? "")}:`;
-    return (await this.#keys()).prefix(prefix);
+    return (await this.#keyspace()).prefix(prefix);
   }
 }
