@@ -139,6 +139,7 @@ export {
 export type { Change, Entry } from "./result.ts";
 export type { MemberStatus, NodeStatus } from "../proto/formats/node_status.ts";
 export type { CountOptions, ListOptions, Page, PageOptions } from "./list.ts";
+export type { ListIterator } from "./list_iterator.ts";
 export type { CallOptions } from "./arguments.ts";
 export type { ConnectOptions, TlsOptions } from "./transport/connect_target.ts";
 export {

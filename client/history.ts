@@ -33,6 +33,7 @@ import { checkTarget, type Key, rangeOf, TARGET, type Target } from "./keys.ts";
 import type { Requests } from "./requests.ts";
 import type { Entry } from "./result.ts";
 import type { Shard } from "./shards.ts";
+import { type ListIterator, listIterator } from "./list_iterator.ts";
 
 export type { Diff, Difference, RevertResult } from "./history/diff.ts";
 export type {
@@ -120,9 +121,16 @@ export class History {
    * }
    * ```
    */
-  async *versions(
+  versions(
     key: Key,
     options: CallOptions & { readonly revision?: number | undefined } = {},
+  ): ListIterator<Version> {
+    return listIterator(this.#versions(key, options));
+  }
+
+  async *#versions(
+    key: Key,
+    options: CallOptions & { readonly revision?: number | undefined },
   ): AsyncGenerator<Version, void, undefined> {
     checkBytes("key", key);
     checkOptions(options, { ...CALL_OPTIONS, revision: "size" });

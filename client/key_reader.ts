@@ -30,6 +30,7 @@ import { GET_OPTIONS, type GetOptions } from "./operation.ts";
 import type { Requests } from "./requests.ts";
 import type { Entry } from "./result.ts";
 import { Watch, type WatchOptions } from "./watch.ts";
+import { type ListIterator, listIterator } from "./list_iterator.ts";
 
 /** The key under which a client has its requests, for the other entry points of the library. */
 const REQUESTS: unique symbol = Symbol("requests");
@@ -170,9 +171,9 @@ export class KeyReader {
    * the revision before the last entry is read; RANGE_INVERTED; CROSS_SHARD for a `revision` of
    * several shards.
    */
-  list(options: ListOptions = {}): AsyncGenerator<Entry, void, undefined> {
+  list(options: ListOptions = {}): ListIterator<Entry> {
     checkKeys(options, LIST_OPTIONS);
-    return this.#requests.list(options);
+    return listIterator(this.#requests.list(options));
   }
 
   /**

@@ -28,6 +28,7 @@ import { type ListQueuesOptions, queuesOf } from "./queues/queue_list.ts";
 import { queueSchemasOf } from "./queues/queue_schemas.ts";
 import type { ResultTypes, TypedResults } from "./queues/result_types.ts";
 import type { Requests } from "./requests.ts";
+import { type ListIterator, listIterator } from "./list_iterator.ts";
 
 /**
  * The keys of a database, or the keys with a prefix, and their collections, caches, mirrors,
@@ -204,8 +205,8 @@ export class Keyspace extends KeyValue {
    */
   queues(
     options: ListQueuesOptions = {},
-  ): AsyncGenerator<Queue, void, undefined> {
-    return queuesOf(this.#requests, options);
+  ): ListIterator<Queue> {
+    return listIterator(queuesOf(this.#requests, options));
   }
 
   /**

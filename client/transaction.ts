@@ -54,6 +54,7 @@ import type { Requests } from "./requests.ts";
 import type { CollectionIndexes } from "./required_indexes.ts";
 import type { Entry } from "./result.ts";
 import type { Deadline } from "./transport/deadline.ts";
+import { type ListIterator, listIterator } from "./list_iterator.ts";
 
 /** The function of a transaction. It may run several times, so it should have no other effects. */
 export type TxFunction<Result> = (tx: Tx) => Result | Promise<Result>;
@@ -122,8 +123,14 @@ export class Tx {
    * Iterates like `Client.list`. A change in the part that the loop has seen is a conflict, even a
    * new key.
    */
-  async *list(
+  list(
     options: TxListOptions = {},
+  ): ListIterator<Entry> {
+    return listIterator(this.#list(options));
+  }
+
+  async *#list(
+    options: TxListOptions,
   ): AsyncGenerator<Entry, void, undefined> {
     checkKeys(options, LIST);
     const { limit = Infinity, ...others } = options;

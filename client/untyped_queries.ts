@@ -27,6 +27,7 @@ import { GET_OPTIONS, type GetOptions } from "./operation.ts";
 import { deleteMatches } from "./query_delete.ts";
 import type { Requests } from "./requests.ts";
 import type { Entry } from "./result.ts";
+import { type ListIterator, listIterator } from "./list_iterator.ts";
 
 /** Options of {@linkcode IndexQueries.count}. */
 export interface QueryCountOptions extends IndexFilter, GetOptions {}
@@ -79,9 +80,16 @@ export class IndexQueries {
    * @throws {DkvError} INDEX_NOT_FOUND; INDEX_NOT_READY during the build; the error of a failed
    *   build; INDEX_INVALID; RANGE_INVERTED; PERMISSION_DENIED unless the user may read the prefix.
    */
-  async *query(
+  query(
     index: IndexDefinition,
     options: QueryOptions = {},
+  ): ListIterator<Entry> {
+    return listIterator(this.#query(index, options));
+  }
+
+  async *#query(
+    index: IndexDefinition,
+    options: QueryOptions,
   ): AsyncGenerator<Entry, void, undefined> {
     checkOptions(options, QUERY_OPTIONS);
     for await (

@@ -50,6 +50,7 @@ import {
   type Stored,
   toStored,
 } from "./schema.ts";
+import { type ListIterator, listIterator } from "../list_iterator.ts";
 
 /**
  * Reads in a transaction take no options, because the transaction sets their revision and timeout.
@@ -92,7 +93,7 @@ export interface CollectionIndex<
   /** Iterates over the records. */
   list(
     options?: IndexListOptions<Values, Read>,
-  ): AsyncGenerator<CollectionRecord<Output>, void, undefined>;
+  ): ListIterator<CollectionRecord<Output>>;
   /** Returns a page of records, like `Client.page`. Another query's cursor throws MALFORMED. */
   page(
     options?: IndexPageOptions<Values, Read>,
@@ -144,7 +145,7 @@ interface UncheckedIndex<Output> {
   get(value: unknown, options?: GetOptions): Promise<Output | null>;
   list(
     options?: UncheckedQuery,
-  ): AsyncGenerator<CollectionRecord<Output>, void, undefined>;
+  ): ListIterator<CollectionRecord<Output>>;
   page(options?: UncheckedQuery): Promise<Page<CollectionRecord<Output>>>;
   count(options?: UncheckedQuery): Promise<number>;
   getRecord(
@@ -253,8 +254,8 @@ export class CollectionReader<
   /** Iterates over keys and values, like `Client.list`. */
   list(
     options?: Omit<ListOptions, "keysOnly"> & Read,
-  ): AsyncGenerator<CollectionRecord<Output>, void, undefined> {
-    return this.#list(this.#checked(LIST, options));
+  ): ListIterator<CollectionRecord<Output>> {
+    return listIterator(this.#list(this.#checked(LIST, options)));
   }
 
   /** Returns a page of keys and values, like `Client.page`. */
@@ -308,7 +309,7 @@ export class CollectionReader<
         return { key: entry.key, value: await this.#valueOf(entry, options) };
       },
       list: (options = {}) =>
-        this.#listIndex(checked(LIST, options), options.limit),
+        listIterator(this.#listIndex(checked(LIST, options), options.limit)),
       page: async (options = {}) =>
         await this.#pageOfIndex(checked(PAGE, options), options.limit),
       count: async (options = {}) => await source.count(checked({}, options)),

@@ -19,6 +19,7 @@ import {
   Reverter,
   type RevertOptions,
 } from "./reverter.ts";
+import { type ListIterator, listIterator } from "../list_iterator.ts";
 
 /** A key whose value, lease or expiry differs between two moments. */
 export interface Difference {
@@ -82,8 +83,14 @@ export class Diff {
   }
 
   /** Iterates over the differences in key order, one shard after the other. */
-  async *list(
+  list(
     options: CallOptions = {},
+  ): ListIterator<Difference> {
+    return listIterator(this.#list(options));
+  }
+
+  async *#list(
+    options: CallOptions,
   ): AsyncGenerator<Difference, void, undefined> {
     checkOptions(options, CALL_OPTIONS);
     const { prefix } = this.#requests;

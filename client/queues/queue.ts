@@ -61,6 +61,7 @@ import type {
   PlainResults,
   ResultTypes,
 } from "./result_types.ts";
+import { type ListIterator, listIterator } from "../list_iterator.ts";
 
 /** How many messages a queue has in each state, at one moment. */
 export interface QueueStatus extends Readonly<Record<MessageState, number>> {
@@ -445,9 +446,16 @@ export class Queue<
    * delivery. It reads one page at a time, so it can miss or repeat a message that changes its
    * state meanwhile.
    */
-  async *messages(
+  messages(
     state: MessageState,
     options: ListMessagesOptions = {},
+  ): ListIterator<QueueMessage> {
+    return listIterator(this.#messages(state, options));
+  }
+
+  async *#messages(
+    state: MessageState,
+    options: ListMessagesOptions,
   ): AsyncGenerator<QueueMessage, void, undefined> {
     checkArgument("state", { kind: "state", value: state });
     checkOptions(options, { ...CALL_OPTIONS, newestFirst: "boolean" });

@@ -47,6 +47,7 @@ import type { Requests } from "../requests.ts";
 import { changeEach, queuesWithDead } from "./dead_letters.ts";
 import { declaredPath, ShardRoute } from "./shard_route.ts";
 import { requestsOfTenant } from "./tenant_requests.ts";
+import { type ListIterator, listIterator } from "../list_iterator.ts";
 
 /** The context of a handler for all tenants. Its transactions have the prefix of the tenant. */
 export interface TenantContext<Input = Value | void>
@@ -213,9 +214,16 @@ export class TenantQueues<
    * Iterates over the dead letters of all tenants, one tenant after the other. Each has its
    * `tenant`, unless that name isn't UTF-8. For other states, ask `of(tenant)`.
    */
-  async *messages(
+  messages(
     state: "dead",
     options: CallOptions = {},
+  ): ListIterator<QueueMessage> {
+    return listIterator(this.#messages(state, options));
+  }
+
+  async *#messages(
+    state: "dead",
+    options: CallOptions,
   ): AsyncGenerator<QueueMessage, void, undefined> {
     if (state !== "dead") throw new TypeError('state must be "dead"');
     for await (const queues of await this.#withDead(options)) {

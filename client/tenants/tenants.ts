@@ -31,6 +31,7 @@ import { TenantQueues } from "./tenant_queues.ts";
 import { requestsOfTenant } from "./tenant_requests.ts";
 import { TenantCollections } from "./tenant_collections.ts";
 import { scanTenants } from "./tenant_scan.ts";
+import { type ListIterator, listIterator } from "../list_iterator.ts";
 
 const PAGE_TENANTS = 1000;
 
@@ -83,8 +84,14 @@ export class Tenants {
    *
    * @throws {DkvError} PERMISSION_DENIED unless the user may read all keys.
    */
-  async *list(
+  list(
     options: CallOptions = {},
+  ): ListIterator<string> {
+    return listIterator(this.#list(options));
+  }
+
+  async *#list(
+    options: CallOptions,
   ): AsyncGenerator<string, void, undefined> {
     checkOptions(options, CALL_OPTIONS);
     const scan = { ...options, start: "", expected: PAGE_TENANTS };

@@ -14,6 +14,7 @@ import { queuePartsOf } from "../../proto/formats/queue_path.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import type { Key } from "../keys.ts";
 import type { Request } from "./pending_operation.ts";
+import { listIterator } from "../list_iterator.ts";
 
 /**
  * The global property in which `@opentelemetry/api` 1.x keeps the tracer provider that a program
@@ -92,7 +93,9 @@ export class Tracing {
       const original = target[method].bind(target);
       target[method] = (...args) =>
         method === "list"
-          ? this.#iterate(name, original(...args) as AsyncGenerator)
+          ? listIterator(
+            this.#iterate(name, original(...args) as AsyncGenerator),
+          )
           : this.parent(name, () => original(...args) as Promise<unknown>);
     }
   }
@@ -101,7 +104,10 @@ export class Tracing {
    * Yields the items in a parent span that lasts until the loop ends. The span is active only while
    * an item is fetched, so the calls in the body of the program's loop don't become its children.
    */
-  async *#iterate(name: string, items: AsyncGenerator): AsyncGenerator {
+  async *#iterate(
+    name: string,
+    items: AsyncGenerator,
+  ): AsyncGenerator<unknown, void, undefined> {
     const span = this.#startParent(name);
     try {
       while (true) {

@@ -119,6 +119,7 @@ import client_lease_ts from "../../client/lease.ts" with { type: "text" };
 import client_lease_calls_ts from "../../client/lease_calls.ts" with { type: "text" };
 import client_left_out_ts from "../../client/left_out.ts" with { type: "text" };
 import client_list_ts from "../../client/list.ts" with { type: "text" };
+import client_list_iterator_ts from "../../client/list_iterator.ts" with { type: "text" };
 import client_low_level_ts from "../../client/low_level.ts" with { type: "text" };
 import client_operation_ts from "../../client/operation.ts" with { type: "text" };
 import client_owner_ts from "../../client/owner.ts" with { type: "text" };
@@ -368,6 +369,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/lease_calls.ts": client_lease_calls_ts,
   "client/left_out.ts": client_left_out_ts,
   "client/list.ts": client_list_ts,
+  "client/list_iterator.ts": client_list_iterator_ts,
   "client/low_level.ts": client_low_level_ts,
   "client/operation.ts": client_operation_ts,
   "client/owner.ts": client_owner_ts,
