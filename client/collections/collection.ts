@@ -103,6 +103,7 @@ const TRACED_METHODS = [
   "migrate",
   "delete",
   "expire",
+  "ready",
 ] as const;
 
 /** A put is part of a burst if this many later calls on its key wait for it. */
@@ -163,6 +164,28 @@ export class Collection<Input, Output = Input, Declared = unknown>
     }
     const own = new Tx(tx.run, this.#requests.prefix, this.#definition.indexes);
     return new CollectionTx(own, this.#definition);
+  }
+
+  /**
+   * Creates the missing indexes, and waits until all of them are built, by default without a time
+   * limit. Call it before a program takes requests. Otherwise, the first put or query creates the
+   * indexes, and queries time out during a long build. After an error, call it again.
+   *
+   * ```ts
+   * import { connect, unchecked } from "@dkv/client";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const ships = kv.collection("ship/", unchecked<{ port: string }>(), { indexes: { port: {} } });
+   * await ships.ready();
+   * ```
+   *
+   * @throws {DkvError} UNIQUE_VIOLATION or INDEX_VALUE_INVALID if a build has failed: correct the
+   *   named records; INDEX_NOT_READY if a build has paused for lack of memory or disk space;
+   *   PERMISSION_DENIED if an index is missing, and the user may not write the records.
+   */
+  async ready(options: CallOptions = {}): Promise<void> {
+    checkOptions(options, CALL_OPTIONS);
+    await this.#definition.indexes.untilBuilt(new Deadline(options));
   }
 
   /** Stores a value, like `Client.put`. */

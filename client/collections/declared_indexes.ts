@@ -7,6 +7,7 @@
  */
 
 import { DkvError, hasCode } from "../../base/errors.ts";
+import { LeftoverError } from "../../base/outcome.ts";
 import { delay } from "../../base/timer.ts";
 import {
   type CallOptions,
@@ -233,6 +234,28 @@ export class DeclaredIndexes implements CollectionIndexes {
         throw cause;
       }
       throw new DkvError("INDEX_NOT_READY", this.#obstacle);
+    }
+  }
+
+  /** See `Collection.ready`. */
+  async untilBuilt(deadline: Deadline): Promise<void> {
+    if (this.#declarations.length === 0) return;
+    const indexes = new Indexes(this.#requests);
+    let infos = await this.#supply.provide(indexes, deadline.left());
+    try {
+      for (let ms: number = PAUSE_MS.first;; ms = nextPauseMs(ms)) {
+        for (const { error } of infos) if (error) throw error;
+        const unready = infos.find(({ state }) => state !== "ready");
+        if (unready === undefined) return;
+        await deadline.wait(
+          delay(ms, deadline.left().signal),
+          `The index ${describe(unready.name)} was not built`,
+        );
+        infos = await this.#supply.provide(indexes, deadline.left());
+      }
+    } catch (error) {
+      // This call may have created the indexes, and they stay.
+      throw error instanceof DkvError ? new LeftoverError(error) : error;
     }
   }
 

@@ -47,7 +47,7 @@ const EXEMPT: Record<string, Record<string, string>> = {
     Admin: "clear compact compactAll",
     Atomic: "commit",
     AtomicOperation: "commit",
-    Collection: "put putIfAbsent delete expire",
+    Collection: "put putIfAbsent delete expire ready",
     DkvRateLimitStore: "decrement resetKey resetAll",
     DkvSessionStore: "set touch destroy clear",
     Driver: "setItem removeItem clear",
