@@ -432,14 +432,14 @@ export class CollectionTx<Input, Output = Input, Declared = unknown>
   }
 
   /**
-   * Stores and returns the schema's output for a value. The options mean the same as in
-   * `Client.put`.
+   * Stores the schema's output for a value, and returns it as `value`, like `Collection.put`. The
+   * revision isn't known before the commit. The options mean the same as in `Client.put`.
    */
   put(
     key: string,
     value: Input,
     options: Expiry & { readonly keepTtl?: boolean } = {},
-  ): Promise<Output> {
+  ): Promise<{ readonly value: Output }> {
     return this.#inOrder(key, () => {
       checkOptions(options, PUT);
       const { schema } = this.#definition;
@@ -449,7 +449,7 @@ export class CollectionTx<Input, Output = Input, Declared = unknown>
         return this.#putLater(key, stored, options);
       }
       this.#tx.put(key, stored.text, expiry);
-      return stored.output;
+      return { value: stored.output };
     });
   }
 
@@ -520,10 +520,10 @@ export class CollectionTx<Input, Output = Input, Declared = unknown>
     key: string,
     stored: Stored<Output> | Promise<Stored<Output>>,
     options: Expiry & { keepTtl?: boolean },
-  ): Promise<Output> {
+  ): Promise<{ readonly value: Output }> {
     const { text, output } = await stored;
     await this.#write(key, text, options);
-    return output;
+    return { value: output };
   }
 
   async #write(
