@@ -211,16 +211,20 @@ function checkBranches(
   return total;
 }
 
+/** The lists of a transaction, in words for programs that have written it as a function. */
+const LIST_TEXTS = {
+  compares: "reads and checks in a transaction",
+  then: "writes and other operations in a transaction",
+  else: "operations in the else branch of a transaction",
+};
+
 function checkLength(
-  name: "compares" | "then" | "else",
+  name: keyof typeof LIST_TEXTS,
   { length }: readonly unknown[],
   max: number,
 ): void {
   if (length <= max) return;
-  // The client library turns each read of a transaction's function into a compare.
-  const what = name === "compares" ? "reads and checks" : "operations";
-  const text =
-    `Too many ${what} in a transaction (\`${name}\`): ${length}, at most ${max}`;
+  const text = `Too many ${LIST_TEXTS[name]}: ${length}, at most ${max}`;
   throw new DkvError(
     "TOO_MANY_OPERATIONS",
     `${text} (setting transactionOperationsMax)`,
