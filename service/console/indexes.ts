@@ -40,7 +40,7 @@ import {
   when,
 } from "./view.ts";
 
-const { a, code, p } = tags;
+const { a, code, div, p } = tags;
 
 /** The list shows at most this many indexes. A longer prefix leads to the others. */
 const SHOWN_INDEXES_MAX = 100;
@@ -113,6 +113,21 @@ export function sortableColumns(
       { index },
     ) => [index.fields[0]!, { href: queryHref(idOf(index), "ascending") }]),
   );
+}
+
+/** Links to the queries of the open folder's indexes; nothing if the folder has none. */
+export function IndexFilters(
+  { prefix, indexes }: IndexesProps,
+): ComponentChildren {
+  const links = (indexes.data ?? [])
+    .filter(({ index, state }) => state === "ready" && index.prefix === prefix)
+    .map(({ index }) =>
+      a(
+        { class: "button", href: queryHref(idOf(index)) },
+        `Filter by ${index.name}`,
+      )
+    );
+  return links.length > 0 && div({ class: "tools" }, links);
 }
 
 export function IndexList(

@@ -39,6 +39,7 @@ import {
 } from "./display.ts";
 import {
   type IndexesProps,
+  IndexFilters,
   IndexList,
   SelectedQuery,
   sortableColumns,
@@ -193,7 +194,7 @@ export function Keys(props: PageProps): ComponentChildren {
     );
   }
   const table = index === undefined
-    ? h(FolderPanel, { ...shown, key: shown.prefix })
+    ? [h(IndexFilters, shown), h(FolderPanel, { ...shown, key: shown.prefix })]
     : h(SelectedQuery, shown);
   return div(
     { class: "columns browser with-table" },

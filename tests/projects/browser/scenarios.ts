@@ -339,7 +339,13 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.fill("Conditions", "closedAt = null", tab.dialog);
     await tab.press("Create", tab.dialog);
     await tab.see("ignores case");
-    await tab.follow(/^owner$/);
+    const filter = tab.page.getByRole("link", { name: "Filter by owner" });
+    const records = tab.page.getByRole("table", { name: "Records" });
+    assertLess(
+      (await filter.boundingBox())!.y,
+      (await records.boundingBox())!.y,
+    );
+    await filter.click();
     await tab.see("finds 350 records");
     for (
       const [label, text, count] of [
