@@ -11,6 +11,7 @@ import { crash } from "../../../cli/demo/crash.ts";
 import { StepFailed } from "../../../cli/demo/report.ts";
 import * as steps from "../../../cli/demo/steps.ts";
 import type { NodeProcess } from "../../../cli/launch/launcher.ts";
+import { listIterator } from "../../../client/list_iterator.ts";
 import type { Change, Client, Entry } from "../../../client/client.ts";
 import { startNode } from "../../../mod.ts";
 import { PATIENT, type TestCluster } from "../../harness/cluster.ts";
@@ -103,9 +104,10 @@ function falsifyLists(
   change: (entries: Entry[]) => Entry[],
 ): void {
   const list = client.list.bind(client);
-  client.list = async function* (options) {
-    yield* change(await Array.fromAsync(list(options)));
-  };
+  async function* changed(...options: Parameters<typeof list>) {
+    yield* change(await list(...options).toArray());
+  }
+  client.list = (options) => listIterator(changed(options));
 }
 
 /** Replaces the first two changes of each watch. */
