@@ -40,14 +40,17 @@ export class KeyvDkv extends EventEmitter {
     this.#keyspace = keysOf(client, prefix);
   }
 
-  /** Undefined if the key doesn't exist. */
-  async get(key: string): Promise<string | undefined> {
-    return (await (await this.#keys()).get(key))?.text();
+  /**
+   * The stored text; undefined if the key doesn't exist. The types of cacheable take only a store
+   * whose caller chooses `Text`.
+   */
+  async get<Text = string>(key: string): Promise<Text | undefined> {
+    return (await (await this.#keys()).get(key))?.text() as Text | undefined;
   }
 
   /** Like `get`, for several keys. */
-  getMany(keys: string[]): Promise<(string | undefined)[]> {
-    return Promise.all(keys.map((key) => this.get(key)));
+  getMany<Text = string>(keys: string[]): Promise<(Text | undefined)[]> {
+    return Promise.all(keys.map((key) => this.get<Text>(key)));
   }
 
   /** Whether the key exists. */
@@ -71,7 +74,7 @@ export class KeyvDkv extends EventEmitter {
     return (await (await this.#keys()).delete(key)).deleted > 0;
   }
 
-  /** Returns whether any of the keys existed. */
+  /** Returns whether any of the keys existed. Keyv 6 repeats that answer for each key. */
   async deleteMany(keys: string[]): Promise<boolean> {
     return (await (await this.#keys()).delete(keys)).deleted > 0;
   }

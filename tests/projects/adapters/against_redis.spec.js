@@ -210,7 +210,9 @@ describe.each(["default", "sharded"])("the database %s", (database) => {
       has: (keyv, key) => keyv.has(key),
       hasMany: (keyv) => keyv.hasMany(KEYS),
       delete: (keyv, key) => keyv.delete(key),
-      deleteMany: (keyv, key) => keyv.deleteMany([key, "c"]),
+      // With a store for keyv 5, keyv 6 only knows whether any of the keys existed.
+      deleteMany: async (keyv, key) =>
+        [await keyv.deleteMany([key, "c"])].flat().includes(true),
       clear: async (keyv, _, n) => void (n === 1 && await keyv.clear()),
       iterate: async (keyv) => {
         const entries = [];
