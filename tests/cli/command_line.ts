@@ -39,17 +39,20 @@ export class CommandLine {
     return new CommandLine(undefined, { ...this.#options, ...options, env });
   }
 
-  run(line: string): Promise<Result> {
+  /** The line with the way back is not part of `err`. */
+  async run(line: string): Promise<Result & { wayBack: string }> {
     // It copies its input to the temporary directory, to which tests may not write.
     const asProcess = line === "import -" && { inProcess: false };
-    return run(wordsOf(line), { ...this.#options, ...asProcess });
+    const result = await run(wordsOf(line), { ...this.#options, ...asProcess });
+    const { wayBack, rest: err } = splitWayBack(result.err);
+    return { ...result, err, wayBack };
   }
 
-  /** Expects success without a note, other than a way back. Returns the output. */
+  /** Expects success without a note. Returns the output. */
   async prints(line: string, expected: Expected = /(?:)/): Promise<string> {
     const { code, out, err } = await this.run(line);
     assertEquals(
-      [code, splitWayBack(err).rest],
+      [code, err],
       [0, ""],
       `dkv ${line}: ${code} ${err}`,
     );
@@ -64,7 +67,7 @@ export class CommandLine {
 
   /** Expects the exit code, a message on standard error, and no other output. */
   async exits(line: string, code: number, message: Expected): Promise<void> {
-    const { err, ...rest } = await this.run(line);
+    const { err, wayBack: _, ...rest } = await this.run(line);
     assertEquals(rest, { code, out: "" }, `dkv ${line}: ${rest.code} ${err}`);
     check(err, message);
   }

@@ -65,7 +65,7 @@ async function changes(dkv: CommandLine): Promise<void> {
   assertEquals([nothing.code, nothing.err], [1, ""]);
   const err =
     "dkv: There is no key user/. For all keys that start with it, use --prefix user/\n";
-  assertEquals(await dkv.run("del user/"), { ...nothing, err });
+  assertEquals(await dkv.run("del user/"), { ...nothing, err, wayBack: "" });
   const watching = dkv.start("watch user/");
   await watching.err.until(/\n/);
   assertEquals(await watching.end("SIGINT"), { code: 0, out: "", err });

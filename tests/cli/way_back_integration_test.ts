@@ -5,14 +5,13 @@ import { shellWord } from "../../cli/terminal.ts";
 import { DELETE_IN_BATCHES } from "../../store/operations/delete_in_batches.ts";
 import { clientSteps } from "../client/helpers.ts";
 import { observe } from "../costs/counters.ts";
-import { splitWayBack } from "../harness/dkv.ts";
 import { outputOf } from "../harness/outcome.ts";
 import { Proxy } from "../harness/proxy.ts";
 import { CommandLine } from "./command_line.ts";
 
 /** The printed command, without `dkv`. */
-function wayBackIn({ err }: { err: string }): string {
-  return splitWayBack(err).wayBack.replace(/^dkv /, "");
+function wayBackIn({ wayBack }: { wayBack: string }): string {
+  return wayBack.replace(/^dkv /, "");
 }
 
 clientSteps("way back", {
@@ -40,7 +39,7 @@ clientSteps("way back", {
     });
     const failed = await dkv.run("del --prefix lost/ --timeout 2s");
     proxy.resume();
-    assert(failed.code > 1 && !failed.err.includes("--until"), failed.err);
+    assert(failed.code > 1 && !failed.wayBack.includes("--until"), failed.err);
     await dkv.prints(wayBackIn(failed), "1 key reverted\n");
   },
 
