@@ -27,22 +27,26 @@ export class CallSlots {
    *
    * @throws {DkvError} OVERLOADED, DEADLINE_EXCEEDED, the reason of the abort, or the call's error.
    */
-  async run<Result>(
+  run<Result>(
     call: () => Promise<Result>,
     deadline: Deadline,
   ): Promise<Result> {
-    if (this.#inFlight < IN_FLIGHT_MAX) this.#inFlight++;
-    else await this.#waitForSlot(deadline);
-    try {
-      const result = await call();
-      this.#noteAnswer(deadline);
-      return result;
-    } catch (error) {
-      if (isAnswer(error)) this.#noteAnswer(deadline);
-      throw error;
-    } finally {
-      this.#release();
+    // An async function would take one of the ten places in an error's stack from the program.
+    const runInSlot = () =>
+      call().then((result) => {
+        this.#noteAnswer(deadline);
+        this.#release();
+        return result;
+      }, (error) => {
+        if (isAnswer(error)) this.#noteAnswer(deadline);
+        this.#release();
+        throw error;
+      });
+    if (this.#inFlight === IN_FLIGHT_MAX) {
+      return this.#waitForSlot(deadline).then(runInSlot);
     }
+    this.#inFlight++;
+    return runInSlot();
   }
 
   #noteAnswer(deadline: Deadline): void {
