@@ -26,8 +26,8 @@ clusterTest(
       { concurrency: 3, leaseTtlMs: 4000, onError() {} },
     );
     await eventually("all handlers run", () => signals.length === 3);
-    // This lease gives up by the client's clock, later than the listener's lease would.
-    const clock = await kv.lease({ ttlMs: 5500 });
+    // This lock gives up by the client's clock, later than the listener's lease would.
+    const clock = await kv.lock("clock", { ttlMs: 5500 });
     await cluster.stop("node1");
     down.resolve(null);
     await aborted(clock.signal);
