@@ -50,6 +50,8 @@ const ATTEMPT_MS = 15_000;
  * short of space first shortens its journal, after which the rest of the backup may fit.
  */
 const SPACE_RETRIES = { count: 20, pauseMs: 250 };
+/** The warning about dropped cursors names at most this many migrations. */
+const SHOWN_MIGRATIONS_MAX = 10;
 const OR_CANCEL =
   "the command, or undo it with dkv restore --cancel and the same connection options";
 
@@ -86,7 +88,19 @@ export async function restore(cli: Restoring): Promise<void> {
   const grants = as === undefined ? [] : await noteGrants(whole, { cli, as });
 
   const revision = revisionAfter(backup, await clusterMs(cli));
-  const seconds = await load(backup, { cli, revision, enablesAuthentication });
+  const migrations = new Set<string>();
+  const seconds = await load(backup, {
+    cli,
+    revision,
+    enablesAuthentication,
+    onDroppedCursor(name) {
+      if (migrations.size <= SHOWN_MIGRATIONS_MAX) migrations.add(name);
+    },
+  });
+  if (migrations.size > 0) {
+    warnings.push(cursorsDropped([...migrations]));
+    note(`warning: ${warnings.at(-1)}`);
+  }
   if (enablesAuthentication) {
     note(
       "Authentication is on now, as in the backup. Log in with --user and DKV_PASSWORD",
@@ -108,7 +122,10 @@ async function load(
   backup: Backup,
   { cli, ...options }:
     & { cli: Invocation }
-    & Pick<RestoreOptions, "revision" | "enablesAuthentication">,
+    & Pick<
+      RestoreOptions,
+      "revision" | "enablesAuthentication" | "onDroppedCursor"
+    >,
 ): Promise<number> {
   const groups = backup.databases.flatMap(({ groups }) => groups);
   const keys = groups.reduce((sum, { keys }) => sum + keys, 0);
@@ -236,6 +253,14 @@ function usersLeftOut(whole: Backup, part: Backup): string[] {
   return [
     `The restore of one database leaves out ${text}, with their permissions`,
   ];
+}
+
+/** The warning for an older backup, which has the cursors of named migrations. */
+function cursorsDropped(quotedNames: readonly string[]): string {
+  const names = quotedNames.slice(0, SHOWN_MIGRATIONS_MAX).join(", ");
+  const more = quotedNames.length > SHOWN_MIGRATIONS_MAX ? ", …" : "";
+  return `The restore has dropped the cursors of named migrations (${names}${more}), because migrations no longer have names. ` +
+    "Don't repeat a migration that has run, and don't declare it as an upgrade: either would convert its records again";
 }
 
 /** Prints and returns the commands that grant the permissions for the one database of a backup. */

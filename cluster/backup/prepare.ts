@@ -9,7 +9,9 @@
  * @module
  */
 
+import { type Key, textOfKey } from "../../base/latin1.ts";
 import { NO_BYTES } from "../../base/protobuf.ts";
+import { BOOKKEEPING } from "../../proto/formats/bookkeeping.ts";
 import { BLOCK_BYTES, VersionCursor } from "../../store/block_meta.ts";
 import { isEntryKey } from "../../store/indexes/layout.ts";
 import type { VersionBlock, VersionRow } from "../../store/rows.ts";
@@ -33,34 +35,58 @@ const KEPT_BYTES_MIN = BLOCK_BYTES / 4;
  */
 const DELETE = { createRevision: 0, version: 0, lease: 0n, value: NO_BYTES };
 
-/** The versions of a group, in pages. Most blocks of dkv's own backups stay as they are. */
+/**
+ * Older backups have the cursors of named migrations. The key of a cursor is this prefix, the
+ * prefix of its records, a zero byte, and the name as JSON.
+ */
+const CURSORS: Key = `${BOOKKEEPING}m`;
+
+/**
+ * The versions of a group, in pages. Most blocks of dkv's own backups stay as they are.
+ * `onDroppedCursor` gets the migration's name, in quotes, for each version of a cursor.
+ */
 export async function* preparedBlocks(
   group: BackupGroup,
+  onDroppedCursor?: (quotedName: string) => void,
 ): AsyncGenerator<PreparedBlock[]> {
+  const repack = (versions: readonly BackupVersion[]) => {
+    for (const { key } of versions) {
+      if (!key.startsWith(CURSORS)) continue;
+      onDroppedCursor?.(textOfKey(key.slice(key.lastIndexOf("\0") + 1)));
+    }
+    return pack(versions);
+  };
   if (group.blocks === null) {
-    for await (const page of group.versions()) yield pack(page);
+    for await (const page of group.versions()) yield repack(page);
     return;
   }
   for await (const page of group.blocks()) {
     let bytes = 0;
     for (const { meta, values } of page) bytes += meta.length + values.length;
-    yield bytes >= KEPT_BYTES_MIN * page.length && !page.some(hasEntries)
+    yield bytes >= KEPT_BYTES_MIN * page.length && !page.some(hasDroppedRows)
       ? page.map(counted)
-      : pack(page.flatMap((block) => block.versions()));
+      : repack(page.flatMap((block) => block.versions()));
   }
 }
 
-/** True if a block has rows for the entries of indexes, as in the oldest format of backups. */
-function hasEntries({ meta }: VersionBlock): boolean {
+/**
+ * True for the rows that only older backups have: cursors, and the entries of indexes, which the
+ * store derives by itself.
+ */
+function isDropped(key: Key): boolean {
+  return isEntryKey(key) || key.startsWith(CURSORS);
+}
+
+function hasDroppedRows({ meta }: VersionBlock): boolean {
   for (const row = new VersionCursor(0, meta); row.next();) {
-    if (isEntryKey(row.key)) return true;
+    if (isDropped(row.key)) return true;
   }
   return false;
 }
 
-/** Packs versions into as few blocks as their sizes allow. The store derives entries by itself. */
+/** Packs the versions that a restore keeps into as few blocks as their sizes allow. */
 export function pack(versions: readonly BackupVersion[]): PreparedBlock[] {
-  return blocksOf(versions.filter(({ key }) => !isEntryKey(key)).map(rowOf))
+  return blocksOf(versions.filter(({ key }) => !isDropped(key)).map(rowOf))
     .map(([, , , meta, values]) => counted({ meta, values }));
 }
 

@@ -60,6 +60,8 @@ export interface RestoreOptions {
    * block, and of the entries that each step has derived.
    */
   readonly onProgress: (versions: number) => void;
+  /** Called with the name, in quotes, of each named migration whose cursor the restore drops. */
+  readonly onDroppedCursor?: (quotedName: string) => void;
   /** Called before the last step, which shows the databases. */
   readonly onCommit?: () => Promise<void>;
 }
@@ -197,14 +199,15 @@ export async function restoreBackup(
     groups.map((group, at) => ({ name: `${name}#${at}`, group, blocks: 0 }))
   );
   const main = own && { group: own.groups[0]!, blocks: 0 };
+  const data = (group: BackupGroup) => dataBlocks(group, options);
   await forEachShard(shards, async (shard) => {
     await using to = await connect(shard.name);
     await to.send({ type: "begin", id, revision, databases: [] });
-    await load(shard, { to, id, onProgress, contents: dataBlocks });
+    await load(shard, { to, id, onProgress, contents: data });
     await deriveEntries(shard, { to, id, onProgress });
   });
   if (main) {
-    await load(main, { to: cluster, id, onProgress, contents: dataBlocks });
+    await load(main, { to: cluster, id, onProgress, contents: data });
     await deriveEntries(main, { to: cluster, id, onProgress });
   }
   // Load the leases last. A lease begins to run out when it is loaded, and its client can't renew
@@ -324,12 +327,15 @@ async function load(
 }
 
 /** Everything of a group except its leases. */
-async function* dataBlocks(group: BackupGroup): Blocks {
-  yield* versionBlocks(group);
+async function* dataBlocks(
+  group: BackupGroup,
+  { onDroppedCursor }: RestoreOptions,
+): Blocks {
+  yield* versionBlocks(preparedBlocks(group, onDroppedCursor));
   yield* messageBlocks(group);
 }
 
-async function* versionBlocks(group: BackupGroup): Blocks {
+async function* versionBlocks(pages: AsyncIterable<PreparedBlock[]>): Blocks {
   const stepOf = (some: readonly PreparedBlock[]) => ({
     value: encodeBlocks(some),
     messages: [],
@@ -338,7 +344,7 @@ async function* versionBlocks(group: BackupGroup): Blocks {
   });
   const costOf = ({ meta, values, versions }: PreparedBlock) =>
     meta.length + values.length + INDEX_COST_BYTES * versions;
-  for await (const some of evenPages(preparedBlocks(group), costOf)) {
+  for await (const some of evenPages(pages, costOf)) {
     yield stepOf(some);
   }
 }

@@ -8,13 +8,15 @@
  * three. Each of its shard keys, and `ann/` in `default`, has one of each kind of state.
  */
 
-import { assertEquals, assertGreater } from "@std/assert";
+import { assertEquals, assertGreater, assertMatch } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { type Client, connect } from "../../client/client.ts";
 import { openKv } from "../../client/denokv/kv.ts";
+import { keyOf } from "../../client/keys.ts";
 import type { Keyspace } from "../../client/keyspace.ts";
 import { LowLevel } from "../../client/low_level.ts";
 import { Users } from "../../client/users.ts";
+import { BOOKKEEPING } from "../../proto/formats/bookkeeping.ts";
 import { CommandLine } from "../cli/command_line.ts";
 import {
   clusterTest,
@@ -63,10 +65,7 @@ async function checkShardKey(root: Client, prefix: string): Promise<void> {
     equals: ["a@b.c"],
   });
   assertEquals(await Array.fromAsync(records, ({ key }) => key), ["user/1"]);
-  // The migration has run, so it doesn't run again.
-  const fares = kv.collection<number>("fare/");
-  await fares.migrate((euros) => 100 * euros, { name: "cents" });
-  assertEquals(await fares.get("1"), 200);
+  assertEquals((await kv.get("fare/1"))?.text(), "200");
   await checkQueues(kv);
 }
 
@@ -128,6 +127,13 @@ async function checkState(cluster: TestCluster): Promise<void> {
   assertEquals(await work.promise, "work");
 }
 
+async function checkNoCursors(cluster: TestCluster): Promise<void> {
+  for (const options of [PATIENT, EVENTS]) {
+    await using kv = await connect(cluster.addresses, options);
+    assertEquals(await kv.count({ prefix: keyOf(`${BOOKKEEPING}m`) }), 0);
+  }
+}
+
 /** The keys that `deleteInBatches` in `freeze.ts` has deleted are gone, and no others. */
 async function checkDeletes(cluster: TestCluster): Promise<void> {
   const left = {
@@ -179,9 +185,15 @@ for (const file of BACKUPS) {
     `versions: ${file} restores`,
     ONE_NODE,
     async (cluster) => {
-      await new CommandLine(cluster).prints(
+      const { code, err } = await new CommandLine(cluster).run(
         `restore '${ROOT}tests/versions/${file}'`,
       );
+      assertEquals(code, 0, err);
+      // The files of these commits have the cursors of a named migration.
+      if (!file.startsWith("0.3.0")) {
+        assertMatch(err, /^warning: .*dropped the cursors .*\("cents"\).*\n$/);
+      }
+      await checkNoCursors(cluster);
       await checkState(cluster);
       if (file.startsWith("74f4e740")) await checkDeletes(cluster);
     },

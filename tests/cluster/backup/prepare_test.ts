@@ -7,6 +7,7 @@ import {
   blockOf,
   blocksOf,
 } from "../../../cluster/disk/version_block.ts";
+import { BOOKKEEPING } from "../../../proto/formats/bookkeeping.ts";
 import type { VersionRow } from "../../../store/rows.ts";
 
 const ROWS = Array.from({ length: 60 }, (_, at): VersionRow => ({
@@ -21,7 +22,10 @@ const ROWS = Array.from({ length: 60 }, (_, at): VersionRow => ({
 }));
 const FULL = blocksOf(ROWS).map((columns) => new Block(columns, "test"));
 
-async function prepared(page: readonly Block[], { isStored = true } = {}) {
+async function prepared(
+  page: readonly Block[],
+  { isStored = true, dropped = [] as string[] } = {},
+) {
   async function* blocks() {
     yield page;
   }
@@ -35,7 +39,9 @@ async function prepared(page: readonly Block[], { isStored = true } = {}) {
     async *messages() {},
     async *leases() {},
   };
-  return (await Array.fromAsync(preparedBlocks(group))).flat();
+  return (await Array.fromAsync(
+    preparedBlocks(group, (name) => dropped.push(name)),
+  )).flat();
 }
 
 Deno.test("backup/prepare: full blocks keep their bytes, and are counted", async () => {
@@ -54,4 +60,18 @@ Deno.test("backup/prepare: small blocks and the versions of other stores become 
   const full = await prepared(FULL);
   assertEquals(await prepared(small), full);
   assertEquals(await prepared(small, { isStored: false }), full);
+});
+
+Deno.test("backup/prepare: the cursors of named migrations are dropped and reported", async () => {
+  const key = `${BOOKKEEPING}mfare/\0"cents"`;
+  const rows = [...ROWS, { ...ROWS[0]!, key, position: 61, revision: 62 }];
+  const page = blocksOf(rows).map((columns) => new Block(columns, "test"));
+  for (const isStored of [true, false]) {
+    const dropped: string[] = [];
+    assertEquals(
+      await prepared(page, { isStored, dropped }),
+      await prepared(FULL),
+    );
+    assertEquals(dropped, ['"cents"']);
+  }
 });
