@@ -251,7 +251,7 @@ export const ERROR_TABLE = {
     grpc: 9,
     http: 409,
     advice:
-      "repair the record or the function, or skip the record with onError; then continue with the name or the cursor",
+      "repair the record or the function, or skip the record with onError; then continue with the cursor",
   },
   /**
    * The keys of a sharded database that an operation uses together have different shard keys, or a

@@ -79,9 +79,8 @@ export class Admin extends ClusterAdmin {
 
   /**
    * Empties the client's database, for example between tests. It removes all keys, leases, locks,
-   * elections, indexes and names of migrations, and the messages, schedules and settings of all
-   * queues. Users, quotas and the history stay. Clients, watches, caches and listeners go on
-   * working.
+   * elections and indexes, and the messages, schedules and settings of all queues. Users, quotas
+   * and the history stay. Clients, watches, caches and listeners go on working.
    *
    * It takes several writes, each with the timeout of `options`. So what programs write meanwhile
    * may stay or go: await the call before you write again.

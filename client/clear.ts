@@ -11,14 +11,12 @@
 import { hasCode } from "../base/errors.ts";
 import { afterChange } from "../base/outcome.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
-import { MIGRATIONS } from "../proto/formats/bookkeeping.ts";
 import {
   KEY_VALUE_LIST_LEASES,
   KEY_VALUE_REVOKE,
 } from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
 import { Indexes } from "./indexes.ts";
-import { keyOf } from "./keys.ts";
 import type { DeleteOptions } from "./operation.ts";
 import { queuesOf } from "./queues/queue_list.ts";
 import type { Requests } from "./requests.ts";
@@ -76,7 +74,6 @@ export async function clearDatabase(
           onProgress?.(deleted + more, deleted + total, timeMs),
       });
     }
-    await requests.deleteRange({ ...options, prefix: keyOf(MIGRATIONS) });
   };
   await afterChange(rest(), "A part of the database was cleared");
 }

@@ -68,9 +68,9 @@ export type { Lock, LockOptions } from "./recipes/lock.ts";
 export {
   InvalidValueError,
   type SchemaIssue,
-  type StandardSchema,
-  unchecked,
-} from "./collections/schema.ts";
+} from "./collections/invalid_value.ts";
+export type { RecordUpgrade } from "./collections/upgrades.ts";
+export { type StandardSchema, unchecked } from "./collections/schema.ts";
 export {
   type MigrateOptions,
   type MigrateResult,

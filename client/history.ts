@@ -194,7 +194,7 @@ export class History {
    * ```
    *
    * @throws {DkvError} UNDO_REFUSED if a key has changed by now (a renewal of its TTL doesn't
-   *   count), has a lease, had a TTL that has ended, or was passed by a named migration since;
+   *   count), has a lease, or had a TTL that has ended;
    *   UNIQUE_VIOLATION or INDEX_VALUE_INVALID if an index refuses an earlier value;
    *   TOO_MANY_OPERATIONS or REQUEST_TOO_LARGE if the earlier values don't fit into one
    *   transaction: use `revert` then. None of them has changed anything.
@@ -238,14 +238,9 @@ export class History {
   /**
    * Gives keys the values and expiry times that they had at `since`, and deletes the keys that were
    * created later. It makes new writes of up to 100 keys each, so a revert can be reverted. Indexes
-   * follow; queues, locks and the progress of migrations don't. A key that changes after `until`,
-   * or during the call, stays as it is. The result reports everything that the revert left alone.
-   * After a mistaken delete, pass `deletedOnly`, which spares all other writes since.
-   *
-   * If an erase or a clear has deleted the progress of a named migration of these keys, even after
-   * `until`, the revert first brings that progress back.
-   *
-   * The cost grows with the database's named migrations, because it checks each for `leftOut`.
+   * follow; queues and locks don't. A key that changes after `until`, or during the call, stays as
+   * it is. The result reports everything that the revert left alone. After a mistaken delete, pass
+   * `deletedOnly`, which spares all other writes since.
    *
    * ```ts
    * import { connect } from "@dkv/client";

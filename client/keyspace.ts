@@ -17,6 +17,7 @@ import { CACHE_OPTIONS, type CacheOptions } from "./recipes/feed.ts";
 import { declareIndexes } from "./collections/declared_indexes.ts";
 import type { IndexDeclarations } from "./collections/index_types.ts";
 import { checkSchema, type StandardSchema } from "./collections/schema.ts";
+import { upgradesOf } from "./collections/upgrades.ts";
 import {
   Collection,
   type CollectionOptions,
@@ -66,7 +67,8 @@ export class Keyspace extends KeyValue {
   /**
    * Returns the keys that start with `prefix` as JSON values of one type. The schema checks each
    * value that is written or read, and may be from any library that implements Standard Schema.
-   * With `indexes`, `by` finds records by their fields.
+   * With `indexes`, `by` finds records by their fields. With `upgrades`, reads convert the records
+   * of older releases.
    *
    * ```ts
    * import { connect } from "@dkv/client";
@@ -92,9 +94,11 @@ export class Keyspace extends KeyValue {
   ): Collection<Input, Output, Declared> {
     const requests = this.prefix(prefix).#requests;
     checkSchema(schema);
-    checkOptions(options, { indexes: "object" });
+    checkOptions(options, { indexes: "object", upgrades: "array" });
+    const upgrades = upgradesOf(options.upgrades);
     const indexes = declareIndexes(requests, options.indexes ?? {});
-    return new Collection(requests, { schema, indexes });
+    const format = { schema, upgrades, prefix: requests.prefix };
+    return new Collection(requests, { format, indexes });
   }
 
   /** The indexes below the prefix of this client, to create, list and drop them. */

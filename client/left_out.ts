@@ -1,7 +1,7 @@
 /**
- * Describes the state that isn't keys: indexes, queues, locks and migrations. An export and a
- * revert handle only keys, and say what they leave out, so that nobody deletes a database in the
- * belief that its export has everything.
+ * Describes the state that isn't keys: indexes, queues and locks. An export and a revert handle
+ * only keys, and say what they leave out, so that nobody deletes a database in the belief that its
+ * export has everything.
  *
  * Each description is a phrase that can follow "leaves out". Counting needs a majority and
  * permissions, but must not fail a command that has done its work. So without a count, the phrase
@@ -19,13 +19,9 @@ import { counted, formatCount, listed, printable } from "../base/text.ts";
 import type { CallOptions } from "./arguments.ts";
 import type { Client } from "./client.ts";
 import { requestsOf } from "./key_reader.ts";
-import { toBytes, toRange } from "./keys.ts";
-import { list } from "./list.ts";
-import { Prefix } from "./prefix.ts";
+import { toBytes } from "./keys.ts";
 import type { Requests } from "./requests.ts";
 import type { Shard } from "./shards.ts";
-import { MIGRATIONS } from "../proto/formats/bookkeeping.ts";
-import { prefixOfCheckpoint } from "../proto/formats/migration_checkpoint.ts";
 import { MESSAGE_STATES } from "../proto/formats/queue_path.ts";
 import {
   inTenant,
@@ -47,9 +43,9 @@ const NAMED_INDEXES_MAX = 5;
 
 /** State among some keys that a revert doesn't change. */
 export interface LeftOut {
-  /** After the revert of a named migration's writes, that migration doesn't run again. */
-  readonly kind: "queues" | "migrations";
-  /** A readable description, such as "the progress of 1 named migration". */
+  /** The kind of state. */
+  readonly kind: "queues";
+  /** A readable description that can follow "leaves out". */
   readonly description: string;
 }
 
@@ -82,14 +78,9 @@ export async function leftOutOfRevert(
   requests: Requests,
   scope: Scope,
 ): Promise<LeftOut[]> {
-  const [queues, migrations] = await Promise.all([
-    countInShards(requests, scope, countQueues).then(describeQueues),
-    countInShards(requests, scope, findMigrations).then(describeMigrations),
-  ]);
-  const all: LeftOut[] = [];
-  if (queues) all.push({ kind: "queues", description: queues });
-  if (migrations) all.push({ kind: "migrations", description: migrations });
-  return all;
+  const shards = await countInShards(requests, scope, countQueues);
+  const description = describeQueues(shards);
+  return description === null ? [] : [{ kind: "queues", description }];
 }
 
 /** Describes the state that an export of a range omits. The client has no prefix. @internal */
@@ -103,7 +94,6 @@ export async function leftOutOfExport(
     describeIndexes(client, range),
     countInShards(requests, scope, countQueues).then(describeQueues),
     countInShards(requests, scope, countLocks).then(describeLocks),
-    countInShards(requests, scope, findMigrations).then(describeMigrations),
   ]);
   return phrases.filter((phrase) => phrase !== null);
 }
@@ -221,58 +211,6 @@ function describeLocks(
   if (locks === 0) return null;
   if (locks === 1) return "1 lock or election";
   return `${formatCount(locks)} locks or elections`;
-}
-
-/** The keys of the checkpoints that cover keys of a range. */
-async function findMigrations(
-  { endpoints }: Shard,
-  { range, ...limits }: Scope,
-): Promise<string[]> {
-  const scan = { ...limits, prefix: new Prefix(""), keysOnly: true };
-  const keys: string[] = [];
-  await withPermittedCheckpoints(range, async (checkpoints) => {
-    const entries = list(endpoints, { ...scan, range: checkpoints });
-    for await (const { keyBytes } of entries) {
-      if (checkpointMayCover(keyBytes, range)) keys.push(toLatin1(keyBytes));
-    }
-  });
-  return keys;
-}
-
-/**
- * Calls `use` with the range of all checkpoints. While `use` throws PERMISSION_DENIED, it gets the
- * checkpoints below longer and longer prefixes of `range`, so that a user of some keys still
- * reaches the checkpoints of those keys. If every call is denied, nothing is thrown.
- *
- * @internal
- */
-export async function withPermittedCheckpoints(
-  range: Range,
-  use: (checkpoints: Range) => Promise<void>,
-): Promise<void> {
-  let path = MIGRATIONS;
-  for (const segment of ["", ...toLatin1(prefixOf(range)).split(/(?<=\/)/)]) {
-    path += segment;
-    try {
-      return await use(toRange({ prefix: fromLatin1(path) }));
-    } catch (error) {
-      if (!hasCode(error, "PERMISSION_DENIED")) throw error;
-    }
-  }
-}
-
-/** True if the migration of a checkpoint can have records in a range. @internal */
-export function checkpointMayCover(key: Uint8Array, range: Range): boolean {
-  return mayCover(prefixOfCheckpoint(toLatin1(key)), range);
-}
-
-/** Describes the named migrations of several shards; null if there are none. */
-function describeMigrations(shards: readonly string[][] | null): string | null {
-  if (shards === null) return "the progress of any named migrations";
-  // Each shard has a checkpoint for a migration of all tenants.
-  const total = new Set(shards.flat()).size;
-  if (total === 0) return null;
-  return `the progress of ${counted(total, "named migration")}`;
 }
 
 /** Names the indexes that cover keys of a range; null if there are none. */

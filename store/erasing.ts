@@ -7,7 +7,6 @@
 
 import type { Steps } from "../base/scheduler.ts";
 import { WORK } from "../base/work.ts";
-import { MIGRATIONS } from "../proto/formats/bookkeeping.ts";
 import { type BatchParts, deleteBatch } from "./delete_batch.ts";
 import { decodeDefinition } from "./indexes/index_reader.ts";
 import { definitionsRange, prefixRange } from "./indexes/layout.ts";
@@ -43,10 +42,9 @@ export function* eraseQueues(
   return { deleted, more: false };
 }
 
-/** Deletes keys with their index entries, and then the checkpoints of named migrations. */
+/** Deletes keys with their index entries. */
 export function* eraseKeys(prefix: Key, store: BatchParts): Steps<Erased> {
-  const records = [prefix, MIGRATIONS + prefix].values()
-    .flatMap((start) => store.mvcc.existing(prefixRange(start)));
+  const records = store.mvcc.existing(prefixRange(prefix));
   const { deleted, next } = yield* deleteBatch(records, store);
   return { deleted, more: next !== null };
 }

@@ -6,7 +6,7 @@
  */
 
 import { WORK } from "../base/work.ts";
-import { bookkeepingKey, MIGRATIONS } from "../proto/formats/bookkeeping.ts";
+import { bookkeepingKey } from "../proto/formats/bookkeeping.ts";
 import { type BatchParts, deleteBatch } from "./delete_batch.ts";
 import { eraseIndexes, eraseKeys, eraseQueues } from "./erasing.ts";
 import type { StoreParts } from "./parts.ts";
@@ -18,8 +18,8 @@ import type { StateKind } from "./state_kind.ts";
 const VISITS_MAX = 2000;
 /** A step ends when it has deleted this many messages. */
 const DELETES_MAX = 500;
-/** Where the kinds of bookkeeping begin that clients write like data, in ascending order. */
-const PLAIN_BOOKKEEPING = [bookkeepingKey("lock", ""), MIGRATIONS];
+/** Where the keys of locks begin. Clients write these keys like data. */
+const LOCKS = bookkeepingKey("lock", "");
 
 type IndexParts = Pick<
   StoreParts,
@@ -93,14 +93,14 @@ function keyKind(parts: KeyParts): StateKind {
     quotaKeys: () => visible.size,
     dueLogMs: () => Infinity,
     dueWallMs: () => visible.nextDeadlineMs(expired.untilMs),
-    /** Deletes foreign keys from `start` on: first data, then locks, then migrations. */
+    /** Deletes foreign keys from `start` on: first data, then locks. */
     *trim(isOwned, start) {
       // A range without an end stops at the end of the data, or of its kind of bookkeeping.
       const records = mvcc.existing({ start, end: null });
       const { next } = yield* deleteBatch(records, parts, {
         skips: ({ key }) => isOwned(key),
       });
-      return next ?? PLAIN_BOOKKEEPING.find((first) => first > start) ?? null;
+      return next ?? (start < LOCKS ? LOCKS : null);
     },
     erase: { phase: "data", step: (prefix) => eraseKeys(prefix, parts) },
     clear(revision) {

@@ -5,11 +5,7 @@
  * @module
  */
 
-import {
-  bookkeepingKey,
-  DECLARED_MIGRATIONS,
-  pathOf,
-} from "../proto/formats/bookkeeping.ts";
+import { bookkeepingKey, pathOf } from "../proto/formats/bookkeeping.ts";
 import { BACKUP_ROLE } from "../proto/formats/roles.ts";
 import { EVERY_TENANT, isDeclaration } from "../proto/formats/tenant.ts";
 import { DEFAULT } from "./catalogue.ts";
@@ -204,8 +200,7 @@ export function covering(
  */
 function neededFor(range: Range): Range {
   const paths = pathsOf(range);
-  return isDeclaration(paths.start) || isWithin(range, DECLARED_QUEUES) ||
-      isWithin(range, DECLARED_MIGRATIONS)
+  return isDeclaration(paths.start) || isWithin(range, DECLARED_QUEUES)
     ? ALL_KEYS
     : paths;
 }

@@ -9,9 +9,7 @@ import { LIMITS } from "../base/limits.ts";
 import { deadlineOf, isDeadline } from "../proto/formats/deadline.ts";
 import {
   BOOKKEEPING,
-  DECLARED_MIGRATIONS,
   isBookkeeping,
-  MIGRATIONS,
   pathOf,
 } from "../proto/formats/bookkeeping.ts";
 import { isLockKey } from "../proto/formats/lock_key.ts";
@@ -65,13 +63,10 @@ export function checkWrite(footprint: Footprint, bytesMax: number): void {
 
 /**
  * Refuses a write to the reserved part of the key space, where it could corrupt a queue. The keys
- * of locks and migrations are allowed: they are ordinary keys to the store, and nothing else
- * depends on them.
+ * of locks are allowed: they are ordinary keys to the store, and nothing else depends on them.
  */
 function checkWritable(key: Key): void {
-  if (!isBookkeeping(key) || isLockKey(key) || key.startsWith(MIGRATIONS)) {
-    return;
-  }
+  if (!isBookkeeping(key) || isLockKey(key)) return;
   throw new DkvError(
     "MALFORMED",
     `Keys that begin with ${BOOKKEEPING.length} bytes 0xff are reserved for queues and locks: ${
@@ -80,14 +75,9 @@ function checkWritable(key: Key): void {
   );
 }
 
-/**
- * Refuses a key that begins with the placeholder for tenants, because every shard would own it.
- * Only the checkpoint of a migration is meant to be in every shard.
- */
+/** Refuses a key that begins with the placeholder for tenants: every shard would own that key. */
 function refusePlaceholder(key: Key): void {
-  if (!isDeclaration(pathOf(key)) || key.startsWith(DECLARED_MIGRATIONS)) {
-    return;
-  }
+  if (!isDeclaration(pathOf(key))) return;
   throw new DkvError(
     "MALFORMED",
     `The key ${printable(key)} begins with the placeholder for all tenants`,

@@ -25,7 +25,6 @@ import { index } from "./indexes.ts";
 import { browse, count, KEY_COMMANDS, list, watch } from "./keys.ts";
 import { elect, lease, lock, locks } from "./locks.ts";
 import { member } from "./members.ts";
-import { migrations } from "./migrations.ts";
 import { cluster, demo, node } from "./node.ts";
 import { queue } from "./queues.ts";
 import { events, status, transferLeader, upgrade } from "./status.ts";
@@ -98,7 +97,7 @@ const shell = command({
 /** The commands by task, in the order of the general help. */
 const GROUPS: Record<string, Commands> = {
   "One key": KEY_COMMANDS,
-  "Many keys": { list, count, browse, watch, txn, index, migrations, tenant },
+  "Many keys": { list, count, browse, watch, txn, index, tenant },
   "Look back": { history, diff, revert, compact, reclaim },
   "Coordinate": { lease, lock, elect, locks, queue },
   "Save and load": { restore, backup, export: exporting, import: importing },

@@ -53,7 +53,12 @@ export class PlanReader {
         state = { revision, hiddenUntilMs };
         offset -= skipped;
         for (const entry of page.entries) {
-          yield { value: await parseJson<Row>(entry, undefined) };
+          yield {
+            value: await parseJson<Row>(entry, {
+              schema: undefined,
+              upgrades: [],
+            }),
+          };
           if (--limit <= 0) return;
         }
       }

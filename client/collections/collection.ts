@@ -60,6 +60,7 @@ import {
 import { REWRITE_OPTIONS, type RewriteOptions, updated } from "./rewrite.ts";
 import { type Stored, toStored } from "./schema.ts";
 import type { MigrateFunction } from "./migration_plan.ts";
+import type { RecordUpgrade } from "./upgrades.ts";
 
 /** Options of `Client.collection`. */
 export interface CollectionOptions<Output, Declared> {
@@ -68,6 +69,13 @@ export interface CollectionOptions<Output, Declared> {
    * lacks. It never drops an index.
    */
   readonly indexes?: CheckedIndexes<Output, Declared>;
+  /**
+   * The changes of the records' form, the oldest first. Only ever append to them. A write stores
+   * their number in the record's field `$v`, and a read applies the upgrades that the record lacks,
+   * before the schema. A record with a higher number is invalid. Records must be objects. Indexes
+   * see only what is stored, so call `migrate()` after upgrading an indexed field.
+   */
+  readonly upgrades?: readonly RecordUpgrade[];
 }
 
 /** The result of {@linkcode Collection.put}. */
@@ -140,10 +148,10 @@ export class Collection<Input, Output = Input, Declared = unknown>
   /** The same keys as plain text and bytes. Writes through it bypass the schema. */
   readonly raw: KeyValue;
   readonly #requests: Requests;
-  readonly #definition: Definition<Input, Output>;
+  readonly #definition: Definition<Output>;
 
   /** @internal */
-  constructor(requests: Requests, definition: Definition<Input, Output>) {
+  constructor(requests: Requests, definition: Definition<Output>) {
     super(sourceOf(requests, definition.indexes), definition);
     this.raw = new KeyValue(requests);
     this.#requests = requests;
@@ -195,7 +203,7 @@ export class Collection<Input, Output = Input, Declared = unknown>
     options: PutOptions = {},
   ): Promise<CollectionPutResult<Output>> {
     checkOptions(options, PUT_OPTIONS);
-    const stored = toStored({ key, value }, this.#definition.schema);
+    const stored = toStored({ key, value }, this.#definition.format);
     if (
       !isPromise(stored) && !this.#definition.indexes.mayDelayWrites
     ) {
@@ -230,7 +238,7 @@ export class Collection<Input, Output = Input, Declared = unknown>
     options: PutIfAbsentOptions = {},
   ): Promise<boolean> {
     checkOptions(options, { ...CALL_OPTIONS, ...EXPIRY });
-    const stored = toStored({ key, value }, this.#definition.schema);
+    const stored = toStored({ key, value }, this.#definition.format);
     if (
       !isPromise(stored) && !this.#definition.indexes.mayDelayWrites
     ) {
@@ -260,8 +268,8 @@ export class Collection<Input, Output = Input, Declared = unknown>
     checkArgument("key", { kind: "text", value: key });
     checkArgument("change", { kind: "callback", value: change });
     checkOptions(options, { ...COMMIT_OPTIONS, ...REWRITE_OPTIONS });
-    const { schema, indexes } = this.#definition;
-    const rewrite = { ...options, schema, change };
+    const { format, indexes } = this.#definition;
+    const rewrite = { ...options, format, change };
     let output: Output;
     const write = (limits: CallOptions) =>
       update(this.#requests, key, {
@@ -287,41 +295,39 @@ export class Collection<Input, Output = Input, Declared = unknown>
   }
 
   /**
-   * Rewrites each record like `update`, in batches and while other programs write. That stores the
-   * schema's defaults. `change` also gets the records that don't match the schema, and can repair
-   * them or return {@linkcode DELETE_RECORD}. Records that stay equal aren't written. The migration
-   * stops at the first record that fails, unless `onError` skips that record.
+   * Stores each record as a read returns it: after the upgrades, with the schema's defaults, and
+   * with its unknown fields. Indexes need that, because they see only what is stored. It works in
+   * batches while other programs write, and is safe at any time. Records that stay equal aren't
+   * written. The migration stops at the first record that fails, unless `onError` skips it.
    *
    * ```ts
    * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
-   * const flights = kv.collection<{ seats: number; gate?: string }>("flight/");
-   * await flights.migrate((flight) => ({ gate: "A1", ...flight }));
+   * await kv.put("toll/E6", '{"euros":2}');
+   * const toCents = ({ euros, ...old }: { euros: number }) => ({ ...old, cents: 100 * euros });
+   * await kv.collection("toll/", undefined, { upgrades: [toCents] }).migrate();
+   * console.log((await kv.get("toll/E6"))?.text()); // {"cents":200,"$v":1}
    * ```
    *
-   * With a `name`, all calls together change each record once, across instances and crashes, and a
-   * call after the end changes nothing. After any error, just call it again.
+   * `change` is for repairs: it also gets invalid records, and can return
+   * {@linkcode DELETE_RECORD}. A field that it leaves out is gone, so copy the record with
+   * `...old`, and run it only from the newest release. It must be idempotent, because nothing tells
+   * which records it has changed: after a crash or an unknown outcome, up to 100 records after the
+   * last cursor may be changed already.
    *
-   * Without a name, one call changes each record at most once, but calls `change` again if another
-   * program writes the record first. A call with the cursor of a result, of a `MigrationError` or
-   * of the last `onProgress` skips exactly the finished records. Only after a crash or an unknown
-   * outcome, up to 100 records after that cursor may already be changed, and are changed again.
-   *
-   * @throws {MigrationError} if `change` throws, or the schema or an index refuses its result.
-   * @throws {TypeError} for a `name` in one tenant's collection: see `TenantCollections.migrate`.
-   * @throws {DkvError} CROSS_SHARD for a `name` if the collection's prefix doesn't determine the
-   *   shard; MALFORMED if a migration of all tenants has that name and covers the collection;
-   *   DEADLINE_EXCEEDED if other programs keep changing one record.
+   * @throws {MigrationError} if a record stays invalid, if `change` throws, or if the schema or an
+   *   index refuses the new value.
+   * @throws {DkvError} DEADLINE_EXCEEDED if other programs keep changing one record.
    */
   async migrate<Old = Output>(
     change?: MigrateFunction<Old, Input>,
     options: MigrateOptions = {},
   ): Promise<MigrateResult> {
-    const { schema, indexes } = this.#definition;
+    const { format, indexes } = this.#definition;
     const result = await migrate(this.#requests, {
       ...options,
-      schema,
+      format,
       change,
     });
     // Creates the indexes last, because their builds may need the repaired records. An error here
@@ -358,11 +364,11 @@ export class Collection<Input, Output = Input, Declared = unknown>
   watch(
     options: WatchOptions | (Target & WatchOptions) = {},
   ): Watch<CollectionChange<Output>> {
-    const { schema } = this.#definition;
+    const { format } = this.#definition;
     return new Watch(
       this.#requests,
       options,
-      (change) => toCollectionChange(change, schema),
+      (change) => toCollectionChange(change, format),
     );
   }
 
@@ -371,7 +377,7 @@ export class Collection<Input, Output = Input, Declared = unknown>
     checkOptions(options, { ...CACHE_OPTIONS, ...CALL_OPTIONS });
     const mirror = await Mirror.open(this.#requests, options);
     const parse = (entry: Entry) =>
-      toRecordAtOnce(entry, this.#definition.schema);
+      toRecordAtOnce(entry, this.#definition.format);
     return {
       get isStale() {
         return mirror.isStale;

@@ -204,6 +204,17 @@ export function fieldOf(value: unknown, step: string | number): unknown {
   return hasField ? Reflect.get(value, step) : undefined;
 }
 
+/**
+ * Whether a value has a field at a path, even a field that is `undefined`: a schema that puts it
+ * there knows the field.
+ *
+ * @internal
+ */
+export function hasField(value: unknown, path: Path): boolean {
+  const parent = partAt(value, path.slice(0, -1));
+  return isPlainObject(parent) && Object.hasOwn(parent, path.at(-1)!);
+}
+
 function isSameDateOrBytes(old: unknown, next: unknown): boolean {
   if (isDate(old) && isDate(next)) {
     return old.getTime() === next.getTime();

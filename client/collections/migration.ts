@@ -2,8 +2,8 @@
  * Rewrites all records of a collection while other programs use them (`Collection.migrate`).
  *
  * A migration works in one shard after the other (`migration_batches.ts`), and stops at the first
- * record that fails. A name only changes who keeps the cursor: the store
- * (`migration_checkpoint.ts`) instead of the program (`migration_cursor.ts`).
+ * record that fails. The store knows nothing of it: the program keeps the cursor
+ * (`migration_cursor.ts`), and each record tells its own form (`upgrades.ts`).
  *
  * @module
  */
@@ -17,22 +17,16 @@ import {
   checkOptions,
   type OptionKinds,
 } from "../arguments.ts";
-import type { Key } from "../keys.ts";
 import { list } from "../list.ts";
 import type { Requests } from "../requests.ts";
 import type { Entry } from "../result.ts";
 import { ShardWalk } from "../shard_walk.ts";
-import { REWRITE_OPTIONS, type RewriteOptions } from "./rewrite.ts";
 import {
   Failure,
   type MigrationCall,
   type Records,
   ShardMigration,
 } from "./migration_batches.ts";
-import {
-  checkpointKey,
-  refuseNameOfAllTenants,
-} from "./migration_checkpoint.ts";
 import {
   formatCursor,
   parseCursor,
@@ -41,12 +35,7 @@ import {
 import { type Conversion, type Plan, planFor } from "./migration_plan.ts";
 
 /** Options of `Collection.migrate`. */
-export interface MigrateOptions extends RewriteOptions, CallOptions {
-  /**
-   * Makes the migration run once: the store keeps its cursor under this name and the collection's
-   * prefix, and every call continues there. Can't be combined with `cursor`.
-   */
-  readonly name?: string;
+export interface MigrateOptions extends CallOptions {
   /** Continue after the records that an earlier call has finished. Default: from the start. */
   readonly cursor?: string | null;
   /** Return after this many records. Default: no limit. */
@@ -76,7 +65,7 @@ export interface MigrateResult {
   readonly deleted: number;
   /** How many records needed no write, or were deleted meanwhile by another program. */
   readonly unchanged: number;
-  /** Pass it, or else the same `name`, to `migrate` to continue. Null if no records are left. */
+  /** Pass it to `migrate` to continue. Null if no records are left. */
   readonly cursor: string | null;
 }
 
@@ -102,13 +91,16 @@ export class MigrationError extends DkvError {
   override name = "MigrationError";
   /** The key of the record that has failed, as the function gets it. */
   override readonly key: string;
-  /** Pass it, or else the same `name`, to `migrate` to continue at that record. */
+  /** Pass it to `migrate` to continue at that record. */
   readonly cursor: string;
 
   /** @internal */
   constructor({ key, cause }: Failure, cursor: string) {
     const place = `The migration has stopped at ${JSON.stringify(key)}`;
-    super("MIGRATION_STOPPED", `${place}: ${attemptText(cause)}`, { cause });
+    super("MIGRATION_STOPPED", `${place}: ${attemptText(cause)}`, {
+      cause,
+      advice: adviceOnIndex(cause),
+    });
     this.key = key;
     this.cursor = cursor;
   }
@@ -119,34 +111,34 @@ export class MigrationError extends DkvError {
   }
 }
 
+/**
+ * An index outlives the release that has declared it, and may refuse the new form of every record.
+ * Nothing is wrong with those records. Undefined if no index has caused the error.
+ */
+function adviceOnIndex(cause: unknown): string | undefined {
+  if (!(cause instanceof DkvError) || cause.index === undefined) return;
+  const name = JSON.stringify(cause.index);
+  return `if the index ${name} belongs to an older release, stop that release, and drop the index with dkv index drop; otherwise, repair the record or the function; then continue with the cursor`;
+}
+
 const MIGRATE_OPTIONS = {
   ...CALL_OPTIONS,
-  ...REWRITE_OPTIONS,
-  name: "name",
   cursor: "cursor",
   limit: "count",
   onProgress: "callback",
   onError: "callback",
 } as const satisfies OptionKinds<MigrateOptions>;
 
-/** The `cursor` of a named migration before its end. `migrate` refuses it as an option. */
-const UNFINISHED = "(unfinished)";
-
-/** The options of a migration, with the schema and the callback for each record. @internal */
+/** The options of a migration, with the format and the callback for each record. @internal */
 export interface Job<Old> extends MigrateOptions, Conversion<Old> {}
 
 /** @throws {TypeError} @internal */
 export function checkJob<Old>(job: Job<Old>): void {
-  const { schema: _, change, ...options } = job;
+  const { format: _, change, ...options } = job;
   if (change !== undefined) {
     checkArgument("change", { kind: "callback", value: change });
   }
   checkOptions(options, MIGRATE_OPTIONS);
-  if (job.name !== undefined && typeof job.cursor === "string") {
-    throw new TypeError(
-      "A migration with a name keeps its own cursor, so pass none",
-    );
-  }
 }
 
 /** See `Collection.migrate`. `requests` has the prefix of the collection. @internal */
@@ -155,15 +147,7 @@ export function migrate<Old>(
   job: Job<Old>,
 ): Promise<MigrateResult> {
   checkJob(job);
-  const { prefix, shards } = requests, { name } = job;
-  if (name !== undefined) {
-    if (requests.tenantPrefix !== "") {
-      throw new TypeError(
-        "A named migration of one tenant would run again for each new tenant. Call kv.tenants.collection(…).migrate instead",
-      );
-    }
-    shards.checkShardKeys([prefix.range({ prefix: "" })]);
-  }
+  const { prefix } = requests;
   return migrateRecords({
     requests,
     path: prefix.add(""),
@@ -173,7 +157,6 @@ export function migrate<Old>(
         prefix,
         range: prefix.range({ range: { start } }),
       }),
-    checkName: (options) => refuseNameOfAllTenants(requests.root, options),
   }, job);
 }
 
@@ -194,12 +177,9 @@ export function migrateRecords<Old>(
 /** One call of `migrate`. */
 class Migration<Old> implements MigrationCall {
   readonly records: Records;
-  readonly checkpointKey: Key | null;
   readonly limits: CallOptions;
   readonly noteWrite: () => void;
   left: number;
-  ownsName = false;
-  hasCheckedName = false;
   readonly #job: Job<Old>;
 
   constructor(
@@ -207,9 +187,6 @@ class Migration<Old> implements MigrationCall {
     { job, noteWrite }: { job: Job<Old>; noteWrite: () => void },
   ) {
     this.records = records;
-    this.checkpointKey = job.name === undefined
-      ? null
-      : checkpointKey(records.path, job.name);
     this.limits = { timeoutMs: job.timeoutMs, signal: job.signal };
     this.noteWrite = noteWrite;
     this.left = job.limit ?? Infinity;
@@ -219,11 +196,10 @@ class Migration<Old> implements MigrationCall {
   async run(): Promise<MigrateResult> {
     const walk = await this.#walk();
     const counts = { rewritten: 0, deleted: 0, unchanged: 0 };
-    const result = () => {
-      const cursor = formatCursor(walk.visits, this.records.path);
-      const isNamed = this.#job.name !== undefined;
-      return { ...counts, cursor: isNamed ? cursor && UNFINISHED : cursor };
-    };
+    const result = () => ({
+      ...counts,
+      cursor: formatCursor(walk.visits, this.records.path),
+    });
     const commits = walk.inTurn(
       this.limits,
       (visit) => new ShardMigration(this, visit).run(),

@@ -1,6 +1,6 @@
 /**
- * The cursor that a migration without a name gives to the program. A migration works in one shard
- * after the other, so the cursor lists the unfinished shards, each with its last finished key. It
+ * The cursor that a migration gives to the program. A migration works in one shard after the other,
+ * so the cursor lists the unfinished shards, each with its last finished key. The cursor
  * begins with the path of the records, because it would skip records of any other collection:
  *
  * ```text
@@ -44,11 +44,8 @@ function headOf(path: Key): string {
 function foreignCursorError(): DkvError {
   return new DkvError(
     "MALFORMED",
-    "The cursor isn't from a migration without a name of these records",
-    {
-      advice:
-        "continue a named migration with its name, and any other with its own cursor",
-    },
+    "The cursor isn't from a migration of these records",
+    { advice: "pass the cursor of this migration, or none to start again" },
   );
 }
 

@@ -9,16 +9,21 @@ import type { Operation } from "../operation.ts";
 import type { Entry } from "../result.ts";
 import { compareAndWrite } from "../update.ts";
 import { isEqual } from "./difference.ts";
-import { copyOfValue, readOld, type Rewrite, rewritten } from "./rewrite.ts";
-import { decode, type InvalidValueError } from "./schema.ts";
+import type { InvalidValueError } from "./invalid_value.ts";
+import { copyOfValue, readOld, rewritten } from "./rewrite.ts";
+import { decode, type ValueFormat } from "./schema.ts";
 
 /** Return this from the callback of `Collection.migrate` to delete a record. */
 export const DELETE_RECORD: unique symbol = Symbol.for("dkv.DELETE_RECORD");
 
 /**
- * Computes the new value of a record. `value` is what a read returns. If a read would throw,
- * `record.error` has the error, and `value` is the stored value, whatever its type. If
- * `record.text` isn't JSON, `value` is undefined, and any result except `DELETE_RECORD` fails.
+ * Computes the new value of a record, and must be idempotent. A field that it leaves out is gone,
+ * so copy the record with `...old`.
+ *
+ * `value` is what a read returns. If a read would throw, `record.error` has the error, and `value`
+ * is the stored value after its upgrades, whatever its type. The schema then converts nothing in
+ * the result. If `record.text` isn't JSON or can't be upgraded, `value` is undefined, and any
+ * result except `DELETE_RECORD` fails. A record of a newer version fails without a call.
  */
 export type MigrateFunction<Old, Input> = (
   value: Old,
@@ -29,8 +34,9 @@ export type MigrateFunction<Old, Input> = (
   },
 ) => Input | typeof DELETE_RECORD | Promise<Input | typeof DELETE_RECORD>;
 
-/** The schema and the program's callback for each record. @internal */
-export interface Conversion<Old> extends Rewrite<unknown> {
+/** The format of the records, and the program's callback for each record. @internal */
+export interface Conversion<Old> {
+  readonly format: ValueFormat<unknown>;
   readonly change: MigrateFunction<Old, unknown> | undefined;
 }
 
@@ -48,10 +54,10 @@ export interface Plan {
  */
 export async function planFor<Old>(
   entry: Entry,
-  { wholeKey, change, ...rewrite }: Conversion<Old> & { wholeKey: Key },
+  { wholeKey, change, format }: Conversion<Old> & { wholeKey: Key },
 ): Promise<Plan> {
   const { key } = entry;
-  const old = await readOld(entry, rewrite.schema);
+  const old = await readOld(entry, format);
   let value = copyOfValue(old);
   if (change !== undefined) {
     const record = { key, text: entry.text(), error: old.error };
@@ -61,10 +67,15 @@ export async function planFor<Old>(
     return { outcome: "deleted", writes: [{ type: "delete", key: wholeKey }] };
   }
   // With `{ ...value, added }`, the function would overwrite a record that it has never seen.
-  const isRepaired = value !== undefined && old.stored !== undefined;
+  const isRepaired = change !== undefined && value !== undefined &&
+    old.stored !== undefined;
   if (old.error !== null && !isRepaired) throw old.error;
-  const { text } = await rewritten(old, { ...rewrite, value });
-  if (isEqual(old.stored, decode(key, text))) {
+  const { text } = await rewritten(old, {
+    format,
+    value,
+    dropsOmittedFields: true,
+  });
+  if (isEqual(old.json, decode(old.place, text))) {
     return { outcome: "unchanged", writes: [] };
   }
   const { then = [] } = compareAndWrite(wholeKey, { old: entry, value: text });

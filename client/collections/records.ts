@@ -46,9 +46,9 @@ import { type CollectionRecord, toRecord } from "./results.ts";
 import { REWRITE_OPTIONS, type RewriteOptions, updated } from "./rewrite.ts";
 import {
   parseJson,
-  type StandardSchema,
   type Stored,
   toStored,
+  type ValueFormat,
 } from "./schema.ts";
 import { type ListIterator, listIterator } from "../list_iterator.ts";
 
@@ -156,8 +156,8 @@ interface UncheckedIndex<Output> {
 }
 
 /** @internal */
-export interface Definition<Input, Output> {
-  readonly schema: StandardSchema<Input, Output> | undefined;
+export interface Definition<Output> {
+  readonly format: ValueFormat<Output>;
   readonly indexes: DeclaredIndexes;
 }
 
@@ -187,8 +187,9 @@ const PAGE = { ...LIST, limit: "count", cursor: "cursor" } as const;
 const PUT = { ...EXPIRY, keepTtl: "boolean" } as const;
 
 /**
- * Reads JSON values of one type. A read returns what is stored, and the schema's defaults for
- * missing fields. If a value isn't JSON or doesn't match the schema, `get` and `getMany` throw
+ * Reads JSON values of one type. A read returns what is stored, after the upgrades, and the
+ * schema's defaults for missing fields. A value is invalid if it isn't JSON, has a newer version,
+ * doesn't match the schema, or would be changed by the schema. `get` and `getMany` then throw
  * VALUE_INVALID, while lists and pages return a {@linkcode CollectionRecord} with that `error`.
  */
 export class CollectionReader<
@@ -202,14 +203,14 @@ export class CollectionReader<
    */
   declare readonly [DECLARED]: Declared;
   readonly #source: Source;
-  readonly #definition: Definition<unknown, Output>;
+  readonly #definition: Definition<Output>;
   /** The options that reads accept, for `checkOptions`; none in a transaction. */
   readonly #readKinds: Kinds;
 
   /** @internal */
   constructor(
     source: Source,
-    definition: Definition<unknown, Output>,
+    definition: Definition<Output>,
     { isInTransaction = false }: { isInTransaction?: boolean } = {},
   ) {
     this.#source = source;
@@ -381,13 +382,13 @@ export class CollectionReader<
     limits: GetOptions,
   ): Promise<CollectionRecord<Output>> {
     return await this.#limited(
-      toRecord(entry, this.#definition.schema),
+      toRecord(entry, this.#definition.format),
       limits,
     );
   }
 
   #valueOf(entry: Entry, limits?: GetOptions): Output | Promise<Output> {
-    return this.#limited(parseJson(entry, this.#definition.schema), limits);
+    return this.#limited(parseJson(entry, this.#definition.format), limits);
   }
 
   /**
@@ -415,10 +416,10 @@ export class CollectionReader<
 export class CollectionTx<Input, Output = Input, Declared = unknown>
   extends CollectionReader<Output, Declared, NoReadOptions> {
   readonly #tx: Tx;
-  readonly #definition: Definition<Input, Output>;
+  readonly #definition: Definition<Output>;
 
   /** @internal */
-  constructor(tx: Tx, definition: Definition<Input, Output>) {
+  constructor(tx: Tx, definition: Definition<Output>) {
     const source: Source = {
       get: (key) => tx.get(key),
       getMany: (keys) => tx.getMany(keys),
@@ -442,9 +443,9 @@ export class CollectionTx<Input, Output = Input, Declared = unknown>
   ): Promise<{ readonly value: Output }> {
     return this.#inOrder(key, () => {
       checkOptions(options, PUT);
-      const { schema } = this.#definition;
+      const { format } = this.#definition;
       const { keepTtl, ...expiry } = options;
-      const stored = toStored({ key, value }, schema);
+      const stored = toStored({ key, value }, format);
       if (isPromise(stored) || keepTtl) {
         return this.#putLater(key, stored, options);
       }
@@ -461,7 +462,7 @@ export class CollectionTx<Input, Output = Input, Declared = unknown>
   ): Promise<boolean> {
     return this.#inOrder(key, async () => {
       checkOptions(options, EXPIRY);
-      const { text } = await toStored({ key, value }, this.#definition.schema);
+      const { text } = await toStored({ key, value }, this.#definition.format);
       const entry = await this.#tx.get(key);
       if (entry !== null) return false;
       this.#tx.put(key, text, options);
@@ -482,12 +483,12 @@ export class CollectionTx<Input, Output = Input, Declared = unknown>
     return this.#inOrder(key, async () => {
       checkArgument("change", { kind: "callback", value: change });
       checkOptions(options, REWRITE_OPTIONS);
-      const { schema } = this.#definition;
+      const { format } = this.#definition;
       const entry = await this.#tx.get(key);
       const old = { key, value: entry?.value ?? null };
       const { text, output } = await updated(old, {
         ...options,
-        schema,
+        format,
         change,
       });
       await this.#write(key, text, { keepTtl: true });

@@ -7,7 +7,7 @@
 
 import { isError, isPromise } from "../../base/realms.ts";
 import type { Change } from "../result.ts";
-import { parseJson, type StandardSchema, type StoredJson } from "./schema.ts";
+import { parseJson, type StoredJson, type ValueFormat } from "./schema.ts";
 
 /** A key of a collection, and its value. */
 export interface CollectionRecord<Value> {
@@ -36,11 +36,11 @@ export type CollectionChange<Value> =
 /** Reads an entry as a record. Returns a promise only if the schema does. @internal */
 export function toRecord<Output>(
   entry: StoredJson,
-  schema: StandardSchema<unknown, Output> | undefined,
+  format: ValueFormat<Output>,
 ): CollectionRecord<Output> | Promise<CollectionRecord<Output>> {
   const { key } = entry;
   try {
-    const value = parseJson(entry, schema);
+    const value = parseJson(entry, format);
     if (!isPromise(value)) return { key, value };
     return value.then(
       (value) => ({ key, value }),
@@ -59,9 +59,9 @@ export function toRecord<Output>(
  */
 export function toRecordAtOnce<Output>(
   entry: StoredJson,
-  schema: StandardSchema<unknown, Output> | undefined,
+  format: ValueFormat<Output>,
 ): CollectionRecord<Output> {
-  const record = toRecord(entry, schema);
+  const record = toRecord(entry, format);
   if (!isPromise(record)) return record;
   const error = new TypeError("A mirror needs a synchronous schema");
   return invalidRecord(entry.key, error);
@@ -70,7 +70,7 @@ export function toRecordAtOnce<Output>(
 /** Reads the entries of a change as values. @internal */
 export async function toCollectionChange<Output>(
   { type, key, revision, isExpired, entry, previous }: Change,
-  schema: StandardSchema<unknown, Output> | undefined,
+  format: ValueFormat<Output>,
 ): Promise<CollectionChange<Output>> {
   const change = { type, key, revision, isExpired };
   for (
@@ -79,7 +79,7 @@ export async function toCollectionChange<Output>(
       ["previous", "previousError", previous],
     ] as const
   ) {
-    const record = source && await toRecord(source, schema);
+    const record = source && await toRecord(source, format);
     if (record === null || !("error" in record)) {
       Object.assign(change, { [name]: record && record.value });
     } else {

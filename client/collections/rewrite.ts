@@ -7,12 +7,14 @@
  */
 
 import { deepCopy } from "./difference.ts";
-import { checkNotRounded } from "./rounding.ts";
+import { InvalidValueError, type ValuePlace } from "./invalid_value.ts";
 import {
   checkUnchanged,
+  CONVERT_RECORD,
   decode,
+  decodeCurrent,
   encode,
-  InvalidValueError,
+  encodeOutput,
   outputOf,
   type StandardSchema,
   type Stored,
@@ -20,12 +22,14 @@ import {
   textOf,
   toStored,
   validateSafely,
+  type ValueFormat,
   withDefaults,
 } from "./schema.ts";
 import { checkNotStripped } from "./stripped_fields.ts";
 import { type OldVersions, withUnknownFields } from "./unknown_fields.ts";
+import { NewerRecordError, upgraded } from "./upgrades.ts";
 
-/** Options of the writes of a collection that start from the stored value. */
+/** Options of the updates of a collection. */
 export interface RewriteOptions {
   /**
    * Store only the schema's output, and so remove the stored fields that the schema doesn't know.
@@ -39,16 +43,17 @@ export const REWRITE_OPTIONS = { dropUnknownFields: "boolean" } as const;
 
 /** A stored record, as the schema sees it. @internal */
 export interface OldRecord extends OldVersions {
-  readonly key: string;
+  readonly place: ValuePlace;
   /** Empty if the stored bytes aren't UTF-8. */
   readonly text: string;
+  /** The decoded text, with its version and without upgrades. */
+  readonly json: unknown;
   /** Why a read fails. */
   readonly error: InvalidValueError | null;
 }
 
-/** @internal */
-export interface Rewrite<Output> extends RewriteOptions {
-  readonly schema: StandardSchema<unknown, Output> | undefined;
+interface Rewrite<Output> extends RewriteOptions {
+  readonly format: ValueFormat<Output>;
 }
 
 /**
@@ -63,43 +68,77 @@ export async function updated<Output>(
     change: (current: Output | null) => unknown;
   },
 ): Promise<Stored<Output>> {
-  const { schema } = rewrite;
+  const { format } = rewrite;
   if (bytes === null) {
-    const input = await change(null);
-    const stored = await toStored({ key, value: input }, schema);
-    if (schema !== undefined) {
-      await checkNotStripped(key, { schema, input, output: stored.output });
-    }
-    return stored;
+    return await created({ key, value: await change(null) }, format);
   }
-  const old = await readOld({ key, value: bytes }, schema);
+  const old = await readOld({ key, value: bytes }, format);
   if (old.error !== null) throw old.error;
   const value = await change(copyOfValue(old) as Output);
   return await rewritten(old, { ...rewrite, value });
 }
 
-/** Reads a record like `parseJson`, but also returns a record that is invalid. @internal */
+/** Computes what an update stores if the key doesn't exist. */
+async function created<Output>(
+  { key, value: input }: { key: string; value: unknown },
+  format: ValueFormat<Output>,
+): Promise<Stored<Output>> {
+  const { schema, prefix } = format, place = { key, prefix };
+  if (schema === undefined) {
+    return await toStored({ key, value: input }, format);
+  }
+  const result = await schema["~standard"].validate(input);
+  if (result.issues !== undefined) {
+    // `{ ...old, field }` lacks all other fields, and their list would hide the reason.
+    throw new InvalidValueError(place, {
+      problem:
+        "doesn't exist, and what the update returns for null doesn't match the schema",
+      issues: result.issues,
+      shownMax: 1,
+      advice: "check the key, or return a whole record for null",
+    });
+  }
+  const stored = await encodeOutput(result.value, { place, format });
+  await checkNotStripped(place, { schema, input, output: stored.output });
+  return stored;
+}
+
+/**
+ * Reads a record like `parseJson`, but also returns a record that is invalid.
+ *
+ * @throws {InvalidValueError} for a record of a newer release. Nothing is wrong with that record,
+ *   so no function may repair or delete it.
+ * @internal
+ */
 export async function readOld(
-  entry: StoredJson,
-  schema: StandardSchema | undefined,
+  { key, value: bytes }: StoredJson,
+  format: ValueFormat<unknown>,
 ): Promise<OldRecord> {
-  const { key } = entry;
+  const { schema, upgrades = [], prefix } = format, place = { key, prefix };
   let text = "";
-  let stored: unknown;
+  let json: unknown, stored: unknown;
   let accepted: OldRecord["accepted"] = null;
   try {
-    text = textOf(entry);
-    let value = stored = decode(key, text);
+    text = textOf(place, bytes);
+    json = decode(place, text);
+    // An upgrade may change its argument in place.
+    const own = upgrades.length > 0 ? deepCopy(json) : json;
+    let value = stored = upgraded(own, { place, upgrades });
     if (schema !== undefined) {
       const result = await schema["~standard"].validate(deepCopy(stored));
-      const output = outputOf(key, result);
+      const output = outputOf(place, result);
+      value = withDefaults(place, {
+        stored: deepCopy(stored),
+        output,
+        advice: CONVERT_RECORD,
+      });
       accepted = { value: output };
-      value = withDefaults(key, { stored: deepCopy(stored), output });
     }
-    return { key, text, stored, accepted, value, error: null };
+    return { place, text, json, stored, accepted, value, error: null };
   } catch (error) {
     if (!(error instanceof InvalidValueError)) throw error;
-    return { key, text, stored, accepted, value: stored, error };
+    if (error instanceof NewerRecordError) throw error;
+    return { place, text, json, stored, accepted, value: stored, error };
   }
 }
 
@@ -121,22 +160,34 @@ export function copyOfValue({ value }: OldRecord): unknown {
  */
 export async function rewritten<Output>(
   old: OldRecord,
-  { value, schema, dropUnknownFields }: Rewrite<Output> & { value: unknown },
+  { value, format, dropUnknownFields, dropsOmittedFields }: Rewrite<Output> & {
+    value: unknown;
+    /** True if an unknown field that `value` lacks is gone, as in a migration. */
+    dropsOmittedFields?: boolean;
+  },
 ): Promise<Stored<Output>> {
-  const { key } = old;
+  const { place } = old, { schema } = format;
   if (schema === undefined) {
-    return { text: encode(key, value, old), output: value as Output };
+    return {
+      text: encode(value, { place, format, old }),
+      output: value as Output,
+    };
   }
-  const output = outputOf(key, await schema["~standard"].validate(value));
+  if (old.error !== null) await checkRepair(place, { value, schema });
+  const output = outputOf(place, await schema["~standard"].validate(value));
   const { value: merged, unknown } = dropUnknownFields
     ? { value: output, unknown: [] }
-    : await withUnknownFields(old, { schema, input: value, output });
-  const text = encode(key, merged, old);
-  if (old.error !== null) checkNotRounded(old, { input: value, output });
-  const stored = decode(key, text);
+    : await withUnknownFields(old, {
+      schema,
+      input: value,
+      output,
+      dropsOmittedFields,
+    });
+  const text = encode(merged, { place, format, old });
+  const stored = decodeCurrent(text, { place, format });
   const again = await validateSafely(deepCopy(stored), schema);
-  checkUnchanged(key, { output: stored, again, unknown });
-  await checkNotStripped(key, {
+  checkUnchanged(place, { output: stored, again, unknown });
+  await checkNotStripped(place, {
     schema,
     input: value,
     output,
@@ -145,4 +196,23 @@ export async function rewritten<Output>(
     dropUnknownFields,
   });
   return { text, output: stored as Output };
+}
+
+/**
+ * Refuses a replacement for an invalid record unless a read would accept it. Otherwise, the schema
+ * would convert the fields that the program has only copied: `.catch([])` would empty an array, and
+ * `z.coerce.number()` would round a long id.
+ */
+async function checkRepair(
+  place: ValuePlace,
+  { value, schema }: { value: unknown; schema: StandardSchema },
+): Promise<void> {
+  // The schema gets a copy, because a transform may work in place.
+  const text = encode(value, { place, format: { schema } });
+  const result = await schema["~standard"].validate(decode(place, text));
+  withDefaults(place, {
+    stored: decode(place, text),
+    output: outputOf(place, result),
+    advice: "convert the field in an upgrade, or in the function of migrate()",
+  });
 }

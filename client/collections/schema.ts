@@ -3,8 +3,9 @@
  * validator that implements Standard Schema 1, such as Zod, Valibot, ArkType or Effect.
  *
  * A write stores the schema's output, and is refused unless a read would return that output. A read
- * returns what is stored, to which the schema only adds defaults. The functions return a promise
- * only if the schema does, so that a put with a synchronous schema reaches the pipeline at once.
+ * returns what is stored, after the upgrades (`upgrades.ts`). The schema only adds defaults,
+ * and a value that the schema would change is invalid. The functions return a promise only if the
+ * schema does, so that a put with a synchronous schema reaches the pipeline at once.
  *
  * A schema can't turn an output back into an input. Storing the input instead would transform it
  * again at each update, and would show indexes other values than programs see.
@@ -12,7 +13,6 @@
  * @module
  */
 
-import { DkvError } from "../../base/errors.ts";
 import { isPromise } from "../../base/realms.ts";
 import {
   decodeExtendedJson,
@@ -20,17 +20,24 @@ import {
   type Path,
   UnencodableError,
 } from "../../proto/formats/extended_json.ts";
+import type { Prefix } from "../prefix.ts";
 import type { Entry } from "../result.ts";
 import {
-  arrayOn,
   deepCopy,
   differences,
+  hasField,
   idOf,
   partAt,
   setField,
   typeOf,
 } from "./difference.ts";
 import { editJson } from "./edit.ts";
+import {
+  InvalidValueError,
+  type SchemaIssue,
+  type ValuePlace,
+} from "./invalid_value.ts";
+import { type RecordUpgrade, upgraded, withVersion } from "./upgrades.ts";
 
 /** The part of a Standard Schema that {@linkcode Collection} uses. */
 export interface StandardSchema<Input = unknown, Output = Input> {
@@ -67,74 +74,6 @@ export type SchemaResult<Output> =
   | { readonly value: Output; readonly issues?: undefined }
   | { readonly issues: readonly SchemaIssue[] };
 
-/** A reason why a value is invalid. Most libraries add properties of their own. */
-export interface SchemaIssue {
-  /** A description of the problem that people can read. */
-  readonly message: string;
-  /** The fields and array positions that lead to the invalid part. */
-  readonly path?:
-    | readonly (PropertyKey | { readonly key: PropertyKey })[]
-    | undefined;
-}
-
-/**
- * The VALUE_INVALID of a collection, or of a queue with a schema.
- *
- * ```ts
- * import { connect, InvalidValueError } from "@dkv/client";
- *
- * await using kv = await connect("127.0.0.1:50051");
- * try {
- *   await kv.collection("user/").put("ann", { tags: new Set() });
- * } catch (error) {
- *   if (!(error instanceof InvalidValueError)) throw error;
- *   console.log(error.issues[0]?.path?.[0]); // tags
- * }
- * ```
- */
-export class InvalidValueError extends DkvError {
-  /** The name of the class. */
-  override name = "InvalidValueError";
-  /** The key of the record without the prefix of the collection, or the name of the queue. */
-  override readonly key: string;
-  /** The issues as the schema has reported them, or one issue of dkv that names the field. */
-  readonly issues: readonly SchemaIssue[];
-
-  /** @internal */
-  constructor(
-    key: string,
-    { problem, issues, advice, ...options }: SchemaRefusal,
-  ) {
-    const details = issues.map(issueText).join("; ");
-    const what = `The value of ${JSON.stringify(key)} ${problem}: ${details}`;
-    const message = advice === undefined
-      ? what
-      : `${what}. To fix it, ${advice}`;
-    super("VALUE_INVALID", message, {
-      ...options,
-      advice: advice ?? "correct the fields that the message names",
-    });
-    this.key = key;
-    this.issues = issues;
-  }
-}
-
-/** @internal */
-export interface SchemaRefusal extends ErrorOptions {
-  /** Continues the sentence "The value of KEY". */
-  readonly problem: string;
-  readonly issues: readonly SchemaIssue[];
-  readonly advice?: string;
-}
-
-function issueText({ message, path = [] }: SchemaIssue): string {
-  const names = Array.from(
-    path,
-    (step) => String(typeof step === "object" ? step.key : step),
-  );
-  return names.length === 0 ? message : `${names.join(".")}: ${message}`;
-}
-
 /** @internal */
 export function checkSchema(schema: StandardSchema | undefined): void {
   if (
@@ -147,6 +86,15 @@ export function checkSchema(schema: StandardSchema | undefined): void {
   }
 }
 
+/** How the values of a collection or a queue are stored. @internal */
+export interface ValueFormat<Output> {
+  readonly schema: StandardSchema<unknown, Output> | undefined;
+  /** Missing for a queue, whose messages have no versions. */
+  readonly upgrades?: readonly RecordUpgrade[];
+  /** What errors put before a key. Missing if the keys are whole. */
+  readonly prefix?: Prefix;
+}
+
 /** The JSON of a record or message, with the key or queue that errors name. @internal */
 export type StoredJson = Pick<Entry, "key" | "value">;
 
@@ -155,6 +103,12 @@ export interface Stored<Output> {
   readonly text: string;
   readonly output: Output;
 }
+
+/** The advice if the schema would change a stored record. @internal */
+export const CONVERT_RECORD =
+  "append an upgrade that converts the field to the collection's upgrades";
+const CONVERT_MESSAGE =
+  "use a schema that accepts the stored value as it is, because queues have no upgrades";
 
 /**
  * Checks a value for a write, and encodes the schema's output.
@@ -166,51 +120,69 @@ export interface Stored<Output> {
  */
 export function toStored<Output>(
   { key, value }: { key: string; value: unknown },
-  schema: StandardSchema<unknown, Output> | undefined,
+  format: ValueFormat<Output>,
 ): Stored<Output> | Promise<Stored<Output>> {
+  const { schema, prefix } = format, place = { key, prefix };
   if (schema === undefined) {
-    return { text: encode(key, value), output: value as Output };
+    return encodeOutput(value as Output, { place, format });
   }
-  return andThen(schema["~standard"].validate(value), (result) => {
-    const output = outputOf(key, result);
-    const text = encode(key, output);
-    const again = validateSafely(decodeExtendedJson(text), schema);
-    if (!isPromise(again)) {
-      checkUnchanged(key, { output, again });
-      return { text, output };
-    }
-    return again.then((again) => {
-      // Decodes a copy, because `output` may share objects with the caller's value, which the
-      // caller is free to change while the schema runs.
-      const output = decodeExtendedJson(text) as Output;
-      checkUnchanged(key, { output, again });
-      return { text, output };
-    });
+  return andThen(
+    schema["~standard"].validate(value),
+    (result) => encodeOutput(outputOf(place, result), { place, format }),
+  );
+}
+
+/** Like {@linkcode toStored}, for a value that the schema has returned. @internal */
+export function encodeOutput<Output>(
+  output: Output,
+  { place, format }: { place: ValuePlace; format: ValueFormat<Output> },
+): Stored<Output> | Promise<Stored<Output>> {
+  const text = encode(output, { place, format });
+  if (format.schema === undefined) return { text, output };
+  const read = () => decodeCurrent(text, { place, format }) as Output;
+  const again = validateSafely(read(), format.schema);
+  if (!isPromise(again)) {
+    checkUnchanged(place, { output, again });
+    return { text, output };
+  }
+  return again.then((again) => {
+    // Decodes a copy, because `output` may share objects with the caller's value, which the
+    // caller is free to change while the schema runs.
+    const output = read();
+    checkUnchanged(place, { output, again });
+    return { text, output };
   });
 }
 
 /**
- * Returns a stored value, also with the fields that the schema doesn't know, and with the schema's
- * defaults for missing fields.
+ * Returns a stored value after its upgrades, also with the fields that the schema doesn't know, and
+ * with the schema's defaults for missing fields.
  *
- * @throws {InvalidValueError} if the value isn't JSON, doesn't match the schema, or matches only
- *   after a conversion to another type.
+ * @throws {InvalidValueError} if the value isn't JSON, can't be upgraded, doesn't match the schema,
+ *   or matches only after a conversion.
  * @internal
  */
 export function parseJson<Output>(
-  entry: StoredJson,
-  schema: StandardSchema<unknown, Output> | undefined,
+  { key, value }: StoredJson,
+  format: ValueFormat<Output>,
 ): Output | Promise<Output> {
-  const { key } = entry, text = textOf(entry);
-  const stored = decode(key, text);
+  const { schema, upgrades, prefix } = format, place = { key, prefix };
+  const text = textOf(place, value);
+  const stored = decodeCurrent(text, { place, format });
   if (schema === undefined) return stored as Output;
-  // A transform may change `stored` in place, so the output is compared with the text, or with a
-  // copy if the text has wrappers, which are slow to encode.
-  const copy = text.includes('"$') ? deepCopy(stored) : undefined;
+  // A transform may change `stored` in place, so the output is compared with the text. It is
+  // compared with a copy if upgrades may have run, or if the text has wrappers, which are slow to
+  // encode.
+  const needsCopy = upgrades?.length || text.includes('"$');
+  const copy = needsCopy ? deepCopy(stored) : undefined;
   return andThen(schema["~standard"].validate(stored), (result) => {
-    const output = outputOf(key, result);
+    const output = outputOf(place, result);
     if (copy === undefined && isEncodedAs(output, text)) return output;
-    return withDefaults(key, { stored: copy ?? decode(key, text), output });
+    return withDefaults(place, {
+      stored: copy ?? decodeCurrent(text, { place, format }),
+      output,
+      advice: upgrades ? CONVERT_RECORD : CONVERT_MESSAGE,
+    });
   });
 }
 
@@ -236,12 +208,12 @@ const decoder = new TextDecoder("utf-8", { fatal: true });
  *   bytes, and the next update would store the replacements.
  * @internal
  */
-export function textOf({ key, value }: StoredJson): string {
+export function textOf(place: ValuePlace, value: Uint8Array): string {
   try {
     return decoder.decode(value);
   } catch (cause) {
     const issues = [{ message: "it isn't UTF-8" }];
-    throw new InvalidValueError(key, {
+    throw new InvalidValueError(place, {
       problem: "can't be read",
       issues,
       cause,
@@ -250,13 +222,13 @@ export function textOf({ key, value }: StoredJson): string {
 }
 
 /** @throws {InvalidValueError} if the text isn't JSON. @internal */
-export function decode(key: string, text: string): unknown {
+export function decode(place: ValuePlace, text: string): unknown {
   try {
     return decodeExtendedJson(text);
   } catch (cause) {
     // The parser's message stays in `cause`: it quotes the text, which may be a secret.
     const issues = [{ message: "it isn't JSON" }];
-    throw new InvalidValueError(key, {
+    throw new InvalidValueError(place, {
       problem: "can't be read",
       issues,
       cause,
@@ -265,23 +237,45 @@ export function decode(key: string, text: string): unknown {
 }
 
 /**
- * The JSON of a value. If the value replaces `old`, its unchanged parts keep their text.
+ * Decodes a value, and gives a record its current form.
+ *
+ * @throws {InvalidValueError} if the text isn't JSON, or if the record can't be upgraded.
+ * @internal
+ */
+export function decodeCurrent(
+  text: string,
+  { place, format: { upgrades } }: {
+    place: ValuePlace;
+    format: ValueFormat<unknown>;
+  },
+): unknown {
+  const stored = decode(place, text);
+  return upgrades ? upgraded(stored, { place, upgrades }) : stored;
+}
+
+/**
+ * The JSON of a value, with the version of a record. If the value replaces `old`, its unchanged
+ * parts keep their text. `old.json` is the decoded `old.text`.
  *
  * @throws {InvalidValueError} if the value wouldn't come back equal.
  * @internal
  */
 export function encode(
-  key: string,
   value: unknown,
-  old?: { readonly text: string; readonly stored: unknown },
+  { place, format: { upgrades }, old }: {
+    place: ValuePlace;
+    format: ValueFormat<unknown>;
+    old?: { readonly text: string; readonly json: unknown };
+  },
 ): string {
+  const next = upgrades ? withVersion(value, { place, upgrades }) : value;
   try {
-    if (old?.stored === undefined) return encodeExtendedJson(value);
-    return editJson(old.text, { old: old.stored, next: value });
+    if (old === undefined) return encodeExtendedJson(next);
+    return editJson(old.text, { old: old.json, next });
   } catch (error) {
     if (!(error instanceof UnencodableError)) throw error;
     const message = `${error.message} wouldn't come back equal`;
-    throw new InvalidValueError(key, {
+    throw new InvalidValueError(place, {
       problem: "can't be stored",
       issues: [{ message, path: error.path }],
       advice:
@@ -292,53 +286,51 @@ export function encode(
 
 /** @throws {InvalidValueError} if the schema has refused the value. @internal */
 export function outputOf<Output>(
-  key: string,
+  place: ValuePlace,
   result: SchemaResult<Output>,
 ): Output {
   if (result.issues === undefined) return result.value;
   const problem = "doesn't match the schema";
-  throw new InvalidValueError(key, { problem, issues: result.issues });
+  throw new InvalidValueError(place, { problem, issues: result.issues });
 }
 
 /**
- * Adds to `stored`, in place, the fields that only the schema's `output` has. Other changes by the
- * schema are ignored, except for a change of type: the result wouldn't have the type `Output`.
+ * Adds to `stored`, in place, the fields that only the schema's `output` has. The schema may leave
+ * out the fields that it doesn't know, but must change nothing else. Otherwise, `stored` might not
+ * have the type `Output`, and an update would store the change.
  *
- * @throws {InvalidValueError}
+ * @throws {InvalidValueError} with the `advice`.
  * @internal
  */
 export function withDefaults<Output>(
-  key: string,
-  { stored, output }: { stored: unknown; output: Output },
+  place: ValuePlace,
+  { stored, output, advice }: {
+    stored: unknown;
+    output: Output;
+    advice: string;
+  },
 ): Output {
   const found = differences(stored, output);
-  if (found.length === 0) return stored as Output;
-  const refuse = (issue: SchemaIssue) =>
-    new InvalidValueError(key, {
-      problem: "isn't stored in the form that the schema gives it",
-      issues: [issue],
-      advice:
-        "write the value again; migrate() does that for a whole collection",
+  const change = found.find(({ path, kind }) =>
+    kind === "removed" ? hasField(output, path) : kind !== "added"
+  );
+  if (change !== undefined) {
+    const { path } = change;
+    const from = typeOf(partAt(stored, path)),
+      to = typeOf(partAt(output, path));
+    const message = from === to
+      ? "the schema changes the value"
+      : `the schema converts ${from} to ${to}`;
+    throw new InvalidValueError(place, {
+      problem: "isn't in the form that the schema gives it",
+      issues: [{ message, path }],
+      advice,
     });
-  const changedArrays = new Set<string>();
-  for (const { path, kind } of found) {
-    if (kind === "retyped") {
-      const from = typeOf(partAt(stored, path));
-      const to = typeOf(partAt(output, path));
-      throw refuse({ message: `the schema converts ${from} to ${to}`, path });
-    }
-    if (kind === "changed") changedArrays.add(idOf(arrayOn(path) ?? path));
   }
   for (const { path, kind } of found) {
-    if (kind !== "added") continue;
-    // The schema may have sorted or filtered an array that it has changed. The added field could
-    // then belong to another element than the stored element at this position.
-    if (changedArrays.has(idOf(arrayOn(path)))) {
-      const message =
-        "the field is missing in an array that the schema changes";
-      throw refuse({ message, path });
+    if (kind === "added") {
+      setField(stored, { path, part: partAt(output, path) });
     }
-    setField(stored, { path, part: partAt(output, path) });
   }
   return stored as Output;
 }
@@ -372,7 +364,7 @@ function asRefusal(error: unknown): SchemaResult<never> {
  * @internal
  */
 export function checkUnchanged(
-  key: string,
+  place: ValuePlace,
   { output, again, unknown = [] }: {
     output: unknown;
     again: SchemaResult<unknown>;
@@ -388,7 +380,7 @@ export function checkUnchanged(
     .map(({ path }) => ({ message, path }));
   if (again.issues === undefined && issues.length === 0) return;
   const verb = again.issues === undefined ? "changes" : "refuses";
-  throw new InvalidValueError(key, {
+  throw new InvalidValueError(place, {
     problem: `can't be stored, because the schema ${verb} its own output`,
     issues,
     advice:

@@ -9,6 +9,7 @@ import type { Path } from "../../proto/formats/extended_json.ts";
 import {
   differences,
   fieldOf,
+  hasField,
   idOf,
   isEqual,
   partAt,
@@ -16,12 +17,9 @@ import {
   type ValueDifference,
   withFields,
 } from "./difference.ts";
-import {
-  InvalidValueError,
-  type StandardSchema,
-  validateSafely,
-} from "./schema.ts";
-import { hasField, type OldVersions, removedFields } from "./unknown_fields.ts";
+import { InvalidValueError, type ValuePlace } from "./invalid_value.ts";
+import { type StandardSchema, validateSafely } from "./schema.ts";
+import { type OldVersions, removedFields } from "./unknown_fields.ts";
 
 interface Write {
   readonly schema: StandardSchema;
@@ -38,7 +36,7 @@ interface Write {
 
 /** @throws {InvalidValueError} if the schema strips a field that the program has set. @internal */
 export async function checkNotStripped(
-  key: string,
+  place: ValuePlace,
   write: Write,
 ): Promise<void> {
   const missing = removedFields(write.input, write.output)
@@ -49,7 +47,7 @@ export async function checkNotStripped(
       continue;
     }
     if (!await isIgnored(paths, write)) continue;
-    throw new InvalidValueError(key, {
+    throw new InvalidValueError(place, {
       problem: "would lose a field",
       issues: [{ message: "the schema strips this field", path }],
       advice: "add the field to the schema, or leave it out",

@@ -7,33 +7,33 @@
  * decides.
  *
  * Outside of arrays, an unknown field stays at its path. The elements of an array have no identity,
- * so there an unknown field goes where the program returns it.
+ * so there an unknown field goes where the program returns it. In a migration, a field that the
+ * program doesn't return is gone, also outside of arrays.
  *
  * @module
  */
 
-import { isPlainObject, type Path } from "../../proto/formats/extended_json.ts";
+import type { Path } from "../../proto/formats/extended_json.ts";
 import {
   arrayOn,
   differences,
+  hasField,
   idOf,
   isEqual,
   partAt,
   withFields,
 } from "./difference.ts";
+import { InvalidValueError, type ValuePlace } from "./invalid_value.ts";
 import { movedFields, rebuiltField } from "./moved_fields.ts";
-import {
-  InvalidValueError,
-  type StandardSchema,
-  validateSafely,
-} from "./schema.ts";
+import { type StandardSchema, validateSafely } from "./schema.ts";
 
 /** The value of a record before a write. @internal */
 export interface OldVersions {
+  /** The stored value after its upgrades; undefined if it isn't JSON, or can't be upgraded. */
   readonly stored: unknown;
   /** The schema's output for `stored`; null if the schema refuses `stored`. */
   readonly accepted: { readonly value: unknown } | null;
-  /** What a read returns. If a read fails, the stored value; undefined if the text isn't JSON. */
+  /** What a read returns. If a read fails, `stored`. */
   readonly value: unknown;
 }
 
@@ -42,6 +42,8 @@ interface Write {
   readonly schema: StandardSchema;
   readonly input: unknown;
   readonly output: unknown;
+  /** True if only the unknown fields that `input` has are kept. */
+  readonly dropsOmittedFields?: boolean | undefined;
 }
 
 /**
@@ -52,17 +54,18 @@ interface Write {
  * @internal
  */
 export async function withUnknownFields(
-  old: OldVersions & { readonly key: string },
+  old: OldVersions & { readonly place: ValuePlace },
   write: Write,
 ): Promise<{ value: unknown; unknown: Path[] }> {
   const { input, output } = write;
-  const stored = await unknownFields(old, write);
   const isInArray = (path: Path) => {
     const array = arrayOn(path);
     return array !== null && Array.isArray(partAt(output, array));
   };
   const isInPlace = (path: Path) =>
     isEqual(partAt(old.stored, path), partAt(input, path));
+  const stored = (await unknownFields(old, write))
+    .filter((path) => !write.dropsOmittedFields || isInPlace(path));
   const moved = movedFields(old, {
     input,
     stripped: removedFields(input, output).filter((path) =>
@@ -82,7 +85,7 @@ export async function withUnknownFields(
   if (path !== undefined) {
     const message =
       "the schema doesn't know this stored field, and its element was replaced";
-    throw new InvalidValueError(old.key, {
+    throw new InvalidValueError(old.place, {
       problem: "would lose a field",
       issues: [{ message, path }],
       advice:
@@ -163,14 +166,4 @@ function elementOn(path: Path): Path | null {
 export function removedFields(before: unknown, after: unknown): Path[] {
   return differences(before, after).filter(({ kind }) => kind === "removed")
     .map(({ path }) => path);
-}
-
-/**
- * Also true for a field that is `undefined`: a schema that puts it there knows the field.
- *
- * @internal
- */
-export function hasField(value: unknown, path: Path): boolean {
-  const parent = partAt(value, path.slice(0, -1));
-  return isPlainObject(parent) && Object.hasOwn(parent, path.at(-1)!);
 }

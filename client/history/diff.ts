@@ -42,7 +42,7 @@ export interface Difference {
 
 /** The result of a revert, including the state that the revert left unchanged. */
 export interface RevertResult extends RevertCounts {
-  /** The queues and named migrations among these keys. A revert never changes them. */
+  /** The queues among these keys. A revert never changes them. */
   readonly leftOut: readonly LeftOut[];
 }
 
@@ -124,11 +124,7 @@ export class Diff {
     return sums;
   }
 
-  /**
-   * Undoes these differences, as {@linkcode History.revert} describes. It can be repeated.
-   *
-   * The cost grows with the database's named migrations, because it checks each for `leftOut`.
-   */
+  /** Undoes these differences, as {@linkcode History.revert} describes. It can be repeated. */
   async revert(options: RevertOptions = {}): Promise<RevertResult> {
     checkOptions(options, REVERT_OPTIONS);
     const { range, visits } = this.#plan;

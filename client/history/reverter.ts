@@ -22,7 +22,6 @@ import {
 } from "../arguments.ts";
 import type { Requests } from "../requests.ts";
 import { type ShardVisit, ShardWalk } from "../shard_walk.ts";
-import { restoreCheckpoints } from "./deleted_checkpoints.ts";
 import { type Period, readPage, turnPage } from "./period.ts";
 
 /** Options of a revert. The timeout applies to each of its calls. */
@@ -77,7 +76,6 @@ export class Reverter {
   readonly #options: RevertOptions;
   readonly #counts = { reverted: 0, conflicts: 0, skipped: 0 };
   readonly #refused: RefusedKey[] = [];
-  #hasRestoredCheckpoints = false;
 
   constructor(
     requests: Requests,
@@ -105,8 +103,7 @@ export class Reverter {
       for await (const refusal of refusals) this.#refused.push(refusal);
     } catch (error) {
       const { reverted } = this.#counts;
-      const hasWritten = reverted > 0 || this.#hasRestoredCheckpoints;
-      if (!hasWritten || this.#options.dryRun) throw error;
+      if (reverted === 0 || this.#options.dryRun) throw error;
       const known = `The revert has stopped after at least ${
         counted(reverted, "key")
       }`;
@@ -119,16 +116,6 @@ export class Reverter {
   async *#revertShard(visit: ShardVisit<Progress>): AsyncGenerator<RefusedKey> {
     const { shards, prefix } = this.#requests;
     const { shard, progress } = visit;
-    const { dryRun, timeoutMs, signal } = this.#options;
-    // The node refuses the first page of a backward period, and nothing may have changed by then.
-    if (!dryRun && progress.fromRevision <= progress.toRevision) {
-      await restoreCheckpoints(visit, {
-        range: this.#range,
-        timeoutMs,
-        signal,
-        noteWrite: () => this.#hasRestoredCheckpoints = true,
-      });
-    }
     while (progress.rest !== null) {
       turnPage(progress, await this.#revertPage(visit));
     }

@@ -323,7 +323,7 @@ export class Queue<
     if (result !== null) {
       const stored = { key: this.name, value: result };
       return Object.assign(message, {
-        result: await parseJson(stored, this.#resultSchema),
+        result: await parseJson(stored, { schema: this.#resultSchema }),
       });
     }
     // Not enumerable, so that copying or printing a message without a result doesn't throw.

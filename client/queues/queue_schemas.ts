@@ -46,7 +46,7 @@ export function toJson(
   given: { key: string; value: unknown },
   schema: StandardSchema,
 ): string | Promise<string> {
-  const stored = toStored(given, schema);
+  const stored = toStored(given, { schema });
   return isPromise(stored) ? stored.then(({ text }) => text) : stored.text;
 }
 
@@ -66,7 +66,9 @@ export function bindHandler<Input, Output>(
     prepare(message) {
       const { value } = message;
       // Without a schema, the type `Output` is `Uint8Array`, so the cast is safe.
-      const data = schema ? parseJson({ key, value }, schema) : value as Output;
+      const data = schema
+        ? parseJson({ key, value }, { schema })
+        : value as Output;
       const bind = (data: Output) => (context: RunContext) =>
         handler(Object.assign(message, { data }), context);
       return isPromise(data) ? data.then(bind) : bind(data);

@@ -17,7 +17,7 @@ import {
   declarationsOf,
   KnownIndexes,
 } from "../collections/declared_indexes.ts";
-import type { StandardSchema } from "../collections/schema.ts";
+import type { ValueFormat } from "../collections/schema.ts";
 import { Collection } from "../collections/collection.ts";
 import { TenantIndexes } from "./tenant_indexes.ts";
 import { migrateTenants } from "./tenant_migration.ts";
@@ -31,21 +31,21 @@ const known = new KnownIndexes((requests, declarations) =>
 export class TenantCollections<Input, Output = Input, Declared = unknown> {
   readonly #root: Requests;
   readonly #prefix: string;
-  readonly #schema: StandardSchema<Input, Output> | undefined;
+  readonly #format: ValueFormat<Output>;
   readonly #indexes: TenantIndexes;
 
   /** @internal */
   constructor(
     root: Requests,
-    { prefix, schema, indexes }: {
+    { prefix, format, indexes }: {
       prefix: string;
-      schema: StandardSchema<Input, Output> | undefined;
+      format: ValueFormat<Output>;
       indexes: object;
     },
   ) {
     this.#root = root;
     this.#prefix = prefix;
-    this.#schema = schema;
+    this.#format = format;
     const declaration = root.within(keyOf(EVERY_TENANT)).within(prefix);
     this.#indexes = known.get(declaration, declarationsOf(indexes));
   }
@@ -60,13 +60,13 @@ export class TenantCollections<Input, Output = Input, Declared = unknown> {
   of(tenant: string): Collection<Input, Output, Declared> {
     const requests = requestsOfTenant(this.#root, tenant).within(this.#prefix);
     const indexes = this.#indexes.of(tenant, requests);
-    return new Collection(requests, { schema: this.#schema, indexes });
+    const format = { ...this.#format, prefix: requests.prefix };
+    return new Collection(requests, { format, indexes });
   }
 
   /**
    * Like {@linkcode Collection.migrate}, for the records of all tenants. `change` and the errors
-   * have whole keys, such as `acme/fare/OSL`. A `name` belongs to all tenants together: once that
-   * migration has ended, it changes no record again, whichever tenants come or go.
+   * have whole keys, such as `acme/fare/OSL`.
    *
    * The cost grows with all tenants and with the keys that have no tenant, because the node
    * searches among them for the records.
@@ -75,14 +75,13 @@ export class TenantCollections<Input, Output = Input, Declared = unknown> {
    * import { connect } from "@dkv/client";
    *
    * await using kv = await connect("127.0.0.1:50051");
-   * const fees = kv.tenants.collection<number>("fee/");
-   * await fees.of("acme").put("late", 2);
-   * await fees.migrate((euros) => 100 * euros, { name: "cents" });
-   * console.log(await fees.of("acme").get("late")); // 200
+   * await kv.put("acme/fee/late", '{"euros":2}');
+   * const toCents = ({ euros, ...old }: { euros: number }) => ({ ...old, cents: 100 * euros });
+   * await kv.tenants.collection("fee/", undefined, { upgrades: [toCents] }).migrate();
+   * console.log((await kv.get("acme/fee/late"))?.text()); // {"cents":200,"$v":1}
    * ```
    *
-   * @throws {DkvError} PERMISSION_DENIED unless the user may read all keys, and with a `name`,
-   *   write them; MALFORMED if a tenant has a cursor of its own under that name.
+   * @throws {DkvError} PERMISSION_DENIED unless the user may read all keys.
    */
   async migrate<Old = Output>(
     change?: MigrateFunction<Old, Input>,
@@ -90,7 +89,7 @@ export class TenantCollections<Input, Output = Input, Declared = unknown> {
   ): Promise<MigrateResult> {
     return await migrateTenants(this.#root, this.#prefix, {
       ...options,
-      schema: this.#schema,
+      format: this.#format,
       change,
     });
   }

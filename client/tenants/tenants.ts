@@ -26,6 +26,7 @@ import type { ResultTypes, TypedResults } from "../queues/result_types.ts";
 import type { Requests } from "../requests.ts";
 import type { IndexDeclarations } from "../collections/index_types.ts";
 import { checkSchema, type StandardSchema } from "../collections/schema.ts";
+import { upgradesOf } from "../collections/upgrades.ts";
 import type { CollectionOptions } from "../collections/collection.ts";
 import { TenantQueues } from "./tenant_queues.ts";
 import { requestsOfTenant } from "./tenant_requests.ts";
@@ -129,9 +130,10 @@ export class Tenants {
   ): TenantCollections<Input, Output, Declared> {
     checkArgument("prefix", { kind: "text", value: prefix });
     checkSchema(schema);
-    checkOptions(options, { indexes: "object" });
+    checkOptions(options, { indexes: "object", upgrades: "array" });
     const { indexes = {} } = options;
-    return new TenantCollections(this.#requests, { prefix, schema, indexes });
+    const format = { schema, upgrades: upgradesOf(options.upgrades) };
+    return new TenantCollections(this.#requests, { prefix, format, indexes });
   }
 
   /**
@@ -198,9 +200,9 @@ export class Tenants {
   }
 
   /**
-   * Deletes a tenant: its jobs in every state, its schedules and settings of queues, its keys, its
-   * named migrations and its own indexes. The transactions of running jobs are refused. Locks,
-   * leases, listeners and the history stay.
+   * Deletes a tenant: its jobs in every state, its schedules and settings of queues, its keys and
+   * its own indexes. The transactions of running jobs are refused. Locks, leases, listeners and the
+   * history stay.
    *
    * It takes steps, each with the timeout of `options`, until the tenant is empty. Programs can
    * write to the tenant during and after the call, so stop them first. The `total` of

@@ -1,6 +1,6 @@
 /**
- * The keys in which the store keeps its queues, locks, indexes and migrations. They sort after all
- * keys of programs, like the system keys of FoundationDB:
+ * The keys in which the store keeps its queues, locks and indexes. They sort after all keys of
+ * programs, like the system keys of FoundationDB:
  *
  * ```text
  *   data          orders/17
@@ -18,7 +18,6 @@
  */
 
 import type { Key } from "../../base/latin1.ts";
-import { EVERY_TENANT } from "./tenant.ts";
 
 /**
  * The prefix of all bookkeeping keys; every key of a program sorts before it. It has 17 bytes
@@ -28,13 +27,15 @@ export const BOOKKEEPING: Key = "\xff".repeat(17);
 /** The number of bytes before the path in a bookkeeping key: the prefix and the kind. */
 export const BOOKKEEPING_HEAD_BYTES: number = BOOKKEEPING.length + 1;
 
-/** The keys of indexes have no path: no request may name them (`store/indexes/layout.ts`). */
+/**
+ * The keys of indexes have no path: no request may name them (`store/indexes/layout.ts`). A restore
+ * drops the kind "m" of older backups (`cluster/backup/prepare.ts`), so no new kind may use it.
+ */
 const KINDS = {
   indexDefinition: "d",
   indexEntry: "e",
   discardedIndex: "f",
   lock: "l",
-  migration: "m",
   queue: "q",
 } as const;
 
@@ -44,10 +45,6 @@ export function bookkeepingKey(kind: keyof typeof KINDS, path: Key): Key {
 
 /** The prefix of the keys of all queues (`store/queues/keys.ts`). */
 export const QUEUE_KEYS: Key = /* @__PURE__ */ bookkeepingKey("queue", "");
-/** The key prefix of all checkpoints (`client/collections/migration_checkpoint.ts`). */
-export const MIGRATIONS: Key = bookkeepingKey("migration", "");
-/** The key prefix for migrations of all tenants, which have a checkpoint in each shard. */
-export const DECLARED_MIGRATIONS: Key = MIGRATIONS + EVERY_TENANT;
 
 export function isBookkeeping(key: Key): boolean {
   return key >= BOOKKEEPING;

@@ -83,9 +83,9 @@ import client_collections_collection_ts from "../../client/collections/collectio
 import client_collections_declared_indexes_ts from "../../client/collections/declared_indexes.ts" with { type: "text" };
 import client_collections_difference_ts from "../../client/collections/difference.ts" with { type: "text" };
 import client_collections_edit_ts from "../../client/collections/edit.ts" with { type: "text" };
+import client_collections_invalid_value_ts from "../../client/collections/invalid_value.ts" with { type: "text" };
 import client_collections_migration_ts from "../../client/collections/migration.ts" with { type: "text" };
 import client_collections_migration_batches_ts from "../../client/collections/migration_batches.ts" with { type: "text" };
-import client_collections_migration_checkpoint_ts from "../../client/collections/migration_checkpoint.ts" with { type: "text" };
 import client_collections_migration_cursor_ts from "../../client/collections/migration_cursor.ts" with { type: "text" };
 import client_collections_migration_plan_ts from "../../client/collections/migration_plan.ts" with { type: "text" };
 import client_collections_moved_fields_ts from "../../client/collections/moved_fields.ts" with { type: "text" };
@@ -93,17 +93,16 @@ import client_collections_query_ts from "../../client/collections/query.ts" with
 import client_collections_records_ts from "../../client/collections/records.ts" with { type: "text" };
 import client_collections_results_ts from "../../client/collections/results.ts" with { type: "text" };
 import client_collections_rewrite_ts from "../../client/collections/rewrite.ts" with { type: "text" };
-import client_collections_rounding_ts from "../../client/collections/rounding.ts" with { type: "text" };
 import client_collections_schema_ts from "../../client/collections/schema.ts" with { type: "text" };
 import client_collections_stripped_fields_ts from "../../client/collections/stripped_fields.ts" with { type: "text" };
 import client_collections_unknown_fields_ts from "../../client/collections/unknown_fields.ts" with { type: "text" };
+import client_collections_upgrades_ts from "../../client/collections/upgrades.ts" with { type: "text" };
 import client_condition_ts from "../../client/condition.ts" with { type: "text" };
 import client_contenders_ts from "../../client/contenders.ts" with { type: "text" };
 import client_databases_ts from "../../client/databases.ts" with { type: "text" };
 import client_deep_copy_ts from "../../client/deep_copy.ts" with { type: "text" };
 import client_every_shard_ts from "../../client/every_shard.ts" with { type: "text" };
 import client_history_ts from "../../client/history.ts" with { type: "text" };
-import client_history_deleted_checkpoints_ts from "../../client/history/deleted_checkpoints.ts" with { type: "text" };
 import client_history_diff_ts from "../../client/history/diff.ts" with { type: "text" };
 import client_history_period_ts from "../../client/history/period.ts" with { type: "text" };
 import client_history_reverter_ts from "../../client/history/reverter.ts" with { type: "text" };
@@ -247,7 +246,6 @@ import proto_formats_json_parser_ts from "../../proto/formats/json_parser.ts" wi
 import proto_formats_json_text_ts from "../../proto/formats/json_text.ts" with { type: "text" };
 import proto_formats_json_wrappers_ts from "../../proto/formats/json_wrappers.ts" with { type: "text" };
 import proto_formats_lock_key_ts from "../../proto/formats/lock_key.ts" with { type: "text" };
-import proto_formats_migration_checkpoint_ts from "../../proto/formats/migration_checkpoint.ts" with { type: "text" };
 import proto_formats_node_status_ts from "../../proto/formats/node_status.ts" with { type: "text" };
 import proto_formats_queue_path_ts from "../../proto/formats/queue_path.ts" with { type: "text" };
 import proto_formats_record_fields_ts from "../../proto/formats/record_fields.ts" with { type: "text" };
@@ -333,9 +331,9 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/collections/declared_indexes.ts": client_collections_declared_indexes_ts,
   "client/collections/difference.ts": client_collections_difference_ts,
   "client/collections/edit.ts": client_collections_edit_ts,
+  "client/collections/invalid_value.ts": client_collections_invalid_value_ts,
   "client/collections/migration.ts": client_collections_migration_ts,
   "client/collections/migration_batches.ts": client_collections_migration_batches_ts,
-  "client/collections/migration_checkpoint.ts": client_collections_migration_checkpoint_ts,
   "client/collections/migration_cursor.ts": client_collections_migration_cursor_ts,
   "client/collections/migration_plan.ts": client_collections_migration_plan_ts,
   "client/collections/moved_fields.ts": client_collections_moved_fields_ts,
@@ -343,17 +341,16 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/collections/records.ts": client_collections_records_ts,
   "client/collections/results.ts": client_collections_results_ts,
   "client/collections/rewrite.ts": client_collections_rewrite_ts,
-  "client/collections/rounding.ts": client_collections_rounding_ts,
   "client/collections/schema.ts": client_collections_schema_ts,
   "client/collections/stripped_fields.ts": client_collections_stripped_fields_ts,
   "client/collections/unknown_fields.ts": client_collections_unknown_fields_ts,
+  "client/collections/upgrades.ts": client_collections_upgrades_ts,
   "client/condition.ts": client_condition_ts,
   "client/contenders.ts": client_contenders_ts,
   "client/databases.ts": client_databases_ts,
   "client/deep_copy.ts": client_deep_copy_ts,
   "client/every_shard.ts": client_every_shard_ts,
   "client/history.ts": client_history_ts,
-  "client/history/deleted_checkpoints.ts": client_history_deleted_checkpoints_ts,
   "client/history/diff.ts": client_history_diff_ts,
   "client/history/period.ts": client_history_period_ts,
   "client/history/reverter.ts": client_history_reverter_ts,
@@ -497,7 +494,6 @@ export const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/json_text.ts": proto_formats_json_text_ts,
   "proto/formats/json_wrappers.ts": proto_formats_json_wrappers_ts,
   "proto/formats/lock_key.ts": proto_formats_lock_key_ts,
-  "proto/formats/migration_checkpoint.ts": proto_formats_migration_checkpoint_ts,
   "proto/formats/node_status.ts": proto_formats_node_status_ts,
   "proto/formats/queue_path.ts": proto_formats_queue_path_ts,
   "proto/formats/record_fields.ts": proto_formats_record_fields_ts,

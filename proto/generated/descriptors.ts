@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "c8c2406d62dee90d5abd8291f1958860c83f93257cb43a7039358bb9aec86dff";
+export const SOURCES_HASH: string = "880265f51aff482f7f8ae34c9145dc0273270328b46d3ff7438e7affbe23d778";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

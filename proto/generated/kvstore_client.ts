@@ -191,8 +191,8 @@ export const KEY_VALUE_LIST_LOCKS: pb.ClientMethod<ListLocksRequest, ListLocksRe
 
 /**
  * Deletes a part of a tenant: first the schedules, messages and settings of its queues, then its
- * keys and named migrations, then its own indexes. Repeat the call while `more` is true. Locks,
- * leases and listeners stay. The user must be allowed to read and to write the tenant's keys.
+ * keys, then its own indexes. Repeat the call while `more` is true. Locks, leases and listeners
+ * stay. The user must be allowed to read and to write the tenant's keys.
  */
 export const KEY_VALUE_ERASE_TENANT: pb.ClientMethod<EraseTenantRequest, EraseTenantResponse, "unary"> = {
   path: "/kvstore.v1.KeyValue/EraseTenant",
@@ -501,9 +501,9 @@ export const HISTORY_REVERT: pb.ClientMethod<RevertRequest, RevertResponse, "una
 
 /**
  * Takes back what one write did to the keys of a range, in one transaction. Fails with
- * UNDO_REFUSED, and changes nothing, if one of these keys has another value by now, has a lease,
- * had a TTL that has ended, or was passed by a named migration. If all keys have their earlier
- * values already, it succeeds without a change.
+ * UNDO_REFUSED, and changes nothing, if one of these keys has another value by now, has a lease, or
+ * had a TTL that has ended. If all keys have their earlier values already, it succeeds without a
+ * change.
  */
 export const HISTORY_UNDO: pb.ClientMethod<UndoRequest, UndoResponse, "unary"> = {
   path: "/kvstore.v1.History/Undo",
@@ -3394,7 +3394,7 @@ export function writeEraseTenantRequest(writer: pb.Writer, message: EraseTenantR
 
 export interface EraseTenantResponse {
   readonly header: Header | null;
-  /** How many keys, messages, schedules, settings, migrations and indexes this step has deleted. */
+  /** How many keys, messages, schedules, settings and indexes this step has deleted. */
   readonly deleted: number;
   /** False if nothing was left of the tenant after this step. */
   readonly more: boolean;

@@ -5,8 +5,8 @@
  * Both nodes first sign up the many tenants, so that V8 has compiled both alike. The node with few
  * tenants then gets a new database for each round, because the measured sign-ups add tenants.
  *
- * The part `migration` compares a named migration of many tenants, each with one record, with a
- * named migration of an ordinary collection that has as many records.
+ * The part `migration` compares a migration of many tenants, each with one record, with a
+ * migration of an ordinary collection that has as many records.
  *
  * @module
  */
@@ -155,7 +155,7 @@ async function compareMigrations({ count, rounds }: Setting, cleanup: Cleanup) {
     for (const [size, fares] of turns.reverse()) {
       const startMs = performance.now();
       const cpuUs = await measure(async () => {
-        const { rewritten } = await fares.migrate(raise, { name: `${round}` });
+        const { rewritten } = await fares.migrate(raise);
         assert(
           rewritten === count,
           `Migrated ${rewritten} of ${count} records`,

@@ -15,21 +15,15 @@
  */
 
 import type { Steps } from "../../base/scheduler.ts";
-import { WORK, workToRead } from "../../base/work.ts";
+import { workToRead } from "../../base/work.ts";
 import { DkvError } from "../../base/errors.ts";
-import { textOfKey } from "../../base/latin1.ts";
 import {
   deadlineOf,
   isDeadline,
   isLease,
 } from "../../proto/formats/deadline.ts";
-import {
-  hasPassed,
-  quotedNameOf,
-} from "../../proto/formats/migration_checkpoint.ts";
 import type { Undo } from "../../proto/generated/entry.ts";
 import type { Entry, Operation } from "../../proto/generated/kvstore.ts";
-import { Checkpoints } from "../checkpoints.ts";
 import { isSteps } from "../maybe_steps.ts";
 import type { StoreParts } from "../parts.ts";
 import { type Content, isSame, type Key, rangeOf } from "../range.ts";
@@ -95,18 +89,14 @@ function* plan(
       `Cannot undo revision ${revision}: the store is at revision ${mvcc.revision}`;
     return errorResult("REVISION_FUTURE", text);
   }
-  const obstacles = yield* obstaclesTo(undo, store);
-  if (obstacles === null) return null;
-  // A migration usually changes the keys, too. Its name tells that no further undo will help.
-  const writes = yield* withMigrations(undo, store);
-  return Array.isArray(writes) ? obstacles.refusal ?? writes : writes;
+  return yield* compareKeys(undo, store);
 }
 
-/** Compares the keys with the write. Null if all keys have their earlier values. */
-function* obstaclesTo(
+/** Like {@linkcode plan}, for a revision that the history has. */
+function* compareKeys(
   undo: Undo,
   store: StoreParts,
-): Steps<{ refusal: ErrorResult | null } | null> {
+): Steps<Write[] | ErrorResult | null> {
   let isUndone = true;
   let refusal: ErrorResult | null = null;
   for (const { key, value, lease } of undo.keys) {
@@ -125,7 +115,7 @@ function* obstaclesTo(
     isUndone = false;
     if (obstacle !== null) break;
   }
-  return isUndone ? null : { refusal };
+  return isUndone ? null : refusal ?? [...undo.keys];
 }
 
 /** Like `isSame`, but `now` may have a later deadline than `earlier`. */
@@ -145,39 +135,6 @@ function obstacleTo(
   return deadlineOf(lease) <= store.keys.wallTimeMs
     ? "had a TTL that has ended"
     : null;
-}
-
-/**
- * Refuses an undo if a named migration has passed one of its keys since, because the earlier value
- * has the old form. Otherwise, returns the writes of the undo.
- *
- * A migration that is still before a deleted key may have read its next batch without that key. So
- * the undo writes that checkpoint again, and the migration's commit fails and reads anew.
- */
-function* withMigrations(
-  undo: Undo,
-  store: StoreParts,
-): Steps<Write[] | ErrorResult> {
-  const { mvcc, budget: { meter } } = store;
-  const checkpoints = new Checkpoints(mvcc, meter);
-  const rewritten = new Map<Key, Write>();
-  for (const { key, value } of undo.keys) {
-    for (const checkpoint of yield* checkpoints.covering(key)) {
-      if (meter(WORK.lookup + checkpoint.value.length * WORK.parsedByte)) yield;
-      if (!hasPassed(checkpoint, key)) {
-        const isRecreated = value !== undefined && !mvcc.find(key);
-        if (isRecreated) rewritten.set(checkpoint.key, checkpoint);
-      } else if (checkpoint.modRevision >= undo.revision) {
-        const revision = undo.revision - 1;
-        const before = yield* entryAt(store, { key: checkpoint.key, revision });
-        if (before !== null && hasPassed(before, key)) continue;
-        const name = textOfKey(quotedNameOf(checkpoint.key));
-        const obstacle = `was passed by the migration ${name} since`;
-        return refused(undo, { key, obstacle });
-      }
-    }
-  }
-  return [...undo.keys, ...rewritten.values()];
 }
 
 function* entryAt(

@@ -10,8 +10,8 @@ import {
   isError,
   isPromise,
 } from "../../base/realms.ts";
+import { InvalidValueError } from "../../client/collections/invalid_value.ts";
 import {
-  InvalidValueError,
   parseJson,
   type StandardSchema,
 } from "../../client/collections/schema.ts";
@@ -51,7 +51,7 @@ Deno.test("realms: a schema may refuse a value in a foreign promise", async () =
   };
   const entry = { key: "a", value: toBytes("1") };
   await assertRejects(
-    async () => await parseJson(entry, schema),
+    async () => await parseJson(entry, { schema }),
     InvalidValueError,
   );
 });

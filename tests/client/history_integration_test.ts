@@ -150,17 +150,17 @@ clientSteps("history", {
     );
   }),
 
-  "a revert names the queues and migrations that it leaves out": inEachKind(
+  "a revert names the queues that it leaves out": inEachKind(
     async (kv) => {
       const fares = kv.collection<number>("bus/");
       const { revision: since } = await fares.put("OSL", 2);
-      await fares.migrate((euros) => 10 * euros, { name: "cents" });
+      await fares.put("OSL", 20);
       await kv.prefix("bus/").queue("mail").enqueue("");
       const { leftOut } = await new History(fares).revert({
         prefix: "",
         since,
       });
-      assertEquals(leftOut.map(({ kind }) => kind), ["queues", "migrations"]);
+      assertEquals(leftOut.map(({ kind }) => kind), ["queues"]);
       assertEquals(await fares.get("OSL"), 2);
     },
   ),

@@ -206,80 +206,13 @@ clientSteps("undo", {
     assertEquals(await keysOf(kv, "n/"), []);
   },
 
-  "is refused where a named migration has passed since": inEachKind(
-    async (kv) => {
-      const tenants = kv.tenants.collection<number>("rent/");
-      const plain = kv.collection<number>("fare/");
-      for (
-        const [all, own] of [[tenants, tenants.of("t")], [
-          plain,
-          plain,
-        ]] as const
-      ) {
-        const history = new History(own);
-        const migrate = (options = {}) =>
-          all.migrate((euros) => 100 * euros, { name: "cents", ...options });
-        const deleted = async (key: string) => {
-          const { revision } = await own.delete(key);
-          return () => history.undo({ key, revision: revision! });
-        };
-        for (const key of "abcde") await own.put(key, 9);
-        const [undoA, undoD, undoE] = [
-          await deleted("a"),
-          await deleted("d"),
-          await deleted("e"),
-        ];
-        await migrate({ limit: 1 });
-        assertMatch(
-          (await rejectsWith("UNDO_REFUSED", undoA())).message,
-          /cents/,
-        );
-        await undoD();
-        const undoB = await deleted("b");
-        const { revision } = await own.put("c", 9);
-        await migrate();
-        const undoC = history.undo({ key: "c", revision });
-        assertMatch(
-          (await rejectsWith("UNDO_REFUSED", undoC)).message,
-          /cents/,
-        );
-        await rejectsWith("UNDO_REFUSED", undoE());
-        await undoB();
-        assertEquals(await own.getMany([..."abcde"]), [
-          null,
-          900,
-          900,
-          900,
-          null,
-        ]);
-      }
-    },
-  ),
-
-  "brings a record back into the batch that a migration has read": inEachKind(
-    async (kv) => {
-      const rents = kv.tenants.collection<number>("rent/");
-      await rents.of("t").put("a", 9);
-      await rents.of("t").put("b", 9);
-      const { revision } = await rents.of("t").delete("a");
-      let undo;
-      await rents.migrate(async (euros) => {
-        const history = new History(rents.of("t"));
-        await (undo ??= history.undo({ key: "a", revision: revision! }));
-        return 100 * euros;
-      }, { name: "cents, during an undo" });
-      assertEquals(await rents.of("t").getMany(["a", "b"]), [900, 900]);
-    },
-  ),
-
   async "keeps the sum of all money, among transfers and migrations"(
     kv,
     cluster,
   ) {
-    const accounts = kv.tenants.collection<Account>("account/");
     for (const tenant of TENANTS) {
       for (const key of ACCOUNTS) {
-        await accounts.of(tenant).put(key, { amount: 100, unit: 0 });
+        await kv.put(`${tenant}/account/${key}`, '{"amount":50}');
       }
     }
     const seen = new Set<string>();
@@ -292,20 +225,16 @@ clientSteps("undo", {
       for (let step = 0; step < 300; step++) {
         seen.add(await bankStep(own, { random, revisions }));
         if (number > 0 || step % 50 < 49) continue;
-        await own.tenants.collection<Account>("account/").migrate(
-          ({ amount, unit }) => ({ amount: 2 * amount, unit: unit + 1 }),
-          { name: `halve the unit at ${step}` },
-        );
+        await accountsOf(own).migrate();
       }
     });
     await Promise.all(clients);
     assertEquals([...seen].sort(), ["empty", "refused", "undone", "written"]);
     for (const tenant of TENANTS) {
-      const all = (await accounts.of(tenant).getMany(ACCOUNTS))
+      const all = (await accountsOf(kv).of(tenant).getMany(ACCOUNTS))
         .filter((account) => account !== null);
-      assertEquals(new Set(all.map(({ unit }) => unit)), new Set([6]));
       const sum = all.reduce((sum, { amount }) => sum + amount, 0);
-      assertEquals(sum / 2 ** 6, 100 * ACCOUNTS.length, `SEED=${SEED}`);
+      assertEquals(sum, 100 * ACCOUNTS.length, `SEED=${SEED}`);
     }
   },
 });
@@ -313,11 +242,15 @@ clientSteps("undo", {
 const TENANTS = ["a", "b"];
 const ACCOUNTS = [..."pqrstuvw"];
 
-/** Each migration halves the unit of `amount`, and counts that in `unit`. */
 interface Account {
   readonly amount: number;
-  readonly unit: number;
 }
+
+/** The upgrade halves the unit of `amount`. */
+const accountsOf = (kv: Client) =>
+  kv.tenants.collection<Account>("account/", undefined, {
+    upgrades: [({ amount }: Account) => ({ amount: 2 * amount })],
+  });
 
 /** Makes a transfer, an empty write or an undo of a recent write. Returns the outcome. */
 async function bankStep(
@@ -326,7 +259,7 @@ async function bankStep(
 ): Promise<string> {
   const tenant = random.pick(TENANTS);
   const recent = revisions.get(tenant)!;
-  const accounts = kv.tenants.collection<Account>("account/").of(tenant);
+  const accounts = accountsOf(kv).of(tenant);
   if (recent.length > 0 && random.below(2) === 0) {
     const revision = random.pick(recent.slice(-4));
     return await new History(accounts).undo({ prefix: "", revision }).then(
@@ -341,10 +274,10 @@ async function bankStep(
   const { revision } = await kv.tenants.of(tenant).transaction(async (tx) => {
     const own = accounts.in(tx);
     const [source, target] = [await own.get(from), await own.get(to)];
-    if (isEmpty || !source || source.unit !== target?.unit) {
+    if (isEmpty || !source || !target) {
       return await own.delete("missing");
     }
-    const moved = closes ? source.amount : 2 ** source.unit;
+    const moved = closes ? source.amount : 1;
     await own.put(to, { ...target, amount: target.amount + moved });
     if (closes) await own.delete(from);
     else await own.put(from, { ...source, amount: source.amount - moved });

@@ -36,15 +36,6 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "",
   },
   {
-    name: "tenant-cursor-ignored",
-    test: "tests/client/tenants/tenant_migration_integration_test.ts",
-    what:
-      "a migration of all tenants repeats what a tenant's own migration has done",
-    file: "client/tenants/tenant_migration.ts",
-    find: "declarationOf(own) !== path",
-    replace: "true",
-  },
-  {
     name: "batch-deletes-new-keys",
     test: "tests/store/delete_batch_test.ts",
     what:
@@ -103,14 +94,6 @@ export const MUTANTS: readonly Mutant[] = [
     file: "store/operations/undo.ts",
     find: '"has changed since"',
     replace: "null",
-  },
-  {
-    name: "undo-ignores-migrations",
-    test: "tests/client/undo_integration_test.ts",
-    what: "an undo brings back the form of a record from before a migration",
-    file: "store/operations/undo.ts",
-    find: "checkpoint.modRevision >= undo.revision",
-    replace: "false",
   },
   {
     name: "empty-write-has-revision",
@@ -1764,7 +1747,7 @@ export const MUTANTS: readonly Mutant[] = [
     what:
       "a restore loses the keys, and so the settings and schedules of queues",
     file: "cluster/backup/restore.ts",
-    find: "yield* versionBlocks(group);",
+    find: "yield* versionBlocks(preparedBlocks(group, onDroppedCursor));",
     replace: "",
   },
   {
@@ -1868,14 +1851,14 @@ export const MUTANTS: readonly Mutant[] = [
     what: "after a split, a shard deletes the candidates for its own locks",
     file: "store/kinds.ts",
     find: "=> isOwned(key),",
-    replace: "=> isOwned(key) && key < PLAIN_BOOKKEEPING[0],",
+    replace: "=> isOwned(key) && key < LOCKS,",
   },
   {
     name: "trim-keeps-locks",
     test: "tests/store/split_test.ts",
     what: "after a split, a shard keeps the locks that it has given away",
     file: "store/kinds.ts",
-    find: "PLAIN_BOOKKEEPING.find((first) => first > start) ?? null",
+    find: "(start < LOCKS ? LOCKS : null)",
     replace: "null",
   },
   {
@@ -2086,29 +2069,28 @@ export const MUTANTS: readonly Mutant[] = [
       "if (!options.isExpired) this.#indexes.remove(record, revision, options);",
   },
   {
-    name: "migration-ignores-other-instances",
-    test: "tests/client/collections/named_migration_integration_test.ts",
-    what:
-      "a migration takes another instance's write for a conflict, and repeats it",
-    file: "client/collections/migration_checkpoint.ts",
-    find: "return this.#adopt(last.entry) ? null : result;",
-    replace: "return (this.#adopt(last.entry), result);",
+    name: "write-omits-version",
+    test: "tests/client/collections/upgrades_integration_test.ts",
+    what: "a write stores no version, so a read upgrades its record again",
+    file: "client/collections/upgrades.ts",
+    find: ", $v: upgrades.length }",
+    replace: " }",
+  },
+  {
+    name: "read-accepts-newer-record",
+    test: "tests/client/collections/upgrades_integration_test.ts",
+    what: "an old release takes the cents of a newer release for euros",
+    file: "client/collections/upgrades.ts",
+    find: "Number(version) <= known",
+    replace: "true",
   },
   {
     name: "migration-passes-a-failed-record",
-    test: "tests/client/collections/named_migration_integration_test.ts",
-    what: "a migration goes on after a record has failed, and uses up its name",
+    test: "tests/client/collections/migration_integration_test.ts",
+    what: "a migration goes on after a record has failed",
     file: "client/collections/migration.ts",
     find: "if (onError === undefined) throw new Failure(key, cause);",
     replace: 'if (!onError) return { outcome: "skipped", writes: [] };',
-  },
-  {
-    name: "migration-passes-an-unseen-state",
-    test: "tests/client/collections/named_migration_integration_test.ts",
-    what: "a named migration compares only the records that it writes",
-    file: "client/collections/migration_batches.ts",
-    find: "const compared = this.#checkpoint === null",
-    replace: "const compared = true",
   },
   {
     name: "required-index-still-building",

@@ -6,7 +6,6 @@ import { LIMITS } from "../../base/limits.ts";
 import {
   BOOKKEEPING,
   bookkeepingKey,
-  MIGRATIONS,
 } from "../../proto/formats/bookkeeping.ts";
 import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
 import { EMPTY_STATE, type Store } from "../../store.ts";
@@ -57,7 +56,6 @@ function fill(
   succeed(
     store,
     { type: "createIndexes", indexes: [index] },
-    put(`${MIGRATIONS}${tenant}/r/`),
     transact({
       type: "schedule",
       name: "s",
@@ -102,7 +100,7 @@ Deno.test("erase: bounded steps delete jobs, keys and indexes in this order, of 
     if (messages > others.messages) assertEquals(keys, others.keys + size);
     if (keys > others.keys) assertEquals(indexes?.ready, 5);
   }
-  assertEquals(total, 2 * size + 4);
+  assertEquals(total, 2 * size + 3);
   assertEquals(counts(), before);
   const { revision } = store;
   assertEquals(step(store), lastStep(0, store));

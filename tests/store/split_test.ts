@@ -516,19 +516,17 @@ Deno.test("trimming: a step from before a split doesn't end the handover", () =>
   assertEquals(shard.store.ownership.shard?.handover, null);
 });
 
-Deno.test("trimming: deletes the foreign locks and migrations", () => {
-  for (const kind of ["lock", "migration"] as const) {
-    const shard = new Shard();
-    const keys = [KEPT, MOVED].map((user) =>
-      bookkeepingKey(kind, `${user}a/1`)
-    );
-    const all = { start: bookkeepingKey(kind, ""), end: null };
-    shard.apply(TRUSTED, ...keys.map((key) => put(key)));
-    assertEquals(shard.keys(all).length, 2);
-    shard.apply(TRUSTED, SPLIT);
-    while (shard.trimStep());
-    assertEquals(shard.keys(all), [keys[0]]);
-  }
+Deno.test("trimming: deletes the foreign locks", () => {
+  const shard = new Shard();
+  const keys = [KEPT, MOVED].map((user) =>
+    bookkeepingKey("lock", `${user}a/1`)
+  );
+  const all = { start: bookkeepingKey("lock", ""), end: null };
+  shard.apply(TRUSTED, ...keys.map((key) => put(key)));
+  assertEquals(shard.keys(all).length, 2);
+  shard.apply(TRUSTED, SPLIT);
+  while (shard.trimStep());
+  assertEquals(shard.keys(all), [keys[0]]);
 });
 
 Deno.test("trimming: takes several steps for the keys, for the entries of an index, and for messages", () => {

@@ -1,10 +1,10 @@
 /**
- * Runs one named migration of all tenants after the other, while nodes fail and shards split. Each
- * migration adds 1 to every record, so any other value shows a record that was missed or changed
- * twice.
+ * Runs one migration of all tenants after the other, while nodes fail and shards split. Each
+ * release appends an upgrade that adds 1 to every record, so any other value shows a record that
+ * was missed or changed twice.
  *
  * Two clients race through each migration, and meanwhile a tenant is erased. That tenant then signs
- * up again with the new value, which a further call with the same name must leave alone. Now and
+ * up again with the previous release's records, which a further migration must upgrade. Now and
  * then the function throws, and the next call must continue at that record.
  *
  * @module
@@ -13,7 +13,12 @@
 import { assertEquals } from "@std/assert";
 import { DkvError, hasClass } from "../../base/errors.ts";
 import { delay } from "../../base/timer.ts";
-import { type Client, connect, MigrationError } from "../../client/client.ts";
+import {
+  type Client,
+  connect,
+  type MigrateResult,
+  MigrationError,
+} from "../../client/client.ts";
 import { requestsOf } from "../../client/key_reader.ts";
 import { withTimeout } from "../harness/timeout.ts";
 import { Random } from "../sim/random.ts";
@@ -27,7 +32,7 @@ const PREFIX = "fee/";
 const KEYS = Array.from({ length: 5 }, (_, at) => `${PREFIX}${at}`);
 /** The time for each record, so that most faults come between a batch's read and its commit. */
 const CHANGE_MS = 10;
-/** A call ends after at most this many records, and the next call has only the stored cursor. */
+/** A call ends after at most this many records, and the next call continues at its cursor. */
 const CALL_RECORDS_MAX = 60;
 /** Shorter than many faults, so that some batches have an unknown outcome. */
 const TIMEOUT_MS = 2000;
@@ -42,6 +47,11 @@ export type MigrationCounts = Record<
   "ended" | "splits" | "erases" | "crashes",
   number
 >;
+
+/** What a record is once it has had the upgrades of a release. */
+function recordOf(release: number): string {
+  return JSON.stringify({ n: release, $v: release });
+}
 
 /** The migrations of one database. */
 export class Migrations implements AsyncDisposable {
@@ -108,8 +118,8 @@ export class Migrations implements AsyncDisposable {
         TENANTS.filter((tenant) => tenant !== erased),
         release,
       );
-      await this.#signUp(erased, release);
-      await this.#migrate(this.#rival, this.#random.pick([1, release]));
+      await this.#signUp(erased, release - 1);
+      await this.#migrate(this.#rival, release);
       await this.#expect(TENANTS, release);
       this.counts.ended++;
     }
@@ -127,21 +137,28 @@ export class Migrations implements AsyncDisposable {
   }
 
   async #migrate({ tenants }: Client, release: number): Promise<void> {
-    const addOne = async (value: number) => {
+    const addOne = ({ n }: { n: number }) => ({ n: n + 1 });
+    const fees = tenants.collection(PREFIX, undefined, {
+      upgrades: Array(release).fill(addOne),
+    });
+    const keep = async (fee: unknown) => {
       await delay(CHANGE_MS);
       if (this.#random.below(RECORDS_PER_FAILURE) === 0) throw OUTAGE;
-      return value + 1;
+      return fee;
     };
-    while (true) {
-      const { cursor } = await this.#retry(() =>
-        tenants.collection<number>(PREFIX).migrate(addOne, {
-          name: `release ${release}`,
+    // The cursor of the last commit, which outlasts an error.
+    let saved: string | null = null;
+    do {
+      const result: MigrateResult = await this.#retry(() =>
+        fees.migrate(keep, {
+          cursor: saved,
+          onProgress: ({ cursor }) => saved = cursor,
           limit: this.#random.between(1, CALL_RECORDS_MAX),
           timeoutMs: TIMEOUT_MS,
         })
       );
-      if (cursor === null) return;
-    }
+      saved = result.cursor;
+    } while (saved !== null);
   }
 
   async #erase(tenant: string): Promise<void> {
@@ -150,10 +167,10 @@ export class Migrations implements AsyncDisposable {
     if (this.#isMigrating) this.counts.erases++;
   }
 
-  async #signUp(tenant: string, value: number): Promise<void> {
+  async #signUp(tenant: string, release: number): Promise<void> {
     await this.#retry(() =>
       this.#client.tenants.of(tenant).transaction((tx) => {
-        for (const key of KEYS) tx.put(key, `${value}`);
+        for (const key of KEYS) tx.put(key, recordOf(release));
       })
     );
   }
@@ -168,7 +185,7 @@ export class Migrations implements AsyncDisposable {
     );
     const expected = new Set(
       tenants.flatMap((tenant) =>
-        KEYS.map((key) => `${tenant}/${key} = ${release}`)
+        KEYS.map((key) => `${tenant}/${key} = ${recordOf(release)}`)
       ),
     );
     const wrong = [...found.symmetricDifference(expected)].sort();

@@ -61,9 +61,7 @@ async function fill(
   stack.use(await kv.election("chair").campaign("ann", { ttlMs: DAY_MS }));
   await kv.indexes.create({ prefix: "user/", name: "email", unique: true });
   await kv.put("user/1", '{"email":"a@b.c"}');
-  await kv.put("fare/1", "2");
-  await kv.collection<number>("fare/")
-    .migrate((euros) => 100 * euros, { name: "cents" });
+  await kv.put("fare/1", "200");
   await fillQueues(kv, stack);
 }
 

@@ -36,7 +36,8 @@ clusterTest("cli: tenants", ONE_NODE, async (cluster) => {
   await configureWhileFull(kv, kv.tenants);
   await configureWhileFull(kv, kv.tenants.of("t1"));
   await revertErase(dkv, kv);
-  await listMigrations(dkv, kv);
+  await kv.put("zoë/fee/a", "2");
+  await dkv.prints("tenant list", /^zoë$/m);
   await limitedUser(dkv, kv);
 });
 
@@ -198,23 +199,6 @@ async function revertErase(dkv: CommandLine, kv: Client): Promise<void> {
   await dkv.prints(`revert --prefix t9/ --revision ${revision}`);
   assertEquals(await notes.of("t9").by("tags").count({ equals: "b" }), 1);
   assertEquals((await kv.tenants.queue("mail").of("t9").status()).ready, 0);
-}
-
-async function listMigrations(dkv: CommandLine, kv: Client): Promise<void> {
-  await dkv.exits("migrations", 0, /no named migrations/);
-  for (const key of "ab") await kv.put(`zoë/fee/${key}`, "2");
-  await dkv.prints("tenant list", /^zoë$/m);
-  const fees = kv.tenants.collection("fee/");
-  await fees.migrate(undefined, { name: "first" });
-  await kv.collection("zoë/fee/").migrate(undefined, { name: "own", limit: 1 });
-  await dkv.prints(
-    "migrations",
-    /^PREFIX .*\nzoë\/fee\/ +own +unfinished +0 of 1 +zoë\/fee\/a\n\*\/fee\/ +first +ended +(\d) of \1 *\n$/,
-  );
-  await dkv.prints(
-    "migrations --prefix zoë/ --json",
-    /^[^\n]*"name":"own","hasEnded":false.*\n$/,
-  );
 }
 
 async function limitedUser(dkv: CommandLine, kv: Client): Promise<void> {

@@ -117,28 +117,6 @@ clientSteps("exact records", {
     );
   },
 
-  "migrate converts a number with all its digits, or refuses": async (kv) => {
-    const long = "1234567890123456789", fraction = "99999999999999.99";
-    for (
-      const [id, before, after] of [
-        [z.coerce.bigint(), long, long],
-        [z.coerce.string(), long, `"${long}"`],
-        [z.coerce.number(), long, long],
-        [z.coerce.number(), `"${long}"`, `"${long}"`],
-        [z.coerce.number(), '"19.90"', "19.9"],
-        [z.coerce.number(), "1000000000000000000", "1e+18"],
-        [z.coerce.string(), fraction, fraction],
-        [z.coerce.string(), "1.50", '"1.5"'],
-      ] as const
-    ) {
-      await kv.put("post/1", `{"id": ${before}}`);
-      await kv.collection("post/", z.object({ id })).migrate(undefined, {
-        onError() {},
-      });
-      assertEquals((await kv.get("post/1"))?.text(), `{"id": ${after}}`);
-    }
-  },
-
   "ids, UUIDs and decimals are unique, and found by what a read returns":
     async (kv) => {
       const Book = z.object({

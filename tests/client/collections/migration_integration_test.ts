@@ -1,6 +1,12 @@
 /** How collections and queues handle old and invalid values, and how `migrate` rewrites them. */
 
-import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertMatch,
+  assertRejects,
+  assertThrows,
+} from "@std/assert";
 import { z } from "zod";
 import {
   type Client,
@@ -126,37 +132,30 @@ clientSteps("values", {
         );
       }
       await putAll(kv, { invalid: "{}" });
-      for (const dropUnknownFields of [false, true]) {
-        const skipped: string[] = [];
-        await users.migrate(misspell, {
-          dropUnknownFields,
-          onError: skipInto(skipped),
-        });
-        assertEquals(skipped, ["a", "invalid"]);
-      }
+      const skipped: string[] = [];
+      await users.migrate(misspell, { onError: skipInto(skipped) });
+      assertEquals(skipped, ["a", "invalid"]);
       assertEquals(await storedTexts(kv), ['{"logins":1,"plan":"free"}', "{}"]);
     },
 
-  "migrate stores defaults and conversions once, and keeps TTLs and unknown fields":
-    async (kv) => {
-      const schema = User.extend({ born: z.coerce.date().optional() });
-      const users = kv.collection("user/", schema);
-      await kv.put("user/a", '{"logins":1,"team":"red"}', { ttlMs: HOUR_MS });
-      await putAll(kv, {
-        b: '{"plan":"paid", "logins":1}',
-        c: '{"logins":1,"born":"1970-01-02"}',
-      });
-      const { lease } = (await kv.get("user/a"))!;
-      const first = await users.migrate(), second = await users.migrate();
-      assertEquals([first.rewritten, first.unchanged], [2, 1]);
-      assertEquals([second.rewritten, second.unchanged], [0, 3]);
-      assertEquals(await storedTexts(kv), [
-        '{"logins":1,"team":"red","plan":"free"}',
-        '{"plan":"paid", "logins":1}',
-        '{"logins":1,"born":{"$date":"1970-01-02T00:00:00.000Z"},"plan":"free"}',
-      ]);
-      assertEquals((await kv.get("user/a"))?.lease, lease);
-    },
+  "migrate stores defaults once, and keeps TTLs and unknown fields": async (
+    kv,
+  ) => {
+    const users = kv.collection("user/", User);
+    await kv.put("user/a", '{"logins":1,"team":"red"}', { ttlMs: HOUR_MS });
+    await putAll(kv, {
+      b: '{"plan":"paid", "logins":1}',
+    });
+    const { lease } = (await kv.get("user/a"))!;
+    const first = await users.migrate(), second = await users.migrate();
+    assertEquals([first.rewritten, first.unchanged], [1, 1]);
+    assertEquals([second.rewritten, second.unchanged], [0, 2]);
+    assertEquals(await storedTexts(kv), [
+      '{"logins":1,"team":"red","plan":"free"}',
+      '{"plan":"paid", "logins":1}',
+    ]);
+    assertEquals((await kv.get("user/a"))?.lease, lease);
+  },
 
   "migrate repairs and deletes invalid records, and onError skips the others":
     async (
@@ -173,7 +172,9 @@ clientSteps("values", {
       const skipped: string[] = [];
       const { rewritten, deleted } = await users.migrate(
         (old: { logins: string } | undefined) =>
-          old === undefined ? DELETE_RECORD : { logins: Number(old.logins) },
+          old === undefined
+            ? DELETE_RECORD
+            : { ...old, logins: Number(old.logins) },
         { onError: skipInto(skipped) },
       );
       assertEquals([rewritten, deleted, skipped], [1, 1, ["c", "d"]]);
@@ -271,6 +272,53 @@ clientSteps("values", {
     assertEquals([key, await emails()], ["B", [..."aBCb"]]);
     await logins.migrate(toLowerCase, { cursor, onError() {} });
     assertEquals(await emails(), [..."aBcb"]);
+  },
+
+  async "if an older release's index stops a migration, the advice is to drop it"(
+    kv,
+  ) {
+    const index = { prefix: "post/", name: "author" };
+    await kv.indexes.create(index);
+    await kv.put("post/1", '{"author":"ann"}');
+    const posts = kv.collection("post/", undefined, {
+      upgrades: [
+        (old: { author: string }) => ({ author: { name: old.author } }),
+      ],
+    });
+    const { advice, cursor } = await stopOf(posts.migrate());
+    assertMatch(advice, /"author".*dkv index drop/);
+    await kv.indexes.drop(index);
+    assertEquals((await posts.migrate(undefined, { cursor })).rewritten, 1);
+  },
+
+  async "migrate shrinks a large batch, and stops at a record that is too large"(
+    kv,
+  ) {
+    const notes = kv.collection<string>("note/");
+    for (const key of "abcdef") await notes.put(key, "");
+    const { key } = await stopOf(
+      notes.migrate((_, { key }) =>
+        "x".repeat(key === "e" ? 8_400_000 : 600_000)
+      ),
+    );
+    const lengths = await Array.fromAsync(
+      notes.list(),
+      ({ value }) => value.length,
+    );
+    assertEquals([key, lengths], ["e", [...Array(4).fill(600_000), 0, 0]]);
+  },
+
+  async "a record that keeps changing doesn't hold up the records before it"(
+    kv,
+  ) {
+    const notes = kv.collection<string>("note/");
+    for (const key of "abcd") await notes.put(key, "old");
+    const { rewritten } = await notes.migrate(async (note, { key }) => {
+      const isBusy = key === "c" && await notes.get("b") === "old";
+      if (isBusy) await notes.put(key, note);
+      return "new";
+    });
+    assertEquals(rewritten, 4);
   },
 
   "a duplicate's error tells two definitions of an index apart": async (kv) => {

@@ -9,8 +9,8 @@
 import { deepStrictEqual, ok, rejects } from "node:assert/strict";
 import { toBytes } from "../../../client/keys.ts";
 import { updated } from "../../../client/collections/rewrite.ts";
+import { InvalidValueError } from "../../../client/collections/invalid_value.ts";
 import {
-  InvalidValueError,
   parseJson,
   type StandardSchema,
   toStored,
@@ -52,9 +52,9 @@ const NEWER = {
 };
 
 const write = async (schema: StandardSchema, value: unknown) =>
-  await toStored({ key, value }, schema);
+  await toStored({ key, value }, { schema });
 const read = async (schema: StandardSchema, stored: unknown) =>
-  await parseJson({ key, value: toBytes(JSON.stringify(stored)) }, schema);
+  await parseJson({ key, value: toBytes(JSON.stringify(stored)) }, { schema });
 
 /** Returns the value that an update stores, which must also be the value that it returns. */
 async function update<Value>(
@@ -67,7 +67,7 @@ async function update<Value>(
 ): Promise<unknown> {
   const { text, output } = await updated(
     { key, value: toBytes(JSON.stringify(stored)) },
-    { schema, dropUnknownFields, change: (old) => change(old!) },
+    { format: { schema }, dropUnknownFields, change: (old) => change(old!) },
   );
   deepStrictEqual(output, JSON.parse(text));
   return output;
@@ -91,7 +91,7 @@ export const RULES: Record<string, (schemas: Schemas) => Promise<void>> = {
   "a write stores the output, at once if the schema is synchronous": async (
     { account, lowerCase },
   ) => {
-    const stored = toStored({ key, value: KNOWN }, account);
+    const stored = toStored({ key, value: KNOWN }, { schema: account });
     ok(!(stored instanceof Promise));
     deepStrictEqual(JSON.parse(stored.text), { ...KNOWN, plan: "free" });
     const { text } = await write(lowerCase, { email: "Ann@B.c" });
@@ -113,12 +113,15 @@ export const RULES: Record<string, (schemas: Schemas) => Promise<void>> = {
     await isRefused("tags", write(dictionary, { tags: new Set() }));
   },
 
-  "a read returns what is stored, and defaults": async (schemas) => {
+  "a read returns what is stored, and defaults, but never converts": async (
+    schemas,
+  ) => {
     const { account, cents, lowerCase, parsedDate } = schemas;
     deepStrictEqual(await read(account, NEWER), NEWER);
     deepStrictEqual(await read(account, KNOWN), { ...KNOWN, plan: "free" });
-    deepStrictEqual(await read(cents, { price: 2 }), { price: 2 });
-    deepStrictEqual(await read(lowerCase, { email: "A" }), { email: "A" });
+    await isRefused("price", read(cents, { price: 2 }));
+    deepStrictEqual(await read(lowerCase, { email: "a" }), { email: "a" });
+    await isRefused("email", read(lowerCase, { email: "A" }));
     await isRefused("at", read(parsedDate, { at: "2026-01-15" }));
     await isRefused("logins", read(account, { ...KNOWN, logins: "1" }));
   },

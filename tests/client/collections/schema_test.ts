@@ -4,8 +4,8 @@ import { assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { z } from "zod";
 import { toBytes } from "../../../client/keys.ts";
 import { updated } from "../../../client/collections/rewrite.ts";
+import { InvalidValueError } from "../../../client/collections/invalid_value.ts";
 import {
-  InvalidValueError,
   parseJson,
   type StandardSchema,
   toStored,
@@ -43,14 +43,14 @@ for (const [rule, check] of Object.entries(RULES)) {
 
 const key = "ann";
 const read = (text: string, schema: StandardSchema) =>
-  parseJson({ key, value: toBytes(text) }, schema);
+  parseJson({ key, value: toBytes(text) }, { schema });
 /** The JSON that an update stores if its function returns `value`. */
 const replaced = async (
   text: string,
   { schema, value }: { schema?: StandardSchema; value: unknown },
 ) =>
   (await updated({ key, value: toBytes(text) }, {
-    schema,
+    format: { schema },
     change: () => value,
   })).text;
 
@@ -58,11 +58,56 @@ Deno.test("values: a transform that works in place, or asynchronously, is notice
   const inPlace = z.custom<{ price: number }>()
     .transform((item) => Object.assign(item, { price: 100 * item.price }));
   for (const schema of [inPlace, inPlace.refine(() => Promise.resolve(true))]) {
-    assertEquals(await read('{"price":2}', schema), { price: 2 });
     await assertRejects(
-      async () => await toStored({ key, value: { price: 2 } }, schema),
+      async () => await read('{"price":2}', schema),
+      InvalidValueError,
+      "price",
+    );
+    await assertRejects(
+      async () => await toStored({ key, value: { price: 2 } }, { schema }),
       InvalidValueError,
       "changes its own output: price",
+    );
+  }
+});
+
+Deno.test("values: reads and updates refuse a stored value that the schema would change", async () => {
+  const State = z.enum(["draft", "published"]);
+  for (
+    const [stored, field] of [
+      [false, z.preprocess((old) => old || "draft", State)],
+      [
+        "hidden",
+        z.preprocess((old) => old === "hidden" ? "draft" : old, State),
+      ],
+      ["hidden", State.or(z.literal("hidden").transform(() => "draft"))],
+      ["hidden", State.catch("draft")],
+      ["hidden", State.optional().catch(undefined)],
+      [["a", 1], z.array(z.string()).catch([])],
+      [[{ name: " a" }], z.array(z.object({ name: z.string().trim() }))],
+      [{ $date: 5 }, z.date().transform(() => new Date(0))],
+    ] as const
+  ) {
+    const schema = z.object({ field, n: z.number() });
+    const entry = {
+      key,
+      value: toBytes(JSON.stringify({ field: stored, n: 1 })),
+    };
+    const format = { schema, upgrades: [] };
+    for (
+      const call of [
+        async () => await parseJson(entry, format),
+        () => updated(entry, { format, change: (old) => ({ ...old, n: 2 }) }),
+      ]
+    ) {
+      const error = await assertRejects(call, InvalidValueError, "an upgrade");
+      assertEquals(error.issues[0]?.path?.[0], "field");
+    }
+    // A queue has no upgrades.
+    assertThrows(
+      () => parseJson(entry, { schema }),
+      InvalidValueError,
+      "use a schema",
     );
   }
 });
@@ -70,7 +115,7 @@ Deno.test("values: a transform that works in place, or asynchronously, is notice
 Deno.test("values: a transform that fails on its own output refuses the write", async () => {
   const schema = z.any().transform((value) => ({ name: value.trim() }));
   await assertRejects(
-    async () => await toStored({ key, value: "Ann" }, schema),
+    async () => await toStored({ key, value: "Ann" }, { schema }),
     InvalidValueError,
     "refuses its own output",
   );
@@ -83,7 +128,7 @@ Deno.test("values: a read adds defaults in an array, unless the schema reorders 
   const text = '[{"id":2},{"id":1,"count":5}]';
   assertEquals(read(text, lines), [{ id: 2, count: 1 }, { id: 1, count: 5 }]);
   const sorted = lines.transform((all) => all.sort((a, b) => a.id - b.id));
-  assertThrows(() => read(text, sorted), InvalidValueError, "0.count");
+  assertThrows(() => read(text, sorted), InvalidValueError, "0.id");
 });
 
 Deno.test("values: an update keeps no fields of another member of a union, or of a removed object", async () => {
@@ -145,7 +190,7 @@ Deno.test("values: an update may set a field that the schema moves, renames or c
 Deno.test("values: dropUnknownFields drops stored fields, also of moved elements, but no new field", async () => {
   const replace = (value: unknown) =>
     updated({ key, value: toBytes('[{"id":1},{"id":2,"x":1}]') }, {
-      schema: z.array(z.object({ id: z.number() })),
+      format: { schema: z.array(z.object({ id: z.number() })) },
       change: () => value,
       dropUnknownFields: true,
     });
@@ -198,7 +243,7 @@ Deno.test("values: an untouched field may have any depth", async () => {
       key,
       value: toBytes(`{"n":1,"deep":${deep}}`),
     }, {
-      schema,
+      format: { schema },
       change: (old) => ({ ...old, n: 2 }),
     });
     assertEquals(text, `{"n":2,"deep":${deep}}`);

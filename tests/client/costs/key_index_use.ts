@@ -50,10 +50,10 @@ export function listedNameOf({ name }: Read): string {
 export function growthOf(
   read: Read,
 ): Pick<Comparison, "grows" | "extraVisits"> {
-  const { grows = [], extraVisits = 0 } = read;
+  const { grows = [] } = read;
   const searches = PASS_RECENT_DELETES.includes(listedNameOf(read));
   return {
     grows: searches ? [...grows, "tombstones"] : grows,
-    extraVisits: extraVisits + (searches ? SEARCH_VISITS : 0),
+    extraVisits: searches ? SEARCH_VISITS : 0,
   };
 }

@@ -17,17 +17,10 @@ import { LowLevel } from "../../../client/low_level.ts";
 import { Users } from "../../../client/users.ts";
 import { importSessionStore } from "../adapters/session_store.ts";
 import type { Comparison } from "./meter.ts";
-import {
-  FEW,
-  KEYS_PER_OBJECT,
-  SIZES,
-  type Stage,
-  ttlMs,
-  userNamed,
-} from "./stage.ts";
+import { FEW, type Stage, ttlMs, userNamed } from "./stage.ts";
 
 /** One call. It must be repeatable, and have the same answer at every size. */
-export interface Read extends Pick<Comparison, "grows" | "extraVisits"> {
+export interface Read extends Pick<Comparison, "grows"> {
   /** Begins with the class and the method. If the cost `grows`, their docstring must say so. */
   readonly name: string;
   call(stage: Stage): Promise<unknown>;
@@ -37,7 +30,7 @@ type Call<Subject> = (subject: Subject, stage: Stage) => unknown;
 /** By name: a call, alone or with the growth that it is allowed. */
 type Calls<Subject> = Record<
   string,
-  Call<Subject> | Pick<Read, "grows" | "extraVisits"> & { run: Call<Subject> }
+  Call<Subject> | Pick<Read, "grows"> & { run: Call<Subject> }
 >;
 
 /** Calls of the same object. `provide` passes that object to `use`, and returns the result. */
@@ -98,8 +91,6 @@ async function first<Item>(items: AsyncIterable<Item>) {
 }
 
 const USERS = { prefix: "user/" };
-/** A revert reports the named migrations that it leaves out, and visits each once for that. */
-const MIGRATION_VISITS = (SIZES.large - SIZES.small) / KEYS_PER_OBJECT;
 const MIDDLE = { range: { start: "user/m", end: "user0" }, limit: 3 };
 const BY_CITY = { ...USERS, name: "city" };
 
@@ -383,22 +374,14 @@ const HISTORY = reads(({ kv }) => new History(kv), {
     history.diff({ ...USERS, since: time }),
   "History.undo": (history, { revision }) =>
     history.undo({ ...USERS, revision: revision - 1 }),
-  "History.revert": {
-    run: (history, stage) =>
-      history.revert({ ...lastEdit(stage), dryRun: true }),
-    grows: ["bytes"],
-    extraVisits: MIGRATION_VISITS,
-  },
+  "History.revert": (history, stage) =>
+    history.revert({ ...lastEdit(stage), dryRun: true }),
   "Diff.list": async (history, stage) =>
     all((await history.diff(lastEdit(stage))).list()),
   "Diff.count": async (history, stage) =>
     (await history.diff(lastEdit(stage))).count(),
-  "Diff.revert": {
-    run: async (history, stage) =>
-      (await history.diff(lastEdit(stage))).revert({ dryRun: true }),
-    grows: ["bytes"],
-    extraVisits: MIGRATION_VISITS,
-  },
+  "Diff.revert": async (history, stage) =>
+    (await history.diff(lastEdit(stage))).revert({ dryRun: true }),
 });
 
 const CLUSTER = reads(({ client }) => client, {

@@ -32,7 +32,7 @@ export const ttlMs = 3_600_000;
 /** The keys of the users who live in Oslo. They sort into the middle of the other users. */
 export const FEW = ["m1", "m2", "m3"];
 /** Queues, schedules, indexes and the like are expensive, so there is one for this many keys. */
-export const KEYS_PER_OBJECT = 20;
+const KEYS_PER_OBJECT = 20;
 /** Even the small size exceeds the entries that the query of an index reads ahead. */
 export const SIZES = { small: 40, large: 4000 } as const;
 
@@ -129,7 +129,6 @@ async function addKeys({ client, sharded }: Site, size: number): Promise<void> {
     denoKv.set([name], name),
     kv.put(`hits/:${name}`, "1", { ttlMs }),
     kv.indexes.create({ prefix: `indexed/${name}/`, name: "n" }),
-    kv.collection(`migrated/${name}/`).migrate(undefined, { name: "first" }),
     new Users(client).addRole(name),
     new Users(client).add(name),
   ]));

@@ -139,7 +139,7 @@ const TENANT_MIGRATION = scenarios(async ({ client, name, kv }) => {
   return [collections, () => keysOf(kv.prefix(name))];
 }, {
   "TenantCollections.migrate": (collections) =>
-    collections.migrate((euros) => euros * 100, { name: "cents" }),
+    collections.migrate((euros) => euros * 100),
 });
 
 const INDEXES = scenarios(async ({ kv, cleanup }) => {

@@ -226,16 +226,6 @@ export const KINDS: Readonly<Record<string, Kind>> = {
     keyOf: ({ name }) => `user/${name}`,
   },
 
-  "Named migrations": {
-    prepare: ({ kv }) => kv.put("fare/1", "2"),
-    create: ({ kv, name }) =>
-      kv.collection("fare/").migrate(undefined, { name }),
-    // Only a migration that hasn't run yet visits the record.
-    observe: ({ kv, name }) =>
-      kv.collection("fare/").migrate(undefined, { name }),
-    notice: /1 named migration/,
-  },
-
   "Ready messages": messages("ready", (place) => enqueue(place)),
 
   "Blocked messages": messages("blocked", async (place) => {

@@ -527,17 +527,20 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await kv.databases.delete("wide");
   },
 
-  async "a revert says that it leaves out a migration"({ kv, tab }) {
+  async "a revert says that it leaves out a queue"({ kv, tab }) {
     const fares = kv.collection<number>("fares/");
     const { revision } = await fares.put("OSL", 2);
-    await fares.migrate((euros) => 10 * euros, { name: "cents" });
+    await fares.put("OSL", 20);
+    const mail = kv.prefix("fares/").queue("mail");
+    await mail.enqueue("");
     await tab.go(`history?prefix=fares/&revision=${revision}`);
     await tab.press(`Revert to revision ${revision}`);
-    await tab.see(/will be reverted.* 1 named migration/, tab.dialog);
+    await tab.see(/will be reverted.* 1 queue/, tab.dialog);
     await tab.press("Revert", tab.dialog);
-    await tab.see(/1 key reverted.* 1 named migration/, tab.dialog);
+    await tab.see(/1 key reverted.* 1 queue/, tab.dialog);
     await tab.press("Close");
     assertEquals(await fares.get("OSL"), 2);
+    await mail.clear();
   },
 
   async "a surprise: the open database is created again"({ cluster, kv, tab }) {

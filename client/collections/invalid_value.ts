@@ -1,0 +1,91 @@
+/**
+ * The error for a value that a collection or a queue can't read or store.
+ *
+ * @module
+ */
+
+import { DkvError } from "../../base/errors.ts";
+import { textOfKey } from "../../base/latin1.ts";
+import { nameOf } from "../keys.ts";
+import type { Prefix } from "../prefix.ts";
+
+/** What an error names: a record, or the queue of a message. @internal */
+export interface ValuePlace {
+  readonly key: string;
+  /** The whole prefix of the record's collection. */
+  readonly prefix?: Prefix | undefined;
+}
+
+/** A reason why a value is invalid. Most libraries add properties of their own. */
+export interface SchemaIssue {
+  /** A description of the problem that people can read. */
+  readonly message: string;
+  /** The fields and array positions that lead to the invalid part. */
+  readonly path?:
+    | readonly (PropertyKey | { readonly key: PropertyKey })[]
+    | undefined;
+}
+
+/**
+ * The VALUE_INVALID of a collection, or of a queue with a schema. Its message has the whole key.
+ *
+ * ```ts
+ * import { connect, InvalidValueError } from "@dkv/client";
+ *
+ * await using kv = await connect("127.0.0.1:50051");
+ * try {
+ *   await kv.collection("user/").put("ann", { tags: new Set() });
+ * } catch (error) {
+ *   if (!(error instanceof InvalidValueError)) throw error;
+ *   console.log(error.issues[0]?.path?.[0]); // tags
+ * }
+ * ```
+ */
+export class InvalidValueError extends DkvError {
+  /** The name of the class. */
+  override name = "InvalidValueError";
+  /** The key of the record without the prefix of the collection, or the name of the queue. */
+  override readonly key: string;
+  /** The issues as the schema has reported them, or one issue of dkv that names the field. */
+  readonly issues: readonly SchemaIssue[];
+
+  /** @internal */
+  constructor(
+    { key, prefix }: ValuePlace,
+    { problem, issues, shownMax = Infinity, advice, ...options }: SchemaRefusal,
+  ) {
+    const name = JSON.stringify(textOfKey(nameOf(prefix?.add(key) ?? key)));
+    const details = issues.slice(0, shownMax).map(issueText);
+    if (issues.length > shownMax) {
+      details.push(`and ${issues.length - shownMax} more`);
+    }
+    const what = `The value of ${name} ${problem}: ${details.join("; ")}`;
+    const message = advice === undefined
+      ? what
+      : `${what}. To fix it, ${advice}`;
+    super("VALUE_INVALID", message, {
+      ...options,
+      advice: advice ?? "correct the fields that the message names",
+    });
+    this.key = key;
+    this.issues = issues;
+  }
+}
+
+/** @internal */
+export interface SchemaRefusal extends ErrorOptions {
+  /** Continues the sentence "The value of KEY". */
+  readonly problem: string;
+  readonly issues: readonly SchemaIssue[];
+  /** The message has at most this many issues. Default: all. */
+  readonly shownMax?: number;
+  readonly advice?: string;
+}
+
+function issueText({ message, path = [] }: SchemaIssue): string {
+  const names = Array.from(
+    path,
+    (step) => String(typeof step === "object" ? step.key : step),
+  );
+  return names.length === 0 ? message : `${names.join(".")}: ${message}`;
+}
