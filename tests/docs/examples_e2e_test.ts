@@ -21,6 +21,7 @@ const PAGES: readonly string[] = [
   "docs/guide.md",
   "docs/queues.md",
   "docs/transactions.md",
+  "docs/releasing.md",
   "docs/errors.md",
   "docs/tenants.md",
 ];
