@@ -82,6 +82,7 @@ const EXEMPT: Record<string, Record<string, string>> = {
     Kv: "close",
     KvListIterator: "next",
     Leadership: "resign",
+    ListIterator: "toArray",
     Lock: "release",
     Mirror: "close",
     Watch: "started next return",
