@@ -3226,6 +3226,11 @@ export interface StoredIndex {
   readonly entryFormat?: number | undefined;
   /** The revision in which the build has begun. Later writes have added their own entries. */
   readonly createRevision: number;
+  /**
+   * With `is_multikey`: the number of last fields in which no record has had several values. A
+   * query with one value for each of the other fields meets no record twice.
+   */
+  readonly singleValuedFields: number;
 }
 
 export function readStoredIndex(reader: pb.Reader): StoredIndex {
@@ -3239,6 +3244,7 @@ export function readStoredIndex(reader: pb.Reader): StoredIndex {
   let $isMultikey: StoredIndex["isMultikey"] = false;
   let $entryFormat: StoredIndex["entryFormat"];
   let $createRevision: StoredIndex["createRevision"] = 0;
+  let $singleValuedFields: StoredIndex["singleValuedFields"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3282,11 +3288,15 @@ export function readStoredIndex(reader: pb.Reader): StoredIndex {
         $createRevision = reader.int64("createRevision");
         break;
       }
-      default: reader.skipUnknown(tag, 10);
+      case 88: {
+        $singleValuedFields = reader.int64("singleValuedFields");
+        break;
+      }
+      default: reader.skipUnknown(tag, 11);
     }
   }
   $index ??= reader.absent(imported.readIndex);
-  return { index: $index, id: $id, state: $state, cursor: $cursor, builtRevision: $builtRevision, error: $error, culprits: $culprits, isMultikey: $isMultikey, entryFormat: $entryFormat, createRevision: $createRevision };
+  return { index: $index, id: $id, state: $state, cursor: $cursor, builtRevision: $builtRevision, error: $error, culprits: $culprits, isMultikey: $isMultikey, entryFormat: $entryFormat, createRevision: $createRevision, singleValuedFields: $singleValuedFields };
 }
 
 export function writeStoredIndex(writer: pb.Writer, message: StoredIndex): void {
@@ -3323,6 +3333,9 @@ export function writeStoredIndex(writer: pb.Writer, message: StoredIndex): void 
   }
   if (message.createRevision !== 0) {
     writer.int64(10, message.createRevision);
+  }
+  if (message.singleValuedFields !== 0) {
+    writer.int64(11, message.singleValuedFields);
   }
 }
 

@@ -35,11 +35,13 @@ import {
   entriesBytes,
   entryKeyOf,
   indexForKey,
+  multikeyFieldsIn,
   mustBeUnique,
   ownerOf,
   quoteKey,
   tuplesIn,
   unindexableError,
+  withMultikeyFields,
 } from "./entries.ts";
 import { duplicateFlawKey, unindexableFlawKey } from "./flaws.ts";
 import type { IndexWriter } from "./index_writer.ts";
@@ -128,7 +130,7 @@ export function* buildStep(
     }
     entryBytes += entriesBytes(key, accepted);
     budget.reserve(accepted.length * WORK.row);
-    if (accepted.length > 1) stored = { ...stored, isMultikey: true };
+    stored = withMultikeyFields(stored, multikeyFieldsIn(accepted));
     if (hasEntries(stored, record)) continue;
     for (const tuple of accepted) entries.push(entryKeyOf(own, tuple, key));
   }

@@ -18,7 +18,12 @@ import type { Mvcc } from "../mvcc.ts";
 import type { Ownership } from "../ownership.ts";
 import type { Key, KeyVersion } from "../range.ts";
 import { type Coverage, coveragesOf } from "./coverage.ts";
-import { type ActiveIndex, activeIndexOf, indexForKey } from "./entries.ts";
+import {
+  type ActiveIndex,
+  activeIndexOf,
+  indexForKey,
+  withMultikeyFields,
+} from "./entries.ts";
 import { decodeDefinition } from "./index_reader.ts";
 import type { IndexWriter } from "./index_writer.ts";
 import { declaringIndexOf, type FoundIndex, inherit } from "./inheritance.ts";
@@ -183,12 +188,14 @@ export class Definitions {
     return this.#byId.get(id);
   }
 
-  /** Notes that a record has several entries in an index. */
-  markMultikey(index: ActiveIndex, revision: number): void {
-    const stored = this.withId(index.id)!;
-    if (!stored.isMultikey) {
-      this.save({ ...stored, isMultikey: true }, revision);
-    }
+  /** Notes that a record has several entries in the index with an id: see `multikeyFieldsIn`. */
+  markMultikey(
+    id: number,
+    { fields, revision }: { fields: number; revision: number },
+  ): void {
+    const stored = this.withId(id)!;
+    const marked = withMultikeyFields(stored, fields);
+    if (marked !== stored) this.save(marked, revision);
   }
 
   delete(index: Index, revision: number): void {

@@ -19,6 +19,7 @@ import {
   type Unindexable,
 } from "../../proto/formats/index_entry.ts";
 import { optionTexts } from "../../proto/formats/index_text.ts";
+import { valueEnd } from "../../proto/formats/index_value.ts";
 import type { EntryRules } from "../../proto/formats/record_fields.ts";
 import {
   inTenant,
@@ -26,6 +27,7 @@ import {
   shownPath,
   tenantPrefixOf,
 } from "../../proto/formats/tenant.ts";
+import type { StoredIndex } from "../../proto/generated/entry.ts";
 import type { Index } from "../../proto/generated/kvstore.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { Key } from "../range.ts";
@@ -102,6 +104,36 @@ export function tuplesWithout(
     while (next < others.length && others[next]! < tuple) next++;
     return others[next] !== tuple;
   });
+}
+
+/**
+ * The number of first fields that tell a record's tuples apart: the fields up to its array, or 0 if
+ * the record has no second tuple.
+ */
+export function multikeyFieldsIn([first, second]: readonly Tuple[]): number {
+  if (first === undefined || second === undefined) return 0;
+  let differsAt = 0;
+  // The tuples of a record are distinct.
+  while (first[differsAt] === second[differsAt]) differsAt++;
+  let fields = 0;
+  for (let at = 0; at <= differsAt; at = valueEnd(first, at)) fields++;
+  return fields;
+}
+
+/** The highest {@linkcode multikeyFieldsIn} that a record has had in an index. */
+export function multikeyFieldsOf(stored: StoredIndex): number {
+  const { isMultikey, index, singleValuedFields } = stored;
+  return isMultikey ? index.fields.length - singleValuedFields : 0;
+}
+
+/** Raises {@linkcode multikeyFieldsOf} to `fields`. Returns the same object if it is that high. */
+export function withMultikeyFields(
+  stored: StoredIndex,
+  fields: number,
+): StoredIndex {
+  if (fields <= multikeyFieldsOf(stored)) return stored;
+  const singleValuedFields = stored.index.fields.length - fields;
+  return { ...stored, isMultikey: true, singleValuedFields };
 }
 
 /** The key of the entry with this tuple for the record `key`. */

@@ -20,7 +20,7 @@ import {
   WORK,
   workToRead,
 } from "../../base/work.ts";
-import { isUnindexable } from "../../proto/formats/index_entry.ts";
+import { isUnindexable, type Tuple } from "../../proto/formats/index_entry.ts";
 import type { StoredIndex } from "../../proto/generated/entry.ts";
 import { type Index, writeIndex } from "../../proto/generated/kvstore.ts";
 import {
@@ -39,6 +39,8 @@ import {
   ENTRY_OVERHEAD_BYTES,
   entryKeyOf,
   indexForKey,
+  multikeyFieldsIn,
+  multikeyFieldsOf,
   tuplesIn,
 } from "./entries.ts";
 import { buildRange, definitionKey } from "./layout.ts";
@@ -212,7 +214,7 @@ class Predictor {
       // An index that refuses the value gets no entries.
       if (isUnindexable(tuples)) continue;
       if (tuples.length > 1) {
-        counts.addedBytes += this.#bytesToMark(indexes[at]!);
+        counts.addedBytes += this.#bytesToMark(indexes[at]!, tuples);
       }
       for (const tuple of tuples) {
         const entry = entryKeyOf(indexes[at]!, tuple, record.key);
@@ -227,12 +229,11 @@ class Predictor {
     return counts;
   }
 
-  /** The first record with several entries in an index has the definition written again. */
-  #bytesToMark(index: ActiveIndex): number {
+  /** The first record with an array in a field has the definition of the index written again. */
+  #bytesToMark(index: ActiveIndex, tuples: readonly Tuple[]): number {
     const stored = this.#definitions.withId(index.id);
-    if (stored === undefined || stored.isMultikey || this.#marked.has(stored)) {
-      return 0;
-    }
+    if (stored === undefined || this.#marked.has(stored)) return 0;
+    if (multikeyFieldsIn(tuples) <= multikeyFieldsOf(stored)) return 0;
     this.#marked.add(stored);
     return definitionBytes(stored.index);
   }

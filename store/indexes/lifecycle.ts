@@ -300,6 +300,7 @@ export class IndexLifecycle implements IndexWork {
       builtRevision: 0,
       culprits: [],
       isMultikey: false,
+      singleValuedFields: 0,
       createRevision,
     };
   }

@@ -46,6 +46,12 @@ export interface RecordEntries {
   readonly tuples: readonly (readonly Tuple[])[];
   /** The same for the version that the write replaces, if that version was parsed already. */
   readonly oldTuples?: readonly Tuples[] | undefined;
+  /**
+   * With several tuples: by the id of each such index, the highest `multikeyFieldsIn` among the
+   * records of the command. The first of these records marks the index for all of them, because a
+   * revision can save a definition only once.
+   */
+  readonly multikeyFields?: ReadonlyMap<number, number>;
 }
 
 /** A change of a record whose entries haven't followed yet. */
@@ -202,7 +208,10 @@ export class IndexUpkeep {
             if (meter(WORK.lookup)) yield;
           }
         }
-        if (tuples.length > 1) this.#definitions.markMultikey(index, revision);
+        if (tuples.length > 1) {
+          const fields = entries.multikeyFields!.get(index.id)!;
+          this.#definitions.markMultikey(index.id, { fields, revision });
+        }
         for (const tuple of tuplesWithout(tuples, had)) {
           this.#writer.addEntry(entryKeyOf(index, tuple, key), revision);
         }

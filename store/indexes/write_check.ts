@@ -22,6 +22,7 @@ import {
   type ActiveIndex,
   duplicateError,
   entriesBytes,
+  multikeyFieldsIn,
   mustBeUnique,
   ownerOf,
   tuplesIn,
@@ -76,6 +77,7 @@ export class WriteCheck {
   *computeEntries(): Steps<ErrorResult | null> {
     const { mvcc, indexUpkeep, budget } = this.#store;
     const { meter } = budget;
+    const multikeyFields = new Map<number, number>();
     for (const put of this.#announced) {
       if (meter(0)) yield;
       const { key, indexes } = put;
@@ -84,12 +86,17 @@ export class WriteCheck {
         if (isUnindexable(found)) {
           return unindexableError(indexes[tuples.length]!, key, found);
         }
+        if (found.length > 1) {
+          const { id } = indexes[tuples.length]!;
+          const before = multikeyFields.get(id) ?? 0;
+          multikeyFields.set(id, Math.max(before, multikeyFieldsIn(found)));
+        }
         tuples.push(found);
       }
       const old = mvcc.find(key);
       const oldTuples = old &&
         (yield* indexUpkeep.storedTuples(old, { indexes, meter }));
-      const entries = { key, indexes, tuples, oldTuples };
+      const entries = { key, indexes, tuples, oldTuples, multikeyFields };
       this.#reserve(entries);
       this.#puts.set(key, entries);
     }
