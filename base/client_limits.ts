@@ -29,6 +29,7 @@ export const CLIENT_LIMITS = {
   indexTupleBytesMax: 4 * KIB,
   indexEntriesPerRecordMax: 1000,
   indexQueryAlternativesMax: 1000,
+  indexQueryCursorBytesMax: 8 * MIB,
   indexQueryBytesMax: 1 * MIB,
   shardsMax: 1024,
   clientWaitingCallsMax: 500_000,

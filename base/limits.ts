@@ -195,6 +195,10 @@ export const LIMITS = {
   indexQueryAlternativesMax: CLIENT_LIMITS.indexQueryAlternativesMax,
   /** The values of one query. The values outside of `anyOf` count once for each alternative. */
   indexQueryBytesMax: CLIENT_LIMITS.indexQueryBytesMax,
+  /** The cursor of a query, counted once for each alternative in `anyOf` after the first. */
+  indexQueryCursorBytesMax: CLIENT_LIMITS.indexQueryCursorBytesMax,
+  /** The entries that a query has read ahead: a few for each alternative, each with its key. */
+  indexQueryReadAheadBytesMax: 128 * MIB,
   /** The records with arrays that one query remembers. It reads further records to count them. */
   indexQueryRecordsSeenMax: 200_000,
   /** The records that one step of the build of an index reads. Writes wait for such a step. */

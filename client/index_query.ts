@@ -80,7 +80,10 @@ export type FieldValue =
 export interface IndexFilter {
   /** The values of the first fields. Null also finds the records that lack the field. */
   readonly equals?: readonly FieldValue[] | undefined;
-  /** Up to 1000 alternatives for the next field, or as arrays, for several next fields. */
+  /**
+   * Up to 1000 alternatives for the next field, or as arrays, for several next fields. They only
+   * select: the records are sorted by the fields after them, and then by key.
+   */
   readonly anyOf?: readonly (FieldValue | readonly FieldValue[])[] | undefined;
   /** Instead of `range`: the text with which the next field begins. */
   readonly startsWith?: string | undefined;
@@ -118,7 +121,7 @@ export interface QueryResult {
   readonly revision: number;
   /** The records. A record comes once, even if several elements of an array match. */
   readonly entries: readonly Entry[];
-  /** For each record, its position in the index, as a string with one character per byte. */
+  /** For each record, its position in the query, as a string with one character per byte. */
   readonly positions: readonly string[];
   /** True if more records match. */
   readonly more: boolean;

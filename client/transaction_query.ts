@@ -9,12 +9,12 @@ import {
   gapOfCursor,
   type IndexSelection,
 } from "../proto/formats/index_selection.ts";
-import type { QueriedRange, QueryOperation } from "./index_query.ts";
+import { RankQueue } from "../proto/formats/rank_queue.ts";
+import type { QueryOperation } from "./index_query.ts";
 import type { Entry } from "./result.ts";
-import { type Span, without } from "./span.ts";
 
 /**
- * A record that a query has found, and its position in the index.
+ * A record that a query has found, and the cursor after it. The cursors sort like the records.
  *
  * @internal
  */
@@ -36,6 +36,11 @@ export interface OwnIndexEntry {
   readonly read: () => Entry;
 }
 
+interface RankedEntry {
+  readonly own: OwnIndexEntry;
+  readonly rank: string;
+}
+
 /**
  * The matches of a query among the transaction's own records, in the order of the query. `ranges`
  * has the entries in each range of the selection, all in ascending order, and may be changed.
@@ -46,28 +51,46 @@ export function* matchesAmong(
   ranges: OwnIndexEntry[][],
   { query, selection }: { query: QueryOperation; selection: IndexSelection },
 ): Generator<Match, undefined> {
-  const { reverse, isTurned, placesAtHighest } = selection;
+  const { reverse, isTurned } = selection;
   const gap = gapOfCursor(selection, query.after ?? "");
-  const firsts = firstEntries(ranges, placesAtHighest);
-  for (const { position, read } of isTurned ? [...firsts].reverse() : firsts) {
-    if (gap === "" || (reverse ? position < gap : position >= gap)) {
-      yield { entry: read(), position: selection.cursorOf(position) };
+  const firsts = firstEntries(byRank(ranges, selection));
+  for (const { own, rank } of isTurned ? [...firsts].reverse() : firsts) {
+    if (gap === null || (reverse ? rank < gap : rank >= gap)) {
+      yield { entry: own.read(), position: selection.cursorOf(rank) };
     }
   }
 }
 
-/** A record with an array can have several entries, and belongs at the first of them. */
-function* firstEntries(
+/** Merges the ranges, in the direction of the first page, and only as far as the caller reads. */
+function* byRank(
   ranges: OwnIndexEntry[][],
-  reverse: boolean,
-): Generator<OwnIndexEntry> {
+  selection: IndexSelection,
+): Generator<RankedEntry> {
+  const reverse = selection.placesAtHighest;
+  const queue = new RankQueue<RankedEntry & { at: number }>({ reverse });
+  const addNextOf = (at: number) => {
+    const own = ranges[at]!.pop();
+    if (own === undefined) return;
+    const rank = own.position.slice(selection.ranges[at]!.head.length);
+    queue.add({ own, rank, at });
+  };
+  for (const [at, range] of ranges.entries()) {
+    if (!reverse) range.reverse();
+    addNextOf(at);
+  }
+  for (let next = queue.take(); next; next = queue.take()) {
+    yield next;
+    addNextOf(next.at);
+  }
+}
+
+/** A record with an array can have several entries, and belongs at the first of them. */
+function* firstEntries(entries: Iterable<RankedEntry>): Generator<RankedEntry> {
   const seen = new Set<string>();
-  for (const range of reverse ? ranges.reverse() : ranges) {
-    for (const own of reverse ? range.reverse() : range) {
-      if (seen.has(own.name)) continue;
-      seen.add(own.name);
-      yield own;
-    }
+  for (const entry of entries) {
+    if (seen.has(entry.own.name)) continue;
+    seen.add(entry.own.name);
+    yield entry;
   }
 }
 
@@ -95,21 +118,6 @@ export async function* mergeMatches(
     if (!isReplaced(match.entry)) yield match;
   }
   for (; next; next = rest.next().value) yield next;
-}
-
-/** The positions of an index that a query has passed. @internal */
-export function passedRanges(
-  { query, last }: QueriedRange,
-  { ranges, checksum, reverse }: IndexSelection,
-): Span[] {
-  const [from, to] = [query.after, last].map((cursor) =>
-    cursor?.slice(checksum.length)
-  );
-  const [lowest, highest] = reverse ? [to, from] : [from, to];
-  const outside: Span[] = [];
-  if (lowest) outside.push({ start: "", end: lowest });
-  if (highest) outside.push({ start: `${highest}\0`, end: "" });
-  return ranges.flatMap((range) => without(range, outside));
 }
 
 function precedes(a: string, b: string, reverse: boolean): boolean {

@@ -67,12 +67,7 @@ import {
 } from "./span.ts";
 import { KeyCounts } from "./transaction_count.ts";
 import { IndexChanges } from "./transaction_index.ts";
-import {
-  type Match,
-  matchesAmong,
-  mergeMatches,
-  passedRanges,
-} from "./transaction_query.ts";
+import { type Match, matchesAmong, mergeMatches } from "./transaction_query.ts";
 import { lookUpAll, WrittenKeys } from "./written_keys.ts";
 
 /** @internal */
@@ -271,9 +266,9 @@ export class TransactionRun {
     const changes = this.#changesOf(selection);
     const hasCleared = this.#hasCleared(spanOf(toRange(query.index)));
     const index = JSON.stringify(selection.index);
-    return passedRanges(queried, selection)
+    return selection.between(query.after ?? "", queried.last ?? "")
       .filter((range) => hasCleared || changes.affects(range, { countOnly }))
-      .map((range) => ({ ...range, index }));
+      .map(({ start, end }) => ({ start, end, index }));
   }
 
   /**
@@ -766,7 +761,8 @@ export class TransactionRun {
     query: QueryOperation,
     { expected, written }: { expected: number; written: number },
   ): AsyncGenerator<Match> {
-    const limit = Number.isFinite(expected) ? Math.ceil(expected) : undefined;
+    const isBounded = expected <= Number.MAX_SAFE_INTEGER;
+    const limit = isBounded ? Math.ceil(expected) : undefined;
     let page = await this.#queryPage({ ...query, limit });
     const seen = { query, count: 0, last: "", revision: this.#revision };
     this.#queried.push(seen);

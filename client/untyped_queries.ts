@@ -73,12 +73,14 @@ export class IndexQueries {
   }
 
   /**
-   * Iterates over the matching records in the order of the index, all at one revision. A record
-   * comes once, at the first matching element of an array. Like a list, the query sees the writes
-   * that were awaited. The timeout applies to each 1000 records.
+   * Iterates over the matching records at one revision, sorted by the fields that follow
+   * `equals` and `anyOf`, and then by key. A record comes once, at the first matching element of an
+   * array. Like a list, the query sees the writes that were awaited. The timeout applies to each
+   * 1000 records.
    *
    * @throws {DkvError} INDEX_NOT_FOUND; INDEX_NOT_READY during the build; the error of a failed
-   *   build; INDEX_INVALID; RANGE_INVERTED; PERMISSION_DENIED unless the user may read the prefix.
+   *   build; INDEX_INVALID; RANGE_INVERTED; REQUEST_TOO_LARGE for more than 1000 values in
+   *   `anyOf`; PERMISSION_DENIED unless the user may read the prefix.
    */
   query(
     index: IndexDefinition,
@@ -104,7 +106,7 @@ export class IndexQueries {
 
   /**
    * Like {@linkcode IndexQueries.query}, for one page and the cursor of the next. A cursor contains
-   * the indexed values and the key of the page's last record. It may come back from an untrusted
+   * the sorted values and the key of the page's last record. It may come back from an untrusted
    * user: no cursor reaches beyond the query.
    *
    * @throws {DkvError} also MALFORMED for the cursor of another index or filter.
@@ -130,8 +132,8 @@ export class IndexQueries {
   /**
    * Counts the records that {@linkcode IndexQueries.query} would return, without reading them.
    *
-   * In an index of arrays, unless each field has one value in the query, the cost grows with the
-   * matches, because the node must count each record only once.
+   * Unless the query has one value for each field with arrays, the cost grows with the matches,
+   * because the node must count each record only once.
    */
   async count(
     index: IndexDefinition,

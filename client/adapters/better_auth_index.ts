@@ -1,6 +1,6 @@
 /**
- * Reads a table's indexes outside of a transaction. The public methods of a collection can't skip
- * records, and don't tell which revision they have read.
+ * Reads a table's indexes outside of a transaction. The public methods of a collection don't tell
+ * how many records they have skipped, or which revision they have read.
  *
  * @module
  */

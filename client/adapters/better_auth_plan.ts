@@ -124,7 +124,14 @@ function planOf(
     const { values, condition } = given;
     if (!values.includes(null)) givenColumns++;
     if (values.length !== 1) {
-      next = { queries: alternativesOf(values), met: [condition] };
+      // `anyOf` doesn't sort by its own column. If each value has one row at most, the table sorts
+      // these rows. Otherwise, each value gets a query, so that a page needn't read all rows.
+      const hasFewRows = unique && givenColumns === fields.length;
+      if (sorts && hasFewRows) isSorted = false;
+      const perQuery = sorts && !hasFewRows
+        ? 1
+        : CLIENT_LIMITS.indexQueryAlternativesMax;
+      next = { queries: alternativesOf(values, perQuery), met: [condition] };
       break;
     }
     equals.push(...values);
@@ -141,12 +148,18 @@ function planOf(
   };
 }
 
-function alternativesOf(values: readonly (Scalar | null)[]): Query[] {
-  const left = [...values].sort(compare), queries = [];
-  while (left.length > 0) {
-    queries.push({
-      anyOf: left.splice(0, CLIENT_LIMITS.indexQueryAlternativesMax),
-    });
+/** Queries for the distinct values in ascending order, with up to `perQuery` values in each. */
+function alternativesOf(
+  values: readonly (Scalar | null)[],
+  perQuery: number,
+): Query[] {
+  // Only values of one type can be compared, and a set keeps equal dates apart.
+  const sorted = [...values]
+    .sort((a, b) => compare(typeof a, typeof b) || compare(a, b))
+    .filter((value, at, all) => at === 0 || compare(all[at - 1], value) !== 0);
+  const queries = [];
+  for (let at = 0; at < sorted.length; at += perQuery) {
+    queries.push({ anyOf: sorted.slice(at, at + perQuery) });
   }
   return queries;
 }

@@ -205,8 +205,8 @@ export type NextValues<Value> =
 /**
  * Which records of an index to read: those whose first fields have the values of `equals`, whose
  * next fields have one of the values of `anyOf`, and whose next field is in `range` or begins with
- * `startsWith`. Default: all. `Values` are the types of the fields, and `Before` the types of the
- * fields that already have values.
+ * `startsWith`. Default: all. The fields of `equals` and `anyOf` don't sort the records. `Values`
+ * are the types of the fields, and `Before` the types of the fields that already have values.
  */
 export type IndexRange<
   Values extends readonly unknown[],

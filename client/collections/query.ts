@@ -31,7 +31,10 @@ import type { Match } from "../transaction_query.ts";
 import type { Declaration, DeclaredIndexes } from "./declared_indexes.ts";
 
 /** A query, with the options of its read. @internal */
-export type Query = QueryOperation & GetOptions;
+export type Query =
+  & QueryOperation
+  & GetOptions
+  & Pick<QueryReadOptions, "offset">;
 
 /** Queries the indexes of a collection. Each method waits until the index is ready. @internal */
 export interface IndexSource {
@@ -53,6 +56,7 @@ export interface UncheckedQuery extends GetOptions {
   readonly startsWith?: string;
   readonly range?: { readonly start?: unknown; readonly end?: unknown };
   readonly limit?: number;
+  readonly offset?: number;
   readonly reverse?: boolean;
   readonly cursor?: string | null;
 }
@@ -68,11 +72,12 @@ const BOUNDS = { start: "any", end: "any" } as const;
  * @internal
  */
 export function queryOf(index: Declaration, options: UncheckedQuery): Query {
-  const { anyOf, range, startsWith, reverse, cursor } = options;
+  const { anyOf, range, startsWith, reverse, cursor, offset } = options;
   const { revision = 0, allowStale = false } = options;
   const refuse = (text: string) =>
     new TypeError(`A query of the index ${describe(index.name)} ${text}`);
   checkDefined(options);
+  if (offset && cursor) throw refuse("takes an offset or a cursor, not both");
   let equals: FieldValue[] = [];
   if ("equals" in options) {
     equals = Array.isArray(options.equals)
@@ -100,6 +105,7 @@ export function queryOf(index: Declaration, options: UncheckedQuery): Query {
     startsWith,
     reverse,
     after: cursor ? positionOf(cursor) : undefined,
+    offset,
     revision,
     allowStale,
     ...limitsOf(options),
@@ -205,9 +211,17 @@ export class TxIndexSource implements IndexSource {
     }
   }
 
-  async *matches(query: Query, expected: number): AsyncGenerator<Match> {
+  /** Reads the records that it skips: own writes count among them, and the commit checks them. */
+  async *matches(
+    { offset = 0, ...query }: Query,
+    expected: number,
+  ): AsyncGenerator<Match> {
     try {
-      yield* this.#tx.matches(query, expected);
+      let skipped = 0;
+      for await (const match of this.#tx.matches(query, offset + expected)) {
+        if (skipped < offset) skipped++;
+        else yield match;
+      }
     } catch (error) {
       await this.#runAgainWhenReady(query, error);
     }

@@ -64,6 +64,13 @@ export type IndexListOptions<
 > =
   & IndexRange<Values>
   & Pick<ListOptions, "limit" | "reverse">
+  & {
+    /**
+     * Skip this many records first, for a numbered page: a whole number from 0 on. Together with a
+     * `cursor`, an offset above 0 throws a TypeError. Default: 0.
+     */
+    readonly offset?: number | undefined;
+  }
   & Read;
 
 /** Options of {@linkcode CollectionIndex.page}. */
@@ -80,29 +87,40 @@ export type IndexCountOptions<
 
 /**
  * The records in the order of an index's fields, whose types are `Values`, and then of their keys.
- * A record comes once, at the first matching element of an array. Each call reads one revision.
+ * `equals` and `anyOf` only select, so the order begins with the following field: `anyOf` on
+ * `[author, createdAt]` gives the records of all these authors by time. A record comes once, at the
+ * first matching element of an array. Each call reads one revision.
  *
  * While the index is being built, the calls wait, and throw INDEX_NOT_READY once their time is up.
- * If the build has failed, they throw its error.
+ * If the build has failed, they throw its error. More than 1,000 values in `anyOf` throw
+ * REQUEST_TOO_LARGE.
  */
 export interface CollectionIndex<
   Output,
   Values extends readonly unknown[],
   Read = GetOptions,
 > {
-  /** Iterates over the records. */
+  /**
+   * Iterates over the records.
+   *
+   * The cost grows with the `offset`, because the node passes the entry of each skipped record. A
+   * transaction also receives these records.
+   */
   list(
     options?: IndexListOptions<Values, Read>,
   ): ListIterator<CollectionRecord<Output>>;
-  /** Returns a page of records, like `Client.page`. Another query's cursor throws MALFORMED. */
+  /**
+   * Returns a page of records, like `Client.page`. Another query's cursor throws MALFORMED. An
+   * `offset` costs as much as in `list`.
+   */
   page(
     options?: IndexPageOptions<Values, Read>,
   ): Promise<Page<CollectionRecord<Output>>>;
   /**
    * Counts the records that `list` would return.
    *
-   * In an index of arrays, unless each field has one value in the query, the cost grows with the
-   * matches, because the node must count each record only once.
+   * Unless the query has one value for each field with arrays, the cost grows with the matches,
+   * because the node must count each record only once.
    */
   count(options?: IndexCountOptions<Values, Read>): Promise<number>;
   /**
@@ -184,6 +202,7 @@ export interface Source {
 
 const LIST = { limit: "number", reverse: "boolean" } as const;
 const PAGE = { ...LIST, limit: "count", cursor: "cursor" } as const;
+const OFFSET = { offset: "size" } as const;
 const PUT = { ...EXPIRY, keepTtl: "boolean" } as const;
 
 /**
@@ -310,9 +329,17 @@ export class CollectionReader<
         return { key: entry.key, value: await this.#valueOf(entry, options) };
       },
       list: (options = {}) =>
-        listIterator(this.#listIndex(checked(LIST, options), options.limit)),
+        listIterator(
+          this.#listIndex(
+            checked({ ...LIST, ...OFFSET }, options),
+            options.limit,
+          ),
+        ),
       page: async (options = {}) =>
-        await this.#pageOfIndex(checked(PAGE, options), options.limit),
+        await this.#pageOfIndex(
+          checked({ ...PAGE, ...OFFSET }, options),
+          options.limit,
+        ),
       count: async (options = {}) => await source.count(checked({}, options)),
       delete: (options) => source.delete(index, options),
     };

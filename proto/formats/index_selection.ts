@@ -6,11 +6,19 @@
  *   equals "ann", any of "new" or "open", from 10   ─▶   "ann" "new" 10 …    "ann" "open" 10 …
  * ```
  *
- * A cursor marks the gap after a record, in the direction of the query that has returned the
- * record. A query in either direction can begin at that gap.
+ * `equals` and `anyOf` only select. Their values are the *head* of a position, and a query sorts by
+ * the rest, the *rank*: the following fields, and the key. So several ranges must be merged.
+ *
+ * ```text
+ *   position   "ann" "new"   10  17
+ *              └── head ─┘   └ rank ┘
+ * ```
+ *
+ * A cursor marks the gap after a rank, in the direction of the query that has returned the cursor.
+ * The gap cuts every range, and a query in either direction can begin there.
  *
  * A record with an array can have several entries in these ranges. The record then belongs at its
- * first entry in the direction of the first page. Each cursor tells that direction, so all pages
+ * first rank in the direction of the first page. Each cursor tells that direction, so all pages
  * agree on the record's place, also on the way back.
  *
  * @module
@@ -54,12 +62,20 @@ interface StoredRecord {
 /** The parameters of the hash function FNV-1a with 32 bits. */
 const FNV = { offset: 0x811c9dc5, prime: 0x01000193 };
 
+/** The positions of one alternative of a query. */
+export interface SelectedRange extends PositionRange {
+  /** The encoded values of `equals` and of the alternative, with which all positions begin. */
+  readonly head: string;
+}
+
 /** The entries that one query selects in one index, and their order. */
 export class IndexSelection {
   /** In ascending order, without overlaps. */
-  readonly ranges: readonly PositionRange[];
-  /** True if the query has one value for each field, so that no record has two entries in it. */
-  readonly isOneTuple: boolean;
+  readonly ranges: readonly SelectedRange[];
+  /** The number of fields in each head. */
+  readonly headFields: number;
+  /** The number of first fields that have the same values in all selected entries. */
+  readonly fixedFields: number;
   readonly index: IndexMessage;
   readonly reverse: boolean;
   /** True if the query goes on from a cursor, against the direction of the first page. */
@@ -71,7 +87,7 @@ export class IndexSelection {
   readonly checksum: string;
   #rules: EntryRules | undefined;
 
-  /** @throws {DkvError} INDEX_INVALID, RANGE_INVERTED */
+  /** @throws {DkvError} like {@linkcode rangesOf} */
   constructor(
     index: IndexMessage,
     { range, reverse, cursor = "" }: {
@@ -81,12 +97,16 @@ export class IndexSelection {
     },
   ) {
     this.ranges = rangesOf(range, index);
-    this.isOneTuple = range.equals.length === index.fields.length;
+    const { equals, anyOf } = range;
+    this.headFields = equals.length +
+      (anyOf?.alternatives[0]?.equals.length ?? 0);
+    this.fixedFields = this.ranges.length > 1 ? equals.length : this.headFields;
     this.index = index;
     this.reverse = reverse;
     const checksumFor = (direction: boolean) =>
       checksumOf([
         ...[index.prefix, index.name, variantOf(index), `${direction}`],
+        `${this.headFields}`,
         ...this.ranges.flatMap(({ start, end }) => [start, end]),
       ]);
     const own = checksumFor(reverse);
@@ -95,14 +115,42 @@ export class IndexSelection {
     this.checksum = this.isTurned ? inverted(checksumFor(!reverse)) : own;
   }
 
-  /** True if a record belongs at its highest matching entry, and not at its lowest. */
+  /** True if a record belongs at its highest matching rank, and not at its lowest. */
   get placesAtHighest(): boolean {
     return this.reverse !== this.isTurned;
   }
 
-  /** A position as callers get it. The cursors of one query sort like their positions. */
-  cursorOf(position: string): string {
-    return this.checksum + position;
+  /** A rank as callers get it. The cursors of one query sort like their ranks. */
+  cursorOf(rank: string): string {
+    return this.checksum + rank;
+  }
+
+  /**
+   * The parts of the ranges that the query passes after `cursor`, up to the record of the cursor
+   * `last`. An empty cursor is no bound. Empty parts are left out.
+   *
+   * @throws {DkvError} MALFORMED, REQUEST_TOO_LARGE
+   */
+  between(cursor: string, last: string): SelectedRange[] {
+    const [from, to] = [gapOfCursor(this, cursor), gapOfCursor(this, last)];
+    // Each range gets a copy of a gap, and an untrusted cursor can have megabytes.
+    const bytes = (this.ranges.length - 1) *
+      Math.max(from?.length ?? 0, to?.length ?? 0);
+    if (bytes > CLIENT_LIMITS.indexQueryCursorBytesMax) {
+      throw new DkvError(
+        "REQUEST_TOO_LARGE",
+        `The cursor takes ${bytes} bytes for the ${this.ranges.length} values in anyOf, at most ${CLIENT_LIMITS.indexQueryCursorBytesMax} (indexQueryCursorBytesMax)`,
+      );
+    }
+    const lowest = this.reverse ? to : from;
+    const beyond = this.reverse ? from : to;
+    const parts: SelectedRange[] = [];
+    for (let { head, start, end } of this.ranges) {
+      if (lowest !== null && head + lowest > start) start = head + lowest;
+      if (beyond !== null && head + beyond < end) end = head + beyond;
+      if (start < end) parts.push({ head, start, end });
+    }
+    return parts;
   }
 
   /** All positions of a record below the index's prefix, whether or not the query selects them. */
@@ -118,19 +166,23 @@ export class IndexSelection {
 }
 
 /**
- * The gap that a cursor marks, as the lowest position above the gap; an empty cursor stays empty.
- * The checksum only detects mistakes. A forged cursor does no harm, because a position can only
- * narrow the ranges.
+ * The gap that a cursor marks, as the lowest rank above the gap; null for an empty cursor. The
+ * checksum only detects mistakes. A forged cursor does no harm, because a rank can only narrow the
+ * ranges.
  *
  * @throws {DkvError} MALFORMED
  */
-export function gapOfCursor(selection: IndexSelection, cursor: string): string {
+export function gapOfCursor(
+  selection: IndexSelection,
+  cursor: string,
+): string | null {
+  if (cursor === "") return null;
   const { checksum, reverse } = selection;
-  const hasSameDirection = cursor === "" || cursor.startsWith(checksum);
+  const hasSameDirection = cursor.startsWith(checksum);
   if (hasSameDirection || cursor.startsWith(inverted(checksum))) {
-    const position = cursor.slice(checksum.length);
+    const rank = cursor.slice(checksum.length);
     const isBelowRecord = reverse === hasSameDirection;
-    return isBelowRecord ? position : position && `${position}\0`;
+    return isBelowRecord ? rank : `${rank}\0`;
   }
   const name = JSON.stringify(selection.index.name);
   throw new DkvError(
@@ -143,8 +195,8 @@ export function gapOfCursor(selection: IndexSelection, cursor: string): string {
   );
 }
 
-/** Where the query returns a record below the index's prefix; undefined if it doesn't match. */
-export function* positionOfRecord(
+/** The rank at which the query returns a record below the index's prefix, if it matches. */
+export function* rankOfRecord(
   selection: IndexSelection,
   record: StoredRecord,
   meter: Meter,
@@ -152,28 +204,39 @@ export function* positionOfRecord(
   const positions = yield* selection.positionsInIndex(record, meter);
   const bytes = positions.reduce((sum, { length }) => sum + length, 0);
   if (meter(positions.length * WORK.visit + bytes * WORK.readByte)) yield;
-  if (selection.placesAtHighest) positions.reverse();
-  return positions.find((position) => includes(selection, position));
+  let first: string | undefined;
+  for (const position of positions) {
+    const range = rangeAt(selection, position);
+    if (range === undefined) continue;
+    const rank = position.slice(range.head.length);
+    if (first === undefined || rank > first === selection.placesAtHighest) {
+      first = rank;
+    }
+  }
+  return first;
 }
 
 /** A binary search: a record can have a thousand entries, and a query a thousand ranges. */
-function includes(selection: IndexSelection, position: string): boolean {
-  for (let low = 0, high = selection.ranges.length; low < high;) {
+function rangeAt(
+  { ranges }: IndexSelection,
+  position: string,
+): SelectedRange | undefined {
+  for (let low = 0, high = ranges.length; low < high;) {
     const middle = (low + high) >> 1;
-    const { start, end } = selection.ranges[middle]!;
-    if (position < start) high = middle;
-    else if (position >= end) low = middle + 1;
-    else return true;
+    const range = ranges[middle]!;
+    if (position < range.start) high = middle;
+    else if (position >= range.end) low = middle + 1;
+    else return range;
   }
-  return false;
+  return undefined;
 }
 
 /**
  * The positions that a filter selects: one range for each distinct alternative, in ascending order.
  *
- * @throws {DkvError} INDEX_INVALID, RANGE_INVERTED
+ * @throws {DkvError} INDEX_INVALID, RANGE_INVERTED, REQUEST_TOO_LARGE
  */
-export function rangesOf(filter: Filter, index: IndexShape): PositionRange[] {
+export function rangesOf(filter: Filter, index: IndexShape): SelectedRange[] {
   // Encoding can't pause. Twice the limit leaves room for the quotes and escapes of JSON.
   const characters = charactersOf(filter);
   if (characters > 2 * CLIENT_LIMITS.indexQueryBytesMax) {
@@ -204,8 +267,8 @@ export function rangesOf(filter: Filter, index: IndexShape): PositionRange[] {
   return [...new Set(alternatives.map(encode))].sort().map((alternative) => {
     const head = common + alternative;
     const range = bounds === null
-      ? { start: head, end: prefixEnd(head) || "\xff" }
-      : { start: head + bounds.start, end: head + bounds.end };
+      ? { head, start: head, end: prefixEnd(head) || "\xff" }
+      : { head, start: head + bounds.start, end: head + bounds.end };
     bytes += Math.max(range.start.length, range.end.length);
     if (bytes > CLIENT_LIMITS.indexQueryBytesMax) throw tooLarge(bytes);
     return range;
@@ -224,7 +287,8 @@ export function charactersOf(filter: Filter): number {
 }
 
 function tooLarge(bytes: number): DkvError {
-  return invalid(
+  return new DkvError(
+    "REQUEST_TOO_LARGE",
     `The values of the query take ${bytes} bytes or more, at most ${CLIENT_LIMITS.indexQueryBytesMax} (indexQueryBytesMax)`,
   );
 }
@@ -234,7 +298,10 @@ function alternativesOf({ anyOf }: Filter): (readonly string[])[] {
   const all = anyOf?.alternatives.map(({ equals }) => equals) ?? [[]];
   const max = CLIENT_LIMITS.indexQueryAlternativesMax;
   if (all.length > max) {
-    throw invalid(`The query has ${all.length} alternatives, at most ${max}`);
+    throw new DkvError(
+      "REQUEST_TOO_LARGE",
+      `The query has ${all.length} values in anyOf, at most ${max} (indexQueryAlternativesMax). Divide the values among several queries`,
+    );
   }
   const isUneven = all.some(({ length }) => length !== all[0]!.length);
   if (isUneven || anyOf !== undefined && all[0]?.length === 0) {

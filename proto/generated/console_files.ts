@@ -248,6 +248,7 @@ import proto_formats_json_wrappers_ts from "../../proto/formats/json_wrappers.ts
 import proto_formats_lock_key_ts from "../../proto/formats/lock_key.ts" with { type: "text" };
 import proto_formats_node_status_ts from "../../proto/formats/node_status.ts" with { type: "text" };
 import proto_formats_queue_path_ts from "../../proto/formats/queue_path.ts" with { type: "text" };
+import proto_formats_rank_queue_ts from "../../proto/formats/rank_queue.ts" with { type: "text" };
 import proto_formats_record_fields_ts from "../../proto/formats/record_fields.ts" with { type: "text" };
 import proto_formats_roles_ts from "../../proto/formats/roles.ts" with { type: "text" };
 import proto_formats_shard_key_ts from "../../proto/formats/shard_key.ts" with { type: "text" };
@@ -496,6 +497,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/lock_key.ts": proto_formats_lock_key_ts,
   "proto/formats/node_status.ts": proto_formats_node_status_ts,
   "proto/formats/queue_path.ts": proto_formats_queue_path_ts,
+  "proto/formats/rank_queue.ts": proto_formats_rank_queue_ts,
   "proto/formats/record_fields.ts": proto_formats_record_fields_ts,
   "proto/formats/roles.ts": proto_formats_roles_ts,
   "proto/formats/shard_key.ts": proto_formats_shard_key_ts,

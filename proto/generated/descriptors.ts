@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "880265f51aff482f7f8ae34c9145dc0273270328b46d3ff7438e7affbe23d778";
+export const SOURCES_HASH: string = "778422ab344a3c5b37afbf8ed6e18bea6b3a729fcc8a4969881f7a8021838a64";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

@@ -3762,7 +3762,7 @@ export interface IndexRange {
   readonly start?: string | undefined;
   /** Exclusive. */
   readonly end?: string | undefined;
-  /** The values that the fields after `equals` may have. */
+  /** The values that the fields after `equals` may have. They only select, and don't sort. */
   readonly anyOf?: IndexAlternatives | undefined;
   /** Instead of `start` and `end`: a text with which that field begins, such as `"an"`. */
   readonly startsWith?: string | undefined;
@@ -3795,7 +3795,10 @@ export function writeIndexRange(writer: pb.Writer, message: IndexRange): void {
 
 /** A record must match one of the alternatives. If there are none, no record matches. */
 export interface IndexAlternatives {
-  /** At most 1000, in any order. All have the same number of values. */
+  /**
+   * At most 1000, in any order; more fail with REQUEST_TOO_LARGE. All have the same number of
+   * values.
+   */
   readonly alternatives: readonly (IndexAlternative)[];
 }
 
@@ -3986,8 +3989,8 @@ export interface QueryRequest {
    */
   readonly hiddenUntilMs?: number | undefined;
   /**
-   * Skip this many records after `cursor`. The node visits each of them, so a cursor is cheaper. It
-   * has no effect with `count_only`.
+   * Skip this many records after `cursor`. The node passes their entries, so a cursor is cheaper.
+   * It has no effect with `count_only`.
    */
   readonly offset?: number | undefined;
 }
@@ -4030,11 +4033,12 @@ export interface QueryResponse {
   /** The revision that was read. Pass it with the next cursor, so that all pages fit together. */
   readonly revision: number;
   /**
-   * The records in the order of the index. A record with several matching elements of an array
-   * comes once in all pages, at the first of these elements in the direction of the first page.
+   * The records, sorted by the fields that follow `equals` and `any_of`, and then by key. A record
+   * with several matching elements of an array comes once in all pages, at the first of these
+   * elements in the direction of the first page.
    */
   readonly entries: readonly (Entry)[];
-  /** For each record: its position in the index, to be used as a `cursor`. */
+  /** For each record: its position in the query, to be used as a `cursor`. */
   readonly positions: readonly (string)[];
   /** True if the range has further records. */
   readonly more: boolean;

@@ -112,7 +112,9 @@ function querySorting(props: QueryProps): Sorting {
   const { index, parameters, sortable } = props;
   const words = wordsOf(props);
   const sorting = new Map(hasFilter(words) || index.where ? [] : sortable);
-  const field = index.fields[words.equals.length];
+  // The fields of "equals" and "is one of" only select. The field after them sorts.
+  const selecting = words.equals.length + Math.min(1, words["any-of"].length);
+  const field = index.fields[selecting];
   if (field === undefined) return sorting;
   const isReversed = parameters["order"] === "descending";
   return sorting.set(field, {

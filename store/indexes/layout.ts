@@ -125,7 +125,7 @@ export function entriesAt(
   return { start: head + start, end: head + end };
 }
 
-export function positionOfEntry(
+function positionOfEntry(
   entry: Key,
   { tenantPrefix = "" }: IndexPlace,
 ): string {

@@ -4,7 +4,7 @@
  * but the records that it returns. Only an index of arrays can need more: see `#hasSeenAll`.
  *
  * ```text
- *   values of the query ─▶ ranges of entries ─▶ keys of their records ─▶ values of the records
+ *   values of the query ─▶ ranges of entries ─▶ merged entries ─▶ their records ─▶ values
  * ```
  *
  * The same code serves a view, and a transaction that the store is applying.
@@ -25,10 +25,9 @@ import {
   charactersOf,
   checksumOf,
   type Filter,
-  gapOfCursor,
   IndexSelection,
-  positionOfRecord,
   rangesOf,
+  rankOfRecord,
 } from "../../proto/formats/index_selection.ts";
 import type {
   Index,
@@ -36,19 +35,20 @@ import type {
   QueryRequest,
   Range,
 } from "../../proto/generated/kvstore.ts";
-import type { ScanOptions, ScanPart } from "../mvcc.ts";
 import { type KeyVersion, rangeOf, type ReadPoint } from "../range.ts";
 import { ENTRY_OVERHEAD_BYTES, type ResultOf } from "../result.ts";
+import { multikeyFieldsOf } from "../indexes/entries.ts";
 import type { FoundIndex } from "../indexes/inheritance.ts";
 import {
   entriesAt,
+  entryPrefixOf,
   type IndexPlace,
-  positionOfEntry,
   prefixRange,
   recordKeyOfEntry,
 } from "../indexes/layout.ts";
 import { isRefusal } from "../rows.ts";
 import { readEntries } from "../values.ts";
+import { EntryMerge, type EntryRange } from "./entry_merge.ts";
 import type { RangeSource } from "./range_read.ts";
 
 /** The state that a query reads. */
@@ -67,9 +67,6 @@ export interface IndexSource
    */
   count?(range: Range): Steps<number>;
 }
-
-/** A read visits entries in parts. The first part is small, because most queries want few. */
-const PART_ENTRIES = { first: 32, max: 256 };
 
 /** The permission that every read of an index needs, and the keys whose expiry it waits for. */
 export function recordsAccess(
@@ -97,7 +94,7 @@ export function workToFind(ranges: readonly Range[]): number {
  * knows only what the source shows.
  *
  * @throws {DkvError} INDEX_NOT_FOUND, INDEX_NOT_READY, INDEX_INVALID, RANGE_INVERTED, MALFORMED,
- *   or the error with which the build has failed
+ *   REQUEST_TOO_LARGE, or the error with which the build has failed
  */
 export function* queryIndex(
   request: QueryRequest,
@@ -108,29 +105,26 @@ export function* queryIndex(
   if (meter(workToEncode(request.range))) yield;
   const stored = source.readyIndex(request.range.index);
   const walk = new EntryWalk(source, stored, request);
-  if (meter(workToFind(walk.selection.ranges))) yield;
+  if (meter(walk.workToBegin)) yield;
   const limit = Math.min(request.limit || Infinity, LIMITS.listPageEntries);
   const records: KeyVersion[] = [];
   const positions: string[] = [];
   let bytes = 0;
   let more = false;
-  let skipped = 0;
-  const add: Visitor = (record, position) => {
-    if (skipped < (request.offset ?? 0)) {
-      skipped++;
-      return true;
-    }
+  const add: Visitor = (record, rank) => {
     bytes += ENTRY_OVERHEAD_BYTES + record.key.length + record.valueBytes +
-      position.length;
+      rank.length;
     more = records.length === limit ||
       records.length > 0 && bytes > LIMITS.listPageBytes;
     if (more) return false;
     records.push(record);
-    positions.push(walk.selection.cursorOf(position));
+    positions.push(walk.selection.cursorOf(rank));
     return true;
   };
+  const count = request.countOnly
+    ? yield* walk.count(meter)
+    : yield* walk.skip(request.offset ?? 0, meter);
   if (!request.countOnly) yield* walk.visit(add, meter);
-  const count = request.countOnly ? yield* walk.count(meter) : skipped;
   return {
     type: "query",
     revision: point.revision,
@@ -148,7 +142,8 @@ export function* queryIndex(
  * An entry only changes together with its record. So if no record in the range has changed, the
  * range has gained no record, and if it also has as many records as before, it has lost none.
  *
- * @throws {DkvError} INDEX_INVALID, RANGE_INVERTED if no state could make the query valid
+ * @throws {DkvError} INDEX_INVALID, RANGE_INVERTED if no state could make the query valid;
+ *   REQUEST_TOO_LARGE
  */
 export function* isUnchanged(
   queried: QueriedRange,
@@ -159,9 +154,11 @@ export function* isUnchanged(
   const walk = walkAgain(queried, source);
   // Without fields, only the state tells which values are valid. Others then compare as false.
   const { range } = queried;
-  const ranges = walk?.selection.ranges ??
-    (range.index.fields.length > 0 ? rangesOf(range, range.index) : []);
-  if (meter(workToFind(ranges))) yield;
+  const work = walk?.workToBegin ??
+    workToFind(
+      range.index.fields.length > 0 ? rangesOf(range, range.index) : [],
+    );
+  if (meter(work)) yield;
   if (walk === null) return false;
   const knownCount = yield* walk.knownCount(meter);
   if (meter(workToCount(knownCount ?? 0))) yield;
@@ -188,7 +185,7 @@ function walkAgain(
     const isNewer = stored.builtRevision > queried.revision;
     return isNewer ? null : new EntryWalk(source, stored, queried);
   } catch (error) {
-    if (isRefusal(error)) return null;
+    if (isRefusal(error) && error.code !== "REQUEST_TOO_LARGE") return null;
     throw error;
   }
 }
@@ -202,70 +199,70 @@ function* metered(steps: Steps<number>, meter: Meter): Steps<number> {
   }
 }
 
-type Part = Omit<ScanPart, "count">;
-
-function isCutShort({ visited, rest }: Part, keysMax: number): boolean {
-  return rest !== null && visited < keysMax;
-}
-
-/** Gets a record and the position of its entry, and returns false to end the walk. */
-type Visitor = (record: KeyVersion, position: string) => boolean;
+/** Gets a record and its rank, and returns false to end the walk. */
+type Visitor = (record: KeyVersion, rank: string) => boolean;
 
 /** The fields have the same meaning as in `QueriedRange`. */
 type Bounds =
   & Pick<QueriedRange, "range" | "reverse" | "cursor">
   & Partial<Pick<QueriedRange, "last">>;
 
-/** The records of a query within some bounds, each once, in the direction of the query. */
+/**
+ * The records of a query within some bounds, each once, in the direction of the query. A walk only
+ * goes forward: each call of `skip` or `visit` goes on where the last call has ended.
+ */
 class EntryWalk {
   readonly selection: IndexSelection;
+  /** The work of making the ranges and of cutting them. */
+  readonly workToBegin: number;
   readonly #source: IndexSource;
   readonly #place: IndexPlace;
-  readonly #reverse: boolean;
-  /** The keys of the entries, in the order of the walk. */
-  readonly #ranges: Range[] = [];
+  readonly #ranges: readonly EntryRange[];
+  readonly #entries: EntryMerge;
+  /** True if no record can have two entries in the ranges. */
+  readonly #hasDistinctRecords: boolean;
   /**
-   * The records that the walk has met, by their row positions; null if no record can come twice. A
-   * turned query can meet a record before the entry at which the record belongs. The value is then
-   * the checksum of that entry's position, which takes less memory than the position.
+   * The records that the walk has met, by their row positions; null if no record can have two
+   * ranks. A turned query can meet a record before the rank at which the record belongs. The value
+   * is then the checksum of that rank, which takes less memory than the rank.
    */
   readonly #seen: Map<number, string | null> | null;
   /** True while `#seen` has the record of every earlier entry of the query, or is null. */
   #hasSeenAll: boolean;
-  /** Undefined until a count has asked the source. */
-  #mayHideRecords: boolean | undefined;
+  /** Undefined until `#mayHideRecords` has asked the source. */
+  #isHiding: boolean | undefined;
 
   constructor(source: IndexSource, stored: FoundIndex, bounds: Bounds) {
-    const { reverse } = bounds;
+    const { reverse, cursor, last = "" } = bounds;
     const selection = new IndexSelection(stored.index, bounds);
-    const cursor = gapOfCursor(selection, bounds.cursor);
-    const last = gapOfCursor(selection, bounds.last ?? "");
-    const lowest = reverse ? last : cursor;
-    const beyond = reverse ? cursor : last;
-    for (let { start, end } of selection.ranges) {
-      if (lowest > start) start = lowest;
-      if (beyond !== "" && beyond < end) end = beyond;
-      if (start < end) {
-        this.#ranges.push(entriesAt(stored, { start, end }));
-      }
-    }
-    if (reverse) this.#ranges.reverse();
+    const prefixBytes = entryPrefixOf(stored).length;
+    const multikeyFields = multikeyFieldsOf(stored);
     this.selection = selection;
+    this.workToBegin = workToFind(selection.ranges) +
+      selection.ranges.length * (cursor.length + last.length) * WORK.readByte;
     this.#source = source;
     this.#place = stored;
-    this.#reverse = reverse;
-    this.#seen = stored.isMultikey && !selection.isOneTuple ? new Map() : null;
+    this.#ranges = selection.between(cursor, last).map((part) => {
+      const { start, end } = entriesAt(stored, part);
+      return { start, end, rankStart: prefixBytes + part.head.length };
+    });
+    this.#entries = new EntryMerge(this.#ranges, { source, reverse });
+    this.#hasDistinctRecords = multikeyFields <= selection.fixedFields;
+    this.#seen = multikeyFields > selection.headFields ? new Map() : null;
     this.#hasSeenAll = this.#seen === null || cursor === "";
+  }
+
+  /** False if the record of every entry is visible. */
+  *#mayHideRecords(meter: Meter): Steps<boolean> {
+    const source = this.#source;
+    if (source.hiddenUntilMs === undefined) return false;
+    const { range } = recordsAccess(this.#place.index);
+    return this.#isHiding ??= yield* source.mayHideKeysIn(range, meter);
   }
 
   /** True if the ranges have exactly one entry for each record of the walk. */
   *#hasEntryPerRecord(meter: Meter): Steps<boolean> {
-    const source = this.#source;
-    if (this.#seen !== null) return false;
-    if (source.hiddenUntilMs === undefined) return true;
-    const { range } = recordsAccess(this.#place.index);
-    this.#mayHideRecords ??= yield* source.mayHideKeysIn(range, meter);
-    return !this.#mayHideRecords;
+    return this.#hasDistinctRecords && !(yield* this.#mayHideRecords(meter));
   }
 
   /** The number of records, if the key index can tell it without visiting them; otherwise null. */
@@ -286,74 +283,51 @@ class EntryWalk {
     const known = yield* this.knownCount(meter);
     if (meter(workToCount(known ?? 0))) yield;
     if (known !== null) return known;
-    let count = 0;
     const hasEntryPerRecord = yield* this.#hasEntryPerRecord(meter);
     if (!hasEntryPerRecord || this.#source.count === undefined) {
-      yield* this.visit(() => ++count > 0, meter);
-      return count;
+      return yield* this.skip(Infinity, meter);
     }
+    let count = 0;
     for (const range of this.#ranges) {
       count += yield* metered(this.#source.count(range), meter);
     }
     return count;
   }
 
+  /** Passes up to `count` records, and returns how many it has passed. */
+  *skip(count: number, meter: Meter): Steps<number> {
+    if (count === 0) return 0;
+    let skipped = 0;
+    if (this.#seen !== null || (yield* this.#mayHideRecords(meter))) {
+      yield* this.visit(() => ++skipped < count, meter);
+      return skipped;
+    }
+    // Each rank is one record. Looking up the records would take most of the time.
+    while (skipped < count && (yield* this.#entries.next(meter))) skipped++;
+    return skipped;
+  }
+
   /** Visits each record. Returns false if the visitor has ended the walk. */
   *visit(visit: Visitor, meter: Meter): Steps<boolean> {
-    const at = this.#source.point;
-    const reverse = this.#reverse;
-    for (const range of this.#ranges) {
-      let keysMax = PART_ENTRIES.first;
-      for (let rest: Range | null = range; rest !== null;) {
-        if (meter(keysMax * WORK.visit)) yield;
-        const options = { at, keysMax, reverse };
-        let part: Part = this.#source.scan(rest, options);
-        if (isCutShort(part, keysMax)) {
-          part = yield* this.#complete(part, options);
-        }
-        for (const { key } of part.metas) {
-          if (meter(workToRead(key.length))) yield;
-          const record = this.#recordOf(key);
-          if (!record) continue;
-          const position = positionOfEntry(key, this.#place);
-          if (!this.#mayBelongAt(record, position)) continue;
-          const isFirst = this.#hasSeenAll ||
-            position === (yield* this.#firstPositionOf(record, meter));
-          if (!isFirst) continue;
-          if (!visit(record, position)) return false;
-        }
-        rest = part.rest;
-        keysMax = Math.min(4 * keysMax, PART_ENTRIES.max);
-      }
+    while (true) {
+      const entry = yield* this.#entries.next(meter);
+      if (entry === undefined) return true;
+      const { key, rank } = entry;
+      const record = this.#recordOf(key);
+      if (!record || !this.#mayBelongAt(record, rank)) continue;
+      const isFirst = this.#hasSeenAll ||
+        rank === (yield* this.#firstRankOf(record, meter));
+      if (isFirst && !visit(record, rank)) return false;
     }
-    return true;
   }
 
-  /**
-   * Continues a scan whose time was up. A command's budget counts the parts, so they must have the
-   * same size on all replicas.
-   */
-  *#complete(part: Part, options: ScanOptions): Steps<Part> {
-    while (isCutShort(part, options.keysMax)) {
-      yield;
-      const keysMax = options.keysMax - part.visited;
-      const next = this.#source.scan(part.rest!, { ...options, keysMax });
-      part = {
-        metas: [...part.metas, ...next.metas],
-        visited: part.visited + next.visited,
-        rest: next.rest,
-      };
-    }
-    return part;
-  }
-
-  /** False if the walk remembers that the record belongs at another entry. */
-  #mayBelongAt(record: KeyVersion, position: string): boolean {
+  /** False if the walk remembers that the record belongs at another rank. */
+  #mayBelongAt(record: KeyVersion, rank: string): boolean {
     const seen = this.#seen;
     if (seen === null) return true;
     const known = seen.get(record.position);
     if (known !== undefined) {
-      return known !== null && known === checksumOf([position]);
+      return known !== null && known === checksumOf([rank]);
     }
     if (seen.size >= LIMITS.indexQueryRecordsSeenMax) {
       seen.clear();
@@ -364,23 +338,23 @@ class EntryWalk {
   }
 
   /**
-   * The first entry of a record in the query. If the walk began at a cursor, or has forgotten
+   * The first rank of a record in the query. If the walk began at a cursor, or has forgotten
    * records, only the value of the record can tell.
    */
-  *#firstPositionOf(
+  *#firstRankOf(
     record: KeyVersion,
     meter: Meter,
   ): Steps<string | undefined> {
     if (meter(workToRead(record.valueBytes))) yield;
     const [value] = this.#source.values([record], this.#source.point);
-    const position = yield* positionOfRecord(this.selection, {
+    const rank = yield* rankOfRecord(this.selection, {
       key: record.key,
       value: value!,
     }, meter);
-    if (this.selection.isTurned && position !== undefined) {
-      this.#seen!.set(record.position, checksumOf([position]));
+    if (this.selection.isTurned && rank !== undefined) {
+      this.#seen!.set(record.position, checksumOf([rank]));
     }
-    return position;
+    return rank;
   }
 
   /** Undefined if the record has expired and is hidden. */

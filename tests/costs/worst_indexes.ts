@@ -250,6 +250,12 @@ async function* manyRecords(user: User): AsyncGenerator<WorstRequest, void> {
     send: () => user.transact(times(user.scaled(45), () => query)),
   };
   yield {
+    name: "a query with the largest offset",
+    covers: "query",
+    exemption: "read",
+    send: () => user.transact([indexQuery(INDEX, { offset: count - 1 })]),
+  };
+  yield {
     name: "the first batch of a delete of many records",
     covers: "delete",
     send: () => user.call("KeyValue.Delete", { range: APP_RANGE, batch: {} }),

@@ -184,6 +184,7 @@ function readAll(view: View): string {
     [false, true].map((countOnly) =>
       allSteps(queryIndex(indexQuery(INDEX, { countOnly }), view, UNMETERED))
     ),
+    allSteps(queryIndex(indexQuery(INDEX, { offset: 1 }), view, UNMETERED)),
   ]);
 }
 

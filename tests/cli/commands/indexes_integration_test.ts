@@ -121,6 +121,7 @@ async function queryAndDeletePartially({ kv, dkv }: Setting): Promise<void> {
     dkv.prints(`index query ${name} ${words} --keys-only`, keys);
   await finds("--equals null", "t/3\nt/4\n");
   await finds("--any-of bob --any-of AMY", "t/0\nt/2\n");
+  await finds("--any-of null --any-of bob", "t/2\nt/3\nt/4\n");
   await finds("--starts-with aM", "t/1\nt/0\n");
 
   // None of these may delete more than it seems to.

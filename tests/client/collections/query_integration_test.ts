@@ -4,10 +4,12 @@ import { assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { z } from "zod";
 import {
   type Client,
+  type CollectionIndex,
   type Page,
   type Tx,
   unchecked,
 } from "../../../client/client.ts";
+import type { NoReadOptions } from "../../../client/collections/records.ts";
 import { LowLevel } from "../../../client/low_level.ts";
 import { INDEXES_DELETE_MATCHES } from "../../../proto/generated/kvstore_client.ts";
 import { smallerLimits } from "../../harness/limits.ts";
@@ -146,7 +148,75 @@ clientSteps("queries of collections", {
       ),
     );
     await checkBothWays((page) => kv.page(page), 16);
-    await checkBothWays((page) => tickets.of("t0").by("tags").page(page), 8);
+    const byTag = tickets.of("t0").by("tags");
+    await checkBothWays((page) => byTag.page(page), 8);
+    const anyOf = ["0", "1", "3", "5"];
+    await checkBothWays((page) => byTag.page({ ...page, anyOf }), 7);
+    assertEquals(await keysOf(byTag.list({ anyOf, offset: 2 })), "34567");
+  },
+
+  "the commit checks each range of a feed only as far as the page has come":
+    async (kv) => {
+      const tickets = ticketsOf(kv, "feed/");
+      const stored = [..."abcdef"].map((key, rank) =>
+        tickets.put(key, { rank, status: rank % 2 ? "open" : "new" })
+      );
+      await Promise.all(stored);
+      await tickets.by("board").count();
+      const feed = { anyOf: ["new", "open"], offset: 1, limit: 1 } as const;
+      const seen: string[] = [];
+      await kv.transaction(async (tx) => {
+        const runs = seen.push(
+          await keysOf(tickets.in(tx).by("board").list(feed)),
+        );
+        // The first two changes are among the skipped records, in each of the ranges.
+        if (runs === 1) await tickets.put("g", { rank: -1, status: "open" });
+        if (runs === 2) await tickets.put("h", { rank: -2, status: "new" });
+        if (runs === 3) await tickets.delete([..."abcdef"]);
+        tx.put("feed/seen", "");
+      });
+      assertEquals(seen, ["b", "a", "g"]);
+    },
+
+  "an offset applies once, and not with a cursor": async (kv) => {
+    const years = kv.collection("offset/", unchecked<{ year: number }>(), {
+      indexes: { year: {} },
+    });
+    await kv.transaction((tx) => {
+      for (const year of numbers(1010)) years.in(tx).put(`${year}`, { year });
+    });
+    const check = async (
+      index: CollectionIndex<{ year: number }, [number], NoReadOptions>,
+    ) => {
+      // The records need two responses.
+      const listed = await Array.fromAsync(
+        index.list({ offset: 3 }),
+        ({ value }) => value.year,
+      );
+      assertEquals(listed, numbers(1010).slice(3));
+      const { cursor } = await index.page({
+        offset: 1004,
+        limit: 4,
+        cursor: null,
+      });
+      assertEquals(keysOn(await index.page({ cursor })), ["1008", "1009"]);
+      assertEquals(await index.page({ offset: Number.MAX_SAFE_INTEGER }), {
+        entries: [],
+        cursor: null,
+      });
+      await assertRejects(
+        () => index.page({ offset: 1, cursor }),
+        TypeError,
+        "cursor",
+      );
+      for (const offset of [-1, 0.5, NaN, Infinity]) {
+        await assertRejects(() => index.page({ offset }), TypeError, "offset");
+      }
+    };
+    await check(years.by("year"));
+    await kv.transaction((tx) => check(years.in(tx).by("year")));
+    const stale = { offset: 1009, allowStale: true };
+    assertEquals(await keysOf(years.by("year").list(stale)), "1009");
   },
 
   "an address that is taken is found, until a soft delete frees it": async (
@@ -204,7 +274,7 @@ clientSteps("queries of collections", {
         ];
         assertEquals(
           await Promise.all(lists.map(keysOf)),
-          ["bc", "da", "bca", "", "ab", "ac", "b", "ca", "ac", "cb"],
+          ["bc", "da", "abc", "", "ba", "ac", "b", "ca", "ac", "cb"],
         );
         const query = { anyOf: [..."wxyz"] };
         assertEquals(await collection.by("tags").count(query), 2);
@@ -216,7 +286,7 @@ clientSteps("queries of collections", {
           ...query,
           cursor,
         });
-        assertEquals(entries.map(({ key }) => key), ["a"]);
+        assertEquals(entries.map(({ key }) => key), ["c"]);
         await rejectsWith(
           "MALFORMED",
           collection.by("owner").page({ ...query, cursor }),
@@ -396,17 +466,36 @@ clientSteps("queries of collections", {
     }
     const anyOf = numbers(1000).map(String);
     assertEquals(await byOwner.count({ anyOf }), 0);
+    const tooMany = { anyOf: [...anyOf, "more"] };
+    const calls = [
+      () => byOwner.page(tooMany),
+      () => byOwner.delete(tooMany),
+      () =>
+        kv.transaction((tx) =>
+          ticketsOf(kv, "refused/").in(tx).by("owner").count(tooMany)
+        ),
+    ];
+    for (const call of calls) {
+      const { message } = await rejectsWith("REQUEST_TOO_LARGE", call());
+      assertMatch(message, /1001 .*anyOf.* 1000 /);
+    }
+    const board = { ...index, name: "board" };
+    await rejectsWith(
+      "REQUEST_TOO_LARGE",
+      new LowLevel(kv).indexes.count(board, {
+        anyOf,
+        startsWith: "x".repeat(2000),
+      }),
+    );
     for (
       const filter of [
-        { anyOf: [...anyOf, "more"] },
-        { anyOf, startsWith: "x".repeat(2000) },
         { anyOf: [1, [1, 2]] },
         { startsWith: "a", range: { end: "b" } },
       ]
     ) {
       await rejectsWith(
         "INDEX_INVALID",
-        new LowLevel(kv).indexes.count({ ...index, name: "board" }, filter),
+        new LowLevel(kv).indexes.count(board, filter),
       );
     }
     await rejectsWith(
@@ -448,6 +537,8 @@ export function mistakes(kv: Client, tx: Tx): void {
   tickets.by("board").list({ anyOf: ["new", "gone"] });
   // @ts-expect-error: The field after the status is a number.
   tickets.by("board").list({ equals: "new", anyOf: ["1"] });
+  // @ts-expect-error: A count has no offset.
+  tickets.by("board").count({ offset: 1 });
   // @ts-expect-error: A number has no prefix.
   tickets.by("rank").list({ startsWith: "1" });
   // @ts-expect-error: Every ticket has a rank.

@@ -191,6 +191,8 @@ const RECORD_CALLS: Calls<
     all(users.by("email").list({ startsWith: "m", reverse: true })),
   "CollectionIndex.list with a limit": (users) =>
     all(users.by("city").list({ equals: "Rome", limit: 3 })),
+  "CollectionIndex.list of a feed": (users) =>
+    all(users.by("tags").list({ anyOf: ["a", "Oslo", "Rome"], limit: 3 })),
   "CollectionIndex.page": async (users) => {
     const { cursor } = await users.by("tags").page({ limit: 3 });
     return await users.by("tags").page({ limit: 3, cursor });

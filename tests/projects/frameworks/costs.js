@@ -64,6 +64,7 @@ const PAGES = [
   { ...users(), ...by("id") },
   { ...users(), ...by("email", "desc"), select: ["name"] },
   { ...users(is("name", "Ann")), ...by("email") },
+  { ...users(is("role", ["admin", "user"], "in")), ...by("role") },
 ];
 const update = { clientId: "app" };
 const afterCreate = (method) => async (adapter) => {

@@ -100,7 +100,7 @@ export class DkvSide {
     { type, query }: Extract<Step, { query: Query }>,
     tx?: Tx,
   ): Promise<Result> {
-    const { filter, reverse, limit } = query;
+    const { filter, reverse, limit, offset } = query;
     const index = tx
       ? this.#collection.in(tx).by(query.index)
       : this.#collection.by(query.index);
@@ -108,9 +108,12 @@ export class DkvSide {
     if (type === "deleteMatches") return (await index.delete(filter)).deleted;
     const options = { ...filter, reverse, limit };
     if (type === "list") {
-      return await Array.fromAsync(index.list(options), recordText);
+      return await Array.fromAsync(
+        index.list({ ...options, offset }),
+        recordText,
+      );
     }
-    let page = await index.page(options);
+    let page = await index.page({ ...options, offset });
     const texts = page.entries.map(recordText);
     while (page.cursor !== null) {
       page = await index.page({ ...options, cursor: page.cursor });

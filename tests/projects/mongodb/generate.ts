@@ -102,6 +102,7 @@ export function randomStep(random: Random): Step {
       filter: randomFilter(random, declaration),
       reverse: random.chance(500),
       limit: random.pick([1, 3, 10, KEYS]),
+      offset: random.pick([0, 0, 1, 5]),
     },
   };
 }

@@ -79,7 +79,9 @@ export class MongodbSide {
         ...options,
         ...EXACT,
       });
-      const texts = [...new Set(await found.map(textOf).toArray())];
+      const texts = [...new Set(await found.map(textOf).toArray())].slice(
+        query.offset,
+      );
       return type === "list" ? texts.slice(0, query.limit) : texts;
     }
     const id = { _id: step.key };

@@ -24,6 +24,7 @@ export const INDEXES: Readonly<Record<string, Index>> = {
   tags: { fields: ["tags"], ignoreCase: true },
   prices: { fields: ["items.price"] },
   newest: { fields: ["team", "profile.joinedAt"] },
+  tagFeed: { fields: ["tags", "profile.joinedAt"] },
   teamTags: { fields: ["team", "tags", "amount"] },
   redAmount: { fields: ["amount"], where: { team: "red" } },
   taggedName: { fields: ["name"], where: { tags: "a" } },
@@ -50,6 +51,8 @@ export interface Query {
   readonly reverse: boolean;
   /** The records of a list, or of each page. */
   readonly limit: number;
+  /** The records before a list, or before the first page. */
+  readonly offset: number;
 }
 
 /**

@@ -44,8 +44,10 @@ export function selectorOf(query: Query): Document {
 /** Returns the records of a query in dkv's order, once for each element that matches. */
 export function pipelineOf(query: Query): Document[] {
   const { fields } = INDEXES[query.index]!;
+  const { equals = [], anyOf = [] } = query.filter;
+  const sortedFields = fields.slice(equals.length + (anyOf[0]?.length ?? 0));
   // Difference: the order of the types.
-  const order = fields.flatMap((path) => {
+  const order = sortedFields.flatMap((path) => {
     const value = { $ifNull: [`$${path}`, null] };
     const type = { $cond: [{ $isNumber: value }, "number", { $type: value }] };
     return [{ $indexOfArray: [TYPES, type] }, value];

@@ -248,9 +248,12 @@ export class IndexModel implements IndexRules {
     const { revision, alive } = this.model;
     const refusal = this.#refusalOf(range.index, revision);
     if (refusal !== null) return refusal;
-    const rows = this.#select(queryOf(range), alive);
+    // A delete doesn't merge the ranges.
+    const rows = scan(range.index, alive).filter((row) =>
+      isInRange(row, range)
+    );
     if (rows.length > 0) this.#count("deletes by a query");
-    return rows.map(({ record }) => record);
+    return [...new Set(rows.map(({ record }) => record))];
   }
 
   isUnchanged(queried: api.QueriedRange): boolean {
@@ -318,15 +321,22 @@ export class IndexModel implements IndexRules {
       & { readonly last?: string },
     records: Records,
   ): Row[] {
+    const selecting = range.equals.length +
+      (range.anyOf?.alternatives[0]?.equals.length ?? 0);
+    const sorted = (row: Row) => ({
+      ...row,
+      fields: row.fields.slice(selecting),
+    });
+    const order = (a: Row, b: Row) => compareRows(sorted(a), sorted(b));
     const isAfter = (row: Row, position: string) => {
       const other = this.#rowsByPosition.get(
         identityOf(range.index) + position,
       );
-      return (reverse ? -1 : 1) * compareRows(row, other!) > 0;
+      return (reverse ? -1 : 1) * order(row, other!) > 0;
     };
     const rows = scan(range.index, records).filter((row) =>
       isInRange(row, range)
-    );
+    ).sort(order);
     if (reverse) rows.reverse();
     return rows.filter((row) =>
       row === rows.find(({ record }) => record === row.record) &&

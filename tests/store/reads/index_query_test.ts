@@ -80,6 +80,24 @@ function read(store: Store, request: QueryRequest) {
   return allSteps(queryIndex(request, view, stepsOf(1)));
 }
 
+/** Selects the records of some groups. */
+function feedOf(groups: readonly number[], request = indexQuery(INDEX)) {
+  const alternatives = groups.map((group) => ({ equals: [`${group}`] }));
+  return { ...request, range: { ...request.range, anyOf: { alternatives } } };
+}
+
+function numbers(length: number): number[] {
+  return Array.from({ length }, (_, at) => at);
+}
+
+/** The result of a query in a view, and the work that the query has counted. */
+function metered(store: Store, request: QueryRequest) {
+  let work = 0;
+  const view = new View(() => store);
+  const steps = queryIndex(request, view, (more) => (work += more) < 0);
+  return { ...allSteps(steps), work };
+}
+
 function comparing(queried: QueriedRange): TransactRequest {
   const compare: Compare = { key: "", relation: "equal", queried };
   return { ...transact(), compares: [compare] };
@@ -120,8 +138,8 @@ function countSteps(steps: Steps<unknown>): number {
 // ---------------------------------------------------------------- against a model
 
 interface Fields {
-  readonly group: number;
-  readonly n: number[];
+  readonly group: number | number[];
+  readonly n: number | number[];
 }
 
 /** An entry of the model. With single digits, `order` sorts like the index. */
@@ -132,31 +150,33 @@ interface Row {
 }
 
 const digit = fc.nat(3);
+const digits = fc.uniqueArray(digit, { minLength: 1, maxLength: 3 });
 const writes = fc.array(
   fc.tuple(
     fc.nat(6).map((number) => `r/${number}`),
     fc.option(
-      fc.record({
-        group: fc.nat(1),
-        n: fc.uniqueArray(digit, { minLength: 1, maxLength: 2 }),
-      }),
+      fc.oneof(
+        { weight: 4, arbitrary: fc.record({ group: digits, n: digit }) },
+        { weight: 1, arbitrary: fc.record({ group: digit, n: digits }) },
+      ),
     ),
   ),
   { maxLength: 12 },
 );
 const filters = fc.record({
-  group: fc.nat(1),
+  groups: digits,
   start: fc.nat(1),
   end: fc.constantFrom(1, 3, 4),
   reverse: fc.boolean(),
   skipped: fc.nat(2),
+  offset: fc.nat(2),
   limit: fc.nat(3),
 });
 
 Deno.test("index queries: results and comparisons agree with a scan of the records", () => {
   fc.assert(
     fc.property(writes, writes, filters, (before, after, filter) => {
-      const { group, start, end, reverse, skipped, limit } = filter;
+      const { groups, start, end, reverse, skipped, offset, limit } = filter;
       const store = storeWith(INDEX);
       const records = new Map<string, Fields & { revision: number }>();
       const write = ([key, fields]: [string, Fields | null]) => {
@@ -167,9 +187,11 @@ Deno.test("index queries: results and comparisons agree with a scan of the recor
       const follows = (a: Row, b: Row) =>
         a.order !== b.order && a.order < b.order === reverse;
       const scan = (): Row[] =>
-        [...records].filter(([_, record]) => record.group === group)
+        [...records].filter(([_, { group }]) =>
+          [group].flat().some((group) => groups.includes(group))
+        )
           .flatMap(([key, { n, revision }]) =>
-            n.filter((n) => n >= start && n < end)
+            [n].flat().filter((n) => n >= start && n < end)
               .map((n) => ({ order: `${n}${key}`, key, revision }))
           ).sort((a, b) => follows(a, b) ? 1 : -1)
           .filter((row, _, all) =>
@@ -177,12 +199,8 @@ Deno.test("index queries: results and comparisons agree with a scan of the recor
           );
 
       before.forEach(write);
-      const all = indexQuery(INDEX, {
-        equals: [`${group}`],
-        start: `${start}`,
-        end: `${end}`,
-        reverse,
-      });
+      const bounds = { start: `${start}`, end: `${end}`, reverse };
+      const all = feedOf(groups, indexQuery(INDEX, bounds));
       const cursorRow = scan()[skipped - 1];
       const cursor = read(store, all).positions[skipped - 1] ?? "";
       const afterCursor = () =>
@@ -200,6 +218,10 @@ Deno.test("index queries: results and comparisons agree with a scan of the recor
           seen.map(({ key, revision }) => [key, revision]),
           seen.length < matches.length,
         ],
+      );
+      assertEquals(
+        read(store, { ...request, offset }).entries.map(({ key }) => key),
+        matches.slice(offset).slice(0, limit || Infinity).map(({ key }) => key),
       );
       const logged = applyOne(store, transact(request));
       assertEquals(logged.type === "transact" && logged.results, [page]);
@@ -225,7 +247,7 @@ Deno.test("index queries: results and comparisons agree with a scan of the recor
         JSON.stringify(seenNow) === JSON.stringify(seen),
       );
     }),
-    runs(300),
+    runs(600),
   );
 });
 
@@ -336,6 +358,99 @@ Deno.test("index queries: an offset is checked, pauses, and counts as work", () 
   assertEquals(outcome(applyOne(store, skipping(5000))), "REQUEST_TOO_LARGE");
 });
 
+Deno.test("index queries: a page of a feed costs one search for each alternative", () => {
+  const store = storeWith(INDEX);
+  // Every other record is in one group, whose range must be read in many parts.
+  const recordOf = (n: number) =>
+    put(`r/${n}`, JSON.stringify({ group: n % 2 && n % 1000, n }));
+  applyEntry(store, numbers(5000).map(recordOf));
+  const feed = feedOf(
+    numbers(1000),
+    indexQuery(INDEX, { reverse: true, limit: 3 }),
+  );
+  const keysOf = (request: QueryRequest) =>
+    read(store, request).entries.map(({ key }) => key);
+  assertEquals(keysOf(feed), ["r/4999", "r/4998", "r/4997"]);
+  assertLess(metered(store, feed).work, 1500);
+  const last = { ...feed, offset: 4998 };
+  assertEquals(keysOf(last), ["r/1", "r/0"]);
+  assertGreater(countSteps(inView(store, transact(last))), 4);
+  using _limits = smallerLimits({ transactionWorkMax: 5000 });
+  assertEquals(applyOne(store, transact(feed)).type, "transact");
+  assertEquals(outcome(applyOne(store, transact(last))), "REQUEST_TOO_LARGE");
+});
+
+Deno.test("index queries: the memory for many alternatives is bounded", () => {
+  const store = storeWith(INDEX);
+  const recordOf = (n: number) =>
+    put(`r/${n}${"k".repeat(1000)}`, JSON.stringify({ group: n % 100, n }));
+  applyEntry(store, numbers(300).map(recordOf));
+  const feed = feedOf(numbers(100));
+  const { positions: [cursor = ""], revision } = read(store, feed);
+  const forged = { ...feed, cursor: cursor + "k".repeat(100_000) };
+  assertThrows(() => read(store, forged), DkvError, "indexQueryCursorBytesMax");
+  const queried = { ...forged, last: "", count: 0, revision };
+  assertEquals(
+    outcome(applyOne(store, comparing(queried))),
+    "REQUEST_TOO_LARGE",
+  );
+  using _limits = smallerLimits({ indexQueryReadAheadBytesMax: 50_000 });
+  assertThrows(
+    () => read(store, feed),
+    DkvError,
+    "indexQueryReadAheadBytesMax",
+  );
+  assertEquals(read(store, feedOf(numbers(10))).entries.length, 30);
+});
+
+Deno.test("index queries: the count of one element visits no record, unless a later field has arrays", () => {
+  const tagged = (n: number) =>
+    put(`r/${n}`, JSON.stringify({ group: [0, n + 1], n }));
+  const other = put("r/other", '{"group":0,"n":[1,2]}');
+  const counting = indexQuery(INDEX, { equals: ["0"], countOnly: true });
+  const create: Request = { type: "createIndexes", indexes: [INDEX] };
+  const records = numbers(200).map(tagged);
+  // The index learns of the arrays from writes, or from its build.
+  for (const requests of [[create, ...records], [...records, create]]) {
+    const store = storeWith();
+    applyEntry(store, requests);
+    for (
+      const request of [
+        counting,
+        feedOf([0], indexQuery(INDEX, { countOnly: true })),
+      ]
+    ) {
+      assertEquals(metered(store, request).count, 200);
+      assertLess(metered(store, request).work, 20);
+    }
+    applyOne(store, other);
+    assertEquals(read(store, counting).count, 201);
+  }
+  for (const puts of [[tagged(1), other], [other, tagged(1)]]) {
+    const store = storeWith(INDEX);
+    applyOne(store, transact(...puts));
+    assertEquals(read(store, counting).count, 2);
+  }
+});
+
+Deno.test("index queries: a cursor at the lowest rank marks a gap", () => {
+  const store = storeWith(INDEX);
+  // The first key is the prefix of the index, so its rank is empty.
+  applyEntry(store, ["r/", "r/1"].map((key) => put(key, '{"group":0,"n":0}')));
+  const all = indexQuery(INDEX, { equals: ["0", "0"] });
+  const keysAfter = (cursor: string, reverse: boolean) =>
+    read(store, { ...all, cursor, reverse }).entries.map(({ key }) => key);
+  const first = read(store, all).positions[0]!;
+  assertEquals([keysAfter(first, false), keysAfter(first, true)], [["r/1"], [
+    "r/",
+  ]]);
+  const last = read(store, { ...all, reverse: true }).positions[1]!;
+  assertEquals([keysAfter(last, true), keysAfter(last, false)], [[], [
+    "r/",
+    "r/1",
+  ]]);
+});
+
 Deno.test("index queries: a command that has paused doesn't show", () => {
   const store = filledStore(20);
   const requests = [indexQuery(INDEX), indexQuery(INDEX, { countOnly: true })];
@@ -359,9 +474,9 @@ Deno.test("index queries: a page is bounded in bytes, but has at least one recor
 
 Deno.test("index queries: no cursor reaches beyond the range", () => {
   const store = filledStore(5);
-  const keysAfter = (position: string, reverse: boolean) => {
+  const keysAfter = (rank: string, reverse: boolean) => {
     const request = indexQuery(INDEX, { equals: ["0", "2"], reverse });
-    const cursor = new IndexSelection(INDEX, request).cursorOf(position);
+    const cursor = new IndexSelection(INDEX, request).cursorOf(rank);
     return read(store, { ...request, cursor }).entries.map(({ key }) => key);
   };
   assertEquals([keysAfter("\0", false), keysAfter("\xff", true)], [["r/2"], [

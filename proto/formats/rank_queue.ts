@@ -1,0 +1,36 @@
+/**
+ * Tells which range of a query has the next entry, for the merge of its ranges by rank
+ * (`index_selection.ts`). The store merges its entries with it, and a transaction its own writes.
+ *
+ * @module
+ */
+
+/** Each item stands for a range, and has the rank of that range's next entry. */
+export class RankQueue<Item extends { readonly rank: string }> {
+  /** The next item is the last. For up to 1,000 ranges, a sorted array is as fast as a heap. */
+  readonly #items: Item[] = [];
+  readonly #reverse: boolean;
+
+  constructor({ reverse }: { readonly reverse: boolean }) {
+    this.#reverse = reverse;
+  }
+
+  add(item: Item): void {
+    const items = this.#items;
+    let low = 0;
+    for (let high = items.length; low < high;) {
+      const middle = (low + high) >> 1;
+      const { rank } = items[middle]!;
+      const isLater = this.#reverse ? rank <= item.rank : rank >= item.rank;
+      if (isLater) low = middle + 1;
+      else high = middle;
+    }
+    if (low === items.length) items.push(item);
+    else items.splice(low, 0, item);
+  }
+
+  /** Removes the item with the lowest rank, or in reverse with the highest. */
+  take(): Item | undefined {
+    return this.#items.pop();
+  }
+}

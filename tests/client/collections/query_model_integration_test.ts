@@ -1,0 +1,189 @@
+/**
+ * Random queries of a collection agree with a model that sorts plain arrays: in both directions,
+ * with arrays, alternatives, offsets and cursors, and in transactions with own writes and
+ * conflicts.
+ */
+
+import { assertEquals, assertGreater } from "@std/assert";
+import fc from "fast-check";
+import { type Client, unchecked } from "../../../client/client.ts";
+import "../../harness/seed.ts";
+import { clientSteps } from "../helpers.ts";
+
+const FIELDS: readonly string[] = ["a", "b", "c"];
+
+type Fields = Record<string, number | number[]>;
+type Records = Map<string, Fields>;
+/** Null deletes the record. */
+type Write = { readonly key: string; readonly fields: Fields | null };
+
+interface Query {
+  readonly equals: number[];
+  /** The values of the fields after `equals`. Without `anyOf`, one alternative without values. */
+  readonly alternatives: number[][];
+  /** The lowest value of the next field, if the index has a next field. */
+  readonly start: number;
+  readonly reverse: boolean;
+  readonly offset: number;
+  readonly limit: number;
+}
+
+const collectionOf = (kv: Client, prefix: string) =>
+  kv.collection(prefix, unchecked<Fields>(), {
+    indexes: { all: { fields: FIELDS } },
+  });
+type View = ReturnType<ReturnType<typeof collectionOf>["in"]>;
+
+const digit = fc.nat(2);
+const tupleOf = (length: number) =>
+  fc.array(digit, { minLength: length, maxLength: length });
+
+/** Writes of records that have their array in one of these fields. */
+function writeOf(arrayFields: readonly string[]): fc.Arbitrary<Write> {
+  const fields = fc.tuple(
+    fc.record({ a: digit, b: digit, c: digit }),
+    fc.constantFrom(...arrayFields),
+    fc.uniqueArray(digit, { minLength: 1 }),
+  ).map(([scalars, field, array]) => ({ ...scalars, [field]: array }));
+  return fc.record({
+    key: fc.constantFrom(..."pqrstuvwxyz"),
+    fields: fc.option(fields),
+  });
+}
+
+const anyQuery: fc.Arbitrary<Query> = fc.tuple(fc.nat(1), fc.nat(2)).chain((
+  [equal, width],
+) =>
+  fc.record({
+    equals: tupleOf(equal),
+    alternatives: fc.array(tupleOf(width), { minLength: 1, maxLength: 6 }),
+    start: fc.nat(1),
+    reverse: fc.boolean(),
+    offset: fc.nat(2),
+    limit: fc.integer({ min: 1, max: 3 }),
+  })
+);
+
+/** The keys of all matches, in the order of the query. */
+function matchesOf(records: Records, query: Query): string[] {
+  const heads = query.alternatives.map((values) =>
+    [...query.equals, ...values].join("")
+  );
+  const { length } = heads[0]!;
+  const ranks = [...records].flatMap(([key, fields]) =>
+    FIELDS.reduce(
+      (tuples, field) =>
+        tuples.flatMap((tuple) =>
+          [fields[field]].flat().map((value) => tuple + value)
+        ),
+      [""],
+    )
+      .filter((tuple) => heads.includes(tuple.slice(0, length)))
+      .filter((tuple) => Number(tuple[length] ?? Infinity) >= query.start)
+      .map((tuple) => tuple.slice(length) + key)
+  ).sort();
+  if (query.reverse) ranks.reverse();
+  return [...new Set(ranks.map((rank) => rank.at(-1)!))];
+}
+
+/** The page at the offset, and the pages after and before its cursor. */
+function expectedOf(records: Records, query: Query) {
+  const keys = matchesOf(records, query);
+  const { offset, limit } = query, end = offset + limit;
+  const page = keys.slice(offset, end);
+  return end < keys.length
+    ? { page, next: keys.slice(end, end + limit), back: page.toReversed() }
+    : { page };
+}
+
+function filterOf({ equals, alternatives, start }: Query) {
+  const width = alternatives[0]!.length;
+  return {
+    ...equals.length > 0 && { equals },
+    ...width > 0 && { anyOf: alternatives },
+    ...equals.length + width < FIELDS.length && { range: { start } },
+  };
+}
+
+async function answerOf(view: Pick<View, "by">, query: Query) {
+  const { offset, limit, reverse } = query;
+  const read = async (
+    options: { offset?: number; cursor?: string; reverse: boolean },
+  ) => {
+    const { entries, cursor } = await view.by("all").page({
+      ...filterOf(query),
+      limit,
+      ...options,
+    });
+    return { keys: entries.map(({ key }) => key), cursor };
+  };
+  const { keys: page, cursor } = await read({ offset, reverse });
+  if (cursor === null) return { page };
+  const next = (await read({ cursor, reverse })).keys;
+  return { page, next, back: (await read({ cursor, reverse: !reverse })).keys };
+}
+
+function applied(writes: readonly Write[]): Records {
+  const records: Records = new Map();
+  for (const { key, fields } of writes) {
+    if (fields === null) records.delete(key);
+    else records.set(key, fields);
+  }
+  return records;
+}
+
+async function send(view: View, writes: readonly Write[]): Promise<void> {
+  for (const { key, fields } of writes) {
+    await (fields === null ? view.delete(key) : view.put(key, fields));
+  }
+}
+
+/** An index remembers which fields have had arrays, so each choice of them gets a collection. */
+async function check(kv: Client, arrayFields: string[]): Promise<void> {
+  const collection = collectionOf(kv, `${arrayFields.join("")}/`);
+  await collection.by("all").count();
+  const write = writeOf(arrayFields);
+  const commit = (writes: readonly Write[]) =>
+    kv.transaction((tx) => send(collection.in(tx), writes));
+  const story = fc.record({
+    before: fc.array(write, { minLength: 12, maxLength: 20 }),
+    own: fc.array(write, { maxLength: 5 }),
+    others: fc.array(write, { maxLength: 2 }),
+    query: anyQuery,
+  });
+  let conflicts = 0;
+  const property = fc.asyncProperty(
+    story,
+    async ({ before, own, others, query }) => {
+      await collection.delete({ prefix: "" });
+      await commit(before);
+      assertEquals(
+        await answerOf(collection, query),
+        expectedOf(applied(before), query),
+      );
+      let runs = 0;
+      const answer = await kv.transaction(async (tx) => {
+        await send(collection.in(tx), own);
+        const answer = await answerOf(collection.in(tx), query);
+        if (++runs === 1) await commit(others);
+        tx.put("result", "");
+        return answer;
+      });
+      conflicts += runs - 1;
+      const after = applied([...before, ...others, ...own]);
+      assertEquals(answer, expectedOf(after, query));
+      assertEquals(
+        await collection.by("all").count(filterOf(query)),
+        matchesOf(after, query).length,
+      );
+    },
+  );
+  await fc.assert(property, { numRuns: 40 });
+  assertGreater(conflicts, 0);
+}
+
+clientSteps("random queries of collections", {
+  "with arrays in the first field": (kv) => check(kv, ["a"]),
+  "with arrays in the second field": (kv) => check(kv, ["b"]),
+  "with arrays in any field": (kv) => check(kv, ["a", "b", "c"]),
+});
