@@ -24,6 +24,7 @@ const PAGES: readonly string[] = [
   "docs/releasing.md",
   "docs/errors.md",
   "docs/tenants.md",
+  "docs/modelling.md",
 ];
 /** The blocks of this page are the parts of one program. */
 const TUTORIAL = "docs/tutorial.md";
