@@ -191,7 +191,8 @@ async function moveUniqueValues({ cluster, kv, dkv }: Setting): Promise<void> {
     await kv.put("r/600", json({ rank: 1 }));
     const { code, err } = await dkv.run(line);
     assertEquals(code, 1, err);
-    const problems = err.replace(/.*can recur\n/, "");
+    const problems = err.replace(/.*can recur\n/, "")
+      .replace(/^The moment before .*\n/m, "");
     assertMatch(
       problems,
       /^dkv: left out r\/101\b.*r\/600.*UNIQUE_VIOLATION\)\n$/,

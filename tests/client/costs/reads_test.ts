@@ -81,6 +81,7 @@ const EXEMPT: Record<string, Record<string, string>> = {
     KeyValue: "transaction",
     Kv: "close",
     KvListIterator: "next",
+    ListIterator: "toArray",
     Leadership: "resign",
     ListIterator: "toArray",
     Lock: "release",
