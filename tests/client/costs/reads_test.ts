@@ -83,7 +83,6 @@ const EXEMPT: Record<string, Record<string, string>> = {
     KvListIterator: "next",
     ListIterator: "toArray",
     Leadership: "resign",
-    ListIterator: "toArray",
     Lock: "release",
     Mirror: "close",
     Watch: "started next return",
