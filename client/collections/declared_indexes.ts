@@ -241,9 +241,9 @@ export class DeclaredIndexes implements CollectionIndexes {
   async untilBuilt(deadline: Deadline): Promise<void> {
     if (this.#declarations.length === 0) return;
     const indexes = new Indexes(this.#requests);
-    let infos = await this.#supply.provide(indexes, deadline.left());
     try {
       for (let ms: number = PAUSE_MS.first;; ms = nextPauseMs(ms)) {
+        const infos = await this.#supply.provide(indexes, deadline.left());
         for (const { error } of infos) if (error) throw error;
         const unready = infos.find(({ state }) => state !== "ready");
         if (unready === undefined) return;
@@ -251,7 +251,6 @@ export class DeclaredIndexes implements CollectionIndexes {
           delay(ms, deadline.left().signal),
           `The index ${describe(unready.name)} was not built`,
         );
-        infos = await this.#supply.provide(indexes, deadline.left());
       }
     } catch (error) {
       // This call may have created the indexes, and they stay.

@@ -410,7 +410,7 @@ const DECLARED_INDEXES = scenarios(async ({ client, name, cleanup }) => {
   "TenantCollections.ready": (tenants) =>
     tenants.collection("a/", undefined, { indexes: { m: {} } }).ready(),
   "Collection.ready": (tenants) =>
-    tenants.of("ann").collection("a/", undefined, { indexes: { r: {} } })
+    tenants.collection("a/", undefined, { indexes: { r: {} } }).of("ann")
       .ready(),
   "Indexes.drop in all shards": (tenants) => tenants.indexes.drop(UNIQUE),
 });
