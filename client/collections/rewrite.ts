@@ -127,9 +127,10 @@ export async function readOld(
     if (schema !== undefined) {
       const result = await schema["~standard"].validate(deepCopy(stored));
       const output = outputOf(place, result);
-      value = withDefaults(place, {
+      value = await withDefaults(place, {
         stored: deepCopy(stored),
         output,
+        schema,
         advice: CONVERT_RECORD,
       });
       accepted = { value: output };
@@ -210,7 +211,8 @@ async function checkRepair(
   // The schema gets a copy, because a transform may work in place.
   const text = encode(value, { place, format: { schema } });
   const result = await schema["~standard"].validate(decode(place, text));
-  withDefaults(place, {
+  await withDefaults(place, {
+    schema,
     stored: decode(place, text),
     output: outputOf(place, result),
     advice: "convert the field in an upgrade, or in the function of migrate()",

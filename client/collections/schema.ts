@@ -30,6 +30,7 @@ import {
   partAt,
   setField,
   typeOf,
+  type ValueDifference,
 } from "./difference.ts";
 import { editJson } from "./edit.ts";
 import {
@@ -181,6 +182,7 @@ export function parseJson<Output>(
     return withDefaults(place, {
       stored: copy ?? decodeCurrent(text, { place, format }),
       output,
+      schema,
       advice: upgrades ? CONVERT_RECORD : CONVERT_MESSAGE,
     });
   });
@@ -304,12 +306,19 @@ export function outputOf<Output>(
  */
 export function withDefaults<Output>(
   place: ValuePlace,
-  { stored, output, advice }: {
+  { stored, output, schema, advice }: {
     stored: unknown;
     output: Output;
+    schema: StandardSchema;
     advice: string;
   },
-): Output {
+): Output | Promise<Output> {
+  const refuse = (issue: SchemaIssue) =>
+    new InvalidValueError(place, {
+      problem: "isn't in the form that the schema gives it",
+      issues: [issue],
+      advice,
+    });
   const found = differences(stored, output);
   const change = found.find(({ path, kind }) =>
     kind === "removed" ? hasField(output, path) : kind !== "added"
@@ -321,18 +330,56 @@ export function withDefaults<Output>(
     const message = from === to
       ? "the schema changes the value"
       : `the schema converts ${from} to ${to}`;
-    throw new InvalidValueError(place, {
-      problem: "isn't in the form that the schema gives it",
-      issues: [{ message, path }],
-      advice,
-    });
+    throw refuse({ message, path });
   }
-  for (const { path, kind } of found) {
-    if (kind === "added") {
+  const added = pathsOf(found, "added"), unknown = pathsOf(found, "removed");
+  const mayBeRenamed = added.length > 0 && unknown.length > 0;
+  const renamed = mayBeRenamed
+    ? findRenamed(stored, { schema, added, unknown })
+    : undefined;
+  return andThen(renamed, (path) => {
+    const message = "the schema makes this field from other fields";
+    if (path !== undefined) throw refuse({ message, path });
+    for (const path of added) {
       setField(stored, { path, part: partAt(output, path) });
     }
+    return stored as Output;
+  });
+}
+
+function pathsOf(
+  found: readonly ValueDifference[],
+  wanted: ValueDifference["kind"],
+): Path[] {
+  return found.filter(({ kind }) => kind === wanted).map(({ path }) => path);
+}
+
+/**
+ * A schema that renames a field seems to strip an unknown field, and to add a default. But a real
+ * default is also added without the unknown fields. Returns an added field that isn't.
+ */
+function findRenamed(
+  stored: unknown,
+  { schema, added, unknown }: {
+    schema: StandardSchema;
+    added: readonly Path[];
+    unknown: readonly Path[];
+  },
+): Path | undefined | Promise<Path | undefined> {
+  const known = deepCopy(stored);
+  for (const path of unknown) {
+    Reflect.deleteProperty(
+      Object(partAt(known, path.slice(0, -1))),
+      path.at(-1)!,
+    );
   }
-  return stored as Output;
+  return andThen(
+    validateSafely(known, schema),
+    (again) =>
+      added.find((path) =>
+        again.issues !== undefined || partAt(again.value, path) === undefined
+      ),
+  );
 }
 
 /**

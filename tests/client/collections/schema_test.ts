@@ -85,6 +85,15 @@ Deno.test("values: reads and updates refuse a stored value that the schema would
       ["hidden", State.optional().catch(undefined)],
       [["a", 1], z.array(z.string()).catch([])],
       [[{ name: " a" }], z.array(z.object({ name: z.string().trim() }))],
+      [{ A: 1 }, z.record(z.string().toLowerCase(), z.number())],
+      [
+        { euros: 2 },
+        z.object({ cents: z.number() }).or(
+          z.object({ euros: z.number() }).transform(({ euros }) => ({
+            cents: 100 * euros,
+          })),
+        ),
+      ],
       [{ $date: 5 }, z.date().transform(() => new Date(0))],
     ] as const
   ) {
