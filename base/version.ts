@@ -18,7 +18,7 @@ import { DkvError } from "./errors.ts";
 export const RELEASE: string = manifest.version;
 
 /** The oldest cluster version that this release supports. */
-export const CLUSTER_VERSION_MIN = 12;
+export const CLUSTER_VERSION_MIN = 13;
 /** The newest cluster version that this release supports. New clusters start with it. */
 export const CLUSTER_VERSION_MAX = CLUSTER_VERSION_MIN;
 
