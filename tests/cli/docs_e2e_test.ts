@@ -9,6 +9,8 @@ import { commandsOf } from "../harness/markdown.ts";
 function masked(output: string): string {
   return output
     .replace(/127\.0\.0\.1:\d+/g, "ADDRESS")
+    // The hold of `dkv diff` lasts for a minute, which only a slow machine needs to get here.
+    .replace(/^default: the oldest hold .*\n/m, "")
     .replace(/\b(leader|follower) +\d+\b/g, "ROLE  LAG")
     .replace(
       /\b[\d.]+ (?:ki)?B +[\d.]+ \w+B +\d+\.\d+\.\d+ +\d{4}[a-z]\S*$/gm,
