@@ -103,10 +103,11 @@ function programsOf(path: string): Example[] {
   // `readme_e2e_test.ts` runs the program for Deno KV.
   const examples = examplesOf(read(path), path)
     .filter(({ text }) => !text.includes("Deno.openKv"));
-  const start = examples[0]?.text ?? "";
-  return examples.map(({ place, text }) => ({
+  // The type checker refuses a constant that a program neither uses nor exports.
+  const start = examples[0]?.text.replace(/^const /gm, "export const ") ?? "";
+  return examples.map(({ place, text }, at) => ({
     place,
-    text: text.includes("connect(") ? text : start + text,
+    text: at === 0 ? start : text.includes("connect(") ? text : start + text,
   }));
 }
 
