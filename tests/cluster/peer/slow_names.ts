@@ -68,10 +68,11 @@ assertEquals(clientLookups, 1);
 const endpoints = listed.map((node) => node.split("=")[1]).join();
 const status = await runHere(["status", "--endpoints", endpoints]);
 assertMatch(status.out, /node1 .*(leader|follower)/, status.err);
+// This timeout ends after the client's first query of the nodes, and before the look-up.
 const hasty = await runHere([
   "get",
   "key",
-  "--timeout=1s",
+  "--timeout=3s",
   "--endpoints",
   endpoints,
 ]);
