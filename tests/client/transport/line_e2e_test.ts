@@ -114,15 +114,16 @@ clusterTest(
   async (cluster) => {
     await using stack = new AsyncDisposableStack();
     const { kv, proxy } = await slowClient(cluster, stack);
-    const errors = errorsOf(
-      Object.values(BURSTS).flatMap((burst) => burst(kv)),
-    );
+    const puts = times(6000, (at) => kv.put(`${at}`, LONG));
+    const putErrors = errorsOf(puts);
     const hasty = kv.put("hasty", "", { timeoutMs: 1000 });
     assertEquals(
       (await hasty.catch((error) => error)).code,
       "DEADLINE_EXCEEDED",
     );
     proxy.pause();
+    const calls = Object.values(BURSTS).flatMap((burst) => burst(kv));
+    const errors = errorsOf([putErrors, ...calls]);
     const late = delay(1.8 * TIMEOUT_MS, [], { ref: false });
     assertGreater((await Promise.race([errors, late])).length, 0);
     proxy.resume();
