@@ -106,10 +106,13 @@ clusterSteps("grpc: deadlines", { settings }, {
     for (const id of others) cluster.freeze(id);
     try {
       const get = { method: "KeyValue.Get", request: { key }, timeoutMs: 450 };
-      const { code, message } = await inTime(rpc, get);
-      assertEquals(code, "NO_LEADER", message);
+      const early = await inTime(rpc, get);
+      assertEquals(early.code, "DEADLINE_EXCEEDED", early.message);
       const { role } = await cluster.status(leader);
       assertEquals(role, "leader", "it had not stepped down yet");
+      // After half an election timeout, the followers aren't merely slow.
+      const late = await inTime(rpc, { ...get, timeoutMs: 1700 });
+      assertEquals(late.code, "NO_LEADER", late.message);
     } finally {
       for (const id of others) cluster.thaw(id);
     }
