@@ -118,7 +118,6 @@ clusterTest(
       done('delete messages "queue:mail/"', 1),
       'drop index "city" of "a/" user=anonymous result=done',
       done("delete all keys", 0),
-      done('delete bookkeeping "" to the end', 0),
     );
 
     for (
