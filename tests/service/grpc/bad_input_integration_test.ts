@@ -98,12 +98,12 @@ const COMPARES = MANY.map(({ put }) => ({ key: put.key, version: 0 }));
 
 const TRANSACTIONS: readonly Case[] = [
   ["Transact", then(...MANY), "TOO_MANY_OPERATIONS", [
-    "then",
+    "writes",
     transactionOperationsMax,
     transactionOperationsMax + 1,
   ]],
   ["Transact", { else: MANY }, "TOO_MANY_OPERATIONS", ["else"]],
-  ["Transact", { compares: COMPARES }, "TOO_MANY_OPERATIONS", ["compares"]],
+  ["Transact", { compares: COMPARES }, "TOO_MANY_OPERATIONS", ["checks"]],
   [
     "Transact",
     then({ put: { key, value } }, { put: { key, value } }),
