@@ -522,7 +522,7 @@ export const LIMITS = {
    * full.
    */
   journalReserveBytes: 24 * MIB,
-  /** The cache of recently read values, which all databases on a node share. */
+  /** What a node's cache of values gets besides the memory that the cached keys leave. */
   valueCacheBytes: 24 * MIB,
   /**
    * SQLite's cache for each shard or database other than `default`. On a node with more than 16 of

@@ -1,10 +1,10 @@
 /**
- * Keeps a node within its memory. Keys are on disk, and their caches have a budget
+ * Keeps a node within its memory. Keys and values are on disk, and their caches have a budget
  * (`store/lsm/memory.ts`). Two limits cover the rest:
  *
  * - If the heads of messages have taken their share, the node refuses new messages.
- * - If the whole process is nearly too large, the node first shrinks the cache of the key indexes.
- *   If that isn't enough, it refuses all writes that add data.
+ * - If the whole process is nearly too large, the node first shrinks these caches. If that isn't
+ *   enough, it refuses all writes that add data.
  *
  * It refuses only its own clients, and still applies the log, so it never falls behind.
  *
@@ -197,7 +197,10 @@ export class NodeMemory {
       replicaCount() * LIMITS.groupCacheBytes;
     const onlyLooksLarge = usedBytes < PROCESS_PARTS.used * bytesMax;
     const roomBytes = onlyLooksLarge ? Infinity : refusedBytes - rss;
-    if (roomBytes > keyIndexes.bytesMax) keyIndexes.isTight = false;
+    if (roomBytes > keyIndexes.bytesMax && keyIndexes.isTight) {
+      keyIndexes.isTight = false;
+      keyIndexes.shrinkCache();
+    }
     if (roomBytes > 0) return null;
     if (!keyIndexes.isTight) {
       keyIndexes.isTight = true;
@@ -213,11 +216,11 @@ export class NodeMemory {
     };
   }
 
-  /** The size of the process, and of its heap with all buffers but the cached pages. */
+  /** The size of the process, and of its heap with all buffers but the cached pages and values. */
   #usageOf(process: ProcessMemory): { rss: number; heapBytes: number } {
     const { rss, heapUsed, external } = process.usage();
-    const { cache } = this.#options.keyIndexes;
-    return { rss, heapBytes: heapUsed + external - cache.bytes };
+    const { cache, values } = this.#options.keyIndexes;
+    return { rss, heapBytes: heapUsed + external - cache.bytes - values.bytes };
   }
 
   #collectGarbage(process: ProcessMemory): void {

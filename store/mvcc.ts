@@ -254,6 +254,11 @@ export class Mvcc {
     return lease === row.lease ? entry : { ...entry, lease };
   }
 
+  /** The value of a row. Unlike {@linkcode read}, it uses the cache of values. */
+  valueAt(position: number): Uint8Array {
+    return this.#rows.readValues([position])[0]!;
+  }
+
   /** The keys with a TTL. */
   get deadlines(): KeyIndex["deadlines"] {
     return this.#index.deadlines;
@@ -411,7 +416,7 @@ export class Mvcc {
   get(key: Key, revision: number): Entry | null {
     const record = this.findAt(key, this.#readable(revision));
     if (record === undefined) return null;
-    return entryWith(record, this.#rows.readValues([record.position])[0]!);
+    return entryWith(record, this.valueAt(record.position));
   }
 
   /** Counts the keys in a range at a revision, 0 for the current one. */

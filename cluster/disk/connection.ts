@@ -19,7 +19,6 @@ import {
   prepareStatements,
   type Statements,
 } from "./schema.ts";
-import type { ValueCache } from "./value_cache.ts";
 import { type Checkpointer, WriteAheadLog } from "./wal.ts";
 import type { DatabaseSync } from "node:sqlite";
 
@@ -38,9 +37,10 @@ export interface SqliteRowsOptions extends SqliteFile {
   readonly walBytes?: number | undefined;
   /** How much of the file SQLite caches. Default: 16 MiB. */
   readonly cacheBytes?: number | undefined;
-  /** The cache that the replicas of the node share. Default: none. */
-  readonly valueCache?: ValueCache | undefined;
-  /** The budget that the key indexes of the node share. Default: a small budget for this file. */
+  /**
+   * The memory for keys and values that the replicas of the node share. Default: a small budget for
+   * the keys of this file, and no cached values.
+   */
   readonly indexMemory?: IndexMemory | undefined;
   /** Gets the time of all reads. Default: none, so no step ends by time, as in the simulator. */
   readonly timer?: StepTimer | undefined;

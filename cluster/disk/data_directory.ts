@@ -54,7 +54,6 @@ import { checkFileFormat } from "./schema.ts";
 import { SetAsideFiles } from "./set_aside_files.ts";
 import { removeOldSnapshots, SnapshotWorkers } from "./snapshots.ts";
 import { openBriefly, type SqliteRows } from "./sqlite.ts";
-import { ValueCache } from "./value_cache.ts";
 import { cancelWork, newCancelFlag } from "./worker_throttle.ts";
 
 /**
@@ -160,7 +159,6 @@ export class DataDirectory implements ReplicaFiles {
   readonly #options: DataDirectoryOptions;
   readonly #checkpoints: CheckpointThread;
   readonly #setAside: SetAsideFiles;
-  readonly #valueCache = new ValueCache(LIMITS.valueCacheBytes);
   /** For the path of each SQLite file, the callback that gets the errors of its checkpoints. */
   readonly #onFailure = new Map<string, OpenOptions["onFailure"]>();
   /**
@@ -268,7 +266,6 @@ export class DataDirectory implements ReplicaFiles {
         group: id,
         journal: this.journal,
         reserve: this.reserve,
-        valueCache: this.#valueCache,
         timer: this.#options.timer,
         indexMemory: this.indexMemory,
         obsolete: this.obsolete,

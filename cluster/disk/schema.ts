@@ -371,12 +371,6 @@ function rowStatements({ write, rows }: Preparer) {
     eventRangePacked: rows<[Uint8Array | null]>(
       `SELECT CAST(group_concat(${PACKED_BLOCK}, '') AS BLOB) FROM (SELECT * ${EVENT_RANGE})`,
     ),
-    // Returns the block of each position in a JSON array. It skips large blocks, which are slow to
-    // copy.
-    eventsPacked: rows<[Uint8Array | null]>(
-      `SELECT CAST(group_concat((SELECT CASE WHEN length(value) < ${PAGE_BYTES} THEN ${PACKED_BLOCK} END ` +
-        "FROM event WHERE position <= atom ORDER BY position DESC LIMIT 1), '') AS BLOB) FROM json_each(?)",
-    ),
     eventNext: rows<[number | null]>(
       "SELECT min(position) FROM event WHERE position > ?",
     ),

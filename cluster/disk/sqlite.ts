@@ -7,6 +7,7 @@
  * @module
  */
 
+import type { CachedValues } from "../../store/value_cache.ts";
 import type { IndexMemory } from "../../store/lsm/memory.ts";
 import { PageTable } from "./page_table.ts";
 import {
@@ -75,6 +76,7 @@ export class SqliteRows implements Rows {
   readonly #options: SqliteRowsOptions;
   readonly #path: string;
   #versions!: VersionTable;
+  readonly #cachedValues: CachedValues | undefined;
   #timeline!: TimelineTable;
   /** Values to write before the next commit. */
   readonly #unsaved = new Map<SavedName, unknown>();
@@ -87,6 +89,7 @@ export class SqliteRows implements Rows {
    */
   constructor(options: SqliteRowsOptions) {
     this.#options = options;
+    this.#cachedValues = options.indexMemory?.values.forFile();
     this.#path = options.path;
     this.file = new Connection(options);
     const file = {
@@ -161,7 +164,7 @@ export class SqliteRows implements Rows {
   }
 
   clearKeys(): void {
-    this.#versions = new VersionTable(this.file.sql, this.#options);
+    this.#resetVersions();
     this.file.write(() => {
       this.file.sql.eventClear.run();
       this.file.sql.leaseClear.run();
@@ -286,6 +289,7 @@ export class SqliteRows implements Rows {
   /** Closes the file. Uncommitted changes are lost. */
   close(): void {
     this.pages.share.release();
+    this.#cachedValues?.clear();
     this.commits.reportEnd();
     this.file.run(() => {
       this.#options.checkpointer?.close();
@@ -297,6 +301,7 @@ export class SqliteRows implements Rows {
   /** Closes the file after an error, ignoring further errors. */
   abandon(): void {
     this.pages.share.release();
+    this.#cachedValues?.clear();
     this.commits.reportEnd();
     try {
       this.#options.checkpointer?.close();
@@ -359,12 +364,21 @@ export class SqliteRows implements Rows {
   /** Binds the tables to the file that is open now, without the buffers and caches of another. */
   #resetTables(): void {
     this.#timeline = new TimelineTable(this.file.sql, this.#path);
-    this.#versions = new VersionTable(this.file.sql, this.#options);
+    this.#resetVersions();
     this.messages.reset(this.file.sql);
     this.sessions.reset(this.file.sql);
     this.pages.reset(this.file.sql);
     this.#unsaved.clear();
     this.commits.reset();
+  }
+
+  #resetVersions(): void {
+    const cached = this.#cachedValues;
+    cached?.clear();
+    this.#versions = new VersionTable(this.file.sql, {
+      ...this.#options,
+      cached,
+    });
   }
 
   #flushBuffers(): void {

@@ -231,7 +231,7 @@ export class Block extends BlockMeta {
       return this.values;
     }
     const row = this.#find(position);
-    return row && this.#valueOf(row);
+    return row && this.valueAt(row);
   }
 
   /**
@@ -247,14 +247,15 @@ export class Block extends BlockMeta {
     return this.#found?.position === position ? row : undefined;
   }
 
-  #valueOf({ valueStart, valueBytes }: VersionCursor): Uint8Array {
+  /** The value of the version at which a cursor of this block stands. */
+  valueAt({ valueStart, valueBytes }: VersionCursor): Uint8Array {
     return this.values.subarray(valueStart, valueStart + valueBytes);
   }
 
   #withValue(row: VersionCursor): VersionRow {
     const { position, revision, key, createRevision, version, lease } = row;
     const type = version === 0 ? "delete" : "put";
-    const value = this.#valueOf(row);
+    const value = this.valueAt(row);
     return {
       position,
       revision,

@@ -23,18 +23,18 @@ import {
   packedBlocks,
 } from "./version_block.ts";
 import { assert } from "../../base/errors.ts";
-import { BLOCK_BYTES, BLOCK_VERSIONS_MAX } from "../../store/block_meta.ts";
+import { BLOCK_BYTES } from "../../store/block_meta.ts";
 import type {
   PlacedBlock,
   SomeValues,
   VersionRow,
   VersionView,
 } from "../../store/rows.ts";
+import type { CachedValues } from "../../store/value_cache.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { corruptError } from "./errors.ts";
 import { PagePacker } from "./page_packer.ts";
 import type { Statements } from "./schema.ts";
-import type { CachedValues, ValueCache } from "./value_cache.ts";
 
 /** The buffer is flushed when it holds this many versions, or this many bytes. */
 const BUFFER_VERSIONS_MAX = 256;
@@ -48,12 +48,8 @@ const FLUSH_VERSIONS = 16;
 const FLUSH_BYTES = 2000;
 const PAGE_BLOCKS_MAX = 128;
 const PREVIOUS_BYTES_MAX = 16 * 1024;
-/**
- * The least and the most blocks that one statement fetches for positions that are far apart. Below
- * `min`, a separate statement for each block is just as fast. A step can't end within a statement,
- * so `max` blocks must not take long on a slow disk.
- */
-const SCATTERED_BLOCKS = { min: 4, max: 20 } as const;
+/** Values from this many blocks are copied if the blocks have little else that the reader wants. */
+const SCATTERED_BLOCKS_MIN = 4;
 /**
  * One call of `remove` ends after it has read this many bytes. Removing a version reads its whole
  * block, so large keys or values would otherwise block the node.
@@ -97,22 +93,21 @@ export class VersionTable {
    * their timers.
    */
   #previousBlock: Block | null = null;
-  readonly #cache: ValueCache | undefined;
-  readonly #cached: CachedValues = new Map();
+  readonly #cached: CachedValues | undefined;
   readonly #packer: PagePacker;
   readonly #timer: StepTimer | undefined;
 
   constructor(
     sql: Statements,
-    { path, valueCache, timer }: {
+    { path, cached, timer }: {
       path: string;
       timer?: StepTimer | undefined;
-      valueCache?: ValueCache | undefined;
+      cached?: CachedValues | undefined;
     },
   ) {
     this.#sql = sql;
     this.#path = path;
-    this.#cache = valueCache;
+    this.#cached = cached;
     this.#timer = timer;
     this.#packer = new PagePacker(sql);
   }
@@ -178,75 +173,42 @@ export class VersionTable {
 
   /** See `Rows.readValues`. Throws like {@linkcode VersionTable.read}. */
   values(positions: readonly number[]): SomeValues {
-    if (positions.length === 1) return [this.#value(positions[0]!)];
-    const buffered = this.#buffer[0]?.position ?? Infinity;
-    const values: SomeValues = new Array(positions.length);
-    const missing: number[] = [];
-    positions.forEach((position, at) => {
-      const value = this.#cache?.get(this.#cached, position);
-      if (value === undefined) missing.push(at);
-      else values[at] = value;
-    });
-    // Read the uncached values in the order of their positions, so that each block is read and
-    // verified only once.
-    missing.sort((a, b) => positions[a]! - positions[b]!);
-    const ahead = this.#scatteredBlocks(missing.map((at) => positions[at]!));
-    let next = ahead.next().value;
-    const isScattered = next !== undefined;
+    const values = positions.map((position) => this.#cached?.get(position));
+    if (!values.includes(undefined)) return values;
+    if (positions.length === 1) return [this.#load(positions[0]!, "add")];
+    // In the order of the positions, each block is read and verified only once.
+    const missing = [...positions.keys()].filter((at) => !values[at])
+      .sort((a, b) => positions[a]! - positions[b]!);
+    let blocks = 0;
     for (const at of missing) {
       const position = positions[at]!;
-      for (; next && next.position <= position; next = ahead.next().value) {
-        this.#block = next;
+      if (!covers(this.#block, position)) {
+        if (at !== missing[0] && this.#timer?.isUp) break;
+        blocks++;
       }
-      const needsRead = !covers(this.#block, position);
-      if (needsRead && at !== missing[0] && this.#timer?.isUp) break;
-      const block = position < buffered ? this.#blockOf(position) : null;
-      const value = block?.value(position) ?? this.read(position).value;
-      this.#cache?.offer(this.#cached, position, value);
-      values[at] = value;
+      values[at] = this.#load(position, "offer");
     }
-    // Don't keep the last block: it may be a view of a blob with many other blocks, and would keep
-    // that whole blob in memory.
-    if (missing.length >= SCATTERED_BLOCKS.min) {
-      this.#block = this.#previousBlock = null;
-    }
+    const isScattered = blocks >= SCATTERED_BLOCKS_MIN &&
+      blocks > missing.length / 2;
     return isScattered ? withoutBlocks(values) : values;
   }
 
   /**
-   * Reads the value for a read of a single key. Unlike the values of a range, it is cached at its
-   * first read.
+   * Reads a value that wasn't cached. While the cache has room, it gets the whole block, which has
+   * been read and verified anyway. A full cache gets only the value, by the method `ifFull`.
    */
-  #value(position: number): Uint8Array {
-    const cached = this.#cache?.get(this.#cached, position);
-    if (cached !== undefined) return cached;
-    const { value } = this.read(position);
-    this.#cache?.add(this.#cached, position, value);
-    return value;
-  }
-
-  /**
-   * Fetches in advance the blocks for ascending positions that are too far apart to share a block,
-   * with one statement for many blocks. It skips large blocks, and yields nothing for only a few
-   * positions. The caller reads the remaining blocks one by one.
-   */
-  *#scatteredBlocks(positions: readonly number[]): Generator<Block, undefined> {
-    const buffered = this.#buffer[0]?.position ?? Infinity;
-    const apart: number[] = [];
-    for (const position of positions) {
-      const isApart =
-        position - (apart.at(-1) ?? -Infinity) >= BLOCK_VERSIONS_MAX;
-      if (isApart && position < buffered) apart.push(position);
-    }
-    if (apart.length < SCATTERED_BLOCKS.min) return;
-    for (let at = 0; at < apart.length; at += SCATTERED_BLOCKS.max) {
-      const some = JSON.stringify(apart.slice(at, at + SCATTERED_BLOCKS.max));
-      const [packed] = this.#sql.eventsPacked.get(some)!;
-      for (const columns of packed === null ? [] : packedBlocks(packed)) {
-        yield new Block(columns, this.#path);
+  #load(position: number, ifFull: "add" | "offer"): Uint8Array {
+    const isBuffered = position >= (this.#buffer[0]?.position ?? Infinity);
+    const block = isBuffered ? null : this.#blockOf(position);
+    const value = block?.value(position) ?? this.read(position).value;
+    const cached = this.#cached;
+    if (block === null || !cached || cached.get(position)) return value;
+    if (cached.hasRoom()) {
+      for (const row = block.cursor(); row.next();) {
+        cached.add(row.position, block.valueAt(row));
       }
-      if (this.#timer?.isUp) return;
-    }
+    } else cached[ifFull](position, value);
+    return value;
   }
 
   /**
@@ -271,6 +233,7 @@ export class VersionTable {
       for (const row = block.cursor(); row.next();) {
         if (gone.has(row.position)) onRemoved?.(row);
       }
+      for (const position of gone) this.#cached?.delete(position);
       const freedBytes = this.#shrink(block, gone);
       bytes += block.meta.length + block.values.length;
       this.#packer.noteRemoval(block, freedBytes);

@@ -66,7 +66,7 @@ interface RecordChange {
 export interface IndexUpkeepNeeds {
   readonly mvcc: Pick<
     Mvcc,
-    "read" | "find" | "count" | "visitAt" | "revision" | "timer"
+    "valueAt" | "find" | "count" | "visitAt" | "revision" | "timer"
   >;
   readonly definitions: Pick<
     Definitions,
@@ -153,7 +153,7 @@ export class IndexUpkeep {
     { indexes, meter }: { indexes: readonly ActiveIndex[]; meter: Meter },
   ): Steps<Tuples[]> {
     if (meter(workToRead(valueBytes))) yield;
-    const { value } = this.#mvcc.read(position);
+    const value = this.#mvcc.valueAt(position);
     return yield* tuplesIn(indexes, { key, value }, meter);
   }
 

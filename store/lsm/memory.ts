@@ -1,11 +1,13 @@
 /**
  * The one budget of memory for the key indexes of all replicas of a node. Memtables take up to
- * about a quarter of it, and cached pages the rest.
+ * about a quarter of it, and cached pages the rest. Cached values get what these two leave, and
+ * some memory of their own.
  *
  * @module
  */
 
-import { MIB } from "../../base/limits.ts";
+import { LIMITS, MIB } from "../../base/limits.ts";
+import { ValueCache } from "../value_cache.ts";
 import { CachedPage, PageCache } from "./page_cache.ts";
 
 /** The sizes in which trees write. Readers accept all sizes, so tests can make them tiny. */
@@ -45,7 +47,7 @@ const ALL_MEMTABLES_BYTES_MAX = 64 * MIB;
  */
 const DISK_ROOM = { part: 1 / 6, bytesMin: 4 * MIB } as const;
 const TREES_PER_REPLICA = 2;
-/** The share of its room that the cache keeps while the process is short of memory. */
+/** The share of its room that each cache keeps while the process is short of memory. */
 const TIGHT_CACHE_PART = 1 / 8;
 
 /** What the metrics say about the trees of one replica, or of all replicas. */
@@ -60,6 +62,7 @@ export class IndexMemory {
   readonly bytesMax: number;
   readonly sizes: TreeSizes;
   readonly cache: PageCache = new PageCache();
+  readonly values: ValueCache;
   /** The node sets this flag while its process is short of memory. */
   isTight = false;
   /** The node sets this to the free space of its disk, including the reserve. */
@@ -71,13 +74,17 @@ export class IndexMemory {
   /** The size of the memtables of each share that has reported one. */
   readonly #memtables = new Map<MemoryShare, number>();
   #memtableBytes = 0;
+  /** What cached values get besides the budget, so that many keys can't crowd them out. */
+  readonly #ownValueBytes: number;
 
   constructor(bytesMax = DEFAULT_BYTES, sizes = SIZES) {
     this.bytesMax = bytesMax;
     this.sizes = sizes;
+    this.#ownValueBytes = Math.min(LIMITS.valueCacheBytes, bytesMax);
+    this.values = new ValueCache(this.#ownValueBytes + bytesMax);
   }
 
-  /** About how much of the budget is in use. */
+  /** About how much of the budget the key indexes use. */
   get bytes(): number {
     return this.#memtableBytes + this.cache.bytes;
   }
@@ -109,10 +116,16 @@ export class IndexMemory {
     this.shrinkCache();
   }
 
+  /** Makes both caches fit their room. */
   shrinkCache(): void {
     const roomBytes = Math.max(0, this.bytesMax - this.#memtableBytes);
     this.cache.shrinkTo(
       this.isTight ? TIGHT_CACHE_PART * roomBytes : roomBytes,
+    );
+    this.values.resize(
+      this.isTight
+        ? TIGHT_CACHE_PART * this.#ownValueBytes
+        : this.#ownValueBytes + roomBytes - this.cache.bytes,
     );
   }
 }
