@@ -453,7 +453,7 @@ export class Mvcc {
     let skipped = 0;
     let isCutShort = false;
     const mayCutShort = Boolean(options.isPinned || filter);
-    this.#index.visit(range, this.#candidatesAt(at, reverse), (newest) => {
+    this.#visitRange(range, this.#candidatesAt(at, reverse), (newest) => {
       const record = this.#recordAt(newest, at);
       if (record === undefined || filter && !filter(record.key)) {
         more = isCutShort = mayCutShort &&
@@ -509,11 +509,19 @@ export class Mvcc {
       if (!countOnly) metas.push(record);
       return true;
     };
-    if (isOneKey(range)) {
-      const newest = this.#index.get(range.start);
-      if (newest !== undefined) visit(newest);
-    } else this.#index.visit(range, this.#candidatesAt(at, reverse), visit);
+    this.#visitRange(range, this.#candidatesAt(at, reverse), visit);
     return { metas, count, visited, rest };
+  }
+
+  /** Looks up a range of one key. A search would open every layer, and use no Bloom filter. */
+  #visitRange(
+    range: Range,
+    selector: KeySelector,
+    visit: (newest: KeyVersion) => boolean,
+  ): void {
+    if (!isOneKey(range)) return this.#index.visit(range, selector, visit);
+    const newest = this.#index.get(range.start);
+    if (newest !== undefined) visit(newest);
   }
 
   /** The next keys that are attached to any lease, by lease and then by key; none at the end. */

@@ -24,7 +24,12 @@ import { responseTooLarge, type Selected } from "../execution.ts";
 import { type ReturnedEntries, type Scan, scanOf } from "../footprint.ts";
 import type { Query } from "./definition.ts";
 import { operationOf } from "./table.ts";
-import { isOneKey, rangeAfter, type RangeOperation } from "../range.ts";
+import {
+  entryWith,
+  isOneKey,
+  rangeAfter,
+  type RangeOperation,
+} from "../range.ts";
 import { resultBytes, type ResultOf, sumBytes } from "../result.ts";
 import { isUnchanged, queryIndex } from "../reads/index_query.ts";
 import type { View } from "../reads/view.ts";
@@ -117,9 +122,15 @@ class SnapshotQuery implements Query {
     { range, limit, keysOnly, reverse }: Scan,
     visit: (page: readonly Entry[]) => boolean,
   ): Steps<boolean> {
+    if (isOneKey(range)) {
+      const entries = this.#lookUp(range.start, { keysOnly });
+      // The search for a missing key takes time, too.
+      if (this.#meter(workOf(1, sumBytes(entries)))) yield;
+      visit(entries);
+      return false;
+    }
     let left = limit || Infinity;
-    // The search for a missing key takes time, too.
-    let workMin = isOneKey(range) ? 1 : RANGE_WORK;
+    let workMin = RANGE_WORK;
     while (true) {
       const { entries, more } = yield* this.#counted(
         this.#options.view.page(range, {
@@ -136,6 +147,15 @@ class SnapshotQuery implements Query {
       if (!visit(entries) || !more || left === 0) return more;
       range = rangeAfter(range, { entries, reverse });
     }
+  }
+
+  /** The entry of a key, if it has one. This takes a fraction of the time of a page. */
+  #lookUp(key: string, { keysOnly }: Pick<Scan, "keysOnly">): Entry[] {
+    const { view } = this.#options;
+    const meta = view.find(key);
+    if (meta === null) return [];
+    const [value] = keysOnly ? [] : view.values([meta], view.point);
+    return [entryWith(meta, value)];
   }
 
   *#range(operation: RangeOperation): Steps<Selected> {
