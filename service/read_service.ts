@@ -189,18 +189,19 @@ export class ReadService {
     options: CallOptions & { readonly arrivedMs: number },
   ): ResultOf<"query"> | Promise<ResultOf<"query">> {
     const views = this.#openForQuery(request, options.caller);
+    let meter = stepsOf(ENTRIES_AT_ONCE, views.keys.timer);
+    const steps = queryIndex(request, views.keys, (work) => meter(work));
     let first;
     try {
-      first = queryIndex(
-        request,
-        views.keys,
-        stepsOf(ENTRIES_AT_ONCE, views.keys.timer),
-      ).next();
+      first = steps.next();
     } catch (error) {
       views.close();
       throw error;
     }
-    if (!first.done) return this.#queryInSteps(request, views, options);
+    if (!first.done) {
+      meter = stepsOf(ENTRIES_PER_STEP, views.keys.timer);
+      return this.#queryInSteps(request, views, { ...options, begun: steps });
+    }
     views.close();
     const access = recordsAccess(request.range.index);
     this.#sample("query", access, options)?.(options.arrivedMs);
@@ -213,20 +214,27 @@ export class ReadService {
     return this.#gate.open(recordsAccess(range.index), reader);
   }
 
-  /** Runs a query in the queue, and closes the views afterwards. */
+  /**
+   * Runs a query in the queue, and closes the views afterwards. It goes on with the steps that have
+   * `begun`, unless the queue makes it begin again.
+   */
   #queryInSteps(
     request: QueryRequest,
     views: Views,
-    options: CallOptions & { readonly arrivedMs: number },
+    { begun, ...options }: CallOptions & {
+      readonly arrivedMs: number;
+      readonly begun?: Steps<ResultOf<"query">> | undefined;
+    },
   ): Promise<ResultOf<"query">> {
     const access = recordsAccess(request.range.index);
     const end = this.#sample("query", access, options);
-    const begin = () =>
-      queryIndex(
-        request,
-        views.keys,
-        stepsOf(ENTRIES_PER_STEP, views.keys.timer),
-      );
+    const begin = () => {
+      const { keys } = views;
+      const steps = begun ??
+        queryIndex(request, keys, stepsOf(ENTRIES_PER_STEP, keys.timer));
+      begun = undefined;
+      return steps;
+    };
     const call = { ...options, check: () => views.check(access) };
     return this.#queue.runSteps(begin, call, resultBytes).finally(() => {
       views.close();

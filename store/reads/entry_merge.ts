@@ -17,8 +17,8 @@ import type { Key, ReadPoint } from "../range.ts";
 import type { RangeSource } from "./range_read.ts";
 
 /**
- * The sizes of parts. The ranges share `first`, which is small because most queries want few
- * entries. Later parts grow up to `max`, or up to the range's share of `total`.
+ * The sizes of parts. At first, the ranges share the entries that the reader expects, by default
+ * `first`. Parts grow up to `max`, or up to the range's share of `total`.
  */
 const PART_ENTRIES = { first: 32, max: 256, total: 1024 };
 
@@ -66,10 +66,15 @@ export class EntryMerge {
 
   constructor(
     ranges: readonly EntryRange[],
-    { source, reverse }: { source: Source; reverse: boolean },
+    { source, reverse, expected = PART_ENTRIES.first }: {
+      source: Source;
+      reverse: boolean;
+      /** How many entries the reader will probably take. */
+      expected?: number | undefined;
+    },
   ) {
     const shareOf = (entries: number) => Math.ceil(entries / ranges.length);
-    const { first, max, total } = PART_ENTRIES;
+    const { max, total } = PART_ENTRIES;
     this.#source = source;
     this.#reverse = reverse;
     this.#partEntriesMax = Math.min(max, shareOf(total));
@@ -80,7 +85,7 @@ export class EntryMerge {
       taken: 0,
       bytes: 0,
       rest: range,
-      keysMax: shareOf(first),
+      keysMax: Math.min(shareOf(expected), this.#partEntriesMax),
     }));
   }
 

@@ -104,7 +104,9 @@ export function* queryIndex(
   const { point, hiddenUntilMs } = source;
   if (meter(workToEncode(request.range))) yield;
   const stored = source.readyIndex(request.range.index);
-  const walk = new EntryWalk(source, stored, request);
+  // One more entry tells whether there is another page.
+  const expected = request.limit > 0 ? request.limit + 1 : undefined;
+  const walk = new EntryWalk(source, stored, { ...request, expected });
   if (meter(walk.workToBegin)) yield;
   const limit = Math.min(request.limit || Infinity, LIMITS.listPageEntries);
   const records: KeyVersion[] = [];
@@ -202,10 +204,11 @@ function* metered(steps: Steps<number>, meter: Meter): Steps<number> {
 /** Gets a record and its rank, and returns false to end the walk. */
 type Visitor = (record: KeyVersion, rank: string) => boolean;
 
-/** The fields have the same meaning as in `QueriedRange`. */
+/** The fields have the same meaning as in `QueriedRange`, and `expected` as in `EntryMerge`. */
 type Bounds =
   & Pick<QueriedRange, "range" | "reverse" | "cursor">
-  & Partial<Pick<QueriedRange, "last">>;
+  & Partial<Pick<QueriedRange, "last">>
+  & { readonly expected?: number | undefined };
 
 /**
  * The records of a query within some bounds, each once, in the direction of the query. A walk only
@@ -233,7 +236,7 @@ class EntryWalk {
   #isHiding: boolean | undefined;
 
   constructor(source: IndexSource, stored: FoundIndex, bounds: Bounds) {
-    const { reverse, cursor, last = "" } = bounds;
+    const { reverse, cursor, last = "", expected } = bounds;
     const selection = new IndexSelection(stored.index, bounds);
     const prefixBytes = entryPrefixOf(stored).length;
     const multikeyFields = multikeyFieldsOf(stored);
@@ -246,7 +249,7 @@ class EntryWalk {
       const { start, end } = entriesAt(stored, part);
       return { start, end, rankStart: prefixBytes + part.head.length };
     });
-    this.#entries = new EntryMerge(this.#ranges, { source, reverse });
+    this.#entries = new EntryMerge(this.#ranges, { source, reverse, expected });
     this.#hasDistinctRecords = multikeyFields <= selection.fixedFields;
     this.#seen = multikeyFields > selection.headFields ? new Map() : null;
     this.#hasSeenAll = this.#seen === null || cursor === "";
