@@ -446,11 +446,14 @@ function pushHandler<Request, C extends UnaryContext>(
   };
 }
 
+/** Without a reason, each abort would make an error with a stack, at the end of every stream. */
+const CALL_ENDED = new DOMException("The call has ended", "AbortError");
+
 /** A signal that is aborted when the client cancels the call or disconnects. */
 export function signalOf(call: ServerCall): AbortSignal {
   const controller = new AbortController();
   if (call.cancelled) controller.abort();
-  call.on("close", () => controller.abort());
+  call.on("close", () => controller.abort(CALL_ENDED));
   return controller.signal;
 }
 
