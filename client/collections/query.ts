@@ -47,6 +47,15 @@ export interface IndexSource {
   ): Promise<QueryDeleteResult>;
   /** The caller may stop at any time, and will probably do so after `expected` matches. */
   matches(query: Query, expected: number): AsyncIterable<Match>;
+  /** The first `limit` records that match. */
+  page(query: Query, limit: number): Promise<MatchPage>;
+}
+
+/** Some records of a query. @internal */
+export interface MatchPage {
+  readonly entries: readonly Entry[];
+  /** The position of the last record; undefined if no record follows. */
+  readonly last: string | undefined;
 }
 
 /** The options of a query as a program may pass them, before they are checked. @internal */
@@ -158,6 +167,16 @@ export class ClientIndexSource implements IndexSource {
     }
   }
 
+  async page(query: Query, limit: number): Promise<MatchPage> {
+    let entries: Entry[] = [], last: string | undefined;
+    // With its limit, a query that one response answers needs no hold.
+    for await (const part of this.pages({ ...query, limit }, limit)) {
+      entries = entries.concat(part.entries);
+      last = part.more ? part.positions.at(-1) : undefined;
+    }
+    return { entries, last };
+  }
+
   async delete(
     index: Declaration,
     options: UncheckedQuery,
@@ -225,6 +244,18 @@ export class TxIndexSource implements IndexSource {
     } catch (error) {
       await this.#runAgainWhenReady(query, error);
     }
+  }
+
+  async page(query: Query, limit: number): Promise<MatchPage> {
+    const entries: Entry[] = [];
+    let last: string | undefined;
+    // Reads one record more, so that the commit also checks whether there is another page.
+    for await (const { entry, position } of this.matches(query, limit + 1)) {
+      if (entries.length === limit) return { entries, last };
+      entries.push(entry);
+      last = position;
+    }
+    return { entries, last: undefined };
   }
 
   delete(

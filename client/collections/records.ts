@@ -357,7 +357,7 @@ export class CollectionReader<
     let left = limit;
     if (left <= 0) return;
     for await (const { entry } of this.#source.indexes.matches(query, left)) {
-      yield await this.#parse(entry, query);
+      yield this.#parse(entry, query);
       if (--left <= 0) return;
     }
   }
@@ -366,20 +366,9 @@ export class CollectionReader<
     query: Query,
     limit = PAGE_LIMIT,
   ): Promise<Page<CollectionRecord<Output>>> {
-    const entries: CollectionRecord<Output>[] = [];
-    let last = "";
-    // Asks for one record more than the page holds, to learn whether there is another page.
-    for await (
-      const { entry, position } of this.#source.indexes.matches(
-        query,
-        limit + 1,
-      )
-    ) {
-      if (entries.length === limit) return { entries, cursor: cursorOf(last) };
-      entries.push(await this.#parse(entry, query));
-      last = position;
-    }
-    return { entries, cursor: null };
+    const { entries, last } = await this.#source.indexes.page(query, limit);
+    const cursor = last === undefined ? null : cursorOf(last);
+    return { entries: await this.#parseAll(entries, query), cursor };
   }
 
   #checked(kinds: Kinds, options: PageOptions = {}): PageOptions {
@@ -391,7 +380,7 @@ export class CollectionReader<
     scan: PageOptions,
   ): AsyncGenerator<CollectionRecord<Output>, void, undefined> {
     for await (const record of this.#source.list(scan)) {
-      yield await this.#parse(record, scan);
+      yield this.#parse(record, scan);
     }
   }
 
@@ -400,18 +389,21 @@ export class CollectionReader<
       (part) => this.#source.list(part),
       scan,
     );
-    const records = entries.map((record) => this.#parse(record, scan));
-    return { entries: await Promise.all(records), cursor };
+    return { entries: await this.#parseAll(entries, scan), cursor };
   }
 
-  async #parse(
+  #parseAll(
+    entries: readonly Entry[],
+    limits: GetOptions,
+  ): Promise<CollectionRecord<Output>[]> {
+    return Promise.all(entries.map((entry) => this.#parse(entry, limits)));
+  }
+
+  #parse(
     entry: Entry,
     limits: GetOptions,
-  ): Promise<CollectionRecord<Output>> {
-    return await this.#limited(
-      toRecord(entry, this.#definition.format),
-      limits,
-    );
+  ): CollectionRecord<Output> | Promise<CollectionRecord<Output>> {
+    return this.#limited(toRecord(entry, this.#definition.format), limits);
   }
 
   #valueOf(entry: Entry, limits?: GetOptions): Output | Promise<Output> {
