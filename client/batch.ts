@@ -9,7 +9,7 @@ import { afterChange, allWrites } from "../base/outcome.ts";
 import { toLatin1 } from "../base/latin1.ts";
 import { CLIENT_LIMITS } from "../base/client_limits.ts";
 import { shardKeyOf } from "../proto/formats/shard_key.ts";
-import { checkBytes } from "./arguments.ts";
+import { type CallOptions, checkBytes } from "./arguments.ts";
 import { deepCopy } from "./deep_copy.ts";
 import { type Key, nameOf, toBytes } from "./keys.ts";
 import type {
@@ -21,6 +21,7 @@ import type {
 import type { Prefix } from "./prefix.ts";
 import type { Requests } from "./requests.ts";
 import type { Entry } from "./result.ts";
+import type { Deadline } from "./transport/deadline.ts";
 
 /**
  * The most bytes that a transaction needs for the delete or comparison of a key, besides the key.
@@ -47,37 +48,65 @@ export async function getMany(
   }
   const entries = new Map<Key, Entry | null>();
   const deadline = requests.deadline(options);
+  const isCurrent = !options.allowStale && !options.revision;
   await Promise.all(groups.map(async (group) => {
-    let read: SnapshotOptions = options;
-    if (!options.allowStale && !options.revision && group.length > 1) {
-      // Finds a revision at which to read all keys. Each transaction names its keys in comparisons
-      // whose results don't matter: that puts it behind this client's earlier writes of the keys,
-      // so that the revision includes these writes.
-      const keysMax = CLIENT_LIMITS.transactionOperationsSettingMin;
-      const snapshots = await Promise.all(
-        partsOf(group, { prefix: requests.prefix, keysMax }).map(
-          (part) => {
-            const compares = part.map((key) => ({ key, version: 0 }));
-            return requests.transact(
-              { compares, isSnapshot: true },
-              deadline.left(),
-            );
-          },
-        ),
-      );
-      read = {
-        revision: Math.max(...snapshots.map((state) => state.storeRevision)),
-        hiddenUntilMs: Math.max(
-          ...snapshots.map((state) => state.hiddenUntilMs ?? 0),
-        ),
-        ...deadline.left(),
-      };
+    const found = isCurrent && group.length > 1
+      ? await getTogether(requests, group, deadline)
+      : await getEach(requests, group, options);
+    for (const [at, key] of group.entries()) {
+      entries.set(key, found[at] ?? null);
     }
-    await Promise.all(
-      group.map(async (key) => entries.set(key, await requests.get(key, read))),
-    );
   }));
   return keys.map((key) => entries.get(key) ?? null);
+}
+
+/**
+ * Reads keys at one current revision: with one transaction if their entries fit into its response,
+ * and otherwise one by one, at the revision of a snapshot.
+ */
+async function getTogether(
+  requests: Requests,
+  keys: readonly Key[],
+  deadline: Deadline,
+): Promise<(Entry | null)[]> {
+  const keysMax = CLIENT_LIMITS.transactionOperationsSettingMin;
+  const parts = partsOf(keys, { prefix: requests.prefix, keysMax });
+  // A snapshot that began only after a refusal would show the client's later writes.
+  const [snapshots, entries] = await Promise.all([
+    Promise.all(parts.map((part) => requests.snapshot(part, deadline.left()))),
+    parts.length === 1 ? getIfFitting(requests, keys, deadline.left()) : null,
+  ]);
+  return entries ?? await getEach(requests, keys, {
+    revision: Math.max(...snapshots.map((state) => state.storeRevision)),
+    hiddenUntilMs: Math.max(
+      ...snapshots.map((state) => state.hiddenUntilMs ?? 0),
+    ),
+    ...deadline.left(),
+  });
+}
+
+/** Reads keys with one transaction. Returns null if that would be too large. */
+async function getIfFitting(
+  requests: Requests,
+  keys: readonly Key[],
+  options: CallOptions,
+): Promise<(Entry | null)[] | null> {
+  const then = keys.map((key) => ({ type: "get" as const, key }));
+  try {
+    const { results } = await requests.transact({ then }, options);
+    return results.map((result) => result.type === "get" ? result.entry : null);
+  } catch (error) {
+    if (hasCode(error, "REQUEST_TOO_LARGE")) return null;
+    throw error;
+  }
+}
+
+function getEach(
+  requests: Requests,
+  keys: readonly Key[],
+  options: SnapshotOptions,
+): Promise<(Entry | null)[]> {
+  return Promise.all(keys.map((key) => requests.get(key, options)));
 }
 
 /**

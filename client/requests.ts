@@ -402,6 +402,31 @@ export class Requests {
   }
 
   /**
+   * Finds a revision at which to read some keys of one shard. It has a place in the order of the
+   * calls on each key, so the revision includes this client's earlier writes, and no later write.
+   */
+  snapshot(
+    keys: readonly Key[],
+    options: CallOptions,
+  ): Promise<SnapshotResult> {
+    // The result of the comparison doesn't matter. Its key makes a shard that has split refuse.
+    const compares = [{ key: keys[0]!, version: 0 }];
+    const request = transactRequest(
+      { compares, isSnapshot: true },
+      this.prefix,
+    );
+    const targets = keys.map((key) => this.prefix.key(key));
+    this.checkTogether(targets);
+    return this.#submit(request, {
+      write: false,
+      shardHash: this.shards.hashOf(targets[0]!)!,
+      targets,
+      convert: (response) => transactResult(response, this.prefix),
+      ...limitsOf(options),
+    });
+  }
+
+  /**
    * Refuses the queues of other clients. A request names only the path of a queue, so a job for
    * another database would go to the queue with the same path in this database.
    */
