@@ -20,6 +20,7 @@ import {
   type Path,
   UnencodableError,
 } from "../../proto/formats/extended_json.ts";
+import { jsonTextOf } from "../../proto/formats/json_text.ts";
 import type { Prefix } from "../prefix.ts";
 import type { Entry } from "../result.ts";
 import {
@@ -200,9 +201,6 @@ function isEncodedAs(value: unknown, text: string): boolean {
   }
 }
 
-/** Skips a byte order mark and refuses invalid UTF-8, as the store does for its indexes. */
-const decoder = new TextDecoder("utf-8", { fatal: true });
-
 /**
  * The text of a stored value.
  *
@@ -212,7 +210,7 @@ const decoder = new TextDecoder("utf-8", { fatal: true });
  */
 export function textOf(place: ValuePlace, value: Uint8Array): string {
   try {
-    return decoder.decode(value);
+    return jsonTextOf(value);
   } catch (cause) {
     const issues = [{ message: "it isn't UTF-8" }];
     throw new InvalidValueError(place, {

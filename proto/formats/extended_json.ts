@@ -52,8 +52,9 @@ export const MAX_DEPTH = 500;
  *   class or a hole in an array; for a cycle; and for an object that would be read as a wrapper.
  */
 export function encodeExtendedJson(value: unknown, path: Path = []): string {
-  return isPlainJson(value, path.length)
-    ? JSON.stringify(value)
+  const json = toPlainJson(value, path.length);
+  return json !== undefined
+    ? JSON.stringify(json)
     : write(value, { path: [...path], parents: [], isLiteral: false });
 }
 
@@ -90,29 +91,42 @@ export function isPlainObject(
 }
 
 /**
- * Whether `JSON.stringify`, which is several times faster than `write`, gives the right text. False
- * is always safe, so deep values, which may be cycles, are left to `write`.
+ * A value for which `JSON.stringify`, which is several times faster than `write`, gives the right
+ * text: the value itself, or a copy with wrappers for its dates. Undefined is always safe, so deep
+ * values, which may be cycles, are left to `write`.
  */
-function isPlainJson(value: unknown, depth: number): boolean {
-  if (typeof value === "string" || typeof value === "boolean") return true;
+function toPlainJson(value: unknown, depth: number): unknown {
+  if (typeof value === "string" || typeof value === "boolean") return value;
   if (typeof value === "number") {
-    return isInSafeRange(value) && !Object.is(value, -0);
+    return isInSafeRange(value) && !Object.is(value, -0) ? value : undefined;
   }
-  if (value === null) return true;
-  if (depth > 32) return false;
-  if (Array.isArray(value)) {
-    for (const element of value) {
-      if (!isPlainJson(element, depth + 1)) return false;
-    }
-    return true;
+  if (value === null) return null;
+  if (depth > 32) return undefined;
+  if (Array.isArray(value)) return toPlainArray(value, depth + 1);
+  if (isOrdinaryObject(value)) return toPlainObject(value, depth + 1);
+  return isValidDate(value) ? wrapDate(value) : undefined;
+}
+
+function toPlainArray(array: unknown[], depth: number): unknown {
+  let copy: unknown[] | undefined;
+  for (let at = 0; at < array.length; at++) {
+    const element = toPlainJson(array[at], depth);
+    if (element === undefined) return undefined;
+    if (element !== array[at]) (copy ??= [...array])[at] = element;
   }
-  if (!isPlainObject(value) || hasSymbolField(value)) return false;
-  for (const name in value) {
-    if (name.startsWith("$")) return false;
-    const field = value[name];
-    if (field !== undefined && !isPlainJson(field, depth + 1)) return false;
+  return copy ?? array;
+}
+
+function toPlainObject(object: Container, depth: number): unknown {
+  let copy: Container | undefined;
+  for (const name of Object.keys(object)) {
+    const field = object[name];
+    if (field === undefined) continue;
+    const plain = toPlainJson(field, depth);
+    if (plain === undefined) return undefined;
+    if (plain !== field) (copy ??= { ...object })[name] = plain;
   }
-  return true;
+  return copy ?? object;
 }
 
 /** Where in a value `write` is. */
@@ -194,16 +208,24 @@ function writeWrapper(value: unknown): string | undefined {
     const name = BigInt.asIntN(64, value) === value ? "$numberLong" : "$bigint";
     return `{"${name}":"${value}"}`;
   }
-  if (isDate(value) && !Number.isNaN(value.getTime())) {
-    const ms = value.getTime();
-    return ms >= 0 && ms < YEAR_10000_MS
-      ? `{"$date":"${new Date(ms).toISOString()}"}`
-      : `{"$date":{"$numberLong":"${ms}"}}`;
+  if (isValidDate(value)) {
+    return JSON.stringify(wrapDate(value));
   }
   if (isBytes(value)) {
     return `{"$binary":{"base64":"${base64Of(value)}","subType":"00"}}`;
   }
   return undefined;
+}
+
+function isValidDate(value: unknown): value is Date {
+  return isDate(value) && !Number.isNaN(value.getTime());
+}
+
+function wrapDate(date: Date): object {
+  const ms = date.getTime();
+  return ms >= 0 && ms < YEAR_10000_MS
+    ? { $date: new Date(ms).toISOString() }
+    : { $date: { $numberLong: `${ms}` } };
 }
 
 /** Names a value that `write` can't encode. */
@@ -228,9 +250,11 @@ function unwrapAll(json: unknown): unknown {
   const root = { json };
   const pending: Container[] = [root];
   for (const parent of pending) {
-    for (const name of Object.keys(parent)) {
+    // Listing the positions of an array as names is slow.
+    if (Array.isArray(parent) && !parent.some(isContainer)) continue;
+    for (const name in parent) {
       const part = parent[name];
-      if (!isContainer(part)) continue;
+      if (!isContainer(part) || !Object.hasOwn(parent, name)) continue;
       // `JSON.parse` makes even `__proto__` an own field, so no assignment changes a prototype.
       if (hasWrapperShape(part)) parent[name] = unwrap(part) ?? part;
       else pending.push(part);

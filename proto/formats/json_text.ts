@@ -27,8 +27,26 @@ export interface Member {
 /** An object or an array, for code that treats both alike. */
 export type Container = Record<string, unknown>;
 
-/** Matches every JSON text that has an integer with 16 or more digits, and a few other texts. */
-export const MAY_HAVE_LONG_INTEGER: RegExp = /(?:^|[\s:,[-])\d{16}/;
+/**
+ * Matches every JSON text that has an integer with 16 or more digits, and a few other texts. The
+ * digits come first, and are spelled out, because only then V8 skips ahead in the text.
+ */
+export const MAY_HAVE_LONG_INTEGER: RegExp =
+  /\d\d\d\d\d\d\d\d\d\d\d\d\d\d\d\d(?<=(?:^|[\s:,[-])\d{16})/;
+
+const strictDecoder = new TextDecoder("utf-8", { fatal: true });
+const lenientDecoder = new TextDecoder();
+
+/**
+ * The text of a stored value, without a byte order mark.
+ *
+ * @throws {TypeError} if the value isn't UTF-8.
+ */
+export function jsonTextOf(value: Uint8Array): string {
+  // In Deno 2.9, only the lenient decoder has a fast path. It marks invalid bytes with U+FFFD.
+  const text = lenientDecoder.decode(value);
+  return text.includes("\ufffd") ? strictDecoder.decode(value) : text;
+}
 
 /**
  * Like `JSON.parse`, but large integers become bigints: see {@linkcode parseInSteps}.

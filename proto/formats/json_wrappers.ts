@@ -52,6 +52,8 @@ const INTEGER = /^-?\d+$/;
 const DECIMAL = /^([+-]?)(?=\.?\d)(\d*)(?:\.(\d*))?(?:e([+-]?\d+))?$/i;
 const TIMESTAMP =
   /^(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d+))?(?:Z|([+-])([01]\d|2[0-3])(?::?([0-5]\d))?)$/;
+/** The one format that ECMAScript defines, which is also what dkv writes. */
+const ISO_TIMESTAMP = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z$/;
 const BASE64 = /^[A-Za-z0-9+/]*={0,2}$/;
 const UUID = /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/i;
 export const UUID_SUBTYPE = 4;
@@ -128,6 +130,7 @@ function bigintOf(content: unknown): bigint | undefined {
 }
 
 function dateOf(content: unknown): Date | undefined {
+  if (matches(content, ISO_TIMESTAMP)) return isoDateOf(content);
   let ms: number;
   if (typeof content === "string") ms = timestampMs(content);
   else if (typeof content === "number") ms = content;
@@ -137,15 +140,21 @@ function dateOf(content: unknown): Date | undefined {
 }
 
 /**
- * The Unix time of a timestamp; NaN if it is malformed. `Date` gets only the one format that
- * ECMAScript defines, because runtimes differ on other formats, and on days such as 30 February.
+ * The date of an `ISO_TIMESTAMP`. `Date` gets only this format, because runtimes differ on other
+ * formats. They also differ on days such as 30 February, which are refused.
  */
+function isoDateOf(text: string): Date | undefined {
+  const date = new Date(text);
+  return date.getUTCDate() === Number(text.slice(8, 10)) ? date : undefined;
+}
+
+/** The Unix time of a timestamp; NaN if it is malformed. */
 function timestampMs(text: string): number {
   const match = TIMESTAMP.exec(text);
   if (match === null) return NaN;
   const [, time, fraction = "", sign, hours = "0", minutes = "0"] = match;
-  const local = new Date(`${time}.${fraction.padEnd(3, "0").slice(0, 3)}Z`);
-  if (local.getUTCDate() !== Number(text.slice(8, 10))) return NaN;
+  const local = isoDateOf(`${time}.${fraction.padEnd(3, "0").slice(0, 3)}Z`);
+  if (local === undefined) return NaN;
   const offsetMs = (60 * Number(hours) + Number(minutes)) * 60_000;
   return local.getTime() + (sign === "-" ? offsetMs : -offsetMs);
 }

@@ -24,6 +24,7 @@ import {
   type Container,
   countParts,
   isContainer,
+  jsonTextOf,
   MAY_HAVE_LONG_INTEGER,
 } from "./json_text.ts";
 import { unwrap } from "./json_wrappers.ts";
@@ -76,8 +77,6 @@ const WRAPPER_FIELDS_MAX = 2;
 /** What a JSON object can begin with: a brace, white space, or the byte order mark of an editor. */
 const FIRST_BYTES: readonly number[] = [0x7b, 0x20, 0x09, 0x0a, 0x0d, 0xef];
 
-const decoder = new TextDecoder("utf-8", { fatal: true });
-
 /** False if the first byte of a stored value shows that the value isn't a JSON object. */
 export function mayBeRecord(value: Uint8Array): boolean {
   return FIRST_BYTES.includes(value[0] ?? 0);
@@ -121,7 +120,7 @@ export class RecordFields {
     if (!mayBeRecord(value)) return "other";
     if (this.meter(value.length * WORK.parsedByte)) yield;
     try {
-      const text = decoder.decode(value);
+      const text = jsonTextOf(value);
       const parts = countParts(text);
       if (parts > CLIENT_LIMITS.indexedJsonPartsMax) return "tooManyParts";
       if (parts > PARTS_AT_ONCE_MAX || MAY_HAVE_LONG_INTEGER.test(text)) {
