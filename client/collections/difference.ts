@@ -10,6 +10,14 @@ import { isBytes, isDate } from "../../base/realms.ts";
 import { isPlainObject, type Path } from "../../proto/formats/extended_json.ts";
 import { type Container, isContainer } from "../../proto/formats/json_text.ts";
 
+/** Recursion is faster than a stack, but other programs may store values of any depth. */
+const RECURSION_DEPTH_MAX = 32;
+const EXACT_PROTOTYPES: readonly unknown[] = [
+  Object.prototype,
+  Array.prototype,
+  Date.prototype,
+];
+
 /** A part in which two values differ. @internal */
 export interface ValueDifference {
   readonly path: Path;
@@ -40,14 +48,41 @@ export function differences(
   return found;
 }
 
-/** Whether two values have no {@linkcode differences}. @internal */
-export function isEqual(old: unknown, next: unknown): boolean {
+/** Whether two values have no {@linkcode differences}. It is faster than listing them. @internal */
+export function isEqual(old: unknown, next: unknown, depth = 0): boolean {
   if (Object.is(old, next)) return true;
-  const pending: Pair[] = [{ old, next, parent: null, step: 0 }];
-  for (let pair = pending.pop(); pair; pair = pending.pop()) {
-    if (compare(pair, pending) !== null) return false;
+  if (!isContainer(old) || !isContainer(next)) return false;
+  if (depth === RECURSION_DEPTH_MAX) return differences(old, next).length === 0;
+  if (Array.isArray(old)) {
+    if (!Array.isArray(next) || old.length !== next.length) return false;
+    for (let at = 0; at < old.length; at++) {
+      if (!isEqual(old[at], next[at], depth + 1)) return false;
+    }
+    return true;
   }
-  return true;
+  if (old instanceof Date || !isPlainObject(old)) {
+    return isSameDateOrBytes(old, next);
+  }
+  return isPlainObject(next) && hasEqualFields(old, next, depth + 1);
+}
+
+function hasEqualFields(
+  old: Container,
+  next: Container,
+  depth: number,
+): boolean {
+  let unmatched = 0;
+  for (const name in old) if (old[name] !== undefined) unmatched++;
+  for (const name in next) {
+    const field = next[name];
+    if (field === undefined) continue;
+    // Without the check for an own field, `__proto__` would be equal to an empty object.
+    const isSame = Object.is(old[name], field) ||
+      Object.hasOwn(old, name) && isEqual(old[name], field, depth);
+    if (!isSame) return false;
+    unmatched--;
+  }
+  return unmatched === 0;
 }
 
 /** The parts of two values at one path, which is the path of `parent` and then `step`. */
@@ -139,21 +174,26 @@ export function withFields(
 /** A copy of a value that has no cycle, at any depth. @internal */
 export function deepCopy(value: unknown): unknown {
   const root = [value];
-  const pending: unknown[] = [root];
-  const copyOf = (part: unknown) => {
+  /** The copies whose members are still those of the original. */
+  const pending: (unknown[] | Container)[] = [root];
+  const copyOf = (part: object) => {
     const copy = shallowCopy(part);
-    pending.push(copy);
+    const hasMembers = copy !== part && !(copy instanceof Date) &&
+      !(copy instanceof Uint8Array);
+    if (hasMembers) pending.push(copy as Container);
     return copy;
   };
   for (const parent of pending) {
     if (Array.isArray(parent)) {
       for (let i = 0; i < parent.length; i++) {
-        if (isContainer(parent[i])) parent[i] = copyOf(parent[i]);
+        const part = parent[i];
+        if (isContainer(part)) parent[i] = copyOf(part);
       }
-    } else if (isPlainObject(parent)) {
+    } else {
       for (const name in parent) {
-        if (isContainer(parent[name]) && Object.hasOwn(parent, name)) {
-          parent[name] = copyOf(parent[name]);
+        const part = parent[name];
+        if (isContainer(part) && Object.hasOwn(parent, name)) {
+          parent[name] = copyOf(part);
         }
       }
     }
@@ -161,8 +201,32 @@ export function deepCopy(value: unknown): unknown {
   return root[0];
 }
 
+/**
+ * A copy of a program's value, if no schema can tell that value from what its JSON gives back;
+ * otherwise undefined. So a `Buffer`, a field that is `undefined` or a cycle has no such copy.
+ *
+ * @internal
+ */
+export function exactCopy(value: unknown, depth = 0): unknown {
+  if (!isContainer(value)) return value;
+  const prototype = Object.getPrototypeOf(value);
+  if (!EXACT_PROTOTYPES.includes(prototype)) return undefined;
+  if (depth === RECURSION_DEPTH_MAX) return undefined;
+  const copy = shallowCopy(value) as Container;
+  const hasHiddenFields =
+    Reflect.ownKeys(copy).length !== Reflect.ownKeys(value).length;
+  if (hasHiddenFields) return undefined;
+  for (const name of Object.keys(copy)) {
+    const part = copy[name] = exactCopy(copy[name], depth + 1);
+    if (part === undefined) return undefined;
+  }
+  return copy;
+}
+
 function shallowCopy(part: unknown): unknown {
   if (Array.isArray(part)) return [...part];
+  // This saves dates the slower check for a plain object.
+  if (part instanceof Date) return new Date(part.getTime());
   if (isPlainObject(part)) return { ...part };
   if (isDate(part)) return new Date(part);
   return isBytes(part) ? new Uint8Array(part) : part;

@@ -6,7 +6,7 @@
  * @module
  */
 
-import { deepCopy } from "./difference.ts";
+import { deepCopy, exactCopy, isEqual } from "./difference.ts";
 import { InvalidValueError, type ValuePlace } from "./invalid_value.ts";
 import {
   checkUnchanged,
@@ -15,6 +15,7 @@ import {
   decodeCurrent,
   encode,
   encodeOutput,
+  isLeftAlone,
   outputOf,
   type StandardSchema,
   type Stored,
@@ -175,7 +176,13 @@ export async function rewritten<Output>(
     };
   }
   if (old.error !== null) await checkRepair(place, { value, schema });
+  const input = exactCopy(value);
   const output = outputOf(place, await schema["~standard"].validate(value));
+  // If the schema changes neither the old nor the new value, no field can get lost.
+  const isKnown = old.accepted && isEqual(old.stored, old.accepted.value);
+  if (isKnown && isLeftAlone(input, output)) {
+    return { text: encode(output, { place, format, old }), output: input };
+  }
   const { value: merged, unknown } = dropUnknownFields
     ? { value: output, unknown: [] }
     : await withUnknownFields(old, {

@@ -26,8 +26,10 @@ import type { Entry } from "../result.ts";
 import {
   deepCopy,
   differences,
+  exactCopy,
   hasField,
   idOf,
+  isEqual,
   partAt,
   setField,
   typeOf,
@@ -128,10 +130,27 @@ export function toStored<Output>(
   if (schema === undefined) {
     return encodeOutput(value as Output, { place, format });
   }
-  return andThen(
-    schema["~standard"].validate(value),
-    (result) => encodeOutput(outputOf(place, result), { place, format }),
-  );
+  const input = exactCopy(value);
+  return andThen(schema["~standard"].validate(value), (result) => {
+    const output = outputOf(place, result);
+    if (!isLeftAlone(input, output)) {
+      return encodeOutput(output, { place, format });
+    }
+    return { text: encode(output, { place, format }), output: input };
+  });
+}
+
+/**
+ * True if the schema has returned a value as it was. It will then do so for the stored value, too,
+ * and needs no second run. `input` is the {@linkcode exactCopy} from before the schema has run.
+ *
+ * @internal
+ */
+export function isLeftAlone<Output>(
+  input: unknown,
+  output: Output,
+): input is Output {
+  return input !== undefined && isEqual(input, output);
 }
 
 /** Like {@linkcode toStored}, for a value that the schema has returned. @internal */
@@ -169,36 +188,14 @@ export function parseJson<Output>(
   format: ValueFormat<Output>,
 ): Output | Promise<Output> {
   const { schema, upgrades, prefix } = format, place = { key, prefix };
-  const text = textOf(place, value);
-  const stored = decodeCurrent(text, { place, format });
+  const stored = decodeCurrent(textOf(place, value), { place, format });
   if (schema === undefined) return stored as Output;
-  // A transform may change `stored` in place, so the output is compared with the text. It is
-  // compared with a copy if upgrades may have run, or if the text has wrappers, which are slow to
-  // encode.
-  const needsCopy = upgrades?.length || text.includes('"$');
-  const copy = needsCopy ? deepCopy(stored) : undefined;
-  return andThen(schema["~standard"].validate(stored), (result) => {
+  const advice = upgrades ? CONVERT_RECORD : CONVERT_MESSAGE;
+  // The schema gets a copy, because a transform may work in place.
+  return andThen(schema["~standard"].validate(deepCopy(stored)), (result) => {
     const output = outputOf(place, result);
-    if (copy === undefined && isEncodedAs(output, text)) return output;
-    return withDefaults(place, {
-      stored: copy ?? decodeCurrent(text, { place, format }),
-      output,
-      schema,
-      advice: upgrades ? CONVERT_RECORD : CONVERT_MESSAGE,
-    });
+    return withDefaults(place, { stored, output, schema, advice });
   });
-}
-
-/**
- * Whether `text` is exactly the JSON of a value. That holds for the schema's output of a record
- * that the same schema has written, and is faster to check than a comparison field by field.
- */
-function isEncodedAs(value: unknown, text: string): boolean {
-  try {
-    return encodeExtendedJson(value) === text;
-  } catch {
-    return false;
-  }
 }
 
 /**
@@ -311,6 +308,7 @@ export function withDefaults<Output>(
     advice: string;
   },
 ): Output | Promise<Output> {
+  if (isEqual(stored, output)) return stored as Output;
   const refuse = (issue: SchemaIssue) =>
     new InvalidValueError(place, {
       problem: "isn't in the form that the schema gives it",
