@@ -119,7 +119,11 @@ export interface ExecutionNeeds {
   readonly limits: StoreLimits;
   readonly indexUpkeep: Pick<
     IndexUpkeep,
-    "hasIndexes" | "covering" | "storedTuples" | "checkReady"
+    | "hasIndexes"
+    | "covering"
+    | "storedTuples"
+    | "checkReady"
+    | "hasNoDuplicates"
   >;
   readonly budget: CommandBudget;
   readonly ownership: Pick<Ownership, "currentFilter">;

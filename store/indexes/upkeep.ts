@@ -233,6 +233,15 @@ export class IndexUpkeep {
     return [];
   }
 
+  /**
+   * True only if no two records share a tuple of a unique index. Replicas may differ in which of
+   * these indexes they recognize, so the answer must not change the result or the counted work.
+   */
+  hasNoDuplicates(index: ActiveIndex): boolean {
+    if (this.#definitions.withId(index.id)!.state !== "ready") return false;
+    return !this.#mayHaveFlaws(index);
+  }
+
   #mayHaveFlaws({ id, tenantPrefix }: ActiveIndex): boolean {
     return tenantPrefix !== undefined &&
       !this.#isReadyForAll(this.#definitions.withId(id)!);

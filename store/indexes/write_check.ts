@@ -36,7 +36,7 @@ import type { IndexUpkeep, RecordEntries } from "./upkeep.ts";
 export interface WriteCheckNeeds {
   readonly mvcc: Pick<Mvcc, "find" | "visit" | "existing">;
   readonly expired: Pick<ExpiredKeys, "isInTheWay">;
-  readonly indexUpkeep: Pick<IndexUpkeep, "storedTuples">;
+  readonly indexUpkeep: Pick<IndexUpkeep, "storedTuples" | "hasNoDuplicates">;
   readonly budget: Pick<CommandBudget, "meter" | "reserve" | "reserveBytes">;
 }
 
@@ -127,20 +127,26 @@ export class WriteCheck {
    * expired records have such values, the command is postponed until the store has deleted them.
    */
   *findDuplicate(): Steps<ErrorResult | null> {
-    const { mvcc, budget, expired } = this.#store;
+    const { mvcc, budget, expired, indexUpkeep } = this.#store;
     let result: ErrorResult | null = null;
     /** Which of the command's records takes each unique tuple. A single put needs no such map. */
     const claims = this.#puts.size > 1 ? new Map<string, Key>() : null;
     const isIgnored = (key: Key) => this.#changes(key);
-    for (const { key, indexes, tuples } of this.#puts.values()) {
+    for (const { key, indexes, tuples, oldTuples } of this.#puts.values()) {
       for (let at = 0; at < indexes.length; at++) {
-        const index = indexes[at]!;
-        for (const tuple of tuples[at]!) {
+        const index = indexes[at]!, old = oldTuples?.[at] ?? [];
+        for (const [nth, tuple] of tuples[at]!.entries()) {
           if (!mustBeUnique(index, tuple)) continue;
           if (budget.meter(WORK.lookup)) yield;
-          const owner = this.#deletedRanges === undefined
-            ? ownerOf(mvcc, index, { tuple, isIgnored })
-            : yield* this.#remainingOwner(index, tuple);
+          // A record that keeps its tuple is the only owner, which saves the search.
+          const isKept = !isUnindexable(old) && old[nth] === tuple &&
+            indexUpkeep.hasNoDuplicates(index);
+          let owner: Key | null = null;
+          if (this.#deletedRanges !== undefined) {
+            owner = yield* this.#remainingOwner(index, tuple);
+          } else if (!isKept) {
+            owner = ownerOf(mvcc, index, { tuple, isIgnored });
+          }
           if (owner !== null && expired.isInTheWay(owner)) result = POSTPONED;
           else if (owner !== null) {
             return duplicateError(index, { key, otherKey: owner });
