@@ -144,14 +144,16 @@ export class RecordFields {
 
   /**
    * Like {@linkcode valuesAt}, without the cost of a generator. Returns undefined unless plain
-   * objects lead to a single number, text, boolean or null.
+   * objects lead to a single number, text, date, boolean or null.
    */
   scalarAt(
     path: PropertyPath,
     collation: Collation,
   ): string | null | undefined {
-    const { value } = this.#follow(path);
-    return isContainer(value) ? undefined : this.#encode(value, collation);
+    const { value, depth } = this.#follow(path);
+    const isScalar = !isContainer(value) ||
+      depth === path.length && typeof value.$date === "string";
+    return isScalar ? this.#encode(value, collation) : undefined;
   }
 
   /** The result stops at the first value that is too large, or one too many, for an index. */
