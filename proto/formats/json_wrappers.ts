@@ -50,10 +50,12 @@ const READERS = new Map<string | undefined, (content: unknown) => Unwrapped>([
 
 const INTEGER = /^-?\d+$/;
 const DECIMAL = /^([+-]?)(?=\.?\d)(\d*)(?:\.(\d*))?(?:e([+-]?\d+))?$/i;
+/** The date and the time are at fixed places. The groups have the fraction and the offset. */
 const TIMESTAMP =
-  /^(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d+))?(?:Z|([+-])([01]\d|2[0-3])(?::?([0-5]\d))?)$/;
-/** The one format that ECMAScript defines, which is also what dkv writes. */
-const ISO_TIMESTAMP = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z$/;
+  /^\d{4}-\d\d-\d\dT(?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d(?:\.(\d+))?(?:Z|([+-])([01]\d|2[0-3])(?::?([0-5]\d))?)$/;
+const DAYS_IN_MONTH = [31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
+/** The calendar repeats after 400 years. */
+const CYCLE = { years: 400, ms: 146_097 * 86_400_000 } as const;
 const BASE64 = /^[A-Za-z0-9+/]*={0,2}$/;
 const UUID = /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/i;
 export const UUID_SUBTYPE = 4;
@@ -130,7 +132,6 @@ function bigintOf(content: unknown): bigint | undefined {
 }
 
 function dateOf(content: unknown): Date | undefined {
-  if (matches(content, ISO_TIMESTAMP)) return isoDateOf(content);
   let ms: number;
   if (typeof content === "string") ms = timestampMs(content);
   else if (typeof content === "number") ms = content;
@@ -140,23 +141,38 @@ function dateOf(content: unknown): Date | undefined {
 }
 
 /**
- * The date of an `ISO_TIMESTAMP`. `Date` gets only this format, because runtimes differ on other
- * formats. They also differ on days such as 30 February, which are refused.
+ * The Unix time of a timestamp; NaN if it is malformed. The parser of `Date` is slower, and
+ * runtimes differ on its formats, and on days such as 30 February.
  */
-function isoDateOf(text: string): Date | undefined {
-  const date = new Date(text);
-  return date.getUTCDate() === Number(text.slice(8, 10)) ? date : undefined;
-}
-
-/** The Unix time of a timestamp; NaN if it is malformed. */
 function timestampMs(text: string): number {
   const match = TIMESTAMP.exec(text);
   if (match === null) return NaN;
-  const [, time, fraction = "", sign, hours = "0", minutes = "0"] = match;
-  const local = isoDateOf(`${time}.${fraction.padEnd(3, "0").slice(0, 3)}Z`);
-  if (local === undefined) return NaN;
-  const offsetMs = (60 * Number(hours) + Number(minutes)) * 60_000;
-  return local.getTime() + (sign === "-" ? offsetMs : -offsetMs);
+  const year = digitsAt(text, 0, 4), month = digitsAt(text, 5, 2);
+  const day = digitsAt(text, 8, 2);
+  if (!(day >= 1 && day <= daysIn(year, month))) return NaN;
+  const [, fraction = "", sign, hours = "00", minutes = "00"] = match;
+  const offsetMinutes = 60 * digitsAt(hours, 0, 2) + digitsAt(minutes, 0, 2);
+  const minute = 60 * digitsAt(text, 11, 2) + digitsAt(text, 14, 2) +
+    (sign === "-" ? offsetMinutes : -offsetMinutes);
+  const second = 60 * minute + digitsAt(text, 17, 2);
+  // `Date.UTC` would take the years 0 to 99 for 1900 to 1999.
+  const dayMs = Date.UTC(year + CYCLE.years, month - 1, day) - CYCLE.ms;
+  return dayMs + 1000 * second + digitsAt(fraction.padEnd(3, "0"), 0, 3);
+}
+
+/** NaN if there is no such month. */
+function daysIn(year: number, month: number): number {
+  const isLeap = year % 4 === 0 && (year % 100 !== 0 || year % 400 === 0);
+  return month === 2 && isLeap ? 29 : DAYS_IN_MONTH[month - 1] ?? NaN;
+}
+
+/** The number that some decimal digits of a text spell. */
+function digitsAt(text: string, start: number, length: number): number {
+  let number = 0;
+  for (let at = start; at < start + length; at++) {
+    number = 10 * number + text.charCodeAt(at) - 0x30;
+  }
+  return number;
 }
 
 function bytesOf(content: unknown): Uint8Array | undefined {
