@@ -10,6 +10,14 @@ import { decodeUtf8 } from "../base/text.ts";
 
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
+/** Most keys are ASCII, for which `TextDecoder` takes several times as long. */
+function keyTextOf(key: Uint8Array): string {
+  for (let at = 0; at < key.length; at++) {
+    if (key[at]! >= 0x80) return decoder.decode(key);
+  }
+  return toLatin1(key);
+}
+
 /** `console.log` calls the method with this name, in Deno and Bun as well. */
 const INSPECT: unique symbol = Symbol.for(
   "nodejs.util.inspect.custom",
@@ -67,7 +75,7 @@ export class Entry {
    * The key as text. Bytes that aren't valid UTF-8 become U+FFFD; `keyBytes` has them unchanged.
    */
   get key(): string {
-    return this.#key ??= decoder.decode(this.keyBytes);
+    return this.#key ??= keyTextOf(this.keyBytes);
   }
 
   /**
