@@ -694,15 +694,7 @@ export class Reader {
   /** Like {@linkcode Reader.bytes}, but returns a copy. */
   copy(): Uint8Array {
     const length = this.#length();
-    const start = this.#take(length);
-    const data = this.#data;
-    if (length > SHORT_COPY_BYTES) {
-      return new Uint8Array(data.buffer, data.byteOffset + start, length)
-        .slice();
-    }
-    const copy = new Uint8Array(length);
-    for (let i = 0; i < length; i++) copy[i] = data[start + i]!;
-    return copy;
+    return copyOfBytes(this.#data, this.#take(length), length);
   }
 
   /** Reads what {@linkcode Writer.textOrBytes} has written, as bytes. */
@@ -879,4 +871,18 @@ function outOfRange(name: string, value: bigint): string {
 function tooMany(place: string, max: number): DkvError {
   const text = `Too many fields in ${place}: at most ${max}`;
   return new DkvError("TOO_MANY_OPERATIONS", text);
+}
+
+/** Copies a part of an array. For a short part, a loop is faster than `slice`. */
+export function copyOfBytes(
+  data: Uint8Array,
+  start: number,
+  length: number,
+): Uint8Array {
+  if (length > SHORT_COPY_BYTES) {
+    return new Uint8Array(data.buffer, data.byteOffset + start, length).slice();
+  }
+  const copy = new Uint8Array(length);
+  for (let i = 0; i < length; i++) copy[i] = data[start + i]!;
+  return copy;
 }

@@ -10,6 +10,7 @@
  * @module
  */
 
+import { copyOfBytes } from "../base/protobuf.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import { type Key, type Keys, prefixEnd, toBytes, toRange } from "./keys.ts";
 import { type Change, changeOf, Entry } from "./result.ts";
@@ -19,8 +20,11 @@ export class Prefix {
   readonly #bytes: Uint8Array;
   /** The prefix as text; null if it is binary. Text is faster to concatenate. */
   readonly #text: string | null;
+  readonly #keepsViews: boolean;
 
-  constructor(prefix: Key) {
+  /** With `keepsViews`, entries have views of their response: see {@linkcode entry}. */
+  constructor(prefix: Key, { keepsViews = false } = {}) {
+    this.#keepsViews = keepsViews;
     this.#bytes = new Uint8Array(toBytes(prefix));
     // The text is decoded from the bytes. If `prefix` itself ended in half a surrogate pair, the
     // other half at the start of a key would join it, and the key would get other bytes than the
@@ -70,13 +74,19 @@ export class Prefix {
     return this.#bytes.length === 0 ? key : key.subarray(this.#bytes.length);
   }
 
+  /**
+   * The entry gets copies of the bytes. With views, a program that keeps one entry would keep the
+   * whole response in memory.
+   */
   entry(
     { key, value, createRevision, modRevision, version, lease }: api.Entry,
   ): Entry {
-    const keyBytes = this.strip(key);
+    const { length } = this.#bytes;
     return new Entry({
-      keyBytes,
-      value,
+      keyBytes: this.#keepsViews
+        ? this.strip(key)
+        : copyOfBytes(key, length, Math.max(0, key.length - length)),
+      value: this.#keepsViews ? value : copyOfBytes(value, 0, value.length),
       createRevision,
       modRevision,
       version,

@@ -145,6 +145,13 @@ export class Requests {
     return new Requests(this.shards, { prefix, home: key });
   }
 
+  /** The same requests, for a reader that parses each entry and keeps none. They copy no entries. */
+  forParser(): Requests {
+    const { shards, home, hasTurn, tenantPrefix } = this;
+    const prefix = new Prefix(this.prefix.add(""), { keepsViews: true });
+    return new Requests(shards, { prefix, home, hasTurn, tenantPrefix });
+  }
+
   /** The same requests without the prefix. */
   get root(): Requests {
     return this.#root ??= new Requests(this.shards, { hasTurn: this.hasTurn });

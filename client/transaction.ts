@@ -93,11 +93,8 @@ export class Tx {
   /** Reads a key; null if it doesn't exist. */
   async get(key: Key): Promise<Entry | null> {
     const entry = await this.run.get(this.#full(key));
-    if (entry === null) return null;
-    // The run keeps the entry for later gets, which must not see what the program does to its
-    // bytes.
-    const value = new Uint8Array(entry.value);
-    return this.#prefix.entry({ ...entry, key: entry.keyBytes, value });
+    // The result is a copy, so later gets don't see what the program does to its bytes.
+    return entry && this.#stripped(entry);
   }
 
   /**

@@ -152,7 +152,7 @@ export class Collection<Input, Output = Input, Declared = unknown>
 
   /** @internal */
   constructor(requests: Requests, definition: Definition<Output>) {
-    super(sourceOf(requests, definition.indexes), definition);
+    super(sourceOf(requests.forParser(), definition.indexes), definition);
     this.raw = new KeyValue(requests);
     this.#requests = requests;
     this.#definition = definition;

@@ -958,11 +958,11 @@ export function readEntry(reader: pb.Reader): Entry {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.copy();
+        $key = reader.bytes();
         break;
       }
       case 18: {
-        $value = reader.copy();
+        $value = reader.bytes();
         break;
       }
       case 24: {

@@ -102,7 +102,9 @@ export const TARGETS: readonly Target[] = [
       ["bytes", /^Quer(yRequest|yResponse|iedRange)\./, "latin1"],
       // Writing text directly saves an array for each key and value.
       ["bytes", /^(\w+Request|Compare)\./, "textOrBytes"],
-      // Copies, so that an entry that a program keeps doesn't keep the whole response in memory.
+      // Views of the response, which `Prefix.entry` copies for all readers that need it.
+      ["bytes", /^Entry\./, "bytes"],
+      // Copies, so that a result that a program keeps doesn't keep the whole response in memory.
       ["bytes", /./, "copy"],
     ],
     required:
