@@ -93,3 +93,26 @@ Deno.test("extended JSON: an invalid wrapper stays an object, and __proto__ a fi
   const text = '{"__proto__":{"$numberLong":"1"}}';
   assertEquals(encodeExtendedJson(decodeExtendedJson(text)), text);
 });
+
+Deno.test("extended JSON: a timestamp has the time that Date gives it, on every day that exists", () => {
+  const digits = (max: number, length = 2) =>
+    fc.nat(max).map((number) => `${number}`.padStart(length, "0"));
+  const year = fc.oneof(
+    digits(9999, 4),
+    fc.constantFrom("0000", "1900", "2000"),
+  );
+  const day = fc.oneof(digits(32), fc.constantFrom("29", "30", "31"));
+  const date = fc.tuple(year, digits(13), day).map((parts) => parts.join("-"));
+  const time = fc.tuple(digits(23), digits(59), digits(59))
+    .map((parts) => parts.join(":"));
+  const end = fc.constantFrom("Z", ".007Z", ".120+05:30", "-23:59");
+  const agree = fc.property(date, time, end, (date, time, end) => {
+    const $date = `${date}T${time}${end}`;
+    const exists = new Date(date).toJSON()?.startsWith(date);
+    assertEquals(
+      decodeExtendedJson(JSON.stringify({ $date })),
+      exists ? new Date($date) : { $date },
+    );
+  });
+  fc.assert(agree, { numRuns: 5000 });
+});
