@@ -46,6 +46,18 @@ clientSteps("large requests", {
     }
   },
 
+  async "a getMany that outgrows one response keeps its place among the calls"(
+    kv,
+  ) {
+    const keys = ["first", "second"];
+    const [, entries] = await Promise.all([
+      Promise.all(keys.map((key) => kv.put(key, LARGEST, PATIENTLY))),
+      kv.getMany(keys, PATIENTLY),
+      kv.delete("second", PATIENTLY),
+    ]);
+    entries.forEach(assertLargest);
+  },
+
   async "a revert and an import bring the largest value back"(kv, cluster) {
     const { revision } = await kv.put("photo", LARGEST);
     const file = cluster.path("export.jsonl");
