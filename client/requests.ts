@@ -145,7 +145,7 @@ export class Requests {
     return new Requests(this.shards, { prefix, home: key });
   }
 
-  /** The same requests, for a reader that parses each entry and keeps none. They copy no entries. */
+  /** The same requests without copies of entries, for a reader that keeps none of their bytes. */
   forParser(): Requests {
     const { shards, home, hasTurn, tenantPrefix } = this;
     const prefix = new Prefix(this.prefix.add(""), { keepsViews: true });

@@ -80,7 +80,7 @@ export class ValueCache {
   /** No chunk has a lower id. */
   #oldestId = 1;
   #newestId = 0;
-  /** A slot has the address of a header: the id of its chunk times `CHUNK_BYTES`, plus an offset. */
+  /** A slot has the address of a header: its chunk's id times `CHUNK_BYTES`, plus an offset. */
   readonly #segments: (Float64Array | undefined)[];
   #slotBytes = 0;
   #recent: Float64Array | undefined;
@@ -106,7 +106,7 @@ export class ValueCache {
 
   /** An empty part of the cache, for a file in which the value at a position never changes. */
   forFile(): CachedValues {
-    // The golden ratio spreads the first slots of the files evenly (Knuth, "Sorting and Searching").
+    // The golden ratio spreads the first slots of the files evenly, as in Fibonacci hashing.
     const share = this.#files++ * 0.618_033_988_75 % 1;
     const slots = this.#segments.length * SEGMENT_SLOTS;
     const firstSlot = Math.floor(share * slots);

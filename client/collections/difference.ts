@@ -60,7 +60,7 @@ export function isEqual(old: unknown, next: unknown, depth = 0): boolean {
     }
     return true;
   }
-  if (old instanceof Date || !isPlainObject(old)) {
+  if (old.constructor === Date || !isPlainObject(old)) {
     return isSameDateOrBytes(old, next);
   }
   return isPlainObject(next) && hasEqualFields(old, next, depth + 1);
@@ -174,7 +174,7 @@ export function withFields(
 /** A copy of a value that has no cycle, at any depth. @internal */
 export function deepCopy(value: unknown): unknown {
   const root = [value];
-  /** The copies whose members are still those of the original. */
+  /** The copies that still share their members with the original. */
   const pending: (unknown[] | Container)[] = [root];
   const copyOf = (part: object) => {
     const copy = shallowCopy(part);
@@ -226,7 +226,7 @@ export function exactCopy(value: unknown, depth = 0): unknown {
 function shallowCopy(part: unknown): unknown {
   if (Array.isArray(part)) return [...part];
   // This saves dates the slower check for a plain object.
-  if (part instanceof Date) return new Date(part.getTime());
+  if (part?.constructor === Date) return new Date(part as Date);
   if (isPlainObject(part)) return { ...part };
   if (isDate(part)) return new Date(part);
   return isBytes(part) ? new Uint8Array(part) : part;

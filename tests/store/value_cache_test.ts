@@ -1,6 +1,7 @@
 import { Buffer } from "node:buffer";
 import { assert, assertEquals, assertLessOrEqual } from "@std/assert";
 import fc from "fast-check";
+import "../harness/seed.ts";
 import { KIB, MIB } from "../../base/limits.ts";
 import { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import { IndexMemory, MemoryShare } from "../../store/lsm/memory.ts";
