@@ -108,6 +108,7 @@ function toPlainJson(value: unknown, depth: number): unknown {
 }
 
 function toPlainArray(array: unknown[], depth: number): unknown {
+  if ("toJSON" in array) return undefined;
   let copy: unknown[] | undefined;
   for (let at = 0; at < array.length; at++) {
     const element = toPlainJson(array[at], depth);

@@ -26,6 +26,8 @@ Deno.test("extended JSON: dates, bigints and bytes have MongoDB's forms", () => 
   }
   assert(Object.is(decodeExtendedJson(encodeExtendedJson(-0)), -0));
   assertEquals(encodeExtendedJson({ absent: undefined }), "{}");
+  const list = Object.assign([1], { toJSON: () => 7 });
+  assertEquals(encodeExtendedJson({ list }), '{"list":[1]}');
 });
 
 Deno.test("extended JSON: every value comes back equal", () => {
