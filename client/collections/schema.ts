@@ -136,7 +136,7 @@ export function toStored<Output>(
     if (!isLeftAlone(input, output)) {
       return encodeOutput(output, { place, format });
     }
-    return { text: encode(output, { place, format }), output: input };
+    return { text: encode(output, { place, format }), output };
   });
 }
 
@@ -294,7 +294,8 @@ export function outputOf<Output>(
 /**
  * Adds to `stored`, in place, the fields that only the schema's `output` has. The schema may leave
  * out the fields that it doesn't know, but must change nothing else. Otherwise, `stored` might not
- * have the type `Output`, and an update would store the change.
+ * have the type `Output`, and an update would store the change. If the two are equal, it returns
+ * `output`, which the schema may have frozen.
  *
  * @throws {InvalidValueError} with the `advice`.
  * @internal
@@ -308,7 +309,7 @@ export function withDefaults<Output>(
     advice: string;
   },
 ): Output | Promise<Output> {
-  if (isEqual(stored, output)) return stored as Output;
+  if (isEqual(stored, output)) return output;
   const refuse = (issue: SchemaIssue) =>
     new InvalidValueError(place, {
       problem: "isn't in the form that the schema gives it",

@@ -11,7 +11,8 @@ import {
   isEqual,
 } from "../../../client/collections/difference.ts";
 import { InvalidValueError } from "../../../client/collections/invalid_value.ts";
-import { toStored } from "../../../client/collections/schema.ts";
+import { parseJson, toStored } from "../../../client/collections/schema.ts";
+import { toBytes } from "../../../client/keys.ts";
 import { decodeExtendedJson } from "../../../proto/formats/extended_json.ts";
 
 Deno.test("difference: two values are equal if they have no differences", () => {
@@ -60,4 +61,11 @@ Deno.test("values: a put runs a schema once, unless a read might see another val
   for (const [value, accepts] of unreadable) {
     assertThrows(() => put(value, accepts), InvalidValueError);
   }
+});
+
+Deno.test("values: a schema that only freezes a value freezes what reads and puts return", async () => {
+  const format = { schema: z.object({ count: z.number() }).readonly() };
+  const stored = await toStored({ key: "key", value: { count: 1 } }, format);
+  const read = parseJson({ key: "key", value: toBytes(stored.text) }, format);
+  assertEquals([stored.output, read].map(Object.isFrozen), [true, true]);
 });
