@@ -62,7 +62,9 @@ needs(
         });
         assertEquals(
           pages === 0,
-          READ_NO_PAGE.includes(listedNameOf(read)),
+          [read.name, listedNameOf(read)].some((name) =>
+            READ_NO_PAGE.includes(name)
+          ),
           `The call has read ${pages} pages`,
         );
       });

@@ -36,6 +36,10 @@ export const READ_NO_PAGE: readonly string[] = [
   "Queue.result",
   // The call's previous write has put its key into the memtable.
   "KeyValue.update",
+  // Likewise, and the record keeps its unique value, which then needs no search.
+  "Collection.update",
+  "CollectionTx.update, first in a transaction",
+  "CollectionTx.update, after the transaction's own write",
 ];
 
 /** The counts of the searches for the next existing key. A walk would take thousands of visits. */

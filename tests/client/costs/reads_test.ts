@@ -147,7 +147,9 @@ needs(["read"], "costs: each public method that reads has a call", () => {
 });
 
 Deno.test("costs: the lists about the key index name only existing calls", () => {
-  const names = new Set(READS.map(listedNameOf));
+  const names = new Set(
+    READS.flatMap((read) => [read.name, listedNameOf(read)]),
+  );
   const listed = [
     ...PASS_RECENT_DELETES,
     ...READ_NO_PAGE,
