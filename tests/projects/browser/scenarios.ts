@@ -216,7 +216,7 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
       assertEquals(await table.getByRole("button").count(), 1);
     }
     await tab.assertAccessible();
-    await tab.page.getByText("Filter").click();
+    await tab.page.getByText("Filter", { exact: true }).click();
     await tab.fill(
       "at equals",
       await firstRow.getByRole("cell").first().innerText(),
