@@ -221,14 +221,14 @@ describe.each(["default", "sharded"])("the database %s", (database) => {
       },
     });
     expect(await other.get("b")).toBe("stays");
-    await ours.clear();
+    await Promise.all([ours.clear(), other.clear()]);
     await ours.set("long", 1, HOUR_MS);
-    for await (const entry of client.list({ prefix: `${prefix}n:` })) {
-      expect(hours(entry.expiresAtMs - Date.now())).toBe(1);
-    }
+    const { entries } = await client.page({ prefix });
+    expect(entries.map(({ expiresAtMs }) => hours(expiresAtMs - Date.now())))
+      .toEqual([1]);
     await ours.set("short", 1, 500);
     await gone(async () =>
-      await client.count({ prefix: `${prefix}n:` }) === 1 ? null : "more"
+      await client.count({ prefix }) === 1 ? null : "more"
     );
   });
 
