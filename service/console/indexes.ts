@@ -123,7 +123,7 @@ export function IndexFilters(
     .filter(({ index, state }) => state === "ready" && index.prefix === prefix)
     .map(({ index }) =>
       a(
-        { class: "button", href: queryHref(idOf(index)) },
+        { href: queryHref(idOf(index)) },
         `Filter by ${index.name}`,
       )
     );
