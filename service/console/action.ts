@@ -84,12 +84,19 @@ function OpenDialog(
   const onClose = () => (stop.abort(), onClosed());
   const onDone = (result: ComponentChildren | void) =>
     result ? show(result) : element.current?.close();
+  // Otherwise, the dialog would stay in front of the page to which a link in its result leads.
+  const onClick = ({ target }: MouseEvent) => {
+    if ((target as Element).closest("a") !== null) onDone();
+  };
   const closer = button({ onClick: () => onDone(), ref: focus }, "Close");
   return dialog(
     { ref: element, onClose, "aria-label": action.title },
     h2(null, action.title),
     result
-      ? [div({ role: "status" }, result), div({ class: "buttons" }, closer)]
+      ? [
+        div({ role: "status", onClick }, result),
+        div({ class: "buttons" }, closer),
+      ]
       : h(Questions, { action, signal: stop.signal, onDone }),
   );
 }
