@@ -451,11 +451,12 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
   async "revert a deleted prefix"({ kv, tab, dkv }) {
     await tab.go("keys?folder=many/");
     await tab.act("Delete this folder", "Delete 450 keys");
+    await tab.see("450 keys deleted.");
+    await new Admin(kv).transferLeadership();
     await tab.follow("the history");
     await tab.see(/^Keys deleted since/);
     await tab.see("0 created, 0 changed, 450 deleted");
     assertEquals(await kv.count({ prefix: "many/" }), 0);
-    await new Admin(kv).transferLeadership();
     await tab.go("history?prefix=many/");
     await tab.see("0 created, 0 changed, 450 deleted");
     await tab.press("One change earlier");
