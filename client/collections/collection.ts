@@ -73,7 +73,7 @@ export interface CollectionOptions<Output, Declared> {
    * The changes of the records' form, the oldest first. Only ever append to them. A write stores
    * their number in the record's field `$v`, and a read applies the upgrades that the record lacks,
    * before the schema. A record with a higher number is invalid. Records must be objects. Indexes
-   * see only what is stored, so call `migrate()` after upgrading an indexed field.
+   * use the stored records, so call `migrate()` after upgrading an indexed field.
    */
   readonly upgrades?: readonly RecordUpgrade[];
 }
@@ -296,7 +296,7 @@ export class Collection<Input, Output = Input, Declared = unknown>
 
   /**
    * Stores each record as a read returns it: after the upgrades, with the schema's defaults, and
-   * with its unknown fields. Indexes need that, because they see only what is stored. It works in
+   * with its unknown fields. Indexes need that, because they use the stored records. It works in
    * batches while other programs write, and is safe at any time. Records that stay equal aren't
    * written. The migration stops at the first record that fails, unless `onError` skips it.
    *

@@ -206,7 +206,7 @@ const OFFSET = { offset: "size" } as const;
 const PUT = { ...EXPIRY, keepTtl: "boolean" } as const;
 
 /**
- * Reads JSON values of one type. A read returns what is stored, after the upgrades, and the
+ * Reads JSON values of one type. A read returns the stored value after its upgrades, with the
  * schema's defaults for missing fields. A value is invalid if it isn't JSON, has a newer version,
  * doesn't match the schema, or would be changed by the schema. `get` and `getMany` then throw
  * VALUE_INVALID, while lists and pages return a {@linkcode CollectionRecord} with that `error`.

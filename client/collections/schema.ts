@@ -3,7 +3,7 @@
  * validator that implements Standard Schema 1, such as Zod, Valibot, ArkType or Effect.
  *
  * A write stores the schema's output, and is refused unless a read would return that output. A read
- * returns what is stored, after the upgrades (`upgrades.ts`). The schema only adds defaults,
+ * returns the stored value after its upgrades (`upgrades.ts`). The schema only adds defaults,
  * and a value that the schema would change is invalid. The functions return a promise only if the
  * schema does, so that a put with a synchronous schema reaches the pipeline at once.
  *

@@ -27,8 +27,8 @@ import { InvalidValueError, type ValuePlace } from "./invalid_value.ts";
  * Converts a record to its next version. It must be pure and synchronous, and return a plain
  * object. A field that it leaves out is gone, so copy the record with `...old`.
  *
- * It gets what is stored, or the result of the upgrade before it, without the schema's defaults.
- * Its parameter may have the type of any object.
+ * An upgrade receives the stored record, or the result of the previous upgrade. The schema adds its
+ * defaults only afterwards. The parameter may have the type of any object.
  */
 export type RecordUpgrade = { upgrade(old: object): object }["upgrade"];
 

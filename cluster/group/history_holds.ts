@@ -69,7 +69,7 @@ export class HistoryHolds {
     this.#lapseMs = Math.min(historyMs, SILENCE_MS_MAX) + LATE_MS;
   }
 
-  /** The hold with the oldest revision; undefined if there is no hold. */
+  /** The hold that keeps the oldest revision from compaction. Undefined if nobody has a hold. */
   get oldest(): GroupHold | undefined {
     if (this.#holds.size === 0) return undefined;
     const { revision, user, address, beganMs } = this.#holds.values()

@@ -127,7 +127,7 @@ export class IndexSelection {
 
   /**
    * The parts of the ranges that the query passes after `cursor`, up to the record of the cursor
-   * `last`. An empty cursor is no bound. Empty parts are left out.
+   * `last`. If a cursor is empty, that end stays open. The result has no empty parts.
    *
    * @throws {DkvError} MALFORMED, REQUEST_TOO_LARGE
    */

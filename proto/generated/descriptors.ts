@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "778422ab344a3c5b37afbf8ed6e18bea6b3a729fcc8a4969881f7a8021838a64";
+export const SOURCES_HASH: string = "f2619d6a14315c9c1f9472f66076528ebe0d87705fd37a4a94f400b7eff5c8bb";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

@@ -8325,8 +8325,8 @@ export interface HistoryExtent {
    */
   readonly jobBytes?: number | undefined;
   /**
-   * The hold that keeps the oldest history. Absent if there is no hold, and unless the user has the
-   * role root.
+   * The hold that keeps the oldest revision from compaction. Absent if nobody has a hold. Only
+   * users with the role root get this field.
    */
   readonly oldestHold?: OldestHold | undefined;
 }

@@ -1958,7 +1958,7 @@ export interface GroupHistory {
   readonly bytes: number;
   /** About how much the message log and the results outside the quota take. */
   readonly jobBytes?: number | undefined;
-  /** The hold with the oldest revision; absent if there is no hold. */
+  /** The hold that keeps the oldest revision from compaction. Absent if nobody has a hold. */
   readonly oldestHold?: GroupHold | undefined;
 }
 

@@ -1807,7 +1807,7 @@ Deno.test("group: a lack of space never shortens the history", () => {
   assertEquals(world.leader.store.compactRevision, 0);
 });
 
-Deno.test("group: pins give way on the replica that is short of space, and those of backups only to its disk", () => {
+Deno.test("group: a replica that is short of space drops its pins, but a backup's pin only for a full disk", () => {
   const removedWith = (pin: (group: Group) => void) => {
     const { world, leader } = mayQuiesce(HELD_HISTORY);
     for (const key of "aaaaa") world.write(leader, key);

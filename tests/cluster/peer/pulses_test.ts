@@ -55,7 +55,7 @@ for (const [name, delay] of Object.entries(DELAYS)) {
 
 needs(NODE_NEEDS, "pulses: a part of a frame counts as a pulse", async () => {
   const bound = await bind();
-  // The server of grpc-js doesn't count the bytes of a call, so the test stands in for a slow link.
+  // The server of grpc-js doesn't count a call's bytes, so the test sets the count itself.
   let receivedBytes = 0;
   const addService = bound.server.addService.bind(bound.server);
   bound.server.addService = (service, handlers) =>

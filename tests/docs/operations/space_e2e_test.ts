@@ -31,7 +31,7 @@ function connectAsRoot({ addresses, tls }: TestCluster, database: string) {
   return connect(addresses, { tls, database, timeoutMs: 30_000 });
 }
 
-/** Adds the database `cache`, and connects as a user who has one permission there. */
+/** Creates the database `cache`, and connects to it as the user ann, who has one permission. */
 async function connectAsAnn(
   cluster: TestCluster,
   { access, hasQuotas }: { access: "read" | "readWrite"; hasQuotas: boolean },
