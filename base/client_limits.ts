@@ -33,6 +33,7 @@ export const CLIENT_LIMITS = {
   indexQueryBytesMax: 1 * MIB,
   shardsMax: 1024,
   clientWaitingCallsMax: 500_000,
+  clientWaitingBytesMax: 256 * MIB,
   lookupMsMax: 25_000,
   historyHoldMsMax: 86_400_000,
 } as const;

@@ -10,7 +10,7 @@ import { toLatin1 } from "../base/latin1.ts";
 import { CLIENT_LIMITS } from "../base/client_limits.ts";
 import { shardKeyOf } from "../proto/formats/shard_key.ts";
 import { type CallOptions, checkBytes } from "./arguments.ts";
-import { deepCopy } from "./deep_copy.ts";
+import { bytesIn, deepCopy } from "./deep_copy.ts";
 import { type Key, nameOf, toBytes } from "./keys.ts";
 import type {
   DeleteOptions,
@@ -130,7 +130,7 @@ export function deleteMany(
     const copy = deepCopy(part);
     const targets = copy.map((key) => requests.prefix.key(key));
     return requests.inTurn(
-      { ...options, targets },
+      { ...options, targets, bytes: bytesIn(copy) },
       (inTurn, deadline) => deleteOrHalve(inTurn, copy, deadline.left()),
     );
   });

@@ -17,3 +17,10 @@ export function deepCopy(data: unknown): unknown {
   }
   return Object.fromEntries(deepCopy(Object.entries(data)));
 }
+
+/** Adds up the lengths of all texts and byte arrays in the data, to estimate its memory. */
+export function bytesIn(data: unknown): number {
+  if (isBytes(data) || typeof data === "string") return data.length;
+  if (typeof data !== "object" || data === null) return 0;
+  return Object.values(data).reduce((sum, part) => sum + bytesIn(part), 0);
+}

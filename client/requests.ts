@@ -16,7 +16,7 @@ import {
 } from "../proto/generated/kvstore_client.ts";
 import { type CallOptions, limitsOf, STEP_OF } from "./arguments.ts";
 import { Contender } from "./contenders.ts";
-import { deepCopy } from "./deep_copy.ts";
+import { bytesIn, deepCopy } from "./deep_copy.ts";
 import { closedError, type Connections } from "./transport/connections.ts";
 import { Deadline } from "./transport/deadline.ts";
 import type { QueryOperation, QueryResult } from "./index_query.ts";
@@ -186,7 +186,11 @@ export class Requests {
    * begins after the earlier calls on `targets`, and later calls on these keys wait until it ends.
    */
   async inTurn<Result>(
-    options: CallOptions & { targets: readonly FullTarget[] },
+    options: CallOptions & {
+      readonly targets: readonly FullTarget[];
+      /** The size of the request that waits, as in `Turns.take`. */
+      readonly bytes?: number | Promise<number>;
+    },
     call: (
       requests: Requests,
       deadline: Deadline,
@@ -195,7 +199,7 @@ export class Requests {
   ): Promise<Result> {
     if (this.connections.isClosing) throw closedError();
     const deadline = this.deadline(options);
-    const turn = this.shards.turns.take(options.targets);
+    const turn = this.shards.turns.take(options.targets, options.bytes ?? 0);
     try {
       for (const line of turn.lines) deadline.join(line);
       if (turn.ready !== null) {
@@ -231,7 +235,8 @@ export class Requests {
     }
     // The program may reuse its buffers while the request waits.
     const [copy, targets] = deepCopy([request, options.targets] as const);
-    return this.inTurn(options, async (_, deadline) => {
+    const waiting = { ...options, bytes: bytesIn(copy) };
+    return this.inTurn(waiting, async (_, deadline) => {
       if (options.complete) await deadline.wait(options.complete(copy));
       const left = { ...options, targets, hasTurn: true, ...deadline.left() };
       // The array keeps `inTurn` from awaiting the response. The turn can end now, because from

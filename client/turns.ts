@@ -10,6 +10,7 @@
  * @module
  */
 
+import { isPromise } from "../base/realms.ts";
 import { type FullTarget, isKey, nameOf } from "./keys.ts";
 import { checkRoomInLine, type Line } from "./transport/line.ts";
 import { keepRequestAlive } from "./transport/worker_requests.ts";
@@ -41,6 +42,8 @@ export class Turns {
   readonly #last = new Map<string, LastTurn>();
   /** For each turn that has not ended, the promise of its end. */
   readonly #open = new Set<Promise<void>>();
+  /** The size of the requests of the calls in `#open`. */
+  #bytes = 0;
 
   /** For each key with turns, a promise that resolves when its present turns have ended. */
   get pending(): Promise<unknown>[] {
@@ -58,9 +61,15 @@ export class Turns {
       targets.some((target) => isKey(target) && this.#last.has(nameOf(target)));
   }
 
-  /** Takes the next turn on each of the keys. @throws {DkvError} OVERLOADED */
-  take(targets: readonly FullTarget[]): Turn {
-    checkRoomInLine(this.#open.size);
+  /**
+   * Takes the next turn on each of the keys.
+   *
+   * @param bytes The size of the request that the call keeps while it waits. It is a promise if an
+   *   asynchronous schema is still making the request; that promise must not reject.
+   * @throws {DkvError} OVERLOADED
+   */
+  take(targets: readonly FullTarget[], bytes: number | Promise<number>): Turn {
+    checkRoomInLine(this.#open.size, this.#bytes);
     const names = targets.filter(isKey).map(nameOf);
     const earlier = names.map((name) => this.#last.get(name));
     const ready = earlier.some(Boolean)
@@ -78,6 +87,8 @@ export class Turns {
     );
     this.#open.add(ended);
     keepRequestAlive(ended);
+    if (isPromise(bytes)) bytes.then((known) => this.#countUntil(ended, known));
+    else this.#countUntil(ended, bytes);
     const release = () => {
       for (const name of names) {
         if (this.#last.get(name)?.ended === ended) this.#last.delete(name);
@@ -97,5 +108,10 @@ export class Turns {
       // A call that gives up early must not let later calls overtake the earlier calls.
       end: ready === null ? release : () => void ready.then(release),
     };
+  }
+
+  #countUntil(ended: Promise<void>, bytes: number): void {
+    this.#bytes += bytes;
+    ended.then(() => this.#bytes -= bytes);
   }
 }

@@ -413,12 +413,15 @@ export class Collection<Input, Output = Input, Declared = unknown>
       left: CallOptions,
     ) => Promise<Result>,
   ): Promise<Result> {
-    // The error is thrown below, by an await.
-    if (isPromise(stored)) stored.catch(() => {});
+    // The schema's error is thrown below, by an await.
+    const bytes = isPromise(stored)
+      ? stored.then(({ text }) => text.length, () => 0)
+      : stored.text.length;
     checkBytes("key", key);
     const { indexes } = this.#definition;
     const after = indexes.checksBegun;
-    const call = { targets: [this.#requests.prefix.key(key)], ...options };
+    const targets = [this.#requests.prefix.key(key)];
+    const call = { targets, ...options, bytes };
     return this.#requests.inTurn(call, async (requests, deadline, turn) => {
       const checked = isPromise(stored) ? await deadline.wait(stored) : stored;
       const send = () =>

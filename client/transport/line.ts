@@ -5,7 +5,7 @@
  * - While a call waits, the client's timeout starts again whenever the store answers a call ahead
  *   of it. Otherwise, the last calls of a large `Promise.all` would fail on a healthy cluster. A
  *   call's own `timeoutMs` never starts again.
- * - A call is refused at once if its line is too long.
+ * - A call is refused at once if its line is too long, in calls or in bytes.
  *
  * @module
  */
@@ -19,12 +19,22 @@ export interface Line {
   movedMs: number;
 }
 
-/** @throws {DkvError} OVERLOADED if a line with this many calls has no room for another. */
-export function checkRoomInLine(calls: number): void {
-  const callsMax = CLIENT_LIMITS.clientWaitingCallsMax;
-  if (calls < callsMax) return;
-  const text = `Too many calls wait in this client: ${
-    calls + 1
-  }, at most ${callsMax} (clientWaitingCallsMax)`;
-  throw new DkvError("OVERLOADED", text);
+/**
+ * @param bytes The size of the requests that the client has made for the waiting calls. It is 0 in
+ *   a line whose calls make their requests only when they reach the front.
+ * @throws {DkvError} OVERLOADED if a line of this length has no room for another call.
+ */
+export function checkRoomInLine(calls: number, bytes = 0): void {
+  const { clientWaitingCallsMax, clientWaitingBytesMax } = CLIENT_LIMITS;
+  if (calls >= clientWaitingCallsMax) {
+    const text = `Too many calls wait in this client: ${
+      calls + 1
+    }, at most ${clientWaitingCallsMax} (clientWaitingCallsMax)`;
+    throw new DkvError("OVERLOADED", text);
+  }
+  if (bytes > clientWaitingBytesMax) {
+    const text =
+      `The calls that wait in this client are too large: ${bytes} bytes, at most ${clientWaitingBytesMax} (clientWaitingBytesMax)`;
+    throw new DkvError("OVERLOADED", text);
+  }
 }

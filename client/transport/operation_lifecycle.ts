@@ -26,10 +26,6 @@ import type { SendQueue } from "./send_queue.ts";
 import { SEQUENCES_MAX, type Session } from "./session.ts";
 
 /**
- * The most memory that the waiting operations of a client may take. Further calls get OVERLOADED.
- */
-const WAITING_BYTES_MAX = 256 * 1024 * 1024;
-/**
  * A request names at most this many earlier operations that the store must apply first. If there
  * are more, the client holds the request back until the others have their results.
  */
@@ -107,13 +103,7 @@ export class OperationLifecycle {
   ): Promise<unknown> {
     return new Promise((resolve, reject) => {
       options.signal?.throwIfAborted();
-      const { waitingBytes } = this.#client;
-      if (waitingBytes > WAITING_BYTES_MAX) {
-        const text =
-          `Too many operations wait in this client: ${waitingBytes} bytes, at most ${WAITING_BYTES_MAX}`;
-        throw new DkvError("OVERLOADED", text);
-      }
-      checkRoomInLine(this.#queue.size);
+      checkRoomInLine(this.#queue.size, this.#client.waitingBytes);
       const { timeoutMs, [STEP_OF]: whole } = options;
       const id = this.#lastId + 1;
       const keys = namesOf(options.targets);

@@ -1,6 +1,7 @@
 /** Collections whose asynchronous schema takes long. */
 
-import { assertEquals } from "@std/assert";
+import { assertEquals, assertRejects } from "@std/assert";
+import { LIMITS } from "../../../base/limits.ts";
 import { connect } from "../../../client/client.ts";
 import type { StandardSchema } from "../../../client/collections/schema.ts";
 import { clusterTest, ONE_NODE } from "../../harness/cluster.ts";
@@ -52,5 +53,40 @@ clusterTest(
       '{"row":2}',
       undefined,
     ]);
+  },
+);
+
+clusterTest(
+  "collection: the calls that wait behind a slow schema are bounded in bytes",
+  ONE_NODE,
+  async (cluster) => {
+    const checked = Promise.withResolvers<void>();
+    await using kv = await connect(cluster.addresses, { timeoutMs: 60_000 });
+    const notes = kv.collection<string>("notes/", {
+      "~standard": {
+        validate(value) {
+          const result = { value: value as string };
+          return value === "slow" ? checked.promise.then(() => result) : result;
+        },
+      },
+    });
+    const text = "x".repeat(4 * 1024 * 1024);
+    const writes = [
+      () => kv.put("notes/a", text, { signal }),
+      () => notes.put("a", text, { signal }),
+    ];
+    const giveUp = new AbortController(), { signal } = giveUp;
+    const first = notes.put("a", "slow");
+    const waiting = Array.from(
+      { length: LIMITS.clientWaitingBytesMax / text.length },
+      (_, at) => assertRejects(writes[at % 2]!, DOMException),
+    );
+    for (const write of writes) await rejectsWith("OVERLOADED", write());
+
+    giveUp.abort();
+    checked.resolve();
+    await Promise.all([first, ...waiting]);
+    await notes.put("a", "slow");
+    await notes.put("a", text);
   },
 );
