@@ -26,6 +26,8 @@ const PAUSE_STEP_MS = 10;
  * applied twice.
  */
 class Counters {
+  /** The options of the next puts. */
+  options: { timeoutMs?: number } = {};
   readonly #kv: Client;
   readonly #running: Promise<number>[];
   #stopping = false;
@@ -45,7 +47,11 @@ class Counters {
   async #loop(at: number): Promise<number> {
     let count = 0;
     while (!this.#stopping) {
-      const { version } = await this.#kv.put(`counter${at}`, String(count));
+      const { version } = await this.#kv.put(
+        `counter${at}`,
+        String(count),
+        this.options,
+      );
       count++;
       assertEquals(version, count, `counter${at}`);
       this.#counts[at] = count;
@@ -202,7 +208,7 @@ async function startWork(kv: Client) {
     assertComplete(taken);
     await checkLongLeases();
   };
-  return { progress, checkShortLeases, check };
+  return { counters, progress, checkShortLeases, check };
 }
 
 clusterTest(
@@ -225,7 +231,10 @@ clusterTest(
       await progress();
     }
     await Promise.all(works.map((work) => work.checkShortLeases()));
-    // On a busy machine, starting all nodes can take longer than a short lease lasts.
+    // On a busy machine, starting all nodes can take longer than a short lease lasts, and than the
+    // client's timeout. After more progress, only puts with the longer timeout are in flight.
+    for (const { counters } of works) counters.options = { timeoutMs: 60_000 };
+    await progress();
     await cluster.killAll();
     await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
     await progress();
