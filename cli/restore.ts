@@ -7,6 +7,7 @@
 
 import { setTimeout as delay } from "node:timers/promises";
 import { errorOfStep, hasCode } from "../base/errors.ts";
+import { MIB } from "../base/limits.ts";
 import { encode } from "../base/protobuf.ts";
 import { randomHex } from "../base/random.ts";
 import { counted, formatTime } from "../base/text.ts";
@@ -27,7 +28,7 @@ import { DEFAULT } from "../store/catalogue.ts";
 import { decodeRow } from "../store/decode_row.ts";
 import { ROOT_USER } from "../store/users.ts";
 import { scratchDirectory, seekable } from "./backup.ts";
-import { connect } from "./connection.ts";
+import { CLIENT_FLAGS, connect } from "./connection.ts";
 import { UsageError } from "./exit.ts";
 import { defined, unixMsOf } from "./flags.ts";
 import { grantCommands } from "./grants.ts";
@@ -40,6 +41,11 @@ import { note, ProgressBar } from "./terminal.ts";
  * restart.
  */
 const PATIENT = { timeoutMs: 60_000 };
+/**
+ * A step gets its timeout once for every this many bytes, rounded up. Most steps are smaller, but a
+ * value is never divided, and on a slow link a few large values take longer than one timeout.
+ */
+const BYTES_PER_TIMEOUT = MIB / 2;
 /**
  * How long to wait before sending a step again. Repeating it sooner would add to the work of a
  * cluster that is already slow.
@@ -336,6 +342,7 @@ async function connectGroup(
   { needsHeadroom = false, timeoutMs = PATIENT.timeoutMs } = {},
 ): Promise<GroupConnection> {
   const client = await connect(cli, { timeoutMs, shard: name });
+  const smallStepMs = cli.connecting(CLIENT_FLAGS).timeout ?? timeoutMs;
   return {
     async send(step) {
       const marked = step.type === "load" || step.type === "commit"
@@ -345,6 +352,7 @@ async function connectGroup(
       const options = {
         isNumbered: step.type === "load",
         firstAttemptMs: ATTEMPT_MS,
+        timeoutMs: smallStepMs * Math.ceil(encoded.length / BYTES_PER_TIMEOUT),
       };
       for (let retries = SPACE_RETRIES.count;; retries--) {
         try {

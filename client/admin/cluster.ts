@@ -208,14 +208,16 @@ export class ClusterAdmin {
    */
   restoreStep(
     step: Uint8Array,
-    { isNumbered, firstAttemptMs }: {
+    { isNumbered, firstAttemptMs, timeoutMs }: {
       isNumbered: boolean;
       firstAttemptMs: number;
+      timeoutMs: number;
     },
   ): Promise<{ lacksEntries: boolean; keys: number }> {
     return this.#endpoints.call(KEY_VALUE_RESTORE, { step }, {
       write: !isNumbered,
       firstAttemptMs,
+      timeoutMs,
     });
   }
 
