@@ -243,7 +243,11 @@ export class SnapshotReceiver extends AcceptedCall {
 
   protected onInputEnd(): void {
     this.#enqueue(() => {
-      throw malformed(`ends early, after ${this.#receivedBytes} bytes`);
+      if (this.#receivedBytes !== this.#header?.bytes) {
+        throw malformed(`ends early, after ${this.#receivedBytes} bytes`);
+      }
+      this.close(null);
+      this.call.end();
     });
   }
 
@@ -273,7 +277,7 @@ export class SnapshotReceiver extends AcceptedCall {
    * Runs a step after the earlier ones. An {@linkcode AssertionError} is not caught, so that it
    * stops the node.
    */
-  #enqueue(step: () => Promise<void>): void {
+  #enqueue(step: () => Promise<void> | void): void {
     this.#handled = this.#handled
       .then(() => this.isEnded ? undefined : step())
       .catch((error) => {

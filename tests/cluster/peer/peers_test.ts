@@ -692,6 +692,16 @@ check(
   },
 );
 
+check("peers: the end of a complete snapshot's call is no error", async () => {
+  await using n1 = await receiver();
+  await using call = await rawCall(n1.port, "InstallSnapshot");
+  for (const chunk of [HEADER, DATA]) {
+    call.write(encodeForPeer(writeSnapshotChunk, chunk));
+  }
+  call.end();
+  assertEquals((await call.status).code, 0);
+});
+
 check("peers: a node's newer snapshot replaces its older one", async () => {
   await using n1 = await receiver();
   await using first = await rawCall(n1.port, "InstallSnapshot");
