@@ -91,8 +91,12 @@ const NEAR_MS = 10;
 const ATTEMPT_MS = 1500;
 /** How often a client asks one node for the members, even while the program makes no calls. */
 const MEMBERS_MS = 5000;
-/** Timeout of a login. Checking a password takes long on purpose. */
+/**
+ * Timeout of the first attempt to log in; doubled with each attempt, up to the maximum. Checking a
+ * password takes long on purpose, and a fixed timeout would keep clients away from a busy node.
+ */
 const LOGIN_MS = 5000;
+const LOGIN_MS_MAX = 40_000;
 /**
  * A search gives up after this many rounds if most addresses belong to another cluster. One round
  * proves too little: a load balancer may give the next connection to a node of the client's
@@ -769,12 +773,19 @@ export class Endpoints {
 
   async #find(): Promise<Endpoint> {
     const endMs = performance.now() + SHARED_WORK_MS_MAX;
+    let logins = 0;
+    const nextLoginMs = () =>
+      Math.min(
+        LOGIN_MS * 2 ** logins++,
+        LOGIN_MS_MAX,
+        Math.max(LOGIN_MS, endMs - performance.now()),
+      );
     for (let rounds = 1;; rounds++) {
       if (this.#isClosed) throw closedError();
       const isAnonymous = this.connections.mustLogIn;
       const found = await this.#probe();
       if (this.#isClosed) throw closedError();
-      if (found !== null && await this.#logIn(found)) {
+      if (found !== null && await this.#logIn(found, nextLoginMs())) {
         // The status was for an anonymous client. The user may have another default database, with
         // another leader, so the search queries the nodes again.
         if (isAnonymous) continue;
@@ -801,11 +812,10 @@ export class Endpoints {
    *
    * @throws {DkvError} AUTH_FAILED
    */
-  async #logIn(endpoint: Endpoint): Promise<boolean> {
-    const limits = { timeoutMs: LOGIN_MS };
+  async #logIn(endpoint: Endpoint, timeoutMs: number): Promise<boolean> {
     try {
       await this.connections.logIn((login) =>
-        endpoint.call(callOf(USERS_LOG_IN, login), limits)
+        endpoint.call(callOf(USERS_LOG_IN, login), { timeoutMs })
       );
       return true;
     } catch (error) {

@@ -6,6 +6,7 @@
 import { assert, assertEquals } from "@std/assert";
 import { setTimeout as delay } from "node:timers/promises";
 import { type Change, type Client, connect } from "../../client/client.ts";
+import { Users } from "../../client/users.ts";
 import {
   clusterTest,
   eventually,
@@ -257,5 +258,29 @@ clusterTest(
     await using near = await connect(cluster.addresses);
     const { revision } = await near.put("k", "");
     assertEquals((await watch.next()).value?.revision, revision);
+  },
+);
+
+clusterTest(
+  "client faults: a login succeeds although every attempt takes seconds",
+  ONE_NODE,
+  async (cluster) => {
+    const login = { user: "root", password: "slow-to-check" };
+    await using admin = await connect(cluster.addresses);
+    const users = new Users(admin);
+    await users.add(login.user, login.password);
+    await users.grantRole(login.user, "root");
+    await users.enableAuth();
+    await using proxy = new Proxy(cluster.addresses[0]!);
+    proxy.before("forward", async (chunk) => {
+      const isLogin = new TextDecoder().decode(chunk).includes(login.password);
+      if (isLogin) await delay(6000);
+    });
+    await using kv = await connect(proxy.address, {
+      ...login,
+      followMembers: false,
+      timeoutMs: 30_000,
+    });
+    assertEquals((await kv.put("k", "")).version, 1);
   },
 );
