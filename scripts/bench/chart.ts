@@ -28,6 +28,12 @@ const GROUPS: readonly Group[] = [
     rows: /handlers?$/,
   },
   {
+    label: "PostgreSQL, server's CPU time",
+    table: "CPU time of the server",
+    column: "÷ postgres",
+    rows: /^(page of 100 by an index|get|update)$/,
+  },
+  {
     label: "PostgreSQL",
     table: "Bulk work",
     column: "÷ postgres",

@@ -45,12 +45,21 @@ export interface Postgres extends AsyncDisposable {
   poolAt(address: string): unknown;
   /** Runs a statement on the primary and returns its rows. A statement with a name is prepared. */
   query(statement: Statement): Promise<unknown[]>;
+  /** Runs the statements of `run` in one transaction, on one connection of the pool. */
+  transaction(run: (query: Postgres["query"]) => Promise<void>): Promise<void>;
 }
 
 interface Statement {
   readonly name?: string;
   readonly text: string;
   readonly values?: readonly unknown[];
+}
+
+/** A connection that the driver's pool has lent. */
+interface Connection {
+  query(statement: Statement): Promise<{ rows: unknown[] }>;
+  /** With `true`, the pool closes the connection. */
+  release(isBroken: boolean): void;
 }
 
 /**
@@ -110,6 +119,7 @@ export async function deployPostgres(
       dir,
       poolAt,
       query,
+      transaction: async (run) => transact(await pool.connect(), run),
       pid: () => primary.pid,
       async restart() {
         // With SIGINT, the server closes its connections, and writes a checkpoint.
@@ -119,6 +129,22 @@ export async function deployPostgres(
       },
     };
   });
+}
+
+async function transact(
+  connection: Connection,
+  run: (query: Postgres["query"]) => Promise<void>,
+): Promise<void> {
+  let isCommitted = false;
+  try {
+    await connection.query({ name: "begin", text: "BEGIN" });
+    await run(async (statement) => (await connection.query(statement)).rows);
+    await connection.query({ name: "commit", text: "COMMIT" });
+    isCommitted = true;
+  } finally {
+    // Closing the connection rolls the transaction back.
+    connection.release(!isCommitted);
+  }
 }
 
 function poolOptionsOf(address: string, connections: number) {

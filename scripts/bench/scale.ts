@@ -6,6 +6,7 @@
  *   minutes, so the nodes take turns at the reads.
  * - `scale_cold.ts` measures reads that wait for the disk.
  * - `scale_bulk.ts` measures work on a whole collection, with servers of its own.
+ * - `scale_calls.ts` measures an application's daily calls, also with servers of its own.
  * - "bytes written" are the bytes that the server passes to the kernel, including its logs.
  * - "disk" is the size of the records and their indexes, without logs.
  *
@@ -25,17 +26,28 @@ import * as report from "./report.ts";
 import { BULK_WORKLOADS, type BulkServer, measureBulk } from "./scale_bulk.ts";
 import { openBulkNode } from "./scale_bulk_node.ts";
 import {
+  CALL_CONDITIONS,
+  type CallServer,
+  measureCalls,
+} from "./scale_calls.ts";
+import { openCallNode } from "./scale_calls_node.ts";
+import { createCallTables } from "./scale_calls_postgres.ts";
+import {
   COLD_CONDITIONS,
   type ColdReadable,
   measureColdReads,
 } from "./scale_cold.ts";
 import { measureInserts, type Note } from "./scale_inserts.ts";
 import { ScaleNode, SETTINGS } from "./scale_node.ts";
-import { createBulkTable, createUsersTable } from "./scale_postgres.ts";
+import {
+  CONNECTIONS,
+  createBulkTable,
+  createUsersTable,
+} from "./scale_postgres.ts";
 
 /** A directory that is loaded already gets a tenth more records, up to this number. */
 const FURTHER_INSERTS_MAX = 200_000;
-const PARTS = [{ name: "cold" }, { name: "bulk" }];
+const PARTS = [{ name: "cold" }, { name: "bulk" }, { name: "calls" }];
 
 interface Context {
   readonly cleanup: Cleanup;
@@ -61,19 +73,24 @@ interface Store {
   openBulk?(
     context: Pick<Context, "cleanup" | "versions">,
   ): Promise<BulkServer | null>;
+  /** Starts an empty server. Missing if the store takes no part in `calls`. */
+  openCalls?(
+    context: Pick<Context, "cleanup" | "versions">,
+  ): Promise<CallServer | null>;
 }
 
 export const scale: Benchmark = {
   usage: `many records in one node of 512 MiB, and in PostgreSQL
-  --records N      number of records (1000000)
-  --rounds N       number of rounds of cold reads and of bulk (5)
-  --against DIR    also another checkout, without a limit of memory except in bulk
-  --larger N       also a node with this many records; not in bulk
+  --records N      number of records; in calls, for each of two collections (1000000)
+  --rounds N       number of rounds (5)
+  --seconds N      in calls, the length of a server's turn at a call (1)
+  --against DIR    also another checkout, in cold without a limit of memory
+  --larger N       also a node with this many records; only in cold
   --only A,B       any of dkv, other, larger and postgres (all)
-  --parts A,B      any of cold and bulk (cold)
+  --parts A,B      any of cold, bulk and calls (cold)
   --workloads A,B  in bulk, any of delete*, erase*, build*, split* and restore (all)
-  --keep DIR       keep the nodes' data below DIR; a later run only adds some records; not in bulk
-  --out DIR        write the tables of cold and bulk into DIR/benchmarks.md`,
+  --keep DIR       keep the nodes' data below DIR; a later run only adds some records; only in cold
+  --out DIR        write the tables of the parts into DIR/benchmarks.md`,
   async run(options, cleanup) {
     const records = options.number("records", 1_000_000);
     const rounds = options.number("rounds", 5);
@@ -86,7 +103,14 @@ export const scale: Benchmark = {
         reportRecords(options, { ...plan, cleanup })
       );
     }
-    if (parts.includes("bulk")) await reportBulk(options, { ...plan, cleanup });
+    if (parts.includes("bulk")) {
+      await cleanup.within((cleanup) =>
+        reportBulk(options, { ...plan, cleanup })
+      );
+    }
+    if (parts.includes("calls")) {
+      await reportCalls(options, { ...plan, cleanup });
+    }
   },
 };
 
@@ -147,6 +171,40 @@ async function reportBulk(
   await report.saveSection(options.out, { name: "bulk", conditions, tables });
 }
 
+async function reportCalls(
+  options: Options,
+  { cleanup, records, rounds }: Plan,
+): Promise<void> {
+  const seconds = options.number("seconds", 1);
+  const servers = new Map<string, CallServer>();
+  const versions: string[] = [];
+  for (const { name, openCalls } of options.select("only", storesOf(options))) {
+    const server = await openCalls?.({ cleanup, versions });
+    if (server) servers.set(name, server);
+  }
+  if (servers.size === 0) return;
+  const forMs = 1000 * seconds;
+  const figures = await measureCalls(servers, { records, rounds, forMs });
+  const [first, ...others] = servers.keys();
+  const tables = {
+    "CPU time of the server per call, µs": figures.server.compare(
+      first!,
+      ...others,
+    ),
+    "CPU time of the client per call, µs": figures.client.compare(
+      first!,
+      ...others,
+    ),
+  };
+  const conditions = await report.print(tables, [
+    `Two collections of ${report.numberText(records)} records.`,
+    `Rounds: ${rounds} of ${seconds} s, after one to warm up.`,
+    CALL_CONDITIONS,
+    ...versions,
+  ]);
+  await report.saveSection(options.out, { name: "calls", conditions, tables });
+}
+
 async function reportColdReads(
   servers: ReadonlyMap<string, ColdReadable>,
   { title, rounds, versions, out }: {
@@ -180,6 +238,7 @@ function storesOf(options: Options): Store[] {
     name: "other",
     load: (context) => loadDkv(context, resolve(against)),
     openBulk: ({ cleanup }) => openBulkNode(cleanup, resolve(against)),
+    openCalls: ({ cleanup }) => openCallNode(cleanup, resolve(against)),
   }];
   const larger = records === 0 ? [] : [{
     name: "larger",
@@ -190,10 +249,16 @@ function storesOf(options: Options): Store[] {
       name: "dkv",
       load: loadDkv,
       openBulk: ({ cleanup }) => openBulkNode(cleanup),
+      openCalls: ({ cleanup }) => openCallNode(cleanup),
     },
     ...other,
     ...larger,
-    { name: "postgres", load: loadPostgres, openBulk: openBulkPostgres },
+    {
+      name: "postgres",
+      load: loadPostgres,
+      openBulk: openBulkPostgres,
+      openCalls: openCallPostgres,
+    },
   ];
 }
 
@@ -202,7 +267,7 @@ async function startPostgres(
   { cleanup, versions }: Pick<Context, "cleanup" | "versions">,
 ): Promise<Postgres | null> {
   const postgres = await cleanup.own(() =>
-    deployPostgres(1, { isAlone: true })
+    deployPostgres(CONNECTIONS, { isAlone: true })
   );
   console.log(
     postgres?.version ?? "PostgreSQL isn't installed, so its part is skipped",
@@ -219,6 +284,17 @@ async function openBulkPostgres(
 ): Promise<BulkServer | null> {
   const postgres = await startPostgres(context);
   return postgres && await createBulkTable(postgres);
+}
+
+async function openCallPostgres(
+  context: Pick<Context, "cleanup" | "versions">,
+): Promise<CallServer | null> {
+  const postgres = await startPostgres(context);
+  if (postgres === null) return null;
+  context.versions.push(
+    `Its pool has ${CONNECTIONS} connections, and it plans each prepared statement only once.`,
+  );
+  return await createCallTables(postgres);
 }
 
 async function loadPostgres(context: Context): Promise<ColdReadable | null> {

@@ -9,10 +9,8 @@ import { assertEquals } from "@std/assert";
 import { statfsSync } from "node:fs";
 import { closedLoop } from "../../cli/load.ts";
 import { type Client, unchecked } from "../../mod.ts";
-import { TestCluster, withOutput } from "../../tests/harness/cluster.ts";
-import { workOf } from "../../tests/harness/memory.ts";
-import { ROOT, tempDir } from "../../tests/harness/needs.ts";
-import { outputOf } from "../../tests/harness/outcome.ts";
+import { type TestCluster, withOutput } from "../../tests/harness/cluster.ts";
+import { tempDir } from "../../tests/harness/needs.ts";
 import {
   idOf,
   type User,
@@ -21,15 +19,12 @@ import {
   userOf,
 } from "../../tests/harness/user_records.ts";
 import type { Cleanup } from "./cleanup.ts";
-import { connectOf } from "./dkv.ts";
 import { median, sum } from "./report.ts";
 import { type BulkServer, type BulkWorkload, cpuMsOf } from "./scale_bulk.ts";
-import { ID, IN_FLIGHT, SETTINGS, settle } from "./scale_node.ts";
+import { ID, IN_FLIGHT, startNode } from "./scale_node.ts";
 
 const DATABASE = "bulk";
 const TENANT = "acme";
-/** Longer than any run. No call may time out, and no compaction may begin during a workload. */
-const DAY_MS = 86_400_000;
 const FREE_SPACE_SAMPLES = 9;
 
 type Node = Awaited<ReturnType<typeof startNode>>;
@@ -120,32 +115,6 @@ export async function openBulkNode(
           throw withOutput(error, node.cluster);
         }
       }),
-  };
-}
-
-async function startNode(
-  cleanup: Cleanup,
-  { checkout, dataDir }: { checkout: string | undefined; dataDir?: string },
-) {
-  const cluster = await cleanup.own(() =>
-    TestCluster.start({
-      nodes: 1,
-      settings: { ...SETTINGS, historyMs: DAY_MS },
-      checkout: () => checkout,
-      ...dataDir && { dataDir: () => dataDir },
-    })
-  );
-  const open = await connectOf(checkout);
-  const command = ["run", "-q", "--frozen", "-P=dkv", "cli/main.ts"];
-  const flags = [`--endpoints=${cluster.addresses}`, "--timeout=24h"];
-  return {
-    cluster,
-    connect: (database: string) =>
-      open(cluster.addresses, { database, timeoutMs: DAY_MS }),
-    dkv: (...args: string[]) =>
-      outputOf([...command, ...args, ...flags], { cwd: checkout ?? ROOT }),
-    settle: () => settle(cluster),
-    work: () => workOf(cluster.node(ID).pid),
   };
 }
 

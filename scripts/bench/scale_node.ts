@@ -10,8 +10,10 @@ import { LISTENING } from "../../base/log.ts";
 import { delay } from "../../base/timer.ts";
 import { closedLoop } from "../../cli/load.ts";
 import { type Client, unchecked } from "../../mod.ts";
-import { eventually, type TestCluster } from "../../tests/harness/cluster.ts";
+import { eventually, TestCluster } from "../../tests/harness/cluster.ts";
 import { peakBytesOf, type Work, workOf } from "../../tests/harness/memory.ts";
+import { ROOT } from "../../tests/harness/needs.ts";
+import { outputOf } from "../../tests/harness/outcome.ts";
 import {
   idOf,
   numberOf,
@@ -20,6 +22,7 @@ import {
   USER_PREFIX,
   userOf,
 } from "../../tests/harness/user_records.ts";
+import type { Cleanup } from "./cleanup.ts";
 import { connectOf } from "./dkv.ts";
 import type { ColdReadable } from "./scale_cold.ts";
 import type { Loadable } from "./scale_inserts.ts";
@@ -31,6 +34,8 @@ const GAP_DISTANCE_MAX = 10 * IN_FLIGHT;
 export const ID = "node1";
 const CALL_MS_MAX = 3 * 60_000;
 const WAIT_MS_MAX = 30 * 60_000;
+/** Longer than any run. No call may time out, and no compaction may begin during a workload. */
+const DAY_MS = 86_400_000;
 /** A node is idle if it uses at most `cpuMs` within `forMs`. */
 const IDLE = { cpuMs: 100, forMs: 3000 };
 /** Matches the metrics of a node that has background work left. */
@@ -45,7 +50,7 @@ function usersOf(kv: Client) {
 }
 
 /** Waits until the node has verified its files, has no background work left, and is idle. */
-export async function settle(cluster: TestCluster): Promise<void> {
+async function settle(cluster: TestCluster): Promise<void> {
   const { pid } = cluster.node(ID);
   await eventually("the node is idle", async () => {
     const { verifiedAtMs } = await cluster.status(ID);
@@ -55,6 +60,33 @@ export async function settle(cluster: TestCluster): Promise<void> {
     return verifiedAtMs > 0 && cpuMs <= IDLE.cpuMs &&
       !LAG_REGEXP.test((await cluster.page(ID, "/metrics")).text);
   }, WAIT_MS_MAX);
+}
+
+/** Starts a node for the parts `bulk` and `calls`. Without `checkout`, runs this checkout. */
+export async function startNode(
+  cleanup: Cleanup,
+  { checkout, dataDir }: { checkout: string | undefined; dataDir?: string },
+) {
+  const cluster = await cleanup.own(() =>
+    TestCluster.start({
+      nodes: 1,
+      settings: { ...SETTINGS, historyMs: DAY_MS },
+      checkout: () => checkout,
+      ...dataDir && { dataDir: () => dataDir },
+    })
+  );
+  const open = await connectOf(checkout);
+  const command = ["run", "-q", "--frozen", "-P=dkv", "cli/main.ts"];
+  const flags = [`--endpoints=${cluster.addresses}`, "--timeout=24h"];
+  return {
+    cluster,
+    connect: (database: string) =>
+      open(cluster.addresses, { database, timeoutMs: DAY_MS }),
+    dkv: (...args: string[]) =>
+      outputOf([...command, ...args, ...flags], { cwd: checkout ?? ROOT }),
+    settle: () => settle(cluster),
+    work: () => workOf(cluster.node(ID).pid),
+  };
 }
 
 export class ScaleNode implements Loadable, ColdReadable, AsyncDisposable {

@@ -5,6 +5,7 @@
  */
 
 import { z } from "zod";
+import { closedLoop } from "../../cli/load.ts";
 import { workOf } from "../../tests/harness/memory.ts";
 import { idOf, userOf } from "../../tests/harness/user_records.ts";
 import type { Postgres } from "./postgres.ts";
@@ -12,14 +13,15 @@ import { type BulkServer, type BulkWorkload, cpuMsOf } from "./scale_bulk.ts";
 import type { ColdReadable } from "./scale_cold.ts";
 import type { Loadable } from "./scale_inserts.ts";
 
-const BATCH_RECORDS = 200;
-const TABLE = "CREATE TABLE users (id text, doc jsonb NOT NULL)";
-const INDEXES = [
-  "ALTER TABLE users ADD PRIMARY KEY (id)",
-  "CREATE UNIQUE INDEX ON users ((doc->>'email'))",
-  "CREATE INDEX ON users ((doc->>'team'), ((doc->'createdAt')::bigint))",
-  "CREATE INDEX ON users (((doc->'updatedAt')::bigint))",
-];
+export const BATCH_RECORDS = 200;
+/** The size of the pool, which is the driver's default. Calls one at a time share a connection. */
+export const CONNECTIONS = 10;
+const TABLE = tableOf("users");
+const INDEXES = indexesOf("users");
+const INSERT_ONE = {
+  name: "insert one",
+  text: "INSERT INTO users VALUES ($1, $2)",
+};
 const INSERT = {
   name: "insert",
   text: "INSERT INTO users SELECT * FROM unnest($1::text[], $2::jsonb[])",
@@ -34,6 +36,19 @@ const READS = {
   team: "SELECT id, doc FROM users WHERE doc->>'team' = $1 " +
     "ORDER BY (doc->'createdAt')::bigint LIMIT $2",
 };
+
+export function tableOf(name: string): string {
+  return `CREATE TABLE ${name} (id text, doc jsonb NOT NULL)`;
+}
+
+export function indexesOf(table: string): string[] {
+  return [
+    `ALTER TABLE ${table} ADD PRIMARY KEY (id)`,
+    `CREATE UNIQUE INDEX ON ${table} ((doc->>'email'))`,
+    `CREATE INDEX ON ${table} ((doc->>'team'), ((doc->'createdAt')::bigint))`,
+    `CREATE INDEX ON ${table} (((doc->'updatedAt')::bigint))`,
+  ];
+}
 
 export async function createUsersTable(
   postgres: Postgres,
@@ -97,6 +112,17 @@ export async function createBulkTable(postgres: Postgres): Promise<BulkServer> {
     restore,
   };
   return Object.assign(table, {
+    async measureSingleInserts(count: number) {
+      const insert = (n: number) =>
+        postgres.query({ ...INSERT_ONE, values: [idOf(n), userOf(n)] });
+      const cpuMs = await cpuMsOf(
+        table,
+        () => closedLoop(insert, { inFlight: CONNECTIONS, count }),
+      );
+      await run("TRUNCATE users");
+      await table.settle();
+      return cpuMs;
+    },
     reserveBytes: () => Promise.resolve(0),
     save: () => run(`COPY users TO ${dump}`),
     async measure(name: BulkWorkload) {

@@ -8,6 +8,11 @@ needs(["read"], "chart: shows the tables of the benchmarks' page", () => {
   assertEquals(read("svg"), chartOf(read("md")));
 });
 
+needs(["read"], "chart: has the server's times of daily calls", () => {
+  const chart = chartOf(Deno.readTextFileSync(`${ROOT}docs/benchmarks.md`));
+  assertMatch(chart, /time: page of 100.*time: get<.*time: update</s);
+});
+
 Deno.test("chart: four times the cost is a quarter of the speed", () => {
   const table =
     "| Less is better | ÷ postgres |\n|-|-|\n| insert, µs | 4 (3 to 5) |";

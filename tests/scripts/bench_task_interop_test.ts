@@ -84,11 +84,11 @@ for (
     "scale --only=postgres --records=1000 --rounds=1":
       /insert, bytes written +[1-9][^]*(key: read from the disk, KB +(0\.0*)?[1-9]|fincore isn't installed)|PostgreSQL isn't installed/,
     "scale --parts=bulk --only=postgres --records=1000 --rounds=2":
-      /reserve, bytes +[1-9].*\ndelete.*\nerase.*\nbuild.*\nrestore, CPU µs +\d|PostgreSQL isn't installed/,
+      /one by one, CPU µs +[1-9].*\n.*\n.*reserve, bytes +[1-9].*\ndelete.*\nerase.*\nbuild.*\nrestore, CPU µs +\d|PostgreSQL isn't installed/,
     "scale --parts=bulk --only=dkv --records=1000 --rounds=1":
       /reserve, bytes +[1-9].*(\n(delete|erase|build|split|restore).*µs +[1-9].*){5}/,
     "scale --parts=bulk --only=other --against=. --workloads=restore --records=1000 --rounds=1":
-      /other\S*\ninsert.*\ndisk, bytes +([4-9]\d\d|\d,\d+)\b.*\n.*\nrestore, CPU µs +[1-9]/,
+      /other\S*(\ninsert.*){2}\ndisk, bytes +([4-9]\d\d|\d,\d+)\b.*\n.*\nrestore, CPU µs +[1-9]/,
     "stall --parts=reads --megabytes=1 --rounds=1":
       /(once +dkv( +[\d.,]+){6}[^]*){3}/,
     "shards --parts=rate --seconds=0.2 --rounds=1":
@@ -123,6 +123,33 @@ needs(CLUSTER_NEEDS, "bench: scale continues in a kept directory", async () => {
   );
   // A start replays so few records from the journal, so the reads may need no disk.
   assertMatch(output, /key: cold, ms +\d|fincore isn't installed/);
+});
+
+needs(CLUSTER_NEEDS, "bench: scale rewrites the tables of calls", async () => {
+  await using dir = await tempDir();
+  const path = `${dir.path}/benchmarks.md`;
+  await Deno.writeTextFile(
+    path,
+    "a\n<!-- calls -->\nstale\n<!-- end of calls -->\nb\n",
+  );
+  const output = await succeeds(
+    ...["scale", "--parts=calls", "--records=1000", "--rounds=1"],
+    ...["--seconds=0.05", `--out=${dir.path.slice(ROOT.length)}`],
+  );
+  const page = await Deno.readTextFile(path);
+  assertMatch(page, /^a\n(?!.*stale).*-->\nb\n$/s);
+  // In such a short turn, a server may use less than a tick of its clock, so ratios may be missing.
+  const stores = output.includes("PostgreSQL isn't installed") ? 1 : 2;
+  const rows = (figure: string) =>
+    `(\\n\\|[^|]+(\\| +${figure} ){${stores}}.*){8}\\n\\n`;
+  assertMatch(
+    page,
+    new RegExp(`of the server.*\\n\\n.*\\n.*${rows("[\\d.,]+")}`),
+  );
+  assertMatch(
+    page,
+    new RegExp(`of the client.*\\n\\n.*\\n.*${rows("[1-9][\\d.,]*")}`),
+  );
 });
 
 programTest(
