@@ -49,7 +49,7 @@ export function Administration(
   );
   const adder = (action: Action) => actionButton(action.title, action, "");
   const about =
-    "One file with all databases, users and roles. dkv restore loads it into any cluster.";
+    "A backup is one file with all databases, users and roles. You can load it into any cluster with dkv restore.";
   return [
     card(
       "Databases",
@@ -117,7 +117,8 @@ function quotaAction({ name, quota }: DatabaseInfo): Action {
   return {
     title: `Quota of ${name}`,
     verb: "Save",
-    about: "Bytes and keys apply to each shard. An empty field means no limit.",
+    about:
+      "The limits of bytes and keys apply to each shard separately, and the limit of requests to each node. Leave a field empty for no limit.",
     questions: Object.entries(limits).map(([name, limit]) => (
       { name, kind: "number", value: String(limit || ""), isOptional: true }
     )),
@@ -146,7 +147,7 @@ function splitAction({ name, shards }: DatabaseInfo, shard?: number): Action {
     verb: "Split",
     about: `${name} has ${
       counted(shards.length, "shard")
-    }. Programs go on while it splits. Shards can't be merged again.`,
+    }. Programs can keep using the database during the split. You can't merge the shards again later.`,
     questions: isOneShard ? [] : [{ name: ALL_SHARDS, kind: "number", value }],
     command: (answer) =>
       commandText(
@@ -237,7 +238,7 @@ const ADD_MEMBER: Action = {
   title: "Add a node",
   verb: "Add",
   about:
-    "With TLS, the node also needs a certificate. The command creates one; the console can't.",
+    "If the cluster uses TLS, the new node also needs a certificate, which the console can't create. In that case, run the command below instead.",
   questions: [{ name: "Id" }, { name: "Host and port" }],
   command: (answer) =>
     commandText("member add", [answer("Id"), answer("Host and port")]),
@@ -248,7 +249,10 @@ const ADD_MEMBER: Action = {
       answer("Host and port"),
     );
     return [
-      p(null, "The node joins when you start it:"),
+      p(
+        null,
+        "Start the new node with this command, and it will join the cluster:",
+      ),
       commandLine(`dkv node --id ${quoted([answer("Id"), ...nodeOptions])}`),
     ];
   },
@@ -266,7 +270,8 @@ function memberActions(
   const lead: Action = {
     title: `Make ${nodeId} the leader`,
     verb: "Transfer",
-    about: "Writes to the database default pause for a moment.",
+    about:
+      "This changes the leader of the database named default. Writes to that database wait for a moment during the change.",
     command: () => commandText("transfer-leader", [nodeId]),
     async run() {
       await (await clusterAdmin()).transferLeadership(nodeId);
@@ -276,8 +281,8 @@ function memberActions(
     title: `${verb} ${nodeId}`,
     verb,
     about: isDraining
-      ? "The node can get replicas again."
-      : "The replicas of all databases except default move to other nodes, if there are enough of them.",
+      ? "The cluster may place copies of databases on this node again."
+      : "Drain a node before you remove it. The cluster moves the node's copies of databases to other nodes, if there are enough other nodes. Only its copy of the database named default stays.",
     command: () => commandText("member drain", [nodeId], { undo: isDraining }),
     run: () => withDatabases((all) => all.drain(nodeId, !isDraining)),
   };
@@ -285,7 +290,7 @@ function memberActions(
     title: `Remove ${nodeId}`,
     verb: "Remove",
     about:
-      `${nodeId} leaves the cluster with all its replicas. Drain a running node first: the command does that by itself. Its own console stops, too, and may not report the outcome.`,
+      `The cluster loses ${nodeId} and its copies of the databases. If the node is still running, drain it first, or use the command below, which drains it for you. If ${nodeId} serves this console, the page stops working, and may not show whether the removal has succeeded.`,
     isDestructive: true,
     confirmation: nodeId,
     command: () => commandText("member remove", [nodeId]),
@@ -325,7 +330,7 @@ function deleteButton(kind: "user" | "role", name: string): VNode {
     verb: "Delete",
     about: kind === "user"
       ? `Programs that sign in as ${name} stop working.`
-      : `All users lose what ${name} allows.`,
+      : `All users with the role ${name} lose the permissions that this role gives them.`,
     isDestructive: true,
     command: () => commandText(`${kind} del`, [name]),
     run: () => withUsers((users) => users[method](name)),
@@ -362,7 +367,8 @@ function userTable(
     const password: Action = {
       title: `Password of ${user}`,
       verb: "Change",
-      about: `All logins of ${user} end.`,
+      about:
+        `Changing the password signs out ${user} everywhere. Programs that use the old password stop working.`,
       questions: [{ name, kind: "password" }],
       command: () => commandText("user password", [user]),
       run: (answer) =>
@@ -379,7 +385,7 @@ function userTable(
     ]];
   });
   const off =
-    "Authentication is off, so permissions have no effect. To turn it on:";
+    "Authentication is off, so anyone can do everything, whatever these roles say. To turn it on, run this command:";
   return [
     grid(["Name", "Roles", "_Actions"], rows),
     !isAuthEnabled && [note(off), commandLine("dkv auth enable")],
@@ -463,7 +469,7 @@ const BACKUP: Action = {
   title: "Download a backup",
   verb: "Download",
   about:
-    "The file has all data and the hashes of all passwords. The browser saves it once it is complete, so use the command for many gigabytes.",
+    "The backup contains all data and the hashes of all passwords, so keep it in a safe place. The browser must receive the whole backup before it saves the file. For many gigabytes, use the command below instead.",
   command: () => "dkv backup all.backup",
   async run(_, { signal, report }) {
     // Keep the chunks as blobs, which a browser can move to disk, so that a large backup needn't
@@ -477,7 +483,12 @@ const BACKUP: Action = {
     const name = `dkv-${new Date().toJSON().replace(/[-:]|\.\d+/g, "")}.backup`;
     download(name, parts);
     return [
-      p(null, `The backup has ${sizeText(bytes)}. To check it:`),
+      p(
+        null,
+        `The backup has ${
+          sizeText(bytes)
+        }. To check that the file is intact, run this command:`,
+      ),
       commandLine(`dkv backup --verify ${name}`),
     ];
   },

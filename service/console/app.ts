@@ -170,8 +170,10 @@ function doubtOf(
     : list.error && `${nodeId} can't list the databases`;
   const databases = list.data
     ? `The list of databases is from ${timeText(list.atMs!)}.`
-    : "Databases other than default are unknown.";
-  return cause ? `${cause}. What it shows may be outdated. ${databases}` : "";
+    : "Until the node can list the databases, you can open only the database named default.";
+  return cause
+    ? `${cause}. What this page shows may be outdated. ${databases}`
+    : "";
 }
 
 function withoutLeaders(database: DatabaseInfo): DatabaseInfo {
@@ -205,7 +207,7 @@ function SignIn(
   { refusal, notReady }: { refusal: Error; notReady: string },
 ): VNode {
   const { handler, alert } = useAttempt(
-    session.user && "Your login has ended.",
+    session.user && "Your login has ended. Sign in again.",
   );
   const onSubmit = handler(async ({ target }) => {
     const fields = new FormData(target as HTMLFormElement);

@@ -42,7 +42,9 @@ function parseHex(text: string): string {
   );
   if (wrong !== undefined) {
     throw new SyntaxError(
-      `Each byte needs two hexadecimal digits, not: ${wrong.slice(0, 20)}`,
+      `Write each byte as two hexadecimal digits, such as 0a. This part is invalid: ${
+        wrong.slice(0, 20)
+      }`,
     );
   }
   const pairs = text.match(/\S\S/g) ?? [];

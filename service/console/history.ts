@@ -264,7 +264,13 @@ function Changes({ span }: { span: Span }): VNode {
   ]);
   const total = counts ? counts.created + counts.changed + counts.deleted : 0;
   if (diff.isBackward) {
-    return card("Changes", null, empty("From must not be later than Until."));
+    return card(
+      "Changes",
+      null,
+      empty(
+        "The selected period ends before it starts. Select another period on the timeline.",
+      ),
+    );
   }
   const tools = [
     viewSwitch(span.deletedOnly ? "deleted" : undefined),
@@ -276,7 +282,7 @@ function Changes({ span }: { span: Span }): VNode {
   const loaded = { ...list, error: list.error ?? error };
   return cardOf({ title, tools }, loaded, (all) => {
     if (all.length === 0) {
-      return empty("Nothing differs between these moments.");
+      return empty("There are no such changes in the selected period.");
     }
     const sums = Object.entries(counts ?? {})
       .map(([name, count]) => `${formatCount(count)} ${name}`);
@@ -307,7 +313,7 @@ function DifferenceRow(
   const kind = badge(type, TONES[type]);
   const text = mayRevert
     ? preview(entry)
-    : "can't be reverted: it has a lease or an ended TTL, or is too large";
+    : "can't be reverted: the key has a lease, its old value has expired, or it is too large";
   return details(
     { open, onToggle: (event) => setOpen(event.currentTarget.open) },
     summary(
@@ -383,11 +389,15 @@ function outcomeText(
 ): string {
   return [
     `${counted(reverted, "key")} ${verb}.`,
-    conflicts > 0 && `${conflicts} left alone because of later changes.`,
+    conflicts > 0 &&
+    `${conflicts} left alone because of changes after the selected period.`,
     skipped > 0 &&
-    `${skipped} left alone because of a lease, a TTL or their size.`,
-    ...leftOut.map(({ description }) => `A revert leaves out ${description}.`),
-    refused.length > 0 && `${refused.length} left alone because of an index:`,
+    `${skipped} left alone because the key has a lease, its old value has expired, or it is too large.`,
+    ...leftOut.map(({ description }) =>
+      `A revert changes only keys, so it leaves out ${description}.`
+    ),
+    refused.length > 0 &&
+    `${refused.length} left alone because an index refuses the old value:`,
   ].filter(Boolean).join(" ");
 }
 
@@ -417,7 +427,9 @@ function State({ span }: { span: Span }): VNode {
   return cardOf({ title, tools: viewSwitch("state") }, loaded, (all) => {
     if (span.key !== undefined) {
       const [entry] = all;
-      return entry ? h(ValueView, { entry }) : empty("The key didn't exist.");
+      return entry
+        ? h(ValueView, { entry })
+        : empty("The key didn't exist at that time.");
     }
     const rows = all.slice(0, limit).map(({ key, version, modRevision }) => {
       const link = keyView(
@@ -426,7 +438,7 @@ function State({ span }: { span: Span }): VNode {
       );
       return [link, formatCount(version), modRevision];
     });
-    const none = "There were no such keys.";
+    const none = "No key had this prefix at that time.";
     return [
       grid(["Key", "#Version", "#Revision"], rows, { none }),
       all.length > limit &&
@@ -472,7 +484,7 @@ function KeyVersions(
         text === null ? badge("deleted", "bad") : code(null, text),
       ];
     });
-    const none = "The history has no such key.";
+    const none = "The history has no versions of this key.";
     return [
       grid(["Revision", "Time", "Value"], rows, { none }),
       revision > 0 && quietButton("Newest", () => showFrom(0)),

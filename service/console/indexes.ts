@@ -138,15 +138,18 @@ export function IndexList(
     const shown = all.slice(0, SHOWN_INDEXES_MAX);
     const rows = shown.map((info) => rowOf(info, database));
     const headings = ["Index", "Fields", "State", "#Entries", "_Actions"];
-    const none = "No index has this prefix, or a longer prefix.";
+    const none = "There are no indexes for this folder or its subfolders.";
     return [
       grid(headings, rows, { none }),
       all.length > shown.length &&
-      p({ class: "note" }, "Open a folder to see further indexes."),
+      p(
+        { class: "note" },
+        "There are more indexes than this list can show. Open a folder to see only its indexes.",
+      ),
       shown.some(({ index }) => isDeclaration(index.prefix)) &&
       p(
         { class: "note" },
-        "To query an index for all tenants, open the folder of a tenant.",
+        "An index with the prefix */ covers every tenant. To query it, open the folder of one tenant.",
       ),
       shown.map(({ error }) => error && p({ class: "banner" }, error.message)),
     ];
@@ -163,7 +166,7 @@ export function SelectedQuery(props: IndexesProps): ComponentChildren {
     const closer = a({ href: queryHref() }, "Close the query");
     return p(
       { class: "state" },
-      "The selected index isn't in the list. ",
+      "This folder doesn't have the selected index. Somebody may have dropped it. ",
       closer,
     );
   }
@@ -210,7 +213,7 @@ function createAction(database: DatabaseInfo, prefix: Bytes): Action {
     title: "New index",
     verb: "Create",
     about:
-      "Fields are paths into the JSON values, such as customer, address.city. By default, the name is the only field. With conditions such as deletedAt=null, one per line, the index has only the records that meet them all. In every tenant, the prefix member/ covers acme/member/ and so on. Programs can go on writing during the build.",
+      "An index finds and sorts JSON records by their fields. Separate several fields with commas, as in customer, address.city. If you enter no fields, the name of the index is its field. To index only some records, enter conditions such as deletedAt=null, one per line; a record must meet them all. For an index in every tenant, leave the tenant out of the prefix: member/ then covers acme/member/ and so on. Programs can keep writing while the index is built.",
     questions: [
       {
         name: "Prefix",
@@ -249,12 +252,14 @@ function dropAction(index: Index, database: DatabaseInfo): Action {
   const keys = index.prefix === ""
     ? "all keys"
     : keyText(shownPath(index.prefix));
-  const effect = index.unique ? "Duplicates are then accepted. " : "";
+  const effect = index.unique
+    ? "Without this unique index, programs can store duplicates. "
+    : "";
   return {
     title: `Drop the index ${index.name}`,
     verb: "Drop",
     about:
-      `This removes the index of ${keys}, but no records. ${effect}A program that declares the index creates it again.`,
+      `This removes the index of ${keys}, and keeps the records. ${effect}If a program still declares the index, that program will create it again.`,
     isDestructive: true,
     confirmation: index.name,
     command: () => indexCommand("drop", index, { database: database.name }),

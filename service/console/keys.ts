@@ -223,7 +223,7 @@ function Level(props: LevelProps): ComponentChildren {
   const { nodes, next } = page.data;
   if (nodes.length === 0 && next === "") {
     const text = start !== ""
-      ? "That is all."
+      ? "There are no more keys."
       : prefix + search !== ""
       ? "No key matches."
       : "This database has no keys yet.";
@@ -341,7 +341,9 @@ function KeyPanel(
   }
   return cardOf({ title, tools }, loaded, (entry) => {
     if (entry === null) {
-      return empty("This key doesn't exist. Its history may still have it.");
+      return empty(
+        "This key doesn't exist. If it was deleted recently, you can find its old value under History.",
+      );
     }
     const expiry = expiryText(entry.lease) || "never";
     const facts = Object.entries({
@@ -471,7 +473,8 @@ function createAction(database: DatabaseInfo, prefix: Bytes): Action {
   };
 }
 
-const CHANGED = "Somebody has changed this key since you opened this dialog.";
+const CHANGED =
+  "Somebody has changed this key since you opened this dialog, so your change was not made. Close the dialog, check the key, and try again.";
 
 function expireAction(
   { key, modRevision }: ShownEntry,
@@ -481,7 +484,7 @@ function expireAction(
     title: "Change the TTL",
     verb: "Change",
     about:
-      "This replaces the TTL or the lease of the key. Without a TTL, the key never expires.",
+      "The key is deleted this many seconds from now. This replaces its current TTL or lease. If you leave the field empty, the key never expires.",
     questions: [TTL],
     command(answer) {
       const time = answer(TTL.name) ? `${answer(TTL.name)}s` : "never";
@@ -510,7 +513,8 @@ function renameAction(
   return {
     title: "Rename this key",
     verb: "Rename",
-    about: "The value keeps its TTL or lease.",
+    about:
+      "The key keeps its value, and its TTL or lease. The new name must not be in use.",
     questions: [{ name, value: keyWord(key) }],
     command: (answer) =>
       commandText("rename", [keyWord(key), answer(name)], { database }),
@@ -571,7 +575,9 @@ function deleteFolderAction(
       const now = await kv.count({ ...folder, signal });
       if (now > 2 * keys) {
         const size = counted(now, "key");
-        throw new Error(`Not deleted: the folder has grown to ${size}.`);
+        throw new Error(
+          `Nothing was deleted, because the folder has grown to ${size} since you opened this dialog. Close the dialog, and check the folder again.`,
+        );
       }
       let firstMs = Infinity;
       let lastMs = 0;

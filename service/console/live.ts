@@ -93,7 +93,7 @@ function Changes({ database, prefix }: Props): VNode {
   });
   const onClick = () => setPaused(!isPaused);
   const skipped =
-    "Some changes may be missing. To see all, choose a longer prefix, or use dkv watch.";
+    "Some changes may be missing, because this page can't keep up with very many or very large changes. Enter a longer prefix, or use dkv watch, which prints every change.";
   return card(
     "Changes",
     button({ onClick }, isPaused ? "Resume" : "Pause"),
@@ -127,7 +127,9 @@ function Locks({ database, prefix }: Props): VNode {
     return [
       grid(["Name", "State", "Program", "#Revision"], rows, { none }),
       !list.isComplete &&
-      note("This list is incomplete. Choose a longer prefix."),
+      note(
+        "There are more locks than this list can show. Enter a longer prefix to see the others.",
+      ),
     ];
   });
 }

@@ -214,7 +214,7 @@ function headline(
     ? `Start ${listed(down)}. ` +
       `If a machine is lost, run: dkv member replace ${down[0]}`
     : `This node can't reach ${down.join(" or ")}. ` +
-      "If they are running, the network has failed: look at their consoles. " +
+      "If these nodes are running, the network has failed, and their own consoles may tell you more. " +
       "Otherwise start them. If their disks are lost, see docs/operations/restore.md.";
   const notes = [
     ...down.length > 0 ? [advice] : [],
@@ -226,7 +226,7 @@ function headline(
   if (isHealthy) return verdict("good", `Healthy. ${sentence}`, []);
   if (!acceptsWrites && notes.length === 0) {
     notes.push(
-      "The events below may show the cause. docs/operations.md says what to do about each.",
+      "The events below may show the cause. docs/operations.md says what to do about each cause.",
     );
   }
   return verdict(acceptsWrites ? "warn" : "bad", sentence, notes);
@@ -265,7 +265,8 @@ export function nodeTable(
     ];
   });
   const headings = ["Node", "State", "#Lag", "#Size", "#Free", "#Up for"];
-  const none = "Only users of the database default may see the nodes.";
+  const none =
+    "To see the nodes, you need a permission in the database named default.";
   return grid(actionsOf ? [...headings, "_Actions"] : headings, cells, {
     none,
   });
@@ -381,12 +382,14 @@ function activityView(known: ReadonlyMap<string, Activity>): ComponentChildren {
     card("Throughput", null, throughput),
     card("Latency", null, latency),
   ];
-  const hint = note("Dashed lines above mark elections and warnings");
+  const hint = note("Dashed lines in the charts mark elections and warnings");
   return [columns(charts), card("Events", hint, eventList(events))];
 }
 
 export function eventList(events: readonly NodeEvent[]): VNode {
-  if (events.length === 0) return empty("Nothing has happened yet.");
+  if (events.length === 0) {
+    return empty("The nodes haven't logged any events yet.");
+  }
   const lines = events.map(({ timeMs, nodeId, level, text }) =>
     li(
       { class: level },

@@ -49,7 +49,7 @@ const {
 } = tags;
 
 const HINT =
-  `A value is JSON, such as 25 or "25", or a date such as 2026-12-25T10:15:00Z. Anything else is a text. null also finds the records that lack the field. The next field is the first field that the boxes to the left leave open.`;
+  `Fill in the boxes from left to right. "Next field" means the first field of the index for which no earlier box has a value. Type 25 for a number, "25" for a text, and 2026-12-25T10:15:00Z for a date. Ordinary words need no quotes. null also finds the records that lack the field.`;
 
 export interface QueryProps extends PageProps {
   readonly index: Index;
@@ -87,7 +87,9 @@ function filterOf(props: QueryProps): IndexFilter {
     wordsOf(props);
   const skipped = props.index.fields[equals.indexOf("")];
   if (skipped !== undefined) {
-    throw new Error(`Enter ${skipped}, too: the index sorts by it first.`);
+    throw new Error(
+      `Enter a value for ${skipped}, too. The index sorts by ${skipped} first, so a query can't skip that field.`,
+    );
   }
   return {
     equals: equals.map(typedValue),
@@ -232,7 +234,7 @@ function deleteAction(props: QueryProps, count: number): Action {
     title: "Delete these records",
     verb: `Delete ${counted(count, "record")}`,
     about:
-      `This removes ${which} from the database ${database}. It works in batches, and stops if you close this dialog.`,
+      `This removes ${which} from the database ${database}. The records are deleted in batches. If you close this dialog early, the remaining records stay.`,
     isDestructive: true,
     ...all && { confirmation: "all" },
     command: () => indexCommand("del", index, { ...words, all, database }),
@@ -243,7 +245,9 @@ function deleteAction(props: QueryProps, count: number): Action {
       const now = await indexes.count(definition, options);
       if (now > 2 * count) {
         const found = counted(now, "record");
-        throw new Error(`Not deleted: the query now finds ${found}.`);
+        throw new Error(
+          `Nothing was deleted, because the query now finds ${found}, far more than you have confirmed. Close the dialog, and check the query again.`,
+        );
       }
       const { deleted } = await indexes.delete(definition, options);
       const { prefix } = index;

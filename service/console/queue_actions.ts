@@ -33,7 +33,6 @@ const KEPT_BYTES = 16 * MIB;
 /** Without an id, the button changes all messages that `verb` applies to. */
 export function changeButton(verb: Verb, place: QueueAddress, id = ""): VNode {
   const kind = verb === "cancel" ? "ready, blocked and delayed" : "dead";
-  const effect = verb === "retry" ? "enqueues again" : "removes";
   const target = id ? `the message ${id}` : `all ${kind} messages`;
   const text = capitalized(verb) + (id ? "" : " all");
   return actionButton(text, {
@@ -41,7 +40,9 @@ export function changeButton(verb: Verb, place: QueueAddress, id = ""): VNode {
     // The confirming button can't be called "Cancel", because that is the button that closes the
     // dialog.
     verb: verb === "cancel" ? "Remove" : capitalized(verb),
-    about: `This ${effect} ${target}.`,
+    about: verb === "retry"
+      ? `This puts ${target} back into the queue, to run again from the start.`
+      : `This removes ${target} from the queue. You can't undo that.`,
     ...verb !== "retry" && { isDestructive: true },
     command: () => commandFor(place, [verb, ...id ? [id] : []], { all: !id }),
     async run(_, { signal }) {
@@ -53,7 +54,11 @@ export function changeButton(verb: Verb, place: QueueAddress, id = ""): VNode {
       }
       const queue = await queueAt(place);
       const count = await queue[verb](id || { all: true }, { signal });
-      if (id && count === 0) throw new Error("This message has moved on.");
+      if (id && count === 0) {
+        throw new Error(
+          "Nothing was changed, because this message is gone or has another state by now.",
+        );
+      }
     },
   });
 }
@@ -70,7 +75,7 @@ export function pauseButton(
     verb,
     about: isPaused
       ? "The listeners get messages again."
-      : "The listeners get no more messages, and finish their running jobs. Programs can still enqueue.",
+      : "The listeners finish the messages that they already have, and get no new messages until you resume the queue. Programs can still add messages.",
     command: () => commandFor(place, [verb.toLowerCase()]),
     async run() {
       const queue = (await queuesIn(place.database)).queueOrDeclaration(
@@ -104,8 +109,10 @@ export function rateLimitButton(
     title: "Rate limit",
     verb: "Save",
     about:
-      "The listeners together get at most this many messages in any period, retries included. Without a number, the queue has no limit." +
-      (isDeclaration(place.queue) ? " The limit applies to each tenant." : ""),
+      "All listeners together start at most this many messages within the given time. Retries count, too. To remove the limit, leave the number of messages empty." +
+      (isDeclaration(place.queue)
+        ? " Each tenant has this limit separately."
+        : ""),
     questions: [
       { name: COUNT, kind: "number", value: `${count}`, isOptional: true },
       { name: PERIOD, kind: "number", value: `${perMs}` },
@@ -133,7 +140,7 @@ export function keepButton(
     title: "Keep completed messages",
     verb: "Save",
     about:
-      "The queue keeps completed messages with their results, until they are too old or too many. Without a time, it removes these messages, and from then on keeps only results, for up to an hour.",
+      "The queue keeps each completed message, with its value and its result, for this many seconds. If these messages exceed the size, the oldest are removed sooner. If you leave the seconds empty, the queue removes the messages that it has kept, and from then on keeps only results, for up to an hour.",
     questions: [
       { name: AGE, kind: "number", value: seconds, isOptional: true },
       { name: SIZE, kind: "number", value: `${keep?.bytes ?? KEPT_BYTES}` },
@@ -157,13 +164,15 @@ export function keepButton(
 export function scheduleButtons(place: QueueAddress, name: string): VNode[] {
   const change = async (method: "runSchedule" | "unschedule") => {
     const queue = await queueAt(place);
-    if (!await queue[method](name)) throw new Error("This schedule is gone.");
+    if (!await queue[method](name)) {
+      throw new Error("This schedule no longer exists.");
+    }
   };
   const run = actionButton("Run now", {
     title: `Run now ${name}`,
     verb: "Run",
     about:
-      "This enqueues the message of the schedule once. The time of its next run stays.",
+      "This adds the schedule's message to the queue once, right now. The next regular run still takes place.",
     command: () => commandFor(place, ["run", name]),
     run: () => change("runSchedule"),
   });
@@ -171,7 +180,7 @@ export function scheduleButtons(place: QueueAddress, name: string): VNode[] {
     title: `Remove the schedule ${name}`,
     verb: "Remove",
     about:
-      "The messages that it has enqueued stay. A program that declares the schedule creates it again.",
+      "The schedule adds no more messages, but the messages that it has already added stay in the queue. If a program still declares the schedule, that program will create it again.",
     isDestructive: true,
     command: () => commandFor(place, ["unschedule", name]),
     run: () => change("unschedule"),

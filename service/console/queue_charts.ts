@@ -55,7 +55,11 @@ export function queueCharts({ points }: QueueSamples): VNode {
     format: (seconds) => spanText(1000 * seconds),
   });
   return columns(
-    card("Messages per second", note("While this page is open"), rates),
+    card(
+      "Messages per second",
+      note("Recorded only while this page is open"),
+      rates,
+    ),
     card("Longest wait", null, wait),
   );
 }

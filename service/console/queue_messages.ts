@@ -118,7 +118,7 @@ export function Messages(props: MessagesProps): VNode {
   ];
   const headings = ["Id", "Value", ...COLUMNS[state], "_Actions"];
   const none = state === "completed" && !props.isKeeping
-    ? "This queue keeps only the results of jobs, for up to an hour. The button Keep changes that."
+    ? "This queue keeps a completed message only if it has a result, and for up to an hour. To keep all completed messages, click Keep."
     : `There are no ${start === "" ? "" : "further "}${state} messages.`;
   return card(
     "Messages",

@@ -71,11 +71,15 @@ function QueueList(props: PageProps & { prefix: Bytes }): ComponentChildren {
   const list = when(loaded, ({ queues, isComplete }) => [
     queueTable(queues.slice(0, shownMax), {
       database,
-      none: "No queue is in use.",
+      none:
+        "No queue is in use here. A queue appears when a program adds a message or listens to it.",
     }),
     queues.length > shownMax &&
     quietButton("Show more", () => setShownMax(shownMax + PAGE_QUEUES)),
-    !isComplete && note("This list is incomplete. Choose a longer prefix."),
+    !isComplete &&
+    note(
+      "There are more queues than this list can show. Enter a longer prefix to see the others.",
+    ),
   ]);
   const field = keyField("Prefix", "prefix", { hint: "queue:m or ann/" });
   return [

@@ -72,7 +72,10 @@ export function Timeline(props: TimelineProps): ComponentChildren {
   );
   const title = `${counted(within.length, "event")} of the cluster`;
   return [
-    note(density.error?.message ?? "Click a moment, or drag over a span."),
+    note(
+      density.error?.message ??
+        "Click a moment to see what has changed since then, or drag to select a period.",
+    ),
     div(
       { class: "timeline", onPointerDown: (down) => follow(down, props, drag) },
       density.data && bars(density.data),

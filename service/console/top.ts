@@ -38,7 +38,7 @@ export function Top(): ComponentChildren {
     const scope = note(
       missingNodes.length > 0
         ? `Last 20 s, without ${listed(missingNodes)}`
-        : "Last 20 s, from samples",
+        : "Last 20 s, estimated from samples",
     );
     const busy = (kind: "Key" | "Prefix", rows: readonly BusyKey[]) => {
       const cells = rows.map(({ key, database, reads, writes }) => {

@@ -115,7 +115,9 @@ export function ValueDiff(
     return empty(
       from?.value === to?.value
         ? "The values are equal."
-        : `The values differ after the first ${sizeText(EDITED_BYTES_MAX)}.`,
+        : `The values differ only after the first ${
+          sizeText(EDITED_BYTES_MAX)
+        }, which is as far as this page compares them.`,
     );
   }
   const all = diffLines(a?.get(name), b?.get(name));
@@ -198,7 +200,7 @@ export function ValueEditor({ entry, database, onClose }: EditorProps): VNode {
   const label = isText ? "Value" : "Value, as hexadecimal bytes";
   const value = isText && text.length < 60 ? text : "VALUE";
   const warning =
-    "The value was valid JSON, and programs may be unable to read it now: ";
+    "The value was valid JSON, but your edit isn't. If you save it, programs may be unable to read it. The problem is: ";
   return form(
     { class: "editor", onSubmit },
     note(label),
@@ -257,8 +259,8 @@ function saveCommand(
 
 function conflictView({ current, mine }: Conflict): VNode {
   const text = current === null
-    ? "Somebody has deleted this key meanwhile."
-    : `Somebody has changed this key meanwhile, in revision ${current.modRevision}. Their value is marked with −, and yours with +.`;
+    ? "Somebody has deleted this key while you were editing it."
+    : `Somebody has changed this key while you were editing it, in revision ${current.modRevision}. Their value is marked with −, and yours with +.`;
   return div(
     { class: "conflict", role: "alert" },
     p(null, strong(null, "Not saved. "), text),

@@ -123,7 +123,7 @@ export function useLoad<T>(
 function explained(error: Error): Error {
   if (!hasCode(error, "UNREACHABLE")) return error;
   const text =
-    "This node doesn't respond. Every other node has the same console";
+    "This node doesn't respond. You can open the same console on any other node";
   return new DkvError("UNREACHABLE", `${text}. ${attemptText(error)}`);
 }
 
@@ -167,7 +167,7 @@ export function failure(error: Error): VNode {
   const isForbidden = hasCode(error, "PERMISSION_DENIED", "AUTH_REQUIRED");
   const verdict = isForbidden ? "Not allowed. " : "This has failed. ";
   const advice =
-    "Choose another database or a longer prefix. The page Keys shows the keys that you may read.";
+    "Your roles may allow only some prefixes or databases. Open the page Keys to see which keys you may read, and enter their prefix here.";
   return div(
     { class: isForbidden ? "state" : "state failed", role: "alert" },
     p(null, strong(null, verdict), error.message),

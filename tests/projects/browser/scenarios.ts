@@ -315,7 +315,7 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     for (const name of ["badge", "team"]) {
       await tab.act(`Drop the index ${name}`, "Drop", { "to confirm": name });
     }
-    await tab.see("No index has this prefix");
+    await tab.see("There are no indexes for this folder");
     assertEquals(await kv.indexes.list(), []);
     await kv.delete({ prefix: "staff/" });
   },
@@ -462,7 +462,7 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.press("One change earlier");
     await tab.see("0 created, 0 changed, 449 deleted");
     await tab.page.getByRole("slider", { name: "From" }).press("End");
-    await tab.see("Nothing differs between these moments.");
+    await tab.see("There are no such changes in the selected period.");
     await tab.page.getByTitle(/^\d{3} keys changed$/).first().waitFor();
     await tab.page.getByTitle(/became leader/).first().waitFor();
     const timeline = tab.page.locator(".timeline");
@@ -491,7 +491,9 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.see("449 keys will be reverted. 1 left alone", tab.dialog);
     await tab.press("Cancel");
     const command = await tab.act(/^Revert/, "Revert");
-    await tab.see("449 keys reverted. 1 left alone because of later changes.");
+    await tab.see(
+      "449 keys reverted. 1 left alone because of changes after the selected period.",
+    );
     await tab.press("Close");
     assertEquals(await kv.count({ prefix: "many/" }), 450);
     assertMatch(await dkv(command), /^0 keys reverted; 1 left alone/);
@@ -921,8 +923,8 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await late.signIn("root", "secret");
     await late.see("This node can't reach");
     await late.go("keys?key=news");
-    await late.see("What it shows may be outdated.");
-    await late.see("Databases other than default are unknown.");
+    await late.see("What this page shows may be outdated.");
+    await late.see("you can open only the database named default");
     await late.see("fresh");
     await late.go("live");
     await late.see(
