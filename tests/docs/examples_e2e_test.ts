@@ -21,6 +21,8 @@ const PAGES: readonly string[] = [
   "docs/guide.md",
   "docs/queues.md",
   "docs/transactions.md",
+  "docs/collections.md",
+  "docs/indexes.md",
   "docs/releasing.md",
   "docs/errors.md",
   "docs/tenants.md",
