@@ -2,7 +2,7 @@
 # zod 4.6.7: one call of `~standard.validate` runs an asynchronous refinement twice. Zod first tries to
 # parse synchronously, gives up at the first promise, and starts over. `safeParseAsync` runs the
 # refinement once, and so does `~standard.validate` of Valibot 1.6.0. A refinement that asks a database
-# therefore asks twice for each check by a collection (docs/transactions.md).
+# therefore asks twice for each check by a collection (docs/collections.md).
 #
 # Output seen: zod validate: 2, zod safeParseAsync: 1, valibot validate: 1
 set -eu

@@ -2,7 +2,7 @@
  * The indexes that a collection declares, and the steps that make sure that the store has them. The
  * store builds the indexes and keeps them up to date; a collection only creates missing indexes.
  *
- * @see docs/transactions.md#add-change-and-drop-an-index
+ * @see docs/indexes.md#add-change-and-drop-an-index
  * @module
  */
 
