@@ -25,6 +25,7 @@ const PAGES: readonly string[] = [
   "docs/indexes.md",
   "docs/releasing.md",
   "docs/errors.md",
+  "docs/runtimes.md",
   "docs/tenants.md",
   "docs/modelling.md",
 ];
