@@ -25,16 +25,17 @@ export interface Line {
  * @throws {DkvError} OVERLOADED if a line of this length has no room for another call.
  */
 export function checkRoomInLine(calls: number, bytes = 0): void {
-  const { clientWaitingCallsMax, clientWaitingBytesMax } = CLIENT_LIMITS;
-  if (calls >= clientWaitingCallsMax) {
+  const callsMax = CLIENT_LIMITS.clientWaitingCallsMax;
+  const bytesMax = CLIENT_LIMITS.clientWaitingBytesMax;
+  if (calls >= callsMax) {
     const text = `Too many calls wait in this client: ${
       calls + 1
-    }, at most ${clientWaitingCallsMax} (clientWaitingCallsMax)`;
+    }, at most ${callsMax} (clientWaitingCallsMax)`;
     throw new DkvError("OVERLOADED", text);
   }
-  if (bytes > clientWaitingBytesMax) {
+  if (bytes > bytesMax) {
     const text =
-      `The calls that wait in this client are too large: ${bytes} bytes, at most ${clientWaitingBytesMax} (clientWaitingBytesMax)`;
+      `The calls that wait in this client are too large: ${bytes} bytes, at most ${bytesMax} (clientWaitingBytesMax)`;
     throw new DkvError("OVERLOADED", text);
   }
 }
