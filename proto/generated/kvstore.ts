@@ -39,14 +39,6 @@ export const KEY_VALUE_LIST: pb.ServerMethod<ListRequest, ListResponse, "stream"
   writeResponse: writeListResponse,
 };
 
-/** Compares keys and then runs one of two lists of operations, atomically and in one revision. */
-export const KEY_VALUE_TRANSACT: pb.ServerMethod<TransactRequest, TransactResponse, "unary"> = {
-  path: "/kvstore.v1.KeyValue/Transact",
-  kind: "unary",
-  readRequest: readTransactRequest,
-  writeResponse: writeTransactResponse,
-};
-
 /** Counts the keys in a range. */
 export const KEY_VALUE_COUNT: pb.ServerMethod<CountRequest, CountResponse, "unary"> = {
   path: "/kvstore.v1.KeyValue/Count",
@@ -78,16 +70,12 @@ export const KEY_VALUE_WATCH_KEYS: pb.ServerMethod<CreateWatch, WatchResponse, "
   writeResponse: writeWatchResponse,
 };
 
-/**
- * Runs many operations at the same time and returns their results in any order. The client library
- * uses it for nearly everything. A node with too many idle connections may end a stream that has no
- * operation in flight, with the status OK.
- */
-export const KEY_VALUE_PIPELINE: pb.ServerMethod<PipelineRequest, PipelineResponse, "duplex"> = {
-  path: "/kvstore.v1.KeyValue/Pipeline",
-  kind: "duplex",
-  readRequest: readPipelineRequest,
-  writeResponse: writePipelineResponse,
+/** Compares keys and then runs one of two lists of operations, atomically and in one revision. */
+export const KEY_VALUE_TRANSACT: pb.ServerMethod<TransactRequest, TransactResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Transact",
+  kind: "unary",
+  readRequest: readTransactRequest,
+  writeResponse: writeTransactResponse,
 };
 
 /** Creates a lease. Its keys are deleted when it expires or is revoked. */
@@ -144,30 +132,6 @@ export const KEY_VALUE_LIST_LEASES: pb.ServerMethod<ListLeasesRequest, ListLease
   writeResponse: writeListLeasesResponse,
 };
 
-/** Deletes the history before a revision. Current values stay. */
-export const KEY_VALUE_COMPACT: pb.ServerMethod<CompactRequest, CompactResponse, "unary"> = {
-  path: "/kvstore.v1.KeyValue/Compact",
-  kind: "unary",
-  readRequest: readCompactRequest,
-  writeResponse: writeCompactResponse,
-};
-
-/** Loads a part of a backup, for `dkv restore`. Only for the role root. */
-export const KEY_VALUE_RESTORE: pb.ServerMethod<RestoreRequest, RestoreResponse, "unary"> = {
-  path: "/kvstore.v1.KeyValue/Restore",
-  kind: "unary",
-  readRequest: readRestoreRequest,
-  writeResponse: writeRestoreResponse,
-};
-
-/** Returns the keys and folders directly below a prefix, or searches below it. */
-export const KEY_VALUE_BROWSE: pb.ServerMethod<BrowseRequest, BrowseResponse, "unary"> = {
-  path: "/kvstore.v1.KeyValue/Browse",
-  kind: "unary",
-  readRequest: readBrowseRequest,
-  writeResponse: writeBrowseResponse,
-};
-
 /**
  * Enters the queue for a lock or an election, and waits for the candidates ahead. A call with a
  * deadline returns after half of its time even if it doesn't hold the lock, so that the client can
@@ -189,16 +153,20 @@ export const KEY_VALUE_LIST_LOCKS: pb.ServerMethod<ListLocksRequest, ListLocksRe
   writeResponse: writeListLocksResponse,
 };
 
-/**
- * Deletes a part of a tenant: first the schedules, messages and settings of its queues, then its
- * keys, then its own indexes. Repeat the call while `more` is true. Locks, leases and listeners
- * stay. The user must be allowed to read and to write the tenant's keys.
- */
-export const KEY_VALUE_ERASE_TENANT: pb.ServerMethod<EraseTenantRequest, EraseTenantResponse, "unary"> = {
-  path: "/kvstore.v1.KeyValue/EraseTenant",
+/** Deletes the history before a revision. Current values stay. */
+export const KEY_VALUE_COMPACT: pb.ServerMethod<CompactRequest, CompactResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Compact",
   kind: "unary",
-  readRequest: readEraseTenantRequest,
-  writeResponse: writeEraseTenantResponse,
+  readRequest: readCompactRequest,
+  writeResponse: writeCompactResponse,
+};
+
+/** Returns the keys and folders directly below a prefix, or searches below it. */
+export const KEY_VALUE_BROWSE: pb.ServerMethod<BrowseRequest, BrowseResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Browse",
+  kind: "unary",
+  readRequest: readBrowseRequest,
+  writeResponse: writeBrowseResponse,
 };
 
 /**
@@ -212,995 +180,86 @@ export const KEY_VALUE_SCAN_TENANTS: pb.ServerMethod<ScanTenantsRequest, ScanTen
   writeResponse: writeScanTenantsResponse,
 };
 
+/**
+ * Deletes a part of a tenant: first the schedules, messages and settings of its queues, then its
+ * keys, then its own indexes. Repeat the call while `more` is true. Locks, leases and listeners
+ * stay. The user must be allowed to read and to write the tenant's keys.
+ */
+export const KEY_VALUE_ERASE_TENANT: pb.ServerMethod<EraseTenantRequest, EraseTenantResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/EraseTenant",
+  kind: "unary",
+  readRequest: readEraseTenantRequest,
+  writeResponse: writeEraseTenantResponse,
+};
+
+/**
+ * Runs many operations at the same time and returns their results in any order. The client library
+ * uses it for nearly everything. A node with too many idle connections may end a stream that has no
+ * operation in flight, with the status OK.
+ */
+export const KEY_VALUE_PIPELINE: pb.ServerMethod<PipelineRequest, PipelineResponse, "duplex"> = {
+  path: "/kvstore.v1.KeyValue/Pipeline",
+  kind: "duplex",
+  readRequest: readPipelineRequest,
+  writeResponse: writePipelineResponse,
+};
+
+/** Loads a part of a backup, for `dkv restore`. Only for the role root. */
+export const KEY_VALUE_RESTORE: pb.ServerMethod<RestoreRequest, RestoreResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Restore",
+  kind: "unary",
+  readRequest: readRestoreRequest,
+  writeResponse: writeRestoreResponse,
+};
+
 /** Keys, values and leases. Followers forward writes to the leader and confirm reads with it. */
 export const KEY_VALUE_METHODS: {
   readonly Put: typeof KEY_VALUE_PUT;
   readonly Get: typeof KEY_VALUE_GET;
   readonly Delete: typeof KEY_VALUE_DELETE;
   readonly List: typeof KEY_VALUE_LIST;
-  readonly Transact: typeof KEY_VALUE_TRANSACT;
   readonly Count: typeof KEY_VALUE_COUNT;
   readonly Watch: typeof KEY_VALUE_WATCH;
   readonly WatchKeys: typeof KEY_VALUE_WATCH_KEYS;
-  readonly Pipeline: typeof KEY_VALUE_PIPELINE;
+  readonly Transact: typeof KEY_VALUE_TRANSACT;
   readonly Grant: typeof KEY_VALUE_GRANT;
   readonly Revoke: typeof KEY_VALUE_REVOKE;
   readonly KeepAlive: typeof KEY_VALUE_KEEP_ALIVE;
   readonly KeepAliveOnce: typeof KEY_VALUE_KEEP_ALIVE_ONCE;
   readonly TimeToLive: typeof KEY_VALUE_TIME_TO_LIVE;
   readonly ListLeases: typeof KEY_VALUE_LIST_LEASES;
-  readonly Compact: typeof KEY_VALUE_COMPACT;
-  readonly Restore: typeof KEY_VALUE_RESTORE;
-  readonly Browse: typeof KEY_VALUE_BROWSE;
   readonly Lock: typeof KEY_VALUE_LOCK;
   readonly ListLocks: typeof KEY_VALUE_LIST_LOCKS;
-  readonly EraseTenant: typeof KEY_VALUE_ERASE_TENANT;
+  readonly Compact: typeof KEY_VALUE_COMPACT;
+  readonly Browse: typeof KEY_VALUE_BROWSE;
   readonly ScanTenants: typeof KEY_VALUE_SCAN_TENANTS;
+  readonly EraseTenant: typeof KEY_VALUE_ERASE_TENANT;
+  readonly Pipeline: typeof KEY_VALUE_PIPELINE;
+  readonly Restore: typeof KEY_VALUE_RESTORE;
 } = {
   Put: KEY_VALUE_PUT,
   Get: KEY_VALUE_GET,
   Delete: KEY_VALUE_DELETE,
   List: KEY_VALUE_LIST,
-  Transact: KEY_VALUE_TRANSACT,
   Count: KEY_VALUE_COUNT,
   Watch: KEY_VALUE_WATCH,
   WatchKeys: KEY_VALUE_WATCH_KEYS,
-  Pipeline: KEY_VALUE_PIPELINE,
+  Transact: KEY_VALUE_TRANSACT,
   Grant: KEY_VALUE_GRANT,
   Revoke: KEY_VALUE_REVOKE,
   KeepAlive: KEY_VALUE_KEEP_ALIVE,
   KeepAliveOnce: KEY_VALUE_KEEP_ALIVE_ONCE,
   TimeToLive: KEY_VALUE_TIME_TO_LIVE,
   ListLeases: KEY_VALUE_LIST_LEASES,
-  Compact: KEY_VALUE_COMPACT,
-  Restore: KEY_VALUE_RESTORE,
-  Browse: KEY_VALUE_BROWSE,
   Lock: KEY_VALUE_LOCK,
   ListLocks: KEY_VALUE_LIST_LOCKS,
-  EraseTenant: KEY_VALUE_ERASE_TENANT,
+  Compact: KEY_VALUE_COMPACT,
+  Browse: KEY_VALUE_BROWSE,
   ScanTenants: KEY_VALUE_SCAN_TENANTS,
+  EraseTenant: KEY_VALUE_ERASE_TENANT,
+  Pipeline: KEY_VALUE_PIPELINE,
+  Restore: KEY_VALUE_RESTORE,
 };
-
-/**
- * Makes the caller a listener, and returns its messages as the store hands them out. The stream
- * first returns an empty response, then the messages that the listener already holds. If it breaks,
- * call it again on any node, and ignore the deliveries that the program held at the time of that
- * call.
- */
-export const QUEUES_LISTEN: pb.ServerMethod<ListenRequest, ListenResponse, "stream"> = {
-  path: "/kvstore.v1.Queues/Listen",
-  kind: "stream",
-  readRequest: readListenRequest,
-  writeResponse: writeListenResponse,
-};
-
-/**
- * Returns one page of the queues below a prefix that the user may read. If there are none, the user
- * must be allowed to read the keys that begin with the prefix and "queue:".
- */
-export const QUEUES_LIST_QUEUES: pb.ServerMethod<ListQueuesRequest, ListQueuesResponse, "unary"> = {
-  path: "/kvstore.v1.Queues/ListQueues",
-  kind: "unary",
-  readRequest: readListQueuesRequest,
-  writeResponse: writeListQueuesResponse,
-};
-
-/** Returns the counts, the settings, the listeners and the schedules of a queue. */
-export const QUEUES_GET_QUEUE: pb.ServerMethod<GetQueueRequest, GetQueueResponse, "unary"> = {
-  path: "/kvstore.v1.Queues/GetQueue",
-  kind: "unary",
-  readRequest: readGetQueueRequest,
-  writeResponse: writeGetQueueResponse,
-};
-
-/** Returns one page of the messages in a state. */
-export const QUEUES_LIST_MESSAGES: pb.ServerMethod<ListMessagesRequest, ListMessagesResponse, "unary"> = {
-  path: "/kvstore.v1.Queues/ListMessages",
-  kind: "unary",
-  readRequest: readListMessagesRequest,
-  writeResponse: writeListMessagesResponse,
-};
-
-/** Returns one message with its whole value. */
-export const QUEUES_GET_MESSAGE: pb.ServerMethod<GetMessageRequest, GetMessageResponse, "unary"> = {
-  path: "/kvstore.v1.Queues/GetMessage",
-  kind: "unary",
-  readRequest: readGetMessageRequest,
-  writeResponse: writeGetMessageResponse,
-};
-
-/**
- * Follows the newest message with an id to its end; quick changes may become one response. The
- * stream ends after a response in which the message is completed, dead or absent. An open stream
- * gets that end, with the result, whatever the queue keeps. If the stream breaks, call it again on
- * any node. If only the id is kept by then, the message is completed, without value or result. If a
- * `rerun` replaces the message while it waits, the stream follows the new message. A message that
- * fails while a `rerun` waits behind it is never retried, so the stream reports it as dead.
- */
-export const QUEUES_WATCH_MESSAGE: pb.ServerMethod<GetMessageRequest, WatchMessageResponse, "stream"> = {
-  path: "/kvstore.v1.Queues/WatchMessage",
-  kind: "stream",
-  readRequest: readGetMessageRequest,
-  writeResponse: writeWatchMessageResponse,
-};
-
-/**
- * Queues of messages. The store hands each message to one listener at a time, until a listener has
- * finished it. All changes are operations of a transaction (`Operation`), so they can commit with
- * other writes: 1. Send `enqueue` in KeyValue.Transact. 2. Call Listen with a random lease id and a
- * TTL, and renew that lease with KeyValue.KeepAlive. 3. For each message that arrives, send
- * `finish`. The same commit hands the next message to the listener. Writes that come before the end
- * of the job go into a transaction with `report`, which commits only while the listener still holds
- * the message. 4. To stop, send `stop_listening`. The store knows only the lease, and not when a
- * job starts or ends. So the listener measures the `timeout_ms` of a message, and gives back late
- * deliveries under a rate limit (ListenResponse). It sends `finish`, or leaves, only when the job
- * has ended, also if it has aborted the job: the next message with the same ordering key may start
- * at once. If the store refuses a write of a job, as with QUOTA_EXCEEDED, DISK_FULL, OVERLOADED or
- * NO_LEADER, don't send `finish` with that error: it would use up a retry. Go on renewing the
- * lease, and try the job again after a pause. A listener may hold a message for any time, and
- * `stop_listening` gives it back without using up a retry. Put the job's writes into the
- * transaction of its `finish`: a transaction that completes a message, or has a `report`, may go 12
- * MiB and 10,000 keys beyond a used-up quota or a full disk. So may Listen. An outage of the
- * cluster doesn't count against a lease. So retry KeepAlive and `finish` until they succeed, or
- * until the store answers LEASE_NOT_FOUND or MESSAGE_NOT_HELD. A change of a message takes no
- * revision, and no watch reports it. A response of this service exceeds 3 MiB only for a single
- * large message. gRPC's clients accept 4 MiB by default. The field `queue` is always PREFIX +
- * "queue:NAME/", with any PREFIX that doesn't contain "/\0". A queue has the permissions and the
- * shard of the keys that begin with these bytes. Times are in Unix milliseconds, by the clocks of
- * the nodes. If PREFIX is the byte 0xFE followed by "every-tenant/", the queue is a "declaration":
- * its listeners and settings serve the queue of that name in every tenant. Listen, GetQueue,
- * `configure_queue` and `stop_listening` take a declaration. They need the permission for all keys,
- * and must be sent to each shard. After a split, both halves have the listener and its lease: call
- * Listen and KeepAlive in both. `finish` and `report` name the queue of the message's tenant.
- */
-export const QUEUES_METHODS: {
-  readonly Listen: typeof QUEUES_LISTEN;
-  readonly ListQueues: typeof QUEUES_LIST_QUEUES;
-  readonly GetQueue: typeof QUEUES_GET_QUEUE;
-  readonly ListMessages: typeof QUEUES_LIST_MESSAGES;
-  readonly GetMessage: typeof QUEUES_GET_MESSAGE;
-  readonly WatchMessage: typeof QUEUES_WATCH_MESSAGE;
-} = {
-  Listen: QUEUES_LISTEN,
-  ListQueues: QUEUES_LIST_QUEUES,
-  GetQueue: QUEUES_GET_QUEUE,
-  ListMessages: QUEUES_LIST_MESSAGES,
-  GetMessage: QUEUES_GET_MESSAGE,
-  WatchMessage: QUEUES_WATCH_MESSAGE,
-};
-
-/**
- * Creates the indexes that don't exist, and returns the state of each. The store goes on building a
- * large index after the response. A failed index is built again if a record that its error names
- * has changed since. The user must be allowed to read and to write the whole prefix.
- */
-export const INDEXES_CREATE_INDEXES: pb.ServerMethod<CreateIndexesRequest, CreateIndexesResponse, "unary"> = {
-  path: "/kvstore.v1.Indexes/CreateIndexes",
-  kind: "unary",
-  readRequest: readCreateIndexesRequest,
-  writeResponse: writeCreateIndexesResponse,
-};
-
-/** Drops an index; its records stay. Needs the same permissions. Fails with INDEX_NOT_FOUND. */
-export const INDEXES_DROP_INDEX: pb.ServerMethod<DropIndexRequest, DropIndexResponse, "unary"> = {
-  path: "/kvstore.v1.Indexes/DropIndex",
-  kind: "unary",
-  readRequest: readDropIndexRequest,
-  writeResponse: writeDropIndexResponse,
-};
-
-/**
- * Returns one page of the indexes whose prefixes the user may read. If there are none, the user
- * must be allowed to read the requested prefix.
- */
-export const INDEXES_LIST_INDEXES: pb.ServerMethod<ListIndexesRequest, ListIndexesResponse, "unary"> = {
-  path: "/kvstore.v1.Indexes/ListIndexes",
-  kind: "unary",
-  readRequest: readListIndexesRequest,
-  writeResponse: writeListIndexesResponse,
-};
-
-/**
- * Returns one page of the records in a range of an index, or counts them. The user must be allowed
- * to read the whole prefix. Fails with INDEX_NOT_FOUND, with INDEX_NOT_READY during the build, and
- * with the error of the build if that has failed.
- */
-export const INDEXES_QUERY: pb.ServerMethod<QueryRequest, QueryResponse, "unary"> = {
-  path: "/kvstore.v1.Indexes/Query",
-  kind: "unary",
-  readRequest: readQueryRequest,
-  writeResponse: writeQueryResponse,
-};
-
-/**
- * Deletes one batch of the records that Query would return, atomically and from the first record
- * on. Repeat the call while `more` is true. The user must be allowed to read and to write the whole
- * prefix. Fails like Query. To delete together with other writes, send a Transact that compares the
- * QueriedRange of a query, and deletes its keys.
- */
-export const INDEXES_DELETE_MATCHES: pb.ServerMethod<DeleteMatchesRequest, DeleteMatchesResponse, "unary"> = {
-  path: "/kvstore.v1.Indexes/DeleteMatches",
-  kind: "unary",
-  readRequest: readDeleteMatchesRequest,
-  writeResponse: writeDeleteMatchesResponse,
-};
-
-/** Secondary indexes of JSON values: see the message Index. */
-export const INDEXES_METHODS: {
-  readonly CreateIndexes: typeof INDEXES_CREATE_INDEXES;
-  readonly DropIndex: typeof INDEXES_DROP_INDEX;
-  readonly ListIndexes: typeof INDEXES_LIST_INDEXES;
-  readonly Query: typeof INDEXES_QUERY;
-  readonly DeleteMatches: typeof INDEXES_DELETE_MATCHES;
-} = {
-  CreateIndexes: INDEXES_CREATE_INDEXES,
-  DropIndex: INDEXES_DROP_INDEX,
-  ListIndexes: INDEXES_LIST_INDEXES,
-  Query: INDEXES_QUERY,
-  DeleteMatches: INDEXES_DELETE_MATCHES,
-};
-
-/**
- * Returns the revision that was current at a time. Fails with REVISION_COMPACTED or REVISION_FUTURE
- * if the history doesn't have the time, and with TIME_AMBIGUOUS if a jump of the clocks leaves
- * several revisions.
- */
-export const HISTORY_LOCATE: pb.ServerMethod<LocateRequest, LocateResponse, "unary"> = {
-  path: "/kvstore.v1.History/Locate",
-  kind: "unary",
-  readRequest: readLocateRequest,
-  writeResponse: writeLocateResponse,
-};
-
-/** Returns the last revision that has put or deleted any key of a range. */
-export const HISTORY_LAST_CHANGE: pb.ServerMethod<LastChangeRequest, LastChangeResponse, "unary"> = {
-  path: "/kvstore.v1.History/LastChange",
-  kind: "unary",
-  readRequest: readLastChangeRequest,
-  writeResponse: writeLastChangeResponse,
-};
-
-/** Returns how many keys of a range have changed in each part of a period. */
-export const HISTORY_DENSITY: pb.ServerMethod<DensityRequest, DensityResponse, "unary"> = {
-  path: "/kvstore.v1.History/Density",
-  kind: "unary",
-  readRequest: readDensityRequest,
-  writeResponse: writeDensityResponse,
-};
-
-/** Returns the puts and deletes of a key, the newest first. */
-export const HISTORY_VERSIONS: pb.ServerMethod<VersionsRequest, VersionsResponse, "unary"> = {
-  path: "/kvstore.v1.History/Versions",
-  kind: "unary",
-  readRequest: readVersionsRequest,
-  writeResponse: writeVersionsResponse,
-};
-
-/**
- * Returns one page of the keys that differ between two revisions, in their value, their lease or
- * the end of their TTL. A renewal, which only postpones that end, doesn't count as a difference.
- */
-export const HISTORY_DIFF: pb.ServerMethod<DiffRequest, DiffResponse, "unary"> = {
-  path: "/kvstore.v1.History/Diff",
-  kind: "unary",
-  readRequest: readDiffRequest,
-  writeResponse: writeDiffResponse,
-};
-
-/**
- * Undoes one page of the differences that Diff returns, in one transaction. Repeating the call has
- * no effect. If an index refuses an old value, the call fails with UNIQUE_VIOLATION or
- * INDEX_VALUE_INVALID, and changes nothing; `keys` then selects a part of the page.
- */
-export const HISTORY_REVERT: pb.ServerMethod<RevertRequest, RevertResponse, "unary"> = {
-  path: "/kvstore.v1.History/Revert",
-  kind: "unary",
-  readRequest: readRevertRequest,
-  writeResponse: writeRevertResponse,
-};
-
-/**
- * Takes back what one write did to the keys of a range, in one transaction. Fails with
- * UNDO_REFUSED, and changes nothing, if one of these keys has another value by now, has a lease, or
- * had a TTL that has ended. If all keys have their earlier values already, it succeeds without a
- * change.
- */
-export const HISTORY_UNDO: pb.ServerMethod<UndoRequest, UndoResponse, "unary"> = {
-  path: "/kvstore.v1.History/Undo",
-  kind: "unary",
-  readRequest: readUndoRequest,
-  writeResponse: writeUndoResponse,
-};
-
-/**
- * Takes, renews or ends a hold, which delays the automatic compaction of a revision by up to a day.
- * A compaction by hand overrides all holds. So does a nearly full disk or quota of bytes.
- */
-export const HISTORY_HOLD: pb.ServerMethod<HoldRequest, HoldResponse, "unary"> = {
-  path: "/kvstore.v1.History/Hold",
-  kind: "unary",
-  readRequest: readHoldRequest,
-  writeResponse: writeHoldResponse,
-};
-
-/**
- * The retained history of a database or shard. Times are in Unix milliseconds, by the clocks of the
- * nodes.
- */
-export const HISTORY_METHODS: {
-  readonly Locate: typeof HISTORY_LOCATE;
-  readonly LastChange: typeof HISTORY_LAST_CHANGE;
-  readonly Density: typeof HISTORY_DENSITY;
-  readonly Versions: typeof HISTORY_VERSIONS;
-  readonly Diff: typeof HISTORY_DIFF;
-  readonly Revert: typeof HISTORY_REVERT;
-  readonly Undo: typeof HISTORY_UNDO;
-  readonly Hold: typeof HISTORY_HOLD;
-} = {
-  Locate: HISTORY_LOCATE,
-  LastChange: HISTORY_LAST_CHANGE,
-  Density: HISTORY_DENSITY,
-  Versions: HISTORY_VERSIONS,
-  Diff: HISTORY_DIFF,
-  Revert: HISTORY_REVERT,
-  Undo: HISTORY_UNDO,
-  Hold: HISTORY_HOLD,
-};
-
-/**
- * Returns a backup of all databases, users and roles, or their changes since an earlier backup.
- * Only for the roles root and dkv:backup.
- */
-export const CLUSTER_BACKUP: pb.ServerMethod<BackupRequest, BackupResponse, "stream"> = {
-  path: "/kvstore.v1.Cluster/Backup",
-  kind: "stream",
-  readRequest: readBackupRequest,
-  writeResponse: writeBackupResponse,
-};
-
-/**
- * Returns the state of the node that receives the request, or of the one in the metadata
- * `dkv-node`.
- */
-export const CLUSTER_STATUS: pb.ServerMethod<StatusRequest, StatusResponse, "unary"> = {
-  path: "/kvstore.v1.Cluster/Status",
-  kind: "unary",
-  readRequest: readStatusRequest,
-  writeResponse: writeStatusResponse,
-};
-
-/**
- * Returns the recent requests and events of the node that Status would describe. Only for the role
- * root.
- */
-export const CLUSTER_ACTIVITY: pb.ServerMethod<ActivityRequest, ActivityResponse, "unary"> = {
-  path: "/kvstore.v1.Cluster/Activity",
-  kind: "unary",
-  readRequest: readActivityRequest,
-  writeResponse: writeActivityResponse,
-};
-
-/**
- * Makes the node that Status would describe verify all its files, and doesn't wait for the result.
- * Only for the role root.
- */
-export const CLUSTER_VERIFY: pb.ServerMethod<VerifyRequest, VerifyResponse, "unary"> = {
-  path: "/kvstore.v1.Cluster/Verify",
-  kind: "unary",
-  readRequest: readVerifyRequest,
-  writeResponse: writeVerifyResponse,
-};
-
-/**
- * Returns the busiest keys and the slowest requests of all nodes and databases in the last 20
- * seconds, from samples. It leaves out requests for keys that the user may not read.
- */
-export const CLUSTER_TOP: pb.ServerMethod<TopRequest, TopResponse, "unary"> = {
-  path: "/kvstore.v1.Cluster/Top",
-  kind: "unary",
-  readRequest: readTopRequest,
-  writeResponse: writeTopResponse,
-};
-
-/** Adds, moves or removes a node. Only for the role root. Repeating a change has no effect. */
-export const CLUSTER_CHANGE_MEMBERS: pb.ServerMethod<ChangeMembersRequest, ChangeMembersResponse, "unary"> = {
-  path: "/kvstore.v1.Cluster/ChangeMembers",
-  kind: "unary",
-  readRequest: readChangeMembersRequest,
-  writeResponse: writeChangeMembersResponse,
-};
-
-/**
- * Raises the cluster version to the newest one of the node's release, for good. Fails with
- * UPGRADE_REQUIRED while a member is older or unreachable. Only for the role root.
- */
-export const CLUSTER_FINALIZE_UPGRADE: pb.ServerMethod<FinalizeUpgradeRequest, FinalizeUpgradeResponse, "unary"> = {
-  path: "/kvstore.v1.Cluster/FinalizeUpgrade",
-  kind: "unary",
-  readRequest: readFinalizeUpgradeRequest,
-  writeResponse: writeFinalizeUpgradeResponse,
-};
-
-/**
- * Makes another voter the leader of the database. The balancer may soon choose another one, except
- * for `default`.
- */
-export const CLUSTER_TRANSFER_LEADERSHIP: pb.ServerMethod<TransferLeadershipRequest, TransferLeadershipResponse, "unary"> = {
-  path: "/kvstore.v1.Cluster/TransferLeadership",
-  kind: "unary",
-  readRequest: readTransferLeadershipRequest,
-  writeResponse: writeTransferLeadershipResponse,
-};
-
-/** The state of the cluster. */
-export const CLUSTER_METHODS: {
-  readonly Backup: typeof CLUSTER_BACKUP;
-  readonly Status: typeof CLUSTER_STATUS;
-  readonly Activity: typeof CLUSTER_ACTIVITY;
-  readonly Verify: typeof CLUSTER_VERIFY;
-  readonly Top: typeof CLUSTER_TOP;
-  readonly ChangeMembers: typeof CLUSTER_CHANGE_MEMBERS;
-  readonly FinalizeUpgrade: typeof CLUSTER_FINALIZE_UPGRADE;
-  readonly TransferLeadership: typeof CLUSTER_TRANSFER_LEADERSHIP;
-} = {
-  Backup: CLUSTER_BACKUP,
-  Status: CLUSTER_STATUS,
-  Activity: CLUSTER_ACTIVITY,
-  Verify: CLUSTER_VERIFY,
-  Top: CLUSTER_TOP,
-  ChangeMembers: CLUSTER_CHANGE_MEMBERS,
-  FinalizeUpgrade: CLUSTER_FINALIZE_UPGRADE,
-  TransferLeadership: CLUSTER_TRANSFER_LEADERSHIP,
-};
-
-/** Checks a password. Clients send the returned token as the metadata `token` of later calls. */
-export const USERS_LOG_IN: pb.ServerMethod<LogInRequest, LogInResponse, "unary"> = {
-  path: "/kvstore.v1.Users/LogIn",
-  kind: "unary",
-  readRequest: readLogInRequest,
-  writeResponse: writeLogInResponse,
-};
-
-/** Changes a user or a role, or enables or disables authentication. Only for the role root. */
-export const USERS_CHANGE_USERS: pb.ServerMethod<ChangeUsersRequest, ChangeUsersResponse, "unary"> = {
-  path: "/kvstore.v1.Users/ChangeUsers",
-  kind: "unary",
-  readRequest: readChangeUsersRequest,
-  writeResponse: writeChangeUsersResponse,
-};
-
-/** Returns users and roles. Only for the role root, except for one's own user. */
-export const USERS_LIST_USERS: pb.ServerMethod<ListUsersRequest, ListUsersResponse, "unary"> = {
-  path: "/kvstore.v1.Users/ListUsers",
-  kind: "unary",
-  readRequest: readListUsersRequest,
-  writeResponse: writeListUsersResponse,
-};
-
-/** Users, their roles and the permissions of the roles, as in etcd. */
-export const USERS_METHODS: {
-  readonly LogIn: typeof USERS_LOG_IN;
-  readonly ChangeUsers: typeof USERS_CHANGE_USERS;
-  readonly ListUsers: typeof USERS_LIST_USERS;
-} = {
-  LogIn: USERS_LOG_IN,
-  ChangeUsers: USERS_CHANGE_USERS,
-  ListUsers: USERS_LIST_USERS,
-};
-
-/** Returns `default` and the databases for which the user has a permission, and where they are. */
-export const DATABASES_LIST_DATABASES: pb.ServerMethod<ListDatabasesRequest, ListDatabasesResponse, "unary"> = {
-  path: "/kvstore.v1.Databases/ListDatabases",
-  kind: "unary",
-  readRequest: readListDatabasesRequest,
-  writeResponse: writeListDatabasesResponse,
-};
-
-/** Creates, changes or deletes a database. Only for the role root. */
-export const DATABASES_CHANGE_DATABASES: pb.ServerMethod<ChangeDatabasesRequest, ChangeDatabasesResponse, "unary"> = {
-  path: "/kvstore.v1.Databases/ChangeDatabases",
-  kind: "unary",
-  readRequest: readChangeDatabasesRequest,
-  writeResponse: writeChangeDatabasesResponse,
-};
-
-/**
- * Databases: each is a key space with its own revisions, watches and leases. Calls of `KeyValue`
- * choose one with the metadata `dkv-database`; without it, they use the database `default`.
- */
-export const DATABASES_METHODS: {
-  readonly ListDatabases: typeof DATABASES_LIST_DATABASES;
-  readonly ChangeDatabases: typeof DATABASES_CHANGE_DATABASES;
-} = {
-  ListDatabases: DATABASES_LIST_DATABASES,
-  ChangeDatabases: DATABASES_CHANGE_DATABASES,
-};
-
-/** Part of every response. */
-export interface Header {
-  /** The revision of the store at the time of the response. */
-  readonly revision: number;
-  /** The node that responded. */
-  readonly nodeId: string;
-  /** The leader, if the node knows it. Writes are fastest there. */
-  readonly leader: string;
-}
-
-export function readHeader(reader: pb.Reader): Header {
-  let $revision: Header["revision"] = 0;
-  let $nodeId: Header["nodeId"] = "";
-  let $leader: Header["leader"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 18: {
-        $nodeId = reader.string();
-        break;
-      }
-      case 26: {
-        $leader = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, 3);
-    }
-  }
-  return { revision: $revision, nodeId: $nodeId, leader: $leader };
-}
-
-export function writeHeader(writer: pb.Writer, message: Header): void {
-  if (message.revision !== 0) {
-    writer.int64(1, message.revision);
-  }
-  if (message.nodeId !== "") {
-    writer.string(2, message.nodeId);
-  }
-  if (message.leader !== "") {
-    writer.string(3, message.leader);
-  }
-}
-
-/**
- * Identifies a write, so that retrying it is safe: the store applies each sequence number of a
- * client once, and responds to retries with the first result. Every unary call that changes
- * something takes it in the metadata `dkv-write-id`, as CLIENT/SEQUENCE/DONE_BELOW with the client
- * in hex.
- */
-export interface WriteId {
-  /** Random, 1 to 32 bytes, and new for each process. */
-  readonly client: string;
-  /** Starts at 1 and increases by 1 with each write of the client. */
-  readonly sequence: number;
-  /**
-   * The client has received the results of all writes with lower sequence numbers, so the store can
-   * discard them.
-   */
-  readonly doneBelow: number;
-  /**
-   * The sequence number of an earlier write that must take effect first. If the store hasn't
-   * applied that write, this write fails with OUT_OF_ORDER. A number below `done_below` counts as
-   * applied.
-   */
-  readonly after?: number | undefined;
-  /**
-   * Only nodes set this, if one request takes several commands, as a change of members does. The
-   * store skips such a command if the request already has a result, and doesn't save the command's
-   * result as the result of the request.
-   */
-  readonly isStep?: boolean | undefined;
-  /** Further writes that must take effect first, like `after`. */
-  readonly alsoAfter?: Sequences | undefined;
-  /**
-   * A log index that the write's database or shard had applied before the first attempt was sent:
-   * `applied_index` of a recent StatusResponse or PipelineResponse, or `default_applied_index` for
-   * changes of users, databases and members. All attempts of a write state the same index. In the
-   * metadata, it comes last, as ";since=INDEX". The store forgets idle clients, at the earliest
-   * after a minute. If it has forgotten any write after this index, and can't rule out that it was
-   * this write, the attempt fails with SESSION_EXPIRED. Send the write again with a newer index
-   * only if all its earlier attempts were refused; otherwise, its outcome is unknown. Without this
-   * field, the store takes a forgotten client for a new client, and applies a late copy of its
-   * write again.
-   */
-  readonly since?: number | undefined;
-  /**
-   * How many writes the client had given up, without knowing their outcome, when it sent this
-   * attempt. Once the store has seen a higher number, the attempt fails with OUT_OF_ORDER, and the
-   * client sends the write again if it still wants it. So a write that was given up never takes
-   * effect after a later write. In the metadata, the number follows as ";given-up=NUMBER".
-   */
-  readonly givenUp?: number | undefined;
-}
-
-export function readWriteId(reader: pb.Reader): WriteId {
-  let $client: WriteId["client"] = "";
-  let $sequence: WriteId["sequence"] = 0;
-  let $doneBelow: WriteId["doneBelow"] = 0;
-  let $after: WriteId["after"];
-  let $isStep: WriteId["isStep"];
-  let $alsoAfter: WriteId["alsoAfter"];
-  let $since: WriteId["since"];
-  let $givenUp: WriteId["givenUp"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $client = reader.recurring();
-        break;
-      }
-      case 16: {
-        $sequence = reader.int64("sequence");
-        break;
-      }
-      case 24: {
-        $doneBelow = reader.int64("doneBelow");
-        break;
-      }
-      case 32: {
-        $after = reader.int64("after");
-        break;
-      }
-      case 40: {
-        $isStep = reader.bool();
-        break;
-      }
-      case 50: {
-        $alsoAfter = reader.message(readSequences);
-        break;
-      }
-      case 56: {
-        $since = reader.int64("since");
-        break;
-      }
-      case 80: {
-        $givenUp = reader.int64("givenUp");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 10]);
-    }
-  }
-  return { client: $client, sequence: $sequence, doneBelow: $doneBelow, after: $after, isStep: $isStep, alsoAfter: $alsoAfter, since: $since, givenUp: $givenUp };
-}
-
-export function writeWriteId(writer: pb.Writer, message: WriteId): void {
-  if (message.client !== "") {
-    writer.latin1(1, message.client);
-  }
-  if (message.sequence !== 0) {
-    writer.int64(2, message.sequence);
-  }
-  if (message.doneBelow !== 0) {
-    writer.int64(3, message.doneBelow);
-  }
-  if (message.after !== undefined) {
-    writer.int64(4, message.after);
-  }
-  if (message.isStep !== undefined) {
-    writer.boolean(5, message.isStep);
-  }
-  if (message.alsoAfter !== undefined) {
-    const opened = writer.open(6);
-    writeSequences(writer, message.alsoAfter);
-    writer.close(opened);
-  }
-  if (message.since !== undefined) {
-    writer.int64(7, message.since);
-  }
-  if (message.givenUp !== undefined) {
-    writer.int64(10, message.givenUp);
-  }
-}
-
-/** Sequence numbers of one client. */
-export interface Sequences {
-  readonly all: readonly (number)[];
-}
-
-export function readSequences(reader: pb.Reader): Sequences {
-  const $all: Sequences["all"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        reader.countElement($all);
-        $all.push(reader.int64("all"));
-        break;
-      }
-      case 10: {
-        const outer = reader.enter();
-        while (reader.more) {
-          reader.countElement($all);
-          $all.push(reader.int64("all"));
-        }
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, 1);
-    }
-  }
-  return { all: $all };
-}
-
-export function writeSequences(writer: pb.Writer, message: Sequences): void {
-  if (message.all.length !== 0) {
-    const opened = writer.open(1);
-    for (const element of message.all) {
-      writer.packedInt64(element);
-    }
-    writer.close(opened);
-  }
-}
-
-/** Empty for a full backup. */
-export interface BackupRequest {
-  /** Where the previous backup ended, for an incremental one. */
-  readonly cursors: readonly (BackupCursor)[];
-  /** The call fails on a cluster with another id. Empty for any cluster. */
-  readonly clusterId: string;
-  /**
-   * The number of this backup in a series of incremental backups. The node only copies it into the
-   * header of the backup.
-   */
-  readonly round: number;
-  /**
-   * Between nodes: return only the section of this group, from this node's replica, one frame per
-   * response.
-   */
-  readonly group: string;
-}
-
-export function readBackupRequest(reader: pb.Reader): BackupRequest {
-  const $cursors: BackupRequest["cursors"][number][] = [];
-  let $clusterId: BackupRequest["clusterId"] = "";
-  let $round: BackupRequest["round"] = 0;
-  let $group: BackupRequest["group"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        reader.countElement($cursors);
-        $cursors.push(reader.message(readBackupCursor));
-        break;
-      }
-      case 18: {
-        $clusterId = reader.string();
-        break;
-      }
-      case 24: {
-        $round = reader.int64("round");
-        break;
-      }
-      case 34: {
-        $group = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, 4);
-    }
-  }
-  return { cursors: $cursors, clusterId: $clusterId, round: $round, group: $group };
-}
-
-export function writeBackupRequest(writer: pb.Writer, message: BackupRequest): void {
-  for (const element of message.cursors) {
-    const opened = writer.open(1);
-    writeBackupCursor(writer, element);
-    writer.close(opened);
-  }
-  if (message.clusterId !== "") {
-    writer.string(2, message.clusterId);
-  }
-  if (message.round !== 0) {
-    writer.int64(3, message.round);
-  }
-  if (message.group !== "") {
-    writer.string(4, message.group);
-  }
-}
-
-/** The end of a group's section in a backup. */
-export interface BackupCursor {
-  /** The id of the group. */
-  readonly group: string;
-  /** The index of the last log entry that the section includes. */
-  readonly appliedIndex: number;
-  /**
-   * The position of the last put or delete that the section includes. A group numbers these changes
-   * from 1.
-   */
-  readonly position: number;
-  /** The revision of the group at the end of the section. */
-  readonly revision: number;
-}
-
-export function readBackupCursor(reader: pb.Reader): BackupCursor {
-  let $group: BackupCursor["group"] = "";
-  let $appliedIndex: BackupCursor["appliedIndex"] = 0;
-  let $position: BackupCursor["position"] = 0;
-  let $revision: BackupCursor["revision"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $group = reader.string();
-        break;
-      }
-      case 16: {
-        $appliedIndex = reader.int64("appliedIndex");
-        break;
-      }
-      case 24: {
-        $position = reader.int64("position");
-        break;
-      }
-      case 32: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      default: reader.skipUnknown(tag, 4);
-    }
-  }
-  return { group: $group, appliedIndex: $appliedIndex, position: $position, revision: $revision };
-}
-
-export function writeBackupCursor(writer: pb.Writer, message: BackupCursor): void {
-  if (message.group !== "") {
-    writer.string(1, message.group);
-  }
-  if (message.appliedIndex !== 0) {
-    writer.int64(2, message.appliedIndex);
-  }
-  if (message.position !== 0) {
-    writer.int64(3, message.position);
-  }
-  if (message.revision !== 0) {
-    writer.int64(4, message.revision);
-  }
-}
-
-export interface BackupResponse {
-  /** The next bytes of the file, whose format cluster/backup/frame.ts describes. */
-  readonly data: Uint8Array;
-}
-
-export function readBackupResponse(reader: pb.Reader): BackupResponse {
-  let $data: BackupResponse["data"] = pb.NO_BYTES;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $data = reader.bytes();
-        break;
-      }
-      default: reader.skipUnknown(tag, 1);
-    }
-  }
-  return { data: $data };
-}
-
-export function writeBackupResponse(writer: pb.Writer, message: BackupResponse): void {
-  if (message.data.length !== 0) {
-    writer.bytes(1, message.data);
-  }
-}
-
-/** A key and its value. */
-export interface Entry {
-  readonly key: string;
-  /** Empty if only keys were requested. */
-  readonly value: Uint8Array;
-  /** The revision of the put that created the key. */
-  readonly createRevision: number;
-  /** The revision of the last put. */
-  readonly modRevision: number;
-  /** The number of puts since the key was created: 1 for a new key. */
-  readonly version: number;
-  /**
-   * The lease that the key is attached to; 0 for none. This property also holds the field
-   * `expires_at_ms`, as an id of `proto/formats/deadline.ts`.
-   */
-  readonly lease: bigint;
-}
-
-export function readEntry(reader: pb.Reader): Entry {
-  let $expiresAtMs: number | undefined;
-  let $key: Entry["key"] = "";
-  let $value: Entry["value"] = pb.NO_BYTES;
-  let $createRevision: Entry["createRevision"] = 0;
-  let $modRevision: Entry["modRevision"] = 0;
-  let $version: Entry["version"] = 0;
-  let $lease: Entry["lease"] = 0n;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 18: {
-        $value = reader.bytes();
-        break;
-      }
-      case 24: {
-        $createRevision = reader.revision("createRevision");
-        break;
-      }
-      case 32: {
-        $modRevision = reader.revision("modRevision");
-        break;
-      }
-      case 40: {
-        $version = reader.int64("version");
-        break;
-      }
-      case 48: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 56: {
-        $expiresAtMs = reader.int64("expiresAtMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, 7);
-    }
-  }
-  return { key: $key, value: $value, createRevision: $createRevision, modRevision: $modRevision, version: $version, lease: deadline.joinExpiry($lease, $expiresAtMs) };
-}
-
-export function writeEntry(writer: pb.Writer, message: Entry): void {
-  if (message.key !== "") {
-    writer.latin1(1, message.key);
-  }
-  if (message.value.length !== 0) {
-    writer.bytes(2, message.value);
-  }
-  if (message.createRevision !== 0) {
-    writer.int64(3, message.createRevision);
-  }
-  if (message.modRevision !== 0) {
-    writer.int64(4, message.modRevision);
-  }
-  if (message.version !== 0) {
-    writer.int64(5, message.version);
-  }
-  if (message.lease !== 0n) {
-    if (deadline.isDeadline(message.lease)) {
-      writer.int64(7, deadline.deadlineOf(message.lease));
-    } else {
-      writer.bigint(6, message.lease);
-    }
-  }
-}
-
-/** A range of keys in byte order. */
-export interface Range {
-  /** The first key; empty for no lower bound. */
-  readonly start: string;
-  /** Exclusive; empty for no upper bound. */
-  readonly end: string | null;
-}
-
-export function readRange(reader: pb.Reader): Range {
-  let $start: Range["start"] = "";
-  let $end: Range["end"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $start = reader.latin1();
-        break;
-      }
-      case 18: {
-        $end = reader.upperBound();
-        break;
-      }
-      default: reader.skipUnknown(tag, 2);
-    }
-  }
-  return { start: $start, end: $end };
-}
-
-export function writeRange(writer: pb.Writer, message: Range): void {
-  if (message.start !== "") {
-    writer.latin1(1, message.start);
-  }
-  if (message.end !== null) {
-    writer.upperBound(2, message.end);
-  }
-}
 
 export interface PutRequest {
   readonly key: string;
@@ -1427,6 +486,139 @@ export function writeGetResponse(writer: pb.Writer, message: GetResponse): void 
   }
 }
 
+/** A key and its value. */
+export interface Entry {
+  readonly key: string;
+  /** Empty if only keys were requested. */
+  readonly value: Uint8Array;
+  /** The revision of the put that created the key. */
+  readonly createRevision: number;
+  /** The revision of the last put. */
+  readonly modRevision: number;
+  /** The number of puts since the key was created: 1 for a new key. */
+  readonly version: number;
+  /**
+   * The lease that the key is attached to; 0 for none. This property also holds the field
+   * `expires_at_ms`, as an id of `proto/formats/deadline.ts`.
+   */
+  readonly lease: bigint;
+}
+
+export function readEntry(reader: pb.Reader): Entry {
+  let $expiresAtMs: number | undefined;
+  let $key: Entry["key"] = "";
+  let $value: Entry["value"] = pb.NO_BYTES;
+  let $createRevision: Entry["createRevision"] = 0;
+  let $modRevision: Entry["modRevision"] = 0;
+  let $version: Entry["version"] = 0;
+  let $lease: Entry["lease"] = 0n;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.latin1();
+        break;
+      }
+      case 18: {
+        $value = reader.bytes();
+        break;
+      }
+      case 24: {
+        $createRevision = reader.revision("createRevision");
+        break;
+      }
+      case 32: {
+        $modRevision = reader.revision("modRevision");
+        break;
+      }
+      case 40: {
+        $version = reader.int64("version");
+        break;
+      }
+      case 48: {
+        $lease = reader.bigint();
+        break;
+      }
+      case 56: {
+        $expiresAtMs = reader.int64("expiresAtMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, 7);
+    }
+  }
+  return { key: $key, value: $value, createRevision: $createRevision, modRevision: $modRevision, version: $version, lease: deadline.joinExpiry($lease, $expiresAtMs) };
+}
+
+export function writeEntry(writer: pb.Writer, message: Entry): void {
+  if (message.key !== "") {
+    writer.latin1(1, message.key);
+  }
+  if (message.value.length !== 0) {
+    writer.bytes(2, message.value);
+  }
+  if (message.createRevision !== 0) {
+    writer.int64(3, message.createRevision);
+  }
+  if (message.modRevision !== 0) {
+    writer.int64(4, message.modRevision);
+  }
+  if (message.version !== 0) {
+    writer.int64(5, message.version);
+  }
+  if (message.lease !== 0n) {
+    if (deadline.isDeadline(message.lease)) {
+      writer.int64(7, deadline.deadlineOf(message.lease));
+    } else {
+      writer.bigint(6, message.lease);
+    }
+  }
+}
+
+/** Part of every response. */
+export interface Header {
+  /** The revision of the store at the time of the response. */
+  readonly revision: number;
+  /** The node that responded. */
+  readonly nodeId: string;
+  /** The leader, if the node knows it. Writes are fastest there. */
+  readonly leader: string;
+}
+
+export function readHeader(reader: pb.Reader): Header {
+  let $revision: Header["revision"] = 0;
+  let $nodeId: Header["nodeId"] = "";
+  let $leader: Header["leader"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $revision = reader.revision("revision");
+        break;
+      }
+      case 18: {
+        $nodeId = reader.string();
+        break;
+      }
+      case 26: {
+        $leader = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, 3);
+    }
+  }
+  return { revision: $revision, nodeId: $nodeId, leader: $leader };
+}
+
+export function writeHeader(writer: pb.Writer, message: Header): void {
+  if (message.revision !== 0) {
+    writer.int64(1, message.revision);
+  }
+  if (message.nodeId !== "") {
+    writer.string(2, message.nodeId);
+  }
+  if (message.leader !== "") {
+    writer.string(3, message.leader);
+  }
+}
+
 export interface DeleteRequest {
   readonly key?: string | undefined;
   readonly range?: Range | undefined;
@@ -1497,6 +689,42 @@ export function writeDeleteRequest(writer: pb.Writer, message: DeleteRequest): v
   if (message.batch !== undefined) {
     const opened = writer.open(5);
     writeDeleteBatch(writer, message.batch);
+    writer.close(opened);
+  }
+}
+
+export interface DeleteResponse {
+  readonly header?: Header | undefined;
+  /** The revision of the delete, or the current revision if there was nothing to delete. */
+  readonly revision: number;
+  /** The number of deleted keys. */
+  readonly deleted: number;
+  /** The deleted entries, if requested. */
+  readonly previous: readonly (Entry)[];
+  /** Present if the request has `batch`. */
+  readonly batch?: DeletedBatch | undefined;
+}
+
+export function writeDeleteResponse(writer: pb.Writer, message: DeleteResponse): void {
+  if (message.header !== undefined) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  if (message.revision !== 0) {
+    writer.int64(2, message.revision);
+  }
+  if (message.deleted !== 0) {
+    writer.int64(3, message.deleted);
+  }
+  for (const element of message.previous) {
+    const opened = writer.open(4, element.key.length + 2 + element.value.length + 2);
+    writeEntry(writer, element);
+    writer.close(opened);
+  }
+  if (message.batch !== undefined) {
+    const opened = writer.open(5, message.batch.next.length + 2);
+    writeDeletedBatch(writer, message.batch);
     writer.close(opened);
   }
 }
@@ -1606,39 +834,39 @@ export function writeDeletedBatch(writer: pb.Writer, message: DeletedBatch): voi
   }
 }
 
-export interface DeleteResponse {
-  readonly header?: Header | undefined;
-  /** The revision of the delete, or the current revision if there was nothing to delete. */
-  readonly revision: number;
-  /** The number of deleted keys. */
-  readonly deleted: number;
-  /** The deleted entries, if requested. */
-  readonly previous: readonly (Entry)[];
-  /** Present if the request has `batch`. */
-  readonly batch?: DeletedBatch | undefined;
+/** A range of keys in byte order. */
+export interface Range {
+  /** The first key; empty for no lower bound. */
+  readonly start: string;
+  /** Exclusive; empty for no upper bound. */
+  readonly end: string | null;
 }
 
-export function writeDeleteResponse(writer: pb.Writer, message: DeleteResponse): void {
-  if (message.header !== undefined) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
+export function readRange(reader: pb.Reader): Range {
+  let $start: Range["start"] = "";
+  let $end: Range["end"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $start = reader.latin1();
+        break;
+      }
+      case 18: {
+        $end = reader.upperBound();
+        break;
+      }
+      default: reader.skipUnknown(tag, 2);
+    }
   }
-  if (message.revision !== 0) {
-    writer.int64(2, message.revision);
+  return { start: $start, end: $end };
+}
+
+export function writeRange(writer: pb.Writer, message: Range): void {
+  if (message.start !== "") {
+    writer.latin1(1, message.start);
   }
-  if (message.deleted !== 0) {
-    writer.int64(3, message.deleted);
-  }
-  for (const element of message.previous) {
-    const opened = writer.open(4, element.key.length + 2 + element.value.length + 2);
-    writeEntry(writer, element);
-    writer.close(opened);
-  }
-  if (message.batch !== undefined) {
-    const opened = writer.open(5, message.batch.next.length + 2);
-    writeDeletedBatch(writer, message.batch);
-    writer.close(opened);
+  if (message.end !== null) {
+    writer.upperBound(2, message.end);
   }
 }
 
@@ -1822,6 +1050,666 @@ export function writeCountResponse(writer: pb.Writer, message: CountResponse): v
   }
   if (message.count !== 0) {
     writer.int64(2, message.count);
+  }
+}
+
+export type WatchRequest = { readonly type: "create" } & CreateWatch | { readonly type: "cancel" } & CancelWatch | { readonly type: "confirm" } & ConfirmWatch;
+
+export function readWatchRequest(reader: pb.Reader): WatchRequest {
+  let $request: pb.Mutable<WatchRequest> | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $request = reader.member(readCreateWatchInOneof, "create");
+        break;
+      }
+      case 18: {
+        $request = reader.member(readCancelWatchInOneof, "cancel");
+        break;
+      }
+      case 26: {
+        $request = reader.member(readConfirmWatchInOneof, "confirm");
+        break;
+      }
+      default: reader.skipUnknown(tag, 3);
+    }
+  }
+  if ($request === null) throw reader.malformed("WatchRequest is empty, or has an unknown request");
+  return $request;
+}
+
+export interface CreateWatch {
+  /** Chosen by the client, unique on this stream. */
+  readonly watchId: number | bigint;
+  readonly key?: string | undefined;
+  readonly range?: Range | undefined;
+  /** The revision of the first changes to deliver; 0 for new changes only. */
+  readonly fromRevision: number | bigint;
+  /** Deliver the previous entry with each change. */
+  readonly withPrevious: boolean;
+  /** Don't deliver puts. */
+  readonly noPuts: boolean;
+  /** Don't deliver deletes. */
+  readonly noDeletes: boolean;
+  /** To resume within a revision: how many events of `from_revision` have arrived already. */
+  readonly skipEvents: number;
+  /**
+   * Also send a WatchConfirmed once the watch has caught up, as if the client had sent a
+   * ConfirmWatch. This is for gRPC-Web, whose clients can't send a second request on a stream.
+   */
+  readonly andConfirm?: boolean | undefined;
+  /** Deliver entries without their values. */
+  readonly keysOnly?: boolean | undefined;
+}
+
+export function readCreateWatch(reader: pb.Reader): CreateWatch {
+  let $watchId: CreateWatch["watchId"] = 0;
+  let $key: CreateWatch["key"];
+  let $range: CreateWatch["range"];
+  let $fromRevision: CreateWatch["fromRevision"] = 0;
+  let $withPrevious: CreateWatch["withPrevious"] = false;
+  let $noPuts: CreateWatch["noPuts"] = false;
+  let $noDeletes: CreateWatch["noDeletes"] = false;
+  let $skipEvents: CreateWatch["skipEvents"] = 0;
+  let $andConfirm: CreateWatch["andConfirm"];
+  let $keysOnly: CreateWatch["keysOnly"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $watchId = reader.wide();
+        break;
+      }
+      case 18: {
+        $key = reader.latin1();
+        $range = undefined;
+        break;
+      }
+      case 26: {
+        $range = reader.message(readRange);
+        $key = undefined;
+        break;
+      }
+      case 32: {
+        $fromRevision = reader.wide();
+        break;
+      }
+      case 40: {
+        $withPrevious = reader.bool();
+        break;
+      }
+      case 48: {
+        $noPuts = reader.bool();
+        break;
+      }
+      case 56: {
+        $noDeletes = reader.bool();
+        break;
+      }
+      case 64: {
+        $skipEvents = reader.int64("skipEvents");
+        break;
+      }
+      case 72: {
+        $andConfirm = reader.bool();
+        break;
+      }
+      case 80: {
+        $keysOnly = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 10);
+    }
+  }
+  return { watchId: $watchId, key: $key, range: $range, fromRevision: $fromRevision, withPrevious: $withPrevious, noPuts: $noPuts, noDeletes: $noDeletes, skipEvents: $skipEvents, andConfirm: $andConfirm, keysOnly: $keysOnly };
+}
+
+export interface CancelWatch {
+  readonly watchId: number | bigint;
+}
+
+/**
+ * Asks whether an open watch has delivered every change from before this request, deletions of
+ * expired keys included. Like a linearizable read, it needs a majority. If it fails, the watch is
+ * canceled.
+ */
+export interface ConfirmWatch {
+  readonly watchId: number | bigint;
+}
+
+export interface WatchResponse {
+  readonly header?: Header | undefined;
+  readonly watchId: number | bigint;
+  readonly response: { readonly type: "created" } & WatchCreated | { readonly type: "events" } & WatchEvents | { readonly type: "cancelled" } & WatchCancelled | { readonly type: "confirmed" } & WatchConfirmed | null;
+}
+
+export function writeWatchResponse(writer: pb.Writer, message: WatchResponse): void {
+  if (message.header !== undefined) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  if (message.watchId !== 0) {
+    writer.wide(2, message.watchId);
+  }
+  switch (message.response?.type) {
+    case "created": {
+      const opened = writer.open(3);
+      writeWatchCreated(writer, message.response);
+      writer.close(opened);
+      break;
+    }
+    case "events": {
+      const opened = writer.open(4);
+      writeWatchEvents(writer, message.response);
+      writer.close(opened);
+      break;
+    }
+    case "cancelled": {
+      const opened = writer.open(5);
+      writeWatchCancelled(writer, message.response);
+      writer.close(opened);
+      break;
+    }
+    case "confirmed": {
+      const opened = writer.open(6);
+      writeWatchConfirmed(writer, message.response);
+      writer.close(opened);
+      break;
+    }
+  }
+}
+
+/** The first response of every watch that could be created. */
+export interface WatchCreated {
+  /** The first revision that will be delivered. */
+  readonly fromRevision: number;
+  /**
+   * Random, and new for each cluster. If it differs when a client resumes a watch, the nodes have
+   * started again without their data, so the revisions mean something else. Empty while the cluster
+   * is being bootstrapped. Outside of `default`, it ends in an id of the database or shard. Both
+   * shards of a split keep that id.
+   */
+  readonly clusterId: string;
+  /**
+   * The keys whose TTL had ended by this Unix time have expired, although the revision before
+   * `from_revision` may still have them. To read the current entries at that revision, pass this
+   * time as `hidden_until_ms`. The watch delivers the deletes of these keys later.
+   */
+  readonly hiddenUntilMs?: number | undefined;
+}
+
+export function writeWatchCreated(writer: pb.Writer, message: WatchCreated): void {
+  if (message.fromRevision !== 0) {
+    writer.int64(1, message.fromRevision);
+  }
+  if (message.clusterId !== "") {
+    writer.string(2, message.clusterId);
+  }
+  if (message.hiddenUntilMs !== undefined) {
+    writer.int64(3, message.hiddenUntilMs);
+  }
+}
+
+/**
+ * Changes in order, each delivered once. All changes of a revision are in the same message, unless
+ * they are too many or take too long to read. They then come in several messages, and
+ * `through_revision` stays below their revision until the last of these messages, which may have no
+ * events.
+ */
+export interface WatchEvents {
+  readonly events: readonly (Event)[];
+  /** All changes up to this revision have been delivered. */
+  readonly throughRevision: number;
+}
+
+export function writeWatchEvents(writer: pb.Writer, message: WatchEvents): void {
+  for (const element of message.events) {
+    const opened = writer.open(1);
+    writeEvent(writer, element);
+    writer.close(opened);
+  }
+  if (message.throughRevision !== 0) {
+    writer.int64(2, message.throughRevision);
+  }
+}
+
+/** A change of one key. */
+export interface Event {
+  readonly kind: EventKind;
+  /** The new entry. After a delete, only `key` and `mod_revision` are set. */
+  readonly entry: Entry | null;
+  /** The previous entry, if requested. Absent if the key is new or the entry was compacted. */
+  readonly previous: Entry | null;
+  /** True for a delete because the TTL or the lease of the key ran out. */
+  readonly isExpired?: boolean | undefined;
+}
+
+export function writeEvent(writer: pb.Writer, message: Event): void {
+  if (message.kind !== "put") {
+    writer.int64(1, numberOfEventKind(message.kind));
+  }
+  if (message.entry !== null) {
+    const opened = writer.open(2, message.entry.key.length + 2 + message.entry.value.length + 2);
+    writeEntry(writer, message.entry);
+    writer.close(opened);
+  }
+  if (message.previous !== null) {
+    const opened = writer.open(3, message.previous.key.length + 2 + message.previous.value.length + 2);
+    writeEntry(writer, message.previous);
+    writer.close(opened);
+  }
+  if (message.isExpired !== undefined) {
+    writer.boolean(4, message.isExpired);
+  }
+}
+
+export type EventKind = "put" | "delete";
+
+export function numberOfEventKind(name: EventKind): number {
+  if (name === "put") return 0;
+  if (name === "delete") return 1;
+  throw new RangeError(`Unknown kind: ${name}`);
+}
+
+/** The response to ConfirmWatch. */
+export interface WatchConfirmed {
+  /** False if the watch is still catching up: ask again. */
+  readonly isCurrent: boolean;
+  /** The time of the cluster, as Unix time in milliseconds. */
+  readonly wallMs: number;
+}
+
+export function writeWatchConfirmed(writer: pb.Writer, message: WatchConfirmed): void {
+  if (message.isCurrent !== false) {
+    writer.boolean(1, message.isCurrent);
+  }
+  if (message.wallMs !== 0) {
+    writer.int64(2, message.wallMs);
+  }
+}
+
+/** The last response of a watch. */
+export interface WatchCancelled {
+  /** Absent if the client canceled the watch. */
+  readonly error: Error | null;
+  /** If the requested history was compacted: the first revision that a new watch can start from. */
+  readonly compactRevision: number;
+}
+
+export function writeWatchCancelled(writer: pb.Writer, message: WatchCancelled): void {
+  if (message.error !== null) {
+    const opened = writer.open(1);
+    writeError(writer, message.error);
+    writer.close(opened);
+  }
+  if (message.compactRevision !== 0) {
+    writer.int64(2, message.compactRevision);
+  }
+}
+
+/** An error of one operation in a stream that continues. */
+export interface Error {
+  /** One of the codes in docs/reference/errors.md. */
+  readonly code: string;
+  readonly message: string;
+  /** Set for UNIQUE_VIOLATION and INDEX_VALUE_INVALID. */
+  readonly violation?: IndexViolation | undefined;
+  /**
+   * True if the store keeps this error as the result of the write's WriteId, so that every copy of
+   * the write gets it. Any other refusal says nothing about other copies.
+   */
+  readonly isStored?: boolean | undefined;
+  /**
+   * What to do, if the node knows better than the advice for the code in docs/reference/errors.md.
+   * A status has it in the trailer `dkv-advice`, percent-encoded.
+   */
+  readonly advice?: string | undefined;
+}
+
+export function readError(reader: pb.Reader): Error {
+  let $code: Error["code"] = "";
+  let $message: Error["message"] = "";
+  let $violation: Error["violation"];
+  let $isStored: Error["isStored"];
+  let $advice: Error["advice"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $code = reader.string();
+        break;
+      }
+      case 18: {
+        $message = reader.string();
+        break;
+      }
+      case 26: {
+        $violation = reader.message(readIndexViolation);
+        break;
+      }
+      case 32: {
+        $isStored = reader.bool();
+        break;
+      }
+      case 42: {
+        $advice = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, 5);
+    }
+  }
+  return { code: $code, message: $message, violation: $violation, isStored: $isStored, advice: $advice };
+}
+
+export function writeError(writer: pb.Writer, message: Error): void {
+  if (message.code !== "") {
+    writer.string(1, message.code);
+  }
+  if (message.message !== "") {
+    writer.string(2, message.message);
+  }
+  if (message.violation !== undefined) {
+    const opened = writer.open(3, message.violation.key.length + 2);
+    writeIndexViolation(writer, message.violation);
+    writer.close(opened);
+  }
+  if (message.isStored !== undefined) {
+    writer.boolean(4, message.isStored);
+  }
+  if (message.advice !== undefined) {
+    writer.string(5, message.advice);
+  }
+}
+
+/**
+ * Identifies a write, so that retrying it is safe: the store applies each sequence number of a
+ * client once, and responds to retries with the first result. Every unary call that changes
+ * something takes it in the metadata `dkv-write-id`, as CLIENT/SEQUENCE/DONE_BELOW with the client
+ * in hex.
+ */
+export interface WriteId {
+  /** Random, 1 to 32 bytes, and new for each process. */
+  readonly client: string;
+  /** Starts at 1 and increases by 1 with each write of the client. */
+  readonly sequence: number;
+  /**
+   * The client has received the results of all writes with lower sequence numbers, so the store can
+   * discard them.
+   */
+  readonly doneBelow: number;
+  /**
+   * The sequence number of an earlier write that must take effect first. If the store hasn't
+   * applied that write, this write fails with OUT_OF_ORDER. A number below `done_below` counts as
+   * applied.
+   */
+  readonly after?: number | undefined;
+  /**
+   * Only nodes set this, if one request takes several commands, as a change of members does. The
+   * store skips such a command if the request already has a result, and doesn't save the command's
+   * result as the result of the request.
+   */
+  readonly isStep?: boolean | undefined;
+  /** Further writes that must take effect first, like `after`. */
+  readonly alsoAfter?: Sequences | undefined;
+  /**
+   * A log index that the write's database or shard had applied before the first attempt was sent:
+   * `applied_index` of a recent StatusResponse or PipelineResponse, or `default_applied_index` for
+   * changes of users, databases and members. All attempts of a write state the same index. In the
+   * metadata, it comes last, as ";since=INDEX". The store forgets idle clients, at the earliest
+   * after a minute. If it has forgotten any write after this index, and can't rule out that it was
+   * this write, the attempt fails with SESSION_EXPIRED. Send the write again with a newer index
+   * only if all its earlier attempts were refused; otherwise, its outcome is unknown. Without this
+   * field, the store takes a forgotten client for a new client, and applies a late copy of its
+   * write again.
+   */
+  readonly since?: number | undefined;
+  /**
+   * How many writes the client had given up, without knowing their outcome, when it sent this
+   * attempt. Once the store has seen a higher number, the attempt fails with OUT_OF_ORDER, and the
+   * client sends the write again if it still wants it. So a write that was given up never takes
+   * effect after a later write. In the metadata, the number follows as ";given-up=NUMBER".
+   */
+  readonly givenUp?: number | undefined;
+}
+
+export function readWriteId(reader: pb.Reader): WriteId {
+  let $client: WriteId["client"] = "";
+  let $sequence: WriteId["sequence"] = 0;
+  let $doneBelow: WriteId["doneBelow"] = 0;
+  let $after: WriteId["after"];
+  let $isStep: WriteId["isStep"];
+  let $alsoAfter: WriteId["alsoAfter"];
+  let $since: WriteId["since"];
+  let $givenUp: WriteId["givenUp"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $client = reader.recurring();
+        break;
+      }
+      case 16: {
+        $sequence = reader.int64("sequence");
+        break;
+      }
+      case 24: {
+        $doneBelow = reader.int64("doneBelow");
+        break;
+      }
+      case 32: {
+        $after = reader.int64("after");
+        break;
+      }
+      case 40: {
+        $isStep = reader.bool();
+        break;
+      }
+      case 50: {
+        $alsoAfter = reader.message(readSequences);
+        break;
+      }
+      case 56: {
+        $since = reader.int64("since");
+        break;
+      }
+      case 80: {
+        $givenUp = reader.int64("givenUp");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 10]);
+    }
+  }
+  return { client: $client, sequence: $sequence, doneBelow: $doneBelow, after: $after, isStep: $isStep, alsoAfter: $alsoAfter, since: $since, givenUp: $givenUp };
+}
+
+export function writeWriteId(writer: pb.Writer, message: WriteId): void {
+  if (message.client !== "") {
+    writer.latin1(1, message.client);
+  }
+  if (message.sequence !== 0) {
+    writer.int64(2, message.sequence);
+  }
+  if (message.doneBelow !== 0) {
+    writer.int64(3, message.doneBelow);
+  }
+  if (message.after !== undefined) {
+    writer.int64(4, message.after);
+  }
+  if (message.isStep !== undefined) {
+    writer.boolean(5, message.isStep);
+  }
+  if (message.alsoAfter !== undefined) {
+    const opened = writer.open(6);
+    writeSequences(writer, message.alsoAfter);
+    writer.close(opened);
+  }
+  if (message.since !== undefined) {
+    writer.int64(7, message.since);
+  }
+  if (message.givenUp !== undefined) {
+    writer.int64(10, message.givenUp);
+  }
+}
+
+/** Sequence numbers of one client. */
+export interface Sequences {
+  readonly all: readonly (number)[];
+}
+
+export function readSequences(reader: pb.Reader): Sequences {
+  const $all: Sequences["all"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        reader.countElement($all);
+        $all.push(reader.int64("all"));
+        break;
+      }
+      case 10: {
+        const outer = reader.enter();
+        while (reader.more) {
+          reader.countElement($all);
+          $all.push(reader.int64("all"));
+        }
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, 1);
+    }
+  }
+  return { all: $all };
+}
+
+export function writeSequences(writer: pb.Writer, message: Sequences): void {
+  if (message.all.length !== 0) {
+    const opened = writer.open(1);
+    for (const element of message.all) {
+      writer.packedInt64(element);
+    }
+    writer.close(opened);
+  }
+}
+
+export interface TransactRequest {
+  readonly compares: readonly (Compare)[];
+  /** Runs if all comparisons are true. */
+  readonly then: readonly (Operation)[];
+  /** Runs otherwise. */
+  readonly else: readonly (Operation)[];
+  /** Makes retries safe. Not allowed in a pipeline, which has its own. */
+  readonly writeId?: WriteId | undefined;
+  /**
+   * For a read-only transaction whose revision the client will use for further reads. With the
+   * `hidden_until_ms` of the response, those reads see no key that had expired before this call.
+   */
+  readonly isSnapshot?: boolean | undefined;
+  /**
+   * Lets a transaction that writes use keys with different shard keys, if this shard has them all.
+   * It is for a caller that regroups its keys after a split, as a migration does with its batches.
+   */
+  readonly spansShardKeys?: boolean | undefined;
+}
+
+export function readTransactRequest(reader: pb.Reader): TransactRequest {
+  const $compares: TransactRequest["compares"][number][] = [];
+  const $then: TransactRequest["then"][number][] = [];
+  const $else: TransactRequest["else"][number][] = [];
+  let $writeId: TransactRequest["writeId"];
+  let $isSnapshot: TransactRequest["isSnapshot"];
+  let $spansShardKeys: TransactRequest["spansShardKeys"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        reader.countElement($compares);
+        $compares.push(reader.message(readCompare));
+        break;
+      }
+      case 18: {
+        reader.countElement($then);
+        $then.push(reader.message(readOperation));
+        break;
+      }
+      case 26: {
+        reader.countElement($else);
+        $else.push(reader.message(readOperation));
+        break;
+      }
+      case 34: {
+        $writeId = reader.message(readWriteId);
+        break;
+      }
+      case 40: {
+        $isSnapshot = reader.bool();
+        break;
+      }
+      case 48: {
+        $spansShardKeys = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 6);
+    }
+  }
+  return { compares: $compares, then: $then, else: $else, writeId: $writeId, isSnapshot: $isSnapshot, spansShardKeys: $spansShardKeys };
+}
+
+export function writeTransactRequest(writer: pb.Writer, message: TransactRequest): void {
+  for (const element of message.compares) {
+    const opened = writer.open(1, element.key.length + 2);
+    writeCompare(writer, element);
+    writer.close(opened);
+  }
+  for (const element of message.then) {
+    const opened = writer.open(2);
+    writeOperation(writer, element);
+    writer.close(opened);
+  }
+  for (const element of message.else) {
+    const opened = writer.open(3);
+    writeOperation(writer, element);
+    writer.close(opened);
+  }
+  if (message.writeId !== undefined) {
+    const opened = writer.open(4);
+    writeWriteId(writer, message.writeId);
+    writer.close(opened);
+  }
+  if (message.isSnapshot !== undefined) {
+    writer.boolean(5, message.isSnapshot);
+  }
+  if (message.spansShardKeys !== undefined) {
+    writer.boolean(6, message.spansShardKeys);
+  }
+}
+
+export interface TransactResponse {
+  readonly header?: Header | undefined;
+  /** The revision of the transaction, or the current revision if it changed nothing. */
+  readonly revision: number;
+  /** True if all comparisons were true. */
+  readonly succeeded: boolean;
+  /** One for each operation that ran, in order. */
+  readonly results: readonly (OperationResult)[];
+  /** Only for `is_snapshot`: as in `ListResponse`. Further reads at `revision` must pass it on. */
+  readonly hiddenUntilMs?: number | undefined;
+}
+
+export function writeTransactResponse(writer: pb.Writer, message: TransactResponse): void {
+  if (message.header !== undefined) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  if (message.revision !== 0) {
+    writer.int64(2, message.revision);
+  }
+  if (message.succeeded !== false) {
+    writer.boolean(3, message.succeeded);
+  }
+  for (const element of message.results) {
+    const opened = writer.open(4);
+    writeOperationResult(writer, element);
+    writer.close(opened);
+  }
+  if (message.hiddenUntilMs !== undefined) {
+    writer.int64(5, message.hiddenUntilMs);
   }
 }
 
@@ -2033,322 +1921,6 @@ export function numberOfCompareRelation(name: CompareRelation): number {
   if (name === "less") return 2;
   if (name === "greater") return 3;
   throw new RangeError(`Unknown relation: ${name}`);
-}
-
-/**
- * Computes the new value of a key from its current one, so clients don't have to read it first.
- * Otherwise it works like a put: it creates the key if necessary and increases its version, even if
- * the value stays the same. If the current value is unsuitable, the whole transaction fails.
- */
-export interface ModifyRequest {
-  readonly key: string;
-  readonly function: ModifyRequestFunction;
-  /** How numbers are encoded. Only for ADD, MIN and MAX. */
-  readonly encoding: ModifyRequestEncoding;
-  /** A number in that encoding, any bytes for APPEND and SET, or empty for KEEP. */
-  readonly operand: Uint8Array;
-  /**
-   * The lease to attach the key to; 0 removes its lease or TTL, absent keeps them. This property
-   * also holds the field `expires_at_ms`, as an id of `proto/formats/deadline.ts`.
-   */
-  readonly lease?: bigint | undefined;
-  /** Return the entry that was replaced. */
-  readonly returnPrevious: boolean;
-  /**
-   * Delete the key after this time. If `lease` is absent, a key that has a lease or a TTL keeps it:
-   * a counter then expires this long after the first addition. Not allowed with another lease.
-   */
-  readonly ttlMs?: number | undefined;
-  /** As in `PutRequest`. */
-  readonly requiredIndexes?: readonly (Index)[] | undefined;
-}
-
-export function writeModifyRequest(writer: pb.Writer, message: ModifyRequest): void {
-  if (message.key !== "") {
-    writer.latin1(1, message.key);
-  }
-  if (message.function !== "add") {
-    writer.int64(2, numberOfModifyRequestFunction(message.function));
-  }
-  if (message.encoding !== "decimal") {
-    writer.int64(3, numberOfModifyRequestEncoding(message.encoding));
-  }
-  if (message.operand.length !== 0) {
-    writer.bytes(4, message.operand);
-  }
-  if (message.lease !== undefined) {
-    if (deadline.isDeadline(message.lease)) {
-      writer.int64(8, deadline.deadlineOf(message.lease));
-    } else {
-      writer.bigint(5, message.lease);
-    }
-  }
-  if (message.returnPrevious !== false) {
-    writer.boolean(6, message.returnPrevious);
-  }
-  if (message.ttlMs !== undefined) {
-    writer.int64(7, message.ttlMs);
-  }
-  if (message.requiredIndexes !== undefined) {
-    for (const element of message.requiredIndexes) {
-      const opened = writer.open(9, element.prefix.length + 2);
-      writeIndex(writer, element);
-      writer.close(opened);
-    }
-  }
-}
-
-/** How to compute the new value. A key that doesn't exist gets the operand. */
-export type ModifyRequestFunction = "add" | "min" | "max" | "append" | "keep" | "set" | "touch";
-
-export function readModifyRequestFunction(reader: pb.Reader): ModifyRequestFunction {
-  const number = reader.int64();
-  if (number === 0) return "add";
-  if (number === 1) return "min";
-  if (number === 2) return "max";
-  if (number === 3) return "append";
-  if (number === 4) return "keep";
-  if (number === 5) return "set";
-  if (number === 6) return "touch";
-  throw reader.malformed(`unknown function ${number}`);
-}
-
-export function numberOfModifyRequestFunction(name: ModifyRequestFunction): number {
-  if (name === "add") return 0;
-  if (name === "min") return 1;
-  if (name === "max") return 2;
-  if (name === "append") return 3;
-  if (name === "keep") return 4;
-  if (name === "set") return 5;
-  if (name === "touch") return 6;
-  throw new RangeError(`Unknown function: ${name}`);
-}
-
-/** How the value and the operand encode a number. Other values fail with VALUE_INVALID. */
-export type ModifyRequestEncoding = "decimal" | "uint64le";
-
-export function readModifyRequestEncoding(reader: pb.Reader): ModifyRequestEncoding {
-  const number = reader.int64();
-  if (number === 0) return "decimal";
-  if (number === 1) return "uint64le";
-  throw reader.malformed(`unknown encoding ${number}`);
-}
-
-export function numberOfModifyRequestEncoding(name: ModifyRequestEncoding): number {
-  if (name === "decimal") return 0;
-  if (name === "uint64le") return 1;
-  throw new RangeError(`Unknown encoding: ${name}`);
-}
-
-export interface ModifyResponse {
-  /** Absent in a transaction. */
-  readonly header?: Header | undefined;
-  /** The revision of the transaction. */
-  readonly revision: number;
-  /** The new version of the key. */
-  readonly version: number;
-  /** The new value of the key. */
-  readonly value: Uint8Array;
-  /** The replaced entry, if requested. */
-  readonly previous: Entry | null;
-  /** True if the operation has only postponed the end of a TTL, which creates no version. */
-  readonly isRenewal?: boolean | undefined;
-}
-
-export function writeModifyResponse(writer: pb.Writer, message: ModifyResponse): void {
-  if (message.header !== undefined) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.revision !== 0) {
-    writer.int64(2, message.revision);
-  }
-  if (message.version !== 0) {
-    writer.int64(3, message.version);
-  }
-  if (message.value.length !== 0) {
-    writer.bytes(4, message.value);
-  }
-  if (message.previous !== null) {
-    const opened = writer.open(5, message.previous.key.length + 2 + message.previous.value.length + 2);
-    writeEntry(writer, message.previous);
-    writer.close(opened);
-  }
-  if (message.isRenewal !== undefined) {
-    writer.boolean(6, message.isRenewal);
-  }
-}
-
-/**
- * Moves the value of a key to another key, with its lease or TTL. If the key doesn't exist, the
- * whole transaction fails with KEY_NOT_FOUND. The user must be allowed to read `from`, and to write
- * both keys.
- */
-export interface RenameRequest {
-  /** The key to delete. */
-  readonly from: string;
-  /** The key to put. An existing entry is replaced. */
-  readonly to: string;
-}
-
-export function writeRenameRequest(writer: pb.Writer, message: RenameRequest): void {
-  if (message.from !== "") {
-    writer.latin1(1, message.from);
-  }
-  if (message.to !== "") {
-    writer.latin1(2, message.to);
-  }
-}
-
-export interface RenameResponse {
-  /** The revision of the transaction. */
-  readonly revision: number;
-  /** The new version of `to`: 1 if it didn't exist. */
-  readonly version: number;
-}
-
-export function writeRenameResponse(writer: pb.Writer, message: RenameResponse): void {
-  if (message.revision !== 0) {
-    writer.int64(2, message.revision);
-  }
-  if (message.version !== 0) {
-    writer.int64(3, message.version);
-  }
-}
-
-/** Reads a range in a transaction, like Range of etcd 3.5. */
-export interface RangeRequest {
-  /** The keys to read. */
-  readonly range: Range;
-  /**
-   * The revision to read; 0 for the current state, including earlier operations of the transaction.
-   */
-  readonly revision: number;
-  /** The maximum number of entries; 0 for no limit. */
-  readonly limit: number;
-  /** The order of the entries. */
-  readonly sortOrder: RangeRequestOrder;
-  /** Any target except KEY sorts in ascending order if `sort_order` is NONE. */
-  readonly sortTarget: RangeRequestTarget;
-  /** Return entries without values. */
-  readonly keysOnly: boolean;
-  /** Return no entries. */
-  readonly countOnly: boolean;
-  /** Only return entries changed at or after this revision; 0 for no bound. */
-  readonly modRevisionMin: number;
-  /** Only return entries changed at or before this revision; 0 for no bound. */
-  readonly modRevisionMax: number;
-  /** Only return entries created at or after this revision; 0 for no bound. */
-  readonly createRevisionMin: number;
-  /** Only return entries created at or before this revision; 0 for no bound. */
-  readonly createRevisionMax: number;
-}
-
-export function writeRangeRequest(writer: pb.Writer, message: RangeRequest): void {
-  if (message.range !== null) {
-    const opened = writer.open(1, message.range.start.length + 2);
-    writeRange(writer, message.range);
-    writer.close(opened);
-  }
-  if (message.revision !== 0) {
-    writer.int64(2, message.revision);
-  }
-  if (message.limit !== 0) {
-    writer.int64(3, message.limit);
-  }
-  if (message.sortOrder !== "none") {
-    writer.int64(4, numberOfRangeRequestOrder(message.sortOrder));
-  }
-  if (message.sortTarget !== "key") {
-    writer.int64(5, numberOfRangeRequestTarget(message.sortTarget));
-  }
-  if (message.keysOnly !== false) {
-    writer.boolean(6, message.keysOnly);
-  }
-  if (message.countOnly !== false) {
-    writer.boolean(7, message.countOnly);
-  }
-  if (message.modRevisionMin !== 0) {
-    writer.int64(8, message.modRevisionMin);
-  }
-  if (message.modRevisionMax !== 0) {
-    writer.int64(9, message.modRevisionMax);
-  }
-  if (message.createRevisionMin !== 0) {
-    writer.int64(10, message.createRevisionMin);
-  }
-  if (message.createRevisionMax !== 0) {
-    writer.int64(11, message.createRevisionMax);
-  }
-}
-
-/** The order of the entries. */
-export type RangeRequestOrder = "none" | "ascend" | "descend";
-
-export function readRangeRequestOrder(reader: pb.Reader): RangeRequestOrder {
-  const number = reader.int64();
-  if (number === 0) return "none";
-  if (number === 1) return "ascend";
-  if (number === 2) return "descend";
-  throw reader.malformed(`unknown order ${number}`);
-}
-
-export function numberOfRangeRequestOrder(name: RangeRequestOrder): number {
-  if (name === "none") return 0;
-  if (name === "ascend") return 1;
-  if (name === "descend") return 2;
-  throw new RangeError(`Unknown order: ${name}`);
-}
-
-/** What to sort by. */
-export type RangeRequestTarget = "key" | "version" | "createRevision" | "modRevision" | "value";
-
-export function readRangeRequestTarget(reader: pb.Reader): RangeRequestTarget {
-  const number = reader.int64();
-  if (number === 0) return "key";
-  if (number === 1) return "version";
-  if (number === 2) return "createRevision";
-  if (number === 3) return "modRevision";
-  if (number === 4) return "value";
-  throw reader.malformed(`unknown target ${number}`);
-}
-
-export function numberOfRangeRequestTarget(name: RangeRequestTarget): number {
-  if (name === "key") return 0;
-  if (name === "version") return 1;
-  if (name === "createRevision") return 2;
-  if (name === "modRevision") return 3;
-  if (name === "value") return 4;
-  throw new RangeError(`Unknown target: ${name}`);
-}
-
-export interface RangeResponse {
-  /** The revision of the store at the time of the read. */
-  readonly revision: number;
-  /** In the requested order. */
-  readonly entries: readonly (Entry)[];
-  /** True if `limit` left entries out. */
-  readonly more: boolean;
-  /** The number of keys in the range, before filters and limit. */
-  readonly count: number;
-}
-
-export function writeRangeResponse(writer: pb.Writer, message: RangeResponse): void {
-  if (message.revision !== 0) {
-    writer.int64(2, message.revision);
-  }
-  for (const element of message.entries) {
-    const opened = writer.open(3, element.key.length + 2 + element.value.length + 2);
-    writeEntry(writer, element);
-    writer.close(opened);
-  }
-  if (message.more !== false) {
-    writer.boolean(4, message.more);
-  }
-  if (message.count !== 0) {
-    writer.int64(5, message.count);
-  }
 }
 
 /** An operation of a transaction. store/operations/ has a module for each. */
@@ -2728,893 +2300,319 @@ export function writeOperationResult(writer: pb.Writer, message: OperationResult
   }
 }
 
-export interface TransactRequest {
-  readonly compares: readonly (Compare)[];
-  /** Runs if all comparisons are true. */
-  readonly then: readonly (Operation)[];
-  /** Runs otherwise. */
-  readonly else: readonly (Operation)[];
-  /** Makes retries safe. Not allowed in a pipeline, which has its own. */
-  readonly writeId?: WriteId | undefined;
-  /**
-   * For a read-only transaction whose revision the client will use for further reads. With the
-   * `hidden_until_ms` of the response, those reads see no key that had expired before this call.
-   */
-  readonly isSnapshot?: boolean | undefined;
-  /**
-   * Lets a transaction that writes use keys with different shard keys, if this shard has them all.
-   * It is for a caller that regroups its keys after a split, as a migration does with its batches.
-   */
-  readonly spansShardKeys?: boolean | undefined;
-}
-
-export function readTransactRequest(reader: pb.Reader): TransactRequest {
-  const $compares: TransactRequest["compares"][number][] = [];
-  const $then: TransactRequest["then"][number][] = [];
-  const $else: TransactRequest["else"][number][] = [];
-  let $writeId: TransactRequest["writeId"];
-  let $isSnapshot: TransactRequest["isSnapshot"];
-  let $spansShardKeys: TransactRequest["spansShardKeys"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        reader.countElement($compares);
-        $compares.push(reader.message(readCompare));
-        break;
-      }
-      case 18: {
-        reader.countElement($then);
-        $then.push(reader.message(readOperation));
-        break;
-      }
-      case 26: {
-        reader.countElement($else);
-        $else.push(reader.message(readOperation));
-        break;
-      }
-      case 34: {
-        $writeId = reader.message(readWriteId);
-        break;
-      }
-      case 40: {
-        $isSnapshot = reader.bool();
-        break;
-      }
-      case 48: {
-        $spansShardKeys = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, 6);
-    }
-  }
-  return { compares: $compares, then: $then, else: $else, writeId: $writeId, isSnapshot: $isSnapshot, spansShardKeys: $spansShardKeys };
-}
-
-export function writeTransactRequest(writer: pb.Writer, message: TransactRequest): void {
-  for (const element of message.compares) {
-    const opened = writer.open(1, element.key.length + 2);
-    writeCompare(writer, element);
-    writer.close(opened);
-  }
-  for (const element of message.then) {
-    const opened = writer.open(2);
-    writeOperation(writer, element);
-    writer.close(opened);
-  }
-  for (const element of message.else) {
-    const opened = writer.open(3);
-    writeOperation(writer, element);
-    writer.close(opened);
-  }
-  if (message.writeId !== undefined) {
-    const opened = writer.open(4);
-    writeWriteId(writer, message.writeId);
-    writer.close(opened);
-  }
-  if (message.isSnapshot !== undefined) {
-    writer.boolean(5, message.isSnapshot);
-  }
-  if (message.spansShardKeys !== undefined) {
-    writer.boolean(6, message.spansShardKeys);
-  }
-}
-
-export interface TransactResponse {
-  readonly header?: Header | undefined;
-  /** The revision of the transaction, or the current revision if it changed nothing. */
-  readonly revision: number;
-  /** True if all comparisons were true. */
-  readonly succeeded: boolean;
-  /** One for each operation that ran, in order. */
-  readonly results: readonly (OperationResult)[];
-  /** Only for `is_snapshot`: as in `ListResponse`. Further reads at `revision` must pass it on. */
-  readonly hiddenUntilMs?: number | undefined;
-}
-
-export function writeTransactResponse(writer: pb.Writer, message: TransactResponse): void {
-  if (message.header !== undefined) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.revision !== 0) {
-    writer.int64(2, message.revision);
-  }
-  if (message.succeeded !== false) {
-    writer.boolean(3, message.succeeded);
-  }
-  for (const element of message.results) {
-    const opened = writer.open(4);
-    writeOperationResult(writer, element);
-    writer.close(opened);
-  }
-  if (message.hiddenUntilMs !== undefined) {
-    writer.int64(5, message.hiddenUntilMs);
-  }
-}
-
-export type WatchRequest = { readonly type: "create" } & CreateWatch | { readonly type: "cancel" } & CancelWatch | { readonly type: "confirm" } & ConfirmWatch;
-
-export function readWatchRequest(reader: pb.Reader): WatchRequest {
-  let $request: pb.Mutable<WatchRequest> | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $request = reader.member(readCreateWatchInOneof, "create");
-        break;
-      }
-      case 18: {
-        $request = reader.member(readCancelWatchInOneof, "cancel");
-        break;
-      }
-      case 26: {
-        $request = reader.member(readConfirmWatchInOneof, "confirm");
-        break;
-      }
-      default: reader.skipUnknown(tag, 3);
-    }
-  }
-  if ($request === null) throw reader.malformed("WatchRequest is empty, or has an unknown request");
-  return $request;
-}
-
-export interface CreateWatch {
-  /** Chosen by the client, unique on this stream. */
-  readonly watchId: number | bigint;
-  readonly key?: string | undefined;
-  readonly range?: Range | undefined;
-  /** The revision of the first changes to deliver; 0 for new changes only. */
-  readonly fromRevision: number | bigint;
-  /** Deliver the previous entry with each change. */
-  readonly withPrevious: boolean;
-  /** Don't deliver puts. */
-  readonly noPuts: boolean;
-  /** Don't deliver deletes. */
-  readonly noDeletes: boolean;
-  /** To resume within a revision: how many events of `from_revision` have arrived already. */
-  readonly skipEvents: number;
-  /**
-   * Also send a WatchConfirmed once the watch has caught up, as if the client had sent a
-   * ConfirmWatch. This is for gRPC-Web, whose clients can't send a second request on a stream.
-   */
-  readonly andConfirm?: boolean | undefined;
-  /** Deliver entries without their values. */
-  readonly keysOnly?: boolean | undefined;
-}
-
-export function readCreateWatch(reader: pb.Reader): CreateWatch {
-  let $watchId: CreateWatch["watchId"] = 0;
-  let $key: CreateWatch["key"];
-  let $range: CreateWatch["range"];
-  let $fromRevision: CreateWatch["fromRevision"] = 0;
-  let $withPrevious: CreateWatch["withPrevious"] = false;
-  let $noPuts: CreateWatch["noPuts"] = false;
-  let $noDeletes: CreateWatch["noDeletes"] = false;
-  let $skipEvents: CreateWatch["skipEvents"] = 0;
-  let $andConfirm: CreateWatch["andConfirm"];
-  let $keysOnly: CreateWatch["keysOnly"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $watchId = reader.wide();
-        break;
-      }
-      case 18: {
-        $key = reader.latin1();
-        $range = undefined;
-        break;
-      }
-      case 26: {
-        $range = reader.message(readRange);
-        $key = undefined;
-        break;
-      }
-      case 32: {
-        $fromRevision = reader.wide();
-        break;
-      }
-      case 40: {
-        $withPrevious = reader.bool();
-        break;
-      }
-      case 48: {
-        $noPuts = reader.bool();
-        break;
-      }
-      case 56: {
-        $noDeletes = reader.bool();
-        break;
-      }
-      case 64: {
-        $skipEvents = reader.int64("skipEvents");
-        break;
-      }
-      case 72: {
-        $andConfirm = reader.bool();
-        break;
-      }
-      case 80: {
-        $keysOnly = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, 10);
-    }
-  }
-  return { watchId: $watchId, key: $key, range: $range, fromRevision: $fromRevision, withPrevious: $withPrevious, noPuts: $noPuts, noDeletes: $noDeletes, skipEvents: $skipEvents, andConfirm: $andConfirm, keysOnly: $keysOnly };
-}
-
-export interface CancelWatch {
-  readonly watchId: number | bigint;
-}
-
 /**
- * Asks whether an open watch has delivered every change from before this request, deletions of
- * expired keys included. Like a linearizable read, it needs a majority. If it fails, the watch is
- * canceled.
+ * Computes the new value of a key from its current one, so clients don't have to read it first.
+ * Otherwise it works like a put: it creates the key if necessary and increases its version, even if
+ * the value stays the same. If the current value is unsuitable, the whole transaction fails.
  */
-export interface ConfirmWatch {
-  readonly watchId: number | bigint;
-}
-
-/** A change of one key. */
-export interface Event {
-  readonly kind: EventKind;
-  /** The new entry. After a delete, only `key` and `mod_revision` are set. */
-  readonly entry: Entry | null;
-  /** The previous entry, if requested. Absent if the key is new or the entry was compacted. */
-  readonly previous: Entry | null;
-  /** True for a delete because the TTL or the lease of the key ran out. */
-  readonly isExpired?: boolean | undefined;
-}
-
-export function writeEvent(writer: pb.Writer, message: Event): void {
-  if (message.kind !== "put") {
-    writer.int64(1, numberOfEventKind(message.kind));
-  }
-  if (message.entry !== null) {
-    const opened = writer.open(2, message.entry.key.length + 2 + message.entry.value.length + 2);
-    writeEntry(writer, message.entry);
-    writer.close(opened);
-  }
-  if (message.previous !== null) {
-    const opened = writer.open(3, message.previous.key.length + 2 + message.previous.value.length + 2);
-    writeEntry(writer, message.previous);
-    writer.close(opened);
-  }
-  if (message.isExpired !== undefined) {
-    writer.boolean(4, message.isExpired);
-  }
-}
-
-export type EventKind = "put" | "delete";
-
-export function numberOfEventKind(name: EventKind): number {
-  if (name === "put") return 0;
-  if (name === "delete") return 1;
-  throw new RangeError(`Unknown kind: ${name}`);
-}
-
-export interface WatchResponse {
-  readonly header?: Header | undefined;
-  readonly watchId: number | bigint;
-  readonly response: { readonly type: "created" } & WatchCreated | { readonly type: "events" } & WatchEvents | { readonly type: "cancelled" } & WatchCancelled | { readonly type: "confirmed" } & WatchConfirmed | null;
-}
-
-export function writeWatchResponse(writer: pb.Writer, message: WatchResponse): void {
-  if (message.header !== undefined) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.watchId !== 0) {
-    writer.wide(2, message.watchId);
-  }
-  switch (message.response?.type) {
-    case "created": {
-      const opened = writer.open(3);
-      writeWatchCreated(writer, message.response);
-      writer.close(opened);
-      break;
-    }
-    case "events": {
-      const opened = writer.open(4);
-      writeWatchEvents(writer, message.response);
-      writer.close(opened);
-      break;
-    }
-    case "cancelled": {
-      const opened = writer.open(5);
-      writeWatchCancelled(writer, message.response);
-      writer.close(opened);
-      break;
-    }
-    case "confirmed": {
-      const opened = writer.open(6);
-      writeWatchConfirmed(writer, message.response);
-      writer.close(opened);
-      break;
-    }
-  }
-}
-
-/** The first response of every watch that could be created. */
-export interface WatchCreated {
-  /** The first revision that will be delivered. */
-  readonly fromRevision: number;
-  /**
-   * Random, and new for each cluster. If it differs when a client resumes a watch, the nodes have
-   * started again without their data, so the revisions mean something else. Empty while the cluster
-   * is being bootstrapped. Outside of `default`, it ends in an id of the database or shard. Both
-   * shards of a split keep that id.
-   */
-  readonly clusterId: string;
-  /**
-   * The keys whose TTL had ended by this Unix time have expired, although the revision before
-   * `from_revision` may still have them. To read the current entries at that revision, pass this
-   * time as `hidden_until_ms`. The watch delivers the deletes of these keys later.
-   */
-  readonly hiddenUntilMs?: number | undefined;
-}
-
-export function writeWatchCreated(writer: pb.Writer, message: WatchCreated): void {
-  if (message.fromRevision !== 0) {
-    writer.int64(1, message.fromRevision);
-  }
-  if (message.clusterId !== "") {
-    writer.string(2, message.clusterId);
-  }
-  if (message.hiddenUntilMs !== undefined) {
-    writer.int64(3, message.hiddenUntilMs);
-  }
-}
-
-/**
- * Changes in order, each delivered once. All changes of a revision are in the same message, unless
- * they are too many or take too long to read. They then come in several messages, and
- * `through_revision` stays below their revision until the last of these messages, which may have no
- * events.
- */
-export interface WatchEvents {
-  readonly events: readonly (Event)[];
-  /** All changes up to this revision have been delivered. */
-  readonly throughRevision: number;
-}
-
-export function writeWatchEvents(writer: pb.Writer, message: WatchEvents): void {
-  for (const element of message.events) {
-    const opened = writer.open(1);
-    writeEvent(writer, element);
-    writer.close(opened);
-  }
-  if (message.throughRevision !== 0) {
-    writer.int64(2, message.throughRevision);
-  }
-}
-
-/** The response to ConfirmWatch. */
-export interface WatchConfirmed {
-  /** False if the watch is still catching up: ask again. */
-  readonly isCurrent: boolean;
-  /** The time of the cluster, as Unix time in milliseconds. */
-  readonly wallMs: number;
-}
-
-export function writeWatchConfirmed(writer: pb.Writer, message: WatchConfirmed): void {
-  if (message.isCurrent !== false) {
-    writer.boolean(1, message.isCurrent);
-  }
-  if (message.wallMs !== 0) {
-    writer.int64(2, message.wallMs);
-  }
-}
-
-/** The last response of a watch. */
-export interface WatchCancelled {
-  /** Absent if the client canceled the watch. */
-  readonly error: Error | null;
-  /** If the requested history was compacted: the first revision that a new watch can start from. */
-  readonly compactRevision: number;
-}
-
-export function writeWatchCancelled(writer: pb.Writer, message: WatchCancelled): void {
-  if (message.error !== null) {
-    const opened = writer.open(1);
-    writeError(writer, message.error);
-    writer.close(opened);
-  }
-  if (message.compactRevision !== 0) {
-    writer.int64(2, message.compactRevision);
-  }
-}
-
-/** An error of one operation in a stream that continues. */
-export interface Error {
-  /** One of the codes in docs/reference/errors.md. */
-  readonly code: string;
-  readonly message: string;
-  /** Set for UNIQUE_VIOLATION and INDEX_VALUE_INVALID. */
-  readonly violation?: IndexViolation | undefined;
-  /**
-   * True if the store keeps this error as the result of the write's WriteId, so that every copy of
-   * the write gets it. Any other refusal says nothing about other copies.
-   */
-  readonly isStored?: boolean | undefined;
-  /**
-   * What to do, if the node knows better than the advice for the code in docs/reference/errors.md.
-   * A status has it in the trailer `dkv-advice`, percent-encoded.
-   */
-  readonly advice?: string | undefined;
-}
-
-export function readError(reader: pb.Reader): Error {
-  let $code: Error["code"] = "";
-  let $message: Error["message"] = "";
-  let $violation: Error["violation"];
-  let $isStored: Error["isStored"];
-  let $advice: Error["advice"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $code = reader.string();
-        break;
-      }
-      case 18: {
-        $message = reader.string();
-        break;
-      }
-      case 26: {
-        $violation = reader.message(readIndexViolation);
-        break;
-      }
-      case 32: {
-        $isStored = reader.bool();
-        break;
-      }
-      case 42: {
-        $advice = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, 5);
-    }
-  }
-  return { code: $code, message: $message, violation: $violation, isStored: $isStored, advice: $advice };
-}
-
-export function writeError(writer: pb.Writer, message: Error): void {
-  if (message.code !== "") {
-    writer.string(1, message.code);
-  }
-  if (message.message !== "") {
-    writer.string(2, message.message);
-  }
-  if (message.violation !== undefined) {
-    const opened = writer.open(3, message.violation.key.length + 2);
-    writeIndexViolation(writer, message.violation);
-    writer.close(opened);
-  }
-  if (message.isStored !== undefined) {
-    writer.boolean(4, message.isStored);
-  }
-  if (message.advice !== undefined) {
-    writer.string(5, message.advice);
-  }
-}
-
-export interface PipelineRequest {
-  /** The `client` of WriteId for all operations on this stream. */
-  readonly client: string;
-  /** The `done_below` of WriteId. */
-  readonly doneBelow: number;
-  readonly operations: readonly (PipelineOperation)[];
-  /**
-   * True if the client will send no more writes, and has none in flight. The store can then forget
-   * the results that it keeps for the client's retries.
-   */
-  readonly endsSession: boolean;
-  /**
-   * For a linearizable get in one round trip. The client sends the get to the leader, with the
-   * get's id in this field. At the same time, it sends the same id without operations to a
-   * follower, which responds with a `statement`. See `confirmed_by` in PipelineResult.
-   */
-  readonly parallelGet?: number | undefined;
-  /** The `since` of WriteId: the lowest one among the writes in this request. */
-  readonly since?: number | undefined;
-  /** The `given_up` of WriteId. */
-  readonly givenUp?: number | undefined;
-}
-
-export function readPipelineRequest(reader: pb.Reader): PipelineRequest {
-  let $client: PipelineRequest["client"] = "";
-  let $doneBelow: PipelineRequest["doneBelow"] = 0;
-  const $operations: PipelineRequest["operations"][number][] = [];
-  let $endsSession: PipelineRequest["endsSession"] = false;
-  let $parallelGet: PipelineRequest["parallelGet"];
-  let $since: PipelineRequest["since"];
-  let $givenUp: PipelineRequest["givenUp"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $client = reader.latin1();
-        break;
-      }
-      case 16: {
-        $doneBelow = reader.int64("doneBelow");
-        break;
-      }
-      case 26: {
-        reader.countElement($operations);
-        $operations.push(reader.message(readPipelineOperation));
-        break;
-      }
-      case 32: {
-        $endsSession = reader.bool();
-        break;
-      }
-      case 40: {
-        $parallelGet = reader.int64("parallelGet");
-        break;
-      }
-      case 48: {
-        $since = reader.int64("since");
-        break;
-      }
-      case 80: {
-        $givenUp = reader.int64("givenUp");
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 10]);
-    }
-  }
-  return { client: $client, doneBelow: $doneBelow, operations: $operations, endsSession: $endsSession, parallelGet: $parallelGet, since: $since, givenUp: $givenUp };
-}
-
-export interface PipelineOperation {
-  /** Chosen by the client, unique among its operations in flight on this stream. */
-  readonly id: number | bigint;
-  /** The `sequence` of WriteId; 0 if retries of this operation don't have to be recognized. */
-  readonly sequence: number;
-  /** 0 for the default timeout of the cluster. */
-  readonly timeoutMs: number;
-  readonly operation: { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "atomicWrite" } & AtomicWriteRequest | { readonly type: "query" } & QueryRequest | { readonly type: "enqueue" } & EnqueueRequest | null;
-  /**
-   * The sequence number of an earlier write that must take effect first. If the store hasn't
-   * applied that write, this operation fails with OUT_OF_ORDER. A number below `done_below` counts
-   * as applied. A read with `sequence` and `after` goes through the log like a write, so a later
-   * write can name the read in its own `after`.
-   */
-  readonly after: number;
-  /** Further operations that must take effect first, like `after`. */
-  readonly alsoAfter?: Sequences | undefined;
-}
-
-export function readPipelineOperation(reader: pb.Reader): PipelineOperation {
-  let $id: PipelineOperation["id"] = 0;
-  let $sequence: PipelineOperation["sequence"] = 0;
-  let $timeoutMs: PipelineOperation["timeoutMs"] = 0;
-  let $operation: PipelineOperation["operation"] | null = null;
-  let $after: PipelineOperation["after"] = 0;
-  let $alsoAfter: PipelineOperation["alsoAfter"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $id = reader.wide();
-        break;
-      }
-      case 16: {
-        $sequence = reader.int64("sequence");
-        break;
-      }
-      case 24: {
-        $timeoutMs = reader.int64("timeoutMs");
-        break;
-      }
-      case 34: {
-        $operation = reader.member(readPutRequestInOneof, "put");
-        break;
-      }
-      case 42: {
-        $operation = reader.member(readGetRequestInOneof, "get");
-        break;
-      }
-      case 50: {
-        $operation = reader.member(readDeleteRequestInOneof, "delete");
-        break;
-      }
-      case 58: {
-        $operation = reader.member(readTransactRequestInOneof, "transact");
-        break;
-      }
-      case 74: {
-        $operation = reader.member(readAtomicWriteRequestInOneof, "atomicWrite");
-        break;
-      }
-      case 82: {
-        $operation = reader.member(readQueryRequestInOneof, "query");
-        break;
-      }
-      case 90: {
-        $operation = reader.member(readEnqueueRequestInOneof, "enqueue");
-        break;
-      }
-      case 64: {
-        $after = reader.int64("after");
-        break;
-      }
-      case 122: {
-        $alsoAfter = reader.message(readSequences);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 9, 10, 11, 8, 15]);
-    }
-  }
-  return { id: $id, sequence: $sequence, timeoutMs: $timeoutMs, operation: $operation, after: $after, alsoAfter: $alsoAfter };
-}
-
-/** An atomic write of Deno KV, as in kvconnect.proto, except that it is applied only once. */
-export interface AtomicWriteRequest {
-  /** The name of the Deno KV database. Its entries have keys that begin with "denokv/NAME/". */
-  readonly database: string;
-  /** The write changes nothing unless all of them hold. */
-  readonly checks: readonly (AtomicCheck)[];
-  /** Each sees the changes of the earlier ones. */
-  readonly mutations: readonly (AtomicMutation)[];
-  /** The queue of Deno KV is "denokv/NAME/\xffqueue:denokv/". Its values are in V8's format. */
-  readonly enqueues?: readonly (EnqueueRequest)[] | undefined;
-}
-
-/** Requires that an entry of Deno KV is unchanged. */
-export interface AtomicCheck {
-  /** As Deno encodes it. */
+export interface ModifyRequest {
   readonly key: string;
-  /** 10 bytes; empty if the entry must not exist. */
-  readonly versionstamp: string;
+  readonly function: ModifyRequestFunction;
+  /** How numbers are encoded. Only for ADD, MIN and MAX. */
+  readonly encoding: ModifyRequestEncoding;
+  /** A number in that encoding, any bytes for APPEND and SET, or empty for KEEP. */
+  readonly operand: Uint8Array;
+  /**
+   * The lease to attach the key to; 0 removes its lease or TTL, absent keeps them. This property
+   * also holds the field `expires_at_ms`, as an id of `proto/formats/deadline.ts`.
+   */
+  readonly lease?: bigint | undefined;
+  /** Return the entry that was replaced. */
+  readonly returnPrevious: boolean;
+  /**
+   * Delete the key after this time. If `lease` is absent, a key that has a lease or a TTL keeps it:
+   * a counter then expires this long after the first addition. Not allowed with another lease.
+   */
+  readonly ttlMs?: number | undefined;
+  /** As in `PutRequest`. */
+  readonly requiredIndexes?: readonly (Index)[] | undefined;
 }
 
-export function readAtomicCheck(reader: pb.Reader): AtomicCheck {
-  let $key: AtomicCheck["key"] = "";
-  let $versionstamp: AtomicCheck["versionstamp"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 18: {
-        $versionstamp = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, 2);
-    }
-  }
-  return { key: $key, versionstamp: $versionstamp };
-}
-
-export function writeAtomicCheck(writer: pb.Writer, message: AtomicCheck): void {
+export function writeModifyRequest(writer: pb.Writer, message: ModifyRequest): void {
   if (message.key !== "") {
     writer.latin1(1, message.key);
   }
-  if (message.versionstamp !== "") {
-    writer.latin1(2, message.versionstamp);
+  if (message.function !== "add") {
+    writer.int64(2, numberOfModifyRequestFunction(message.function));
   }
-}
-
-/** A change of an entry of Deno KV. */
-export interface AtomicMutation {
-  /** As Deno encodes it. */
-  readonly key: string;
-  /**
-   * "set", "delete", "sum", "min", "max", or "setSuffixed", which appends the versionstamp to the
-   * key.
-   */
-  readonly kind: string;
-  /** The value or the operand. */
-  readonly value: Uint8Array;
-  /** "v8", "u64" or "bytes". */
-  readonly encoding: string;
-  /** The entry of a set expires after this time; absent for never. */
-  readonly ttlMs?: number | undefined;
-}
-
-export function readAtomicMutation(reader: pb.Reader): AtomicMutation {
-  let $key: AtomicMutation["key"] = "";
-  let $kind: AtomicMutation["kind"] = "";
-  let $value: AtomicMutation["value"] = pb.NO_BYTES;
-  let $encoding: AtomicMutation["encoding"] = "";
-  let $ttlMs: AtomicMutation["ttlMs"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 18: {
-        $kind = reader.string();
-        break;
-      }
-      case 26: {
-        $value = reader.bytes();
-        break;
-      }
-      case 34: {
-        $encoding = reader.string();
-        break;
-      }
-      case 40: {
-        $ttlMs = reader.int64("ttlMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, 5);
+  if (message.encoding !== "decimal") {
+    writer.int64(3, numberOfModifyRequestEncoding(message.encoding));
+  }
+  if (message.operand.length !== 0) {
+    writer.bytes(4, message.operand);
+  }
+  if (message.lease !== undefined) {
+    if (deadline.isDeadline(message.lease)) {
+      writer.int64(8, deadline.deadlineOf(message.lease));
+    } else {
+      writer.bigint(5, message.lease);
     }
   }
-  return { key: $key, kind: $kind, value: $value, encoding: $encoding, ttlMs: $ttlMs };
-}
-
-export interface AtomicWriteResponse {
-  /** The revision of the write, which is the first 8 bytes of its versionstamp. */
-  readonly revision: number;
-  /** True if all checks held. */
-  readonly succeeded: boolean;
-  /**
-   * The last 2 bytes of the versionstamp; absent for 0. A write that only enqueues takes no
-   * revision, so this number makes its versionstamp higher than all earlier ones.
-   */
-  readonly stampCount?: number | undefined;
-}
-
-export function writeAtomicWriteResponse(writer: pb.Writer, message: AtomicWriteResponse): void {
-  if (message.revision !== 0) {
-    writer.int64(2, message.revision);
+  if (message.returnPrevious !== false) {
+    writer.boolean(6, message.returnPrevious);
   }
-  if (message.succeeded !== false) {
-    writer.boolean(3, message.succeeded);
+  if (message.ttlMs !== undefined) {
+    writer.int64(7, message.ttlMs);
   }
-  if (message.stampCount !== undefined) {
-    writer.int64(4, message.stampCount);
+  if (message.requiredIndexes !== undefined) {
+    for (const element of message.requiredIndexes) {
+      const opened = writer.open(9, element.prefix.length + 2);
+      writeIndex(writer, element);
+      writer.close(opened);
+    }
   }
 }
 
-export interface PipelineResponse {
+/** How to compute the new value. A key that doesn't exist gets the operand. */
+export type ModifyRequestFunction = "add" | "min" | "max" | "append" | "keep" | "set" | "touch";
+
+export function readModifyRequestFunction(reader: pb.Reader): ModifyRequestFunction {
+  const number = reader.int64();
+  if (number === 0) return "add";
+  if (number === 1) return "min";
+  if (number === 2) return "max";
+  if (number === 3) return "append";
+  if (number === 4) return "keep";
+  if (number === 5) return "set";
+  if (number === 6) return "touch";
+  throw reader.malformed(`unknown function ${number}`);
+}
+
+export function numberOfModifyRequestFunction(name: ModifyRequestFunction): number {
+  if (name === "add") return 0;
+  if (name === "min") return 1;
+  if (name === "max") return 2;
+  if (name === "append") return 3;
+  if (name === "keep") return 4;
+  if (name === "set") return 5;
+  if (name === "touch") return 6;
+  throw new RangeError(`Unknown function: ${name}`);
+}
+
+/** How the value and the operand encode a number. Other values fail with VALUE_INVALID. */
+export type ModifyRequestEncoding = "decimal" | "uint64le";
+
+export function readModifyRequestEncoding(reader: pb.Reader): ModifyRequestEncoding {
+  const number = reader.int64();
+  if (number === 0) return "decimal";
+  if (number === 1) return "uint64le";
+  throw reader.malformed(`unknown encoding ${number}`);
+}
+
+export function numberOfModifyRequestEncoding(name: ModifyRequestEncoding): number {
+  if (name === "decimal") return 0;
+  if (name === "uint64le") return 1;
+  throw new RangeError(`Unknown encoding: ${name}`);
+}
+
+export interface ModifyResponse {
+  /** Absent in a transaction. */
   readonly header?: Header | undefined;
-  readonly results: readonly (PipelineResult)[];
-  /**
-   * True if this node is a follower that makes a majority together with the leader. The client can
-   * then ask this node to confirm a `parallel_get`.
-   */
-  readonly isWitness?: boolean | undefined;
-  /**
-   * The index of the last log entry that the node has applied, for the `since` of later writes.
-   * Absent if the client may not use the database.
-   */
-  readonly appliedIndex?: number | undefined;
+  /** The revision of the transaction. */
+  readonly revision: number;
+  /** The new version of the key. */
+  readonly version: number;
+  /** The new value of the key. */
+  readonly value: Uint8Array;
+  /** The replaced entry, if requested. */
+  readonly previous: Entry | null;
+  /** True if the operation has only postponed the end of a TTL, which creates no version. */
+  readonly isRenewal?: boolean | undefined;
 }
 
-export function writePipelineResponse(writer: pb.Writer, message: PipelineResponse): void {
+export function writeModifyResponse(writer: pb.Writer, message: ModifyResponse): void {
   if (message.header !== undefined) {
     const opened = writer.open(1);
     writeHeader(writer, message.header);
     writer.close(opened);
   }
-  for (const element of message.results) {
-    const opened = writer.open(2);
-    writePipelineResult(writer, element);
+  if (message.revision !== 0) {
+    writer.int64(2, message.revision);
+  }
+  if (message.version !== 0) {
+    writer.int64(3, message.version);
+  }
+  if (message.value.length !== 0) {
+    writer.bytes(4, message.value);
+  }
+  if (message.previous !== null) {
+    const opened = writer.open(5, message.previous.key.length + 2 + message.previous.value.length + 2);
+    writeEntry(writer, message.previous);
     writer.close(opened);
   }
-  if (message.isWitness !== undefined) {
-    writer.boolean(3, message.isWitness);
-  }
-  if (message.appliedIndex !== undefined) {
-    writer.int64(4, message.appliedIndex);
+  if (message.isRenewal !== undefined) {
+    writer.boolean(6, message.isRenewal);
   }
 }
 
-/** The result of one operation. The responses in it have no headers. */
-export interface PipelineResult {
-  /** The id of the operation. */
-  readonly id: number | bigint;
-  readonly result: { readonly type: "error" } & Error | { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "atomicWrite" } & AtomicWriteResponse | { readonly type: "query" } & QueryResponse | { readonly type: "enqueue" } & EnqueueResponse | { readonly type: "statement" } & Statement | null;
+/**
+ * Moves the value of a key to another key, with its lease or TTL. If the key doesn't exist, the
+ * whole transaction fails with KEY_NOT_FOUND. The user must be allowed to read `from`, and to write
+ * both keys.
+ */
+export interface RenameRequest {
+  /** The key to delete. */
+  readonly from: string;
+  /** The key to put. An existing entry is replaced. */
+  readonly to: string;
+}
+
+export function writeRenameRequest(writer: pb.Writer, message: RenameRequest): void {
+  if (message.from !== "") {
+    writer.latin1(1, message.from);
+  }
+  if (message.to !== "") {
+    writer.latin1(2, message.to);
+  }
+}
+
+export interface RenameResponse {
+  /** The revision of the transaction. */
+  readonly revision: number;
+  /** The new version of `to`: 1 if it didn't exist. */
+  readonly version: number;
+}
+
+export function writeRenameResponse(writer: pb.Writer, message: RenameResponse): void {
+  if (message.revision !== 0) {
+    writer.int64(2, message.revision);
+  }
+  if (message.version !== 0) {
+    writer.int64(3, message.version);
+  }
+}
+
+/** Reads a range in a transaction, like Range of etcd 3.5. */
+export interface RangeRequest {
+  /** The keys to read. */
+  readonly range: Range;
   /**
-   * Only in the leader's result of a `parallel_get`: the statements of followers that would prove
-   * that it was still the leader, separated by spaces. If the field is present, the result counts
-   * only if the statement that the client got from the follower is among them. Otherwise, the
-   * client must repeat the get.
+   * The revision to read; 0 for the current state, including earlier operations of the transaction.
    */
-  readonly confirmedBy?: string | undefined;
+  readonly revision: number;
+  /** The maximum number of entries; 0 for no limit. */
+  readonly limit: number;
+  /** The order of the entries. */
+  readonly sortOrder: RangeRequestOrder;
+  /** Any target except KEY sorts in ascending order if `sort_order` is NONE. */
+  readonly sortTarget: RangeRequestTarget;
+  /** Return entries without values. */
+  readonly keysOnly: boolean;
+  /** Return no entries. */
+  readonly countOnly: boolean;
+  /** Only return entries changed at or after this revision; 0 for no bound. */
+  readonly modRevisionMin: number;
+  /** Only return entries changed at or before this revision; 0 for no bound. */
+  readonly modRevisionMax: number;
+  /** Only return entries created at or after this revision; 0 for no bound. */
+  readonly createRevisionMin: number;
+  /** Only return entries created at or before this revision; 0 for no bound. */
+  readonly createRevisionMax: number;
 }
 
-export function writePipelineResult(writer: pb.Writer, message: PipelineResult): void {
-  if (message.id !== 0) {
-    writer.wide(1, message.id);
+export function writeRangeRequest(writer: pb.Writer, message: RangeRequest): void {
+  if (message.range !== null) {
+    const opened = writer.open(1, message.range.start.length + 2);
+    writeRange(writer, message.range);
+    writer.close(opened);
   }
-  switch (message.result?.type) {
-    case "error": {
-      const opened = writer.open(2);
-      writeError(writer, message.result);
-      writer.close(opened);
-      break;
-    }
-    case "put": {
-      const opened = writer.open(3);
-      writePutResponse(writer, message.result);
-      writer.close(opened);
-      break;
-    }
-    case "get": {
-      const opened = writer.open(4);
-      writeGetResponse(writer, message.result);
-      writer.close(opened);
-      break;
-    }
-    case "delete": {
-      const opened = writer.open(5);
-      writeDeleteResponse(writer, message.result);
-      writer.close(opened);
-      break;
-    }
-    case "transact": {
-      const opened = writer.open(6);
-      writeTransactResponse(writer, message.result);
-      writer.close(opened);
-      break;
-    }
-    case "atomicWrite": {
-      const opened = writer.open(7);
-      writeAtomicWriteResponse(writer, message.result);
-      writer.close(opened);
-      break;
-    }
-    case "query": {
-      const opened = writer.open(8);
-      writeQueryResponse(writer, message.result);
-      writer.close(opened);
-      break;
-    }
-    case "enqueue": {
-      const opened = writer.open(9);
-      writeEnqueueResponse(writer, message.result);
-      writer.close(opened);
-      break;
-    }
-    case "statement": {
-      const opened = writer.open(10);
-      writeStatement(writer, message.result);
-      writer.close(opened);
-      break;
-    }
+  if (message.revision !== 0) {
+    writer.int64(2, message.revision);
   }
-  if (message.confirmedBy !== undefined) {
-    writer.string(11, message.confirmedBy);
+  if (message.limit !== 0) {
+    writer.int64(3, message.limit);
+  }
+  if (message.sortOrder !== "none") {
+    writer.int64(4, numberOfRangeRequestOrder(message.sortOrder));
+  }
+  if (message.sortTarget !== "key") {
+    writer.int64(5, numberOfRangeRequestTarget(message.sortTarget));
+  }
+  if (message.keysOnly !== false) {
+    writer.boolean(6, message.keysOnly);
+  }
+  if (message.countOnly !== false) {
+    writer.boolean(7, message.countOnly);
+  }
+  if (message.modRevisionMin !== 0) {
+    writer.int64(8, message.modRevisionMin);
+  }
+  if (message.modRevisionMax !== 0) {
+    writer.int64(9, message.modRevisionMax);
+  }
+  if (message.createRevisionMin !== 0) {
+    writer.int64(10, message.createRevisionMin);
+  }
+  if (message.createRevisionMax !== 0) {
+    writer.int64(11, message.createRevisionMax);
   }
 }
 
-/** What a follower says about its term and its leader. */
-export interface Statement {
-  /** Opaque text without spaces. */
-  readonly value: string;
+/** The order of the entries. */
+export type RangeRequestOrder = "none" | "ascend" | "descend";
+
+export function readRangeRequestOrder(reader: pb.Reader): RangeRequestOrder {
+  const number = reader.int64();
+  if (number === 0) return "none";
+  if (number === 1) return "ascend";
+  if (number === 2) return "descend";
+  throw reader.malformed(`unknown order ${number}`);
 }
 
-export function writeStatement(writer: pb.Writer, message: Statement): void {
-  if (message.value !== "") {
-    writer.string(1, message.value);
+export function numberOfRangeRequestOrder(name: RangeRequestOrder): number {
+  if (name === "none") return 0;
+  if (name === "ascend") return 1;
+  if (name === "descend") return 2;
+  throw new RangeError(`Unknown order: ${name}`);
+}
+
+/** What to sort by. */
+export type RangeRequestTarget = "key" | "version" | "createRevision" | "modRevision" | "value";
+
+export function readRangeRequestTarget(reader: pb.Reader): RangeRequestTarget {
+  const number = reader.int64();
+  if (number === 0) return "key";
+  if (number === 1) return "version";
+  if (number === 2) return "createRevision";
+  if (number === 3) return "modRevision";
+  if (number === 4) return "value";
+  throw reader.malformed(`unknown target ${number}`);
+}
+
+export function numberOfRangeRequestTarget(name: RangeRequestTarget): number {
+  if (name === "key") return 0;
+  if (name === "version") return 1;
+  if (name === "createRevision") return 2;
+  if (name === "modRevision") return 3;
+  if (name === "value") return 4;
+  throw new RangeError(`Unknown target: ${name}`);
+}
+
+export interface RangeResponse {
+  /** The revision of the store at the time of the read. */
+  readonly revision: number;
+  /** In the requested order. */
+  readonly entries: readonly (Entry)[];
+  /** True if `limit` left entries out. */
+  readonly more: boolean;
+  /** The number of keys in the range, before filters and limit. */
+  readonly count: number;
+}
+
+export function writeRangeResponse(writer: pb.Writer, message: RangeResponse): void {
+  if (message.revision !== 0) {
+    writer.int64(2, message.revision);
+  }
+  for (const element of message.entries) {
+    const opened = writer.open(3, element.key.length + 2 + element.value.length + 2);
+    writeEntry(writer, element);
+    writer.close(opened);
+  }
+  if (message.more !== false) {
+    writer.boolean(4, message.more);
+  }
+  if (message.count !== 0) {
+    writer.int64(5, message.count);
   }
 }
 
@@ -3886,293 +2884,6 @@ export function writeListedLease(writer: pb.Writer, message: ListedLease): void 
   }
 }
 
-export interface CompactRequest {
-  /** The first revision that can still be read and watched. */
-  readonly revision: number;
-  /**
-   * If the store hasn't reached `revision` yet, raise its revision to that number. Without this
-   * flag, a future revision is an error.
-   */
-  readonly raise: boolean;
-  /**
-   * Compact as the cluster's automatic compaction does: a watch may still start before `revision`,
-   * as long as it would miss no change.
-   */
-  readonly isAutomatic?: boolean | undefined;
-  /** Like `raise`, but only if no key was ever written to the store, so that no history is lost. */
-  readonly raiseIfUnused?: boolean | undefined;
-}
-
-export function readCompactRequest(reader: pb.Reader): CompactRequest {
-  let $revision: CompactRequest["revision"] = 0;
-  let $raise: CompactRequest["raise"] = false;
-  let $isAutomatic: CompactRequest["isAutomatic"];
-  let $raiseIfUnused: CompactRequest["raiseIfUnused"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 16: {
-        $raise = reader.bool();
-        break;
-      }
-      case 24: {
-        $isAutomatic = reader.bool();
-        break;
-      }
-      case 32: {
-        $raiseIfUnused = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, 4);
-    }
-  }
-  return { revision: $revision, raise: $raise, isAutomatic: $isAutomatic, raiseIfUnused: $raiseIfUnused };
-}
-
-export function writeCompactRequest(writer: pb.Writer, message: CompactRequest): void {
-  if (message.revision !== 0) {
-    writer.int64(1, message.revision);
-  }
-  if (message.raise !== false) {
-    writer.boolean(2, message.raise);
-  }
-  if (message.isAutomatic !== undefined) {
-    writer.boolean(3, message.isAutomatic);
-  }
-  if (message.raiseIfUnused !== undefined) {
-    writer.boolean(4, message.raiseIfUnused);
-  }
-}
-
-export interface CompactResponse {
-  readonly header?: Header | undefined;
-}
-
-export function writeCompactResponse(writer: pb.Writer, message: CompactResponse): void {
-  if (message.header !== undefined) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-}
-
-export interface RestoreRequest {
-  /** Message RestoreStep of entry.proto, which may change between releases. */
-  readonly step: Uint8Array;
-}
-
-export function readRestoreRequest(reader: pb.Reader): RestoreRequest {
-  let $step: RestoreRequest["step"] = pb.NO_BYTES;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $step = reader.bytes();
-        break;
-      }
-      default: reader.skipUnknown(tag, 1);
-    }
-  }
-  return { step: $step };
-}
-
-export interface RestoreResponse {
-  readonly header?: Header | undefined;
-  /** True until the group has derived the entries of its indexes from all loaded records. */
-  readonly lacksEntries: boolean;
-  /** The number of keys that the group has so far, with these entries. */
-  readonly keys: number;
-}
-
-export function writeRestoreResponse(writer: pb.Writer, message: RestoreResponse): void {
-  if (message.header !== undefined) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.lacksEntries !== false) {
-    writer.boolean(2, message.lacksEntries);
-  }
-  if (message.keys !== 0) {
-    writer.int64(3, message.keys);
-  }
-}
-
-export interface ScanTenantsRequest {
-  /**
-   * What follows `TENANT/` in the keys. Without it, each tenant has one entry, which has only the
-   * key `TENANT/`.
-   */
-  readonly prefix?: string | undefined;
-  /** The lowest key to look at, such as the `next` of the previous page. */
-  readonly start: string;
-  /**
-   * The most entries to return; 0 for 1000. A page ends after 1000 entries or 1 MiB in any case.
-   */
-  readonly limit: number;
-}
-
-export function readScanTenantsRequest(reader: pb.Reader): ScanTenantsRequest {
-  let $prefix: ScanTenantsRequest["prefix"];
-  let $start: ScanTenantsRequest["start"] = "";
-  let $limit: ScanTenantsRequest["limit"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $prefix = reader.latin1();
-        break;
-      }
-      case 18: {
-        $start = reader.latin1();
-        break;
-      }
-      case 24: {
-        $limit = reader.int64("limit");
-        break;
-      }
-      default: reader.skipUnknown(tag, 3);
-    }
-  }
-  return { prefix: $prefix, start: $start, limit: $limit };
-}
-
-export interface ScanTenantsResponse {
-  readonly header?: Header | undefined;
-  /** In key order. A page may be empty, although more follow. */
-  readonly entries: readonly (Entry)[];
-  /** Where the next page starts; empty after the last one. */
-  readonly next: string;
-}
-
-export function writeScanTenantsResponse(writer: pb.Writer, message: ScanTenantsResponse): void {
-  if (message.header !== undefined) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  for (const element of message.entries) {
-    const opened = writer.open(2, element.key.length + 2 + element.value.length + 2);
-    writeEntry(writer, element);
-    writer.close(opened);
-  }
-  if (message.next !== "") {
-    writer.latin1(3, message.next);
-  }
-}
-
-export interface BrowseRequest {
-  /** Empty for the top level. */
-  readonly prefix: string;
-  /** The `next` of the previous page. */
-  readonly start: string;
-  /**
-   * Return no folders, but the keys at any depth that contain these bytes within 2 KiB after the
-   * prefix.
-   */
-  readonly search: string;
-  /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
-  readonly allowStale: boolean;
-}
-
-export function readBrowseRequest(reader: pb.Reader): BrowseRequest {
-  let $prefix: BrowseRequest["prefix"] = "";
-  let $start: BrowseRequest["start"] = "";
-  let $search: BrowseRequest["search"] = "";
-  let $allowStale: BrowseRequest["allowStale"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $prefix = reader.latin1();
-        break;
-      }
-      case 18: {
-        $start = reader.latin1();
-        break;
-      }
-      case 26: {
-        $search = reader.latin1();
-        break;
-      }
-      case 32: {
-        $allowStale = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, 4);
-    }
-  }
-  return { prefix: $prefix, start: $start, search: $search, allowStale: $allowStale };
-}
-
-export interface BrowseResponse {
-  readonly header?: Header | undefined;
-  /** In key order. A page may be empty, although more follow. */
-  readonly nodes: readonly (TreeNode)[];
-  /** Where the next page starts; empty after the last one. */
-  readonly next: string;
-}
-
-export function writeBrowseResponse(writer: pb.Writer, message: BrowseResponse): void {
-  if (message.header !== undefined) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  for (const element of message.nodes) {
-    const opened = writer.open(2, element.key.length + 2);
-    writeTreeNode(writer, element);
-    writer.close(opened);
-  }
-  if (message.next !== "") {
-    writer.latin1(3, message.next);
-  }
-}
-
-/** A key, or a folder: the keys with a prefix that ends in `/`, or with a part of a Deno KV key. */
-export interface TreeNode {
-  /** The whole key or prefix. */
-  readonly key: string;
-  /** True if `key` is a prefix. */
-  readonly isFolder: boolean;
-  /** The number of keys, at any depth. */
-  readonly keys: number;
-  /** The size of their values. */
-  readonly bytes: number;
-  /** True if `bytes` is extrapolated from the first keys. */
-  readonly isEstimate: boolean;
-  /**
-   * As in Entry; 0 for a folder. This property also holds the field `expires_at_ms`, as an id of
-   * `proto/formats/deadline.ts`.
-   */
-  readonly lease: bigint;
-}
-
-export function writeTreeNode(writer: pb.Writer, message: TreeNode): void {
-  if (message.key !== "") {
-    writer.latin1(1, message.key);
-  }
-  if (message.isFolder !== false) {
-    writer.boolean(2, message.isFolder);
-  }
-  if (message.keys !== 0) {
-    writer.int64(3, message.keys);
-  }
-  if (message.bytes !== 0) {
-    writer.int64(4, message.bytes);
-  }
-  if (message.isEstimate !== false) {
-    writer.boolean(5, message.isEstimate);
-  }
-  if (message.lease !== 0n) {
-    if (deadline.isDeadline(message.lease)) {
-      writer.int64(7, deadline.deadlineOf(message.lease));
-    } else {
-      writer.bigint(6, message.lease);
-    }
-  }
-}
-
 export interface LockRequest {
   /** Permissions and the shard are the same as for keys that begin with the name and a `/`. */
   readonly name: string;
@@ -4276,70 +2987,6 @@ export function writeLockResponse(writer: pb.Writer, message: LockResponse): voi
   }
 }
 
-export interface EraseTenantRequest {
-  /** The part of the keys before their first "/". Not empty. */
-  readonly tenant: string;
-  /** Makes retries safe. Each step needs its own. */
-  readonly writeId?: WriteId | undefined;
-}
-
-export function readEraseTenantRequest(reader: pb.Reader): EraseTenantRequest {
-  let $tenant: EraseTenantRequest["tenant"] = "";
-  let $writeId: EraseTenantRequest["writeId"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $tenant = reader.latin1();
-        break;
-      }
-      case 18: {
-        $writeId = reader.message(readWriteId);
-        break;
-      }
-      default: reader.skipUnknown(tag, 2);
-    }
-  }
-  return { tenant: $tenant, writeId: $writeId };
-}
-
-export function writeEraseTenantRequest(writer: pb.Writer, message: EraseTenantRequest): void {
-  if (message.tenant !== "") {
-    writer.latin1(1, message.tenant);
-  }
-  if (message.writeId !== undefined) {
-    const opened = writer.open(2);
-    writeWriteId(writer, message.writeId);
-    writer.close(opened);
-  }
-}
-
-export interface EraseTenantResponse {
-  readonly header?: Header | undefined;
-  /** How many keys, messages, schedules, settings and indexes this step has deleted. */
-  readonly deleted: number;
-  /** False if nothing was left of the tenant after this step. */
-  readonly more: boolean;
-  /** The Unix time of the step in milliseconds. */
-  readonly timeMs: number;
-}
-
-export function writeEraseTenantResponse(writer: pb.Writer, message: EraseTenantResponse): void {
-  if (message.header !== undefined) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.deleted !== 0) {
-    writer.int64(2, message.deleted);
-  }
-  if (message.more !== false) {
-    writer.boolean(3, message.more);
-  }
-  if (message.timeMs !== 0) {
-    writer.int64(4, message.timeMs);
-  }
-}
-
 export interface ListLocksRequest {
   /** Empty for all locks. */
   readonly prefix: string;
@@ -4425,6 +3072,77 @@ export function writeLockCandidate(writer: pb.Writer, message: LockCandidate): v
     writer.latin1(3, message.holder);
   }
 }
+
+/**
+ * Creates the indexes that don't exist, and returns the state of each. The store goes on building a
+ * large index after the response. A failed index is built again if a record that its error names
+ * has changed since. The user must be allowed to read and to write the whole prefix.
+ */
+export const INDEXES_CREATE_INDEXES: pb.ServerMethod<CreateIndexesRequest, CreateIndexesResponse, "unary"> = {
+  path: "/kvstore.v1.Indexes/CreateIndexes",
+  kind: "unary",
+  readRequest: readCreateIndexesRequest,
+  writeResponse: writeCreateIndexesResponse,
+};
+
+/** Drops an index; its records stay. Needs the same permissions. Fails with INDEX_NOT_FOUND. */
+export const INDEXES_DROP_INDEX: pb.ServerMethod<DropIndexRequest, DropIndexResponse, "unary"> = {
+  path: "/kvstore.v1.Indexes/DropIndex",
+  kind: "unary",
+  readRequest: readDropIndexRequest,
+  writeResponse: writeDropIndexResponse,
+};
+
+/**
+ * Returns one page of the indexes whose prefixes the user may read. If there are none, the user
+ * must be allowed to read the requested prefix.
+ */
+export const INDEXES_LIST_INDEXES: pb.ServerMethod<ListIndexesRequest, ListIndexesResponse, "unary"> = {
+  path: "/kvstore.v1.Indexes/ListIndexes",
+  kind: "unary",
+  readRequest: readListIndexesRequest,
+  writeResponse: writeListIndexesResponse,
+};
+
+/**
+ * Returns one page of the records in a range of an index, or counts them. The user must be allowed
+ * to read the whole prefix. Fails with INDEX_NOT_FOUND, with INDEX_NOT_READY during the build, and
+ * with the error of the build if that has failed.
+ */
+export const INDEXES_QUERY: pb.ServerMethod<QueryRequest, QueryResponse, "unary"> = {
+  path: "/kvstore.v1.Indexes/Query",
+  kind: "unary",
+  readRequest: readQueryRequest,
+  writeResponse: writeQueryResponse,
+};
+
+/**
+ * Deletes one batch of the records that Query would return, atomically and from the first record
+ * on. Repeat the call while `more` is true. The user must be allowed to read and to write the whole
+ * prefix. Fails like Query. To delete together with other writes, send a Transact that compares the
+ * QueriedRange of a query, and deletes its keys.
+ */
+export const INDEXES_DELETE_MATCHES: pb.ServerMethod<DeleteMatchesRequest, DeleteMatchesResponse, "unary"> = {
+  path: "/kvstore.v1.Indexes/DeleteMatches",
+  kind: "unary",
+  readRequest: readDeleteMatchesRequest,
+  writeResponse: writeDeleteMatchesResponse,
+};
+
+/** Secondary indexes of JSON values: see the message Index. */
+export const INDEXES_METHODS: {
+  readonly CreateIndexes: typeof INDEXES_CREATE_INDEXES;
+  readonly DropIndex: typeof INDEXES_DROP_INDEX;
+  readonly ListIndexes: typeof INDEXES_LIST_INDEXES;
+  readonly Query: typeof INDEXES_QUERY;
+  readonly DeleteMatches: typeof INDEXES_DELETE_MATCHES;
+} = {
+  CreateIndexes: INDEXES_CREATE_INDEXES,
+  DropIndex: INDEXES_DROP_INDEX,
+  ListIndexes: INDEXES_LIST_INDEXES,
+  Query: INDEXES_QUERY,
+  DeleteMatches: INDEXES_DELETE_MATCHES,
+};
 
 /**
  * A secondary index of the JSON objects below a prefix. The store changes its entries together with
@@ -4562,6 +3280,54 @@ export function writeIndexCondition(writer: pb.Writer, message: IndexCondition):
   }
 }
 
+export interface CreateIndexesRequest {
+  /** 1 to 32 indexes. In a sharded database, they must be in one shard. */
+  readonly indexes: readonly (Index)[];
+}
+
+export function readCreateIndexesRequest(reader: pb.Reader): CreateIndexesRequest {
+  const $indexes: CreateIndexesRequest["indexes"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        reader.countElement($indexes);
+        $indexes.push(reader.message(readIndex));
+        break;
+      }
+      default: reader.skipUnknown(tag, 1);
+    }
+  }
+  return { indexes: $indexes };
+}
+
+export function writeCreateIndexesRequest(writer: pb.Writer, message: CreateIndexesRequest): void {
+  for (const element of message.indexes) {
+    const opened = writer.open(1, element.prefix.length + 2);
+    writeIndex(writer, element);
+    writer.close(opened);
+  }
+}
+
+export interface CreateIndexesResponse {
+  /** As in all responses. */
+  readonly header?: Header | undefined;
+  /** In the order of the request. */
+  readonly indexes: readonly (IndexInfo)[];
+}
+
+export function writeCreateIndexesResponse(writer: pb.Writer, message: CreateIndexesResponse): void {
+  if (message.header !== undefined) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  for (const element of message.indexes) {
+    const opened = writer.open(2);
+    writeIndexInfo(writer, element);
+    writer.close(opened);
+  }
+}
+
 /** An index and its state. */
 export interface IndexInfo {
   /** The definition, with its fields. */
@@ -4665,198 +3431,49 @@ export function numberOfIndexInfoState(name: IndexInfoState): number {
   throw new RangeError(`Unknown state: ${name}`);
 }
 
-/**
- * One or several ranges of the entries of an index. Each value is a text in Extended JSON, such as
- * `"ann"` with the quotes, `25` or `{"$date":"2026-01-01T00:00:00Z"}`.
- */
-export interface IndexRange {
-  /** Without `fields`, the only index with that prefix and name. */
-  readonly index: Index;
-  /** The values of the first fields. `null` also finds the records that lack the field. */
-  readonly equals: readonly (string)[];
-  /**
-   * The lowest value of the field after `equals` and `any_of`. If only one of `start` and `end` is
-   * set, the range has only values of that bound's type.
-   */
-  readonly start?: string | undefined;
-  /** Exclusive. */
-  readonly end?: string | undefined;
-  /** The values that the fields after `equals` may have. They only select, and don't sort. */
-  readonly anyOf?: IndexAlternatives | undefined;
-  /** Instead of `start` and `end`: a text with which that field begins, such as `"an"`. */
-  readonly startsWith?: string | undefined;
+/** The record that an index has refused. */
+export interface IndexViolation {
+  /** The name of the index. */
+  readonly index: string;
+  /** The key of the record. */
+  readonly key: string;
+  /** The key of the record that has the same unique values, if the caller may read that key. */
+  readonly otherKey?: string | undefined;
 }
 
-export function readIndexRange(reader: pb.Reader): IndexRange {
-  let $index: IndexRange["index"] | null = null;
-  const $equals: IndexRange["equals"][number][] = [];
-  let $start: IndexRange["start"];
-  let $end: IndexRange["end"];
-  let $anyOf: IndexRange["anyOf"];
-  let $startsWith: IndexRange["startsWith"];
+export function readIndexViolation(reader: pb.Reader): IndexViolation {
+  let $index: IndexViolation["index"] = "";
+  let $key: IndexViolation["key"] = "";
+  let $otherKey: IndexViolation["otherKey"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $index = reader.message(readIndex);
+        $index = reader.string();
         break;
       }
       case 18: {
-        reader.countElement($equals);
-        $equals.push(reader.string());
+        $key = reader.latin1();
         break;
       }
       case 26: {
-        $start = reader.string();
+        $otherKey = reader.latin1();
         break;
       }
-      case 34: {
-        $end = reader.string();
-        break;
-      }
-      case 42: {
-        $anyOf = reader.message(readIndexAlternatives);
-        break;
-      }
-      case 50: {
-        $startsWith = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, 6);
+      default: reader.skipUnknown(tag, 3);
     }
   }
-  $index ??= reader.absent(readIndex);
-  return { index: $index, equals: $equals, start: $start, end: $end, anyOf: $anyOf, startsWith: $startsWith };
+  return { index: $index, key: $key, otherKey: $otherKey };
 }
 
-export function writeIndexRange(writer: pb.Writer, message: IndexRange): void {
-  if (message.index !== null) {
-    const opened = writer.open(1, message.index.prefix.length + 2);
-    writeIndex(writer, message.index);
-    writer.close(opened);
+export function writeIndexViolation(writer: pb.Writer, message: IndexViolation): void {
+  if (message.index !== "") {
+    writer.string(1, message.index);
   }
-  for (const element of message.equals) {
-    writer.string(2, element);
+  if (message.key !== "") {
+    writer.latin1(2, message.key);
   }
-  if (message.start !== undefined) {
-    writer.string(3, message.start);
-  }
-  if (message.end !== undefined) {
-    writer.string(4, message.end);
-  }
-  if (message.anyOf !== undefined) {
-    const opened = writer.open(5);
-    writeIndexAlternatives(writer, message.anyOf);
-    writer.close(opened);
-  }
-  if (message.startsWith !== undefined) {
-    writer.string(6, message.startsWith);
-  }
-}
-
-/** A record must match one of the alternatives. If there are none, no record matches. */
-export interface IndexAlternatives {
-  /**
-   * At most 1000, in any order; more fail with REQUEST_TOO_LARGE. All have the same number of
-   * values.
-   */
-  readonly alternatives: readonly (IndexAlternative)[];
-}
-
-export function readIndexAlternatives(reader: pb.Reader): IndexAlternatives {
-  const $alternatives: IndexAlternatives["alternatives"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        reader.countElement($alternatives);
-        $alternatives.push(reader.message(readIndexAlternative));
-        break;
-      }
-      default: reader.skipUnknown(tag, 1);
-    }
-  }
-  return { alternatives: $alternatives };
-}
-
-export function writeIndexAlternatives(writer: pb.Writer, message: IndexAlternatives): void {
-  for (const element of message.alternatives) {
-    const opened = writer.open(1);
-    writeIndexAlternative(writer, element);
-    writer.close(opened);
-  }
-}
-
-/** One alternative of a query. */
-export interface IndexAlternative {
-  /** The values of one or more successive fields, as in `IndexRange.equals`. */
-  readonly equals: readonly (string)[];
-}
-
-export function readIndexAlternative(reader: pb.Reader): IndexAlternative {
-  const $equals: IndexAlternative["equals"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        reader.countElement($equals);
-        $equals.push(reader.string());
-        break;
-      }
-      default: reader.skipUnknown(tag, 1);
-    }
-  }
-  return { equals: $equals };
-}
-
-export function writeIndexAlternative(writer: pb.Writer, message: IndexAlternative): void {
-  for (const element of message.equals) {
-    writer.string(1, element);
-  }
-}
-
-export interface CreateIndexesRequest {
-  /** 1 to 32 indexes. In a sharded database, they must be in one shard. */
-  readonly indexes: readonly (Index)[];
-}
-
-export function readCreateIndexesRequest(reader: pb.Reader): CreateIndexesRequest {
-  const $indexes: CreateIndexesRequest["indexes"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        reader.countElement($indexes);
-        $indexes.push(reader.message(readIndex));
-        break;
-      }
-      default: reader.skipUnknown(tag, 1);
-    }
-  }
-  return { indexes: $indexes };
-}
-
-export function writeCreateIndexesRequest(writer: pb.Writer, message: CreateIndexesRequest): void {
-  for (const element of message.indexes) {
-    const opened = writer.open(1, element.prefix.length + 2);
-    writeIndex(writer, element);
-    writer.close(opened);
-  }
-}
-
-export interface CreateIndexesResponse {
-  /** As in all responses. */
-  readonly header?: Header | undefined;
-  /** In the order of the request. */
-  readonly indexes: readonly (IndexInfo)[];
-}
-
-export function writeCreateIndexesResponse(writer: pb.Writer, message: CreateIndexesResponse): void {
-  if (message.header !== undefined) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  for (const element of message.indexes) {
-    const opened = writer.open(2);
-    writeIndexInfo(writer, element);
-    writer.close(opened);
+  if (message.otherKey !== undefined) {
+    writer.latin1(3, message.otherKey);
   }
 }
 
@@ -4901,84 +3518,71 @@ export function writeDropIndexResponse(writer: pb.Writer, message: DropIndexResp
   }
 }
 
-export interface DeleteMatchesRequest {
-  /** The records to delete. Without a filter, it fails with INDEX_INVALID, unless `all` is set. */
-  readonly range: IndexRange;
-  /** Makes retries safe. Each batch needs its own. */
-  readonly writeId?: WriteId | undefined;
-  /** Confirms that a range without a filter is meant to delete all records of the index. */
-  readonly all?: boolean | undefined;
+export interface ListIndexesRequest {
+  /** List the indexes whose prefixes begin with these bytes. */
+  readonly prefix: string;
+  /** List only the indexes that have this name, and exactly `prefix` as their prefix. */
+  readonly name?: string | undefined;
+  /** The `cursor` of the previous page; empty for the first page. */
+  readonly cursor: string;
+  /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
+  readonly allowStale: boolean;
 }
 
-export function readDeleteMatchesRequest(reader: pb.Reader): DeleteMatchesRequest {
-  let $range: DeleteMatchesRequest["range"] | null = null;
-  let $writeId: DeleteMatchesRequest["writeId"];
-  let $all: DeleteMatchesRequest["all"];
+export function readListIndexesRequest(reader: pb.Reader): ListIndexesRequest {
+  let $prefix: ListIndexesRequest["prefix"] = "";
+  let $name: ListIndexesRequest["name"];
+  let $cursor: ListIndexesRequest["cursor"] = "";
+  let $allowStale: ListIndexesRequest["allowStale"] = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $range = reader.message(readIndexRange);
+        $prefix = reader.latin1();
         break;
       }
       case 18: {
-        $writeId = reader.message(readWriteId);
+        $name = reader.string();
         break;
       }
-      case 24: {
-        $all = reader.bool();
+      case 26: {
+        $cursor = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, 3);
+      case 32: {
+        $allowStale = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
     }
   }
-  $range ??= reader.absent(readIndexRange);
-  return { range: $range, writeId: $writeId, all: $all };
+  return { prefix: $prefix, name: $name, cursor: $cursor, allowStale: $allowStale };
 }
 
-export function writeDeleteMatchesRequest(writer: pb.Writer, message: DeleteMatchesRequest): void {
-  if (message.range !== null) {
-    const opened = writer.open(1);
-    writeIndexRange(writer, message.range);
-    writer.close(opened);
-  }
-  if (message.writeId !== undefined) {
-    const opened = writer.open(2);
-    writeWriteId(writer, message.writeId);
-    writer.close(opened);
-  }
-  if (message.all !== undefined) {
-    writer.boolean(3, message.all);
-  }
-}
-
-export interface DeleteMatchesResponse {
+export interface ListIndexesResponse {
   /** As in all responses. */
   readonly header?: Header | undefined;
-  /** The revision of the batch, or the current revision if no record matched. */
-  readonly revision: number;
   /**
-   * The number of deleted records. A batch ends with the record that brings it to 4000 records and
-   * index entries, or to 4 MiB of records.
+   * Sorted by prefix and name. If the requested prefix includes a tenant and its `/`, the list also
+   * has that tenant's inherited indexes, which sort like their declarations.
    */
-  readonly deleted: number;
-  /** True if records still match at `revision`. */
-  readonly more: boolean;
+  readonly indexes: readonly (IndexInfo)[];
+  /** Where the next page begins; empty if this is the last page. */
+  readonly cursor: string;
 }
 
-export function writeDeleteMatchesResponse(writer: pb.Writer, message: DeleteMatchesResponse): void {
+export function writeListIndexesResponse(writer: pb.Writer, message: ListIndexesResponse): void {
   if (message.header !== undefined) {
     const opened = writer.open(1);
     writeHeader(writer, message.header);
     writer.close(opened);
   }
-  if (message.revision !== 0) {
-    writer.int64(2, message.revision);
+  for (const element of message.indexes) {
+    const opened = writer.open(2);
+    writeIndexInfo(writer, element);
+    writer.close(opened);
   }
-  if (message.deleted !== 0) {
-    writer.int64(3, message.deleted);
-  }
-  if (message.more !== false) {
-    writer.boolean(4, message.more);
+  if (message.cursor !== "") {
+    writer.latin1(3, message.cursor);
   }
 }
 
@@ -5152,6 +3756,153 @@ export function writeQueryResponse(writer: pb.Writer, message: QueryResponse): v
 }
 
 /**
+ * One or several ranges of the entries of an index. Each value is a text in Extended JSON, such as
+ * `"ann"` with the quotes, `25` or `{"$date":"2026-01-01T00:00:00Z"}`.
+ */
+export interface IndexRange {
+  /** Without `fields`, the only index with that prefix and name. */
+  readonly index: Index;
+  /** The values of the first fields. `null` also finds the records that lack the field. */
+  readonly equals: readonly (string)[];
+  /**
+   * The lowest value of the field after `equals` and `any_of`. If only one of `start` and `end` is
+   * set, the range has only values of that bound's type.
+   */
+  readonly start?: string | undefined;
+  /** Exclusive. */
+  readonly end?: string | undefined;
+  /** The values that the fields after `equals` may have. They only select, and don't sort. */
+  readonly anyOf?: IndexAlternatives | undefined;
+  /** Instead of `start` and `end`: a text with which that field begins, such as `"an"`. */
+  readonly startsWith?: string | undefined;
+}
+
+export function readIndexRange(reader: pb.Reader): IndexRange {
+  let $index: IndexRange["index"] | null = null;
+  const $equals: IndexRange["equals"][number][] = [];
+  let $start: IndexRange["start"];
+  let $end: IndexRange["end"];
+  let $anyOf: IndexRange["anyOf"];
+  let $startsWith: IndexRange["startsWith"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $index = reader.message(readIndex);
+        break;
+      }
+      case 18: {
+        reader.countElement($equals);
+        $equals.push(reader.string());
+        break;
+      }
+      case 26: {
+        $start = reader.string();
+        break;
+      }
+      case 34: {
+        $end = reader.string();
+        break;
+      }
+      case 42: {
+        $anyOf = reader.message(readIndexAlternatives);
+        break;
+      }
+      case 50: {
+        $startsWith = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, 6);
+    }
+  }
+  $index ??= reader.absent(readIndex);
+  return { index: $index, equals: $equals, start: $start, end: $end, anyOf: $anyOf, startsWith: $startsWith };
+}
+
+export function writeIndexRange(writer: pb.Writer, message: IndexRange): void {
+  if (message.index !== null) {
+    const opened = writer.open(1, message.index.prefix.length + 2);
+    writeIndex(writer, message.index);
+    writer.close(opened);
+  }
+  for (const element of message.equals) {
+    writer.string(2, element);
+  }
+  if (message.start !== undefined) {
+    writer.string(3, message.start);
+  }
+  if (message.end !== undefined) {
+    writer.string(4, message.end);
+  }
+  if (message.anyOf !== undefined) {
+    const opened = writer.open(5);
+    writeIndexAlternatives(writer, message.anyOf);
+    writer.close(opened);
+  }
+  if (message.startsWith !== undefined) {
+    writer.string(6, message.startsWith);
+  }
+}
+
+/** A record must match one of the alternatives. If there are none, no record matches. */
+export interface IndexAlternatives {
+  /**
+   * At most 1000, in any order; more fail with REQUEST_TOO_LARGE. All have the same number of
+   * values.
+   */
+  readonly alternatives: readonly (IndexAlternative)[];
+}
+
+export function readIndexAlternatives(reader: pb.Reader): IndexAlternatives {
+  const $alternatives: IndexAlternatives["alternatives"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        reader.countElement($alternatives);
+        $alternatives.push(reader.message(readIndexAlternative));
+        break;
+      }
+      default: reader.skipUnknown(tag, 1);
+    }
+  }
+  return { alternatives: $alternatives };
+}
+
+export function writeIndexAlternatives(writer: pb.Writer, message: IndexAlternatives): void {
+  for (const element of message.alternatives) {
+    const opened = writer.open(1);
+    writeIndexAlternative(writer, element);
+    writer.close(opened);
+  }
+}
+
+/** One alternative of a query. */
+export interface IndexAlternative {
+  /** The values of one or more successive fields, as in `IndexRange.equals`. */
+  readonly equals: readonly (string)[];
+}
+
+export function readIndexAlternative(reader: pb.Reader): IndexAlternative {
+  const $equals: IndexAlternative["equals"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        reader.countElement($equals);
+        $equals.push(reader.string());
+        break;
+      }
+      default: reader.skipUnknown(tag, 1);
+    }
+  }
+  return { equals: $equals };
+}
+
+export function writeIndexAlternative(writer: pb.Writer, message: IndexAlternative): void {
+  for (const element of message.equals) {
+    writer.string(1, element);
+  }
+}
+
+/**
  * The part of an index that queries have returned. As a comparison, it holds if that part still has
  * `count` records, and none of these records has changed after `revision`, in any field. It doesn't
  * hold if the index has been dropped since.
@@ -5237,175 +3988,194 @@ export function writeQueriedRange(writer: pb.Writer, message: QueriedRange): voi
   }
 }
 
-export interface ListIndexesRequest {
-  /** List the indexes whose prefixes begin with these bytes. */
-  readonly prefix: string;
-  /** List only the indexes that have this name, and exactly `prefix` as their prefix. */
-  readonly name?: string | undefined;
-  /** The `cursor` of the previous page; empty for the first page. */
-  readonly cursor: string;
-  /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
-  readonly allowStale: boolean;
+export interface DeleteMatchesRequest {
+  /** The records to delete. Without a filter, it fails with INDEX_INVALID, unless `all` is set. */
+  readonly range: IndexRange;
+  /** Makes retries safe. Each batch needs its own. */
+  readonly writeId?: WriteId | undefined;
+  /** Confirms that a range without a filter is meant to delete all records of the index. */
+  readonly all?: boolean | undefined;
 }
 
-export function readListIndexesRequest(reader: pb.Reader): ListIndexesRequest {
-  let $prefix: ListIndexesRequest["prefix"] = "";
-  let $name: ListIndexesRequest["name"];
-  let $cursor: ListIndexesRequest["cursor"] = "";
-  let $allowStale: ListIndexesRequest["allowStale"] = false;
+export function readDeleteMatchesRequest(reader: pb.Reader): DeleteMatchesRequest {
+  let $range: DeleteMatchesRequest["range"] | null = null;
+  let $writeId: DeleteMatchesRequest["writeId"];
+  let $all: DeleteMatchesRequest["all"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $prefix = reader.latin1();
+        $range = reader.message(readIndexRange);
         break;
       }
       case 18: {
-        $name = reader.string();
-        break;
-      }
-      case 26: {
-        $cursor = reader.latin1();
-        break;
-      }
-      case 32: {
-        $allowStale = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, 4);
-    }
-  }
-  return { prefix: $prefix, name: $name, cursor: $cursor, allowStale: $allowStale };
-}
-
-export interface ListIndexesResponse {
-  /** As in all responses. */
-  readonly header?: Header | undefined;
-  /**
-   * Sorted by prefix and name. If the requested prefix includes a tenant and its `/`, the list also
-   * has that tenant's inherited indexes, which sort like their declarations.
-   */
-  readonly indexes: readonly (IndexInfo)[];
-  /** Where the next page begins; empty if this is the last page. */
-  readonly cursor: string;
-}
-
-export function writeListIndexesResponse(writer: pb.Writer, message: ListIndexesResponse): void {
-  if (message.header !== undefined) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  for (const element of message.indexes) {
-    const opened = writer.open(2);
-    writeIndexInfo(writer, element);
-    writer.close(opened);
-  }
-  if (message.cursor !== "") {
-    writer.latin1(3, message.cursor);
-  }
-}
-
-/** The number of indexes in each state, and their size. */
-export interface IndexCounts {
-  /** The indexes that can be queried. */
-  readonly ready: number;
-  /** The indexes whose build hasn't ended. */
-  readonly building: number;
-  /** The indexes whose build has failed. */
-  readonly failed: number;
-  /** The entries of all indexes. Each counts as a key towards a quota. */
-  readonly entries: number;
-}
-
-export function readIndexCounts(reader: pb.Reader): IndexCounts {
-  let $ready: IndexCounts["ready"] = 0;
-  let $building: IndexCounts["building"] = 0;
-  let $failed: IndexCounts["failed"] = 0;
-  let $entries: IndexCounts["entries"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $ready = reader.int64("ready");
-        break;
-      }
-      case 16: {
-        $building = reader.int64("building");
+        $writeId = reader.message(readWriteId);
         break;
       }
       case 24: {
-        $failed = reader.int64("failed");
-        break;
-      }
-      case 32: {
-        $entries = reader.int64("entries");
-        break;
-      }
-      default: reader.skipUnknown(tag, 4);
-    }
-  }
-  return { ready: $ready, building: $building, failed: $failed, entries: $entries };
-}
-
-export function writeIndexCounts(writer: pb.Writer, message: IndexCounts): void {
-  if (message.ready !== 0) {
-    writer.int64(1, message.ready);
-  }
-  if (message.building !== 0) {
-    writer.int64(2, message.building);
-  }
-  if (message.failed !== 0) {
-    writer.int64(3, message.failed);
-  }
-  if (message.entries !== 0) {
-    writer.int64(4, message.entries);
-  }
-}
-
-/** The record that an index has refused. */
-export interface IndexViolation {
-  /** The name of the index. */
-  readonly index: string;
-  /** The key of the record. */
-  readonly key: string;
-  /** The key of the record that has the same unique values, if the caller may read that key. */
-  readonly otherKey?: string | undefined;
-}
-
-export function readIndexViolation(reader: pb.Reader): IndexViolation {
-  let $index: IndexViolation["index"] = "";
-  let $key: IndexViolation["key"] = "";
-  let $otherKey: IndexViolation["otherKey"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $index = reader.string();
-        break;
-      }
-      case 18: {
-        $key = reader.latin1();
-        break;
-      }
-      case 26: {
-        $otherKey = reader.latin1();
+        $all = reader.bool();
         break;
       }
       default: reader.skipUnknown(tag, 3);
     }
   }
-  return { index: $index, key: $key, otherKey: $otherKey };
+  $range ??= reader.absent(readIndexRange);
+  return { range: $range, writeId: $writeId, all: $all };
 }
 
-export function writeIndexViolation(writer: pb.Writer, message: IndexViolation): void {
-  if (message.index !== "") {
-    writer.string(1, message.index);
+export function writeDeleteMatchesRequest(writer: pb.Writer, message: DeleteMatchesRequest): void {
+  if (message.range !== null) {
+    const opened = writer.open(1);
+    writeIndexRange(writer, message.range);
+    writer.close(opened);
   }
-  if (message.key !== "") {
-    writer.latin1(2, message.key);
+  if (message.writeId !== undefined) {
+    const opened = writer.open(2);
+    writeWriteId(writer, message.writeId);
+    writer.close(opened);
   }
-  if (message.otherKey !== undefined) {
-    writer.latin1(3, message.otherKey);
+  if (message.all !== undefined) {
+    writer.boolean(3, message.all);
   }
 }
+
+export interface DeleteMatchesResponse {
+  /** As in all responses. */
+  readonly header?: Header | undefined;
+  /** The revision of the batch, or the current revision if no record matched. */
+  readonly revision: number;
+  /**
+   * The number of deleted records. A batch ends with the record that brings it to 4000 records and
+   * index entries, or to 4 MiB of records.
+   */
+  readonly deleted: number;
+  /** True if records still match at `revision`. */
+  readonly more: boolean;
+}
+
+export function writeDeleteMatchesResponse(writer: pb.Writer, message: DeleteMatchesResponse): void {
+  if (message.header !== undefined) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  if (message.revision !== 0) {
+    writer.int64(2, message.revision);
+  }
+  if (message.deleted !== 0) {
+    writer.int64(3, message.deleted);
+  }
+  if (message.more !== false) {
+    writer.boolean(4, message.more);
+  }
+}
+
+/**
+ * Makes the caller a listener, and returns its messages as the store hands them out. The stream
+ * first returns an empty response, then the messages that the listener already holds. If it breaks,
+ * call it again on any node, and ignore the deliveries that the program held at the time of that
+ * call.
+ */
+export const QUEUES_LISTEN: pb.ServerMethod<ListenRequest, ListenResponse, "stream"> = {
+  path: "/kvstore.v1.Queues/Listen",
+  kind: "stream",
+  readRequest: readListenRequest,
+  writeResponse: writeListenResponse,
+};
+
+/**
+ * Returns one page of the queues below a prefix that the user may read. If there are none, the user
+ * must be allowed to read the keys that begin with the prefix and "queue:".
+ */
+export const QUEUES_LIST_QUEUES: pb.ServerMethod<ListQueuesRequest, ListQueuesResponse, "unary"> = {
+  path: "/kvstore.v1.Queues/ListQueues",
+  kind: "unary",
+  readRequest: readListQueuesRequest,
+  writeResponse: writeListQueuesResponse,
+};
+
+/** Returns the counts, the settings, the listeners and the schedules of a queue. */
+export const QUEUES_GET_QUEUE: pb.ServerMethod<GetQueueRequest, GetQueueResponse, "unary"> = {
+  path: "/kvstore.v1.Queues/GetQueue",
+  kind: "unary",
+  readRequest: readGetQueueRequest,
+  writeResponse: writeGetQueueResponse,
+};
+
+/** Returns one page of the messages in a state. */
+export const QUEUES_LIST_MESSAGES: pb.ServerMethod<ListMessagesRequest, ListMessagesResponse, "unary"> = {
+  path: "/kvstore.v1.Queues/ListMessages",
+  kind: "unary",
+  readRequest: readListMessagesRequest,
+  writeResponse: writeListMessagesResponse,
+};
+
+/** Returns one message with its whole value. */
+export const QUEUES_GET_MESSAGE: pb.ServerMethod<GetMessageRequest, GetMessageResponse, "unary"> = {
+  path: "/kvstore.v1.Queues/GetMessage",
+  kind: "unary",
+  readRequest: readGetMessageRequest,
+  writeResponse: writeGetMessageResponse,
+};
+
+/**
+ * Follows the newest message with an id to its end; quick changes may become one response. The
+ * stream ends after a response in which the message is completed, dead or absent. An open stream
+ * gets that end, with the result, whatever the queue keeps. If the stream breaks, call it again on
+ * any node. If only the id is kept by then, the message is completed, without value or result. If a
+ * `rerun` replaces the message while it waits, the stream follows the new message. A message that
+ * fails while a `rerun` waits behind it is never retried, so the stream reports it as dead.
+ */
+export const QUEUES_WATCH_MESSAGE: pb.ServerMethod<GetMessageRequest, WatchMessageResponse, "stream"> = {
+  path: "/kvstore.v1.Queues/WatchMessage",
+  kind: "stream",
+  readRequest: readGetMessageRequest,
+  writeResponse: writeWatchMessageResponse,
+};
+
+/**
+ * Queues of messages. The store hands each message to one listener at a time, until a listener has
+ * finished it. All changes are operations of a transaction (`Operation`), so they can commit with
+ * other writes: 1. Send `enqueue` in KeyValue.Transact. 2. Call Listen with a random lease id and a
+ * TTL, and renew that lease with KeyValue.KeepAlive. 3. For each message that arrives, send
+ * `finish`. The same commit hands the next message to the listener. Writes that come before the end
+ * of the job go into a transaction with `report`, which commits only while the listener still holds
+ * the message. 4. To stop, send `stop_listening`. The store knows only the lease, and not when a
+ * job starts or ends. So the listener measures the `timeout_ms` of a message, and gives back late
+ * deliveries under a rate limit (ListenResponse). It sends `finish`, or leaves, only when the job
+ * has ended, also if it has aborted the job: the next message with the same ordering key may start
+ * at once. If the store refuses a write of a job, as with QUOTA_EXCEEDED, DISK_FULL, OVERLOADED or
+ * NO_LEADER, don't send `finish` with that error: it would use up a retry. Go on renewing the
+ * lease, and try the job again after a pause. A listener may hold a message for any time, and
+ * `stop_listening` gives it back without using up a retry. Put the job's writes into the
+ * transaction of its `finish`: a transaction that completes a message, or has a `report`, may go 12
+ * MiB and 10,000 keys beyond a used-up quota or a full disk. So may Listen. An outage of the
+ * cluster doesn't count against a lease. So retry KeepAlive and `finish` until they succeed, or
+ * until the store answers LEASE_NOT_FOUND or MESSAGE_NOT_HELD. A change of a message takes no
+ * revision, and no watch reports it. A response of this service exceeds 3 MiB only for a single
+ * large message. gRPC's clients accept 4 MiB by default. The field `queue` is always PREFIX +
+ * "queue:NAME/", with any PREFIX that doesn't contain "/\0". A queue has the permissions and the
+ * shard of the keys that begin with these bytes. Times are in Unix milliseconds, by the clocks of
+ * the nodes. If PREFIX is the byte 0xFE followed by "every-tenant/", the queue is a "declaration":
+ * its listeners and settings serve the queue of that name in every tenant. Listen, GetQueue,
+ * `configure_queue` and `stop_listening` take a declaration. They need the permission for all keys,
+ * and must be sent to each shard. After a split, both halves have the listener and its lease: call
+ * Listen and KeepAlive in both. `finish` and `report` name the queue of the message's tenant.
+ */
+export const QUEUES_METHODS: {
+  readonly Listen: typeof QUEUES_LISTEN;
+  readonly ListQueues: typeof QUEUES_LIST_QUEUES;
+  readonly GetQueue: typeof QUEUES_GET_QUEUE;
+  readonly ListMessages: typeof QUEUES_LIST_MESSAGES;
+  readonly GetMessage: typeof QUEUES_GET_MESSAGE;
+  readonly WatchMessage: typeof QUEUES_WATCH_MESSAGE;
+} = {
+  Listen: QUEUES_LISTEN,
+  ListQueues: QUEUES_LIST_QUEUES,
+  GetQueue: QUEUES_GET_QUEUE,
+  ListMessages: QUEUES_LIST_MESSAGES,
+  GetMessage: QUEUES_GET_MESSAGE,
+  WatchMessage: QUEUES_WATCH_MESSAGE,
+};
 
 /** Adds a message. Needs the permission to write the queue. */
 export interface EnqueueRequest {
@@ -5574,6 +4344,22 @@ export function writeEnqueueRequest(writer: pb.Writer, message: EnqueueRequest):
   }
 }
 
+export interface EnqueueResponse {
+  /** The id of the message. */
+  readonly id: string;
+  /** False if the id was in use. */
+  readonly isNew: boolean;
+}
+
+export function writeEnqueueResponse(writer: pb.Writer, message: EnqueueResponse): void {
+  if (message.id !== "") {
+    writer.latin1(1, message.id);
+  }
+  if (message.isNew !== false) {
+    writer.boolean(2, message.isNew);
+  }
+}
+
 /** How a message is retried. */
 export interface Backoff {
   /** The pause before each retry, at most 100. A message that fails once more is dead. */
@@ -5614,20 +4400,408 @@ export function writeBackoff(writer: pb.Writer, message: Backoff): void {
   }
 }
 
-export interface EnqueueResponse {
-  /** The id of the message. */
-  readonly id: string;
-  /** False if the id was in use. */
-  readonly isNew: boolean;
+/**
+ * Needs the permissions to read and write the queue. It works with a full disk or quota, too, until
+ * the margin for listeners is used up.
+ */
+export interface ListenRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue: string;
+  /**
+   * The lease that identifies the listener in its queue. When the lease ends, the stream fails with
+   * LEASE_NOT_FOUND, and the listener's messages go to other listeners. A message that was lost
+   * twice may be what crashes the program, so it then runs alone on a listener. It is dead after 10
+   * listeners were lost while they held only that message, or got no new messages because of it.
+   */
+  readonly lease: bigint;
+  /** Create the lease with this TTL, unless it exists; 0 if it must exist. The call renews it. */
+  readonly ttlMs: number;
+  /** How many messages the listener works on at a time, from 1 to 10,000. */
+  readonly concurrency: number;
+  /** For people: the host and the process of the listener. At most 255 characters. */
+  readonly holder: string;
+  /**
+   * How many further messages the listener holds, so that it can begin the next one without waiting
+   * for the commit of a `finish`. Together with `concurrency`, at most 10,000. These messages count
+   * as running: nobody can cancel them, and a higher priority doesn't overtake them.
+   */
+  readonly prefetch?: number | undefined;
+  /**
+   * Only for a declaration: as in SetCapacityRequest. Without a capacity, a listener gets
+   * `concurrency` messages from each shard.
+   */
+  readonly capacity?: Capacity | undefined;
 }
 
-export function writeEnqueueResponse(writer: pb.Writer, message: EnqueueResponse): void {
+export function readListenRequest(reader: pb.Reader): ListenRequest {
+  let $queue: ListenRequest["queue"] = "";
+  let $lease: ListenRequest["lease"] = 0n;
+  let $ttlMs: ListenRequest["ttlMs"] = 0;
+  let $concurrency: ListenRequest["concurrency"] = 0;
+  let $holder: ListenRequest["holder"] = "";
+  let $prefetch: ListenRequest["prefetch"];
+  let $capacity: ListenRequest["capacity"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $queue = reader.latin1();
+        break;
+      }
+      case 16: {
+        $lease = reader.bigint();
+        break;
+      }
+      case 24: {
+        $ttlMs = reader.int64("ttlMs");
+        break;
+      }
+      case 32: {
+        $concurrency = reader.int64("concurrency");
+        break;
+      }
+      case 42: {
+        $holder = reader.string();
+        break;
+      }
+      case 48: {
+        $prefetch = reader.int64("prefetch");
+        break;
+      }
+      case 58: {
+        $capacity = reader.message(readCapacity);
+        break;
+      }
+      default: reader.skipUnknown(tag, 7);
+    }
+  }
+  return { queue: $queue, lease: $lease, ttlMs: $ttlMs, concurrency: $concurrency, holder: $holder, prefetch: $prefetch, capacity: $capacity };
+}
+
+export function writeListenRequest(writer: pb.Writer, message: ListenRequest): void {
+  if (message.queue !== "") {
+    writer.latin1(1, message.queue);
+  }
+  if (message.lease !== 0n) {
+    writer.bigint(2, message.lease);
+  }
+  if (message.ttlMs !== 0) {
+    writer.int64(3, message.ttlMs);
+  }
+  if (message.concurrency !== 0) {
+    writer.int64(4, message.concurrency);
+  }
+  if (message.holder !== "") {
+    writer.string(5, message.holder);
+  }
+  if (message.prefetch !== undefined) {
+    writer.int64(6, message.prefetch);
+  }
+  if (message.capacity !== undefined) {
+    const opened = writer.open(7);
+    writeCapacity(writer, message.capacity);
+    writer.close(opened);
+  }
+}
+
+export interface ListenResponse {
+  readonly header?: Header | undefined;
+  /** In the order in which the store has handed them out. */
+  readonly messages: readonly (QueueMessage)[];
+  /**
+   * Only in the first response: the time of the store, by the clock of `delivered_at_ms`. This time
+   * plus the time since the listener sent its request is an upper bound of the store's present
+   * time, and so gives an upper bound of the age of each delivery.
+   */
+  readonly nowMs?: number | undefined;
+  /**
+   * Present if the queue has a rate limit. Each delivery then allows one start. If the delivery is
+   * over 100 ms old by then, not counting a delay that all deliveries have, send `finish` with
+   * `is_unstarted` instead. Otherwise, deliveries that were held up would start together.
+   */
+  readonly rateLimit: RateLimit | null;
+  /** Only for a declaration: where each of `messages` comes from, in the same order. */
+  readonly origins: readonly (MessageOrigin)[];
+  /**
+   * Only for a listener with a capacity and without `prefetch`, and only while the shard has
+   * further messages for it: the capacity that the shard has now. A response follows each change of
+   * this field, even without messages.
+   */
+  readonly exhausted?: Capacity | undefined;
+}
+
+export function writeListenResponse(writer: pb.Writer, message: ListenResponse): void {
+  if (message.header !== undefined) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  for (const element of message.messages) {
+    const opened = writer.open(2, element.value.length + 2);
+    writeQueueMessage(writer, element);
+    writer.close(opened);
+  }
+  if (message.nowMs !== undefined) {
+    writer.int64(3, message.nowMs);
+  }
+  if (message.rateLimit !== null) {
+    const opened = writer.open(4);
+    writeRateLimit(writer, message.rateLimit);
+    writer.close(opened);
+  }
+  for (const element of message.origins) {
+    const opened = writer.open(5, element.prefix.length + 2);
+    writeMessageOrigin(writer, element);
+    writer.close(opened);
+  }
+  if (message.exhausted !== undefined) {
+    const opened = writer.open(6);
+    writeCapacity(writer, message.exhausted);
+    writer.close(opened);
+  }
+}
+
+/** A message of a queue. */
+export interface QueueMessage {
+  /** Unique in its queue. */
+  readonly id: string;
+  /** The payload. ListMessages may return only its beginning. */
+  readonly value: Uint8Array;
+  /** The size of the whole value. */
+  readonly valueBytes: number;
+  /** The state of the message. */
+  readonly state: QueueMessageState;
+  /**
+   * The number of the running or next delivery, from 1. For a dead message, it is 1 more than the
+   * deliveries. For a completed message, it is the number of the delivery that completed it.
+   */
+  readonly attempt: number;
+  /** When it was enqueued. */
+  readonly enqueuedAtMs: number;
+  /** When it is or was due; for a dead or completed message, when it ended. */
+  readonly dueAtMs: number;
+  /** As in EnqueueRequest. */
+  readonly priority: number;
+  /** As in EnqueueRequest. */
+  readonly orderingKey: string;
+  /** Why the last delivery failed: the error, then its causes. */
+  readonly errors: readonly (Failure)[];
+  /**
+   * Only for a running message: a number that identifies the delivery. Later deliveries have higher
+   * numbers.
+   */
+  readonly delivery: number;
+  /**
+   * Only for a running message: the `holder` in the ListenRequest of its listener. Empty in a
+   * ListenResponse.
+   */
+  readonly holder: string;
+  /** The last `progress` of a ReportRequest. */
+  readonly progress?: Uint8Array | undefined;
+  /**
+   * Only for a completed message: the `result` of its FinishRequest. ListMessages may return only
+   * its beginning.
+   */
+  readonly result?: Uint8Array | undefined;
+  /** As in EnqueueRequest. */
+  readonly traceParent?: string | undefined;
+  /** How long each run may take, which the listener must measure; absent for no limit. */
+  readonly timeoutMs?: number | undefined;
+  /**
+   * Only for a running or completed message: when its last delivery began. For a completed message,
+   * the `waited_ms` of its FinishRequest is added.
+   */
+  readonly deliveredAtMs?: number | undefined;
+  /**
+   * Only in a ListenResponse, for a message that runs alone because its listeners were lost
+   * repeatedly: how many crashes count against it. If this listener is lost, that is one more. So a
+   * process with several listeners should run only one such message at a time, and give the others
+   * back with a StopListeningRequest. The listener of a declaration may keep them instead, and must
+   * send `report` before it starts one: only from then on does its loss count as a crash.
+   */
+  readonly crashes?: number | undefined;
+}
+
+export function readQueueMessage(reader: pb.Reader): QueueMessage {
+  let $id: QueueMessage["id"] = "";
+  let $value: QueueMessage["value"] = pb.NO_BYTES;
+  let $valueBytes: QueueMessage["valueBytes"] = 0;
+  let $state: QueueMessage["state"] = "ready";
+  let $attempt: QueueMessage["attempt"] = 0;
+  let $enqueuedAtMs: QueueMessage["enqueuedAtMs"] = 0;
+  let $dueAtMs: QueueMessage["dueAtMs"] = 0;
+  let $priority: QueueMessage["priority"] = 0;
+  let $orderingKey: QueueMessage["orderingKey"] = "";
+  const $errors: QueueMessage["errors"][number][] = [];
+  let $delivery: QueueMessage["delivery"] = 0;
+  let $holder: QueueMessage["holder"] = "";
+  let $progress: QueueMessage["progress"];
+  let $result: QueueMessage["result"];
+  let $traceParent: QueueMessage["traceParent"];
+  let $timeoutMs: QueueMessage["timeoutMs"];
+  let $deliveredAtMs: QueueMessage["deliveredAtMs"];
+  let $crashes: QueueMessage["crashes"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $id = reader.utf8();
+        break;
+      }
+      case 18: {
+        $value = reader.bytes();
+        break;
+      }
+      case 24: {
+        $valueBytes = reader.int64("valueBytes");
+        break;
+      }
+      case 32: {
+        $state = readQueueMessageState(reader);
+        break;
+      }
+      case 40: {
+        $attempt = reader.int64("attempt");
+        break;
+      }
+      case 48: {
+        $enqueuedAtMs = reader.int64("enqueuedAtMs");
+        break;
+      }
+      case 56: {
+        $dueAtMs = reader.int64("dueAtMs");
+        break;
+      }
+      case 64: {
+        $priority = reader.int64("priority");
+        break;
+      }
+      case 74: {
+        $orderingKey = reader.utf8();
+        break;
+      }
+      case 82: {
+        reader.countElement($errors);
+        $errors.push(reader.message(readFailure));
+        break;
+      }
+      case 88: {
+        $delivery = reader.int64("delivery");
+        break;
+      }
+      case 98: {
+        $holder = reader.string();
+        break;
+      }
+      case 106: {
+        $progress = reader.bytes();
+        break;
+      }
+      case 114: {
+        $result = reader.bytes();
+        break;
+      }
+      case 122: {
+        $traceParent = reader.utf8();
+        break;
+      }
+      case 128: {
+        $timeoutMs = reader.int64("timeoutMs");
+        break;
+      }
+      case 136: {
+        $deliveredAtMs = reader.int64("deliveredAtMs");
+        break;
+      }
+      case 144: {
+        $crashes = reader.int64("crashes");
+        break;
+      }
+      default: reader.skipUnknown(tag, 18);
+    }
+  }
+  return { id: $id, value: $value, valueBytes: $valueBytes, state: $state, attempt: $attempt, enqueuedAtMs: $enqueuedAtMs, dueAtMs: $dueAtMs, priority: $priority, orderingKey: $orderingKey, errors: $errors, delivery: $delivery, holder: $holder, progress: $progress, result: $result, traceParent: $traceParent, timeoutMs: $timeoutMs, deliveredAtMs: $deliveredAtMs, crashes: $crashes };
+}
+
+export function writeQueueMessage(writer: pb.Writer, message: QueueMessage): void {
   if (message.id !== "") {
     writer.latin1(1, message.id);
   }
-  if (message.isNew !== false) {
-    writer.boolean(2, message.isNew);
+  if (message.value.length !== 0) {
+    writer.bytes(2, message.value);
   }
+  if (message.valueBytes !== 0) {
+    writer.int64(3, message.valueBytes);
+  }
+  if (message.state !== "ready") {
+    writer.int64(4, numberOfQueueMessageState(message.state));
+  }
+  if (message.attempt !== 0) {
+    writer.int64(5, message.attempt);
+  }
+  if (message.enqueuedAtMs !== 0) {
+    writer.int64(6, message.enqueuedAtMs);
+  }
+  if (message.dueAtMs !== 0) {
+    writer.int64(7, message.dueAtMs);
+  }
+  if (message.priority !== 0) {
+    writer.int64(8, message.priority);
+  }
+  if (message.orderingKey !== "") {
+    writer.latin1(9, message.orderingKey);
+  }
+  for (const element of message.errors) {
+    const opened = writer.open(10);
+    writeFailure(writer, element);
+    writer.close(opened);
+  }
+  if (message.delivery !== 0) {
+    writer.int64(11, message.delivery);
+  }
+  if (message.holder !== "") {
+    writer.string(12, message.holder);
+  }
+  if (message.progress !== undefined) {
+    writer.bytes(13, message.progress);
+  }
+  if (message.result !== undefined) {
+    writer.bytes(14, message.result);
+  }
+  if (message.traceParent !== undefined) {
+    writer.latin1(15, message.traceParent);
+  }
+  if (message.timeoutMs !== undefined) {
+    writer.int64(16, message.timeoutMs);
+  }
+  if (message.deliveredAtMs !== undefined) {
+    writer.int64(17, message.deliveredAtMs);
+  }
+  if (message.crashes !== undefined) {
+    writer.int64(18, message.crashes);
+  }
+}
+
+/** Where a message is. */
+export type QueueMessageState = "ready" | "blocked" | "delayed" | "running" | "dead" | "completed";
+
+export function readQueueMessageState(reader: pb.Reader): QueueMessageState {
+  const number = reader.int64();
+  if (number === 0) return "ready";
+  if (number === 1) return "blocked";
+  if (number === 2) return "delayed";
+  if (number === 3) return "running";
+  if (number === 4) return "dead";
+  if (number === 5) return "completed";
+  throw reader.malformed(`unknown state ${number}`);
+}
+
+export function numberOfQueueMessageState(name: QueueMessageState): number {
+  if (name === "ready") return 0;
+  if (name === "blocked") return 1;
+  if (name === "delayed") return 2;
+  if (name === "running") return 3;
+  if (name === "dead") return 4;
+  if (name === "completed") return 5;
+  throw new RangeError(`Unknown state: ${name}`);
 }
 
 /**
@@ -5717,6 +4891,52 @@ export function writeFinishRequest(writer: pb.Writer, message: FinishRequest): v
   }
 }
 
+/** An error of a handler, or a cause of that error. */
+export interface Failure {
+  /** Its class, such as TypeError. */
+  readonly name: string;
+  /** Its text. */
+  readonly message: string;
+  /** Where it was thrown. */
+  readonly stack: string;
+}
+
+export function readFailure(reader: pb.Reader): Failure {
+  let $name: Failure["name"] = "";
+  let $message: Failure["message"] = "";
+  let $stack: Failure["stack"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 18: {
+        $message = reader.string();
+        break;
+      }
+      case 26: {
+        $stack = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, 3);
+    }
+  }
+  return { name: $name, message: $message, stack: $stack };
+}
+
+export function writeFailure(writer: pb.Writer, message: Failure): void {
+  if (message.name !== "") {
+    writer.string(1, message.name);
+  }
+  if (message.message !== "") {
+    writer.string(2, message.message);
+  }
+  if (message.stack !== "") {
+    writer.string(3, message.stack);
+  }
+}
+
 /**
  * Requires that a listener still holds a message, without ending the delivery. Otherwise, the whole
  * transaction fails with MESSAGE_NOT_HELD. So a listener that has lost a message can't overwrite
@@ -5751,6 +4971,218 @@ export function writeReportRequest(writer: pb.Writer, message: ReportRequest): v
   if (message.progress !== undefined) {
     writer.bytes(5, message.progress);
   }
+}
+
+/**
+ * Ends the deliveries to a listener. Its messages that aren't in `started` become ready again, as
+ * if they had never been delivered, so the program must not start any more of them. Unlike the loss
+ * of a listener, this doesn't count against any message.
+ */
+export interface StopListeningRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue: string;
+  /** The lease of the listener. The request doesn't revoke it. */
+  readonly lease: bigint;
+  /** Remove the listener. The started messages become ready, too, and their attempt counts. */
+  readonly leave: boolean;
+  /**
+   * The `delivery` of each message that a handler has. The listener can still finish these
+   * messages, unless it leaves.
+   */
+  readonly startedDeliveries: readonly (number)[];
+}
+
+export function writeStopListeningRequest(writer: pb.Writer, message: StopListeningRequest): void {
+  if (message.queue !== "") {
+    writer.latin1(1, message.queue);
+  }
+  if (message.lease !== 0n) {
+    writer.bigint(2, message.lease);
+  }
+  if (message.leave !== false) {
+    writer.boolean(4, message.leave);
+  }
+  if (message.startedDeliveries.length !== 0) {
+    const opened = writer.open(5);
+    for (const element of message.startedDeliveries) {
+      writer.packedInt64(element);
+    }
+    writer.close(opened);
+  }
+}
+
+export interface QueueChangeResponse {
+  /** The number of messages, schedules or queues that the operation has changed. */
+  readonly count: number;
+  /** Where the next ChangeMessagesRequest starts; absent after the last page. */
+  readonly next?: string | undefined;
+}
+
+export function writeQueueChangeResponse(writer: pb.Writer, message: QueueChangeResponse): void {
+  if (message.count !== 0) {
+    writer.int64(1, message.count);
+  }
+  if (message.next !== undefined) {
+    writer.latin1(2, message.next);
+  }
+}
+
+/**
+ * Declares a recurring message. Repeating a declaration changes nothing, so each occurrence is
+ * enqueued once. All occurrences that pass while the cluster is down become one message.
+ */
+export interface ScheduleRequest {
+  /** The queue, and the message of each occurrence. It must have no id and no delay. */
+  readonly message: EnqueueRequest;
+  /** 1 to 200 bytes, unique in the queue. An occurrence has the id NAME@TIME. */
+  readonly name: string;
+  /**
+   * Occur at the multiples of this interval in Unix time, at least 100. Without it and `cron`, the
+   * request removes the schedule.
+   */
+  readonly everyMs: number;
+  /**
+   * Five fields, or six with seconds first; Sunday is 0 or 7. A transaction may have only one cron
+   * expression.
+   */
+  readonly cron: string;
+  /**
+   * For `cron`: a name such as Europe/Berlin; empty for UTC. As in Vixie cron, a fixed time that
+   * the clocks skip occurs right after their jump, and a fixed time that they repeat occurs once.
+   */
+  readonly timeZone: string;
+  /**
+   * Also enqueue an occurrence while the previous one still waits for its first delivery. Default:
+   * skip it.
+   */
+  readonly pileUp: boolean;
+}
+
+export function readScheduleRequest(reader: pb.Reader): ScheduleRequest {
+  let $message: ScheduleRequest["message"] | null = null;
+  let $name: ScheduleRequest["name"] = "";
+  let $everyMs: ScheduleRequest["everyMs"] = 0;
+  let $cron: ScheduleRequest["cron"] = "";
+  let $timeZone: ScheduleRequest["timeZone"] = "";
+  let $pileUp: ScheduleRequest["pileUp"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $message = reader.message(readEnqueueRequest);
+        break;
+      }
+      case 18: {
+        $name = reader.utf8();
+        break;
+      }
+      case 24: {
+        $everyMs = reader.int64("everyMs");
+        break;
+      }
+      case 34: {
+        $cron = reader.string();
+        break;
+      }
+      case 42: {
+        $timeZone = reader.string();
+        break;
+      }
+      case 48: {
+        $pileUp = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 6);
+    }
+  }
+  $message ??= reader.absent(readEnqueueRequest);
+  return { message: $message, name: $name, everyMs: $everyMs, cron: $cron, timeZone: $timeZone, pileUp: $pileUp };
+}
+
+export function writeScheduleRequest(writer: pb.Writer, message: ScheduleRequest): void {
+  if (message.message !== null) {
+    const opened = writer.open(1, message.message.queue.length + 2 + message.message.value.length + 2);
+    writeEnqueueRequest(writer, message.message);
+    writer.close(opened);
+  }
+  if (message.name !== "") {
+    writer.latin1(2, message.name);
+  }
+  if (message.everyMs !== 0) {
+    writer.int64(3, message.everyMs);
+  }
+  if (message.cron !== "") {
+    writer.string(4, message.cron);
+  }
+  if (message.timeZone !== "") {
+    writer.string(5, message.timeZone);
+  }
+  if (message.pileUp !== false) {
+    writer.boolean(6, message.pileUp);
+  }
+}
+
+/**
+ * Changes one message, or up to 256. A message that isn't in a state that the action names stays as
+ * it is.
+ */
+export interface ChangeMessagesRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue: string;
+  /** What to do. */
+  readonly action: ChangeMessagesRequestAction;
+  /** The id of the message; empty with `all_through`. */
+  readonly id: string;
+  /**
+   * The `sequence` of a GetQueueResponse. Changes many messages instead of the message `id`:
+   * cancels or clears the messages that existed at the time of that response, or drops or retries
+   * the messages that were dead then.
+   */
+  readonly allThrough: number;
+  /**
+   * With `all_through`: the `next` of the previous response. Repeat the request until there is
+   * none.
+   */
+  readonly start?: string | undefined;
+}
+
+export function writeChangeMessagesRequest(writer: pb.Writer, message: ChangeMessagesRequest): void {
+  if (message.queue !== "") {
+    writer.latin1(1, message.queue);
+  }
+  if (message.action !== "cancel") {
+    writer.int64(2, numberOfChangeMessagesRequestAction(message.action));
+  }
+  if (message.id !== "") {
+    writer.latin1(3, message.id);
+  }
+  if (message.allThrough !== 0) {
+    writer.int64(4, message.allThrough);
+  }
+  if (message.start !== undefined) {
+    writer.latin1(5, message.start);
+  }
+}
+
+/** What to do. */
+export type ChangeMessagesRequestAction = "cancel" | "drop" | "retry" | "runSchedule" | "clear";
+
+export function readChangeMessagesRequestAction(reader: pb.Reader): ChangeMessagesRequestAction {
+  const number = reader.int64();
+  if (number === 0) return "cancel";
+  if (number === 1) return "drop";
+  if (number === 2) return "retry";
+  if (number === 3) return "runSchedule";
+  if (number === 4) return "clear";
+  throw reader.malformed(`unknown action ${number}`);
+}
+
+export function numberOfChangeMessagesRequestAction(name: ChangeMessagesRequestAction): number {
+  if (name === "cancel") return 0;
+  if (name === "drop") return 1;
+  if (name === "retry") return 2;
+  if (name === "runSchedule") return 3;
+  if (name === "clear") return 4;
+  throw new RangeError(`Unknown action: ${name}`);
 }
 
 /**
@@ -6014,362 +5446,25 @@ export function writeRetention(writer: pb.Writer, message: Retention): void {
   }
 }
 
-/** An error of a handler, or a cause of that error. */
-export interface Failure {
-  /** Its class, such as TypeError. */
-  readonly name: string;
-  /** Its text. */
-  readonly message: string;
-  /** Where it was thrown. */
-  readonly stack: string;
-}
-
-export function readFailure(reader: pb.Reader): Failure {
-  let $name: Failure["name"] = "";
-  let $message: Failure["message"] = "";
-  let $stack: Failure["stack"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 18: {
-        $message = reader.string();
-        break;
-      }
-      case 26: {
-        $stack = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, 3);
-    }
-  }
-  return { name: $name, message: $message, stack: $stack };
-}
-
-export function writeFailure(writer: pb.Writer, message: Failure): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
-  }
-  if (message.message !== "") {
-    writer.string(2, message.message);
-  }
-  if (message.stack !== "") {
-    writer.string(3, message.stack);
-  }
-}
-
-/**
- * Changes one message, or up to 256. A message that isn't in a state that the action names stays as
- * it is.
- */
-export interface ChangeMessagesRequest {
-  /** PREFIX + "queue:NAME/". */
+/** Takes no revision, and works with a full disk or quota. It does nothing without the listener. */
+export interface SetCapacityRequest {
+  /** The path of a declaration. */
   readonly queue: string;
-  /** What to do. */
-  readonly action: ChangeMessagesRequestAction;
-  /** The id of the message; empty with `all_through`. */
-  readonly id: string;
-  /**
-   * The `sequence` of a GetQueueResponse. Changes many messages instead of the message `id`:
-   * cancels or clears the messages that existed at the time of that response, or drops or retries
-   * the messages that were dead then.
-   */
-  readonly allThrough: number;
-  /**
-   * With `all_through`: the `next` of the previous response. Repeat the request until there is
-   * none.
-   */
-  readonly start?: string | undefined;
-}
-
-export function writeChangeMessagesRequest(writer: pb.Writer, message: ChangeMessagesRequest): void {
-  if (message.queue !== "") {
-    writer.latin1(1, message.queue);
-  }
-  if (message.action !== "cancel") {
-    writer.int64(2, numberOfChangeMessagesRequestAction(message.action));
-  }
-  if (message.id !== "") {
-    writer.latin1(3, message.id);
-  }
-  if (message.allThrough !== 0) {
-    writer.int64(4, message.allThrough);
-  }
-  if (message.start !== undefined) {
-    writer.latin1(5, message.start);
-  }
-}
-
-/** What to do. */
-export type ChangeMessagesRequestAction = "cancel" | "drop" | "retry" | "runSchedule" | "clear";
-
-export function readChangeMessagesRequestAction(reader: pb.Reader): ChangeMessagesRequestAction {
-  const number = reader.int64();
-  if (number === 0) return "cancel";
-  if (number === 1) return "drop";
-  if (number === 2) return "retry";
-  if (number === 3) return "runSchedule";
-  if (number === 4) return "clear";
-  throw reader.malformed(`unknown action ${number}`);
-}
-
-export function numberOfChangeMessagesRequestAction(name: ChangeMessagesRequestAction): number {
-  if (name === "cancel") return 0;
-  if (name === "drop") return 1;
-  if (name === "retry") return 2;
-  if (name === "runSchedule") return 3;
-  if (name === "clear") return 4;
-  throw new RangeError(`Unknown action: ${name}`);
-}
-
-/**
- * Ends the deliveries to a listener. Its messages that aren't in `started` become ready again, as
- * if they had never been delivered, so the program must not start any more of them. Unlike the loss
- * of a listener, this doesn't count against any message.
- */
-export interface StopListeningRequest {
-  /** PREFIX + "queue:NAME/". */
-  readonly queue: string;
-  /** The lease of the listener. The request doesn't revoke it. */
+  /** The lease of the listener. */
   readonly lease: bigint;
-  /** Remove the listener. The started messages become ready, too, and their attempt counts. */
-  readonly leave: boolean;
-  /**
-   * The `delivery` of each message that a handler has. The listener can still finish these
-   * messages, unless it leaves.
-   */
-  readonly startedDeliveries: readonly (number)[];
+  /** The new capacity. */
+  readonly capacity: Capacity;
 }
 
-export function writeStopListeningRequest(writer: pb.Writer, message: StopListeningRequest): void {
+export function writeSetCapacityRequest(writer: pb.Writer, message: SetCapacityRequest): void {
   if (message.queue !== "") {
     writer.latin1(1, message.queue);
   }
   if (message.lease !== 0n) {
     writer.bigint(2, message.lease);
   }
-  if (message.leave !== false) {
-    writer.boolean(4, message.leave);
-  }
-  if (message.startedDeliveries.length !== 0) {
-    const opened = writer.open(5);
-    for (const element of message.startedDeliveries) {
-      writer.packedInt64(element);
-    }
-    writer.close(opened);
-  }
-}
-
-/**
- * Declares a recurring message. Repeating a declaration changes nothing, so each occurrence is
- * enqueued once. All occurrences that pass while the cluster is down become one message.
- */
-export interface ScheduleRequest {
-  /** The queue, and the message of each occurrence. It must have no id and no delay. */
-  readonly message: EnqueueRequest;
-  /** 1 to 200 bytes, unique in the queue. An occurrence has the id NAME@TIME. */
-  readonly name: string;
-  /**
-   * Occur at the multiples of this interval in Unix time, at least 100. Without it and `cron`, the
-   * request removes the schedule.
-   */
-  readonly everyMs: number;
-  /**
-   * Five fields, or six with seconds first; Sunday is 0 or 7. A transaction may have only one cron
-   * expression.
-   */
-  readonly cron: string;
-  /**
-   * For `cron`: a name such as Europe/Berlin; empty for UTC. As in Vixie cron, a fixed time that
-   * the clocks skip occurs right after their jump, and a fixed time that they repeat occurs once.
-   */
-  readonly timeZone: string;
-  /**
-   * Also enqueue an occurrence while the previous one still waits for its first delivery. Default:
-   * skip it.
-   */
-  readonly pileUp: boolean;
-}
-
-export function readScheduleRequest(reader: pb.Reader): ScheduleRequest {
-  let $message: ScheduleRequest["message"] | null = null;
-  let $name: ScheduleRequest["name"] = "";
-  let $everyMs: ScheduleRequest["everyMs"] = 0;
-  let $cron: ScheduleRequest["cron"] = "";
-  let $timeZone: ScheduleRequest["timeZone"] = "";
-  let $pileUp: ScheduleRequest["pileUp"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $message = reader.message(readEnqueueRequest);
-        break;
-      }
-      case 18: {
-        $name = reader.utf8();
-        break;
-      }
-      case 24: {
-        $everyMs = reader.int64("everyMs");
-        break;
-      }
-      case 34: {
-        $cron = reader.string();
-        break;
-      }
-      case 42: {
-        $timeZone = reader.string();
-        break;
-      }
-      case 48: {
-        $pileUp = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, 6);
-    }
-  }
-  $message ??= reader.absent(readEnqueueRequest);
-  return { message: $message, name: $name, everyMs: $everyMs, cron: $cron, timeZone: $timeZone, pileUp: $pileUp };
-}
-
-export function writeScheduleRequest(writer: pb.Writer, message: ScheduleRequest): void {
-  if (message.message !== null) {
-    const opened = writer.open(1, message.message.queue.length + 2 + message.message.value.length + 2);
-    writeEnqueueRequest(writer, message.message);
-    writer.close(opened);
-  }
-  if (message.name !== "") {
-    writer.latin1(2, message.name);
-  }
-  if (message.everyMs !== 0) {
-    writer.int64(3, message.everyMs);
-  }
-  if (message.cron !== "") {
-    writer.string(4, message.cron);
-  }
-  if (message.timeZone !== "") {
-    writer.string(5, message.timeZone);
-  }
-  if (message.pileUp !== false) {
-    writer.boolean(6, message.pileUp);
-  }
-}
-
-export interface QueueChangeResponse {
-  /** The number of messages, schedules or queues that the operation has changed. */
-  readonly count: number;
-  /** Where the next ChangeMessagesRequest starts; absent after the last page. */
-  readonly next?: string | undefined;
-}
-
-export function writeQueueChangeResponse(writer: pb.Writer, message: QueueChangeResponse): void {
-  if (message.count !== 0) {
-    writer.int64(1, message.count);
-  }
-  if (message.next !== undefined) {
-    writer.latin1(2, message.next);
-  }
-}
-
-/**
- * Needs the permissions to read and write the queue. It works with a full disk or quota, too, until
- * the margin for listeners is used up.
- */
-export interface ListenRequest {
-  /** PREFIX + "queue:NAME/". */
-  readonly queue: string;
-  /**
-   * The lease that identifies the listener in its queue. When the lease ends, the stream fails with
-   * LEASE_NOT_FOUND, and the listener's messages go to other listeners. A message that was lost
-   * twice may be what crashes the program, so it then runs alone on a listener. It is dead after 10
-   * listeners were lost while they held only that message, or got no new messages because of it.
-   */
-  readonly lease: bigint;
-  /** Create the lease with this TTL, unless it exists; 0 if it must exist. The call renews it. */
-  readonly ttlMs: number;
-  /** How many messages the listener works on at a time, from 1 to 10,000. */
-  readonly concurrency: number;
-  /** For people: the host and the process of the listener. At most 255 characters. */
-  readonly holder: string;
-  /**
-   * How many further messages the listener holds, so that it can begin the next one without waiting
-   * for the commit of a `finish`. Together with `concurrency`, at most 10,000. These messages count
-   * as running: nobody can cancel them, and a higher priority doesn't overtake them.
-   */
-  readonly prefetch?: number | undefined;
-  /**
-   * Only for a declaration: as in SetCapacityRequest. Without a capacity, a listener gets
-   * `concurrency` messages from each shard.
-   */
-  readonly capacity?: Capacity | undefined;
-}
-
-export function readListenRequest(reader: pb.Reader): ListenRequest {
-  let $queue: ListenRequest["queue"] = "";
-  let $lease: ListenRequest["lease"] = 0n;
-  let $ttlMs: ListenRequest["ttlMs"] = 0;
-  let $concurrency: ListenRequest["concurrency"] = 0;
-  let $holder: ListenRequest["holder"] = "";
-  let $prefetch: ListenRequest["prefetch"];
-  let $capacity: ListenRequest["capacity"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $queue = reader.latin1();
-        break;
-      }
-      case 16: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 24: {
-        $ttlMs = reader.int64("ttlMs");
-        break;
-      }
-      case 32: {
-        $concurrency = reader.int64("concurrency");
-        break;
-      }
-      case 42: {
-        $holder = reader.string();
-        break;
-      }
-      case 48: {
-        $prefetch = reader.int64("prefetch");
-        break;
-      }
-      case 58: {
-        $capacity = reader.message(readCapacity);
-        break;
-      }
-      default: reader.skipUnknown(tag, 7);
-    }
-  }
-  return { queue: $queue, lease: $lease, ttlMs: $ttlMs, concurrency: $concurrency, holder: $holder, prefetch: $prefetch, capacity: $capacity };
-}
-
-export function writeListenRequest(writer: pb.Writer, message: ListenRequest): void {
-  if (message.queue !== "") {
-    writer.latin1(1, message.queue);
-  }
-  if (message.lease !== 0n) {
-    writer.bigint(2, message.lease);
-  }
-  if (message.ttlMs !== 0) {
-    writer.int64(3, message.ttlMs);
-  }
-  if (message.concurrency !== 0) {
-    writer.int64(4, message.concurrency);
-  }
-  if (message.holder !== "") {
-    writer.string(5, message.holder);
-  }
-  if (message.prefetch !== undefined) {
-    writer.int64(6, message.prefetch);
-  }
-  if (message.capacity !== undefined) {
-    const opened = writer.open(7);
+  if (message.capacity !== null) {
+    const opened = writer.open(3);
     writeCapacity(writer, message.capacity);
     writer.close(opened);
   }
@@ -6429,87 +5524,6 @@ export function writeCapacity(writer: pb.Writer, message: Capacity): void {
   }
 }
 
-/** Takes no revision, and works with a full disk or quota. It does nothing without the listener. */
-export interface SetCapacityRequest {
-  /** The path of a declaration. */
-  readonly queue: string;
-  /** The lease of the listener. */
-  readonly lease: bigint;
-  /** The new capacity. */
-  readonly capacity: Capacity;
-}
-
-export function writeSetCapacityRequest(writer: pb.Writer, message: SetCapacityRequest): void {
-  if (message.queue !== "") {
-    writer.latin1(1, message.queue);
-  }
-  if (message.lease !== 0n) {
-    writer.bigint(2, message.lease);
-  }
-  if (message.capacity !== null) {
-    const opened = writer.open(3);
-    writeCapacity(writer, message.capacity);
-    writer.close(opened);
-  }
-}
-
-export interface ListenResponse {
-  readonly header?: Header | undefined;
-  /** In the order in which the store has handed them out. */
-  readonly messages: readonly (QueueMessage)[];
-  /**
-   * Only in the first response: the time of the store, by the clock of `delivered_at_ms`. This time
-   * plus the time since the listener sent its request is an upper bound of the store's present
-   * time, and so gives an upper bound of the age of each delivery.
-   */
-  readonly nowMs?: number | undefined;
-  /**
-   * Present if the queue has a rate limit. Each delivery then allows one start. If the delivery is
-   * over 100 ms old by then, not counting a delay that all deliveries have, send `finish` with
-   * `is_unstarted` instead. Otherwise, deliveries that were held up would start together.
-   */
-  readonly rateLimit: RateLimit | null;
-  /** Only for a declaration: where each of `messages` comes from, in the same order. */
-  readonly origins: readonly (MessageOrigin)[];
-  /**
-   * Only for a listener with a capacity and without `prefetch`, and only while the shard has
-   * further messages for it: the capacity that the shard has now. A response follows each change of
-   * this field, even without messages.
-   */
-  readonly exhausted?: Capacity | undefined;
-}
-
-export function writeListenResponse(writer: pb.Writer, message: ListenResponse): void {
-  if (message.header !== undefined) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  for (const element of message.messages) {
-    const opened = writer.open(2, element.value.length + 2);
-    writeQueueMessage(writer, element);
-    writer.close(opened);
-  }
-  if (message.nowMs !== undefined) {
-    writer.int64(3, message.nowMs);
-  }
-  if (message.rateLimit !== null) {
-    const opened = writer.open(4);
-    writeRateLimit(writer, message.rateLimit);
-    writer.close(opened);
-  }
-  for (const element of message.origins) {
-    const opened = writer.open(5, element.prefix.length + 2);
-    writeMessageOrigin(writer, element);
-    writer.close(opened);
-  }
-  if (message.exhausted !== undefined) {
-    const opened = writer.open(6);
-    writeCapacity(writer, message.exhausted);
-    writer.close(opened);
-  }
-}
-
 /** The tenant whose queue has a message. */
 export interface MessageOrigin {
   /** The first part of the queue's path, with its "/". */
@@ -6527,250 +5541,6 @@ export function writeMessageOrigin(writer: pb.Writer, message: MessageOrigin): v
     writeRateLimit(writer, message.rateLimit);
     writer.close(opened);
   }
-}
-
-/** A message of a queue. */
-export interface QueueMessage {
-  /** Unique in its queue. */
-  readonly id: string;
-  /** The payload. ListMessages may return only its beginning. */
-  readonly value: Uint8Array;
-  /** The size of the whole value. */
-  readonly valueBytes: number;
-  /** The state of the message. */
-  readonly state: QueueMessageState;
-  /**
-   * The number of the running or next delivery, from 1. For a dead message, it is 1 more than the
-   * deliveries. For a completed message, it is the number of the delivery that completed it.
-   */
-  readonly attempt: number;
-  /** When it was enqueued. */
-  readonly enqueuedAtMs: number;
-  /** When it is or was due; for a dead or completed message, when it ended. */
-  readonly dueAtMs: number;
-  /** As in EnqueueRequest. */
-  readonly priority: number;
-  /** As in EnqueueRequest. */
-  readonly orderingKey: string;
-  /** Why the last delivery failed: the error, then its causes. */
-  readonly errors: readonly (Failure)[];
-  /**
-   * Only for a running message: a number that identifies the delivery. Later deliveries have higher
-   * numbers.
-   */
-  readonly delivery: number;
-  /**
-   * Only for a running message: the `holder` in the ListenRequest of its listener. Empty in a
-   * ListenResponse.
-   */
-  readonly holder: string;
-  /** The last `progress` of a ReportRequest. */
-  readonly progress?: Uint8Array | undefined;
-  /**
-   * Only for a completed message: the `result` of its FinishRequest. ListMessages may return only
-   * its beginning.
-   */
-  readonly result?: Uint8Array | undefined;
-  /** As in EnqueueRequest. */
-  readonly traceParent?: string | undefined;
-  /** How long each run may take, which the listener must measure; absent for no limit. */
-  readonly timeoutMs?: number | undefined;
-  /**
-   * Only for a running or completed message: when its last delivery began. For a completed message,
-   * the `waited_ms` of its FinishRequest is added.
-   */
-  readonly deliveredAtMs?: number | undefined;
-  /**
-   * Only in a ListenResponse, for a message that runs alone because its listeners were lost
-   * repeatedly: how many crashes count against it. If this listener is lost, that is one more. So a
-   * process with several listeners should run only one such message at a time, and give the others
-   * back with a StopListeningRequest. The listener of a declaration may keep them instead, and must
-   * send `report` before it starts one: only from then on does its loss count as a crash.
-   */
-  readonly crashes?: number | undefined;
-}
-
-export function readQueueMessage(reader: pb.Reader): QueueMessage {
-  let $id: QueueMessage["id"] = "";
-  let $value: QueueMessage["value"] = pb.NO_BYTES;
-  let $valueBytes: QueueMessage["valueBytes"] = 0;
-  let $state: QueueMessage["state"] = "ready";
-  let $attempt: QueueMessage["attempt"] = 0;
-  let $enqueuedAtMs: QueueMessage["enqueuedAtMs"] = 0;
-  let $dueAtMs: QueueMessage["dueAtMs"] = 0;
-  let $priority: QueueMessage["priority"] = 0;
-  let $orderingKey: QueueMessage["orderingKey"] = "";
-  const $errors: QueueMessage["errors"][number][] = [];
-  let $delivery: QueueMessage["delivery"] = 0;
-  let $holder: QueueMessage["holder"] = "";
-  let $progress: QueueMessage["progress"];
-  let $result: QueueMessage["result"];
-  let $traceParent: QueueMessage["traceParent"];
-  let $timeoutMs: QueueMessage["timeoutMs"];
-  let $deliveredAtMs: QueueMessage["deliveredAtMs"];
-  let $crashes: QueueMessage["crashes"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $id = reader.utf8();
-        break;
-      }
-      case 18: {
-        $value = reader.bytes();
-        break;
-      }
-      case 24: {
-        $valueBytes = reader.int64("valueBytes");
-        break;
-      }
-      case 32: {
-        $state = readQueueMessageState(reader);
-        break;
-      }
-      case 40: {
-        $attempt = reader.int64("attempt");
-        break;
-      }
-      case 48: {
-        $enqueuedAtMs = reader.int64("enqueuedAtMs");
-        break;
-      }
-      case 56: {
-        $dueAtMs = reader.int64("dueAtMs");
-        break;
-      }
-      case 64: {
-        $priority = reader.int64("priority");
-        break;
-      }
-      case 74: {
-        $orderingKey = reader.utf8();
-        break;
-      }
-      case 82: {
-        reader.countElement($errors);
-        $errors.push(reader.message(readFailure));
-        break;
-      }
-      case 88: {
-        $delivery = reader.int64("delivery");
-        break;
-      }
-      case 98: {
-        $holder = reader.string();
-        break;
-      }
-      case 106: {
-        $progress = reader.bytes();
-        break;
-      }
-      case 114: {
-        $result = reader.bytes();
-        break;
-      }
-      case 122: {
-        $traceParent = reader.utf8();
-        break;
-      }
-      case 128: {
-        $timeoutMs = reader.int64("timeoutMs");
-        break;
-      }
-      case 136: {
-        $deliveredAtMs = reader.int64("deliveredAtMs");
-        break;
-      }
-      case 144: {
-        $crashes = reader.int64("crashes");
-        break;
-      }
-      default: reader.skipUnknown(tag, 18);
-    }
-  }
-  return { id: $id, value: $value, valueBytes: $valueBytes, state: $state, attempt: $attempt, enqueuedAtMs: $enqueuedAtMs, dueAtMs: $dueAtMs, priority: $priority, orderingKey: $orderingKey, errors: $errors, delivery: $delivery, holder: $holder, progress: $progress, result: $result, traceParent: $traceParent, timeoutMs: $timeoutMs, deliveredAtMs: $deliveredAtMs, crashes: $crashes };
-}
-
-export function writeQueueMessage(writer: pb.Writer, message: QueueMessage): void {
-  if (message.id !== "") {
-    writer.latin1(1, message.id);
-  }
-  if (message.value.length !== 0) {
-    writer.bytes(2, message.value);
-  }
-  if (message.valueBytes !== 0) {
-    writer.int64(3, message.valueBytes);
-  }
-  if (message.state !== "ready") {
-    writer.int64(4, numberOfQueueMessageState(message.state));
-  }
-  if (message.attempt !== 0) {
-    writer.int64(5, message.attempt);
-  }
-  if (message.enqueuedAtMs !== 0) {
-    writer.int64(6, message.enqueuedAtMs);
-  }
-  if (message.dueAtMs !== 0) {
-    writer.int64(7, message.dueAtMs);
-  }
-  if (message.priority !== 0) {
-    writer.int64(8, message.priority);
-  }
-  if (message.orderingKey !== "") {
-    writer.latin1(9, message.orderingKey);
-  }
-  for (const element of message.errors) {
-    const opened = writer.open(10);
-    writeFailure(writer, element);
-    writer.close(opened);
-  }
-  if (message.delivery !== 0) {
-    writer.int64(11, message.delivery);
-  }
-  if (message.holder !== "") {
-    writer.string(12, message.holder);
-  }
-  if (message.progress !== undefined) {
-    writer.bytes(13, message.progress);
-  }
-  if (message.result !== undefined) {
-    writer.bytes(14, message.result);
-  }
-  if (message.traceParent !== undefined) {
-    writer.latin1(15, message.traceParent);
-  }
-  if (message.timeoutMs !== undefined) {
-    writer.int64(16, message.timeoutMs);
-  }
-  if (message.deliveredAtMs !== undefined) {
-    writer.int64(17, message.deliveredAtMs);
-  }
-  if (message.crashes !== undefined) {
-    writer.int64(18, message.crashes);
-  }
-}
-
-/** Where a message is. */
-export type QueueMessageState = "ready" | "blocked" | "delayed" | "running" | "dead" | "completed";
-
-export function readQueueMessageState(reader: pb.Reader): QueueMessageState {
-  const number = reader.int64();
-  if (number === 0) return "ready";
-  if (number === 1) return "blocked";
-  if (number === 2) return "delayed";
-  if (number === 3) return "running";
-  if (number === 4) return "dead";
-  if (number === 5) return "completed";
-  throw reader.malformed(`unknown state ${number}`);
-}
-
-export function numberOfQueueMessageState(name: QueueMessageState): number {
-  if (name === "ready") return 0;
-  if (name === "blocked") return 1;
-  if (name === "delayed") return 2;
-  if (name === "running") return 3;
-  if (name === "dead") return 4;
-  if (name === "completed") return 5;
-  throw new RangeError(`Unknown state: ${name}`);
 }
 
 export interface ListQueuesRequest {
@@ -7267,6 +6037,113 @@ export function writeWatchMessageResponse(writer: pb.Writer, message: WatchMessa
   }
 }
 
+/**
+ * Returns the revision that was current at a time. Fails with REVISION_COMPACTED or REVISION_FUTURE
+ * if the history doesn't have the time, and with TIME_AMBIGUOUS if a jump of the clocks leaves
+ * several revisions.
+ */
+export const HISTORY_LOCATE: pb.ServerMethod<LocateRequest, LocateResponse, "unary"> = {
+  path: "/kvstore.v1.History/Locate",
+  kind: "unary",
+  readRequest: readLocateRequest,
+  writeResponse: writeLocateResponse,
+};
+
+/** Returns the last revision that has put or deleted any key of a range. */
+export const HISTORY_LAST_CHANGE: pb.ServerMethod<LastChangeRequest, LastChangeResponse, "unary"> = {
+  path: "/kvstore.v1.History/LastChange",
+  kind: "unary",
+  readRequest: readLastChangeRequest,
+  writeResponse: writeLastChangeResponse,
+};
+
+/** Returns how many keys of a range have changed in each part of a period. */
+export const HISTORY_DENSITY: pb.ServerMethod<DensityRequest, DensityResponse, "unary"> = {
+  path: "/kvstore.v1.History/Density",
+  kind: "unary",
+  readRequest: readDensityRequest,
+  writeResponse: writeDensityResponse,
+};
+
+/** Returns the puts and deletes of a key, the newest first. */
+export const HISTORY_VERSIONS: pb.ServerMethod<VersionsRequest, VersionsResponse, "unary"> = {
+  path: "/kvstore.v1.History/Versions",
+  kind: "unary",
+  readRequest: readVersionsRequest,
+  writeResponse: writeVersionsResponse,
+};
+
+/**
+ * Returns one page of the keys that differ between two revisions, in their value, their lease or
+ * the end of their TTL. A renewal, which only postpones that end, doesn't count as a difference.
+ */
+export const HISTORY_DIFF: pb.ServerMethod<DiffRequest, DiffResponse, "unary"> = {
+  path: "/kvstore.v1.History/Diff",
+  kind: "unary",
+  readRequest: readDiffRequest,
+  writeResponse: writeDiffResponse,
+};
+
+/**
+ * Undoes one page of the differences that Diff returns, in one transaction. Repeating the call has
+ * no effect. If an index refuses an old value, the call fails with UNIQUE_VIOLATION or
+ * INDEX_VALUE_INVALID, and changes nothing; `keys` then selects a part of the page.
+ */
+export const HISTORY_REVERT: pb.ServerMethod<RevertRequest, RevertResponse, "unary"> = {
+  path: "/kvstore.v1.History/Revert",
+  kind: "unary",
+  readRequest: readRevertRequest,
+  writeResponse: writeRevertResponse,
+};
+
+/**
+ * Takes back what one write did to the keys of a range, in one transaction. Fails with
+ * UNDO_REFUSED, and changes nothing, if one of these keys has another value by now, has a lease, or
+ * had a TTL that has ended. If all keys have their earlier values already, it succeeds without a
+ * change.
+ */
+export const HISTORY_UNDO: pb.ServerMethod<UndoRequest, UndoResponse, "unary"> = {
+  path: "/kvstore.v1.History/Undo",
+  kind: "unary",
+  readRequest: readUndoRequest,
+  writeResponse: writeUndoResponse,
+};
+
+/**
+ * Takes, renews or ends a hold, which delays the automatic compaction of a revision by up to a day.
+ * A compaction by hand overrides all holds. So does a nearly full disk or quota of bytes.
+ */
+export const HISTORY_HOLD: pb.ServerMethod<HoldRequest, HoldResponse, "unary"> = {
+  path: "/kvstore.v1.History/Hold",
+  kind: "unary",
+  readRequest: readHoldRequest,
+  writeResponse: writeHoldResponse,
+};
+
+/**
+ * The retained history of a database or shard. Times are in Unix milliseconds, by the clocks of the
+ * nodes.
+ */
+export const HISTORY_METHODS: {
+  readonly Locate: typeof HISTORY_LOCATE;
+  readonly LastChange: typeof HISTORY_LAST_CHANGE;
+  readonly Density: typeof HISTORY_DENSITY;
+  readonly Versions: typeof HISTORY_VERSIONS;
+  readonly Diff: typeof HISTORY_DIFF;
+  readonly Revert: typeof HISTORY_REVERT;
+  readonly Undo: typeof HISTORY_UNDO;
+  readonly Hold: typeof HISTORY_HOLD;
+} = {
+  Locate: HISTORY_LOCATE,
+  LastChange: HISTORY_LAST_CHANGE,
+  Density: HISTORY_DENSITY,
+  Versions: HISTORY_VERSIONS,
+  Diff: HISTORY_DIFF,
+  Revert: HISTORY_REVERT,
+  Undo: HISTORY_UNDO,
+  Hold: HISTORY_HOLD,
+};
+
 export interface LocateRequest {
   /** The time to look up, as Unix time in milliseconds; 0 for now. */
   readonly timeMs: number;
@@ -7310,93 +6187,6 @@ export function writeLocateResponse(writer: pb.Writer, message: LocateResponse):
   }
   if (message.nowMs !== 0) {
     writer.int64(4, message.nowMs);
-  }
-}
-
-/** Asks a database or shard to keep a revision readable. */
-export interface HoldRequest {
-  /** A random number from 0 to 2^53 - 1, the same in all calls for one hold. */
-  readonly holdId: number;
-  /** The revision; 0 ends the hold. */
-  readonly revision: number;
-  /** The keys that the work reads. The user must be allowed to read them. */
-  readonly range: Range;
-  /**
-   * Wait for a compaction that is under way, and fail with REVISION_COMPACTED if the revision is
-   * gone. That takes a log entry.
-   */
-  readonly confirm?: boolean | undefined;
-  /**
-   * Fail with WRONG_SHARD if the shard has split, for work that goes on in its successors. The
-   * shard itself has the hold even then.
-   */
-  readonly followsSplits?: boolean | undefined;
-  /** Succeed even if the node has no leader, for a stale read. Send such a hold to all nodes. */
-  readonly allowStale?: boolean | undefined;
-  /** If the revision is gone, hold the oldest revision that is left. */
-  readonly orOldest?: boolean | undefined;
-}
-
-export function readHoldRequest(reader: pb.Reader): HoldRequest {
-  let $holdId: HoldRequest["holdId"] = 0;
-  let $revision: HoldRequest["revision"] = 0;
-  let $range: HoldRequest["range"] | null = null;
-  let $confirm: HoldRequest["confirm"];
-  let $followsSplits: HoldRequest["followsSplits"];
-  let $allowStale: HoldRequest["allowStale"];
-  let $orOldest: HoldRequest["orOldest"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $holdId = reader.int64("holdId");
-        break;
-      }
-      case 16: {
-        $revision = reader.revision("revision");
-        break;
-      }
-      case 26: {
-        $range = reader.message(readRange);
-        break;
-      }
-      case 32: {
-        $confirm = reader.bool();
-        break;
-      }
-      case 40: {
-        $followsSplits = reader.bool();
-        break;
-      }
-      case 48: {
-        $allowStale = reader.bool();
-        break;
-      }
-      case 56: {
-        $orOldest = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, 7);
-    }
-  }
-  $range ??= reader.absent(readRange);
-  return { holdId: $holdId, revision: $revision, range: $range, confirm: $confirm, followsSplits: $followsSplits, allowStale: $allowStale, orOldest: $orOldest };
-}
-
-/** Says when to renew a hold. */
-export interface HoldResponse {
-  readonly header?: Header | undefined;
-  /** Repeat the call after this many milliseconds. Otherwise, the hold lapses. */
-  readonly renewalMs: number;
-}
-
-export function writeHoldResponse(writer: pb.Writer, message: HoldResponse): void {
-  if (message.header !== undefined) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.renewalMs !== 0) {
-    writer.int64(2, message.renewalMs);
   }
 }
 
@@ -7859,172 +6649,1541 @@ export function writeUndoResponse(writer: pb.Writer, message: UndoResponse): voi
   }
 }
 
-export interface TopRequest {
-  /** Return longer lists, of only the node that receives the request. */
-  readonly onlyThisNode: boolean;
+/** Asks a database or shard to keep a revision readable. */
+export interface HoldRequest {
+  /** A random number from 0 to 2^53 - 1, the same in all calls for one hold. */
+  readonly holdId: number;
+  /** The revision; 0 ends the hold. */
+  readonly revision: number;
+  /** The keys that the work reads. The user must be allowed to read them. */
+  readonly range: Range;
+  /**
+   * Wait for a compaction that is under way, and fail with REVISION_COMPACTED if the revision is
+   * gone. That takes a log entry.
+   */
+  readonly confirm?: boolean | undefined;
+  /**
+   * Fail with WRONG_SHARD if the shard has split, for work that goes on in its successors. The
+   * shard itself has the hold even then.
+   */
+  readonly followsSplits?: boolean | undefined;
+  /** Succeed even if the node has no leader, for a stale read. Send such a hold to all nodes. */
+  readonly allowStale?: boolean | undefined;
+  /** If the revision is gone, hold the oldest revision that is left. */
+  readonly orOldest?: boolean | undefined;
 }
 
-export function readTopRequest(reader: pb.Reader): TopRequest {
-  let $onlyThisNode: TopRequest["onlyThisNode"] = false;
+export function readHoldRequest(reader: pb.Reader): HoldRequest {
+  let $holdId: HoldRequest["holdId"] = 0;
+  let $revision: HoldRequest["revision"] = 0;
+  let $range: HoldRequest["range"] | null = null;
+  let $confirm: HoldRequest["confirm"];
+  let $followsSplits: HoldRequest["followsSplits"];
+  let $allowStale: HoldRequest["allowStale"];
+  let $orOldest: HoldRequest["orOldest"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $onlyThisNode = reader.bool();
+        $holdId = reader.int64("holdId");
         break;
       }
-      default: reader.skipUnknown(tag, 1);
-    }
-  }
-  return { onlyThisNode: $onlyThisNode };
-}
-
-export function writeTopRequest(writer: pb.Writer, message: TopRequest): void {
-  if (message.onlyThisNode !== false) {
-    writer.boolean(1, message.onlyThisNode);
-  }
-}
-
-/** Each list has up to ten rows, the busiest or slowest first. */
-export interface TopResponse {
-  readonly header?: Header | undefined;
-  /** The keys with the most requests. */
-  readonly keys: readonly (BusyKey)[];
-  /** The folders with the most requests, as in `Browse`, up to the fourth level. */
-  readonly prefixes: readonly (BusyKey)[];
-  /** The slowest among the sampled requests and all requests with a range or a large value. */
-  readonly slowest: readonly (SlowOperation)[];
-  /** The nodes that didn't respond, whose requests are missing. */
-  readonly missingNodes: readonly (string)[];
-  /** The users and addresses with the most requests. Empty unless the user has the role root. */
-  readonly clients: readonly (BusyClient)[];
-}
-
-export function readTopResponse(reader: pb.Reader): TopResponse {
-  let $header: TopResponse["header"];
-  const $keys: TopResponse["keys"][number][] = [];
-  const $prefixes: TopResponse["prefixes"][number][] = [];
-  const $slowest: TopResponse["slowest"][number][] = [];
-  const $missingNodes: TopResponse["missingNodes"][number][] = [];
-  const $clients: TopResponse["clients"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $header = reader.message(readHeader);
-        break;
-      }
-      case 18: {
-        reader.countElement($keys);
-        $keys.push(reader.message(readBusyKey));
+      case 16: {
+        $revision = reader.revision("revision");
         break;
       }
       case 26: {
-        reader.countElement($prefixes);
-        $prefixes.push(reader.message(readBusyKey));
+        $range = reader.message(readRange);
         break;
       }
-      case 34: {
-        reader.countElement($slowest);
-        $slowest.push(reader.message(readSlowOperation));
+      case 32: {
+        $confirm = reader.bool();
         break;
       }
-      case 42: {
-        reader.countElement($missingNodes);
-        $missingNodes.push(reader.string());
+      case 40: {
+        $followsSplits = reader.bool();
         break;
       }
-      case 50: {
-        reader.countElement($clients);
-        $clients.push(reader.message(readBusyClient));
+      case 48: {
+        $allowStale = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, 6);
+      case 56: {
+        $orOldest = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 7);
     }
   }
-  return { header: $header, keys: $keys, prefixes: $prefixes, slowest: $slowest, missingNodes: $missingNodes, clients: $clients };
+  $range ??= reader.absent(readRange);
+  return { holdId: $holdId, revision: $revision, range: $range, confirm: $confirm, followsSplits: $followsSplits, allowStale: $allowStale, orOldest: $orOldest };
 }
 
-export function writeTopResponse(writer: pb.Writer, message: TopResponse): void {
+/** Says when to renew a hold. */
+export interface HoldResponse {
+  readonly header?: Header | undefined;
+  /** Repeat the call after this many milliseconds. Otherwise, the hold lapses. */
+  readonly renewalMs: number;
+}
+
+export function writeHoldResponse(writer: pb.Writer, message: HoldResponse): void {
   if (message.header !== undefined) {
     const opened = writer.open(1);
     writeHeader(writer, message.header);
     writer.close(opened);
   }
-  for (const element of message.keys) {
-    const opened = writer.open(2, element.key.length + 2);
-    writeBusyKey(writer, element);
-    writer.close(opened);
-  }
-  for (const element of message.prefixes) {
-    const opened = writer.open(3, element.key.length + 2);
-    writeBusyKey(writer, element);
-    writer.close(opened);
-  }
-  for (const element of message.slowest) {
-    const opened = writer.open(4, element.key.length + 2);
-    writeSlowOperation(writer, element);
-    writer.close(opened);
-  }
-  for (const element of message.missingNodes) {
-    writer.string(5, element);
-  }
-  for (const element of message.clients) {
-    const opened = writer.open(6);
-    writeBusyClient(writer, element);
-    writer.close(opened);
+  if (message.renewalMs !== 0) {
+    writer.int64(2, message.renewalMs);
   }
 }
 
-/** The estimated number of requests that one user has sent from one address to one database. */
-export interface BusyClient {
-  /** The name of the database, without the number of a shard. */
-  readonly database: string;
-  /** The name of the user; `anonymous` without a login. */
-  readonly user: string;
-  /** The IP address, without a port. */
-  readonly address: string;
-  /** Requests that change no keys or messages. */
-  readonly reads: number;
-  /** Requests that may change keys or messages. */
-  readonly writes: number;
+export interface CompactRequest {
+  /** The first revision that can still be read and watched. */
+  readonly revision: number;
+  /**
+   * If the store hasn't reached `revision` yet, raise its revision to that number. Without this
+   * flag, a future revision is an error.
+   */
+  readonly raise: boolean;
+  /**
+   * Compact as the cluster's automatic compaction does: a watch may still start before `revision`,
+   * as long as it would miss no change.
+   */
+  readonly isAutomatic?: boolean | undefined;
+  /** Like `raise`, but only if no key was ever written to the store, so that no history is lost. */
+  readonly raiseIfUnused?: boolean | undefined;
 }
 
-export function readBusyClient(reader: pb.Reader): BusyClient {
-  let $database: BusyClient["database"] = "";
-  let $user: BusyClient["user"] = "";
-  let $address: BusyClient["address"] = "";
-  let $reads: BusyClient["reads"] = 0;
-  let $writes: BusyClient["writes"] = 0;
+export function readCompactRequest(reader: pb.Reader): CompactRequest {
+  let $revision: CompactRequest["revision"] = 0;
+  let $raise: CompactRequest["raise"] = false;
+  let $isAutomatic: CompactRequest["isAutomatic"];
+  let $raiseIfUnused: CompactRequest["raiseIfUnused"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      case 10: {
-        $database = reader.string();
+      case 8: {
+        $revision = reader.revision("revision");
         break;
       }
-      case 18: {
-        $user = reader.string();
+      case 16: {
+        $raise = reader.bool();
         break;
       }
-      case 26: {
-        $address = reader.string();
+      case 24: {
+        $isAutomatic = reader.bool();
         break;
       }
       case 32: {
-        $reads = reader.int64("reads");
+        $raiseIfUnused = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
+    }
+  }
+  return { revision: $revision, raise: $raise, isAutomatic: $isAutomatic, raiseIfUnused: $raiseIfUnused };
+}
+
+export function writeCompactRequest(writer: pb.Writer, message: CompactRequest): void {
+  if (message.revision !== 0) {
+    writer.int64(1, message.revision);
+  }
+  if (message.raise !== false) {
+    writer.boolean(2, message.raise);
+  }
+  if (message.isAutomatic !== undefined) {
+    writer.boolean(3, message.isAutomatic);
+  }
+  if (message.raiseIfUnused !== undefined) {
+    writer.boolean(4, message.raiseIfUnused);
+  }
+}
+
+export interface CompactResponse {
+  readonly header?: Header | undefined;
+}
+
+export function writeCompactResponse(writer: pb.Writer, message: CompactResponse): void {
+  if (message.header !== undefined) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+}
+
+export interface BrowseRequest {
+  /** Empty for the top level. */
+  readonly prefix: string;
+  /** The `next` of the previous page. */
+  readonly start: string;
+  /**
+   * Return no folders, but the keys at any depth that contain these bytes within 2 KiB after the
+   * prefix.
+   */
+  readonly search: string;
+  /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
+  readonly allowStale: boolean;
+}
+
+export function readBrowseRequest(reader: pb.Reader): BrowseRequest {
+  let $prefix: BrowseRequest["prefix"] = "";
+  let $start: BrowseRequest["start"] = "";
+  let $search: BrowseRequest["search"] = "";
+  let $allowStale: BrowseRequest["allowStale"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $prefix = reader.latin1();
+        break;
+      }
+      case 18: {
+        $start = reader.latin1();
+        break;
+      }
+      case 26: {
+        $search = reader.latin1();
+        break;
+      }
+      case 32: {
+        $allowStale = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
+    }
+  }
+  return { prefix: $prefix, start: $start, search: $search, allowStale: $allowStale };
+}
+
+export interface BrowseResponse {
+  readonly header?: Header | undefined;
+  /** In key order. A page may be empty, although more follow. */
+  readonly nodes: readonly (TreeNode)[];
+  /** Where the next page starts; empty after the last one. */
+  readonly next: string;
+}
+
+export function writeBrowseResponse(writer: pb.Writer, message: BrowseResponse): void {
+  if (message.header !== undefined) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  for (const element of message.nodes) {
+    const opened = writer.open(2, element.key.length + 2);
+    writeTreeNode(writer, element);
+    writer.close(opened);
+  }
+  if (message.next !== "") {
+    writer.latin1(3, message.next);
+  }
+}
+
+/** A key, or a folder: the keys with a prefix that ends in `/`, or with a part of a Deno KV key. */
+export interface TreeNode {
+  /** The whole key or prefix. */
+  readonly key: string;
+  /** True if `key` is a prefix. */
+  readonly isFolder: boolean;
+  /** The number of keys, at any depth. */
+  readonly keys: number;
+  /** The size of their values. */
+  readonly bytes: number;
+  /** True if `bytes` is extrapolated from the first keys. */
+  readonly isEstimate: boolean;
+  /**
+   * As in Entry; 0 for a folder. This property also holds the field `expires_at_ms`, as an id of
+   * `proto/formats/deadline.ts`.
+   */
+  readonly lease: bigint;
+}
+
+export function writeTreeNode(writer: pb.Writer, message: TreeNode): void {
+  if (message.key !== "") {
+    writer.latin1(1, message.key);
+  }
+  if (message.isFolder !== false) {
+    writer.boolean(2, message.isFolder);
+  }
+  if (message.keys !== 0) {
+    writer.int64(3, message.keys);
+  }
+  if (message.bytes !== 0) {
+    writer.int64(4, message.bytes);
+  }
+  if (message.isEstimate !== false) {
+    writer.boolean(5, message.isEstimate);
+  }
+  if (message.lease !== 0n) {
+    if (deadline.isDeadline(message.lease)) {
+      writer.int64(7, deadline.deadlineOf(message.lease));
+    } else {
+      writer.bigint(6, message.lease);
+    }
+  }
+}
+
+export interface ScanTenantsRequest {
+  /**
+   * What follows `TENANT/` in the keys. Without it, each tenant has one entry, which has only the
+   * key `TENANT/`.
+   */
+  readonly prefix?: string | undefined;
+  /** The lowest key to look at, such as the `next` of the previous page. */
+  readonly start: string;
+  /**
+   * The most entries to return; 0 for 1000. A page ends after 1000 entries or 1 MiB in any case.
+   */
+  readonly limit: number;
+}
+
+export function readScanTenantsRequest(reader: pb.Reader): ScanTenantsRequest {
+  let $prefix: ScanTenantsRequest["prefix"];
+  let $start: ScanTenantsRequest["start"] = "";
+  let $limit: ScanTenantsRequest["limit"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $prefix = reader.latin1();
+        break;
+      }
+      case 18: {
+        $start = reader.latin1();
+        break;
+      }
+      case 24: {
+        $limit = reader.int64("limit");
+        break;
+      }
+      default: reader.skipUnknown(tag, 3);
+    }
+  }
+  return { prefix: $prefix, start: $start, limit: $limit };
+}
+
+export interface ScanTenantsResponse {
+  readonly header?: Header | undefined;
+  /** In key order. A page may be empty, although more follow. */
+  readonly entries: readonly (Entry)[];
+  /** Where the next page starts; empty after the last one. */
+  readonly next: string;
+}
+
+export function writeScanTenantsResponse(writer: pb.Writer, message: ScanTenantsResponse): void {
+  if (message.header !== undefined) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  for (const element of message.entries) {
+    const opened = writer.open(2, element.key.length + 2 + element.value.length + 2);
+    writeEntry(writer, element);
+    writer.close(opened);
+  }
+  if (message.next !== "") {
+    writer.latin1(3, message.next);
+  }
+}
+
+export interface EraseTenantRequest {
+  /** The part of the keys before their first "/". Not empty. */
+  readonly tenant: string;
+  /** Makes retries safe. Each step needs its own. */
+  readonly writeId?: WriteId | undefined;
+}
+
+export function readEraseTenantRequest(reader: pb.Reader): EraseTenantRequest {
+  let $tenant: EraseTenantRequest["tenant"] = "";
+  let $writeId: EraseTenantRequest["writeId"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $tenant = reader.latin1();
+        break;
+      }
+      case 18: {
+        $writeId = reader.message(readWriteId);
+        break;
+      }
+      default: reader.skipUnknown(tag, 2);
+    }
+  }
+  return { tenant: $tenant, writeId: $writeId };
+}
+
+export function writeEraseTenantRequest(writer: pb.Writer, message: EraseTenantRequest): void {
+  if (message.tenant !== "") {
+    writer.latin1(1, message.tenant);
+  }
+  if (message.writeId !== undefined) {
+    const opened = writer.open(2);
+    writeWriteId(writer, message.writeId);
+    writer.close(opened);
+  }
+}
+
+export interface EraseTenantResponse {
+  readonly header?: Header | undefined;
+  /** How many keys, messages, schedules, settings and indexes this step has deleted. */
+  readonly deleted: number;
+  /** False if nothing was left of the tenant after this step. */
+  readonly more: boolean;
+  /** The Unix time of the step in milliseconds. */
+  readonly timeMs: number;
+}
+
+export function writeEraseTenantResponse(writer: pb.Writer, message: EraseTenantResponse): void {
+  if (message.header !== undefined) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  if (message.deleted !== 0) {
+    writer.int64(2, message.deleted);
+  }
+  if (message.more !== false) {
+    writer.boolean(3, message.more);
+  }
+  if (message.timeMs !== 0) {
+    writer.int64(4, message.timeMs);
+  }
+}
+
+export interface PipelineRequest {
+  /** The `client` of WriteId for all operations on this stream. */
+  readonly client: string;
+  /** The `done_below` of WriteId. */
+  readonly doneBelow: number;
+  readonly operations: readonly (PipelineOperation)[];
+  /**
+   * True if the client will send no more writes, and has none in flight. The store can then forget
+   * the results that it keeps for the client's retries.
+   */
+  readonly endsSession: boolean;
+  /**
+   * For a linearizable get in one round trip. The client sends the get to the leader, with the
+   * get's id in this field. At the same time, it sends the same id without operations to a
+   * follower, which responds with a `statement`. See `confirmed_by` in PipelineResult.
+   */
+  readonly parallelGet?: number | undefined;
+  /** The `since` of WriteId: the lowest one among the writes in this request. */
+  readonly since?: number | undefined;
+  /** The `given_up` of WriteId. */
+  readonly givenUp?: number | undefined;
+}
+
+export function readPipelineRequest(reader: pb.Reader): PipelineRequest {
+  let $client: PipelineRequest["client"] = "";
+  let $doneBelow: PipelineRequest["doneBelow"] = 0;
+  const $operations: PipelineRequest["operations"][number][] = [];
+  let $endsSession: PipelineRequest["endsSession"] = false;
+  let $parallelGet: PipelineRequest["parallelGet"];
+  let $since: PipelineRequest["since"];
+  let $givenUp: PipelineRequest["givenUp"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $client = reader.latin1();
+        break;
+      }
+      case 16: {
+        $doneBelow = reader.int64("doneBelow");
+        break;
+      }
+      case 26: {
+        reader.countElement($operations);
+        $operations.push(reader.message(readPipelineOperation));
+        break;
+      }
+      case 32: {
+        $endsSession = reader.bool();
         break;
       }
       case 40: {
-        $writes = reader.int64("writes");
+        $parallelGet = reader.int64("parallelGet");
+        break;
+      }
+      case 48: {
+        $since = reader.int64("since");
+        break;
+      }
+      case 80: {
+        $givenUp = reader.int64("givenUp");
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 10]);
+    }
+  }
+  return { client: $client, doneBelow: $doneBelow, operations: $operations, endsSession: $endsSession, parallelGet: $parallelGet, since: $since, givenUp: $givenUp };
+}
+
+export interface PipelineOperation {
+  /** Chosen by the client, unique among its operations in flight on this stream. */
+  readonly id: number | bigint;
+  /** The `sequence` of WriteId; 0 if retries of this operation don't have to be recognized. */
+  readonly sequence: number;
+  /** 0 for the default timeout of the cluster. */
+  readonly timeoutMs: number;
+  readonly operation: { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "atomicWrite" } & AtomicWriteRequest | { readonly type: "query" } & QueryRequest | { readonly type: "enqueue" } & EnqueueRequest | null;
+  /**
+   * The sequence number of an earlier write that must take effect first. If the store hasn't
+   * applied that write, this operation fails with OUT_OF_ORDER. A number below `done_below` counts
+   * as applied. A read with `sequence` and `after` goes through the log like a write, so a later
+   * write can name the read in its own `after`.
+   */
+  readonly after: number;
+  /** Further operations that must take effect first, like `after`. */
+  readonly alsoAfter?: Sequences | undefined;
+}
+
+export function readPipelineOperation(reader: pb.Reader): PipelineOperation {
+  let $id: PipelineOperation["id"] = 0;
+  let $sequence: PipelineOperation["sequence"] = 0;
+  let $timeoutMs: PipelineOperation["timeoutMs"] = 0;
+  let $operation: PipelineOperation["operation"] | null = null;
+  let $after: PipelineOperation["after"] = 0;
+  let $alsoAfter: PipelineOperation["alsoAfter"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $id = reader.wide();
+        break;
+      }
+      case 16: {
+        $sequence = reader.int64("sequence");
+        break;
+      }
+      case 24: {
+        $timeoutMs = reader.int64("timeoutMs");
+        break;
+      }
+      case 34: {
+        $operation = reader.member(readPutRequestInOneof, "put");
+        break;
+      }
+      case 42: {
+        $operation = reader.member(readGetRequestInOneof, "get");
+        break;
+      }
+      case 50: {
+        $operation = reader.member(readDeleteRequestInOneof, "delete");
+        break;
+      }
+      case 58: {
+        $operation = reader.member(readTransactRequestInOneof, "transact");
+        break;
+      }
+      case 74: {
+        $operation = reader.member(readAtomicWriteRequestInOneof, "atomicWrite");
+        break;
+      }
+      case 82: {
+        $operation = reader.member(readQueryRequestInOneof, "query");
+        break;
+      }
+      case 90: {
+        $operation = reader.member(readEnqueueRequestInOneof, "enqueue");
+        break;
+      }
+      case 64: {
+        $after = reader.int64("after");
+        break;
+      }
+      case 122: {
+        $alsoAfter = reader.message(readSequences);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 9, 10, 11, 8, 15]);
+    }
+  }
+  return { id: $id, sequence: $sequence, timeoutMs: $timeoutMs, operation: $operation, after: $after, alsoAfter: $alsoAfter };
+}
+
+export interface PipelineResponse {
+  readonly header?: Header | undefined;
+  readonly results: readonly (PipelineResult)[];
+  /**
+   * True if this node is a follower that makes a majority together with the leader. The client can
+   * then ask this node to confirm a `parallel_get`.
+   */
+  readonly isWitness?: boolean | undefined;
+  /**
+   * The index of the last log entry that the node has applied, for the `since` of later writes.
+   * Absent if the client may not use the database.
+   */
+  readonly appliedIndex?: number | undefined;
+}
+
+export function writePipelineResponse(writer: pb.Writer, message: PipelineResponse): void {
+  if (message.header !== undefined) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  for (const element of message.results) {
+    const opened = writer.open(2);
+    writePipelineResult(writer, element);
+    writer.close(opened);
+  }
+  if (message.isWitness !== undefined) {
+    writer.boolean(3, message.isWitness);
+  }
+  if (message.appliedIndex !== undefined) {
+    writer.int64(4, message.appliedIndex);
+  }
+}
+
+/** The result of one operation. The responses in it have no headers. */
+export interface PipelineResult {
+  /** The id of the operation. */
+  readonly id: number | bigint;
+  readonly result: { readonly type: "error" } & Error | { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "atomicWrite" } & AtomicWriteResponse | { readonly type: "query" } & QueryResponse | { readonly type: "enqueue" } & EnqueueResponse | { readonly type: "statement" } & Statement | null;
+  /**
+   * Only in the leader's result of a `parallel_get`: the statements of followers that would prove
+   * that it was still the leader, separated by spaces. If the field is present, the result counts
+   * only if the statement that the client got from the follower is among them. Otherwise, the
+   * client must repeat the get.
+   */
+  readonly confirmedBy?: string | undefined;
+}
+
+export function writePipelineResult(writer: pb.Writer, message: PipelineResult): void {
+  if (message.id !== 0) {
+    writer.wide(1, message.id);
+  }
+  switch (message.result?.type) {
+    case "error": {
+      const opened = writer.open(2);
+      writeError(writer, message.result);
+      writer.close(opened);
+      break;
+    }
+    case "put": {
+      const opened = writer.open(3);
+      writePutResponse(writer, message.result);
+      writer.close(opened);
+      break;
+    }
+    case "get": {
+      const opened = writer.open(4);
+      writeGetResponse(writer, message.result);
+      writer.close(opened);
+      break;
+    }
+    case "delete": {
+      const opened = writer.open(5);
+      writeDeleteResponse(writer, message.result);
+      writer.close(opened);
+      break;
+    }
+    case "transact": {
+      const opened = writer.open(6);
+      writeTransactResponse(writer, message.result);
+      writer.close(opened);
+      break;
+    }
+    case "atomicWrite": {
+      const opened = writer.open(7);
+      writeAtomicWriteResponse(writer, message.result);
+      writer.close(opened);
+      break;
+    }
+    case "query": {
+      const opened = writer.open(8);
+      writeQueryResponse(writer, message.result);
+      writer.close(opened);
+      break;
+    }
+    case "enqueue": {
+      const opened = writer.open(9);
+      writeEnqueueResponse(writer, message.result);
+      writer.close(opened);
+      break;
+    }
+    case "statement": {
+      const opened = writer.open(10);
+      writeStatement(writer, message.result);
+      writer.close(opened);
+      break;
+    }
+  }
+  if (message.confirmedBy !== undefined) {
+    writer.string(11, message.confirmedBy);
+  }
+}
+
+/** What a follower says about its term and its leader. */
+export interface Statement {
+  /** Opaque text without spaces. */
+  readonly value: string;
+}
+
+export function writeStatement(writer: pb.Writer, message: Statement): void {
+  if (message.value !== "") {
+    writer.string(1, message.value);
+  }
+}
+
+/** An atomic write of Deno KV, as in kvconnect.proto, except that it is applied only once. */
+export interface AtomicWriteRequest {
+  /** The name of the Deno KV database. Its entries have keys that begin with "denokv/NAME/". */
+  readonly database: string;
+  /** The write changes nothing unless all of them hold. */
+  readonly checks: readonly (AtomicCheck)[];
+  /** Each sees the changes of the earlier ones. */
+  readonly mutations: readonly (AtomicMutation)[];
+  /** The queue of Deno KV is "denokv/NAME/\xffqueue:denokv/". Its values are in V8's format. */
+  readonly enqueues?: readonly (EnqueueRequest)[] | undefined;
+}
+
+/** Requires that an entry of Deno KV is unchanged. */
+export interface AtomicCheck {
+  /** As Deno encodes it. */
+  readonly key: string;
+  /** 10 bytes; empty if the entry must not exist. */
+  readonly versionstamp: string;
+}
+
+export function readAtomicCheck(reader: pb.Reader): AtomicCheck {
+  let $key: AtomicCheck["key"] = "";
+  let $versionstamp: AtomicCheck["versionstamp"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.latin1();
+        break;
+      }
+      case 18: {
+        $versionstamp = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, 2);
+    }
+  }
+  return { key: $key, versionstamp: $versionstamp };
+}
+
+export function writeAtomicCheck(writer: pb.Writer, message: AtomicCheck): void {
+  if (message.key !== "") {
+    writer.latin1(1, message.key);
+  }
+  if (message.versionstamp !== "") {
+    writer.latin1(2, message.versionstamp);
+  }
+}
+
+/** A change of an entry of Deno KV. */
+export interface AtomicMutation {
+  /** As Deno encodes it. */
+  readonly key: string;
+  /**
+   * "set", "delete", "sum", "min", "max", or "setSuffixed", which appends the versionstamp to the
+   * key.
+   */
+  readonly kind: string;
+  /** The value or the operand. */
+  readonly value: Uint8Array;
+  /** "v8", "u64" or "bytes". */
+  readonly encoding: string;
+  /** The entry of a set expires after this time; absent for never. */
+  readonly ttlMs?: number | undefined;
+}
+
+export function readAtomicMutation(reader: pb.Reader): AtomicMutation {
+  let $key: AtomicMutation["key"] = "";
+  let $kind: AtomicMutation["kind"] = "";
+  let $value: AtomicMutation["value"] = pb.NO_BYTES;
+  let $encoding: AtomicMutation["encoding"] = "";
+  let $ttlMs: AtomicMutation["ttlMs"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.latin1();
+        break;
+      }
+      case 18: {
+        $kind = reader.string();
+        break;
+      }
+      case 26: {
+        $value = reader.bytes();
+        break;
+      }
+      case 34: {
+        $encoding = reader.string();
+        break;
+      }
+      case 40: {
+        $ttlMs = reader.int64("ttlMs");
         break;
       }
       default: reader.skipUnknown(tag, 5);
     }
   }
-  return { database: $database, user: $user, address: $address, reads: $reads, writes: $writes };
+  return { key: $key, kind: $kind, value: $value, encoding: $encoding, ttlMs: $ttlMs };
 }
 
-export function writeBusyClient(writer: pb.Writer, message: BusyClient): void {
+export interface AtomicWriteResponse {
+  /** The revision of the write, which is the first 8 bytes of its versionstamp. */
+  readonly revision: number;
+  /** True if all checks held. */
+  readonly succeeded: boolean;
+  /**
+   * The last 2 bytes of the versionstamp; absent for 0. A write that only enqueues takes no
+   * revision, so this number makes its versionstamp higher than all earlier ones.
+   */
+  readonly stampCount?: number | undefined;
+}
+
+export function writeAtomicWriteResponse(writer: pb.Writer, message: AtomicWriteResponse): void {
+  if (message.revision !== 0) {
+    writer.int64(2, message.revision);
+  }
+  if (message.succeeded !== false) {
+    writer.boolean(3, message.succeeded);
+  }
+  if (message.stampCount !== undefined) {
+    writer.int64(4, message.stampCount);
+  }
+}
+
+/** Checks a password. Clients send the returned token as the metadata `token` of later calls. */
+export const USERS_LOG_IN: pb.ServerMethod<LogInRequest, LogInResponse, "unary"> = {
+  path: "/kvstore.v1.Users/LogIn",
+  kind: "unary",
+  readRequest: readLogInRequest,
+  writeResponse: writeLogInResponse,
+};
+
+/** Changes a user or a role, or enables or disables authentication. Only for the role root. */
+export const USERS_CHANGE_USERS: pb.ServerMethod<ChangeUsersRequest, ChangeUsersResponse, "unary"> = {
+  path: "/kvstore.v1.Users/ChangeUsers",
+  kind: "unary",
+  readRequest: readChangeUsersRequest,
+  writeResponse: writeChangeUsersResponse,
+};
+
+/** Returns users and roles. Only for the role root, except for one's own user. */
+export const USERS_LIST_USERS: pb.ServerMethod<ListUsersRequest, ListUsersResponse, "unary"> = {
+  path: "/kvstore.v1.Users/ListUsers",
+  kind: "unary",
+  readRequest: readListUsersRequest,
+  writeResponse: writeListUsersResponse,
+};
+
+/** Users, their roles and the permissions of the roles, as in etcd. */
+export const USERS_METHODS: {
+  readonly LogIn: typeof USERS_LOG_IN;
+  readonly ChangeUsers: typeof USERS_CHANGE_USERS;
+  readonly ListUsers: typeof USERS_LIST_USERS;
+} = {
+  LogIn: USERS_LOG_IN,
+  ChangeUsers: USERS_CHANGE_USERS,
+  ListUsers: USERS_LIST_USERS,
+};
+
+export interface LogInRequest {
+  /** The name of the user. */
+  readonly user: string;
+  /** Sent in clear text unless the connection is encrypted. */
+  readonly password: string;
+}
+
+export function readLogInRequest(reader: pb.Reader): LogInRequest {
+  let $user: LogInRequest["user"] = "";
+  let $password: LogInRequest["password"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $user = reader.utf8();
+        break;
+      }
+      case 18: {
+        $password = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, 2);
+    }
+  }
+  return { user: $user, password: $password };
+}
+
+export interface LogInResponse {
+  /** Part of every response. */
+  readonly header?: Header | undefined;
+  /** Valid for an hour, on every node. */
+  readonly token: string;
+}
+
+export function writeLogInResponse(writer: pb.Writer, message: LogInResponse): void {
+  if (message.header !== undefined) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  if (message.token !== "") {
+    writer.string(2, message.token);
+  }
+}
+
+export type ChangeUsersRequest = { readonly type: "addUser" } & ChangeUsersRequestAddUser | { readonly type: "setPassword" } & ChangeUsersRequestAddUser | { readonly type: "deleteUser"; readonly value: string } | { readonly type: "grantRole" } & ChangeUsersRequestMembership | { readonly type: "revokeRole" } & ChangeUsersRequestMembership | { readonly type: "addRole"; readonly value: string } | { readonly type: "deleteRole"; readonly value: string } | { readonly type: "grantPermission" } & ChangeUsersRequestRolePermission | { readonly type: "revokePermission" } & ChangeUsersRequestRolePermission | { readonly type: "enableAuth"; readonly value: boolean } | { readonly type: "disableAuth"; readonly value: boolean } | { readonly type: "addTokenUser" } & ChangeUsersRequestAddTokenUser;
+
+export function readChangeUsersRequest(reader: pb.Reader): ChangeUsersRequest {
+  let $change: pb.Mutable<ChangeUsersRequest> | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $change = reader.member(readChangeUsersRequestAddUserInOneof, "addUser");
+        break;
+      }
+      case 18: {
+        $change = reader.member(readChangeUsersRequestAddUserInOneof, "setPassword");
+        break;
+      }
+      case 26: {
+        $change = { type: "deleteUser", value: reader.utf8() };
+        break;
+      }
+      case 34: {
+        $change = reader.member(readChangeUsersRequestMembershipInOneof, "grantRole");
+        break;
+      }
+      case 42: {
+        $change = reader.member(readChangeUsersRequestMembershipInOneof, "revokeRole");
+        break;
+      }
+      case 50: {
+        $change = { type: "addRole", value: reader.utf8() };
+        break;
+      }
+      case 58: {
+        $change = { type: "deleteRole", value: reader.utf8() };
+        break;
+      }
+      case 66: {
+        $change = reader.member(readChangeUsersRequestRolePermissionInOneof, "grantPermission");
+        break;
+      }
+      case 74: {
+        $change = reader.member(readChangeUsersRequestRolePermissionInOneof, "revokePermission");
+        break;
+      }
+      case 80: {
+        $change = { type: "enableAuth", value: reader.bool() };
+        break;
+      }
+      case 88: {
+        $change = { type: "disableAuth", value: reader.bool() };
+        break;
+      }
+      case 98: {
+        $change = reader.member(readChangeUsersRequestAddTokenUserInOneof, "addTokenUser");
+        break;
+      }
+      default: reader.skipUnknown(tag, 12);
+    }
+  }
+  if ($change === null) throw reader.malformed("ChangeUsersRequest is empty, or has an unknown change");
+  return $change;
+}
+
+/** A user and its password. */
+export interface ChangeUsersRequestAddUser {
+  /** The name of the user. */
+  readonly user: string;
+  /** Absent for a user who only logs in with a certificate. */
+  readonly password?: string | undefined;
+  /** The database for calls that don't name one; empty for `default`. Only for `add_user`. */
+  readonly database: string;
+}
+
+/** A user with an access token. */
+export interface ChangeUsersRequestAddTokenUser {
+  /** The name of the user. */
+  readonly user: string;
+  /** The name of the Deno KV database. */
+  readonly database: string;
+  /** Refuse writes. */
+  readonly isReadOnly: boolean;
+  /**
+   * 32 random bytes for the token, so that a retry returns the same token. Required with a write
+   * id; otherwise, the node chooses them by default.
+   */
+  readonly secret?: string | undefined;
+}
+
+/** A user and one of its roles. */
+export interface ChangeUsersRequestMembership {
+  /** The name of the user. */
+  readonly user: string;
+  /** The name of the role. */
+  readonly role: string;
+}
+
+export function writeChangeUsersRequestMembership(writer: pb.Writer, message: ChangeUsersRequestMembership): void {
+  if (message.user !== "") {
+    writer.latin1(1, message.user);
+  }
+  if (message.role !== "") {
+    writer.latin1(2, message.role);
+  }
+}
+
+/** A role and one of its permissions. */
+export interface ChangeUsersRequestRolePermission {
+  /** The name of the role. */
+  readonly role: string;
+  /** What the role allows. */
+  readonly permission: Permission | null;
+}
+
+export interface ChangeUsersResponse {
+  /** Part of every response. */
+  readonly header?: Header | undefined;
+  /** The access token of the new user. It can't be read again later. */
+  readonly token: string;
+}
+
+export function writeChangeUsersResponse(writer: pb.Writer, message: ChangeUsersResponse): void {
+  if (message.header !== undefined) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  if (message.token !== "") {
+    writer.string(2, message.token);
+  }
+}
+
+/** Allows a role to access a range of keys. */
+export interface Permission {
+  /** What may be done with the keys. */
+  readonly access: PermissionAccess;
+  /** The keys. */
+  readonly range: Range;
+  /** The database with the keys; empty for `default`. */
+  readonly database: string;
+}
+
+export function readPermission(reader: pb.Reader): Permission {
+  let $access: Permission["access"] = "read";
+  let $range: Permission["range"] | null = null;
+  let $database: Permission["database"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $access = readPermissionAccess(reader);
+        break;
+      }
+      case 18: {
+        $range = reader.message(readRange);
+        break;
+      }
+      case 26: {
+        $database = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, 3);
+    }
+  }
+  $range ??= reader.absent(readRange);
+  return { access: $access, range: $range, database: $database };
+}
+
+export function writePermission(writer: pb.Writer, message: Permission): void {
+  if (message.access !== "read") {
+    writer.int64(1, numberOfPermissionAccess(message.access));
+  }
+  if (message.range !== null) {
+    const opened = writer.open(2, message.range.start.length + 2);
+    writeRange(writer, message.range);
+    writer.close(opened);
+  }
   if (message.database !== "") {
-    writer.string(1, message.database);
+    writer.string(3, message.database);
+  }
+}
+
+/** What may be done with the keys. */
+export type PermissionAccess = "read" | "write" | "readWrite";
+
+export function readPermissionAccess(reader: pb.Reader): PermissionAccess {
+  const number = reader.int64();
+  if (number === 0) return "read";
+  if (number === 1) return "write";
+  if (number === 2) return "readWrite";
+  throw reader.malformed(`unknown access ${number}`);
+}
+
+export function numberOfPermissionAccess(name: PermissionAccess): number {
+  if (name === "read") return 0;
+  if (name === "write") return 1;
+  if (name === "readWrite") return 2;
+  throw new RangeError(`Unknown access: ${name}`);
+}
+
+export interface ListUsersRequest {
+  /** Return only this user and its roles; empty for all. */
+  readonly user: string;
+}
+
+export function readListUsersRequest(reader: pb.Reader): ListUsersRequest {
+  let $user: ListUsersRequest["user"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $user = reader.utf8();
+        break;
+      }
+      default: reader.skipUnknown(tag, 1);
+    }
+  }
+  return { user: $user };
+}
+
+export interface ListUsersResponse {
+  /** Part of every response. */
+  readonly header?: Header | undefined;
+  /** True if permissions are checked. */
+  readonly isAuthEnabled: boolean;
+  /** Sorted by name. */
+  readonly users: readonly (ListUsersResponseUser)[];
+  /** Sorted by name. */
+  readonly roles: readonly (ListUsersResponseRole)[];
+}
+
+export function writeListUsersResponse(writer: pb.Writer, message: ListUsersResponse): void {
+  if (message.header !== undefined) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  if (message.isAuthEnabled !== false) {
+    writer.boolean(2, message.isAuthEnabled);
+  }
+  for (const element of message.users) {
+    const opened = writer.open(3);
+    writeListUsersResponseUser(writer, element);
+    writer.close(opened);
+  }
+  for (const element of message.roles) {
+    const opened = writer.open(4);
+    writeListUsersResponseRole(writer, element);
+    writer.close(opened);
+  }
+}
+
+/** A user. */
+export interface ListUsersResponseUser {
+  /** Its name. */
+  readonly name: string;
+  /** False if the user can only use a certificate or an access token. */
+  readonly hasPassword: boolean;
+  /** The names of its roles. */
+  readonly roles: readonly (string)[];
+  /**
+   * The only Deno KV database that the user can use, with an access token; empty for other users.
+   */
+  readonly denoKvDatabase: string;
+  /** True if the access token doesn't allow writes. */
+  readonly isReadOnly: boolean;
+  /** The database for calls that don't name one. */
+  readonly database: string;
+}
+
+export function writeListUsersResponseUser(writer: pb.Writer, message: ListUsersResponseUser): void {
+  if (message.name !== "") {
+    writer.string(1, message.name);
+  }
+  if (message.hasPassword !== false) {
+    writer.boolean(2, message.hasPassword);
+  }
+  for (const element of message.roles) {
+    writer.string(3, element);
+  }
+  if (message.denoKvDatabase !== "") {
+    writer.string(4, message.denoKvDatabase);
+  }
+  if (message.isReadOnly !== false) {
+    writer.boolean(5, message.isReadOnly);
+  }
+  if (message.database !== "") {
+    writer.string(6, message.database);
+  }
+}
+
+/** A role. */
+export interface ListUsersResponseRole {
+  /** Its name. */
+  readonly name: string;
+  /** The permissions that the role grants. */
+  readonly permissions: readonly (Permission)[];
+}
+
+export function writeListUsersResponseRole(writer: pb.Writer, message: ListUsersResponseRole): void {
+  if (message.name !== "") {
+    writer.string(1, message.name);
+  }
+  for (const element of message.permissions) {
+    const opened = writer.open(2);
+    writePermission(writer, element);
+    writer.close(opened);
+  }
+}
+
+/** Returns `default` and the databases for which the user has a permission, and where they are. */
+export const DATABASES_LIST_DATABASES: pb.ServerMethod<ListDatabasesRequest, ListDatabasesResponse, "unary"> = {
+  path: "/kvstore.v1.Databases/ListDatabases",
+  kind: "unary",
+  readRequest: readListDatabasesRequest,
+  writeResponse: writeListDatabasesResponse,
+};
+
+/** Creates, changes or deletes a database. Only for the role root. */
+export const DATABASES_CHANGE_DATABASES: pb.ServerMethod<ChangeDatabasesRequest, ChangeDatabasesResponse, "unary"> = {
+  path: "/kvstore.v1.Databases/ChangeDatabases",
+  kind: "unary",
+  readRequest: readChangeDatabasesRequest,
+  writeResponse: writeChangeDatabasesResponse,
+};
+
+/**
+ * Databases: each is a key space with its own revisions, watches and leases. Calls of `KeyValue`
+ * choose one with the metadata `dkv-database`; without it, they use the database `default`.
+ */
+export const DATABASES_METHODS: {
+  readonly ListDatabases: typeof DATABASES_LIST_DATABASES;
+  readonly ChangeDatabases: typeof DATABASES_CHANGE_DATABASES;
+} = {
+  ListDatabases: DATABASES_LIST_DATABASES,
+  ChangeDatabases: DATABASES_CHANGE_DATABASES,
+};
+
+export interface ListDatabasesRequest {
+}
+
+export function readListDatabasesRequest(reader: pb.Reader): ListDatabasesRequest {
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      default: reader.skipUnknown(tag, 0);
+    }
+  }
+  return {  };
+}
+
+export interface ListDatabasesResponse {
+  /** As in all responses. */
+  readonly header?: Header | undefined;
+  /** Sorted by name. */
+  readonly databases: readonly (Database)[];
+  /** Nodes that are losing their replicas. */
+  readonly drainingNodes: readonly (string)[];
+  /** The databases of unfinished restores. Except for `default`, they aren't in `databases`. */
+  readonly restoring: readonly (string)[];
+}
+
+export function writeListDatabasesResponse(writer: pb.Writer, message: ListDatabasesResponse): void {
+  if (message.header !== undefined) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  for (const element of message.databases) {
+    const opened = writer.open(2);
+    writeDatabase(writer, element);
+    writer.close(opened);
+  }
+  for (const element of message.drainingNodes) {
+    writer.string(3, element);
+  }
+  for (const element of message.restoring) {
+    writer.string(10, element);
+  }
+}
+
+export interface Database {
+  /** 1 to 64 of a-z 0-9 . _ - */
+  readonly name: string;
+  /**
+   * True if the keys are divided among shards. The first part of a key, up to `/`, then determines
+   * its shard.
+   */
+  readonly isSharded: boolean;
+  /** What its clients may use. */
+  readonly quota: Quota;
+  /**
+   * The shards. A database that isn't sharded has one. `default` has none, because every node has
+   * that database.
+   */
+  readonly shards: readonly (Shard)[];
+  /** The node or zone where its leaders should be. Absent: anywhere. */
+  readonly leaderPlace?: string | undefined;
+  /**
+   * The number of keys in all shards, without the bookkeeping of queues and locks. It may be two
+   * seconds old, and is 0 unless the user may read all keys.
+   */
+  readonly keys: number;
+  /** The number of messages in all queues, in any state. It is counted like `keys`. */
+  readonly messages: number;
+  /** The indexes in all shards, counted like `keys`. Absent if there are none. */
+  readonly indexes?: IndexCounts | undefined;
+  /**
+   * The positions at which shards were split, oldest first. Each cut has divided the range of one
+   * shard, whose upper part has become the shard with the next number.
+   */
+  readonly cuts?: readonly (number)[] | undefined;
+  /** The number of the shard that is being split. Absent if no split is running. */
+  readonly splittingShard?: number | undefined;
+  /** Why the last split was given up. It goes away after an hour, or when another split begins. */
+  readonly splitError?: Error | undefined;
+  /**
+   * The cluster splits large or busy shards by itself, up to this number of shards. Absent: never.
+   */
+  readonly shardsMax?: number | undefined;
+  /**
+   * What the quota of keys counts in `default`, which lists no shards. Absent for other databases,
+   * without such a quota, and unless the user may read all keys.
+   */
+  readonly quotaKeys?: number | undefined;
+  /**
+   * The size of `default`, as a quota of bytes counts it. Absent for other databases, and unless
+   * the user may read all keys.
+   */
+  readonly quotaBytes?: number | undefined;
+  /** Absent until all shards have reported, and unless the user may read all keys. */
+  readonly history?: HistoryExtent | undefined;
+}
+
+export function writeDatabase(writer: pb.Writer, message: Database): void {
+  if (message.name !== "") {
+    writer.string(1, message.name);
+  }
+  if (message.isSharded !== false) {
+    writer.boolean(2, message.isSharded);
+  }
+  if (message.quota !== null) {
+    const opened = writer.open(3);
+    writeQuota(writer, message.quota);
+    writer.close(opened);
+  }
+  for (const element of message.shards) {
+    const opened = writer.open(4);
+    writeShard(writer, element);
+    writer.close(opened);
+  }
+  if (message.leaderPlace !== undefined) {
+    writer.string(5, message.leaderPlace);
+  }
+  if (message.keys !== 0) {
+    writer.int64(11, message.keys);
+  }
+  if (message.messages !== 0) {
+    writer.int64(12, message.messages);
+  }
+  if (message.indexes !== undefined) {
+    const opened = writer.open(13);
+    writeIndexCounts(writer, message.indexes);
+    writer.close(opened);
+  }
+  if (message.cuts !== undefined) {
+    if (message.cuts.length !== 0) {
+      const opened = writer.open(20);
+      for (const element of message.cuts) {
+        writer.packedInt64(element);
+      }
+      writer.close(opened);
+    }
+  }
+  if (message.splittingShard !== undefined) {
+    writer.int64(21, message.splittingShard);
+  }
+  if (message.splitError !== undefined) {
+    const opened = writer.open(22);
+    writeError(writer, message.splitError);
+    writer.close(opened);
+  }
+  if (message.shardsMax !== undefined) {
+    writer.int64(23, message.shardsMax);
+  }
+  if (message.quotaKeys !== undefined) {
+    writer.int64(24, message.quotaKeys);
+  }
+  if (message.quotaBytes !== undefined) {
+    writer.int64(25, message.quotaBytes);
+  }
+  if (message.history !== undefined) {
+    const opened = writer.open(30);
+    writeHistoryExtent(writer, message.history);
+    writer.close(opened);
+  }
+}
+
+/** A shard of a database, or all of a database that isn't sharded. */
+export interface Shard {
+  /** The Raft group with the data. */
+  readonly group: string;
+  /** The ids of the nodes that should have a replica. */
+  readonly replicas: readonly (string)[];
+  /** The data is being copied to other nodes. */
+  readonly isMoving: boolean;
+  /** The node that leads the group; empty if there is none. */
+  readonly leader: string;
+  /** What the group needs on the node of its leader, estimated, in percent of a CPU core. */
+  readonly loadPercent: number;
+  /** The size of one replica; 0 unless the user may read all keys. */
+  readonly bytes: number;
+  /** Nodes that keep their replica until the move is complete. */
+  readonly leaving: readonly (string)[];
+  /** Nodes whose replica is down, lost, damaged or still opening. */
+  readonly unavailable: readonly (string)[];
+  /** Too few replicas are available to read and write. */
+  readonly lacksMajority: boolean;
+  /** Says why the shard should be split, or why a split wouldn't help. Usually absent. */
+  readonly splitAdvice?: string | undefined;
+  /**
+   * The shard key with more than 80 % of the requests of a busy shard, or of the data of a large
+   * shard, quoted for display. Absent if there is none, and unless the user may read all keys.
+   */
+  readonly hotShardKey?: string | undefined;
+  /**
+   * How much of the quota of keys the shard uses, with its indexes, locks and messages. Absent
+   * without a quota of keys, and unless the user may read all keys.
+   */
+  readonly quotaKeys?: number | undefined;
+}
+
+export function writeShard(writer: pb.Writer, message: Shard): void {
+  if (message.group !== "") {
+    writer.string(1, message.group);
+  }
+  for (const element of message.replicas) {
+    writer.string(2, element);
+  }
+  if (message.isMoving !== false) {
+    writer.boolean(3, message.isMoving);
+  }
+  if (message.leader !== "") {
+    writer.string(4, message.leader);
+  }
+  if (message.loadPercent !== 0) {
+    writer.int64(5, message.loadPercent);
+  }
+  if (message.bytes !== 0) {
+    writer.int64(6, message.bytes);
+  }
+  for (const element of message.leaving) {
+    writer.string(7, element);
+  }
+  for (const element of message.unavailable) {
+    writer.string(12, element);
+  }
+  if (message.lacksMajority !== false) {
+    writer.boolean(13, message.lacksMajority);
+  }
+  if (message.splitAdvice !== undefined) {
+    writer.string(20, message.splitAdvice);
+  }
+  if (message.hotShardKey !== undefined) {
+    writer.string(21, message.hotShardKey);
+  }
+  if (message.quotaKeys !== undefined) {
+    writer.int64(22, message.quotaKeys);
+  }
+}
+
+/** The limits of a database. In each field, 0 means unlimited. */
+export interface Quota {
+  /** In each shard: the size of the data on disk, with its history. */
+  readonly bytes: number;
+  /** In each shard: the number of keys. */
+  readonly keys: number;
+  /** On each node: the requests of all its clients together. */
+  readonly requestsPerSecond: number;
+}
+
+export function readQuota(reader: pb.Reader): Quota {
+  let $bytes: Quota["bytes"] = 0;
+  let $keys: Quota["keys"] = 0;
+  let $requestsPerSecond: Quota["requestsPerSecond"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $bytes = reader.int64("bytes");
+        break;
+      }
+      case 16: {
+        $keys = reader.int64("keys");
+        break;
+      }
+      case 24: {
+        $requestsPerSecond = reader.int64("requestsPerSecond");
+        break;
+      }
+      default: reader.skipUnknown(tag, 3);
+    }
+  }
+  return { bytes: $bytes, keys: $keys, requestsPerSecond: $requestsPerSecond };
+}
+
+export function writeQuota(writer: pb.Writer, message: Quota): void {
+  if (message.bytes !== 0) {
+    writer.int64(1, message.bytes);
+  }
+  if (message.keys !== 0) {
+    writer.int64(2, message.keys);
+  }
+  if (message.requestsPerSecond !== 0) {
+    writer.int64(3, message.requestsPerSecond);
+  }
+}
+
+/** How much history a database has. */
+export interface HistoryExtent {
+  /** How far back all shards can be read and reverted, in milliseconds. */
+  readonly reachMs: number;
+  /** About how much of the size of all shards is replaced and deleted versions. */
+  readonly bytes: number;
+  /**
+   * About how much the jobs of queues take besides that size, also after they have finished: the
+   * log of their changes for backups, and the results that are kept by default. Absent if 0.
+   */
+  readonly jobBytes?: number | undefined;
+  /**
+   * The hold that keeps the oldest revision from compaction. Absent if nobody has a hold. Only
+   * users with the role root get this field.
+   */
+  readonly oldestHold?: OldestHold | undefined;
+}
+
+export function writeHistoryExtent(writer: pb.Writer, message: HistoryExtent): void {
+  if (message.reachMs !== 0) {
+    writer.int64(1, message.reachMs);
+  }
+  if (message.bytes !== 0) {
+    writer.int64(2, message.bytes);
+  }
+  if (message.jobBytes !== undefined) {
+    writer.int64(3, message.jobBytes);
+  }
+  if (message.oldestHold !== undefined) {
+    const opened = writer.open(4);
+    writeOldestHold(writer, message.oldestHold);
+    writer.close(opened);
+  }
+}
+
+/** Work that keeps a revision from being compacted: see `History.Hold`. */
+export interface OldestHold {
+  /** The revision, in its shard. */
+  readonly revision: number;
+  /** The name of the user; `anonymous` without a login. */
+  readonly user: string;
+  /** The IP address of the client, without a port. */
+  readonly address: string;
+  /** For how long the leader has known the hold, in milliseconds. */
+  readonly ageMs: number;
+}
+
+export function writeOldestHold(writer: pb.Writer, message: OldestHold): void {
+  if (message.revision !== 0) {
+    writer.int64(1, message.revision);
   }
   if (message.user !== "") {
     writer.string(2, message.user);
@@ -8032,233 +8191,273 @@ export function writeBusyClient(writer: pb.Writer, message: BusyClient): void {
   if (message.address !== "") {
     writer.string(3, message.address);
   }
-  if (message.reads !== 0) {
-    writer.int64(4, message.reads);
-  }
-  if (message.writes !== 0) {
-    writer.int64(5, message.writes);
+  if (message.ageMs !== 0) {
+    writer.int64(4, message.ageMs);
   }
 }
 
-/** The estimated number of requests for a key or prefix. */
-export interface BusyKey {
-  /** The name of the database, without the number of a shard. */
-  readonly database: string;
-  /** The key or prefix. */
-  readonly key: string;
-  /** Requests that only read or compare it. */
-  readonly reads: number;
-  /** Requests that may change it. */
-  readonly writes: number;
-}
+/** Exactly one field is set. */
+export type ChangeDatabasesRequest = { readonly type: "create" } & CreateDatabase | { readonly type: "delete"; readonly value: string } | { readonly type: "setQuota" } & SetQuota | { readonly type: "drain" } & DrainNode | { readonly type: "placeLeaders" } & PlaceLeaders | { readonly type: "split" } & SplitShard | { readonly type: "setShardsMax" } & SetShardsMax;
 
-export function readBusyKey(reader: pb.Reader): BusyKey {
-  let $database: BusyKey["database"] = "";
-  let $key: BusyKey["key"] = "";
-  let $reads: BusyKey["reads"] = 0;
-  let $writes: BusyKey["writes"] = 0;
+export function readChangeDatabasesRequest(reader: pb.Reader): ChangeDatabasesRequest {
+  let $change: pb.Mutable<ChangeDatabasesRequest> | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $database = reader.string();
+        $change = reader.member(readCreateDatabaseInOneof, "create");
         break;
       }
       case 18: {
-        $key = reader.latin1();
-        break;
-      }
-      case 24: {
-        $reads = reader.int64("reads");
-        break;
-      }
-      case 32: {
-        $writes = reader.int64("writes");
-        break;
-      }
-      default: reader.skipUnknown(tag, 4);
-    }
-  }
-  return { database: $database, key: $key, reads: $reads, writes: $writes };
-}
-
-export function writeBusyKey(writer: pb.Writer, message: BusyKey): void {
-  if (message.database !== "") {
-    writer.string(1, message.database);
-  }
-  if (message.key !== "") {
-    writer.latin1(2, message.key);
-  }
-  if (message.reads !== 0) {
-    writer.int64(3, message.reads);
-  }
-  if (message.writes !== 0) {
-    writer.int64(4, message.writes);
-  }
-}
-
-export interface SlowOperation {
-  /** The name of the database, without the number of a shard. */
-  readonly database: string;
-  /** Its first key, or the start of its range; at most 512 bytes. Empty if it has no key. */
-  readonly key: string;
-  /** Such as get, put, range or transact. */
-  readonly operation: string;
-  /** How long the node took, in microseconds. */
-  readonly durationUs: number;
-  /** The Unix time of its end. */
-  readonly timeMs: number;
-}
-
-export function readSlowOperation(reader: pb.Reader): SlowOperation {
-  let $database: SlowOperation["database"] = "";
-  let $key: SlowOperation["key"] = "";
-  let $operation: SlowOperation["operation"] = "";
-  let $durationUs: SlowOperation["durationUs"] = 0;
-  let $timeMs: SlowOperation["timeMs"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $database = reader.string();
-        break;
-      }
-      case 18: {
-        $key = reader.latin1();
+        $change = { type: "delete", value: reader.string() };
         break;
       }
       case 26: {
-        $operation = reader.string();
+        $change = reader.member(readSetQuotaInOneof, "setQuota");
         break;
       }
-      case 32: {
-        $durationUs = reader.int64("durationUs");
+      case 34: {
+        $change = reader.member(readDrainNodeInOneof, "drain");
         break;
       }
-      case 40: {
-        $timeMs = reader.int64("timeMs");
+      case 42: {
+        $change = reader.member(readPlaceLeadersInOneof, "placeLeaders");
         break;
       }
-      default: reader.skipUnknown(tag, 5);
+      case 50: {
+        $change = reader.member(readSplitShardInOneof, "split");
+        break;
+      }
+      case 58: {
+        $change = reader.member(readSetShardsMaxInOneof, "setShardsMax");
+        break;
+      }
+      default: reader.skipUnknown(tag, 7);
     }
   }
-  return { database: $database, key: $key, operation: $operation, durationUs: $durationUs, timeMs: $timeMs };
+  if ($change === null) throw reader.malformed("ChangeDatabasesRequest is empty, or has an unknown change");
+  return $change;
 }
 
-export function writeSlowOperation(writer: pb.Writer, message: SlowOperation): void {
-  if (message.database !== "") {
-    writer.string(1, message.database);
-  }
-  if (message.key !== "") {
-    writer.latin1(2, message.key);
-  }
-  if (message.operation !== "") {
-    writer.string(3, message.operation);
-  }
-  if (message.durationUs !== 0) {
-    writer.int64(4, message.durationUs);
-  }
-  if (message.timeMs !== 0) {
-    writer.int64(5, message.timeMs);
-  }
-}
-
-export interface ActivityRequest {
-  /** Leave out what happened before this Unix time. */
-  readonly sinceMs: number;
-}
-
-export function readActivityRequest(reader: pb.Reader): ActivityRequest {
-  let $sinceMs: ActivityRequest["sinceMs"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $sinceMs = reader.int64("sinceMs");
-        break;
-      }
-      default: reader.skipUnknown(tag, 1);
-    }
-  }
-  return { sinceMs: $sinceMs };
-}
-
-export interface ActivityResponse {
+export interface ChangeDatabasesResponse {
+  /** As in all responses. */
   readonly header?: Header | undefined;
-  /** About one per second, for five minutes, the oldest first. */
-  readonly samples: readonly (ActivitySample)[];
-  /** The last 200 lines of the node's log, without audit lines, the oldest first. */
-  readonly events: readonly (ActivityEvent)[];
 }
 
-export function writeActivityResponse(writer: pb.Writer, message: ActivityResponse): void {
+export function writeChangeDatabasesResponse(writer: pb.Writer, message: ChangeDatabasesResponse): void {
   if (message.header !== undefined) {
     const opened = writer.open(1);
     writeHeader(writer, message.header);
     writer.close(opened);
   }
-  for (const element of message.samples) {
+}
+
+export interface CreateDatabase {
+  /** 1 to 64 of a-z 0-9 . _ - */
+  readonly name: string;
+  /** 0 for a database that isn't sharded. */
+  readonly shards: number;
+  /** The number of nodes with a copy; 0 for 3. */
+  readonly replicas: number;
+  /** What its clients may use; absent for no limits. */
+  readonly quota: Quota;
+}
+
+export interface SetQuota {
+  /** The name of the database. */
+  readonly name: string;
+  /** Replaces the old quota. */
+  readonly quota: Quota;
+}
+
+export function writeSetQuota(writer: pb.Writer, message: SetQuota): void {
+  if (message.name !== "") {
+    writer.string(1, message.name);
+  }
+  if (message.quota !== null) {
     const opened = writer.open(2);
-    writeActivitySample(writer, element);
-    writer.close(opened);
-  }
-  for (const element of message.events) {
-    const opened = writer.open(3);
-    writeActivityEvent(writer, element);
+    writeQuota(writer, message.quota);
     writer.close(opened);
   }
 }
 
-/** The reads and writes of all APIs that a node has completed since the previous sample. */
-export interface ActivitySample {
-  /** Unix time. */
-  readonly timeMs: number;
-  /** A request that one node passes on to another counts on both. */
-  readonly requestsPerSecond: number;
-  /** The median of their durations, in microseconds; 0 without requests. */
-  readonly medianUs: number;
-  /** The 99th percentile. */
-  readonly slowUs: number;
+/** Moves the replicas of all databases except `default` to other nodes, or ends that. */
+export interface DrainNode {
+  /** The id of the node. */
+  readonly node: string;
+  /** False: the node can get replicas again. */
+  readonly isDraining: boolean;
 }
 
-export function writeActivitySample(writer: pb.Writer, message: ActivitySample): void {
-  if (message.timeMs !== 0) {
-    writer.int64(1, message.timeMs);
+export function writeDrainNode(writer: pb.Writer, message: DrainNode): void {
+  if (message.node !== "") {
+    writer.string(1, message.node);
   }
-  if (message.requestsPerSecond !== 0) {
-    writer.int64(2, message.requestsPerSecond);
-  }
-  if (message.medianUs !== 0) {
-    writer.int64(3, message.medianUs);
-  }
-  if (message.slowUs !== 0) {
-    writer.int64(4, message.slowUs);
+  if (message.isDraining !== false) {
+    writer.boolean(2, message.isDraining);
   }
 }
 
-/** A line of a node's log. */
-export interface ActivityEvent {
-  /** Unix time. */
-  readonly timeMs: number;
-  /** info, warn or error. */
-  readonly level: string;
-  /** The message and its fields. */
-  readonly text: string;
-  /** True if the line says that the node has become the leader of a database or shard. */
-  readonly isElection: boolean;
+/**
+ * Says where the leaders of a database should be. If no node there can lead, another node leads.
+ */
+export interface PlaceLeaders {
+  /** The name of the database. */
+  readonly name: string;
+  /** The id of a node, or a zone. Empty: anywhere. */
+  readonly place: string;
 }
 
-export function writeActivityEvent(writer: pb.Writer, message: ActivityEvent): void {
-  if (message.timeMs !== 0) {
-    writer.int64(1, message.timeMs);
+export function writePlaceLeaders(writer: pb.Writer, message: PlaceLeaders): void {
+  if (message.name !== "") {
+    writer.string(1, message.name);
   }
-  if (message.level !== "") {
-    writer.string(2, message.level);
-  }
-  if (message.text !== "") {
-    writer.string(3, message.text);
-  }
-  if (message.isElection !== false) {
-    writer.boolean(4, message.isElection);
+  if (message.place !== "") {
+    writer.string(2, message.place);
   }
 }
+
+/**
+ * Begins to split a shard; `Database.splitting_shard` tells when the split is over. It has no
+ * effect if that cut has been made or is being made.
+ */
+export interface SplitShard {
+  /** The name of a sharded database. */
+  readonly name: string;
+  /** The first position of the new shard. The shard whose range contains this position is split. */
+  readonly cut: number;
+}
+
+export function writeSplitShard(writer: pb.Writer, message: SplitShard): void {
+  if (message.name !== "") {
+    writer.string(1, message.name);
+  }
+  if (message.cut !== 0) {
+    writer.int64(2, message.cut);
+  }
+}
+
+/** Lets the cluster split the shards of a database that stay too large or too busy. */
+export interface SetShardsMax {
+  /** The name of a sharded database. */
+  readonly name: string;
+  /** Automatic splits stop at this number of shards; 0 turns them off. */
+  readonly shardsMax: number;
+}
+
+export function writeSetShardsMax(writer: pb.Writer, message: SetShardsMax): void {
+  if (message.name !== "") {
+    writer.string(1, message.name);
+  }
+  if (message.shardsMax !== 0) {
+    writer.int64(2, message.shardsMax);
+  }
+}
+
+/**
+ * Returns the state of the node that receives the request, or of the one in the metadata
+ * `dkv-node`.
+ */
+export const CLUSTER_STATUS: pb.ServerMethod<StatusRequest, StatusResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/Status",
+  kind: "unary",
+  readRequest: readStatusRequest,
+  writeResponse: writeStatusResponse,
+};
+
+/**
+ * Returns the recent requests and events of the node that Status would describe. Only for the role
+ * root.
+ */
+export const CLUSTER_ACTIVITY: pb.ServerMethod<ActivityRequest, ActivityResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/Activity",
+  kind: "unary",
+  readRequest: readActivityRequest,
+  writeResponse: writeActivityResponse,
+};
+
+/**
+ * Returns the busiest keys and the slowest requests of all nodes and databases in the last 20
+ * seconds, from samples. It leaves out requests for keys that the user may not read.
+ */
+export const CLUSTER_TOP: pb.ServerMethod<TopRequest, TopResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/Top",
+  kind: "unary",
+  readRequest: readTopRequest,
+  writeResponse: writeTopResponse,
+};
+
+/**
+ * Makes the node that Status would describe verify all its files, and doesn't wait for the result.
+ * Only for the role root.
+ */
+export const CLUSTER_VERIFY: pb.ServerMethod<VerifyRequest, VerifyResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/Verify",
+  kind: "unary",
+  readRequest: readVerifyRequest,
+  writeResponse: writeVerifyResponse,
+};
+
+/** Adds, moves or removes a node. Only for the role root. Repeating a change has no effect. */
+export const CLUSTER_CHANGE_MEMBERS: pb.ServerMethod<ChangeMembersRequest, ChangeMembersResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/ChangeMembers",
+  kind: "unary",
+  readRequest: readChangeMembersRequest,
+  writeResponse: writeChangeMembersResponse,
+};
+
+/**
+ * Raises the cluster version to the newest one of the node's release, for good. Fails with
+ * UPGRADE_REQUIRED while a member is older or unreachable. Only for the role root.
+ */
+export const CLUSTER_FINALIZE_UPGRADE: pb.ServerMethod<FinalizeUpgradeRequest, FinalizeUpgradeResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/FinalizeUpgrade",
+  kind: "unary",
+  readRequest: readFinalizeUpgradeRequest,
+  writeResponse: writeFinalizeUpgradeResponse,
+};
+
+/**
+ * Makes another voter the leader of the database. The balancer may soon choose another one, except
+ * for `default`.
+ */
+export const CLUSTER_TRANSFER_LEADERSHIP: pb.ServerMethod<TransferLeadershipRequest, TransferLeadershipResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/TransferLeadership",
+  kind: "unary",
+  readRequest: readTransferLeadershipRequest,
+  writeResponse: writeTransferLeadershipResponse,
+};
+
+/**
+ * Returns a backup of all databases, users and roles, or their changes since an earlier backup.
+ * Only for the roles root and dkv:backup.
+ */
+export const CLUSTER_BACKUP: pb.ServerMethod<BackupRequest, BackupResponse, "stream"> = {
+  path: "/kvstore.v1.Cluster/Backup",
+  kind: "stream",
+  readRequest: readBackupRequest,
+  writeResponse: writeBackupResponse,
+};
+
+/** The state of the cluster. */
+export const CLUSTER_METHODS: {
+  readonly Status: typeof CLUSTER_STATUS;
+  readonly Activity: typeof CLUSTER_ACTIVITY;
+  readonly Top: typeof CLUSTER_TOP;
+  readonly Verify: typeof CLUSTER_VERIFY;
+  readonly ChangeMembers: typeof CLUSTER_CHANGE_MEMBERS;
+  readonly FinalizeUpgrade: typeof CLUSTER_FINALIZE_UPGRADE;
+  readonly TransferLeadership: typeof CLUSTER_TRANSFER_LEADERSHIP;
+  readonly Backup: typeof CLUSTER_BACKUP;
+} = {
+  Status: CLUSTER_STATUS,
+  Activity: CLUSTER_ACTIVITY,
+  Top: CLUSTER_TOP,
+  Verify: CLUSTER_VERIFY,
+  ChangeMembers: CLUSTER_CHANGE_MEMBERS,
+  FinalizeUpgrade: CLUSTER_FINALIZE_UPGRADE,
+  TransferLeadership: CLUSTER_TRANSFER_LEADERSHIP,
+  Backup: CLUSTER_BACKUP,
+};
 
 export interface StatusRequest {
 }
@@ -8891,160 +9090,6 @@ export function writeStatusResponse(writer: pb.Writer, message: StatusResponse):
   }
 }
 
-/** A copy of a replica, for a node that is new or far behind. */
-export interface Copy {
-  /** The database, or the shard such as events#12. */
-  readonly database: string;
-  /** The node that gets the copy. */
-  readonly nodeId: string;
-  /**
-   * waiting (for an answer, or after a failure), waiting for room, queued (behind another copy),
-   * preparing, sending or loading.
-   */
-  readonly state: string;
-  /** The size of the copy; an estimate until the state is sending. */
-  readonly bytes: number;
-  /** How much of the copy has arrived. */
-  readonly receivedBytes: number;
-  /** Why the copy was last refused or interrupted; empty if it never was. */
-  readonly lastError: string;
-}
-
-export function readCopy(reader: pb.Reader): Copy {
-  let $database: Copy["database"] = "";
-  let $nodeId: Copy["nodeId"] = "";
-  let $state: Copy["state"] = "";
-  let $bytes: Copy["bytes"] = 0;
-  let $receivedBytes: Copy["receivedBytes"] = 0;
-  let $lastError: Copy["lastError"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $database = reader.string();
-        break;
-      }
-      case 18: {
-        $nodeId = reader.string();
-        break;
-      }
-      case 26: {
-        $state = reader.string();
-        break;
-      }
-      case 32: {
-        $bytes = reader.int64("bytes");
-        break;
-      }
-      case 40: {
-        $receivedBytes = reader.int64("receivedBytes");
-        break;
-      }
-      case 50: {
-        $lastError = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, 6);
-    }
-  }
-  return { database: $database, nodeId: $nodeId, state: $state, bytes: $bytes, receivedBytes: $receivedBytes, lastError: $lastError };
-}
-
-export function writeCopy(writer: pb.Writer, message: Copy): void {
-  if (message.database !== "") {
-    writer.string(1, message.database);
-  }
-  if (message.nodeId !== "") {
-    writer.string(2, message.nodeId);
-  }
-  if (message.state !== "") {
-    writer.string(3, message.state);
-  }
-  if (message.bytes !== 0) {
-    writer.int64(4, message.bytes);
-  }
-  if (message.receivedBytes !== 0) {
-    writer.int64(5, message.receivedBytes);
-  }
-  if (message.lastError !== "") {
-    writer.string(6, message.lastError);
-  }
-}
-
-export interface ChangeMembersRequest {
-  /** The id of the node. */
-  readonly nodeId: string;
-  /** The advertised `host:port` of a new node, which joins when it starts. */
-  readonly add?: string | undefined;
-  /** The new `host:port` of a member. */
-  readonly move?: string | undefined;
-  /** True removes the node, unless a database would lose its majority. */
-  readonly remove?: boolean | undefined;
-}
-
-export function readChangeMembersRequest(reader: pb.Reader): ChangeMembersRequest {
-  let $nodeId: ChangeMembersRequest["nodeId"] = "";
-  let $add: ChangeMembersRequest["add"];
-  let $move: ChangeMembersRequest["move"];
-  let $remove: ChangeMembersRequest["remove"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $nodeId = reader.string();
-        break;
-      }
-      case 18: {
-        $add = reader.string();
-        $move = undefined;
-        $remove = undefined;
-        break;
-      }
-      case 26: {
-        $move = reader.string();
-        $add = undefined;
-        $remove = undefined;
-        break;
-      }
-      case 32: {
-        $remove = reader.bool();
-        $add = undefined;
-        $move = undefined;
-        break;
-      }
-      default: reader.skipUnknown(tag, 4);
-    }
-  }
-  return { nodeId: $nodeId, add: $add, move: $move, remove: $remove };
-}
-
-/** How to start the node. After a removal, it has only the header. */
-export interface ChangeMembersResponse {
-  /** As in all responses. */
-  readonly header?: Header | undefined;
-  /** The options of `dkv node` that describe the cluster, such as `--cluster=orders`. */
-  readonly nodeOptions: readonly (string)[];
-  /** The HTTP port of the responding node; 0 if it has none. */
-  readonly httpPort: number;
-  /** The shared names of the nodes, which a certificate must include. */
-  readonly httpHosts: readonly (string)[];
-}
-
-export function writeChangeMembersResponse(writer: pb.Writer, message: ChangeMembersResponse): void {
-  if (message.header !== undefined) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  for (const element of message.nodeOptions) {
-    writer.string(2, element);
-  }
-  if (message.httpPort !== 0) {
-    writer.int64(3, message.httpPort);
-  }
-  for (const element of message.httpHosts) {
-    writer.string(4, element);
-  }
-}
-
 /** A member of the cluster. */
 export interface Member {
   /**
@@ -9148,6 +9193,542 @@ export function writeMember(writer: pb.Writer, message: Member): void {
   }
 }
 
+/** A copy of a replica, for a node that is new or far behind. */
+export interface Copy {
+  /** The database, or the shard such as events#12. */
+  readonly database: string;
+  /** The node that gets the copy. */
+  readonly nodeId: string;
+  /**
+   * waiting (for an answer, or after a failure), waiting for room, queued (behind another copy),
+   * preparing, sending or loading.
+   */
+  readonly state: string;
+  /** The size of the copy; an estimate until the state is sending. */
+  readonly bytes: number;
+  /** How much of the copy has arrived. */
+  readonly receivedBytes: number;
+  /** Why the copy was last refused or interrupted; empty if it never was. */
+  readonly lastError: string;
+}
+
+export function readCopy(reader: pb.Reader): Copy {
+  let $database: Copy["database"] = "";
+  let $nodeId: Copy["nodeId"] = "";
+  let $state: Copy["state"] = "";
+  let $bytes: Copy["bytes"] = 0;
+  let $receivedBytes: Copy["receivedBytes"] = 0;
+  let $lastError: Copy["lastError"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $database = reader.string();
+        break;
+      }
+      case 18: {
+        $nodeId = reader.string();
+        break;
+      }
+      case 26: {
+        $state = reader.string();
+        break;
+      }
+      case 32: {
+        $bytes = reader.int64("bytes");
+        break;
+      }
+      case 40: {
+        $receivedBytes = reader.int64("receivedBytes");
+        break;
+      }
+      case 50: {
+        $lastError = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, 6);
+    }
+  }
+  return { database: $database, nodeId: $nodeId, state: $state, bytes: $bytes, receivedBytes: $receivedBytes, lastError: $lastError };
+}
+
+export function writeCopy(writer: pb.Writer, message: Copy): void {
+  if (message.database !== "") {
+    writer.string(1, message.database);
+  }
+  if (message.nodeId !== "") {
+    writer.string(2, message.nodeId);
+  }
+  if (message.state !== "") {
+    writer.string(3, message.state);
+  }
+  if (message.bytes !== 0) {
+    writer.int64(4, message.bytes);
+  }
+  if (message.receivedBytes !== 0) {
+    writer.int64(5, message.receivedBytes);
+  }
+  if (message.lastError !== "") {
+    writer.string(6, message.lastError);
+  }
+}
+
+/** The number of indexes in each state, and their size. */
+export interface IndexCounts {
+  /** The indexes that can be queried. */
+  readonly ready: number;
+  /** The indexes whose build hasn't ended. */
+  readonly building: number;
+  /** The indexes whose build has failed. */
+  readonly failed: number;
+  /** The entries of all indexes. Each counts as a key towards a quota. */
+  readonly entries: number;
+}
+
+export function readIndexCounts(reader: pb.Reader): IndexCounts {
+  let $ready: IndexCounts["ready"] = 0;
+  let $building: IndexCounts["building"] = 0;
+  let $failed: IndexCounts["failed"] = 0;
+  let $entries: IndexCounts["entries"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $ready = reader.int64("ready");
+        break;
+      }
+      case 16: {
+        $building = reader.int64("building");
+        break;
+      }
+      case 24: {
+        $failed = reader.int64("failed");
+        break;
+      }
+      case 32: {
+        $entries = reader.int64("entries");
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
+    }
+  }
+  return { ready: $ready, building: $building, failed: $failed, entries: $entries };
+}
+
+export function writeIndexCounts(writer: pb.Writer, message: IndexCounts): void {
+  if (message.ready !== 0) {
+    writer.int64(1, message.ready);
+  }
+  if (message.building !== 0) {
+    writer.int64(2, message.building);
+  }
+  if (message.failed !== 0) {
+    writer.int64(3, message.failed);
+  }
+  if (message.entries !== 0) {
+    writer.int64(4, message.entries);
+  }
+}
+
+export interface ActivityRequest {
+  /** Leave out what happened before this Unix time. */
+  readonly sinceMs: number;
+}
+
+export function readActivityRequest(reader: pb.Reader): ActivityRequest {
+  let $sinceMs: ActivityRequest["sinceMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $sinceMs = reader.int64("sinceMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, 1);
+    }
+  }
+  return { sinceMs: $sinceMs };
+}
+
+export interface ActivityResponse {
+  readonly header?: Header | undefined;
+  /** About one per second, for five minutes, the oldest first. */
+  readonly samples: readonly (ActivitySample)[];
+  /** The last 200 lines of the node's log, without audit lines, the oldest first. */
+  readonly events: readonly (ActivityEvent)[];
+}
+
+export function writeActivityResponse(writer: pb.Writer, message: ActivityResponse): void {
+  if (message.header !== undefined) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  for (const element of message.samples) {
+    const opened = writer.open(2);
+    writeActivitySample(writer, element);
+    writer.close(opened);
+  }
+  for (const element of message.events) {
+    const opened = writer.open(3);
+    writeActivityEvent(writer, element);
+    writer.close(opened);
+  }
+}
+
+/** The reads and writes of all APIs that a node has completed since the previous sample. */
+export interface ActivitySample {
+  /** Unix time. */
+  readonly timeMs: number;
+  /** A request that one node passes on to another counts on both. */
+  readonly requestsPerSecond: number;
+  /** The median of their durations, in microseconds; 0 without requests. */
+  readonly medianUs: number;
+  /** The 99th percentile. */
+  readonly slowUs: number;
+}
+
+export function writeActivitySample(writer: pb.Writer, message: ActivitySample): void {
+  if (message.timeMs !== 0) {
+    writer.int64(1, message.timeMs);
+  }
+  if (message.requestsPerSecond !== 0) {
+    writer.int64(2, message.requestsPerSecond);
+  }
+  if (message.medianUs !== 0) {
+    writer.int64(3, message.medianUs);
+  }
+  if (message.slowUs !== 0) {
+    writer.int64(4, message.slowUs);
+  }
+}
+
+/** A line of a node's log. */
+export interface ActivityEvent {
+  /** Unix time. */
+  readonly timeMs: number;
+  /** info, warn or error. */
+  readonly level: string;
+  /** The message and its fields. */
+  readonly text: string;
+  /** True if the line says that the node has become the leader of a database or shard. */
+  readonly isElection: boolean;
+}
+
+export function writeActivityEvent(writer: pb.Writer, message: ActivityEvent): void {
+  if (message.timeMs !== 0) {
+    writer.int64(1, message.timeMs);
+  }
+  if (message.level !== "") {
+    writer.string(2, message.level);
+  }
+  if (message.text !== "") {
+    writer.string(3, message.text);
+  }
+  if (message.isElection !== false) {
+    writer.boolean(4, message.isElection);
+  }
+}
+
+export interface TopRequest {
+  /** Return longer lists, of only the node that receives the request. */
+  readonly onlyThisNode: boolean;
+}
+
+export function readTopRequest(reader: pb.Reader): TopRequest {
+  let $onlyThisNode: TopRequest["onlyThisNode"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $onlyThisNode = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 1);
+    }
+  }
+  return { onlyThisNode: $onlyThisNode };
+}
+
+export function writeTopRequest(writer: pb.Writer, message: TopRequest): void {
+  if (message.onlyThisNode !== false) {
+    writer.boolean(1, message.onlyThisNode);
+  }
+}
+
+/** Each list has up to ten rows, the busiest or slowest first. */
+export interface TopResponse {
+  readonly header?: Header | undefined;
+  /** The keys with the most requests. */
+  readonly keys: readonly (BusyKey)[];
+  /** The folders with the most requests, as in `Browse`, up to the fourth level. */
+  readonly prefixes: readonly (BusyKey)[];
+  /** The slowest among the sampled requests and all requests with a range or a large value. */
+  readonly slowest: readonly (SlowOperation)[];
+  /** The nodes that didn't respond, whose requests are missing. */
+  readonly missingNodes: readonly (string)[];
+  /** The users and addresses with the most requests. Empty unless the user has the role root. */
+  readonly clients: readonly (BusyClient)[];
+}
+
+export function readTopResponse(reader: pb.Reader): TopResponse {
+  let $header: TopResponse["header"];
+  const $keys: TopResponse["keys"][number][] = [];
+  const $prefixes: TopResponse["prefixes"][number][] = [];
+  const $slowest: TopResponse["slowest"][number][] = [];
+  const $missingNodes: TopResponse["missingNodes"][number][] = [];
+  const $clients: TopResponse["clients"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $header = reader.message(readHeader);
+        break;
+      }
+      case 18: {
+        reader.countElement($keys);
+        $keys.push(reader.message(readBusyKey));
+        break;
+      }
+      case 26: {
+        reader.countElement($prefixes);
+        $prefixes.push(reader.message(readBusyKey));
+        break;
+      }
+      case 34: {
+        reader.countElement($slowest);
+        $slowest.push(reader.message(readSlowOperation));
+        break;
+      }
+      case 42: {
+        reader.countElement($missingNodes);
+        $missingNodes.push(reader.string());
+        break;
+      }
+      case 50: {
+        reader.countElement($clients);
+        $clients.push(reader.message(readBusyClient));
+        break;
+      }
+      default: reader.skipUnknown(tag, 6);
+    }
+  }
+  return { header: $header, keys: $keys, prefixes: $prefixes, slowest: $slowest, missingNodes: $missingNodes, clients: $clients };
+}
+
+export function writeTopResponse(writer: pb.Writer, message: TopResponse): void {
+  if (message.header !== undefined) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  for (const element of message.keys) {
+    const opened = writer.open(2, element.key.length + 2);
+    writeBusyKey(writer, element);
+    writer.close(opened);
+  }
+  for (const element of message.prefixes) {
+    const opened = writer.open(3, element.key.length + 2);
+    writeBusyKey(writer, element);
+    writer.close(opened);
+  }
+  for (const element of message.slowest) {
+    const opened = writer.open(4, element.key.length + 2);
+    writeSlowOperation(writer, element);
+    writer.close(opened);
+  }
+  for (const element of message.missingNodes) {
+    writer.string(5, element);
+  }
+  for (const element of message.clients) {
+    const opened = writer.open(6);
+    writeBusyClient(writer, element);
+    writer.close(opened);
+  }
+}
+
+/** The estimated number of requests for a key or prefix. */
+export interface BusyKey {
+  /** The name of the database, without the number of a shard. */
+  readonly database: string;
+  /** The key or prefix. */
+  readonly key: string;
+  /** Requests that only read or compare it. */
+  readonly reads: number;
+  /** Requests that may change it. */
+  readonly writes: number;
+}
+
+export function readBusyKey(reader: pb.Reader): BusyKey {
+  let $database: BusyKey["database"] = "";
+  let $key: BusyKey["key"] = "";
+  let $reads: BusyKey["reads"] = 0;
+  let $writes: BusyKey["writes"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $database = reader.string();
+        break;
+      }
+      case 18: {
+        $key = reader.latin1();
+        break;
+      }
+      case 24: {
+        $reads = reader.int64("reads");
+        break;
+      }
+      case 32: {
+        $writes = reader.int64("writes");
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
+    }
+  }
+  return { database: $database, key: $key, reads: $reads, writes: $writes };
+}
+
+export function writeBusyKey(writer: pb.Writer, message: BusyKey): void {
+  if (message.database !== "") {
+    writer.string(1, message.database);
+  }
+  if (message.key !== "") {
+    writer.latin1(2, message.key);
+  }
+  if (message.reads !== 0) {
+    writer.int64(3, message.reads);
+  }
+  if (message.writes !== 0) {
+    writer.int64(4, message.writes);
+  }
+}
+
+/** The estimated number of requests that one user has sent from one address to one database. */
+export interface BusyClient {
+  /** The name of the database, without the number of a shard. */
+  readonly database: string;
+  /** The name of the user; `anonymous` without a login. */
+  readonly user: string;
+  /** The IP address, without a port. */
+  readonly address: string;
+  /** Requests that change no keys or messages. */
+  readonly reads: number;
+  /** Requests that may change keys or messages. */
+  readonly writes: number;
+}
+
+export function readBusyClient(reader: pb.Reader): BusyClient {
+  let $database: BusyClient["database"] = "";
+  let $user: BusyClient["user"] = "";
+  let $address: BusyClient["address"] = "";
+  let $reads: BusyClient["reads"] = 0;
+  let $writes: BusyClient["writes"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $database = reader.string();
+        break;
+      }
+      case 18: {
+        $user = reader.string();
+        break;
+      }
+      case 26: {
+        $address = reader.string();
+        break;
+      }
+      case 32: {
+        $reads = reader.int64("reads");
+        break;
+      }
+      case 40: {
+        $writes = reader.int64("writes");
+        break;
+      }
+      default: reader.skipUnknown(tag, 5);
+    }
+  }
+  return { database: $database, user: $user, address: $address, reads: $reads, writes: $writes };
+}
+
+export function writeBusyClient(writer: pb.Writer, message: BusyClient): void {
+  if (message.database !== "") {
+    writer.string(1, message.database);
+  }
+  if (message.user !== "") {
+    writer.string(2, message.user);
+  }
+  if (message.address !== "") {
+    writer.string(3, message.address);
+  }
+  if (message.reads !== 0) {
+    writer.int64(4, message.reads);
+  }
+  if (message.writes !== 0) {
+    writer.int64(5, message.writes);
+  }
+}
+
+export interface SlowOperation {
+  /** The name of the database, without the number of a shard. */
+  readonly database: string;
+  /** Its first key, or the start of its range; at most 512 bytes. Empty if it has no key. */
+  readonly key: string;
+  /** Such as get, put, range or transact. */
+  readonly operation: string;
+  /** How long the node took, in microseconds. */
+  readonly durationUs: number;
+  /** The Unix time of its end. */
+  readonly timeMs: number;
+}
+
+export function readSlowOperation(reader: pb.Reader): SlowOperation {
+  let $database: SlowOperation["database"] = "";
+  let $key: SlowOperation["key"] = "";
+  let $operation: SlowOperation["operation"] = "";
+  let $durationUs: SlowOperation["durationUs"] = 0;
+  let $timeMs: SlowOperation["timeMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $database = reader.string();
+        break;
+      }
+      case 18: {
+        $key = reader.latin1();
+        break;
+      }
+      case 26: {
+        $operation = reader.string();
+        break;
+      }
+      case 32: {
+        $durationUs = reader.int64("durationUs");
+        break;
+      }
+      case 40: {
+        $timeMs = reader.int64("timeMs");
+        break;
+      }
+      default: reader.skipUnknown(tag, 5);
+    }
+  }
+  return { database: $database, key: $key, operation: $operation, durationUs: $durationUs, timeMs: $timeMs };
+}
+
+export function writeSlowOperation(writer: pb.Writer, message: SlowOperation): void {
+  if (message.database !== "") {
+    writer.string(1, message.database);
+  }
+  if (message.key !== "") {
+    writer.latin1(2, message.key);
+  }
+  if (message.operation !== "") {
+    writer.string(3, message.operation);
+  }
+  if (message.durationUs !== 0) {
+    writer.int64(4, message.durationUs);
+  }
+  if (message.timeMs !== 0) {
+    writer.int64(5, message.timeMs);
+  }
+}
+
 export interface VerifyRequest {
 }
 
@@ -9170,6 +9751,81 @@ export function writeVerifyResponse(writer: pb.Writer, message: VerifyResponse):
     const opened = writer.open(1);
     writeHeader(writer, message.header);
     writer.close(opened);
+  }
+}
+
+export interface ChangeMembersRequest {
+  /** The id of the node. */
+  readonly nodeId: string;
+  /** The advertised `host:port` of a new node, which joins when it starts. */
+  readonly add?: string | undefined;
+  /** The new `host:port` of a member. */
+  readonly move?: string | undefined;
+  /** True removes the node, unless a database would lose its majority. */
+  readonly remove?: boolean | undefined;
+}
+
+export function readChangeMembersRequest(reader: pb.Reader): ChangeMembersRequest {
+  let $nodeId: ChangeMembersRequest["nodeId"] = "";
+  let $add: ChangeMembersRequest["add"];
+  let $move: ChangeMembersRequest["move"];
+  let $remove: ChangeMembersRequest["remove"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $nodeId = reader.string();
+        break;
+      }
+      case 18: {
+        $add = reader.string();
+        $move = undefined;
+        $remove = undefined;
+        break;
+      }
+      case 26: {
+        $move = reader.string();
+        $add = undefined;
+        $remove = undefined;
+        break;
+      }
+      case 32: {
+        $remove = reader.bool();
+        $add = undefined;
+        $move = undefined;
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
+    }
+  }
+  return { nodeId: $nodeId, add: $add, move: $move, remove: $remove };
+}
+
+/** How to start the node. After a removal, it has only the header. */
+export interface ChangeMembersResponse {
+  /** As in all responses. */
+  readonly header?: Header | undefined;
+  /** The options of `dkv node` that describe the cluster, such as `--cluster=orders`. */
+  readonly nodeOptions: readonly (string)[];
+  /** The HTTP port of the responding node; 0 if it has none. */
+  readonly httpPort: number;
+  /** The shared names of the nodes, which a certificate must include. */
+  readonly httpHosts: readonly (string)[];
+}
+
+export function writeChangeMembersResponse(writer: pb.Writer, message: ChangeMembersResponse): void {
+  if (message.header !== undefined) {
+    const opened = writer.open(1);
+    writeHeader(writer, message.header);
+    writer.close(opened);
+  }
+  for (const element of message.nodeOptions) {
+    writer.string(2, element);
+  }
+  if (message.httpPort !== 0) {
+    writer.int64(3, message.httpPort);
+  }
+  for (const element of message.httpHosts) {
+    writer.string(4, element);
   }
 }
 
@@ -9233,850 +9889,283 @@ export function writeTransferLeadershipResponse(writer: pb.Writer, message: Tran
   }
 }
 
-export interface LogInRequest {
-  /** The name of the user. */
-  readonly user: string;
-  /** Sent in clear text unless the connection is encrypted. */
-  readonly password: string;
+/** Empty for a full backup. */
+export interface BackupRequest {
+  /** Where the previous backup ended, for an incremental one. */
+  readonly cursors: readonly (BackupCursor)[];
+  /** The call fails on a cluster with another id. Empty for any cluster. */
+  readonly clusterId: string;
+  /**
+   * The number of this backup in a series of incremental backups. The node only copies it into the
+   * header of the backup.
+   */
+  readonly round: number;
+  /**
+   * Between nodes: return only the section of this group, from this node's replica, one frame per
+   * response.
+   */
+  readonly group: string;
 }
 
-export function readLogInRequest(reader: pb.Reader): LogInRequest {
-  let $user: LogInRequest["user"] = "";
-  let $password: LogInRequest["password"] = "";
+export function readBackupRequest(reader: pb.Reader): BackupRequest {
+  const $cursors: BackupRequest["cursors"][number][] = [];
+  let $clusterId: BackupRequest["clusterId"] = "";
+  let $round: BackupRequest["round"] = 0;
+  let $group: BackupRequest["group"] = "";
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $user = reader.utf8();
+        reader.countElement($cursors);
+        $cursors.push(reader.message(readBackupCursor));
         break;
       }
       case 18: {
-        $password = reader.string();
+        $clusterId = reader.string();
         break;
       }
-      default: reader.skipUnknown(tag, 2);
-    }
-  }
-  return { user: $user, password: $password };
-}
-
-export interface LogInResponse {
-  /** Part of every response. */
-  readonly header?: Header | undefined;
-  /** Valid for an hour, on every node. */
-  readonly token: string;
-}
-
-export function writeLogInResponse(writer: pb.Writer, message: LogInResponse): void {
-  if (message.header !== undefined) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.token !== "") {
-    writer.string(2, message.token);
-  }
-}
-
-export type ChangeUsersRequest = { readonly type: "addUser" } & ChangeUsersRequestAddUser | { readonly type: "setPassword" } & ChangeUsersRequestAddUser | { readonly type: "deleteUser"; readonly value: string } | { readonly type: "grantRole" } & ChangeUsersRequestMembership | { readonly type: "revokeRole" } & ChangeUsersRequestMembership | { readonly type: "addRole"; readonly value: string } | { readonly type: "deleteRole"; readonly value: string } | { readonly type: "grantPermission" } & ChangeUsersRequestRolePermission | { readonly type: "revokePermission" } & ChangeUsersRequestRolePermission | { readonly type: "enableAuth"; readonly value: boolean } | { readonly type: "disableAuth"; readonly value: boolean } | { readonly type: "addTokenUser" } & ChangeUsersRequestAddTokenUser;
-
-export function readChangeUsersRequest(reader: pb.Reader): ChangeUsersRequest {
-  let $change: pb.Mutable<ChangeUsersRequest> | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $change = reader.member(readChangeUsersRequestAddUserInOneof, "addUser");
-        break;
-      }
-      case 18: {
-        $change = reader.member(readChangeUsersRequestAddUserInOneof, "setPassword");
-        break;
-      }
-      case 26: {
-        $change = { type: "deleteUser", value: reader.utf8() };
+      case 24: {
+        $round = reader.int64("round");
         break;
       }
       case 34: {
-        $change = reader.member(readChangeUsersRequestMembershipInOneof, "grantRole");
+        $group = reader.string();
         break;
       }
-      case 42: {
-        $change = reader.member(readChangeUsersRequestMembershipInOneof, "revokeRole");
-        break;
-      }
-      case 50: {
-        $change = { type: "addRole", value: reader.utf8() };
-        break;
-      }
-      case 58: {
-        $change = { type: "deleteRole", value: reader.utf8() };
-        break;
-      }
-      case 66: {
-        $change = reader.member(readChangeUsersRequestRolePermissionInOneof, "grantPermission");
-        break;
-      }
-      case 74: {
-        $change = reader.member(readChangeUsersRequestRolePermissionInOneof, "revokePermission");
-        break;
-      }
-      case 80: {
-        $change = { type: "enableAuth", value: reader.bool() };
-        break;
-      }
-      case 88: {
-        $change = { type: "disableAuth", value: reader.bool() };
-        break;
-      }
-      case 98: {
-        $change = reader.member(readChangeUsersRequestAddTokenUserInOneof, "addTokenUser");
-        break;
-      }
-      default: reader.skipUnknown(tag, 12);
+      default: reader.skipUnknown(tag, 4);
     }
   }
-  if ($change === null) throw reader.malformed("ChangeUsersRequest is empty, or has an unknown change");
-  return $change;
+  return { cursors: $cursors, clusterId: $clusterId, round: $round, group: $group };
 }
 
-/** A user and its password. */
-export interface ChangeUsersRequestAddUser {
-  /** The name of the user. */
-  readonly user: string;
-  /** Absent for a user who only logs in with a certificate. */
-  readonly password?: string | undefined;
-  /** The database for calls that don't name one; empty for `default`. Only for `add_user`. */
-  readonly database: string;
-}
-
-/** A user with an access token. */
-export interface ChangeUsersRequestAddTokenUser {
-  /** The name of the user. */
-  readonly user: string;
-  /** The name of the Deno KV database. */
-  readonly database: string;
-  /** Refuse writes. */
-  readonly isReadOnly: boolean;
-  /**
-   * 32 random bytes for the token, so that a retry returns the same token. Required with a write
-   * id; otherwise, the node chooses them by default.
-   */
-  readonly secret?: string | undefined;
-}
-
-/** A user and one of its roles. */
-export interface ChangeUsersRequestMembership {
-  /** The name of the user. */
-  readonly user: string;
-  /** The name of the role. */
-  readonly role: string;
-}
-
-export function writeChangeUsersRequestMembership(writer: pb.Writer, message: ChangeUsersRequestMembership): void {
-  if (message.user !== "") {
-    writer.latin1(1, message.user);
-  }
-  if (message.role !== "") {
-    writer.latin1(2, message.role);
-  }
-}
-
-/** A role and one of its permissions. */
-export interface ChangeUsersRequestRolePermission {
-  /** The name of the role. */
-  readonly role: string;
-  /** What the role allows. */
-  readonly permission: Permission | null;
-}
-
-export interface ChangeUsersResponse {
-  /** Part of every response. */
-  readonly header?: Header | undefined;
-  /** The access token of the new user. It can't be read again later. */
-  readonly token: string;
-}
-
-export function writeChangeUsersResponse(writer: pb.Writer, message: ChangeUsersResponse): void {
-  if (message.header !== undefined) {
+export function writeBackupRequest(writer: pb.Writer, message: BackupRequest): void {
+  for (const element of message.cursors) {
     const opened = writer.open(1);
-    writeHeader(writer, message.header);
+    writeBackupCursor(writer, element);
     writer.close(opened);
   }
-  if (message.token !== "") {
-    writer.string(2, message.token);
+  if (message.clusterId !== "") {
+    writer.string(2, message.clusterId);
+  }
+  if (message.round !== 0) {
+    writer.int64(3, message.round);
+  }
+  if (message.group !== "") {
+    writer.string(4, message.group);
   }
 }
 
-/** Allows a role to access a range of keys. */
-export interface Permission {
-  /** What may be done with the keys. */
-  readonly access: PermissionAccess;
-  /** The keys. */
-  readonly range: Range;
-  /** The database with the keys; empty for `default`. */
-  readonly database: string;
+/** The end of a group's section in a backup. */
+export interface BackupCursor {
+  /** The id of the group. */
+  readonly group: string;
+  /** The index of the last log entry that the section includes. */
+  readonly appliedIndex: number;
+  /**
+   * The position of the last put or delete that the section includes. A group numbers these changes
+   * from 1.
+   */
+  readonly position: number;
+  /** The revision of the group at the end of the section. */
+  readonly revision: number;
 }
 
-export function readPermission(reader: pb.Reader): Permission {
-  let $access: Permission["access"] = "read";
-  let $range: Permission["range"] | null = null;
-  let $database: Permission["database"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $access = readPermissionAccess(reader);
-        break;
-      }
-      case 18: {
-        $range = reader.message(readRange);
-        break;
-      }
-      case 26: {
-        $database = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, 3);
-    }
-  }
-  $range ??= reader.absent(readRange);
-  return { access: $access, range: $range, database: $database };
-}
-
-export function writePermission(writer: pb.Writer, message: Permission): void {
-  if (message.access !== "read") {
-    writer.int64(1, numberOfPermissionAccess(message.access));
-  }
-  if (message.range !== null) {
-    const opened = writer.open(2, message.range.start.length + 2);
-    writeRange(writer, message.range);
-    writer.close(opened);
-  }
-  if (message.database !== "") {
-    writer.string(3, message.database);
-  }
-}
-
-/** What may be done with the keys. */
-export type PermissionAccess = "read" | "write" | "readWrite";
-
-export function readPermissionAccess(reader: pb.Reader): PermissionAccess {
-  const number = reader.int64();
-  if (number === 0) return "read";
-  if (number === 1) return "write";
-  if (number === 2) return "readWrite";
-  throw reader.malformed(`unknown access ${number}`);
-}
-
-export function numberOfPermissionAccess(name: PermissionAccess): number {
-  if (name === "read") return 0;
-  if (name === "write") return 1;
-  if (name === "readWrite") return 2;
-  throw new RangeError(`Unknown access: ${name}`);
-}
-
-export interface ListUsersRequest {
-  /** Return only this user and its roles; empty for all. */
-  readonly user: string;
-}
-
-export function readListUsersRequest(reader: pb.Reader): ListUsersRequest {
-  let $user: ListUsersRequest["user"] = "";
+export function readBackupCursor(reader: pb.Reader): BackupCursor {
+  let $group: BackupCursor["group"] = "";
+  let $appliedIndex: BackupCursor["appliedIndex"] = 0;
+  let $position: BackupCursor["position"] = 0;
+  let $revision: BackupCursor["revision"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $user = reader.utf8();
+        $group = reader.string();
+        break;
+      }
+      case 16: {
+        $appliedIndex = reader.int64("appliedIndex");
+        break;
+      }
+      case 24: {
+        $position = reader.int64("position");
+        break;
+      }
+      case 32: {
+        $revision = reader.revision("revision");
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
+    }
+  }
+  return { group: $group, appliedIndex: $appliedIndex, position: $position, revision: $revision };
+}
+
+export function writeBackupCursor(writer: pb.Writer, message: BackupCursor): void {
+  if (message.group !== "") {
+    writer.string(1, message.group);
+  }
+  if (message.appliedIndex !== 0) {
+    writer.int64(2, message.appliedIndex);
+  }
+  if (message.position !== 0) {
+    writer.int64(3, message.position);
+  }
+  if (message.revision !== 0) {
+    writer.int64(4, message.revision);
+  }
+}
+
+export interface BackupResponse {
+  /** The next bytes of the file, whose format cluster/backup/frame.ts describes. */
+  readonly data: Uint8Array;
+}
+
+export function readBackupResponse(reader: pb.Reader): BackupResponse {
+  let $data: BackupResponse["data"] = pb.NO_BYTES;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $data = reader.bytes();
         break;
       }
       default: reader.skipUnknown(tag, 1);
     }
   }
-  return { user: $user };
+  return { data: $data };
 }
 
-export interface ListUsersResponse {
-  /** Part of every response. */
-  readonly header?: Header | undefined;
-  /** True if permissions are checked. */
-  readonly isAuthEnabled: boolean;
-  /** Sorted by name. */
-  readonly users: readonly (ListUsersResponseUser)[];
-  /** Sorted by name. */
-  readonly roles: readonly (ListUsersResponseRole)[];
-}
-
-export function writeListUsersResponse(writer: pb.Writer, message: ListUsersResponse): void {
-  if (message.header !== undefined) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  if (message.isAuthEnabled !== false) {
-    writer.boolean(2, message.isAuthEnabled);
-  }
-  for (const element of message.users) {
-    const opened = writer.open(3);
-    writeListUsersResponseUser(writer, element);
-    writer.close(opened);
-  }
-  for (const element of message.roles) {
-    const opened = writer.open(4);
-    writeListUsersResponseRole(writer, element);
-    writer.close(opened);
+export function writeBackupResponse(writer: pb.Writer, message: BackupResponse): void {
+  if (message.data.length !== 0) {
+    writer.bytes(1, message.data);
   }
 }
 
-/** A user. */
-export interface ListUsersResponseUser {
-  /** Its name. */
-  readonly name: string;
-  /** False if the user can only use a certificate or an access token. */
-  readonly hasPassword: boolean;
-  /** The names of its roles. */
-  readonly roles: readonly (string)[];
-  /**
-   * The only Deno KV database that the user can use, with an access token; empty for other users.
-   */
-  readonly denoKvDatabase: string;
-  /** True if the access token doesn't allow writes. */
-  readonly isReadOnly: boolean;
-  /** The database for calls that don't name one. */
-  readonly database: string;
+export interface RestoreRequest {
+  /** Message RestoreStep of entry.proto, which may change between releases. */
+  readonly step: Uint8Array;
 }
 
-export function writeListUsersResponseUser(writer: pb.Writer, message: ListUsersResponseUser): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
-  }
-  if (message.hasPassword !== false) {
-    writer.boolean(2, message.hasPassword);
-  }
-  for (const element of message.roles) {
-    writer.string(3, element);
-  }
-  if (message.denoKvDatabase !== "") {
-    writer.string(4, message.denoKvDatabase);
-  }
-  if (message.isReadOnly !== false) {
-    writer.boolean(5, message.isReadOnly);
-  }
-  if (message.database !== "") {
-    writer.string(6, message.database);
-  }
-}
-
-/** A role. */
-export interface ListUsersResponseRole {
-  /** Its name. */
-  readonly name: string;
-  /** The permissions that the role grants. */
-  readonly permissions: readonly (Permission)[];
-}
-
-export function writeListUsersResponseRole(writer: pb.Writer, message: ListUsersResponseRole): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
-  }
-  for (const element of message.permissions) {
-    const opened = writer.open(2);
-    writePermission(writer, element);
-    writer.close(opened);
-  }
-}
-
-/** The limits of a database. In each field, 0 means unlimited. */
-export interface Quota {
-  /** In each shard: the size of the data on disk, with its history. */
-  readonly bytes: number;
-  /** In each shard: the number of keys. */
-  readonly keys: number;
-  /** On each node: the requests of all its clients together. */
-  readonly requestsPerSecond: number;
-}
-
-export function readQuota(reader: pb.Reader): Quota {
-  let $bytes: Quota["bytes"] = 0;
-  let $keys: Quota["keys"] = 0;
-  let $requestsPerSecond: Quota["requestsPerSecond"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $bytes = reader.int64("bytes");
-        break;
-      }
-      case 16: {
-        $keys = reader.int64("keys");
-        break;
-      }
-      case 24: {
-        $requestsPerSecond = reader.int64("requestsPerSecond");
-        break;
-      }
-      default: reader.skipUnknown(tag, 3);
-    }
-  }
-  return { bytes: $bytes, keys: $keys, requestsPerSecond: $requestsPerSecond };
-}
-
-export function writeQuota(writer: pb.Writer, message: Quota): void {
-  if (message.bytes !== 0) {
-    writer.int64(1, message.bytes);
-  }
-  if (message.keys !== 0) {
-    writer.int64(2, message.keys);
-  }
-  if (message.requestsPerSecond !== 0) {
-    writer.int64(3, message.requestsPerSecond);
-  }
-}
-
-export interface ListDatabasesRequest {
-}
-
-export function readListDatabasesRequest(reader: pb.Reader): ListDatabasesRequest {
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      default: reader.skipUnknown(tag, 0);
-    }
-  }
-  return {  };
-}
-
-export interface ListDatabasesResponse {
-  /** As in all responses. */
-  readonly header?: Header | undefined;
-  /** Sorted by name. */
-  readonly databases: readonly (Database)[];
-  /** Nodes that are losing their replicas. */
-  readonly drainingNodes: readonly (string)[];
-  /** The databases of unfinished restores. Except for `default`, they aren't in `databases`. */
-  readonly restoring: readonly (string)[];
-}
-
-export function writeListDatabasesResponse(writer: pb.Writer, message: ListDatabasesResponse): void {
-  if (message.header !== undefined) {
-    const opened = writer.open(1);
-    writeHeader(writer, message.header);
-    writer.close(opened);
-  }
-  for (const element of message.databases) {
-    const opened = writer.open(2);
-    writeDatabase(writer, element);
-    writer.close(opened);
-  }
-  for (const element of message.drainingNodes) {
-    writer.string(3, element);
-  }
-  for (const element of message.restoring) {
-    writer.string(10, element);
-  }
-}
-
-export interface Database {
-  /** 1 to 64 of a-z 0-9 . _ - */
-  readonly name: string;
-  /**
-   * True if the keys are divided among shards. The first part of a key, up to `/`, then determines
-   * its shard.
-   */
-  readonly isSharded: boolean;
-  /** What its clients may use. */
-  readonly quota: Quota;
-  /**
-   * The shards. A database that isn't sharded has one. `default` has none, because every node has
-   * that database.
-   */
-  readonly shards: readonly (Shard)[];
-  /** The node or zone where its leaders should be. Absent: anywhere. */
-  readonly leaderPlace?: string | undefined;
-  /**
-   * The number of keys in all shards, without the bookkeeping of queues and locks. It may be two
-   * seconds old, and is 0 unless the user may read all keys.
-   */
-  readonly keys: number;
-  /** The number of messages in all queues, in any state. It is counted like `keys`. */
-  readonly messages: number;
-  /** The indexes in all shards, counted like `keys`. Absent if there are none. */
-  readonly indexes?: IndexCounts | undefined;
-  /**
-   * The positions at which shards were split, oldest first. Each cut has divided the range of one
-   * shard, whose upper part has become the shard with the next number.
-   */
-  readonly cuts?: readonly (number)[] | undefined;
-  /** The number of the shard that is being split. Absent if no split is running. */
-  readonly splittingShard?: number | undefined;
-  /** Why the last split was given up. It goes away after an hour, or when another split begins. */
-  readonly splitError?: Error | undefined;
-  /**
-   * The cluster splits large or busy shards by itself, up to this number of shards. Absent: never.
-   */
-  readonly shardsMax?: number | undefined;
-  /**
-   * What the quota of keys counts in `default`, which lists no shards. Absent for other databases,
-   * without such a quota, and unless the user may read all keys.
-   */
-  readonly quotaKeys?: number | undefined;
-  /**
-   * The size of `default`, as a quota of bytes counts it. Absent for other databases, and unless
-   * the user may read all keys.
-   */
-  readonly quotaBytes?: number | undefined;
-  /** Absent until all shards have reported, and unless the user may read all keys. */
-  readonly history?: HistoryExtent | undefined;
-}
-
-export function writeDatabase(writer: pb.Writer, message: Database): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
-  }
-  if (message.isSharded !== false) {
-    writer.boolean(2, message.isSharded);
-  }
-  if (message.quota !== null) {
-    const opened = writer.open(3);
-    writeQuota(writer, message.quota);
-    writer.close(opened);
-  }
-  for (const element of message.shards) {
-    const opened = writer.open(4);
-    writeShard(writer, element);
-    writer.close(opened);
-  }
-  if (message.leaderPlace !== undefined) {
-    writer.string(5, message.leaderPlace);
-  }
-  if (message.keys !== 0) {
-    writer.int64(11, message.keys);
-  }
-  if (message.messages !== 0) {
-    writer.int64(12, message.messages);
-  }
-  if (message.indexes !== undefined) {
-    const opened = writer.open(13);
-    writeIndexCounts(writer, message.indexes);
-    writer.close(opened);
-  }
-  if (message.cuts !== undefined) {
-    if (message.cuts.length !== 0) {
-      const opened = writer.open(20);
-      for (const element of message.cuts) {
-        writer.packedInt64(element);
-      }
-      writer.close(opened);
-    }
-  }
-  if (message.splittingShard !== undefined) {
-    writer.int64(21, message.splittingShard);
-  }
-  if (message.splitError !== undefined) {
-    const opened = writer.open(22);
-    writeError(writer, message.splitError);
-    writer.close(opened);
-  }
-  if (message.shardsMax !== undefined) {
-    writer.int64(23, message.shardsMax);
-  }
-  if (message.quotaKeys !== undefined) {
-    writer.int64(24, message.quotaKeys);
-  }
-  if (message.quotaBytes !== undefined) {
-    writer.int64(25, message.quotaBytes);
-  }
-  if (message.history !== undefined) {
-    const opened = writer.open(30);
-    writeHistoryExtent(writer, message.history);
-    writer.close(opened);
-  }
-}
-
-/** How much history a database has. */
-export interface HistoryExtent {
-  /** How far back all shards can be read and reverted, in milliseconds. */
-  readonly reachMs: number;
-  /** About how much of the size of all shards is replaced and deleted versions. */
-  readonly bytes: number;
-  /**
-   * About how much the jobs of queues take besides that size, also after they have finished: the
-   * log of their changes for backups, and the results that are kept by default. Absent if 0.
-   */
-  readonly jobBytes?: number | undefined;
-  /**
-   * The hold that keeps the oldest revision from compaction. Absent if nobody has a hold. Only
-   * users with the role root get this field.
-   */
-  readonly oldestHold?: OldestHold | undefined;
-}
-
-export function writeHistoryExtent(writer: pb.Writer, message: HistoryExtent): void {
-  if (message.reachMs !== 0) {
-    writer.int64(1, message.reachMs);
-  }
-  if (message.bytes !== 0) {
-    writer.int64(2, message.bytes);
-  }
-  if (message.jobBytes !== undefined) {
-    writer.int64(3, message.jobBytes);
-  }
-  if (message.oldestHold !== undefined) {
-    const opened = writer.open(4);
-    writeOldestHold(writer, message.oldestHold);
-    writer.close(opened);
-  }
-}
-
-/** Work that keeps a revision from being compacted: see `History.Hold`. */
-export interface OldestHold {
-  /** The revision, in its shard. */
-  readonly revision: number;
-  /** The name of the user; `anonymous` without a login. */
-  readonly user: string;
-  /** The IP address of the client, without a port. */
-  readonly address: string;
-  /** For how long the leader has known the hold, in milliseconds. */
-  readonly ageMs: number;
-}
-
-export function writeOldestHold(writer: pb.Writer, message: OldestHold): void {
-  if (message.revision !== 0) {
-    writer.int64(1, message.revision);
-  }
-  if (message.user !== "") {
-    writer.string(2, message.user);
-  }
-  if (message.address !== "") {
-    writer.string(3, message.address);
-  }
-  if (message.ageMs !== 0) {
-    writer.int64(4, message.ageMs);
-  }
-}
-
-/** A shard of a database, or all of a database that isn't sharded. */
-export interface Shard {
-  /** The Raft group with the data. */
-  readonly group: string;
-  /** The ids of the nodes that should have a replica. */
-  readonly replicas: readonly (string)[];
-  /** The data is being copied to other nodes. */
-  readonly isMoving: boolean;
-  /** The node that leads the group; empty if there is none. */
-  readonly leader: string;
-  /** What the group needs on the node of its leader, estimated, in percent of a CPU core. */
-  readonly loadPercent: number;
-  /** The size of one replica; 0 unless the user may read all keys. */
-  readonly bytes: number;
-  /** Nodes that keep their replica until the move is complete. */
-  readonly leaving: readonly (string)[];
-  /** Nodes whose replica is down, lost, damaged or still opening. */
-  readonly unavailable: readonly (string)[];
-  /** Too few replicas are available to read and write. */
-  readonly lacksMajority: boolean;
-  /** Says why the shard should be split, or why a split wouldn't help. Usually absent. */
-  readonly splitAdvice?: string | undefined;
-  /**
-   * The shard key with more than 80 % of the requests of a busy shard, or of the data of a large
-   * shard, quoted for display. Absent if there is none, and unless the user may read all keys.
-   */
-  readonly hotShardKey?: string | undefined;
-  /**
-   * How much of the quota of keys the shard uses, with its indexes, locks and messages. Absent
-   * without a quota of keys, and unless the user may read all keys.
-   */
-  readonly quotaKeys?: number | undefined;
-}
-
-export function writeShard(writer: pb.Writer, message: Shard): void {
-  if (message.group !== "") {
-    writer.string(1, message.group);
-  }
-  for (const element of message.replicas) {
-    writer.string(2, element);
-  }
-  if (message.isMoving !== false) {
-    writer.boolean(3, message.isMoving);
-  }
-  if (message.leader !== "") {
-    writer.string(4, message.leader);
-  }
-  if (message.loadPercent !== 0) {
-    writer.int64(5, message.loadPercent);
-  }
-  if (message.bytes !== 0) {
-    writer.int64(6, message.bytes);
-  }
-  for (const element of message.leaving) {
-    writer.string(7, element);
-  }
-  for (const element of message.unavailable) {
-    writer.string(12, element);
-  }
-  if (message.lacksMajority !== false) {
-    writer.boolean(13, message.lacksMajority);
-  }
-  if (message.splitAdvice !== undefined) {
-    writer.string(20, message.splitAdvice);
-  }
-  if (message.hotShardKey !== undefined) {
-    writer.string(21, message.hotShardKey);
-  }
-  if (message.quotaKeys !== undefined) {
-    writer.int64(22, message.quotaKeys);
-  }
-}
-
-/** Exactly one field is set. */
-export type ChangeDatabasesRequest = { readonly type: "create" } & CreateDatabase | { readonly type: "delete"; readonly value: string } | { readonly type: "setQuota" } & SetQuota | { readonly type: "drain" } & DrainNode | { readonly type: "placeLeaders" } & PlaceLeaders | { readonly type: "split" } & SplitShard | { readonly type: "setShardsMax" } & SetShardsMax;
-
-export function readChangeDatabasesRequest(reader: pb.Reader): ChangeDatabasesRequest {
-  let $change: pb.Mutable<ChangeDatabasesRequest> | null = null;
+export function readRestoreRequest(reader: pb.Reader): RestoreRequest {
+  let $step: RestoreRequest["step"] = pb.NO_BYTES;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $change = reader.member(readCreateDatabaseInOneof, "create");
+        $step = reader.bytes();
         break;
       }
-      case 18: {
-        $change = { type: "delete", value: reader.string() };
-        break;
-      }
-      case 26: {
-        $change = reader.member(readSetQuotaInOneof, "setQuota");
-        break;
-      }
-      case 34: {
-        $change = reader.member(readDrainNodeInOneof, "drain");
-        break;
-      }
-      case 42: {
-        $change = reader.member(readPlaceLeadersInOneof, "placeLeaders");
-        break;
-      }
-      case 50: {
-        $change = reader.member(readSplitShardInOneof, "split");
-        break;
-      }
-      case 58: {
-        $change = reader.member(readSetShardsMaxInOneof, "setShardsMax");
-        break;
-      }
-      default: reader.skipUnknown(tag, 7);
+      default: reader.skipUnknown(tag, 1);
     }
   }
-  if ($change === null) throw reader.malformed("ChangeDatabasesRequest is empty, or has an unknown change");
-  return $change;
+  return { step: $step };
 }
 
-export interface ChangeDatabasesResponse {
-  /** As in all responses. */
+export interface RestoreResponse {
   readonly header?: Header | undefined;
+  /** True until the group has derived the entries of its indexes from all loaded records. */
+  readonly lacksEntries: boolean;
+  /** The number of keys that the group has so far, with these entries. */
+  readonly keys: number;
 }
 
-export function writeChangeDatabasesResponse(writer: pb.Writer, message: ChangeDatabasesResponse): void {
+export function writeRestoreResponse(writer: pb.Writer, message: RestoreResponse): void {
   if (message.header !== undefined) {
     const opened = writer.open(1);
     writeHeader(writer, message.header);
     writer.close(opened);
   }
-}
-
-export interface CreateDatabase {
-  /** 1 to 64 of a-z 0-9 . _ - */
-  readonly name: string;
-  /** 0 for a database that isn't sharded. */
-  readonly shards: number;
-  /** The number of nodes with a copy; 0 for 3. */
-  readonly replicas: number;
-  /** What its clients may use; absent for no limits. */
-  readonly quota: Quota;
-}
-
-/**
- * Begins to split a shard; `Database.splitting_shard` tells when the split is over. It has no
- * effect if that cut has been made or is being made.
- */
-export interface SplitShard {
-  /** The name of a sharded database. */
-  readonly name: string;
-  /** The first position of the new shard. The shard whose range contains this position is split. */
-  readonly cut: number;
-}
-
-export function writeSplitShard(writer: pb.Writer, message: SplitShard): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
+  if (message.lacksEntries !== false) {
+    writer.boolean(2, message.lacksEntries);
   }
-  if (message.cut !== 0) {
-    writer.int64(2, message.cut);
+  if (message.keys !== 0) {
+    writer.int64(3, message.keys);
   }
 }
 
-/** Lets the cluster split the shards of a database that stay too large or too busy. */
-export interface SetShardsMax {
-  /** The name of a sharded database. */
-  readonly name: string;
-  /** Automatic splits stop at this number of shards; 0 turns them off. */
-  readonly shardsMax: number;
+function readCreateWatchInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $watchId: CreateWatch["watchId"] = 0;
+  let $key: CreateWatch["key"];
+  let $range: CreateWatch["range"];
+  let $fromRevision: CreateWatch["fromRevision"] = 0;
+  let $withPrevious: CreateWatch["withPrevious"] = false;
+  let $noPuts: CreateWatch["noPuts"] = false;
+  let $noDeletes: CreateWatch["noDeletes"] = false;
+  let $skipEvents: CreateWatch["skipEvents"] = 0;
+  let $andConfirm: CreateWatch["andConfirm"];
+  let $keysOnly: CreateWatch["keysOnly"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $watchId = reader.wide();
+        break;
+      }
+      case 18: {
+        $key = reader.latin1();
+        $range = undefined;
+        break;
+      }
+      case 26: {
+        $range = reader.message(readRange);
+        $key = undefined;
+        break;
+      }
+      case 32: {
+        $fromRevision = reader.wide();
+        break;
+      }
+      case 40: {
+        $withPrevious = reader.bool();
+        break;
+      }
+      case 48: {
+        $noPuts = reader.bool();
+        break;
+      }
+      case 56: {
+        $noDeletes = reader.bool();
+        break;
+      }
+      case 64: {
+        $skipEvents = reader.int64("skipEvents");
+        break;
+      }
+      case 72: {
+        $andConfirm = reader.bool();
+        break;
+      }
+      case 80: {
+        $keysOnly = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 10);
+    }
+  }
+  return { type, watchId: $watchId, key: $key, range: $range, fromRevision: $fromRevision, withPrevious: $withPrevious, noPuts: $noPuts, noDeletes: $noDeletes, skipEvents: $skipEvents, andConfirm: $andConfirm, keysOnly: $keysOnly };
 }
 
-export function writeSetShardsMax(writer: pb.Writer, message: SetShardsMax): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
+function readCancelWatchInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $watchId: CancelWatch["watchId"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $watchId = reader.wide();
+        break;
+      }
+      default: reader.skipUnknown(tag, 1);
+    }
   }
-  if (message.shardsMax !== 0) {
-    writer.int64(2, message.shardsMax);
-  }
+  return { type, watchId: $watchId };
 }
 
-export interface SetQuota {
-  /** The name of the database. */
-  readonly name: string;
-  /** Replaces the old quota. */
-  readonly quota: Quota;
-}
-
-export function writeSetQuota(writer: pb.Writer, message: SetQuota): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
+function readConfirmWatchInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $watchId: ConfirmWatch["watchId"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $watchId = reader.wide();
+        break;
+      }
+      default: reader.skipUnknown(tag, 1);
+    }
   }
-  if (message.quota !== null) {
-    const opened = writer.open(2);
-    writeQuota(writer, message.quota);
-    writer.close(opened);
-  }
-}
-
-/**
- * Says where the leaders of a database should be. If no node there can lead, another node leads.
- */
-export interface PlaceLeaders {
-  /** The name of the database. */
-  readonly name: string;
-  /** The id of a node, or a zone. Empty: anywhere. */
-  readonly place: string;
-}
-
-export function writePlaceLeaders(writer: pb.Writer, message: PlaceLeaders): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
-  }
-  if (message.place !== "") {
-    writer.string(2, message.place);
-  }
-}
-
-/** Moves the replicas of all databases except `default` to other nodes, or ends that. */
-export interface DrainNode {
-  /** The id of the node. */
-  readonly node: string;
-  /** False: the node can get replicas again. */
-  readonly isDraining: boolean;
-}
-
-export function writeDrainNode(writer: pb.Writer, message: DrainNode): void {
-  if (message.node !== "") {
-    writer.string(1, message.node);
-  }
-  if (message.isDraining !== false) {
-    writer.boolean(2, message.isDraining);
-  }
+  return { type, watchId: $watchId };
 }
 
 function readPutRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
@@ -11154,95 +11243,6 @@ function readQueryResponseInOneof<Tag extends string>(reader: pb.Reader, type: T
     }
   }
   return { type, header: $header, revision: $revision, entries: $entries, positions: $positions, more: $more, count: $count, hiddenUntilMs: $hiddenUntilMs };
-}
-
-function readCreateWatchInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
-  let $watchId: CreateWatch["watchId"] = 0;
-  let $key: CreateWatch["key"];
-  let $range: CreateWatch["range"];
-  let $fromRevision: CreateWatch["fromRevision"] = 0;
-  let $withPrevious: CreateWatch["withPrevious"] = false;
-  let $noPuts: CreateWatch["noPuts"] = false;
-  let $noDeletes: CreateWatch["noDeletes"] = false;
-  let $skipEvents: CreateWatch["skipEvents"] = 0;
-  let $andConfirm: CreateWatch["andConfirm"];
-  let $keysOnly: CreateWatch["keysOnly"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $watchId = reader.wide();
-        break;
-      }
-      case 18: {
-        $key = reader.latin1();
-        $range = undefined;
-        break;
-      }
-      case 26: {
-        $range = reader.message(readRange);
-        $key = undefined;
-        break;
-      }
-      case 32: {
-        $fromRevision = reader.wide();
-        break;
-      }
-      case 40: {
-        $withPrevious = reader.bool();
-        break;
-      }
-      case 48: {
-        $noPuts = reader.bool();
-        break;
-      }
-      case 56: {
-        $noDeletes = reader.bool();
-        break;
-      }
-      case 64: {
-        $skipEvents = reader.int64("skipEvents");
-        break;
-      }
-      case 72: {
-        $andConfirm = reader.bool();
-        break;
-      }
-      case 80: {
-        $keysOnly = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, 10);
-    }
-  }
-  return { type, watchId: $watchId, key: $key, range: $range, fromRevision: $fromRevision, withPrevious: $withPrevious, noPuts: $noPuts, noDeletes: $noDeletes, skipEvents: $skipEvents, andConfirm: $andConfirm, keysOnly: $keysOnly };
-}
-
-function readCancelWatchInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
-  let $watchId: CancelWatch["watchId"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $watchId = reader.wide();
-        break;
-      }
-      default: reader.skipUnknown(tag, 1);
-    }
-  }
-  return { type, watchId: $watchId };
-}
-
-function readConfirmWatchInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
-  let $watchId: ConfirmWatch["watchId"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $watchId = reader.wide();
-        break;
-      }
-      default: reader.skipUnknown(tag, 1);
-    }
-  }
-  return { type, watchId: $watchId };
 }
 
 function readAtomicWriteRequestInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {

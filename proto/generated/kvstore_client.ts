@@ -39,14 +39,6 @@ export const KEY_VALUE_LIST: pb.ClientMethod<ListRequest, ListResponse, "stream"
   readResponse: readListResponse,
 };
 
-/** Compares keys and then runs one of two lists of operations, atomically and in one revision. */
-export const KEY_VALUE_TRANSACT: pb.ClientMethod<TransactRequest, TransactResponse, "unary"> = {
-  path: "/kvstore.v1.KeyValue/Transact",
-  kind: "unary",
-  writeRequest: writeTransactRequest,
-  readResponse: readTransactResponse,
-};
-
 /** Counts the keys in a range. */
 export const KEY_VALUE_COUNT: pb.ClientMethod<CountRequest, CountResponse, "unary"> = {
   path: "/kvstore.v1.KeyValue/Count",
@@ -78,16 +70,12 @@ export const KEY_VALUE_WATCH_KEYS: pb.ClientMethod<CreateWatch, WatchResponse, "
   readResponse: readWatchResponse,
 };
 
-/**
- * Runs many operations at the same time and returns their results in any order. The client library
- * uses it for nearly everything. A node with too many idle connections may end a stream that has no
- * operation in flight, with the status OK.
- */
-export const KEY_VALUE_PIPELINE: pb.ClientMethod<PipelineRequest, PipelineResponse, "duplex"> = {
-  path: "/kvstore.v1.KeyValue/Pipeline",
-  kind: "duplex",
-  writeRequest: writePipelineRequest,
-  readResponse: readPipelineResponse,
+/** Compares keys and then runs one of two lists of operations, atomically and in one revision. */
+export const KEY_VALUE_TRANSACT: pb.ClientMethod<TransactRequest, TransactResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Transact",
+  kind: "unary",
+  writeRequest: writeTransactRequest,
+  readResponse: readTransactResponse,
 };
 
 /** Creates a lease. Its keys are deleted when it expires or is revoked. */
@@ -144,30 +132,6 @@ export const KEY_VALUE_LIST_LEASES: pb.ClientMethod<ListLeasesRequest, ListLease
   readResponse: readListLeasesResponse,
 };
 
-/** Deletes the history before a revision. Current values stay. */
-export const KEY_VALUE_COMPACT: pb.ClientMethod<CompactRequest, CompactResponse, "unary"> = {
-  path: "/kvstore.v1.KeyValue/Compact",
-  kind: "unary",
-  writeRequest: writeCompactRequest,
-  readResponse: readCompactResponse,
-};
-
-/** Loads a part of a backup, for `dkv restore`. Only for the role root. */
-export const KEY_VALUE_RESTORE: pb.ClientMethod<RestoreRequest, RestoreResponse, "unary"> = {
-  path: "/kvstore.v1.KeyValue/Restore",
-  kind: "unary",
-  writeRequest: writeRestoreRequest,
-  readResponse: readRestoreResponse,
-};
-
-/** Returns the keys and folders directly below a prefix, or searches below it. */
-export const KEY_VALUE_BROWSE: pb.ClientMethod<BrowseRequest, BrowseResponse, "unary"> = {
-  path: "/kvstore.v1.KeyValue/Browse",
-  kind: "unary",
-  writeRequest: writeBrowseRequest,
-  readResponse: readBrowseResponse,
-};
-
 /**
  * Enters the queue for a lock or an election, and waits for the candidates ahead. A call with a
  * deadline returns after half of its time even if it doesn't hold the lock, so that the client can
@@ -189,16 +153,20 @@ export const KEY_VALUE_LIST_LOCKS: pb.ClientMethod<ListLocksRequest, ListLocksRe
   readResponse: readListLocksResponse,
 };
 
-/**
- * Deletes a part of a tenant: first the schedules, messages and settings of its queues, then its
- * keys, then its own indexes. Repeat the call while `more` is true. Locks, leases and listeners
- * stay. The user must be allowed to read and to write the tenant's keys.
- */
-export const KEY_VALUE_ERASE_TENANT: pb.ClientMethod<EraseTenantRequest, EraseTenantResponse, "unary"> = {
-  path: "/kvstore.v1.KeyValue/EraseTenant",
+/** Deletes the history before a revision. Current values stay. */
+export const KEY_VALUE_COMPACT: pb.ClientMethod<CompactRequest, CompactResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Compact",
   kind: "unary",
-  writeRequest: writeEraseTenantRequest,
-  readResponse: readEraseTenantResponse,
+  writeRequest: writeCompactRequest,
+  readResponse: readCompactResponse,
+};
+
+/** Returns the keys and folders directly below a prefix, or searches below it. */
+export const KEY_VALUE_BROWSE: pb.ClientMethod<BrowseRequest, BrowseResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Browse",
+  kind: "unary",
+  writeRequest: writeBrowseRequest,
+  readResponse: readBrowseResponse,
 };
 
 /**
@@ -212,820 +180,86 @@ export const KEY_VALUE_SCAN_TENANTS: pb.ClientMethod<ScanTenantsRequest, ScanTen
   readResponse: readScanTenantsResponse,
 };
 
+/**
+ * Deletes a part of a tenant: first the schedules, messages and settings of its queues, then its
+ * keys, then its own indexes. Repeat the call while `more` is true. Locks, leases and listeners
+ * stay. The user must be allowed to read and to write the tenant's keys.
+ */
+export const KEY_VALUE_ERASE_TENANT: pb.ClientMethod<EraseTenantRequest, EraseTenantResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/EraseTenant",
+  kind: "unary",
+  writeRequest: writeEraseTenantRequest,
+  readResponse: readEraseTenantResponse,
+};
+
+/**
+ * Runs many operations at the same time and returns their results in any order. The client library
+ * uses it for nearly everything. A node with too many idle connections may end a stream that has no
+ * operation in flight, with the status OK.
+ */
+export const KEY_VALUE_PIPELINE: pb.ClientMethod<PipelineRequest, PipelineResponse, "duplex"> = {
+  path: "/kvstore.v1.KeyValue/Pipeline",
+  kind: "duplex",
+  writeRequest: writePipelineRequest,
+  readResponse: readPipelineResponse,
+};
+
+/** Loads a part of a backup, for `dkv restore`. Only for the role root. */
+export const KEY_VALUE_RESTORE: pb.ClientMethod<RestoreRequest, RestoreResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Restore",
+  kind: "unary",
+  writeRequest: writeRestoreRequest,
+  readResponse: readRestoreResponse,
+};
+
 /** Keys, values and leases. Followers forward writes to the leader and confirm reads with it. */
 export const KEY_VALUE_METHODS: {
   readonly Put: typeof KEY_VALUE_PUT;
   readonly Get: typeof KEY_VALUE_GET;
   readonly Delete: typeof KEY_VALUE_DELETE;
   readonly List: typeof KEY_VALUE_LIST;
-  readonly Transact: typeof KEY_VALUE_TRANSACT;
   readonly Count: typeof KEY_VALUE_COUNT;
   readonly Watch: typeof KEY_VALUE_WATCH;
   readonly WatchKeys: typeof KEY_VALUE_WATCH_KEYS;
-  readonly Pipeline: typeof KEY_VALUE_PIPELINE;
+  readonly Transact: typeof KEY_VALUE_TRANSACT;
   readonly Grant: typeof KEY_VALUE_GRANT;
   readonly Revoke: typeof KEY_VALUE_REVOKE;
   readonly KeepAlive: typeof KEY_VALUE_KEEP_ALIVE;
   readonly KeepAliveOnce: typeof KEY_VALUE_KEEP_ALIVE_ONCE;
   readonly TimeToLive: typeof KEY_VALUE_TIME_TO_LIVE;
   readonly ListLeases: typeof KEY_VALUE_LIST_LEASES;
-  readonly Compact: typeof KEY_VALUE_COMPACT;
-  readonly Restore: typeof KEY_VALUE_RESTORE;
-  readonly Browse: typeof KEY_VALUE_BROWSE;
   readonly Lock: typeof KEY_VALUE_LOCK;
   readonly ListLocks: typeof KEY_VALUE_LIST_LOCKS;
-  readonly EraseTenant: typeof KEY_VALUE_ERASE_TENANT;
+  readonly Compact: typeof KEY_VALUE_COMPACT;
+  readonly Browse: typeof KEY_VALUE_BROWSE;
   readonly ScanTenants: typeof KEY_VALUE_SCAN_TENANTS;
+  readonly EraseTenant: typeof KEY_VALUE_ERASE_TENANT;
+  readonly Pipeline: typeof KEY_VALUE_PIPELINE;
+  readonly Restore: typeof KEY_VALUE_RESTORE;
 } = {
   Put: KEY_VALUE_PUT,
   Get: KEY_VALUE_GET,
   Delete: KEY_VALUE_DELETE,
   List: KEY_VALUE_LIST,
-  Transact: KEY_VALUE_TRANSACT,
   Count: KEY_VALUE_COUNT,
   Watch: KEY_VALUE_WATCH,
   WatchKeys: KEY_VALUE_WATCH_KEYS,
-  Pipeline: KEY_VALUE_PIPELINE,
+  Transact: KEY_VALUE_TRANSACT,
   Grant: KEY_VALUE_GRANT,
   Revoke: KEY_VALUE_REVOKE,
   KeepAlive: KEY_VALUE_KEEP_ALIVE,
   KeepAliveOnce: KEY_VALUE_KEEP_ALIVE_ONCE,
   TimeToLive: KEY_VALUE_TIME_TO_LIVE,
   ListLeases: KEY_VALUE_LIST_LEASES,
-  Compact: KEY_VALUE_COMPACT,
-  Restore: KEY_VALUE_RESTORE,
-  Browse: KEY_VALUE_BROWSE,
   Lock: KEY_VALUE_LOCK,
   ListLocks: KEY_VALUE_LIST_LOCKS,
-  EraseTenant: KEY_VALUE_ERASE_TENANT,
+  Compact: KEY_VALUE_COMPACT,
+  Browse: KEY_VALUE_BROWSE,
   ScanTenants: KEY_VALUE_SCAN_TENANTS,
+  EraseTenant: KEY_VALUE_ERASE_TENANT,
+  Pipeline: KEY_VALUE_PIPELINE,
+  Restore: KEY_VALUE_RESTORE,
 };
-
-/**
- * Makes the caller a listener, and returns its messages as the store hands them out. The stream
- * first returns an empty response, then the messages that the listener already holds. If it breaks,
- * call it again on any node, and ignore the deliveries that the program held at the time of that
- * call.
- */
-export const QUEUES_LISTEN: pb.ClientMethod<ListenRequest, ListenResponse, "stream"> = {
-  path: "/kvstore.v1.Queues/Listen",
-  kind: "stream",
-  writeRequest: writeListenRequest,
-  readResponse: readListenResponse,
-};
-
-/**
- * Returns one page of the queues below a prefix that the user may read. If there are none, the user
- * must be allowed to read the keys that begin with the prefix and "queue:".
- */
-export const QUEUES_LIST_QUEUES: pb.ClientMethod<ListQueuesRequest, ListQueuesResponse, "unary"> = {
-  path: "/kvstore.v1.Queues/ListQueues",
-  kind: "unary",
-  writeRequest: writeListQueuesRequest,
-  readResponse: readListQueuesResponse,
-};
-
-/** Returns the counts, the settings, the listeners and the schedules of a queue. */
-export const QUEUES_GET_QUEUE: pb.ClientMethod<GetQueueRequest, GetQueueResponse, "unary"> = {
-  path: "/kvstore.v1.Queues/GetQueue",
-  kind: "unary",
-  writeRequest: writeGetQueueRequest,
-  readResponse: readGetQueueResponse,
-};
-
-/** Returns one page of the messages in a state. */
-export const QUEUES_LIST_MESSAGES: pb.ClientMethod<ListMessagesRequest, ListMessagesResponse, "unary"> = {
-  path: "/kvstore.v1.Queues/ListMessages",
-  kind: "unary",
-  writeRequest: writeListMessagesRequest,
-  readResponse: readListMessagesResponse,
-};
-
-/** Returns one message with its whole value. */
-export const QUEUES_GET_MESSAGE: pb.ClientMethod<GetMessageRequest, GetMessageResponse, "unary"> = {
-  path: "/kvstore.v1.Queues/GetMessage",
-  kind: "unary",
-  writeRequest: writeGetMessageRequest,
-  readResponse: readGetMessageResponse,
-};
-
-/**
- * Follows the newest message with an id to its end; quick changes may become one response. The
- * stream ends after a response in which the message is completed, dead or absent. An open stream
- * gets that end, with the result, whatever the queue keeps. If the stream breaks, call it again on
- * any node. If only the id is kept by then, the message is completed, without value or result. If a
- * `rerun` replaces the message while it waits, the stream follows the new message. A message that
- * fails while a `rerun` waits behind it is never retried, so the stream reports it as dead.
- */
-export const QUEUES_WATCH_MESSAGE: pb.ClientMethod<GetMessageRequest, WatchMessageResponse, "stream"> = {
-  path: "/kvstore.v1.Queues/WatchMessage",
-  kind: "stream",
-  writeRequest: writeGetMessageRequest,
-  readResponse: readWatchMessageResponse,
-};
-
-/**
- * Queues of messages. The store hands each message to one listener at a time, until a listener has
- * finished it. All changes are operations of a transaction (`Operation`), so they can commit with
- * other writes: 1. Send `enqueue` in KeyValue.Transact. 2. Call Listen with a random lease id and a
- * TTL, and renew that lease with KeyValue.KeepAlive. 3. For each message that arrives, send
- * `finish`. The same commit hands the next message to the listener. Writes that come before the end
- * of the job go into a transaction with `report`, which commits only while the listener still holds
- * the message. 4. To stop, send `stop_listening`. The store knows only the lease, and not when a
- * job starts or ends. So the listener measures the `timeout_ms` of a message, and gives back late
- * deliveries under a rate limit (ListenResponse). It sends `finish`, or leaves, only when the job
- * has ended, also if it has aborted the job: the next message with the same ordering key may start
- * at once. If the store refuses a write of a job, as with QUOTA_EXCEEDED, DISK_FULL, OVERLOADED or
- * NO_LEADER, don't send `finish` with that error: it would use up a retry. Go on renewing the
- * lease, and try the job again after a pause. A listener may hold a message for any time, and
- * `stop_listening` gives it back without using up a retry. Put the job's writes into the
- * transaction of its `finish`: a transaction that completes a message, or has a `report`, may go 12
- * MiB and 10,000 keys beyond a used-up quota or a full disk. So may Listen. An outage of the
- * cluster doesn't count against a lease. So retry KeepAlive and `finish` until they succeed, or
- * until the store answers LEASE_NOT_FOUND or MESSAGE_NOT_HELD. A change of a message takes no
- * revision, and no watch reports it. A response of this service exceeds 3 MiB only for a single
- * large message. gRPC's clients accept 4 MiB by default. The field `queue` is always PREFIX +
- * "queue:NAME/", with any PREFIX that doesn't contain "/\0". A queue has the permissions and the
- * shard of the keys that begin with these bytes. Times are in Unix milliseconds, by the clocks of
- * the nodes. If PREFIX is the byte 0xFE followed by "every-tenant/", the queue is a "declaration":
- * its listeners and settings serve the queue of that name in every tenant. Listen, GetQueue,
- * `configure_queue` and `stop_listening` take a declaration. They need the permission for all keys,
- * and must be sent to each shard. After a split, both halves have the listener and its lease: call
- * Listen and KeepAlive in both. `finish` and `report` name the queue of the message's tenant.
- */
-export const QUEUES_METHODS: {
-  readonly Listen: typeof QUEUES_LISTEN;
-  readonly ListQueues: typeof QUEUES_LIST_QUEUES;
-  readonly GetQueue: typeof QUEUES_GET_QUEUE;
-  readonly ListMessages: typeof QUEUES_LIST_MESSAGES;
-  readonly GetMessage: typeof QUEUES_GET_MESSAGE;
-  readonly WatchMessage: typeof QUEUES_WATCH_MESSAGE;
-} = {
-  Listen: QUEUES_LISTEN,
-  ListQueues: QUEUES_LIST_QUEUES,
-  GetQueue: QUEUES_GET_QUEUE,
-  ListMessages: QUEUES_LIST_MESSAGES,
-  GetMessage: QUEUES_GET_MESSAGE,
-  WatchMessage: QUEUES_WATCH_MESSAGE,
-};
-
-/**
- * Creates the indexes that don't exist, and returns the state of each. The store goes on building a
- * large index after the response. A failed index is built again if a record that its error names
- * has changed since. The user must be allowed to read and to write the whole prefix.
- */
-export const INDEXES_CREATE_INDEXES: pb.ClientMethod<CreateIndexesRequest, CreateIndexesResponse, "unary"> = {
-  path: "/kvstore.v1.Indexes/CreateIndexes",
-  kind: "unary",
-  writeRequest: writeCreateIndexesRequest,
-  readResponse: readCreateIndexesResponse,
-};
-
-/** Drops an index; its records stay. Needs the same permissions. Fails with INDEX_NOT_FOUND. */
-export const INDEXES_DROP_INDEX: pb.ClientMethod<DropIndexRequest, DropIndexResponse, "unary"> = {
-  path: "/kvstore.v1.Indexes/DropIndex",
-  kind: "unary",
-  writeRequest: writeDropIndexRequest,
-  readResponse: readDropIndexResponse,
-};
-
-/**
- * Returns one page of the indexes whose prefixes the user may read. If there are none, the user
- * must be allowed to read the requested prefix.
- */
-export const INDEXES_LIST_INDEXES: pb.ClientMethod<ListIndexesRequest, ListIndexesResponse, "unary"> = {
-  path: "/kvstore.v1.Indexes/ListIndexes",
-  kind: "unary",
-  writeRequest: writeListIndexesRequest,
-  readResponse: readListIndexesResponse,
-};
-
-/**
- * Returns one page of the records in a range of an index, or counts them. The user must be allowed
- * to read the whole prefix. Fails with INDEX_NOT_FOUND, with INDEX_NOT_READY during the build, and
- * with the error of the build if that has failed.
- */
-export const INDEXES_QUERY: pb.ClientMethod<QueryRequest, QueryResponse, "unary"> = {
-  path: "/kvstore.v1.Indexes/Query",
-  kind: "unary",
-  writeRequest: writeQueryRequest,
-  readResponse: readQueryResponse,
-};
-
-/**
- * Deletes one batch of the records that Query would return, atomically and from the first record
- * on. Repeat the call while `more` is true. The user must be allowed to read and to write the whole
- * prefix. Fails like Query. To delete together with other writes, send a Transact that compares the
- * QueriedRange of a query, and deletes its keys.
- */
-export const INDEXES_DELETE_MATCHES: pb.ClientMethod<DeleteMatchesRequest, DeleteMatchesResponse, "unary"> = {
-  path: "/kvstore.v1.Indexes/DeleteMatches",
-  kind: "unary",
-  writeRequest: writeDeleteMatchesRequest,
-  readResponse: readDeleteMatchesResponse,
-};
-
-/** Secondary indexes of JSON values: see the message Index. */
-export const INDEXES_METHODS: {
-  readonly CreateIndexes: typeof INDEXES_CREATE_INDEXES;
-  readonly DropIndex: typeof INDEXES_DROP_INDEX;
-  readonly ListIndexes: typeof INDEXES_LIST_INDEXES;
-  readonly Query: typeof INDEXES_QUERY;
-  readonly DeleteMatches: typeof INDEXES_DELETE_MATCHES;
-} = {
-  CreateIndexes: INDEXES_CREATE_INDEXES,
-  DropIndex: INDEXES_DROP_INDEX,
-  ListIndexes: INDEXES_LIST_INDEXES,
-  Query: INDEXES_QUERY,
-  DeleteMatches: INDEXES_DELETE_MATCHES,
-};
-
-/**
- * Returns the revision that was current at a time. Fails with REVISION_COMPACTED or REVISION_FUTURE
- * if the history doesn't have the time, and with TIME_AMBIGUOUS if a jump of the clocks leaves
- * several revisions.
- */
-export const HISTORY_LOCATE: pb.ClientMethod<LocateRequest, LocateResponse, "unary"> = {
-  path: "/kvstore.v1.History/Locate",
-  kind: "unary",
-  writeRequest: writeLocateRequest,
-  readResponse: readLocateResponse,
-};
-
-/** Returns the last revision that has put or deleted any key of a range. */
-export const HISTORY_LAST_CHANGE: pb.ClientMethod<LastChangeRequest, LastChangeResponse, "unary"> = {
-  path: "/kvstore.v1.History/LastChange",
-  kind: "unary",
-  writeRequest: writeLastChangeRequest,
-  readResponse: readLastChangeResponse,
-};
-
-/** Returns how many keys of a range have changed in each part of a period. */
-export const HISTORY_DENSITY: pb.ClientMethod<DensityRequest, DensityResponse, "unary"> = {
-  path: "/kvstore.v1.History/Density",
-  kind: "unary",
-  writeRequest: writeDensityRequest,
-  readResponse: readDensityResponse,
-};
-
-/** Returns the puts and deletes of a key, the newest first. */
-export const HISTORY_VERSIONS: pb.ClientMethod<VersionsRequest, VersionsResponse, "unary"> = {
-  path: "/kvstore.v1.History/Versions",
-  kind: "unary",
-  writeRequest: writeVersionsRequest,
-  readResponse: readVersionsResponse,
-};
-
-/**
- * Returns one page of the keys that differ between two revisions, in their value, their lease or
- * the end of their TTL. A renewal, which only postpones that end, doesn't count as a difference.
- */
-export const HISTORY_DIFF: pb.ClientMethod<DiffRequest, DiffResponse, "unary"> = {
-  path: "/kvstore.v1.History/Diff",
-  kind: "unary",
-  writeRequest: writeDiffRequest,
-  readResponse: readDiffResponse,
-};
-
-/**
- * Undoes one page of the differences that Diff returns, in one transaction. Repeating the call has
- * no effect. If an index refuses an old value, the call fails with UNIQUE_VIOLATION or
- * INDEX_VALUE_INVALID, and changes nothing; `keys` then selects a part of the page.
- */
-export const HISTORY_REVERT: pb.ClientMethod<RevertRequest, RevertResponse, "unary"> = {
-  path: "/kvstore.v1.History/Revert",
-  kind: "unary",
-  writeRequest: writeRevertRequest,
-  readResponse: readRevertResponse,
-};
-
-/**
- * Takes back what one write did to the keys of a range, in one transaction. Fails with
- * UNDO_REFUSED, and changes nothing, if one of these keys has another value by now, has a lease, or
- * had a TTL that has ended. If all keys have their earlier values already, it succeeds without a
- * change.
- */
-export const HISTORY_UNDO: pb.ClientMethod<UndoRequest, UndoResponse, "unary"> = {
-  path: "/kvstore.v1.History/Undo",
-  kind: "unary",
-  writeRequest: writeUndoRequest,
-  readResponse: readUndoResponse,
-};
-
-/**
- * Takes, renews or ends a hold, which delays the automatic compaction of a revision by up to a day.
- * A compaction by hand overrides all holds. So does a nearly full disk or quota of bytes.
- */
-export const HISTORY_HOLD: pb.ClientMethod<HoldRequest, HoldResponse, "unary"> = {
-  path: "/kvstore.v1.History/Hold",
-  kind: "unary",
-  writeRequest: writeHoldRequest,
-  readResponse: readHoldResponse,
-};
-
-/**
- * The retained history of a database or shard. Times are in Unix milliseconds, by the clocks of the
- * nodes.
- */
-export const HISTORY_METHODS: {
-  readonly Locate: typeof HISTORY_LOCATE;
-  readonly LastChange: typeof HISTORY_LAST_CHANGE;
-  readonly Density: typeof HISTORY_DENSITY;
-  readonly Versions: typeof HISTORY_VERSIONS;
-  readonly Diff: typeof HISTORY_DIFF;
-  readonly Revert: typeof HISTORY_REVERT;
-  readonly Undo: typeof HISTORY_UNDO;
-  readonly Hold: typeof HISTORY_HOLD;
-} = {
-  Locate: HISTORY_LOCATE,
-  LastChange: HISTORY_LAST_CHANGE,
-  Density: HISTORY_DENSITY,
-  Versions: HISTORY_VERSIONS,
-  Diff: HISTORY_DIFF,
-  Revert: HISTORY_REVERT,
-  Undo: HISTORY_UNDO,
-  Hold: HISTORY_HOLD,
-};
-
-/**
- * Returns a backup of all databases, users and roles, or their changes since an earlier backup.
- * Only for the roles root and dkv:backup.
- */
-export const CLUSTER_BACKUP: pb.ClientMethod<BackupRequest, BackupResponse, "stream"> = {
-  path: "/kvstore.v1.Cluster/Backup",
-  kind: "stream",
-  writeRequest: writeBackupRequest,
-  readResponse: readBackupResponse,
-};
-
-/**
- * Returns the state of the node that receives the request, or of the one in the metadata
- * `dkv-node`.
- */
-export const CLUSTER_STATUS: pb.ClientMethod<StatusRequest, StatusResponse, "unary"> = {
-  path: "/kvstore.v1.Cluster/Status",
-  kind: "unary",
-  writeRequest: writeStatusRequest,
-  readResponse: readStatusResponse,
-};
-
-/**
- * Returns the recent requests and events of the node that Status would describe. Only for the role
- * root.
- */
-export const CLUSTER_ACTIVITY: pb.ClientMethod<ActivityRequest, ActivityResponse, "unary"> = {
-  path: "/kvstore.v1.Cluster/Activity",
-  kind: "unary",
-  writeRequest: writeActivityRequest,
-  readResponse: readActivityResponse,
-};
-
-/**
- * Makes the node that Status would describe verify all its files, and doesn't wait for the result.
- * Only for the role root.
- */
-export const CLUSTER_VERIFY: pb.ClientMethod<VerifyRequest, VerifyResponse, "unary"> = {
-  path: "/kvstore.v1.Cluster/Verify",
-  kind: "unary",
-  writeRequest: writeVerifyRequest,
-  readResponse: readVerifyResponse,
-};
-
-/**
- * Returns the busiest keys and the slowest requests of all nodes and databases in the last 20
- * seconds, from samples. It leaves out requests for keys that the user may not read.
- */
-export const CLUSTER_TOP: pb.ClientMethod<TopRequest, TopResponse, "unary"> = {
-  path: "/kvstore.v1.Cluster/Top",
-  kind: "unary",
-  writeRequest: writeTopRequest,
-  readResponse: readTopResponse,
-};
-
-/** Adds, moves or removes a node. Only for the role root. Repeating a change has no effect. */
-export const CLUSTER_CHANGE_MEMBERS: pb.ClientMethod<ChangeMembersRequest, ChangeMembersResponse, "unary"> = {
-  path: "/kvstore.v1.Cluster/ChangeMembers",
-  kind: "unary",
-  writeRequest: writeChangeMembersRequest,
-  readResponse: readChangeMembersResponse,
-};
-
-/**
- * Raises the cluster version to the newest one of the node's release, for good. Fails with
- * UPGRADE_REQUIRED while a member is older or unreachable. Only for the role root.
- */
-export const CLUSTER_FINALIZE_UPGRADE: pb.ClientMethod<FinalizeUpgradeRequest, FinalizeUpgradeResponse, "unary"> = {
-  path: "/kvstore.v1.Cluster/FinalizeUpgrade",
-  kind: "unary",
-  writeRequest: writeFinalizeUpgradeRequest,
-  readResponse: readFinalizeUpgradeResponse,
-};
-
-/**
- * Makes another voter the leader of the database. The balancer may soon choose another one, except
- * for `default`.
- */
-export const CLUSTER_TRANSFER_LEADERSHIP: pb.ClientMethod<TransferLeadershipRequest, TransferLeadershipResponse, "unary"> = {
-  path: "/kvstore.v1.Cluster/TransferLeadership",
-  kind: "unary",
-  writeRequest: writeTransferLeadershipRequest,
-  readResponse: readTransferLeadershipResponse,
-};
-
-/** The state of the cluster. */
-export const CLUSTER_METHODS: {
-  readonly Backup: typeof CLUSTER_BACKUP;
-  readonly Status: typeof CLUSTER_STATUS;
-  readonly Activity: typeof CLUSTER_ACTIVITY;
-  readonly Verify: typeof CLUSTER_VERIFY;
-  readonly Top: typeof CLUSTER_TOP;
-  readonly ChangeMembers: typeof CLUSTER_CHANGE_MEMBERS;
-  readonly FinalizeUpgrade: typeof CLUSTER_FINALIZE_UPGRADE;
-  readonly TransferLeadership: typeof CLUSTER_TRANSFER_LEADERSHIP;
-} = {
-  Backup: CLUSTER_BACKUP,
-  Status: CLUSTER_STATUS,
-  Activity: CLUSTER_ACTIVITY,
-  Verify: CLUSTER_VERIFY,
-  Top: CLUSTER_TOP,
-  ChangeMembers: CLUSTER_CHANGE_MEMBERS,
-  FinalizeUpgrade: CLUSTER_FINALIZE_UPGRADE,
-  TransferLeadership: CLUSTER_TRANSFER_LEADERSHIP,
-};
-
-/** Checks a password. Clients send the returned token as the metadata `token` of later calls. */
-export const USERS_LOG_IN: pb.ClientMethod<LogInRequest, LogInResponse, "unary"> = {
-  path: "/kvstore.v1.Users/LogIn",
-  kind: "unary",
-  writeRequest: writeLogInRequest,
-  readResponse: readLogInResponse,
-};
-
-/** Changes a user or a role, or enables or disables authentication. Only for the role root. */
-export const USERS_CHANGE_USERS: pb.ClientMethod<ChangeUsersRequest, ChangeUsersResponse, "unary"> = {
-  path: "/kvstore.v1.Users/ChangeUsers",
-  kind: "unary",
-  writeRequest: writeChangeUsersRequest,
-  readResponse: readChangeUsersResponse,
-};
-
-/** Returns users and roles. Only for the role root, except for one's own user. */
-export const USERS_LIST_USERS: pb.ClientMethod<ListUsersRequest, ListUsersResponse, "unary"> = {
-  path: "/kvstore.v1.Users/ListUsers",
-  kind: "unary",
-  writeRequest: writeListUsersRequest,
-  readResponse: readListUsersResponse,
-};
-
-/** Users, their roles and the permissions of the roles, as in etcd. */
-export const USERS_METHODS: {
-  readonly LogIn: typeof USERS_LOG_IN;
-  readonly ChangeUsers: typeof USERS_CHANGE_USERS;
-  readonly ListUsers: typeof USERS_LIST_USERS;
-} = {
-  LogIn: USERS_LOG_IN,
-  ChangeUsers: USERS_CHANGE_USERS,
-  ListUsers: USERS_LIST_USERS,
-};
-
-/** Returns `default` and the databases for which the user has a permission, and where they are. */
-export const DATABASES_LIST_DATABASES: pb.ClientMethod<ListDatabasesRequest, ListDatabasesResponse, "unary"> = {
-  path: "/kvstore.v1.Databases/ListDatabases",
-  kind: "unary",
-  writeRequest: writeListDatabasesRequest,
-  readResponse: readListDatabasesResponse,
-};
-
-/** Creates, changes or deletes a database. Only for the role root. */
-export const DATABASES_CHANGE_DATABASES: pb.ClientMethod<ChangeDatabasesRequest, ChangeDatabasesResponse, "unary"> = {
-  path: "/kvstore.v1.Databases/ChangeDatabases",
-  kind: "unary",
-  writeRequest: writeChangeDatabasesRequest,
-  readResponse: readChangeDatabasesResponse,
-};
-
-/**
- * Databases: each is a key space with its own revisions, watches and leases. Calls of `KeyValue`
- * choose one with the metadata `dkv-database`; without it, they use the database `default`.
- */
-export const DATABASES_METHODS: {
-  readonly ListDatabases: typeof DATABASES_LIST_DATABASES;
-  readonly ChangeDatabases: typeof DATABASES_CHANGE_DATABASES;
-} = {
-  ListDatabases: DATABASES_LIST_DATABASES,
-  ChangeDatabases: DATABASES_CHANGE_DATABASES,
-};
-
-/** Part of every response. */
-export interface Header {
-  /** The revision of the store at the time of the response. */
-  readonly revision: number;
-  /** The node that responded. */
-  readonly nodeId: string;
-  /** The leader, if the node knows it. Writes are fastest there. */
-  readonly leader: string;
-}
-
-export function readHeader(reader: pb.Reader): Header {
-  let $revision: Header["revision"] = 0;
-  let $nodeId: Header["nodeId"] = "";
-  let $leader: Header["leader"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $revision = reader.int64();
-        break;
-      }
-      case 18: {
-        $nodeId = reader.string();
-        break;
-      }
-      case 26: {
-        $leader = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, 3);
-    }
-  }
-  return { revision: $revision, nodeId: $nodeId, leader: $leader };
-}
-
-/**
- * Identifies a write, so that retrying it is safe: the store applies each sequence number of a
- * client once, and responds to retries with the first result. Every unary call that changes
- * something takes it in the metadata `dkv-write-id`, as CLIENT/SEQUENCE/DONE_BELOW with the client
- * in hex.
- */
-export interface WriteId {
-  /** Random, 1 to 32 bytes, and new for each process. */
-  readonly client: Uint8Array;
-  /** Starts at 1 and increases by 1 with each write of the client. */
-  readonly sequence: number;
-  /**
-   * The client has received the results of all writes with lower sequence numbers, so the store can
-   * discard them.
-   */
-  readonly doneBelow: number;
-  /**
-   * The sequence number of an earlier write that must take effect first. If the store hasn't
-   * applied that write, this write fails with OUT_OF_ORDER. A number below `done_below` counts as
-   * applied.
-   */
-  readonly after?: number | undefined;
-  /**
-   * Only nodes set this, if one request takes several commands, as a change of members does. The
-   * store skips such a command if the request already has a result, and doesn't save the command's
-   * result as the result of the request.
-   */
-  readonly isStep?: boolean | undefined;
-  /** Further writes that must take effect first, like `after`. */
-  readonly alsoAfter?: Sequences | undefined;
-  /**
-   * A log index that the write's database or shard had applied before the first attempt was sent:
-   * `applied_index` of a recent StatusResponse or PipelineResponse, or `default_applied_index` for
-   * changes of users, databases and members. All attempts of a write state the same index. In the
-   * metadata, it comes last, as ";since=INDEX". The store forgets idle clients, at the earliest
-   * after a minute. If it has forgotten any write after this index, and can't rule out that it was
-   * this write, the attempt fails with SESSION_EXPIRED. Send the write again with a newer index
-   * only if all its earlier attempts were refused; otherwise, its outcome is unknown. Without this
-   * field, the store takes a forgotten client for a new client, and applies a late copy of its
-   * write again.
-   */
-  readonly since?: number | undefined;
-  /**
-   * How many writes the client had given up, without knowing their outcome, when it sent this
-   * attempt. Once the store has seen a higher number, the attempt fails with OUT_OF_ORDER, and the
-   * client sends the write again if it still wants it. So a write that was given up never takes
-   * effect after a later write. In the metadata, the number follows as ";given-up=NUMBER".
-   */
-  readonly givenUp?: number | undefined;
-}
-
-export function writeWriteId(writer: pb.Writer, message: WriteId): void {
-  if (message.client.length !== 0) {
-    writer.bytes(1, message.client);
-  }
-  if (message.sequence !== 0) {
-    writer.int64(2, message.sequence);
-  }
-  if (message.doneBelow !== 0) {
-    writer.int64(3, message.doneBelow);
-  }
-  if (message.after !== undefined) {
-    writer.int64(4, message.after);
-  }
-  if (message.isStep !== undefined) {
-    writer.boolean(5, message.isStep);
-  }
-  if (message.alsoAfter !== undefined) {
-    const opened = writer.open(6);
-    writeSequences(writer, message.alsoAfter);
-    writer.close(opened);
-  }
-  if (message.since !== undefined) {
-    writer.int64(7, message.since);
-  }
-  if (message.givenUp !== undefined) {
-    writer.int64(10, message.givenUp);
-  }
-}
-
-/** Sequence numbers of one client. */
-export interface Sequences {
-  readonly all: readonly (number)[];
-}
-
-export function writeSequences(writer: pb.Writer, message: Sequences): void {
-  if (message.all.length !== 0) {
-    const opened = writer.open(1);
-    for (const element of message.all) {
-      writer.packedInt64(element);
-    }
-    writer.close(opened);
-  }
-}
-
-/** Empty for a full backup. */
-export interface BackupRequest {
-  /** Where the previous backup ended, for an incremental one. */
-  readonly cursors: readonly (BackupCursor)[];
-  /** The call fails on a cluster with another id. Empty for any cluster. */
-  readonly clusterId: string;
-  /**
-   * The number of this backup in a series of incremental backups. The node only copies it into the
-   * header of the backup.
-   */
-  readonly round: number;
-  /**
-   * Between nodes: return only the section of this group, from this node's replica, one frame per
-   * response.
-   */
-  readonly group: string;
-}
-
-export function writeBackupRequest(writer: pb.Writer, message: BackupRequest): void {
-  for (const element of message.cursors) {
-    const opened = writer.open(1);
-    writeBackupCursor(writer, element);
-    writer.close(opened);
-  }
-  if (message.clusterId !== "") {
-    writer.string(2, message.clusterId);
-  }
-  if (message.round !== 0) {
-    writer.int64(3, message.round);
-  }
-  if (message.group !== "") {
-    writer.string(4, message.group);
-  }
-}
-
-/** The end of a group's section in a backup. */
-export interface BackupCursor {
-  /** The id of the group. */
-  readonly group: string;
-  /** The index of the last log entry that the section includes. */
-  readonly appliedIndex: number;
-  /**
-   * The position of the last put or delete that the section includes. A group numbers these changes
-   * from 1.
-   */
-  readonly position: number;
-  /** The revision of the group at the end of the section. */
-  readonly revision: number;
-}
-
-export function writeBackupCursor(writer: pb.Writer, message: BackupCursor): void {
-  if (message.group !== "") {
-    writer.string(1, message.group);
-  }
-  if (message.appliedIndex !== 0) {
-    writer.int64(2, message.appliedIndex);
-  }
-  if (message.position !== 0) {
-    writer.int64(3, message.position);
-  }
-  if (message.revision !== 0) {
-    writer.int64(4, message.revision);
-  }
-}
-
-export interface BackupResponse {
-  /** The next bytes of the file, whose format cluster/backup/frame.ts describes. */
-  readonly data: Uint8Array;
-}
-
-export function readBackupResponse(reader: pb.Reader): BackupResponse {
-  let $data: BackupResponse["data"] = pb.NO_BYTES;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $data = reader.copy();
-        break;
-      }
-      default: reader.skipUnknown(tag, 1);
-    }
-  }
-  return { data: $data };
-}
-
-/** A key and its value. */
-export interface Entry {
-  readonly key: Uint8Array;
-  /** Empty if only keys were requested. */
-  readonly value: Uint8Array;
-  /** The revision of the put that created the key. */
-  readonly createRevision: number;
-  /** The revision of the last put. */
-  readonly modRevision: number;
-  /** The number of puts since the key was created: 1 for a new key. */
-  readonly version: number;
-  /**
-   * The lease that the key is attached to; 0 for none. This property also holds the field
-   * `expires_at_ms`, as an id of `proto/formats/deadline.ts`.
-   */
-  readonly lease: bigint;
-}
-
-export function readEntry(reader: pb.Reader): Entry {
-  let $expiresAtMs: number | undefined;
-  let $key: Entry["key"] = pb.NO_BYTES;
-  let $value: Entry["value"] = pb.NO_BYTES;
-  let $createRevision: Entry["createRevision"] = 0;
-  let $modRevision: Entry["modRevision"] = 0;
-  let $version: Entry["version"] = 0;
-  let $lease: Entry["lease"] = 0n;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.bytes();
-        break;
-      }
-      case 18: {
-        $value = reader.bytes();
-        break;
-      }
-      case 24: {
-        $createRevision = reader.int64();
-        break;
-      }
-      case 32: {
-        $modRevision = reader.int64();
-        break;
-      }
-      case 40: {
-        $version = reader.int64();
-        break;
-      }
-      case 48: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 56: {
-        $expiresAtMs = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, 7);
-    }
-  }
-  return { key: $key, value: $value, createRevision: $createRevision, modRevision: $modRevision, version: $version, lease: deadline.joinExpiry($lease, $expiresAtMs) };
-}
-
-/** A range of keys in byte order. */
-export interface Range {
-  /** The first key; empty for no lower bound. */
-  readonly start: Uint8Array;
-  /** Exclusive; empty for no upper bound. */
-  readonly end: Uint8Array;
-}
-
-export function readRange(reader: pb.Reader): Range {
-  let $start: Range["start"] = pb.NO_BYTES;
-  let $end: Range["end"] = pb.NO_BYTES;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $start = reader.copy();
-        break;
-      }
-      case 18: {
-        $end = reader.copy();
-        break;
-      }
-      default: reader.skipUnknown(tag, 2);
-    }
-  }
-  return { start: $start, end: $end };
-}
-
-export function writeRange(writer: pb.Writer, message: Range): void {
-  if (message.start.length !== 0) {
-    writer.bytes(1, message.start);
-  }
-  if (message.end.length !== 0) {
-    writer.bytes(2, message.end);
-  }
-}
 
 export interface PutRequest {
   readonly key: string | Uint8Array;
@@ -1186,6 +420,102 @@ export function readGetResponse(reader: pb.Reader): GetResponse {
   return { header: $header, entry: $entry };
 }
 
+/** A key and its value. */
+export interface Entry {
+  readonly key: Uint8Array;
+  /** Empty if only keys were requested. */
+  readonly value: Uint8Array;
+  /** The revision of the put that created the key. */
+  readonly createRevision: number;
+  /** The revision of the last put. */
+  readonly modRevision: number;
+  /** The number of puts since the key was created: 1 for a new key. */
+  readonly version: number;
+  /**
+   * The lease that the key is attached to; 0 for none. This property also holds the field
+   * `expires_at_ms`, as an id of `proto/formats/deadline.ts`.
+   */
+  readonly lease: bigint;
+}
+
+export function readEntry(reader: pb.Reader): Entry {
+  let $expiresAtMs: number | undefined;
+  let $key: Entry["key"] = pb.NO_BYTES;
+  let $value: Entry["value"] = pb.NO_BYTES;
+  let $createRevision: Entry["createRevision"] = 0;
+  let $modRevision: Entry["modRevision"] = 0;
+  let $version: Entry["version"] = 0;
+  let $lease: Entry["lease"] = 0n;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.bytes();
+        break;
+      }
+      case 18: {
+        $value = reader.bytes();
+        break;
+      }
+      case 24: {
+        $createRevision = reader.int64();
+        break;
+      }
+      case 32: {
+        $modRevision = reader.int64();
+        break;
+      }
+      case 40: {
+        $version = reader.int64();
+        break;
+      }
+      case 48: {
+        $lease = reader.bigint();
+        break;
+      }
+      case 56: {
+        $expiresAtMs = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 7);
+    }
+  }
+  return { key: $key, value: $value, createRevision: $createRevision, modRevision: $modRevision, version: $version, lease: deadline.joinExpiry($lease, $expiresAtMs) };
+}
+
+/** Part of every response. */
+export interface Header {
+  /** The revision of the store at the time of the response. */
+  readonly revision: number;
+  /** The node that responded. */
+  readonly nodeId: string;
+  /** The leader, if the node knows it. Writes are fastest there. */
+  readonly leader: string;
+}
+
+export function readHeader(reader: pb.Reader): Header {
+  let $revision: Header["revision"] = 0;
+  let $nodeId: Header["nodeId"] = "";
+  let $leader: Header["leader"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $revision = reader.int64();
+        break;
+      }
+      case 18: {
+        $nodeId = reader.string();
+        break;
+      }
+      case 26: {
+        $leader = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, 3);
+    }
+  }
+  return { revision: $revision, nodeId: $nodeId, leader: $leader };
+}
+
 export interface DeleteRequest {
   readonly key?: string | Uint8Array | undefined;
   readonly range?: Range | undefined;
@@ -1222,6 +552,53 @@ export function writeDeleteRequest(writer: pb.Writer, message: DeleteRequest): v
     writeDeleteBatch(writer, message.batch);
     writer.close(opened);
   }
+}
+
+export interface DeleteResponse {
+  readonly header: Header | null;
+  /** The revision of the delete, or the current revision if there was nothing to delete. */
+  readonly revision: number;
+  /** The number of deleted keys. */
+  readonly deleted: number;
+  /** The deleted entries, if requested. */
+  readonly previous: readonly (Entry)[];
+  /** Present if the request has `batch`. */
+  readonly batch?: DeletedBatch | undefined;
+}
+
+export function readDeleteResponse(reader: pb.Reader): DeleteResponse {
+  let $header: DeleteResponse["header"] | null = null;
+  let $revision: DeleteResponse["revision"] = 0;
+  let $deleted: DeleteResponse["deleted"] = 0;
+  const $previous: DeleteResponse["previous"][number][] = [];
+  let $batch: DeleteResponse["batch"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $header = reader.message(readHeader);
+        break;
+      }
+      case 16: {
+        $revision = reader.int64();
+        break;
+      }
+      case 24: {
+        $deleted = reader.int64();
+        break;
+      }
+      case 34: {
+        reader.countElement($previous);
+        $previous.push(reader.message(readEntry));
+        break;
+      }
+      case 42: {
+        $batch = reader.message(readDeletedBatch);
+        break;
+      }
+      default: reader.skipUnknown(tag, 5);
+    }
+  }
+  return { header: $header, revision: $revision, deleted: $deleted, previous: $previous, batch: $batch };
 }
 
 /** One of the calls that delete a range in key order. */
@@ -1292,51 +669,40 @@ export function readDeletedBatch(reader: pb.Reader): DeletedBatch {
   return { sinceRevision: $sinceRevision, more: $more, next: $next, remaining: $remaining, timeMs: $timeMs };
 }
 
-export interface DeleteResponse {
-  readonly header: Header | null;
-  /** The revision of the delete, or the current revision if there was nothing to delete. */
-  readonly revision: number;
-  /** The number of deleted keys. */
-  readonly deleted: number;
-  /** The deleted entries, if requested. */
-  readonly previous: readonly (Entry)[];
-  /** Present if the request has `batch`. */
-  readonly batch?: DeletedBatch | undefined;
+/** A range of keys in byte order. */
+export interface Range {
+  /** The first key; empty for no lower bound. */
+  readonly start: Uint8Array;
+  /** Exclusive; empty for no upper bound. */
+  readonly end: Uint8Array;
 }
 
-export function readDeleteResponse(reader: pb.Reader): DeleteResponse {
-  let $header: DeleteResponse["header"] | null = null;
-  let $revision: DeleteResponse["revision"] = 0;
-  let $deleted: DeleteResponse["deleted"] = 0;
-  const $previous: DeleteResponse["previous"][number][] = [];
-  let $batch: DeleteResponse["batch"];
+export function readRange(reader: pb.Reader): Range {
+  let $start: Range["start"] = pb.NO_BYTES;
+  let $end: Range["end"] = pb.NO_BYTES;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $header = reader.message(readHeader);
+        $start = reader.copy();
         break;
       }
-      case 16: {
-        $revision = reader.int64();
+      case 18: {
+        $end = reader.copy();
         break;
       }
-      case 24: {
-        $deleted = reader.int64();
-        break;
-      }
-      case 34: {
-        reader.countElement($previous);
-        $previous.push(reader.message(readEntry));
-        break;
-      }
-      case 42: {
-        $batch = reader.message(readDeletedBatch);
-        break;
-      }
-      default: reader.skipUnknown(tag, 5);
+      default: reader.skipUnknown(tag, 2);
     }
   }
-  return { header: $header, revision: $revision, deleted: $deleted, previous: $previous, batch: $batch };
+  return { start: $start, end: $end };
+}
+
+export function writeRange(writer: pb.Writer, message: Range): void {
+  if (message.start.length !== 0) {
+    writer.bytes(1, message.start);
+  }
+  if (message.end.length !== 0) {
+    writer.bytes(2, message.end);
+  }
 }
 
 export interface ListRequest {
@@ -1485,6 +851,499 @@ export function readCountResponse(reader: pb.Reader): CountResponse {
   return { header: $header, count: $count };
 }
 
+export type WatchRequest = { readonly type: "create" } & CreateWatch | { readonly type: "cancel" } & CancelWatch | { readonly type: "confirm" } & ConfirmWatch;
+
+export function writeWatchRequest(writer: pb.Writer, message: WatchRequest): void {
+  switch (message?.type) {
+    case "create": {
+      const opened = writer.open(1);
+      writeCreateWatch(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "cancel": {
+      const opened = writer.open(2);
+      writeCancelWatch(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "confirm": {
+      const opened = writer.open(3);
+      writeConfirmWatch(writer, message);
+      writer.close(opened);
+      break;
+    }
+  }
+}
+
+export interface CreateWatch {
+  /** Chosen by the client, unique on this stream. */
+  readonly watchId: number;
+  readonly key?: Uint8Array | undefined;
+  readonly range?: Range | undefined;
+  /** The revision of the first changes to deliver; 0 for new changes only. */
+  readonly fromRevision: number;
+  /** Deliver the previous entry with each change. */
+  readonly withPrevious: boolean;
+  /** Don't deliver puts. */
+  readonly noPuts: boolean;
+  /** Don't deliver deletes. */
+  readonly noDeletes: boolean;
+  /** To resume within a revision: how many events of `from_revision` have arrived already. */
+  readonly skipEvents: number;
+  /**
+   * Also send a WatchConfirmed once the watch has caught up, as if the client had sent a
+   * ConfirmWatch. This is for gRPC-Web, whose clients can't send a second request on a stream.
+   */
+  readonly andConfirm?: boolean | undefined;
+  /** Deliver entries without their values. */
+  readonly keysOnly?: boolean | undefined;
+}
+
+export function writeCreateWatch(writer: pb.Writer, message: CreateWatch): void {
+  if (message.watchId !== 0) {
+    writer.int64(1, message.watchId);
+  }
+  if (message.key !== undefined) {
+    writer.bytes(2, message.key);
+  }
+  if (message.range !== undefined) {
+    const opened = writer.open(3, message.range.start.length + 2 + message.range.end.length + 2);
+    writeRange(writer, message.range);
+    writer.close(opened);
+  }
+  if (message.fromRevision !== 0) {
+    writer.int64(4, message.fromRevision);
+  }
+  if (message.withPrevious !== false) {
+    writer.boolean(5, message.withPrevious);
+  }
+  if (message.noPuts !== false) {
+    writer.boolean(6, message.noPuts);
+  }
+  if (message.noDeletes !== false) {
+    writer.boolean(7, message.noDeletes);
+  }
+  if (message.skipEvents !== 0) {
+    writer.int64(8, message.skipEvents);
+  }
+  if (message.andConfirm !== undefined) {
+    writer.boolean(9, message.andConfirm);
+  }
+  if (message.keysOnly !== undefined) {
+    writer.boolean(10, message.keysOnly);
+  }
+}
+
+export interface CancelWatch {
+  readonly watchId: number;
+}
+
+export function writeCancelWatch(writer: pb.Writer, message: CancelWatch): void {
+  if (message.watchId !== 0) {
+    writer.int64(1, message.watchId);
+  }
+}
+
+/**
+ * Asks whether an open watch has delivered every change from before this request, deletions of
+ * expired keys included. Like a linearizable read, it needs a majority. If it fails, the watch is
+ * canceled.
+ */
+export interface ConfirmWatch {
+  readonly watchId: number;
+}
+
+export function writeConfirmWatch(writer: pb.Writer, message: ConfirmWatch): void {
+  if (message.watchId !== 0) {
+    writer.int64(1, message.watchId);
+  }
+}
+
+export interface WatchResponse {
+  readonly header: Header;
+  readonly watchId: number;
+  readonly response: { readonly type: "created" } & WatchCreated | { readonly type: "events" } & WatchEvents | { readonly type: "cancelled" } & WatchCancelled | { readonly type: "confirmed" } & WatchConfirmed | null;
+}
+
+export function readWatchResponse(reader: pb.Reader): WatchResponse {
+  let $header: WatchResponse["header"] | null = null;
+  let $watchId: WatchResponse["watchId"] = 0;
+  let $response: WatchResponse["response"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $header = reader.message(readHeader);
+        break;
+      }
+      case 16: {
+        $watchId = reader.int64();
+        break;
+      }
+      case 26: {
+        $response = reader.member(readWatchCreatedInOneof, "created");
+        break;
+      }
+      case 34: {
+        $response = reader.member(readWatchEventsInOneof, "events");
+        break;
+      }
+      case 42: {
+        $response = reader.member(readWatchCancelledInOneof, "cancelled");
+        break;
+      }
+      case 50: {
+        $response = reader.member(readWatchConfirmedInOneof, "confirmed");
+        break;
+      }
+      default: reader.skipUnknown(tag, 6);
+    }
+  }
+  $header ??= reader.absent(readHeader);
+  return { header: $header, watchId: $watchId, response: $response };
+}
+
+/** The first response of every watch that could be created. */
+export interface WatchCreated {
+  /** The first revision that will be delivered. */
+  readonly fromRevision: number;
+  /**
+   * Random, and new for each cluster. If it differs when a client resumes a watch, the nodes have
+   * started again without their data, so the revisions mean something else. Empty while the cluster
+   * is being bootstrapped. Outside of `default`, it ends in an id of the database or shard. Both
+   * shards of a split keep that id.
+   */
+  readonly clusterId: string;
+  /**
+   * The keys whose TTL had ended by this Unix time have expired, although the revision before
+   * `from_revision` may still have them. To read the current entries at that revision, pass this
+   * time as `hidden_until_ms`. The watch delivers the deletes of these keys later.
+   */
+  readonly hiddenUntilMs?: number | undefined;
+}
+
+/**
+ * Changes in order, each delivered once. All changes of a revision are in the same message, unless
+ * they are too many or take too long to read. They then come in several messages, and
+ * `through_revision` stays below their revision until the last of these messages, which may have no
+ * events.
+ */
+export interface WatchEvents {
+  readonly events: readonly (Event)[];
+  /** All changes up to this revision have been delivered. */
+  readonly throughRevision: number;
+}
+
+/** A change of one key. */
+export interface Event {
+  readonly kind: EventKind;
+  /** The new entry. After a delete, only `key` and `mod_revision` are set. */
+  readonly entry: Entry;
+  /** The previous entry, if requested. Absent if the key is new or the entry was compacted. */
+  readonly previous: Entry | null;
+  /** True for a delete because the TTL or the lease of the key ran out. */
+  readonly isExpired?: boolean | undefined;
+}
+
+export function readEvent(reader: pb.Reader): Event {
+  let $kind: Event["kind"] = "put";
+  let $entry: Event["entry"] | null = null;
+  let $previous: Event["previous"] | null = null;
+  let $isExpired: Event["isExpired"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $kind = readEventKind(reader);
+        break;
+      }
+      case 18: {
+        $entry = reader.message(readEntry);
+        break;
+      }
+      case 26: {
+        $previous = reader.message(readEntry);
+        break;
+      }
+      case 32: {
+        $isExpired = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
+    }
+  }
+  $entry ??= reader.absent(readEntry);
+  return { kind: $kind, entry: $entry, previous: $previous, isExpired: $isExpired };
+}
+
+export type EventKind = "put" | "delete";
+
+export function readEventKind(reader: pb.Reader): EventKind {
+  const number = reader.int64();
+  if (number === 0) return "put";
+  if (number === 1) return "delete";
+  throw reader.malformed(`unknown kind ${number}`);
+}
+
+/** The response to ConfirmWatch. */
+export interface WatchConfirmed {
+  /** False if the watch is still catching up: ask again. */
+  readonly isCurrent: boolean;
+  /** The time of the cluster, as Unix time in milliseconds. */
+  readonly wallMs: number;
+}
+
+/** The last response of a watch. */
+export interface WatchCancelled {
+  /** Absent if the client canceled the watch. */
+  readonly error: Error | null;
+  /** If the requested history was compacted: the first revision that a new watch can start from. */
+  readonly compactRevision: number;
+}
+
+/** An error of one operation in a stream that continues. */
+export interface Error {
+  /** One of the codes in docs/reference/errors.md. */
+  readonly code: string;
+  readonly message: string;
+  /** Set for UNIQUE_VIOLATION and INDEX_VALUE_INVALID. */
+  readonly violation?: IndexViolation | undefined;
+  /**
+   * True if the store keeps this error as the result of the write's WriteId, so that every copy of
+   * the write gets it. Any other refusal says nothing about other copies.
+   */
+  readonly isStored?: boolean | undefined;
+  /**
+   * What to do, if the node knows better than the advice for the code in docs/reference/errors.md.
+   * A status has it in the trailer `dkv-advice`, percent-encoded.
+   */
+  readonly advice?: string | undefined;
+}
+
+export function readError(reader: pb.Reader): Error {
+  let $code: Error["code"] = "";
+  let $message: Error["message"] = "";
+  let $violation: Error["violation"];
+  let $isStored: Error["isStored"];
+  let $advice: Error["advice"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $code = reader.string();
+        break;
+      }
+      case 18: {
+        $message = reader.string();
+        break;
+      }
+      case 26: {
+        $violation = reader.message(readIndexViolation);
+        break;
+      }
+      case 32: {
+        $isStored = reader.bool();
+        break;
+      }
+      case 42: {
+        $advice = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, 5);
+    }
+  }
+  return { code: $code, message: $message, violation: $violation, isStored: $isStored, advice: $advice };
+}
+
+/**
+ * Identifies a write, so that retrying it is safe: the store applies each sequence number of a
+ * client once, and responds to retries with the first result. Every unary call that changes
+ * something takes it in the metadata `dkv-write-id`, as CLIENT/SEQUENCE/DONE_BELOW with the client
+ * in hex.
+ */
+export interface WriteId {
+  /** Random, 1 to 32 bytes, and new for each process. */
+  readonly client: Uint8Array;
+  /** Starts at 1 and increases by 1 with each write of the client. */
+  readonly sequence: number;
+  /**
+   * The client has received the results of all writes with lower sequence numbers, so the store can
+   * discard them.
+   */
+  readonly doneBelow: number;
+  /**
+   * The sequence number of an earlier write that must take effect first. If the store hasn't
+   * applied that write, this write fails with OUT_OF_ORDER. A number below `done_below` counts as
+   * applied.
+   */
+  readonly after?: number | undefined;
+  /**
+   * Only nodes set this, if one request takes several commands, as a change of members does. The
+   * store skips such a command if the request already has a result, and doesn't save the command's
+   * result as the result of the request.
+   */
+  readonly isStep?: boolean | undefined;
+  /** Further writes that must take effect first, like `after`. */
+  readonly alsoAfter?: Sequences | undefined;
+  /**
+   * A log index that the write's database or shard had applied before the first attempt was sent:
+   * `applied_index` of a recent StatusResponse or PipelineResponse, or `default_applied_index` for
+   * changes of users, databases and members. All attempts of a write state the same index. In the
+   * metadata, it comes last, as ";since=INDEX". The store forgets idle clients, at the earliest
+   * after a minute. If it has forgotten any write after this index, and can't rule out that it was
+   * this write, the attempt fails with SESSION_EXPIRED. Send the write again with a newer index
+   * only if all its earlier attempts were refused; otherwise, its outcome is unknown. Without this
+   * field, the store takes a forgotten client for a new client, and applies a late copy of its
+   * write again.
+   */
+  readonly since?: number | undefined;
+  /**
+   * How many writes the client had given up, without knowing their outcome, when it sent this
+   * attempt. Once the store has seen a higher number, the attempt fails with OUT_OF_ORDER, and the
+   * client sends the write again if it still wants it. So a write that was given up never takes
+   * effect after a later write. In the metadata, the number follows as ";given-up=NUMBER".
+   */
+  readonly givenUp?: number | undefined;
+}
+
+export function writeWriteId(writer: pb.Writer, message: WriteId): void {
+  if (message.client.length !== 0) {
+    writer.bytes(1, message.client);
+  }
+  if (message.sequence !== 0) {
+    writer.int64(2, message.sequence);
+  }
+  if (message.doneBelow !== 0) {
+    writer.int64(3, message.doneBelow);
+  }
+  if (message.after !== undefined) {
+    writer.int64(4, message.after);
+  }
+  if (message.isStep !== undefined) {
+    writer.boolean(5, message.isStep);
+  }
+  if (message.alsoAfter !== undefined) {
+    const opened = writer.open(6);
+    writeSequences(writer, message.alsoAfter);
+    writer.close(opened);
+  }
+  if (message.since !== undefined) {
+    writer.int64(7, message.since);
+  }
+  if (message.givenUp !== undefined) {
+    writer.int64(10, message.givenUp);
+  }
+}
+
+/** Sequence numbers of one client. */
+export interface Sequences {
+  readonly all: readonly (number)[];
+}
+
+export function writeSequences(writer: pb.Writer, message: Sequences): void {
+  if (message.all.length !== 0) {
+    const opened = writer.open(1);
+    for (const element of message.all) {
+      writer.packedInt64(element);
+    }
+    writer.close(opened);
+  }
+}
+
+export interface TransactRequest {
+  readonly compares: readonly (Compare)[];
+  /** Runs if all comparisons are true. */
+  readonly then: readonly (Operation)[];
+  /** Runs otherwise. */
+  readonly else: readonly (Operation)[];
+  /** Makes retries safe. Not allowed in a pipeline, which has its own. */
+  readonly writeId?: WriteId | undefined;
+  /**
+   * For a read-only transaction whose revision the client will use for further reads. With the
+   * `hidden_until_ms` of the response, those reads see no key that had expired before this call.
+   */
+  readonly isSnapshot?: boolean | undefined;
+  /**
+   * Lets a transaction that writes use keys with different shard keys, if this shard has them all.
+   * It is for a caller that regroups its keys after a split, as a migration does with its batches.
+   */
+  readonly spansShardKeys?: boolean | undefined;
+}
+
+export function writeTransactRequest(writer: pb.Writer, message: TransactRequest): void {
+  for (const element of message.compares) {
+    const opened = writer.open(1, element.key.length + 2);
+    writeCompare(writer, element);
+    writer.close(opened);
+  }
+  for (const element of message.then) {
+    const opened = writer.open(2);
+    writeOperation(writer, element);
+    writer.close(opened);
+  }
+  for (const element of message.else) {
+    const opened = writer.open(3);
+    writeOperation(writer, element);
+    writer.close(opened);
+  }
+  if (message.writeId !== undefined) {
+    const opened = writer.open(4, message.writeId.client.length + 2);
+    writeWriteId(writer, message.writeId);
+    writer.close(opened);
+  }
+  if (message.isSnapshot !== undefined) {
+    writer.boolean(5, message.isSnapshot);
+  }
+  if (message.spansShardKeys !== undefined) {
+    writer.boolean(6, message.spansShardKeys);
+  }
+}
+
+export interface TransactResponse {
+  readonly header: Header | null;
+  /** The revision of the transaction, or the current revision if it changed nothing. */
+  readonly revision: number;
+  /** True if all comparisons were true. */
+  readonly succeeded: boolean;
+  /** One for each operation that ran, in order. */
+  readonly results: readonly (OperationResult)[];
+  /** Only for `is_snapshot`: as in `ListResponse`. Further reads at `revision` must pass it on. */
+  readonly hiddenUntilMs?: number | undefined;
+}
+
+export function readTransactResponse(reader: pb.Reader): TransactResponse {
+  let $header: TransactResponse["header"] | null = null;
+  let $revision: TransactResponse["revision"] = 0;
+  let $succeeded: TransactResponse["succeeded"] = false;
+  const $results: TransactResponse["results"][number][] = [];
+  let $hiddenUntilMs: TransactResponse["hiddenUntilMs"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $header = reader.message(readHeader);
+        break;
+      }
+      case 16: {
+        $revision = reader.int64();
+        break;
+      }
+      case 24: {
+        $succeeded = reader.bool();
+        break;
+      }
+      case 34: {
+        reader.countElement($results);
+        $results.push(reader.message(readOperationResult));
+        break;
+      }
+      case 40: {
+        $hiddenUntilMs = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 5);
+    }
+  }
+  return { header: $header, revision: $revision, succeeded: $succeeded, results: $results, hiddenUntilMs: $hiddenUntilMs };
+}
+
 /**
  * Compares a property of a key. If the key doesn't exist, its version, revisions and lease are 0,
  * and comparisons of its value are false.
@@ -1564,6 +1423,197 @@ export function numberOfCompareRelation(name: CompareRelation): number {
   if (name === "less") return 2;
   if (name === "greater") return 3;
   throw new RangeError(`Unknown relation: ${name}`);
+}
+
+/** An operation of a transaction. store/operations/ has a module for each. */
+export type Operation = { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "list" } & ListRequest | { readonly type: "modify" } & ModifyRequest | { readonly type: "range" } & RangeRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "rename" } & RenameRequest | { readonly type: "enqueue" } & EnqueueRequest | { readonly type: "finish" } & FinishRequest | { readonly type: "changeMessages" } & ChangeMessagesRequest | { readonly type: "stopListening" } & StopListeningRequest | { readonly type: "schedule" } & ScheduleRequest | { readonly type: "query" } & QueryRequest | { readonly type: "report" } & ReportRequest | { readonly type: "configureQueue" } & ConfigureQueueRequest | { readonly type: "setCapacity" } & SetCapacityRequest;
+
+export function writeOperation(writer: pb.Writer, message: Operation): void {
+  switch (message?.type) {
+    case "put": {
+      const opened = writer.open(1, message.key.length + 2 + message.value.length + 2);
+      writePutRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "get": {
+      const opened = writer.open(2, message.key.length + 2);
+      writeGetRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "delete": {
+      const opened = writer.open(3);
+      writeDeleteRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "list": {
+      const opened = writer.open(4);
+      writeListRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "modify": {
+      const opened = writer.open(5, message.key.length + 2 + message.operand.length + 2);
+      writeModifyRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "range": {
+      const opened = writer.open(6);
+      writeRangeRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "transact": {
+      const opened = writer.open(7);
+      writeTransactRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "rename": {
+      const opened = writer.open(8, message.from.length + 2 + message.to.length + 2);
+      writeRenameRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "enqueue": {
+      const opened = writer.open(9, message.queue.length + 2 + message.value.length + 2);
+      writeEnqueueRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "finish": {
+      const opened = writer.open(10, message.queue.length + 2);
+      writeFinishRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "changeMessages": {
+      const opened = writer.open(11, message.queue.length + 2);
+      writeChangeMessagesRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "stopListening": {
+      const opened = writer.open(12, message.queue.length + 2);
+      writeStopListeningRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "schedule": {
+      const opened = writer.open(13);
+      writeScheduleRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "query": {
+      const opened = writer.open(14, message.cursor.length + 2);
+      writeQueryRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "report": {
+      const opened = writer.open(15, message.queue.length + 2);
+      writeReportRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "configureQueue": {
+      const opened = writer.open(16, message.queue.length + 2);
+      writeConfigureQueueRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "setCapacity": {
+      const opened = writer.open(17, message.queue.length + 2);
+      writeSetCapacityRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+  }
+}
+
+export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse | { readonly type: "range" } & RangeResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "rename" } & RenameResponse | { readonly type: "enqueue" } & EnqueueResponse | { readonly type: "finish" } & QueueChangeResponse | { readonly type: "changeMessages" } & QueueChangeResponse | { readonly type: "stopListening" } & QueueChangeResponse | { readonly type: "schedule" } & QueueChangeResponse | { readonly type: "query" } & QueryResponse | { readonly type: "report" } & QueueChangeResponse | { readonly type: "configureQueue" } & QueueChangeResponse | { readonly type: "setCapacity" } & QueueChangeResponse;
+
+export function readOperationResult(reader: pb.Reader): OperationResult {
+  let $result: pb.Mutable<OperationResult> | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $result = reader.member(readPutResponseInOneof, "put");
+        break;
+      }
+      case 18: {
+        $result = reader.member(readGetResponseInOneof, "get");
+        break;
+      }
+      case 26: {
+        $result = reader.member(readDeleteResponseInOneof, "delete");
+        break;
+      }
+      case 34: {
+        $result = reader.member(readListResponseInOneof, "list");
+        break;
+      }
+      case 42: {
+        $result = reader.member(readModifyResponseInOneof, "modify");
+        break;
+      }
+      case 50: {
+        $result = reader.member(readRangeResponseInOneof, "range");
+        break;
+      }
+      case 58: {
+        $result = reader.member(readTransactResponseInOneof, "transact");
+        break;
+      }
+      case 66: {
+        $result = reader.member(readRenameResponseInOneof, "rename");
+        break;
+      }
+      case 74: {
+        $result = reader.member(readEnqueueResponseInOneof, "enqueue");
+        break;
+      }
+      case 82: {
+        $result = reader.member(readQueueChangeResponseInOneof, "finish");
+        break;
+      }
+      case 90: {
+        $result = reader.member(readQueueChangeResponseInOneof, "changeMessages");
+        break;
+      }
+      case 98: {
+        $result = reader.member(readQueueChangeResponseInOneof, "stopListening");
+        break;
+      }
+      case 106: {
+        $result = reader.member(readQueueChangeResponseInOneof, "schedule");
+        break;
+      }
+      case 114: {
+        $result = reader.member(readQueryResponseInOneof, "query");
+        break;
+      }
+      case 122: {
+        $result = reader.member(readQueueChangeResponseInOneof, "report");
+        break;
+      }
+      case 130: {
+        $result = reader.member(readQueueChangeResponseInOneof, "configureQueue");
+        break;
+      }
+      case 138: {
+        $result = reader.member(readQueueChangeResponseInOneof, "setCapacity");
+        break;
+      }
+      default: reader.skipUnknown(tag, 17);
+    }
+  }
+  if ($result === null) throw reader.malformed("OperationResult is empty, or has an unknown result");
+  return $result;
 }
 
 /**
@@ -1792,949 +1842,6 @@ export interface RangeResponse {
   readonly more: boolean;
   /** The number of keys in the range, before filters and limit. */
   readonly count: number;
-}
-
-/** An operation of a transaction. store/operations/ has a module for each. */
-export type Operation = { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "list" } & ListRequest | { readonly type: "modify" } & ModifyRequest | { readonly type: "range" } & RangeRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "rename" } & RenameRequest | { readonly type: "enqueue" } & EnqueueRequest | { readonly type: "finish" } & FinishRequest | { readonly type: "changeMessages" } & ChangeMessagesRequest | { readonly type: "stopListening" } & StopListeningRequest | { readonly type: "schedule" } & ScheduleRequest | { readonly type: "query" } & QueryRequest | { readonly type: "report" } & ReportRequest | { readonly type: "configureQueue" } & ConfigureQueueRequest | { readonly type: "setCapacity" } & SetCapacityRequest;
-
-export function writeOperation(writer: pb.Writer, message: Operation): void {
-  switch (message?.type) {
-    case "put": {
-      const opened = writer.open(1, message.key.length + 2 + message.value.length + 2);
-      writePutRequest(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "get": {
-      const opened = writer.open(2, message.key.length + 2);
-      writeGetRequest(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "delete": {
-      const opened = writer.open(3);
-      writeDeleteRequest(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "list": {
-      const opened = writer.open(4);
-      writeListRequest(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "modify": {
-      const opened = writer.open(5, message.key.length + 2 + message.operand.length + 2);
-      writeModifyRequest(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "range": {
-      const opened = writer.open(6);
-      writeRangeRequest(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "transact": {
-      const opened = writer.open(7);
-      writeTransactRequest(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "rename": {
-      const opened = writer.open(8, message.from.length + 2 + message.to.length + 2);
-      writeRenameRequest(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "enqueue": {
-      const opened = writer.open(9, message.queue.length + 2 + message.value.length + 2);
-      writeEnqueueRequest(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "finish": {
-      const opened = writer.open(10, message.queue.length + 2);
-      writeFinishRequest(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "changeMessages": {
-      const opened = writer.open(11, message.queue.length + 2);
-      writeChangeMessagesRequest(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "stopListening": {
-      const opened = writer.open(12, message.queue.length + 2);
-      writeStopListeningRequest(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "schedule": {
-      const opened = writer.open(13);
-      writeScheduleRequest(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "query": {
-      const opened = writer.open(14, message.cursor.length + 2);
-      writeQueryRequest(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "report": {
-      const opened = writer.open(15, message.queue.length + 2);
-      writeReportRequest(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "configureQueue": {
-      const opened = writer.open(16, message.queue.length + 2);
-      writeConfigureQueueRequest(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "setCapacity": {
-      const opened = writer.open(17, message.queue.length + 2);
-      writeSetCapacityRequest(writer, message);
-      writer.close(opened);
-      break;
-    }
-  }
-}
-
-export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse | { readonly type: "range" } & RangeResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "rename" } & RenameResponse | { readonly type: "enqueue" } & EnqueueResponse | { readonly type: "finish" } & QueueChangeResponse | { readonly type: "changeMessages" } & QueueChangeResponse | { readonly type: "stopListening" } & QueueChangeResponse | { readonly type: "schedule" } & QueueChangeResponse | { readonly type: "query" } & QueryResponse | { readonly type: "report" } & QueueChangeResponse | { readonly type: "configureQueue" } & QueueChangeResponse | { readonly type: "setCapacity" } & QueueChangeResponse;
-
-export function readOperationResult(reader: pb.Reader): OperationResult {
-  let $result: pb.Mutable<OperationResult> | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $result = reader.member(readPutResponseInOneof, "put");
-        break;
-      }
-      case 18: {
-        $result = reader.member(readGetResponseInOneof, "get");
-        break;
-      }
-      case 26: {
-        $result = reader.member(readDeleteResponseInOneof, "delete");
-        break;
-      }
-      case 34: {
-        $result = reader.member(readListResponseInOneof, "list");
-        break;
-      }
-      case 42: {
-        $result = reader.member(readModifyResponseInOneof, "modify");
-        break;
-      }
-      case 50: {
-        $result = reader.member(readRangeResponseInOneof, "range");
-        break;
-      }
-      case 58: {
-        $result = reader.member(readTransactResponseInOneof, "transact");
-        break;
-      }
-      case 66: {
-        $result = reader.member(readRenameResponseInOneof, "rename");
-        break;
-      }
-      case 74: {
-        $result = reader.member(readEnqueueResponseInOneof, "enqueue");
-        break;
-      }
-      case 82: {
-        $result = reader.member(readQueueChangeResponseInOneof, "finish");
-        break;
-      }
-      case 90: {
-        $result = reader.member(readQueueChangeResponseInOneof, "changeMessages");
-        break;
-      }
-      case 98: {
-        $result = reader.member(readQueueChangeResponseInOneof, "stopListening");
-        break;
-      }
-      case 106: {
-        $result = reader.member(readQueueChangeResponseInOneof, "schedule");
-        break;
-      }
-      case 114: {
-        $result = reader.member(readQueryResponseInOneof, "query");
-        break;
-      }
-      case 122: {
-        $result = reader.member(readQueueChangeResponseInOneof, "report");
-        break;
-      }
-      case 130: {
-        $result = reader.member(readQueueChangeResponseInOneof, "configureQueue");
-        break;
-      }
-      case 138: {
-        $result = reader.member(readQueueChangeResponseInOneof, "setCapacity");
-        break;
-      }
-      default: reader.skipUnknown(tag, 17);
-    }
-  }
-  if ($result === null) throw reader.malformed("OperationResult is empty, or has an unknown result");
-  return $result;
-}
-
-export interface TransactRequest {
-  readonly compares: readonly (Compare)[];
-  /** Runs if all comparisons are true. */
-  readonly then: readonly (Operation)[];
-  /** Runs otherwise. */
-  readonly else: readonly (Operation)[];
-  /** Makes retries safe. Not allowed in a pipeline, which has its own. */
-  readonly writeId?: WriteId | undefined;
-  /**
-   * For a read-only transaction whose revision the client will use for further reads. With the
-   * `hidden_until_ms` of the response, those reads see no key that had expired before this call.
-   */
-  readonly isSnapshot?: boolean | undefined;
-  /**
-   * Lets a transaction that writes use keys with different shard keys, if this shard has them all.
-   * It is for a caller that regroups its keys after a split, as a migration does with its batches.
-   */
-  readonly spansShardKeys?: boolean | undefined;
-}
-
-export function writeTransactRequest(writer: pb.Writer, message: TransactRequest): void {
-  for (const element of message.compares) {
-    const opened = writer.open(1, element.key.length + 2);
-    writeCompare(writer, element);
-    writer.close(opened);
-  }
-  for (const element of message.then) {
-    const opened = writer.open(2);
-    writeOperation(writer, element);
-    writer.close(opened);
-  }
-  for (const element of message.else) {
-    const opened = writer.open(3);
-    writeOperation(writer, element);
-    writer.close(opened);
-  }
-  if (message.writeId !== undefined) {
-    const opened = writer.open(4, message.writeId.client.length + 2);
-    writeWriteId(writer, message.writeId);
-    writer.close(opened);
-  }
-  if (message.isSnapshot !== undefined) {
-    writer.boolean(5, message.isSnapshot);
-  }
-  if (message.spansShardKeys !== undefined) {
-    writer.boolean(6, message.spansShardKeys);
-  }
-}
-
-export interface TransactResponse {
-  readonly header: Header | null;
-  /** The revision of the transaction, or the current revision if it changed nothing. */
-  readonly revision: number;
-  /** True if all comparisons were true. */
-  readonly succeeded: boolean;
-  /** One for each operation that ran, in order. */
-  readonly results: readonly (OperationResult)[];
-  /** Only for `is_snapshot`: as in `ListResponse`. Further reads at `revision` must pass it on. */
-  readonly hiddenUntilMs?: number | undefined;
-}
-
-export function readTransactResponse(reader: pb.Reader): TransactResponse {
-  let $header: TransactResponse["header"] | null = null;
-  let $revision: TransactResponse["revision"] = 0;
-  let $succeeded: TransactResponse["succeeded"] = false;
-  const $results: TransactResponse["results"][number][] = [];
-  let $hiddenUntilMs: TransactResponse["hiddenUntilMs"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $header = reader.message(readHeader);
-        break;
-      }
-      case 16: {
-        $revision = reader.int64();
-        break;
-      }
-      case 24: {
-        $succeeded = reader.bool();
-        break;
-      }
-      case 34: {
-        reader.countElement($results);
-        $results.push(reader.message(readOperationResult));
-        break;
-      }
-      case 40: {
-        $hiddenUntilMs = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, 5);
-    }
-  }
-  return { header: $header, revision: $revision, succeeded: $succeeded, results: $results, hiddenUntilMs: $hiddenUntilMs };
-}
-
-export type WatchRequest = { readonly type: "create" } & CreateWatch | { readonly type: "cancel" } & CancelWatch | { readonly type: "confirm" } & ConfirmWatch;
-
-export function writeWatchRequest(writer: pb.Writer, message: WatchRequest): void {
-  switch (message?.type) {
-    case "create": {
-      const opened = writer.open(1);
-      writeCreateWatch(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "cancel": {
-      const opened = writer.open(2);
-      writeCancelWatch(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "confirm": {
-      const opened = writer.open(3);
-      writeConfirmWatch(writer, message);
-      writer.close(opened);
-      break;
-    }
-  }
-}
-
-export interface CreateWatch {
-  /** Chosen by the client, unique on this stream. */
-  readonly watchId: number;
-  readonly key?: Uint8Array | undefined;
-  readonly range?: Range | undefined;
-  /** The revision of the first changes to deliver; 0 for new changes only. */
-  readonly fromRevision: number;
-  /** Deliver the previous entry with each change. */
-  readonly withPrevious: boolean;
-  /** Don't deliver puts. */
-  readonly noPuts: boolean;
-  /** Don't deliver deletes. */
-  readonly noDeletes: boolean;
-  /** To resume within a revision: how many events of `from_revision` have arrived already. */
-  readonly skipEvents: number;
-  /**
-   * Also send a WatchConfirmed once the watch has caught up, as if the client had sent a
-   * ConfirmWatch. This is for gRPC-Web, whose clients can't send a second request on a stream.
-   */
-  readonly andConfirm?: boolean | undefined;
-  /** Deliver entries without their values. */
-  readonly keysOnly?: boolean | undefined;
-}
-
-export function writeCreateWatch(writer: pb.Writer, message: CreateWatch): void {
-  if (message.watchId !== 0) {
-    writer.int64(1, message.watchId);
-  }
-  if (message.key !== undefined) {
-    writer.bytes(2, message.key);
-  }
-  if (message.range !== undefined) {
-    const opened = writer.open(3, message.range.start.length + 2 + message.range.end.length + 2);
-    writeRange(writer, message.range);
-    writer.close(opened);
-  }
-  if (message.fromRevision !== 0) {
-    writer.int64(4, message.fromRevision);
-  }
-  if (message.withPrevious !== false) {
-    writer.boolean(5, message.withPrevious);
-  }
-  if (message.noPuts !== false) {
-    writer.boolean(6, message.noPuts);
-  }
-  if (message.noDeletes !== false) {
-    writer.boolean(7, message.noDeletes);
-  }
-  if (message.skipEvents !== 0) {
-    writer.int64(8, message.skipEvents);
-  }
-  if (message.andConfirm !== undefined) {
-    writer.boolean(9, message.andConfirm);
-  }
-  if (message.keysOnly !== undefined) {
-    writer.boolean(10, message.keysOnly);
-  }
-}
-
-export interface CancelWatch {
-  readonly watchId: number;
-}
-
-export function writeCancelWatch(writer: pb.Writer, message: CancelWatch): void {
-  if (message.watchId !== 0) {
-    writer.int64(1, message.watchId);
-  }
-}
-
-/**
- * Asks whether an open watch has delivered every change from before this request, deletions of
- * expired keys included. Like a linearizable read, it needs a majority. If it fails, the watch is
- * canceled.
- */
-export interface ConfirmWatch {
-  readonly watchId: number;
-}
-
-export function writeConfirmWatch(writer: pb.Writer, message: ConfirmWatch): void {
-  if (message.watchId !== 0) {
-    writer.int64(1, message.watchId);
-  }
-}
-
-/** A change of one key. */
-export interface Event {
-  readonly kind: EventKind;
-  /** The new entry. After a delete, only `key` and `mod_revision` are set. */
-  readonly entry: Entry;
-  /** The previous entry, if requested. Absent if the key is new or the entry was compacted. */
-  readonly previous: Entry | null;
-  /** True for a delete because the TTL or the lease of the key ran out. */
-  readonly isExpired?: boolean | undefined;
-}
-
-export function readEvent(reader: pb.Reader): Event {
-  let $kind: Event["kind"] = "put";
-  let $entry: Event["entry"] | null = null;
-  let $previous: Event["previous"] | null = null;
-  let $isExpired: Event["isExpired"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $kind = readEventKind(reader);
-        break;
-      }
-      case 18: {
-        $entry = reader.message(readEntry);
-        break;
-      }
-      case 26: {
-        $previous = reader.message(readEntry);
-        break;
-      }
-      case 32: {
-        $isExpired = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, 4);
-    }
-  }
-  $entry ??= reader.absent(readEntry);
-  return { kind: $kind, entry: $entry, previous: $previous, isExpired: $isExpired };
-}
-
-export type EventKind = "put" | "delete";
-
-export function readEventKind(reader: pb.Reader): EventKind {
-  const number = reader.int64();
-  if (number === 0) return "put";
-  if (number === 1) return "delete";
-  throw reader.malformed(`unknown kind ${number}`);
-}
-
-export interface WatchResponse {
-  readonly header: Header;
-  readonly watchId: number;
-  readonly response: { readonly type: "created" } & WatchCreated | { readonly type: "events" } & WatchEvents | { readonly type: "cancelled" } & WatchCancelled | { readonly type: "confirmed" } & WatchConfirmed | null;
-}
-
-export function readWatchResponse(reader: pb.Reader): WatchResponse {
-  let $header: WatchResponse["header"] | null = null;
-  let $watchId: WatchResponse["watchId"] = 0;
-  let $response: WatchResponse["response"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $header = reader.message(readHeader);
-        break;
-      }
-      case 16: {
-        $watchId = reader.int64();
-        break;
-      }
-      case 26: {
-        $response = reader.member(readWatchCreatedInOneof, "created");
-        break;
-      }
-      case 34: {
-        $response = reader.member(readWatchEventsInOneof, "events");
-        break;
-      }
-      case 42: {
-        $response = reader.member(readWatchCancelledInOneof, "cancelled");
-        break;
-      }
-      case 50: {
-        $response = reader.member(readWatchConfirmedInOneof, "confirmed");
-        break;
-      }
-      default: reader.skipUnknown(tag, 6);
-    }
-  }
-  $header ??= reader.absent(readHeader);
-  return { header: $header, watchId: $watchId, response: $response };
-}
-
-/** The first response of every watch that could be created. */
-export interface WatchCreated {
-  /** The first revision that will be delivered. */
-  readonly fromRevision: number;
-  /**
-   * Random, and new for each cluster. If it differs when a client resumes a watch, the nodes have
-   * started again without their data, so the revisions mean something else. Empty while the cluster
-   * is being bootstrapped. Outside of `default`, it ends in an id of the database or shard. Both
-   * shards of a split keep that id.
-   */
-  readonly clusterId: string;
-  /**
-   * The keys whose TTL had ended by this Unix time have expired, although the revision before
-   * `from_revision` may still have them. To read the current entries at that revision, pass this
-   * time as `hidden_until_ms`. The watch delivers the deletes of these keys later.
-   */
-  readonly hiddenUntilMs?: number | undefined;
-}
-
-/**
- * Changes in order, each delivered once. All changes of a revision are in the same message, unless
- * they are too many or take too long to read. They then come in several messages, and
- * `through_revision` stays below their revision until the last of these messages, which may have no
- * events.
- */
-export interface WatchEvents {
-  readonly events: readonly (Event)[];
-  /** All changes up to this revision have been delivered. */
-  readonly throughRevision: number;
-}
-
-/** The response to ConfirmWatch. */
-export interface WatchConfirmed {
-  /** False if the watch is still catching up: ask again. */
-  readonly isCurrent: boolean;
-  /** The time of the cluster, as Unix time in milliseconds. */
-  readonly wallMs: number;
-}
-
-/** The last response of a watch. */
-export interface WatchCancelled {
-  /** Absent if the client canceled the watch. */
-  readonly error: Error | null;
-  /** If the requested history was compacted: the first revision that a new watch can start from. */
-  readonly compactRevision: number;
-}
-
-/** An error of one operation in a stream that continues. */
-export interface Error {
-  /** One of the codes in docs/reference/errors.md. */
-  readonly code: string;
-  readonly message: string;
-  /** Set for UNIQUE_VIOLATION and INDEX_VALUE_INVALID. */
-  readonly violation?: IndexViolation | undefined;
-  /**
-   * True if the store keeps this error as the result of the write's WriteId, so that every copy of
-   * the write gets it. Any other refusal says nothing about other copies.
-   */
-  readonly isStored?: boolean | undefined;
-  /**
-   * What to do, if the node knows better than the advice for the code in docs/reference/errors.md.
-   * A status has it in the trailer `dkv-advice`, percent-encoded.
-   */
-  readonly advice?: string | undefined;
-}
-
-export function readError(reader: pb.Reader): Error {
-  let $code: Error["code"] = "";
-  let $message: Error["message"] = "";
-  let $violation: Error["violation"];
-  let $isStored: Error["isStored"];
-  let $advice: Error["advice"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $code = reader.string();
-        break;
-      }
-      case 18: {
-        $message = reader.string();
-        break;
-      }
-      case 26: {
-        $violation = reader.message(readIndexViolation);
-        break;
-      }
-      case 32: {
-        $isStored = reader.bool();
-        break;
-      }
-      case 42: {
-        $advice = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, 5);
-    }
-  }
-  return { code: $code, message: $message, violation: $violation, isStored: $isStored, advice: $advice };
-}
-
-export interface PipelineRequest {
-  /** The `client` of WriteId for all operations on this stream. */
-  readonly client: string | Uint8Array;
-  /** The `done_below` of WriteId. */
-  readonly doneBelow: number;
-  readonly operations: readonly (PipelineOperation)[];
-  /**
-   * True if the client will send no more writes, and has none in flight. The store can then forget
-   * the results that it keeps for the client's retries.
-   */
-  readonly endsSession: boolean;
-  /**
-   * For a linearizable get in one round trip. The client sends the get to the leader, with the
-   * get's id in this field. At the same time, it sends the same id without operations to a
-   * follower, which responds with a `statement`. See `confirmed_by` in PipelineResult.
-   */
-  readonly parallelGet?: number | undefined;
-  /** The `since` of WriteId: the lowest one among the writes in this request. */
-  readonly since?: number | undefined;
-  /** The `given_up` of WriteId. */
-  readonly givenUp?: number | undefined;
-}
-
-export function writePipelineRequest(writer: pb.Writer, message: PipelineRequest): void {
-  if (message.client.length !== 0) {
-    writer.textOrBytes(1, message.client);
-  }
-  if (message.doneBelow !== 0) {
-    writer.int64(2, message.doneBelow);
-  }
-  for (const element of message.operations) {
-    const opened = writer.open(3);
-    writePipelineOperation(writer, element);
-    writer.close(opened);
-  }
-  if (message.endsSession !== false) {
-    writer.boolean(4, message.endsSession);
-  }
-  if (message.parallelGet !== undefined) {
-    writer.int64(5, message.parallelGet);
-  }
-  if (message.since !== undefined) {
-    writer.int64(6, message.since);
-  }
-  if (message.givenUp !== undefined) {
-    writer.int64(10, message.givenUp);
-  }
-}
-
-export interface PipelineOperation {
-  /** Chosen by the client, unique among its operations in flight on this stream. */
-  readonly id: number;
-  /** The `sequence` of WriteId; 0 if retries of this operation don't have to be recognized. */
-  readonly sequence: number;
-  /** 0 for the default timeout of the cluster. */
-  readonly timeoutMs: number;
-  readonly operation: { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "atomicWrite" } & AtomicWriteRequest | { readonly type: "query" } & QueryRequest | { readonly type: "enqueue" } & EnqueueRequest | null;
-  /**
-   * The sequence number of an earlier write that must take effect first. If the store hasn't
-   * applied that write, this operation fails with OUT_OF_ORDER. A number below `done_below` counts
-   * as applied. A read with `sequence` and `after` goes through the log like a write, so a later
-   * write can name the read in its own `after`.
-   */
-  readonly after: number;
-  /** Further operations that must take effect first, like `after`. */
-  readonly alsoAfter?: Sequences | undefined;
-}
-
-export function writePipelineOperation(writer: pb.Writer, message: PipelineOperation): void {
-  if (message.id !== 0) {
-    writer.int64(1, message.id);
-  }
-  if (message.sequence !== 0) {
-    writer.int64(2, message.sequence);
-  }
-  if (message.timeoutMs !== 0) {
-    writer.int64(3, message.timeoutMs);
-  }
-  switch (message.operation?.type) {
-    case "put": {
-      const opened = writer.open(4, message.operation.key.length + 2 + message.operation.value.length + 2);
-      writePutRequest(writer, message.operation);
-      writer.close(opened);
-      break;
-    }
-    case "get": {
-      const opened = writer.open(5, message.operation.key.length + 2);
-      writeGetRequest(writer, message.operation);
-      writer.close(opened);
-      break;
-    }
-    case "delete": {
-      const opened = writer.open(6);
-      writeDeleteRequest(writer, message.operation);
-      writer.close(opened);
-      break;
-    }
-    case "transact": {
-      const opened = writer.open(7);
-      writeTransactRequest(writer, message.operation);
-      writer.close(opened);
-      break;
-    }
-    case "atomicWrite": {
-      const opened = writer.open(9);
-      writeAtomicWriteRequest(writer, message.operation);
-      writer.close(opened);
-      break;
-    }
-    case "query": {
-      const opened = writer.open(10, message.operation.cursor.length + 2);
-      writeQueryRequest(writer, message.operation);
-      writer.close(opened);
-      break;
-    }
-    case "enqueue": {
-      const opened = writer.open(11, message.operation.queue.length + 2 + message.operation.value.length + 2);
-      writeEnqueueRequest(writer, message.operation);
-      writer.close(opened);
-      break;
-    }
-  }
-  if (message.after !== 0) {
-    writer.int64(8, message.after);
-  }
-  if (message.alsoAfter !== undefined) {
-    const opened = writer.open(15);
-    writeSequences(writer, message.alsoAfter);
-    writer.close(opened);
-  }
-}
-
-/** An atomic write of Deno KV, as in kvconnect.proto, except that it is applied only once. */
-export interface AtomicWriteRequest {
-  /** The name of the Deno KV database. Its entries have keys that begin with "denokv/NAME/". */
-  readonly database: string;
-  /** The write changes nothing unless all of them hold. */
-  readonly checks: readonly (AtomicCheck)[];
-  /** Each sees the changes of the earlier ones. */
-  readonly mutations: readonly (AtomicMutation)[];
-  /** The queue of Deno KV is "denokv/NAME/\xffqueue:denokv/". Its values are in V8's format. */
-  readonly enqueues?: readonly (EnqueueRequest)[] | undefined;
-}
-
-export function writeAtomicWriteRequest(writer: pb.Writer, message: AtomicWriteRequest): void {
-  if (message.database !== "") {
-    writer.string(1, message.database);
-  }
-  for (const element of message.checks) {
-    const opened = writer.open(2, element.key.length + 2 + element.versionstamp.length + 2);
-    writeAtomicCheck(writer, element);
-    writer.close(opened);
-  }
-  for (const element of message.mutations) {
-    const opened = writer.open(3, element.key.length + 2 + element.value.length + 2);
-    writeAtomicMutation(writer, element);
-    writer.close(opened);
-  }
-  if (message.enqueues !== undefined) {
-    for (const element of message.enqueues) {
-      const opened = writer.open(4, element.queue.length + 2 + element.value.length + 2);
-      writeEnqueueRequest(writer, element);
-      writer.close(opened);
-    }
-  }
-}
-
-/** Requires that an entry of Deno KV is unchanged. */
-export interface AtomicCheck {
-  /** As Deno encodes it. */
-  readonly key: Uint8Array;
-  /** 10 bytes; empty if the entry must not exist. */
-  readonly versionstamp: Uint8Array;
-}
-
-export function writeAtomicCheck(writer: pb.Writer, message: AtomicCheck): void {
-  if (message.key.length !== 0) {
-    writer.bytes(1, message.key);
-  }
-  if (message.versionstamp.length !== 0) {
-    writer.bytes(2, message.versionstamp);
-  }
-}
-
-/** A change of an entry of Deno KV. */
-export interface AtomicMutation {
-  /** As Deno encodes it. */
-  readonly key: Uint8Array;
-  /**
-   * "set", "delete", "sum", "min", "max", or "setSuffixed", which appends the versionstamp to the
-   * key.
-   */
-  readonly kind: string;
-  /** The value or the operand. */
-  readonly value: Uint8Array;
-  /** "v8", "u64" or "bytes". */
-  readonly encoding: string;
-  /** The entry of a set expires after this time; absent for never. */
-  readonly ttlMs?: number | undefined;
-}
-
-export function writeAtomicMutation(writer: pb.Writer, message: AtomicMutation): void {
-  if (message.key.length !== 0) {
-    writer.bytes(1, message.key);
-  }
-  if (message.kind !== "") {
-    writer.string(2, message.kind);
-  }
-  if (message.value.length !== 0) {
-    writer.bytes(3, message.value);
-  }
-  if (message.encoding !== "") {
-    writer.string(4, message.encoding);
-  }
-  if (message.ttlMs !== undefined) {
-    writer.int64(5, message.ttlMs);
-  }
-}
-
-export interface AtomicWriteResponse {
-  /** The revision of the write, which is the first 8 bytes of its versionstamp. */
-  readonly revision: number;
-  /** True if all checks held. */
-  readonly succeeded: boolean;
-  /**
-   * The last 2 bytes of the versionstamp; absent for 0. A write that only enqueues takes no
-   * revision, so this number makes its versionstamp higher than all earlier ones.
-   */
-  readonly stampCount?: number | undefined;
-}
-
-export interface PipelineResponse {
-  readonly header: Header;
-  readonly results: readonly (PipelineResult)[];
-  /**
-   * True if this node is a follower that makes a majority together with the leader. The client can
-   * then ask this node to confirm a `parallel_get`.
-   */
-  readonly isWitness?: boolean | undefined;
-  /**
-   * The index of the last log entry that the node has applied, for the `since` of later writes.
-   * Absent if the client may not use the database.
-   */
-  readonly appliedIndex?: number | undefined;
-}
-
-export function readPipelineResponse(reader: pb.Reader): PipelineResponse {
-  let $header: PipelineResponse["header"] | null = null;
-  const $results: PipelineResponse["results"][number][] = [];
-  let $isWitness: PipelineResponse["isWitness"];
-  let $appliedIndex: PipelineResponse["appliedIndex"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $header = reader.message(readHeader);
-        break;
-      }
-      case 18: {
-        reader.countElement($results);
-        $results.push(reader.message(readPipelineResult));
-        break;
-      }
-      case 24: {
-        $isWitness = reader.bool();
-        break;
-      }
-      case 32: {
-        $appliedIndex = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, 4);
-    }
-  }
-  $header ??= reader.absent(readHeader);
-  return { header: $header, results: $results, isWitness: $isWitness, appliedIndex: $appliedIndex };
-}
-
-/** The result of one operation. The responses in it have no headers. */
-export interface PipelineResult {
-  /** The id of the operation. */
-  readonly id: number;
-  readonly result: { readonly type: "error" } & Error | { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "atomicWrite" } & AtomicWriteResponse | { readonly type: "query" } & QueryResponse | { readonly type: "enqueue" } & EnqueueResponse | { readonly type: "statement" } & Statement;
-  /**
-   * Only in the leader's result of a `parallel_get`: the statements of followers that would prove
-   * that it was still the leader, separated by spaces. If the field is present, the result counts
-   * only if the statement that the client got from the follower is among them. Otherwise, the
-   * client must repeat the get.
-   */
-  readonly confirmedBy?: string | undefined;
-}
-
-export function readPipelineResult(reader: pb.Reader): PipelineResult {
-  let $id: PipelineResult["id"] = 0;
-  let $result: PipelineResult["result"] | null = null;
-  let $confirmedBy: PipelineResult["confirmedBy"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $id = reader.int64();
-        break;
-      }
-      case 18: {
-        $result = reader.member(readErrorInOneof, "error");
-        break;
-      }
-      case 26: {
-        $result = reader.member(readPutResponseInOneof, "put");
-        break;
-      }
-      case 34: {
-        $result = reader.member(readGetResponseInOneof, "get");
-        break;
-      }
-      case 42: {
-        $result = reader.member(readDeleteResponseInOneof, "delete");
-        break;
-      }
-      case 50: {
-        $result = reader.member(readTransactResponseInOneof, "transact");
-        break;
-      }
-      case 58: {
-        $result = reader.member(readAtomicWriteResponseInOneof, "atomicWrite");
-        break;
-      }
-      case 66: {
-        $result = reader.member(readQueryResponseInOneof, "query");
-        break;
-      }
-      case 74: {
-        $result = reader.member(readEnqueueResponseInOneof, "enqueue");
-        break;
-      }
-      case 82: {
-        $result = reader.member(readStatementInOneof, "statement");
-        break;
-      }
-      case 90: {
-        $confirmedBy = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, 11);
-    }
-  }
-  if ($result === null) throw reader.malformed("PipelineResult is empty, or has an unknown result");
-  return { id: $id, result: $result, confirmedBy: $confirmedBy };
-}
-
-/** What a follower says about its term and its leader. */
-export interface Statement {
-  /** Opaque text without spaces. */
-  readonly value: string;
 }
 
 export interface GrantRequest {
@@ -3000,283 +2107,6 @@ export function readListedLease(reader: pb.Reader): ListedLease {
   return { lease: $lease };
 }
 
-export interface CompactRequest {
-  /** The first revision that can still be read and watched. */
-  readonly revision: number;
-  /**
-   * If the store hasn't reached `revision` yet, raise its revision to that number. Without this
-   * flag, a future revision is an error.
-   */
-  readonly raise: boolean;
-  /**
-   * Compact as the cluster's automatic compaction does: a watch may still start before `revision`,
-   * as long as it would miss no change.
-   */
-  readonly isAutomatic?: boolean | undefined;
-  /** Like `raise`, but only if no key was ever written to the store, so that no history is lost. */
-  readonly raiseIfUnused?: boolean | undefined;
-}
-
-export function writeCompactRequest(writer: pb.Writer, message: CompactRequest): void {
-  if (message.revision !== 0) {
-    writer.int64(1, message.revision);
-  }
-  if (message.raise !== false) {
-    writer.boolean(2, message.raise);
-  }
-  if (message.isAutomatic !== undefined) {
-    writer.boolean(3, message.isAutomatic);
-  }
-  if (message.raiseIfUnused !== undefined) {
-    writer.boolean(4, message.raiseIfUnused);
-  }
-}
-
-export interface CompactResponse {
-  readonly header: Header | null;
-}
-
-export function readCompactResponse(reader: pb.Reader): CompactResponse {
-  let $header: CompactResponse["header"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $header = reader.message(readHeader);
-        break;
-      }
-      default: reader.skipUnknown(tag, 1);
-    }
-  }
-  return { header: $header };
-}
-
-export interface RestoreRequest {
-  /** Message RestoreStep of entry.proto, which may change between releases. */
-  readonly step: string | Uint8Array;
-}
-
-export function writeRestoreRequest(writer: pb.Writer, message: RestoreRequest): void {
-  if (message.step.length !== 0) {
-    writer.textOrBytes(1, message.step);
-  }
-}
-
-export interface RestoreResponse {
-  readonly header: Header | null;
-  /** True until the group has derived the entries of its indexes from all loaded records. */
-  readonly lacksEntries: boolean;
-  /** The number of keys that the group has so far, with these entries. */
-  readonly keys: number;
-}
-
-export function readRestoreResponse(reader: pb.Reader): RestoreResponse {
-  let $header: RestoreResponse["header"] | null = null;
-  let $lacksEntries: RestoreResponse["lacksEntries"] = false;
-  let $keys: RestoreResponse["keys"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $header = reader.message(readHeader);
-        break;
-      }
-      case 16: {
-        $lacksEntries = reader.bool();
-        break;
-      }
-      case 24: {
-        $keys = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, 3);
-    }
-  }
-  return { header: $header, lacksEntries: $lacksEntries, keys: $keys };
-}
-
-export interface ScanTenantsRequest {
-  /**
-   * What follows `TENANT/` in the keys. Without it, each tenant has one entry, which has only the
-   * key `TENANT/`.
-   */
-  readonly prefix?: string | Uint8Array | undefined;
-  /** The lowest key to look at, such as the `next` of the previous page. */
-  readonly start: string | Uint8Array;
-  /**
-   * The most entries to return; 0 for 1000. A page ends after 1000 entries or 1 MiB in any case.
-   */
-  readonly limit: number;
-}
-
-export function writeScanTenantsRequest(writer: pb.Writer, message: ScanTenantsRequest): void {
-  if (message.prefix !== undefined) {
-    writer.textOrBytes(1, message.prefix);
-  }
-  if (message.start.length !== 0) {
-    writer.textOrBytes(2, message.start);
-  }
-  if (message.limit !== 0) {
-    writer.int64(3, message.limit);
-  }
-}
-
-export interface ScanTenantsResponse {
-  readonly header: Header | null;
-  /** In key order. A page may be empty, although more follow. */
-  readonly entries: readonly (Entry)[];
-  /** Where the next page starts; empty after the last one. */
-  readonly next: Uint8Array;
-}
-
-export function readScanTenantsResponse(reader: pb.Reader): ScanTenantsResponse {
-  let $header: ScanTenantsResponse["header"] | null = null;
-  const $entries: ScanTenantsResponse["entries"][number][] = [];
-  let $next: ScanTenantsResponse["next"] = pb.NO_BYTES;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $header = reader.message(readHeader);
-        break;
-      }
-      case 18: {
-        reader.countElement($entries);
-        $entries.push(reader.message(readEntry));
-        break;
-      }
-      case 26: {
-        $next = reader.copy();
-        break;
-      }
-      default: reader.skipUnknown(tag, 3);
-    }
-  }
-  return { header: $header, entries: $entries, next: $next };
-}
-
-export interface BrowseRequest {
-  /** Empty for the top level. */
-  readonly prefix: string | Uint8Array;
-  /** The `next` of the previous page. */
-  readonly start: string | Uint8Array;
-  /**
-   * Return no folders, but the keys at any depth that contain these bytes within 2 KiB after the
-   * prefix.
-   */
-  readonly search: string | Uint8Array;
-  /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
-  readonly allowStale: boolean;
-}
-
-export function writeBrowseRequest(writer: pb.Writer, message: BrowseRequest): void {
-  if (message.prefix.length !== 0) {
-    writer.textOrBytes(1, message.prefix);
-  }
-  if (message.start.length !== 0) {
-    writer.textOrBytes(2, message.start);
-  }
-  if (message.search.length !== 0) {
-    writer.textOrBytes(3, message.search);
-  }
-  if (message.allowStale !== false) {
-    writer.boolean(4, message.allowStale);
-  }
-}
-
-export interface BrowseResponse {
-  readonly header: Header | null;
-  /** In key order. A page may be empty, although more follow. */
-  readonly nodes: readonly (TreeNode)[];
-  /** Where the next page starts; empty after the last one. */
-  readonly next: Uint8Array;
-}
-
-export function readBrowseResponse(reader: pb.Reader): BrowseResponse {
-  let $header: BrowseResponse["header"] | null = null;
-  const $nodes: BrowseResponse["nodes"][number][] = [];
-  let $next: BrowseResponse["next"] = pb.NO_BYTES;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $header = reader.message(readHeader);
-        break;
-      }
-      case 18: {
-        reader.countElement($nodes);
-        $nodes.push(reader.message(readTreeNode));
-        break;
-      }
-      case 26: {
-        $next = reader.copy();
-        break;
-      }
-      default: reader.skipUnknown(tag, 3);
-    }
-  }
-  return { header: $header, nodes: $nodes, next: $next };
-}
-
-/** A key, or a folder: the keys with a prefix that ends in `/`, or with a part of a Deno KV key. */
-export interface TreeNode {
-  /** The whole key or prefix. */
-  readonly key: Uint8Array;
-  /** True if `key` is a prefix. */
-  readonly isFolder: boolean;
-  /** The number of keys, at any depth. */
-  readonly keys: number;
-  /** The size of their values. */
-  readonly bytes: number;
-  /** True if `bytes` is extrapolated from the first keys. */
-  readonly isEstimate: boolean;
-  /**
-   * As in Entry; 0 for a folder. This property also holds the field `expires_at_ms`, as an id of
-   * `proto/formats/deadline.ts`.
-   */
-  readonly lease: bigint;
-}
-
-export function readTreeNode(reader: pb.Reader): TreeNode {
-  let $expiresAtMs: number | undefined;
-  let $key: TreeNode["key"] = pb.NO_BYTES;
-  let $isFolder: TreeNode["isFolder"] = false;
-  let $keys: TreeNode["keys"] = 0;
-  let $bytes: TreeNode["bytes"] = 0;
-  let $isEstimate: TreeNode["isEstimate"] = false;
-  let $lease: TreeNode["lease"] = 0n;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.copy();
-        break;
-      }
-      case 16: {
-        $isFolder = reader.bool();
-        break;
-      }
-      case 24: {
-        $keys = reader.int64();
-        break;
-      }
-      case 32: {
-        $bytes = reader.int64();
-        break;
-      }
-      case 40: {
-        $isEstimate = reader.bool();
-        break;
-      }
-      case 48: {
-        $lease = reader.bigint();
-        break;
-      }
-      case 56: {
-        $expiresAtMs = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, 7);
-    }
-  }
-  return { key: $key, isFolder: $isFolder, keys: $keys, bytes: $bytes, isEstimate: $isEstimate, lease: deadline.joinExpiry($lease, $expiresAtMs) };
-}
-
 export interface LockRequest {
   /** Permissions and the shard are the same as for keys that begin with the name and a `/`. */
   readonly name: string | Uint8Array;
@@ -3372,63 +2202,6 @@ export function readLockResponse(reader: pb.Reader): LockResponse {
     }
   }
   return { header: $header, isHeld: $isHeld, key: $key, revision: $revision, ahead: $ahead };
-}
-
-export interface EraseTenantRequest {
-  /** The part of the keys before their first "/". Not empty. */
-  readonly tenant: string | Uint8Array;
-  /** Makes retries safe. Each step needs its own. */
-  readonly writeId?: WriteId | undefined;
-}
-
-export function writeEraseTenantRequest(writer: pb.Writer, message: EraseTenantRequest): void {
-  if (message.tenant.length !== 0) {
-    writer.textOrBytes(1, message.tenant);
-  }
-  if (message.writeId !== undefined) {
-    const opened = writer.open(2, message.writeId.client.length + 2);
-    writeWriteId(writer, message.writeId);
-    writer.close(opened);
-  }
-}
-
-export interface EraseTenantResponse {
-  readonly header: Header | null;
-  /** How many keys, messages, schedules, settings and indexes this step has deleted. */
-  readonly deleted: number;
-  /** False if nothing was left of the tenant after this step. */
-  readonly more: boolean;
-  /** The Unix time of the step in milliseconds. */
-  readonly timeMs: number;
-}
-
-export function readEraseTenantResponse(reader: pb.Reader): EraseTenantResponse {
-  let $header: EraseTenantResponse["header"] | null = null;
-  let $deleted: EraseTenantResponse["deleted"] = 0;
-  let $more: EraseTenantResponse["more"] = false;
-  let $timeMs: EraseTenantResponse["timeMs"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $header = reader.message(readHeader);
-        break;
-      }
-      case 16: {
-        $deleted = reader.int64();
-        break;
-      }
-      case 24: {
-        $more = reader.bool();
-        break;
-      }
-      case 32: {
-        $timeMs = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, 4);
-    }
-  }
-  return { header: $header, deleted: $deleted, more: $more, timeMs: $timeMs };
 }
 
 export interface ListLocksRequest {
@@ -3538,6 +2311,77 @@ export function readLockCandidate(reader: pb.Reader): LockCandidate {
   }
   return { lease: $lease, revision: $revision, holder: $holder };
 }
+
+/**
+ * Creates the indexes that don't exist, and returns the state of each. The store goes on building a
+ * large index after the response. A failed index is built again if a record that its error names
+ * has changed since. The user must be allowed to read and to write the whole prefix.
+ */
+export const INDEXES_CREATE_INDEXES: pb.ClientMethod<CreateIndexesRequest, CreateIndexesResponse, "unary"> = {
+  path: "/kvstore.v1.Indexes/CreateIndexes",
+  kind: "unary",
+  writeRequest: writeCreateIndexesRequest,
+  readResponse: readCreateIndexesResponse,
+};
+
+/** Drops an index; its records stay. Needs the same permissions. Fails with INDEX_NOT_FOUND. */
+export const INDEXES_DROP_INDEX: pb.ClientMethod<DropIndexRequest, DropIndexResponse, "unary"> = {
+  path: "/kvstore.v1.Indexes/DropIndex",
+  kind: "unary",
+  writeRequest: writeDropIndexRequest,
+  readResponse: readDropIndexResponse,
+};
+
+/**
+ * Returns one page of the indexes whose prefixes the user may read. If there are none, the user
+ * must be allowed to read the requested prefix.
+ */
+export const INDEXES_LIST_INDEXES: pb.ClientMethod<ListIndexesRequest, ListIndexesResponse, "unary"> = {
+  path: "/kvstore.v1.Indexes/ListIndexes",
+  kind: "unary",
+  writeRequest: writeListIndexesRequest,
+  readResponse: readListIndexesResponse,
+};
+
+/**
+ * Returns one page of the records in a range of an index, or counts them. The user must be allowed
+ * to read the whole prefix. Fails with INDEX_NOT_FOUND, with INDEX_NOT_READY during the build, and
+ * with the error of the build if that has failed.
+ */
+export const INDEXES_QUERY: pb.ClientMethod<QueryRequest, QueryResponse, "unary"> = {
+  path: "/kvstore.v1.Indexes/Query",
+  kind: "unary",
+  writeRequest: writeQueryRequest,
+  readResponse: readQueryResponse,
+};
+
+/**
+ * Deletes one batch of the records that Query would return, atomically and from the first record
+ * on. Repeat the call while `more` is true. The user must be allowed to read and to write the whole
+ * prefix. Fails like Query. To delete together with other writes, send a Transact that compares the
+ * QueriedRange of a query, and deletes its keys.
+ */
+export const INDEXES_DELETE_MATCHES: pb.ClientMethod<DeleteMatchesRequest, DeleteMatchesResponse, "unary"> = {
+  path: "/kvstore.v1.Indexes/DeleteMatches",
+  kind: "unary",
+  writeRequest: writeDeleteMatchesRequest,
+  readResponse: readDeleteMatchesResponse,
+};
+
+/** Secondary indexes of JSON values: see the message Index. */
+export const INDEXES_METHODS: {
+  readonly CreateIndexes: typeof INDEXES_CREATE_INDEXES;
+  readonly DropIndex: typeof INDEXES_DROP_INDEX;
+  readonly ListIndexes: typeof INDEXES_LIST_INDEXES;
+  readonly Query: typeof INDEXES_QUERY;
+  readonly DeleteMatches: typeof INDEXES_DELETE_MATCHES;
+} = {
+  CreateIndexes: INDEXES_CREATE_INDEXES,
+  DropIndex: INDEXES_DROP_INDEX,
+  ListIndexes: INDEXES_LIST_INDEXES,
+  Query: INDEXES_QUERY,
+  DeleteMatches: INDEXES_DELETE_MATCHES,
+};
 
 /**
  * A secondary index of the JSON objects below a prefix. The store changes its entries together with
@@ -3675,6 +2519,46 @@ export function writeIndexCondition(writer: pb.Writer, message: IndexCondition):
   }
 }
 
+export interface CreateIndexesRequest {
+  /** 1 to 32 indexes. In a sharded database, they must be in one shard. */
+  readonly indexes: readonly (Index)[];
+}
+
+export function writeCreateIndexesRequest(writer: pb.Writer, message: CreateIndexesRequest): void {
+  for (const element of message.indexes) {
+    const opened = writer.open(1, element.prefix.length + 2);
+    writeIndex(writer, element);
+    writer.close(opened);
+  }
+}
+
+export interface CreateIndexesResponse {
+  /** As in all responses. */
+  readonly header: Header | null;
+  /** In the order of the request. */
+  readonly indexes: readonly (IndexInfo)[];
+}
+
+export function readCreateIndexesResponse(reader: pb.Reader): CreateIndexesResponse {
+  let $header: CreateIndexesResponse["header"] | null = null;
+  const $indexes: CreateIndexesResponse["indexes"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $header = reader.message(readHeader);
+        break;
+      }
+      case 18: {
+        reader.countElement($indexes);
+        $indexes.push(reader.message(readIndexInfo));
+        break;
+      }
+      default: reader.skipUnknown(tag, 2);
+    }
+  }
+  return { header: $header, indexes: $indexes };
+}
+
 /** An index and its state. */
 export interface IndexInfo {
   /** The definition, with its fields. */
@@ -3746,120 +2630,38 @@ export function readIndexInfoState(reader: pb.Reader): IndexInfoState {
   throw reader.malformed(`unknown state ${number}`);
 }
 
-/**
- * One or several ranges of the entries of an index. Each value is a text in Extended JSON, such as
- * `"ann"` with the quotes, `25` or `{"$date":"2026-01-01T00:00:00Z"}`.
- */
-export interface IndexRange {
-  /** Without `fields`, the only index with that prefix and name. */
-  readonly index: Index;
-  /** The values of the first fields. `null` also finds the records that lack the field. */
-  readonly equals: readonly (string)[];
-  /**
-   * The lowest value of the field after `equals` and `any_of`. If only one of `start` and `end` is
-   * set, the range has only values of that bound's type.
-   */
-  readonly start?: string | undefined;
-  /** Exclusive. */
-  readonly end?: string | undefined;
-  /** The values that the fields after `equals` may have. They only select, and don't sort. */
-  readonly anyOf?: IndexAlternatives | undefined;
-  /** Instead of `start` and `end`: a text with which that field begins, such as `"an"`. */
-  readonly startsWith?: string | undefined;
+/** The record that an index has refused. */
+export interface IndexViolation {
+  /** The name of the index. */
+  readonly index: string;
+  /** The key of the record. */
+  readonly key: string;
+  /** The key of the record that has the same unique values, if the caller may read that key. */
+  readonly otherKey?: string | undefined;
 }
 
-export function writeIndexRange(writer: pb.Writer, message: IndexRange): void {
-  if (message.index !== null) {
-    const opened = writer.open(1, message.index.prefix.length + 2);
-    writeIndex(writer, message.index);
-    writer.close(opened);
-  }
-  for (const element of message.equals) {
-    writer.string(2, element);
-  }
-  if (message.start !== undefined) {
-    writer.string(3, message.start);
-  }
-  if (message.end !== undefined) {
-    writer.string(4, message.end);
-  }
-  if (message.anyOf !== undefined) {
-    const opened = writer.open(5);
-    writeIndexAlternatives(writer, message.anyOf);
-    writer.close(opened);
-  }
-  if (message.startsWith !== undefined) {
-    writer.string(6, message.startsWith);
-  }
-}
-
-/** A record must match one of the alternatives. If there are none, no record matches. */
-export interface IndexAlternatives {
-  /**
-   * At most 1000, in any order; more fail with REQUEST_TOO_LARGE. All have the same number of
-   * values.
-   */
-  readonly alternatives: readonly (IndexAlternative)[];
-}
-
-export function writeIndexAlternatives(writer: pb.Writer, message: IndexAlternatives): void {
-  for (const element of message.alternatives) {
-    const opened = writer.open(1);
-    writeIndexAlternative(writer, element);
-    writer.close(opened);
-  }
-}
-
-/** One alternative of a query. */
-export interface IndexAlternative {
-  /** The values of one or more successive fields, as in `IndexRange.equals`. */
-  readonly equals: readonly (string)[];
-}
-
-export function writeIndexAlternative(writer: pb.Writer, message: IndexAlternative): void {
-  for (const element of message.equals) {
-    writer.string(1, element);
-  }
-}
-
-export interface CreateIndexesRequest {
-  /** 1 to 32 indexes. In a sharded database, they must be in one shard. */
-  readonly indexes: readonly (Index)[];
-}
-
-export function writeCreateIndexesRequest(writer: pb.Writer, message: CreateIndexesRequest): void {
-  for (const element of message.indexes) {
-    const opened = writer.open(1, element.prefix.length + 2);
-    writeIndex(writer, element);
-    writer.close(opened);
-  }
-}
-
-export interface CreateIndexesResponse {
-  /** As in all responses. */
-  readonly header: Header | null;
-  /** In the order of the request. */
-  readonly indexes: readonly (IndexInfo)[];
-}
-
-export function readCreateIndexesResponse(reader: pb.Reader): CreateIndexesResponse {
-  let $header: CreateIndexesResponse["header"] | null = null;
-  const $indexes: CreateIndexesResponse["indexes"][number][] = [];
+export function readIndexViolation(reader: pb.Reader): IndexViolation {
+  let $index: IndexViolation["index"] = "";
+  let $key: IndexViolation["key"] = "";
+  let $otherKey: IndexViolation["otherKey"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $header = reader.message(readHeader);
+        $index = reader.string();
         break;
       }
       case 18: {
-        reader.countElement($indexes);
-        $indexes.push(reader.message(readIndexInfo));
+        $key = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, 2);
+      case 26: {
+        $otherKey = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, 3);
     }
   }
-  return { header: $header, indexes: $indexes };
+  return { index: $index, key: $key, otherKey: $otherKey };
 }
 
 export interface DropIndexRequest {
@@ -3894,72 +2696,67 @@ export function readDropIndexResponse(reader: pb.Reader): DropIndexResponse {
   return { header: $header };
 }
 
-export interface DeleteMatchesRequest {
-  /** The records to delete. Without a filter, it fails with INDEX_INVALID, unless `all` is set. */
-  readonly range: IndexRange | null;
-  /** Makes retries safe. Each batch needs its own. */
-  readonly writeId?: WriteId | undefined;
-  /** Confirms that a range without a filter is meant to delete all records of the index. */
-  readonly all?: boolean | undefined;
+export interface ListIndexesRequest {
+  /** List the indexes whose prefixes begin with these bytes. */
+  readonly prefix: string | Uint8Array;
+  /** List only the indexes that have this name, and exactly `prefix` as their prefix. */
+  readonly name?: string | undefined;
+  /** The `cursor` of the previous page; empty for the first page. */
+  readonly cursor: string | Uint8Array;
+  /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
+  readonly allowStale: boolean;
 }
 
-export function writeDeleteMatchesRequest(writer: pb.Writer, message: DeleteMatchesRequest): void {
-  if (message.range !== null) {
-    const opened = writer.open(1);
-    writeIndexRange(writer, message.range);
-    writer.close(opened);
+export function writeListIndexesRequest(writer: pb.Writer, message: ListIndexesRequest): void {
+  if (message.prefix.length !== 0) {
+    writer.textOrBytes(1, message.prefix);
   }
-  if (message.writeId !== undefined) {
-    const opened = writer.open(2, message.writeId.client.length + 2);
-    writeWriteId(writer, message.writeId);
-    writer.close(opened);
+  if (message.name !== undefined) {
+    writer.string(2, message.name);
   }
-  if (message.all !== undefined) {
-    writer.boolean(3, message.all);
+  if (message.cursor.length !== 0) {
+    writer.textOrBytes(3, message.cursor);
+  }
+  if (message.allowStale !== false) {
+    writer.boolean(4, message.allowStale);
   }
 }
 
-export interface DeleteMatchesResponse {
+export interface ListIndexesResponse {
   /** As in all responses. */
   readonly header: Header | null;
-  /** The revision of the batch, or the current revision if no record matched. */
-  readonly revision: number;
   /**
-   * The number of deleted records. A batch ends with the record that brings it to 4000 records and
-   * index entries, or to 4 MiB of records.
+   * Sorted by prefix and name. If the requested prefix includes a tenant and its `/`, the list also
+   * has that tenant's inherited indexes, which sort like their declarations.
    */
-  readonly deleted: number;
-  /** True if records still match at `revision`. */
-  readonly more: boolean;
+  readonly indexes: readonly (IndexInfo)[];
+  /** Where the next page begins; empty if this is the last page. */
+  readonly cursor: Uint8Array;
 }
 
-export function readDeleteMatchesResponse(reader: pb.Reader): DeleteMatchesResponse {
-  let $header: DeleteMatchesResponse["header"] | null = null;
-  let $revision: DeleteMatchesResponse["revision"] = 0;
-  let $deleted: DeleteMatchesResponse["deleted"] = 0;
-  let $more: DeleteMatchesResponse["more"] = false;
+export function readListIndexesResponse(reader: pb.Reader): ListIndexesResponse {
+  let $header: ListIndexesResponse["header"] | null = null;
+  const $indexes: ListIndexesResponse["indexes"][number][] = [];
+  let $cursor: ListIndexesResponse["cursor"] = pb.NO_BYTES;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
         $header = reader.message(readHeader);
         break;
       }
-      case 16: {
-        $revision = reader.int64();
+      case 18: {
+        reader.countElement($indexes);
+        $indexes.push(reader.message(readIndexInfo));
         break;
       }
-      case 24: {
-        $deleted = reader.int64();
+      case 26: {
+        $cursor = reader.copy();
         break;
       }
-      case 32: {
-        $more = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, 4);
+      default: reader.skipUnknown(tag, 3);
     }
   }
-  return { header: $header, revision: $revision, deleted: $deleted, more: $more };
+  return { header: $header, indexes: $indexes, cursor: $cursor };
 }
 
 export interface QueryRequest {
@@ -4095,6 +2892,82 @@ export function readQueryResponse(reader: pb.Reader): QueryResponse {
 }
 
 /**
+ * One or several ranges of the entries of an index. Each value is a text in Extended JSON, such as
+ * `"ann"` with the quotes, `25` or `{"$date":"2026-01-01T00:00:00Z"}`.
+ */
+export interface IndexRange {
+  /** Without `fields`, the only index with that prefix and name. */
+  readonly index: Index;
+  /** The values of the first fields. `null` also finds the records that lack the field. */
+  readonly equals: readonly (string)[];
+  /**
+   * The lowest value of the field after `equals` and `any_of`. If only one of `start` and `end` is
+   * set, the range has only values of that bound's type.
+   */
+  readonly start?: string | undefined;
+  /** Exclusive. */
+  readonly end?: string | undefined;
+  /** The values that the fields after `equals` may have. They only select, and don't sort. */
+  readonly anyOf?: IndexAlternatives | undefined;
+  /** Instead of `start` and `end`: a text with which that field begins, such as `"an"`. */
+  readonly startsWith?: string | undefined;
+}
+
+export function writeIndexRange(writer: pb.Writer, message: IndexRange): void {
+  if (message.index !== null) {
+    const opened = writer.open(1, message.index.prefix.length + 2);
+    writeIndex(writer, message.index);
+    writer.close(opened);
+  }
+  for (const element of message.equals) {
+    writer.string(2, element);
+  }
+  if (message.start !== undefined) {
+    writer.string(3, message.start);
+  }
+  if (message.end !== undefined) {
+    writer.string(4, message.end);
+  }
+  if (message.anyOf !== undefined) {
+    const opened = writer.open(5);
+    writeIndexAlternatives(writer, message.anyOf);
+    writer.close(opened);
+  }
+  if (message.startsWith !== undefined) {
+    writer.string(6, message.startsWith);
+  }
+}
+
+/** A record must match one of the alternatives. If there are none, no record matches. */
+export interface IndexAlternatives {
+  /**
+   * At most 1000, in any order; more fail with REQUEST_TOO_LARGE. All have the same number of
+   * values.
+   */
+  readonly alternatives: readonly (IndexAlternative)[];
+}
+
+export function writeIndexAlternatives(writer: pb.Writer, message: IndexAlternatives): void {
+  for (const element of message.alternatives) {
+    const opened = writer.open(1);
+    writeIndexAlternative(writer, element);
+    writer.close(opened);
+  }
+}
+
+/** One alternative of a query. */
+export interface IndexAlternative {
+  /** The values of one or more successive fields, as in `IndexRange.equals`. */
+  readonly equals: readonly (string)[];
+}
+
+export function writeIndexAlternative(writer: pb.Writer, message: IndexAlternative): void {
+  for (const element of message.equals) {
+    writer.string(1, element);
+  }
+}
+
+/**
  * The part of an index that queries have returned. As a comparison, it holds if that part still has
  * `count` records, and none of these records has changed after `revision`, in any field. It doesn't
  * hold if the index has been dropped since.
@@ -4140,143 +3013,181 @@ export function writeQueriedRange(writer: pb.Writer, message: QueriedRange): voi
   }
 }
 
-export interface ListIndexesRequest {
-  /** List the indexes whose prefixes begin with these bytes. */
-  readonly prefix: string | Uint8Array;
-  /** List only the indexes that have this name, and exactly `prefix` as their prefix. */
-  readonly name?: string | undefined;
-  /** The `cursor` of the previous page; empty for the first page. */
-  readonly cursor: string | Uint8Array;
-  /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
-  readonly allowStale: boolean;
+export interface DeleteMatchesRequest {
+  /** The records to delete. Without a filter, it fails with INDEX_INVALID, unless `all` is set. */
+  readonly range: IndexRange | null;
+  /** Makes retries safe. Each batch needs its own. */
+  readonly writeId?: WriteId | undefined;
+  /** Confirms that a range without a filter is meant to delete all records of the index. */
+  readonly all?: boolean | undefined;
 }
 
-export function writeListIndexesRequest(writer: pb.Writer, message: ListIndexesRequest): void {
-  if (message.prefix.length !== 0) {
-    writer.textOrBytes(1, message.prefix);
+export function writeDeleteMatchesRequest(writer: pb.Writer, message: DeleteMatchesRequest): void {
+  if (message.range !== null) {
+    const opened = writer.open(1);
+    writeIndexRange(writer, message.range);
+    writer.close(opened);
   }
-  if (message.name !== undefined) {
-    writer.string(2, message.name);
+  if (message.writeId !== undefined) {
+    const opened = writer.open(2, message.writeId.client.length + 2);
+    writeWriteId(writer, message.writeId);
+    writer.close(opened);
   }
-  if (message.cursor.length !== 0) {
-    writer.textOrBytes(3, message.cursor);
-  }
-  if (message.allowStale !== false) {
-    writer.boolean(4, message.allowStale);
+  if (message.all !== undefined) {
+    writer.boolean(3, message.all);
   }
 }
 
-export interface ListIndexesResponse {
+export interface DeleteMatchesResponse {
   /** As in all responses. */
   readonly header: Header | null;
+  /** The revision of the batch, or the current revision if no record matched. */
+  readonly revision: number;
   /**
-   * Sorted by prefix and name. If the requested prefix includes a tenant and its `/`, the list also
-   * has that tenant's inherited indexes, which sort like their declarations.
+   * The number of deleted records. A batch ends with the record that brings it to 4000 records and
+   * index entries, or to 4 MiB of records.
    */
-  readonly indexes: readonly (IndexInfo)[];
-  /** Where the next page begins; empty if this is the last page. */
-  readonly cursor: Uint8Array;
+  readonly deleted: number;
+  /** True if records still match at `revision`. */
+  readonly more: boolean;
 }
 
-export function readListIndexesResponse(reader: pb.Reader): ListIndexesResponse {
-  let $header: ListIndexesResponse["header"] | null = null;
-  const $indexes: ListIndexesResponse["indexes"][number][] = [];
-  let $cursor: ListIndexesResponse["cursor"] = pb.NO_BYTES;
+export function readDeleteMatchesResponse(reader: pb.Reader): DeleteMatchesResponse {
+  let $header: DeleteMatchesResponse["header"] | null = null;
+  let $revision: DeleteMatchesResponse["revision"] = 0;
+  let $deleted: DeleteMatchesResponse["deleted"] = 0;
+  let $more: DeleteMatchesResponse["more"] = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
         $header = reader.message(readHeader);
         break;
       }
-      case 18: {
-        reader.countElement($indexes);
-        $indexes.push(reader.message(readIndexInfo));
-        break;
-      }
-      case 26: {
-        $cursor = reader.copy();
-        break;
-      }
-      default: reader.skipUnknown(tag, 3);
-    }
-  }
-  return { header: $header, indexes: $indexes, cursor: $cursor };
-}
-
-/** The number of indexes in each state, and their size. */
-export interface IndexCounts {
-  /** The indexes that can be queried. */
-  readonly ready: number;
-  /** The indexes whose build hasn't ended. */
-  readonly building: number;
-  /** The indexes whose build has failed. */
-  readonly failed: number;
-  /** The entries of all indexes. Each counts as a key towards a quota. */
-  readonly entries: number;
-}
-
-export function readIndexCounts(reader: pb.Reader): IndexCounts {
-  let $ready: IndexCounts["ready"] = 0;
-  let $building: IndexCounts["building"] = 0;
-  let $failed: IndexCounts["failed"] = 0;
-  let $entries: IndexCounts["entries"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $ready = reader.int64();
-        break;
-      }
       case 16: {
-        $building = reader.int64();
+        $revision = reader.int64();
         break;
       }
       case 24: {
-        $failed = reader.int64();
+        $deleted = reader.int64();
         break;
       }
       case 32: {
-        $entries = reader.int64();
+        $more = reader.bool();
         break;
       }
       default: reader.skipUnknown(tag, 4);
     }
   }
-  return { ready: $ready, building: $building, failed: $failed, entries: $entries };
+  return { header: $header, revision: $revision, deleted: $deleted, more: $more };
 }
 
-/** The record that an index has refused. */
-export interface IndexViolation {
-  /** The name of the index. */
-  readonly index: string;
-  /** The key of the record. */
-  readonly key: string;
-  /** The key of the record that has the same unique values, if the caller may read that key. */
-  readonly otherKey?: string | undefined;
-}
+/**
+ * Makes the caller a listener, and returns its messages as the store hands them out. The stream
+ * first returns an empty response, then the messages that the listener already holds. If it breaks,
+ * call it again on any node, and ignore the deliveries that the program held at the time of that
+ * call.
+ */
+export const QUEUES_LISTEN: pb.ClientMethod<ListenRequest, ListenResponse, "stream"> = {
+  path: "/kvstore.v1.Queues/Listen",
+  kind: "stream",
+  writeRequest: writeListenRequest,
+  readResponse: readListenResponse,
+};
 
-export function readIndexViolation(reader: pb.Reader): IndexViolation {
-  let $index: IndexViolation["index"] = "";
-  let $key: IndexViolation["key"] = "";
-  let $otherKey: IndexViolation["otherKey"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $index = reader.string();
-        break;
-      }
-      case 18: {
-        $key = reader.latin1();
-        break;
-      }
-      case 26: {
-        $otherKey = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, 3);
-    }
-  }
-  return { index: $index, key: $key, otherKey: $otherKey };
-}
+/**
+ * Returns one page of the queues below a prefix that the user may read. If there are none, the user
+ * must be allowed to read the keys that begin with the prefix and "queue:".
+ */
+export const QUEUES_LIST_QUEUES: pb.ClientMethod<ListQueuesRequest, ListQueuesResponse, "unary"> = {
+  path: "/kvstore.v1.Queues/ListQueues",
+  kind: "unary",
+  writeRequest: writeListQueuesRequest,
+  readResponse: readListQueuesResponse,
+};
+
+/** Returns the counts, the settings, the listeners and the schedules of a queue. */
+export const QUEUES_GET_QUEUE: pb.ClientMethod<GetQueueRequest, GetQueueResponse, "unary"> = {
+  path: "/kvstore.v1.Queues/GetQueue",
+  kind: "unary",
+  writeRequest: writeGetQueueRequest,
+  readResponse: readGetQueueResponse,
+};
+
+/** Returns one page of the messages in a state. */
+export const QUEUES_LIST_MESSAGES: pb.ClientMethod<ListMessagesRequest, ListMessagesResponse, "unary"> = {
+  path: "/kvstore.v1.Queues/ListMessages",
+  kind: "unary",
+  writeRequest: writeListMessagesRequest,
+  readResponse: readListMessagesResponse,
+};
+
+/** Returns one message with its whole value. */
+export const QUEUES_GET_MESSAGE: pb.ClientMethod<GetMessageRequest, GetMessageResponse, "unary"> = {
+  path: "/kvstore.v1.Queues/GetMessage",
+  kind: "unary",
+  writeRequest: writeGetMessageRequest,
+  readResponse: readGetMessageResponse,
+};
+
+/**
+ * Follows the newest message with an id to its end; quick changes may become one response. The
+ * stream ends after a response in which the message is completed, dead or absent. An open stream
+ * gets that end, with the result, whatever the queue keeps. If the stream breaks, call it again on
+ * any node. If only the id is kept by then, the message is completed, without value or result. If a
+ * `rerun` replaces the message while it waits, the stream follows the new message. A message that
+ * fails while a `rerun` waits behind it is never retried, so the stream reports it as dead.
+ */
+export const QUEUES_WATCH_MESSAGE: pb.ClientMethod<GetMessageRequest, WatchMessageResponse, "stream"> = {
+  path: "/kvstore.v1.Queues/WatchMessage",
+  kind: "stream",
+  writeRequest: writeGetMessageRequest,
+  readResponse: readWatchMessageResponse,
+};
+
+/**
+ * Queues of messages. The store hands each message to one listener at a time, until a listener has
+ * finished it. All changes are operations of a transaction (`Operation`), so they can commit with
+ * other writes: 1. Send `enqueue` in KeyValue.Transact. 2. Call Listen with a random lease id and a
+ * TTL, and renew that lease with KeyValue.KeepAlive. 3. For each message that arrives, send
+ * `finish`. The same commit hands the next message to the listener. Writes that come before the end
+ * of the job go into a transaction with `report`, which commits only while the listener still holds
+ * the message. 4. To stop, send `stop_listening`. The store knows only the lease, and not when a
+ * job starts or ends. So the listener measures the `timeout_ms` of a message, and gives back late
+ * deliveries under a rate limit (ListenResponse). It sends `finish`, or leaves, only when the job
+ * has ended, also if it has aborted the job: the next message with the same ordering key may start
+ * at once. If the store refuses a write of a job, as with QUOTA_EXCEEDED, DISK_FULL, OVERLOADED or
+ * NO_LEADER, don't send `finish` with that error: it would use up a retry. Go on renewing the
+ * lease, and try the job again after a pause. A listener may hold a message for any time, and
+ * `stop_listening` gives it back without using up a retry. Put the job's writes into the
+ * transaction of its `finish`: a transaction that completes a message, or has a `report`, may go 12
+ * MiB and 10,000 keys beyond a used-up quota or a full disk. So may Listen. An outage of the
+ * cluster doesn't count against a lease. So retry KeepAlive and `finish` until they succeed, or
+ * until the store answers LEASE_NOT_FOUND or MESSAGE_NOT_HELD. A change of a message takes no
+ * revision, and no watch reports it. A response of this service exceeds 3 MiB only for a single
+ * large message. gRPC's clients accept 4 MiB by default. The field `queue` is always PREFIX +
+ * "queue:NAME/", with any PREFIX that doesn't contain "/\0". A queue has the permissions and the
+ * shard of the keys that begin with these bytes. Times are in Unix milliseconds, by the clocks of
+ * the nodes. If PREFIX is the byte 0xFE followed by "every-tenant/", the queue is a "declaration":
+ * its listeners and settings serve the queue of that name in every tenant. Listen, GetQueue,
+ * `configure_queue` and `stop_listening` take a declaration. They need the permission for all keys,
+ * and must be sent to each shard. After a split, both halves have the listener and its lease: call
+ * Listen and KeepAlive in both. `finish` and `report` name the queue of the message's tenant.
+ */
+export const QUEUES_METHODS: {
+  readonly Listen: typeof QUEUES_LISTEN;
+  readonly ListQueues: typeof QUEUES_LIST_QUEUES;
+  readonly GetQueue: typeof QUEUES_GET_QUEUE;
+  readonly ListMessages: typeof QUEUES_LIST_MESSAGES;
+  readonly GetMessage: typeof QUEUES_GET_MESSAGE;
+  readonly WatchMessage: typeof QUEUES_WATCH_MESSAGE;
+} = {
+  Listen: QUEUES_LISTEN,
+  ListQueues: QUEUES_LIST_QUEUES,
+  GetQueue: QUEUES_GET_QUEUE,
+  ListMessages: QUEUES_LIST_MESSAGES,
+  GetMessage: QUEUES_GET_MESSAGE,
+  WatchMessage: QUEUES_WATCH_MESSAGE,
+};
 
 /** Adds a message. Needs the permission to write the queue. */
 export interface EnqueueRequest {
@@ -4375,6 +3286,13 @@ export function writeEnqueueRequest(writer: pb.Writer, message: EnqueueRequest):
   }
 }
 
+export interface EnqueueResponse {
+  /** The id of the message. */
+  readonly id: string;
+  /** False if the id was in use. */
+  readonly isNew: boolean;
+}
+
 /** How a message is retried. */
 export interface Backoff {
   /** The pause before each retry, at most 100. A message that fails once more is dead. */
@@ -4415,11 +3333,315 @@ export function writeBackoff(writer: pb.Writer, message: Backoff): void {
   }
 }
 
-export interface EnqueueResponse {
-  /** The id of the message. */
+/**
+ * Needs the permissions to read and write the queue. It works with a full disk or quota, too, until
+ * the margin for listeners is used up.
+ */
+export interface ListenRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue: string | Uint8Array;
+  /**
+   * The lease that identifies the listener in its queue. When the lease ends, the stream fails with
+   * LEASE_NOT_FOUND, and the listener's messages go to other listeners. A message that was lost
+   * twice may be what crashes the program, so it then runs alone on a listener. It is dead after 10
+   * listeners were lost while they held only that message, or got no new messages because of it.
+   */
+  readonly lease: bigint;
+  /** Create the lease with this TTL, unless it exists; 0 if it must exist. The call renews it. */
+  readonly ttlMs: number;
+  /** How many messages the listener works on at a time, from 1 to 10,000. */
+  readonly concurrency: number;
+  /** For people: the host and the process of the listener. At most 255 characters. */
+  readonly holder: string;
+  /**
+   * How many further messages the listener holds, so that it can begin the next one without waiting
+   * for the commit of a `finish`. Together with `concurrency`, at most 10,000. These messages count
+   * as running: nobody can cancel them, and a higher priority doesn't overtake them.
+   */
+  readonly prefetch?: number | undefined;
+  /**
+   * Only for a declaration: as in SetCapacityRequest. Without a capacity, a listener gets
+   * `concurrency` messages from each shard.
+   */
+  readonly capacity?: Capacity | undefined;
+}
+
+export function writeListenRequest(writer: pb.Writer, message: ListenRequest): void {
+  if (message.queue.length !== 0) {
+    writer.textOrBytes(1, message.queue);
+  }
+  if (message.lease !== 0n) {
+    writer.bigint(2, message.lease);
+  }
+  if (message.ttlMs !== 0) {
+    writer.int64(3, message.ttlMs);
+  }
+  if (message.concurrency !== 0) {
+    writer.int64(4, message.concurrency);
+  }
+  if (message.holder !== "") {
+    writer.string(5, message.holder);
+  }
+  if (message.prefetch !== undefined) {
+    writer.int64(6, message.prefetch);
+  }
+  if (message.capacity !== undefined) {
+    const opened = writer.open(7);
+    writeCapacity(writer, message.capacity);
+    writer.close(opened);
+  }
+}
+
+export interface ListenResponse {
+  readonly header: Header | null;
+  /** In the order in which the store has handed them out. */
+  readonly messages: readonly (QueueMessage)[];
+  /**
+   * Only in the first response: the time of the store, by the clock of `delivered_at_ms`. This time
+   * plus the time since the listener sent its request is an upper bound of the store's present
+   * time, and so gives an upper bound of the age of each delivery.
+   */
+  readonly nowMs?: number | undefined;
+  /**
+   * Present if the queue has a rate limit. Each delivery then allows one start. If the delivery is
+   * over 100 ms old by then, not counting a delay that all deliveries have, send `finish` with
+   * `is_unstarted` instead. Otherwise, deliveries that were held up would start together.
+   */
+  readonly rateLimit: RateLimit | null;
+  /** Only for a declaration: where each of `messages` comes from, in the same order. */
+  readonly origins: readonly (MessageOrigin)[];
+  /**
+   * Only for a listener with a capacity and without `prefetch`, and only while the shard has
+   * further messages for it: the capacity that the shard has now. A response follows each change of
+   * this field, even without messages.
+   */
+  readonly exhausted?: Capacity | undefined;
+}
+
+export function readListenResponse(reader: pb.Reader): ListenResponse {
+  let $header: ListenResponse["header"] | null = null;
+  const $messages: ListenResponse["messages"][number][] = [];
+  let $nowMs: ListenResponse["nowMs"];
+  let $rateLimit: ListenResponse["rateLimit"] | null = null;
+  const $origins: ListenResponse["origins"][number][] = [];
+  let $exhausted: ListenResponse["exhausted"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $header = reader.message(readHeader);
+        break;
+      }
+      case 18: {
+        reader.countElement($messages);
+        $messages.push(reader.message(readQueueMessage));
+        break;
+      }
+      case 24: {
+        $nowMs = reader.int64();
+        break;
+      }
+      case 34: {
+        $rateLimit = reader.message(readRateLimit);
+        break;
+      }
+      case 42: {
+        reader.countElement($origins);
+        $origins.push(reader.message(readMessageOrigin));
+        break;
+      }
+      case 50: {
+        $exhausted = reader.message(readCapacity);
+        break;
+      }
+      default: reader.skipUnknown(tag, 6);
+    }
+  }
+  return { header: $header, messages: $messages, nowMs: $nowMs, rateLimit: $rateLimit, origins: $origins, exhausted: $exhausted };
+}
+
+/** A message of a queue. */
+export interface QueueMessage {
+  /** Unique in its queue. */
   readonly id: string;
-  /** False if the id was in use. */
-  readonly isNew: boolean;
+  /** The payload. ListMessages may return only its beginning. */
+  readonly value: Uint8Array;
+  /** The size of the whole value. */
+  readonly valueBytes: number;
+  /** The state of the message. */
+  readonly state: QueueMessageState;
+  /**
+   * The number of the running or next delivery, from 1. For a dead message, it is 1 more than the
+   * deliveries. For a completed message, it is the number of the delivery that completed it.
+   */
+  readonly attempt: number;
+  /** When it was enqueued. */
+  readonly enqueuedAtMs: number;
+  /** When it is or was due; for a dead or completed message, when it ended. */
+  readonly dueAtMs: number;
+  /** As in EnqueueRequest. */
+  readonly priority: number;
+  /** As in EnqueueRequest. */
+  readonly orderingKey: string;
+  /** Why the last delivery failed: the error, then its causes. */
+  readonly errors: readonly (Failure)[];
+  /**
+   * Only for a running message: a number that identifies the delivery. Later deliveries have higher
+   * numbers.
+   */
+  readonly delivery: number;
+  /**
+   * Only for a running message: the `holder` in the ListenRequest of its listener. Empty in a
+   * ListenResponse.
+   */
+  readonly holder: string;
+  /** The last `progress` of a ReportRequest. */
+  readonly progress?: Uint8Array | undefined;
+  /**
+   * Only for a completed message: the `result` of its FinishRequest. ListMessages may return only
+   * its beginning.
+   */
+  readonly result?: Uint8Array | undefined;
+  /** As in EnqueueRequest. */
+  readonly traceParent?: string | undefined;
+  /** How long each run may take, which the listener must measure; absent for no limit. */
+  readonly timeoutMs?: number | undefined;
+  /**
+   * Only for a running or completed message: when its last delivery began. For a completed message,
+   * the `waited_ms` of its FinishRequest is added.
+   */
+  readonly deliveredAtMs?: number | undefined;
+  /**
+   * Only in a ListenResponse, for a message that runs alone because its listeners were lost
+   * repeatedly: how many crashes count against it. If this listener is lost, that is one more. So a
+   * process with several listeners should run only one such message at a time, and give the others
+   * back with a StopListeningRequest. The listener of a declaration may keep them instead, and must
+   * send `report` before it starts one: only from then on does its loss count as a crash.
+   */
+  readonly crashes?: number | undefined;
+}
+
+export function readQueueMessage(reader: pb.Reader): QueueMessage {
+  let $id: QueueMessage["id"] = "";
+  let $value: QueueMessage["value"] = pb.NO_BYTES;
+  let $valueBytes: QueueMessage["valueBytes"] = 0;
+  let $state: QueueMessage["state"] = "ready";
+  let $attempt: QueueMessage["attempt"] = 0;
+  let $enqueuedAtMs: QueueMessage["enqueuedAtMs"] = 0;
+  let $dueAtMs: QueueMessage["dueAtMs"] = 0;
+  let $priority: QueueMessage["priority"] = 0;
+  let $orderingKey: QueueMessage["orderingKey"] = "";
+  const $errors: QueueMessage["errors"][number][] = [];
+  let $delivery: QueueMessage["delivery"] = 0;
+  let $holder: QueueMessage["holder"] = "";
+  let $progress: QueueMessage["progress"];
+  let $result: QueueMessage["result"];
+  let $traceParent: QueueMessage["traceParent"];
+  let $timeoutMs: QueueMessage["timeoutMs"];
+  let $deliveredAtMs: QueueMessage["deliveredAtMs"];
+  let $crashes: QueueMessage["crashes"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $id = reader.string();
+        break;
+      }
+      case 18: {
+        $value = reader.copy();
+        break;
+      }
+      case 24: {
+        $valueBytes = reader.int64();
+        break;
+      }
+      case 32: {
+        $state = readQueueMessageState(reader);
+        break;
+      }
+      case 40: {
+        $attempt = reader.int64();
+        break;
+      }
+      case 48: {
+        $enqueuedAtMs = reader.int64();
+        break;
+      }
+      case 56: {
+        $dueAtMs = reader.int64();
+        break;
+      }
+      case 64: {
+        $priority = reader.int64();
+        break;
+      }
+      case 74: {
+        $orderingKey = reader.string();
+        break;
+      }
+      case 82: {
+        reader.countElement($errors);
+        $errors.push(reader.message(readFailure));
+        break;
+      }
+      case 88: {
+        $delivery = reader.int64();
+        break;
+      }
+      case 98: {
+        $holder = reader.string();
+        break;
+      }
+      case 106: {
+        $progress = reader.copy();
+        break;
+      }
+      case 114: {
+        $result = reader.copy();
+        break;
+      }
+      case 122: {
+        $traceParent = reader.string();
+        break;
+      }
+      case 128: {
+        $timeoutMs = reader.int64();
+        break;
+      }
+      case 136: {
+        $deliveredAtMs = reader.int64();
+        break;
+      }
+      case 144: {
+        $crashes = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 18);
+    }
+  }
+  return { id: $id, value: $value, valueBytes: $valueBytes, state: $state, attempt: $attempt, enqueuedAtMs: $enqueuedAtMs, dueAtMs: $dueAtMs, priority: $priority, orderingKey: $orderingKey, errors: $errors, delivery: $delivery, holder: $holder, progress: $progress, result: $result, traceParent: $traceParent, timeoutMs: $timeoutMs, deliveredAtMs: $deliveredAtMs, crashes: $crashes };
+}
+
+/** Where a message is. */
+export type QueueMessageState = "ready" | "blocked" | "delayed" | "running" | "dead" | "completed";
+
+export function readQueueMessageState(reader: pb.Reader): QueueMessageState {
+  const number = reader.int64();
+  if (number === 0) return "ready";
+  if (number === 1) return "blocked";
+  if (number === 2) return "delayed";
+  if (number === 3) return "running";
+  if (number === 4) return "dead";
+  if (number === 5) return "completed";
+  throw reader.malformed(`unknown state ${number}`);
+}
+
+export function numberOfQueueMessageState(name: QueueMessageState): number {
+  if (name === "ready") return 0;
+  if (name === "blocked") return 1;
+  if (name === "delayed") return 2;
+  if (name === "running") return 3;
+  if (name === "dead") return 4;
+  if (name === "completed") return 5;
+  throw new RangeError(`Unknown state: ${name}`);
 }
 
 /**
@@ -4509,6 +3731,52 @@ export function writeFinishRequest(writer: pb.Writer, message: FinishRequest): v
   }
 }
 
+/** An error of a handler, or a cause of that error. */
+export interface Failure {
+  /** Its class, such as TypeError. */
+  readonly name: string;
+  /** Its text. */
+  readonly message: string;
+  /** Where it was thrown. */
+  readonly stack: string;
+}
+
+export function readFailure(reader: pb.Reader): Failure {
+  let $name: Failure["name"] = "";
+  let $message: Failure["message"] = "";
+  let $stack: Failure["stack"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 18: {
+        $message = reader.string();
+        break;
+      }
+      case 26: {
+        $stack = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, 3);
+    }
+  }
+  return { name: $name, message: $message, stack: $stack };
+}
+
+export function writeFailure(writer: pb.Writer, message: Failure): void {
+  if (message.name !== "") {
+    writer.string(1, message.name);
+  }
+  if (message.message !== "") {
+    writer.string(2, message.message);
+  }
+  if (message.stack !== "") {
+    writer.string(3, message.stack);
+  }
+}
+
 /**
  * Requires that a listener still holds a message, without ending the delivery. Otherwise, the whole
  * transaction fails with MESSAGE_NOT_HELD. So a listener that has lost a message can't overwrite
@@ -4543,6 +3811,159 @@ export function writeReportRequest(writer: pb.Writer, message: ReportRequest): v
   if (message.progress !== undefined) {
     writer.textOrBytes(5, message.progress);
   }
+}
+
+/**
+ * Ends the deliveries to a listener. Its messages that aren't in `started` become ready again, as
+ * if they had never been delivered, so the program must not start any more of them. Unlike the loss
+ * of a listener, this doesn't count against any message.
+ */
+export interface StopListeningRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue: string | Uint8Array;
+  /** The lease of the listener. The request doesn't revoke it. */
+  readonly lease: bigint;
+  /** Remove the listener. The started messages become ready, too, and their attempt counts. */
+  readonly leave: boolean;
+  /**
+   * The `delivery` of each message that a handler has. The listener can still finish these
+   * messages, unless it leaves.
+   */
+  readonly startedDeliveries: readonly (number)[];
+}
+
+export function writeStopListeningRequest(writer: pb.Writer, message: StopListeningRequest): void {
+  if (message.queue.length !== 0) {
+    writer.textOrBytes(1, message.queue);
+  }
+  if (message.lease !== 0n) {
+    writer.bigint(2, message.lease);
+  }
+  if (message.leave !== false) {
+    writer.boolean(4, message.leave);
+  }
+  if (message.startedDeliveries.length !== 0) {
+    const opened = writer.open(5);
+    for (const element of message.startedDeliveries) {
+      writer.packedInt64(element);
+    }
+    writer.close(opened);
+  }
+}
+
+export interface QueueChangeResponse {
+  /** The number of messages, schedules or queues that the operation has changed. */
+  readonly count: number;
+  /** Where the next ChangeMessagesRequest starts; absent after the last page. */
+  readonly next?: Uint8Array | undefined;
+}
+
+/**
+ * Declares a recurring message. Repeating a declaration changes nothing, so each occurrence is
+ * enqueued once. All occurrences that pass while the cluster is down become one message.
+ */
+export interface ScheduleRequest {
+  /** The queue, and the message of each occurrence. It must have no id and no delay. */
+  readonly message: EnqueueRequest | null;
+  /** 1 to 200 bytes, unique in the queue. An occurrence has the id NAME@TIME. */
+  readonly name: string;
+  /**
+   * Occur at the multiples of this interval in Unix time, at least 100. Without it and `cron`, the
+   * request removes the schedule.
+   */
+  readonly everyMs: number;
+  /**
+   * Five fields, or six with seconds first; Sunday is 0 or 7. A transaction may have only one cron
+   * expression.
+   */
+  readonly cron: string;
+  /**
+   * For `cron`: a name such as Europe/Berlin; empty for UTC. As in Vixie cron, a fixed time that
+   * the clocks skip occurs right after their jump, and a fixed time that they repeat occurs once.
+   */
+  readonly timeZone: string;
+  /**
+   * Also enqueue an occurrence while the previous one still waits for its first delivery. Default:
+   * skip it.
+   */
+  readonly pileUp: boolean;
+}
+
+export function writeScheduleRequest(writer: pb.Writer, message: ScheduleRequest): void {
+  if (message.message !== null) {
+    const opened = writer.open(1, message.message.queue.length + 2 + message.message.value.length + 2);
+    writeEnqueueRequest(writer, message.message);
+    writer.close(opened);
+  }
+  if (message.name !== "") {
+    writer.string(2, message.name);
+  }
+  if (message.everyMs !== 0) {
+    writer.int64(3, message.everyMs);
+  }
+  if (message.cron !== "") {
+    writer.string(4, message.cron);
+  }
+  if (message.timeZone !== "") {
+    writer.string(5, message.timeZone);
+  }
+  if (message.pileUp !== false) {
+    writer.boolean(6, message.pileUp);
+  }
+}
+
+/**
+ * Changes one message, or up to 256. A message that isn't in a state that the action names stays as
+ * it is.
+ */
+export interface ChangeMessagesRequest {
+  /** PREFIX + "queue:NAME/". */
+  readonly queue: string | Uint8Array;
+  /** What to do. */
+  readonly action: ChangeMessagesRequestAction;
+  /** The id of the message; empty with `all_through`. */
+  readonly id: string;
+  /**
+   * The `sequence` of a GetQueueResponse. Changes many messages instead of the message `id`:
+   * cancels or clears the messages that existed at the time of that response, or drops or retries
+   * the messages that were dead then.
+   */
+  readonly allThrough: number;
+  /**
+   * With `all_through`: the `next` of the previous response. Repeat the request until there is
+   * none.
+   */
+  readonly start?: string | Uint8Array | undefined;
+}
+
+export function writeChangeMessagesRequest(writer: pb.Writer, message: ChangeMessagesRequest): void {
+  if (message.queue.length !== 0) {
+    writer.textOrBytes(1, message.queue);
+  }
+  if (message.action !== "cancel") {
+    writer.int64(2, numberOfChangeMessagesRequestAction(message.action));
+  }
+  if (message.id !== "") {
+    writer.string(3, message.id);
+  }
+  if (message.allThrough !== 0) {
+    writer.int64(4, message.allThrough);
+  }
+  if (message.start !== undefined) {
+    writer.textOrBytes(5, message.start);
+  }
+}
+
+/** What to do. */
+export type ChangeMessagesRequestAction = "cancel" | "drop" | "retry" | "runSchedule" | "clear";
+
+export function numberOfChangeMessagesRequestAction(name: ChangeMessagesRequestAction): number {
+  if (name === "cancel") return 0;
+  if (name === "drop") return 1;
+  if (name === "retry") return 2;
+  if (name === "runSchedule") return 3;
+  if (name === "clear") return 4;
+  throw new RangeError(`Unknown action: ${name}`);
 }
 
 /**
@@ -4785,259 +4206,25 @@ export function writeRetention(writer: pb.Writer, message: Retention): void {
   }
 }
 
-/** An error of a handler, or a cause of that error. */
-export interface Failure {
-  /** Its class, such as TypeError. */
-  readonly name: string;
-  /** Its text. */
-  readonly message: string;
-  /** Where it was thrown. */
-  readonly stack: string;
-}
-
-export function readFailure(reader: pb.Reader): Failure {
-  let $name: Failure["name"] = "";
-  let $message: Failure["message"] = "";
-  let $stack: Failure["stack"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 18: {
-        $message = reader.string();
-        break;
-      }
-      case 26: {
-        $stack = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, 3);
-    }
-  }
-  return { name: $name, message: $message, stack: $stack };
-}
-
-export function writeFailure(writer: pb.Writer, message: Failure): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
-  }
-  if (message.message !== "") {
-    writer.string(2, message.message);
-  }
-  if (message.stack !== "") {
-    writer.string(3, message.stack);
-  }
-}
-
-/**
- * Changes one message, or up to 256. A message that isn't in a state that the action names stays as
- * it is.
- */
-export interface ChangeMessagesRequest {
-  /** PREFIX + "queue:NAME/". */
+/** Takes no revision, and works with a full disk or quota. It does nothing without the listener. */
+export interface SetCapacityRequest {
+  /** The path of a declaration. */
   readonly queue: string | Uint8Array;
-  /** What to do. */
-  readonly action: ChangeMessagesRequestAction;
-  /** The id of the message; empty with `all_through`. */
-  readonly id: string;
-  /**
-   * The `sequence` of a GetQueueResponse. Changes many messages instead of the message `id`:
-   * cancels or clears the messages that existed at the time of that response, or drops or retries
-   * the messages that were dead then.
-   */
-  readonly allThrough: number;
-  /**
-   * With `all_through`: the `next` of the previous response. Repeat the request until there is
-   * none.
-   */
-  readonly start?: string | Uint8Array | undefined;
-}
-
-export function writeChangeMessagesRequest(writer: pb.Writer, message: ChangeMessagesRequest): void {
-  if (message.queue.length !== 0) {
-    writer.textOrBytes(1, message.queue);
-  }
-  if (message.action !== "cancel") {
-    writer.int64(2, numberOfChangeMessagesRequestAction(message.action));
-  }
-  if (message.id !== "") {
-    writer.string(3, message.id);
-  }
-  if (message.allThrough !== 0) {
-    writer.int64(4, message.allThrough);
-  }
-  if (message.start !== undefined) {
-    writer.textOrBytes(5, message.start);
-  }
-}
-
-/** What to do. */
-export type ChangeMessagesRequestAction = "cancel" | "drop" | "retry" | "runSchedule" | "clear";
-
-export function numberOfChangeMessagesRequestAction(name: ChangeMessagesRequestAction): number {
-  if (name === "cancel") return 0;
-  if (name === "drop") return 1;
-  if (name === "retry") return 2;
-  if (name === "runSchedule") return 3;
-  if (name === "clear") return 4;
-  throw new RangeError(`Unknown action: ${name}`);
-}
-
-/**
- * Ends the deliveries to a listener. Its messages that aren't in `started` become ready again, as
- * if they had never been delivered, so the program must not start any more of them. Unlike the loss
- * of a listener, this doesn't count against any message.
- */
-export interface StopListeningRequest {
-  /** PREFIX + "queue:NAME/". */
-  readonly queue: string | Uint8Array;
-  /** The lease of the listener. The request doesn't revoke it. */
+  /** The lease of the listener. */
   readonly lease: bigint;
-  /** Remove the listener. The started messages become ready, too, and their attempt counts. */
-  readonly leave: boolean;
-  /**
-   * The `delivery` of each message that a handler has. The listener can still finish these
-   * messages, unless it leaves.
-   */
-  readonly startedDeliveries: readonly (number)[];
+  /** The new capacity. */
+  readonly capacity: Capacity | null;
 }
 
-export function writeStopListeningRequest(writer: pb.Writer, message: StopListeningRequest): void {
+export function writeSetCapacityRequest(writer: pb.Writer, message: SetCapacityRequest): void {
   if (message.queue.length !== 0) {
     writer.textOrBytes(1, message.queue);
   }
   if (message.lease !== 0n) {
     writer.bigint(2, message.lease);
   }
-  if (message.leave !== false) {
-    writer.boolean(4, message.leave);
-  }
-  if (message.startedDeliveries.length !== 0) {
-    const opened = writer.open(5);
-    for (const element of message.startedDeliveries) {
-      writer.packedInt64(element);
-    }
-    writer.close(opened);
-  }
-}
-
-/**
- * Declares a recurring message. Repeating a declaration changes nothing, so each occurrence is
- * enqueued once. All occurrences that pass while the cluster is down become one message.
- */
-export interface ScheduleRequest {
-  /** The queue, and the message of each occurrence. It must have no id and no delay. */
-  readonly message: EnqueueRequest | null;
-  /** 1 to 200 bytes, unique in the queue. An occurrence has the id NAME@TIME. */
-  readonly name: string;
-  /**
-   * Occur at the multiples of this interval in Unix time, at least 100. Without it and `cron`, the
-   * request removes the schedule.
-   */
-  readonly everyMs: number;
-  /**
-   * Five fields, or six with seconds first; Sunday is 0 or 7. A transaction may have only one cron
-   * expression.
-   */
-  readonly cron: string;
-  /**
-   * For `cron`: a name such as Europe/Berlin; empty for UTC. As in Vixie cron, a fixed time that
-   * the clocks skip occurs right after their jump, and a fixed time that they repeat occurs once.
-   */
-  readonly timeZone: string;
-  /**
-   * Also enqueue an occurrence while the previous one still waits for its first delivery. Default:
-   * skip it.
-   */
-  readonly pileUp: boolean;
-}
-
-export function writeScheduleRequest(writer: pb.Writer, message: ScheduleRequest): void {
-  if (message.message !== null) {
-    const opened = writer.open(1, message.message.queue.length + 2 + message.message.value.length + 2);
-    writeEnqueueRequest(writer, message.message);
-    writer.close(opened);
-  }
-  if (message.name !== "") {
-    writer.string(2, message.name);
-  }
-  if (message.everyMs !== 0) {
-    writer.int64(3, message.everyMs);
-  }
-  if (message.cron !== "") {
-    writer.string(4, message.cron);
-  }
-  if (message.timeZone !== "") {
-    writer.string(5, message.timeZone);
-  }
-  if (message.pileUp !== false) {
-    writer.boolean(6, message.pileUp);
-  }
-}
-
-export interface QueueChangeResponse {
-  /** The number of messages, schedules or queues that the operation has changed. */
-  readonly count: number;
-  /** Where the next ChangeMessagesRequest starts; absent after the last page. */
-  readonly next?: Uint8Array | undefined;
-}
-
-/**
- * Needs the permissions to read and write the queue. It works with a full disk or quota, too, until
- * the margin for listeners is used up.
- */
-export interface ListenRequest {
-  /** PREFIX + "queue:NAME/". */
-  readonly queue: string | Uint8Array;
-  /**
-   * The lease that identifies the listener in its queue. When the lease ends, the stream fails with
-   * LEASE_NOT_FOUND, and the listener's messages go to other listeners. A message that was lost
-   * twice may be what crashes the program, so it then runs alone on a listener. It is dead after 10
-   * listeners were lost while they held only that message, or got no new messages because of it.
-   */
-  readonly lease: bigint;
-  /** Create the lease with this TTL, unless it exists; 0 if it must exist. The call renews it. */
-  readonly ttlMs: number;
-  /** How many messages the listener works on at a time, from 1 to 10,000. */
-  readonly concurrency: number;
-  /** For people: the host and the process of the listener. At most 255 characters. */
-  readonly holder: string;
-  /**
-   * How many further messages the listener holds, so that it can begin the next one without waiting
-   * for the commit of a `finish`. Together with `concurrency`, at most 10,000. These messages count
-   * as running: nobody can cancel them, and a higher priority doesn't overtake them.
-   */
-  readonly prefetch?: number | undefined;
-  /**
-   * Only for a declaration: as in SetCapacityRequest. Without a capacity, a listener gets
-   * `concurrency` messages from each shard.
-   */
-  readonly capacity?: Capacity | undefined;
-}
-
-export function writeListenRequest(writer: pb.Writer, message: ListenRequest): void {
-  if (message.queue.length !== 0) {
-    writer.textOrBytes(1, message.queue);
-  }
-  if (message.lease !== 0n) {
-    writer.bigint(2, message.lease);
-  }
-  if (message.ttlMs !== 0) {
-    writer.int64(3, message.ttlMs);
-  }
-  if (message.concurrency !== 0) {
-    writer.int64(4, message.concurrency);
-  }
-  if (message.holder !== "") {
-    writer.string(5, message.holder);
-  }
-  if (message.prefetch !== undefined) {
-    writer.int64(6, message.prefetch);
-  }
-  if (message.capacity !== undefined) {
-    const opened = writer.open(7);
+  if (message.capacity !== null) {
+    const opened = writer.open(3);
     writeCapacity(writer, message.capacity);
     writer.close(opened);
   }
@@ -5097,97 +4284,6 @@ export function writeCapacity(writer: pb.Writer, message: Capacity): void {
   }
 }
 
-/** Takes no revision, and works with a full disk or quota. It does nothing without the listener. */
-export interface SetCapacityRequest {
-  /** The path of a declaration. */
-  readonly queue: string | Uint8Array;
-  /** The lease of the listener. */
-  readonly lease: bigint;
-  /** The new capacity. */
-  readonly capacity: Capacity | null;
-}
-
-export function writeSetCapacityRequest(writer: pb.Writer, message: SetCapacityRequest): void {
-  if (message.queue.length !== 0) {
-    writer.textOrBytes(1, message.queue);
-  }
-  if (message.lease !== 0n) {
-    writer.bigint(2, message.lease);
-  }
-  if (message.capacity !== null) {
-    const opened = writer.open(3);
-    writeCapacity(writer, message.capacity);
-    writer.close(opened);
-  }
-}
-
-export interface ListenResponse {
-  readonly header: Header | null;
-  /** In the order in which the store has handed them out. */
-  readonly messages: readonly (QueueMessage)[];
-  /**
-   * Only in the first response: the time of the store, by the clock of `delivered_at_ms`. This time
-   * plus the time since the listener sent its request is an upper bound of the store's present
-   * time, and so gives an upper bound of the age of each delivery.
-   */
-  readonly nowMs?: number | undefined;
-  /**
-   * Present if the queue has a rate limit. Each delivery then allows one start. If the delivery is
-   * over 100 ms old by then, not counting a delay that all deliveries have, send `finish` with
-   * `is_unstarted` instead. Otherwise, deliveries that were held up would start together.
-   */
-  readonly rateLimit: RateLimit | null;
-  /** Only for a declaration: where each of `messages` comes from, in the same order. */
-  readonly origins: readonly (MessageOrigin)[];
-  /**
-   * Only for a listener with a capacity and without `prefetch`, and only while the shard has
-   * further messages for it: the capacity that the shard has now. A response follows each change of
-   * this field, even without messages.
-   */
-  readonly exhausted?: Capacity | undefined;
-}
-
-export function readListenResponse(reader: pb.Reader): ListenResponse {
-  let $header: ListenResponse["header"] | null = null;
-  const $messages: ListenResponse["messages"][number][] = [];
-  let $nowMs: ListenResponse["nowMs"];
-  let $rateLimit: ListenResponse["rateLimit"] | null = null;
-  const $origins: ListenResponse["origins"][number][] = [];
-  let $exhausted: ListenResponse["exhausted"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $header = reader.message(readHeader);
-        break;
-      }
-      case 18: {
-        reader.countElement($messages);
-        $messages.push(reader.message(readQueueMessage));
-        break;
-      }
-      case 24: {
-        $nowMs = reader.int64();
-        break;
-      }
-      case 34: {
-        $rateLimit = reader.message(readRateLimit);
-        break;
-      }
-      case 42: {
-        reader.countElement($origins);
-        $origins.push(reader.message(readMessageOrigin));
-        break;
-      }
-      case 50: {
-        $exhausted = reader.message(readCapacity);
-        break;
-      }
-      default: reader.skipUnknown(tag, 6);
-    }
-  }
-  return { header: $header, messages: $messages, nowMs: $nowMs, rateLimit: $rateLimit, origins: $origins, exhausted: $exhausted };
-}
-
 /** The tenant whose queue has a message. */
 export interface MessageOrigin {
   /** The first part of the queue's path, with its "/". */
@@ -5213,191 +4309,6 @@ export function readMessageOrigin(reader: pb.Reader): MessageOrigin {
     }
   }
   return { prefix: $prefix, rateLimit: $rateLimit };
-}
-
-/** A message of a queue. */
-export interface QueueMessage {
-  /** Unique in its queue. */
-  readonly id: string;
-  /** The payload. ListMessages may return only its beginning. */
-  readonly value: Uint8Array;
-  /** The size of the whole value. */
-  readonly valueBytes: number;
-  /** The state of the message. */
-  readonly state: QueueMessageState;
-  /**
-   * The number of the running or next delivery, from 1. For a dead message, it is 1 more than the
-   * deliveries. For a completed message, it is the number of the delivery that completed it.
-   */
-  readonly attempt: number;
-  /** When it was enqueued. */
-  readonly enqueuedAtMs: number;
-  /** When it is or was due; for a dead or completed message, when it ended. */
-  readonly dueAtMs: number;
-  /** As in EnqueueRequest. */
-  readonly priority: number;
-  /** As in EnqueueRequest. */
-  readonly orderingKey: string;
-  /** Why the last delivery failed: the error, then its causes. */
-  readonly errors: readonly (Failure)[];
-  /**
-   * Only for a running message: a number that identifies the delivery. Later deliveries have higher
-   * numbers.
-   */
-  readonly delivery: number;
-  /**
-   * Only for a running message: the `holder` in the ListenRequest of its listener. Empty in a
-   * ListenResponse.
-   */
-  readonly holder: string;
-  /** The last `progress` of a ReportRequest. */
-  readonly progress?: Uint8Array | undefined;
-  /**
-   * Only for a completed message: the `result` of its FinishRequest. ListMessages may return only
-   * its beginning.
-   */
-  readonly result?: Uint8Array | undefined;
-  /** As in EnqueueRequest. */
-  readonly traceParent?: string | undefined;
-  /** How long each run may take, which the listener must measure; absent for no limit. */
-  readonly timeoutMs?: number | undefined;
-  /**
-   * Only for a running or completed message: when its last delivery began. For a completed message,
-   * the `waited_ms` of its FinishRequest is added.
-   */
-  readonly deliveredAtMs?: number | undefined;
-  /**
-   * Only in a ListenResponse, for a message that runs alone because its listeners were lost
-   * repeatedly: how many crashes count against it. If this listener is lost, that is one more. So a
-   * process with several listeners should run only one such message at a time, and give the others
-   * back with a StopListeningRequest. The listener of a declaration may keep them instead, and must
-   * send `report` before it starts one: only from then on does its loss count as a crash.
-   */
-  readonly crashes?: number | undefined;
-}
-
-export function readQueueMessage(reader: pb.Reader): QueueMessage {
-  let $id: QueueMessage["id"] = "";
-  let $value: QueueMessage["value"] = pb.NO_BYTES;
-  let $valueBytes: QueueMessage["valueBytes"] = 0;
-  let $state: QueueMessage["state"] = "ready";
-  let $attempt: QueueMessage["attempt"] = 0;
-  let $enqueuedAtMs: QueueMessage["enqueuedAtMs"] = 0;
-  let $dueAtMs: QueueMessage["dueAtMs"] = 0;
-  let $priority: QueueMessage["priority"] = 0;
-  let $orderingKey: QueueMessage["orderingKey"] = "";
-  const $errors: QueueMessage["errors"][number][] = [];
-  let $delivery: QueueMessage["delivery"] = 0;
-  let $holder: QueueMessage["holder"] = "";
-  let $progress: QueueMessage["progress"];
-  let $result: QueueMessage["result"];
-  let $traceParent: QueueMessage["traceParent"];
-  let $timeoutMs: QueueMessage["timeoutMs"];
-  let $deliveredAtMs: QueueMessage["deliveredAtMs"];
-  let $crashes: QueueMessage["crashes"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $id = reader.string();
-        break;
-      }
-      case 18: {
-        $value = reader.copy();
-        break;
-      }
-      case 24: {
-        $valueBytes = reader.int64();
-        break;
-      }
-      case 32: {
-        $state = readQueueMessageState(reader);
-        break;
-      }
-      case 40: {
-        $attempt = reader.int64();
-        break;
-      }
-      case 48: {
-        $enqueuedAtMs = reader.int64();
-        break;
-      }
-      case 56: {
-        $dueAtMs = reader.int64();
-        break;
-      }
-      case 64: {
-        $priority = reader.int64();
-        break;
-      }
-      case 74: {
-        $orderingKey = reader.string();
-        break;
-      }
-      case 82: {
-        reader.countElement($errors);
-        $errors.push(reader.message(readFailure));
-        break;
-      }
-      case 88: {
-        $delivery = reader.int64();
-        break;
-      }
-      case 98: {
-        $holder = reader.string();
-        break;
-      }
-      case 106: {
-        $progress = reader.copy();
-        break;
-      }
-      case 114: {
-        $result = reader.copy();
-        break;
-      }
-      case 122: {
-        $traceParent = reader.string();
-        break;
-      }
-      case 128: {
-        $timeoutMs = reader.int64();
-        break;
-      }
-      case 136: {
-        $deliveredAtMs = reader.int64();
-        break;
-      }
-      case 144: {
-        $crashes = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, 18);
-    }
-  }
-  return { id: $id, value: $value, valueBytes: $valueBytes, state: $state, attempt: $attempt, enqueuedAtMs: $enqueuedAtMs, dueAtMs: $dueAtMs, priority: $priority, orderingKey: $orderingKey, errors: $errors, delivery: $delivery, holder: $holder, progress: $progress, result: $result, traceParent: $traceParent, timeoutMs: $timeoutMs, deliveredAtMs: $deliveredAtMs, crashes: $crashes };
-}
-
-/** Where a message is. */
-export type QueueMessageState = "ready" | "blocked" | "delayed" | "running" | "dead" | "completed";
-
-export function readQueueMessageState(reader: pb.Reader): QueueMessageState {
-  const number = reader.int64();
-  if (number === 0) return "ready";
-  if (number === 1) return "blocked";
-  if (number === 2) return "delayed";
-  if (number === 3) return "running";
-  if (number === 4) return "dead";
-  if (number === 5) return "completed";
-  throw reader.malformed(`unknown state ${number}`);
-}
-
-export function numberOfQueueMessageState(name: QueueMessageState): number {
-  if (name === "ready") return 0;
-  if (name === "blocked") return 1;
-  if (name === "delayed") return 2;
-  if (name === "running") return 3;
-  if (name === "dead") return 4;
-  if (name === "completed") return 5;
-  throw new RangeError(`Unknown state: ${name}`);
 }
 
 export interface ListQueuesRequest {
@@ -5954,6 +4865,113 @@ export function readWatchMessageResponse(reader: pb.Reader): WatchMessageRespons
   return { header: $header, message: $message, hasSameValue: $hasSameValue, progress: $progress };
 }
 
+/**
+ * Returns the revision that was current at a time. Fails with REVISION_COMPACTED or REVISION_FUTURE
+ * if the history doesn't have the time, and with TIME_AMBIGUOUS if a jump of the clocks leaves
+ * several revisions.
+ */
+export const HISTORY_LOCATE: pb.ClientMethod<LocateRequest, LocateResponse, "unary"> = {
+  path: "/kvstore.v1.History/Locate",
+  kind: "unary",
+  writeRequest: writeLocateRequest,
+  readResponse: readLocateResponse,
+};
+
+/** Returns the last revision that has put or deleted any key of a range. */
+export const HISTORY_LAST_CHANGE: pb.ClientMethod<LastChangeRequest, LastChangeResponse, "unary"> = {
+  path: "/kvstore.v1.History/LastChange",
+  kind: "unary",
+  writeRequest: writeLastChangeRequest,
+  readResponse: readLastChangeResponse,
+};
+
+/** Returns how many keys of a range have changed in each part of a period. */
+export const HISTORY_DENSITY: pb.ClientMethod<DensityRequest, DensityResponse, "unary"> = {
+  path: "/kvstore.v1.History/Density",
+  kind: "unary",
+  writeRequest: writeDensityRequest,
+  readResponse: readDensityResponse,
+};
+
+/** Returns the puts and deletes of a key, the newest first. */
+export const HISTORY_VERSIONS: pb.ClientMethod<VersionsRequest, VersionsResponse, "unary"> = {
+  path: "/kvstore.v1.History/Versions",
+  kind: "unary",
+  writeRequest: writeVersionsRequest,
+  readResponse: readVersionsResponse,
+};
+
+/**
+ * Returns one page of the keys that differ between two revisions, in their value, their lease or
+ * the end of their TTL. A renewal, which only postpones that end, doesn't count as a difference.
+ */
+export const HISTORY_DIFF: pb.ClientMethod<DiffRequest, DiffResponse, "unary"> = {
+  path: "/kvstore.v1.History/Diff",
+  kind: "unary",
+  writeRequest: writeDiffRequest,
+  readResponse: readDiffResponse,
+};
+
+/**
+ * Undoes one page of the differences that Diff returns, in one transaction. Repeating the call has
+ * no effect. If an index refuses an old value, the call fails with UNIQUE_VIOLATION or
+ * INDEX_VALUE_INVALID, and changes nothing; `keys` then selects a part of the page.
+ */
+export const HISTORY_REVERT: pb.ClientMethod<RevertRequest, RevertResponse, "unary"> = {
+  path: "/kvstore.v1.History/Revert",
+  kind: "unary",
+  writeRequest: writeRevertRequest,
+  readResponse: readRevertResponse,
+};
+
+/**
+ * Takes back what one write did to the keys of a range, in one transaction. Fails with
+ * UNDO_REFUSED, and changes nothing, if one of these keys has another value by now, has a lease, or
+ * had a TTL that has ended. If all keys have their earlier values already, it succeeds without a
+ * change.
+ */
+export const HISTORY_UNDO: pb.ClientMethod<UndoRequest, UndoResponse, "unary"> = {
+  path: "/kvstore.v1.History/Undo",
+  kind: "unary",
+  writeRequest: writeUndoRequest,
+  readResponse: readUndoResponse,
+};
+
+/**
+ * Takes, renews or ends a hold, which delays the automatic compaction of a revision by up to a day.
+ * A compaction by hand overrides all holds. So does a nearly full disk or quota of bytes.
+ */
+export const HISTORY_HOLD: pb.ClientMethod<HoldRequest, HoldResponse, "unary"> = {
+  path: "/kvstore.v1.History/Hold",
+  kind: "unary",
+  writeRequest: writeHoldRequest,
+  readResponse: readHoldResponse,
+};
+
+/**
+ * The retained history of a database or shard. Times are in Unix milliseconds, by the clocks of the
+ * nodes.
+ */
+export const HISTORY_METHODS: {
+  readonly Locate: typeof HISTORY_LOCATE;
+  readonly LastChange: typeof HISTORY_LAST_CHANGE;
+  readonly Density: typeof HISTORY_DENSITY;
+  readonly Versions: typeof HISTORY_VERSIONS;
+  readonly Diff: typeof HISTORY_DIFF;
+  readonly Revert: typeof HISTORY_REVERT;
+  readonly Undo: typeof HISTORY_UNDO;
+  readonly Hold: typeof HISTORY_HOLD;
+} = {
+  Locate: HISTORY_LOCATE,
+  LastChange: HISTORY_LAST_CHANGE,
+  Density: HISTORY_DENSITY,
+  Versions: HISTORY_VERSIONS,
+  Diff: HISTORY_DIFF,
+  Revert: HISTORY_REVERT,
+  Undo: HISTORY_UNDO,
+  Hold: HISTORY_HOLD,
+};
+
 export interface LocateRequest {
   /** The time to look up, as Unix time in milliseconds; 0 for now. */
   readonly timeMs: number;
@@ -6002,82 +5020,6 @@ export function readLocateResponse(reader: pb.Reader): LocateResponse {
     }
   }
   return { header: $header, revision: $revision, oldestMs: $oldestMs, nowMs: $nowMs };
-}
-
-/** Asks a database or shard to keep a revision readable. */
-export interface HoldRequest {
-  /** A random number from 0 to 2^53 - 1, the same in all calls for one hold. */
-  readonly holdId: number;
-  /** The revision; 0 ends the hold. */
-  readonly revision: number;
-  /** The keys that the work reads. The user must be allowed to read them. */
-  readonly range: Range | null;
-  /**
-   * Wait for a compaction that is under way, and fail with REVISION_COMPACTED if the revision is
-   * gone. That takes a log entry.
-   */
-  readonly confirm?: boolean | undefined;
-  /**
-   * Fail with WRONG_SHARD if the shard has split, for work that goes on in its successors. The
-   * shard itself has the hold even then.
-   */
-  readonly followsSplits?: boolean | undefined;
-  /** Succeed even if the node has no leader, for a stale read. Send such a hold to all nodes. */
-  readonly allowStale?: boolean | undefined;
-  /** If the revision is gone, hold the oldest revision that is left. */
-  readonly orOldest?: boolean | undefined;
-}
-
-export function writeHoldRequest(writer: pb.Writer, message: HoldRequest): void {
-  if (message.holdId !== 0) {
-    writer.int64(1, message.holdId);
-  }
-  if (message.revision !== 0) {
-    writer.int64(2, message.revision);
-  }
-  if (message.range !== null) {
-    const opened = writer.open(3, message.range.start.length + 2 + message.range.end.length + 2);
-    writeRange(writer, message.range);
-    writer.close(opened);
-  }
-  if (message.confirm !== undefined) {
-    writer.boolean(4, message.confirm);
-  }
-  if (message.followsSplits !== undefined) {
-    writer.boolean(5, message.followsSplits);
-  }
-  if (message.allowStale !== undefined) {
-    writer.boolean(6, message.allowStale);
-  }
-  if (message.orOldest !== undefined) {
-    writer.boolean(7, message.orOldest);
-  }
-}
-
-/** Says when to renew a hold. */
-export interface HoldResponse {
-  readonly header: Header | null;
-  /** Repeat the call after this many milliseconds. Otherwise, the hold lapses. */
-  readonly renewalMs: number;
-}
-
-export function readHoldResponse(reader: pb.Reader): HoldResponse {
-  let $header: HoldResponse["header"] | null = null;
-  let $renewalMs: HoldResponse["renewalMs"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $header = reader.message(readHeader);
-        break;
-      }
-      case 16: {
-        $renewalMs = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, 2);
-    }
-  }
-  return { header: $header, renewalMs: $renewalMs };
 }
 
 export interface LastChangeRequest {
@@ -6561,39 +5503,173 @@ export function readUndoResponse(reader: pb.Reader): UndoResponse {
   return { header: $header, reverted: $reverted, revision: $revision };
 }
 
-export interface TopRequest {
-  /** Return longer lists, of only the node that receives the request. */
-  readonly onlyThisNode: boolean;
+/** Asks a database or shard to keep a revision readable. */
+export interface HoldRequest {
+  /** A random number from 0 to 2^53 - 1, the same in all calls for one hold. */
+  readonly holdId: number;
+  /** The revision; 0 ends the hold. */
+  readonly revision: number;
+  /** The keys that the work reads. The user must be allowed to read them. */
+  readonly range: Range | null;
+  /**
+   * Wait for a compaction that is under way, and fail with REVISION_COMPACTED if the revision is
+   * gone. That takes a log entry.
+   */
+  readonly confirm?: boolean | undefined;
+  /**
+   * Fail with WRONG_SHARD if the shard has split, for work that goes on in its successors. The
+   * shard itself has the hold even then.
+   */
+  readonly followsSplits?: boolean | undefined;
+  /** Succeed even if the node has no leader, for a stale read. Send such a hold to all nodes. */
+  readonly allowStale?: boolean | undefined;
+  /** If the revision is gone, hold the oldest revision that is left. */
+  readonly orOldest?: boolean | undefined;
 }
 
-export function writeTopRequest(writer: pb.Writer, message: TopRequest): void {
-  if (message.onlyThisNode !== false) {
-    writer.boolean(1, message.onlyThisNode);
+export function writeHoldRequest(writer: pb.Writer, message: HoldRequest): void {
+  if (message.holdId !== 0) {
+    writer.int64(1, message.holdId);
+  }
+  if (message.revision !== 0) {
+    writer.int64(2, message.revision);
+  }
+  if (message.range !== null) {
+    const opened = writer.open(3, message.range.start.length + 2 + message.range.end.length + 2);
+    writeRange(writer, message.range);
+    writer.close(opened);
+  }
+  if (message.confirm !== undefined) {
+    writer.boolean(4, message.confirm);
+  }
+  if (message.followsSplits !== undefined) {
+    writer.boolean(5, message.followsSplits);
+  }
+  if (message.allowStale !== undefined) {
+    writer.boolean(6, message.allowStale);
+  }
+  if (message.orOldest !== undefined) {
+    writer.boolean(7, message.orOldest);
   }
 }
 
-/** Each list has up to ten rows, the busiest or slowest first. */
-export interface TopResponse {
+/** Says when to renew a hold. */
+export interface HoldResponse {
   readonly header: Header | null;
-  /** The keys with the most requests. */
-  readonly keys: readonly (BusyKey)[];
-  /** The folders with the most requests, as in `Browse`, up to the fourth level. */
-  readonly prefixes: readonly (BusyKey)[];
-  /** The slowest among the sampled requests and all requests with a range or a large value. */
-  readonly slowest: readonly (SlowOperation)[];
-  /** The nodes that didn't respond, whose requests are missing. */
-  readonly missingNodes: readonly (string)[];
-  /** The users and addresses with the most requests. Empty unless the user has the role root. */
-  readonly clients: readonly (BusyClient)[];
+  /** Repeat the call after this many milliseconds. Otherwise, the hold lapses. */
+  readonly renewalMs: number;
 }
 
-export function readTopResponse(reader: pb.Reader): TopResponse {
-  let $header: TopResponse["header"] | null = null;
-  const $keys: TopResponse["keys"][number][] = [];
-  const $prefixes: TopResponse["prefixes"][number][] = [];
-  const $slowest: TopResponse["slowest"][number][] = [];
-  const $missingNodes: TopResponse["missingNodes"][number][] = [];
-  const $clients: TopResponse["clients"][number][] = [];
+export function readHoldResponse(reader: pb.Reader): HoldResponse {
+  let $header: HoldResponse["header"] | null = null;
+  let $renewalMs: HoldResponse["renewalMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $header = reader.message(readHeader);
+        break;
+      }
+      case 16: {
+        $renewalMs = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 2);
+    }
+  }
+  return { header: $header, renewalMs: $renewalMs };
+}
+
+export interface CompactRequest {
+  /** The first revision that can still be read and watched. */
+  readonly revision: number;
+  /**
+   * If the store hasn't reached `revision` yet, raise its revision to that number. Without this
+   * flag, a future revision is an error.
+   */
+  readonly raise: boolean;
+  /**
+   * Compact as the cluster's automatic compaction does: a watch may still start before `revision`,
+   * as long as it would miss no change.
+   */
+  readonly isAutomatic?: boolean | undefined;
+  /** Like `raise`, but only if no key was ever written to the store, so that no history is lost. */
+  readonly raiseIfUnused?: boolean | undefined;
+}
+
+export function writeCompactRequest(writer: pb.Writer, message: CompactRequest): void {
+  if (message.revision !== 0) {
+    writer.int64(1, message.revision);
+  }
+  if (message.raise !== false) {
+    writer.boolean(2, message.raise);
+  }
+  if (message.isAutomatic !== undefined) {
+    writer.boolean(3, message.isAutomatic);
+  }
+  if (message.raiseIfUnused !== undefined) {
+    writer.boolean(4, message.raiseIfUnused);
+  }
+}
+
+export interface CompactResponse {
+  readonly header: Header | null;
+}
+
+export function readCompactResponse(reader: pb.Reader): CompactResponse {
+  let $header: CompactResponse["header"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $header = reader.message(readHeader);
+        break;
+      }
+      default: reader.skipUnknown(tag, 1);
+    }
+  }
+  return { header: $header };
+}
+
+export interface BrowseRequest {
+  /** Empty for the top level. */
+  readonly prefix: string | Uint8Array;
+  /** The `next` of the previous page. */
+  readonly start: string | Uint8Array;
+  /**
+   * Return no folders, but the keys at any depth that contain these bytes within 2 KiB after the
+   * prefix.
+   */
+  readonly search: string | Uint8Array;
+  /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
+  readonly allowStale: boolean;
+}
+
+export function writeBrowseRequest(writer: pb.Writer, message: BrowseRequest): void {
+  if (message.prefix.length !== 0) {
+    writer.textOrBytes(1, message.prefix);
+  }
+  if (message.start.length !== 0) {
+    writer.textOrBytes(2, message.start);
+  }
+  if (message.search.length !== 0) {
+    writer.textOrBytes(3, message.search);
+  }
+  if (message.allowStale !== false) {
+    writer.boolean(4, message.allowStale);
+  }
+}
+
+export interface BrowseResponse {
+  readonly header: Header | null;
+  /** In key order. A page may be empty, although more follow. */
+  readonly nodes: readonly (TreeNode)[];
+  /** Where the next page starts; empty after the last one. */
+  readonly next: Uint8Array;
+}
+
+export function readBrowseResponse(reader: pb.Reader): BrowseResponse {
+  let $header: BrowseResponse["header"] | null = null;
+  const $nodes: BrowseResponse["nodes"][number][] = [];
+  let $next: BrowseResponse["next"] = pb.NO_BYTES;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -6601,60 +5677,1465 @@ export function readTopResponse(reader: pb.Reader): TopResponse {
         break;
       }
       case 18: {
-        reader.countElement($keys);
-        $keys.push(reader.message(readBusyKey));
+        reader.countElement($nodes);
+        $nodes.push(reader.message(readTreeNode));
         break;
       }
       case 26: {
-        reader.countElement($prefixes);
-        $prefixes.push(reader.message(readBusyKey));
+        $next = reader.copy();
+        break;
+      }
+      default: reader.skipUnknown(tag, 3);
+    }
+  }
+  return { header: $header, nodes: $nodes, next: $next };
+}
+
+/** A key, or a folder: the keys with a prefix that ends in `/`, or with a part of a Deno KV key. */
+export interface TreeNode {
+  /** The whole key or prefix. */
+  readonly key: Uint8Array;
+  /** True if `key` is a prefix. */
+  readonly isFolder: boolean;
+  /** The number of keys, at any depth. */
+  readonly keys: number;
+  /** The size of their values. */
+  readonly bytes: number;
+  /** True if `bytes` is extrapolated from the first keys. */
+  readonly isEstimate: boolean;
+  /**
+   * As in Entry; 0 for a folder. This property also holds the field `expires_at_ms`, as an id of
+   * `proto/formats/deadline.ts`.
+   */
+  readonly lease: bigint;
+}
+
+export function readTreeNode(reader: pb.Reader): TreeNode {
+  let $expiresAtMs: number | undefined;
+  let $key: TreeNode["key"] = pb.NO_BYTES;
+  let $isFolder: TreeNode["isFolder"] = false;
+  let $keys: TreeNode["keys"] = 0;
+  let $bytes: TreeNode["bytes"] = 0;
+  let $isEstimate: TreeNode["isEstimate"] = false;
+  let $lease: TreeNode["lease"] = 0n;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.copy();
+        break;
+      }
+      case 16: {
+        $isFolder = reader.bool();
+        break;
+      }
+      case 24: {
+        $keys = reader.int64();
+        break;
+      }
+      case 32: {
+        $bytes = reader.int64();
+        break;
+      }
+      case 40: {
+        $isEstimate = reader.bool();
+        break;
+      }
+      case 48: {
+        $lease = reader.bigint();
+        break;
+      }
+      case 56: {
+        $expiresAtMs = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 7);
+    }
+  }
+  return { key: $key, isFolder: $isFolder, keys: $keys, bytes: $bytes, isEstimate: $isEstimate, lease: deadline.joinExpiry($lease, $expiresAtMs) };
+}
+
+export interface ScanTenantsRequest {
+  /**
+   * What follows `TENANT/` in the keys. Without it, each tenant has one entry, which has only the
+   * key `TENANT/`.
+   */
+  readonly prefix?: string | Uint8Array | undefined;
+  /** The lowest key to look at, such as the `next` of the previous page. */
+  readonly start: string | Uint8Array;
+  /**
+   * The most entries to return; 0 for 1000. A page ends after 1000 entries or 1 MiB in any case.
+   */
+  readonly limit: number;
+}
+
+export function writeScanTenantsRequest(writer: pb.Writer, message: ScanTenantsRequest): void {
+  if (message.prefix !== undefined) {
+    writer.textOrBytes(1, message.prefix);
+  }
+  if (message.start.length !== 0) {
+    writer.textOrBytes(2, message.start);
+  }
+  if (message.limit !== 0) {
+    writer.int64(3, message.limit);
+  }
+}
+
+export interface ScanTenantsResponse {
+  readonly header: Header | null;
+  /** In key order. A page may be empty, although more follow. */
+  readonly entries: readonly (Entry)[];
+  /** Where the next page starts; empty after the last one. */
+  readonly next: Uint8Array;
+}
+
+export function readScanTenantsResponse(reader: pb.Reader): ScanTenantsResponse {
+  let $header: ScanTenantsResponse["header"] | null = null;
+  const $entries: ScanTenantsResponse["entries"][number][] = [];
+  let $next: ScanTenantsResponse["next"] = pb.NO_BYTES;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $header = reader.message(readHeader);
+        break;
+      }
+      case 18: {
+        reader.countElement($entries);
+        $entries.push(reader.message(readEntry));
+        break;
+      }
+      case 26: {
+        $next = reader.copy();
+        break;
+      }
+      default: reader.skipUnknown(tag, 3);
+    }
+  }
+  return { header: $header, entries: $entries, next: $next };
+}
+
+export interface EraseTenantRequest {
+  /** The part of the keys before their first "/". Not empty. */
+  readonly tenant: string | Uint8Array;
+  /** Makes retries safe. Each step needs its own. */
+  readonly writeId?: WriteId | undefined;
+}
+
+export function writeEraseTenantRequest(writer: pb.Writer, message: EraseTenantRequest): void {
+  if (message.tenant.length !== 0) {
+    writer.textOrBytes(1, message.tenant);
+  }
+  if (message.writeId !== undefined) {
+    const opened = writer.open(2, message.writeId.client.length + 2);
+    writeWriteId(writer, message.writeId);
+    writer.close(opened);
+  }
+}
+
+export interface EraseTenantResponse {
+  readonly header: Header | null;
+  /** How many keys, messages, schedules, settings and indexes this step has deleted. */
+  readonly deleted: number;
+  /** False if nothing was left of the tenant after this step. */
+  readonly more: boolean;
+  /** The Unix time of the step in milliseconds. */
+  readonly timeMs: number;
+}
+
+export function readEraseTenantResponse(reader: pb.Reader): EraseTenantResponse {
+  let $header: EraseTenantResponse["header"] | null = null;
+  let $deleted: EraseTenantResponse["deleted"] = 0;
+  let $more: EraseTenantResponse["more"] = false;
+  let $timeMs: EraseTenantResponse["timeMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $header = reader.message(readHeader);
+        break;
+      }
+      case 16: {
+        $deleted = reader.int64();
+        break;
+      }
+      case 24: {
+        $more = reader.bool();
+        break;
+      }
+      case 32: {
+        $timeMs = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
+    }
+  }
+  return { header: $header, deleted: $deleted, more: $more, timeMs: $timeMs };
+}
+
+export interface PipelineRequest {
+  /** The `client` of WriteId for all operations on this stream. */
+  readonly client: string | Uint8Array;
+  /** The `done_below` of WriteId. */
+  readonly doneBelow: number;
+  readonly operations: readonly (PipelineOperation)[];
+  /**
+   * True if the client will send no more writes, and has none in flight. The store can then forget
+   * the results that it keeps for the client's retries.
+   */
+  readonly endsSession: boolean;
+  /**
+   * For a linearizable get in one round trip. The client sends the get to the leader, with the
+   * get's id in this field. At the same time, it sends the same id without operations to a
+   * follower, which responds with a `statement`. See `confirmed_by` in PipelineResult.
+   */
+  readonly parallelGet?: number | undefined;
+  /** The `since` of WriteId: the lowest one among the writes in this request. */
+  readonly since?: number | undefined;
+  /** The `given_up` of WriteId. */
+  readonly givenUp?: number | undefined;
+}
+
+export function writePipelineRequest(writer: pb.Writer, message: PipelineRequest): void {
+  if (message.client.length !== 0) {
+    writer.textOrBytes(1, message.client);
+  }
+  if (message.doneBelow !== 0) {
+    writer.int64(2, message.doneBelow);
+  }
+  for (const element of message.operations) {
+    const opened = writer.open(3);
+    writePipelineOperation(writer, element);
+    writer.close(opened);
+  }
+  if (message.endsSession !== false) {
+    writer.boolean(4, message.endsSession);
+  }
+  if (message.parallelGet !== undefined) {
+    writer.int64(5, message.parallelGet);
+  }
+  if (message.since !== undefined) {
+    writer.int64(6, message.since);
+  }
+  if (message.givenUp !== undefined) {
+    writer.int64(10, message.givenUp);
+  }
+}
+
+export interface PipelineOperation {
+  /** Chosen by the client, unique among its operations in flight on this stream. */
+  readonly id: number;
+  /** The `sequence` of WriteId; 0 if retries of this operation don't have to be recognized. */
+  readonly sequence: number;
+  /** 0 for the default timeout of the cluster. */
+  readonly timeoutMs: number;
+  readonly operation: { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "atomicWrite" } & AtomicWriteRequest | { readonly type: "query" } & QueryRequest | { readonly type: "enqueue" } & EnqueueRequest | null;
+  /**
+   * The sequence number of an earlier write that must take effect first. If the store hasn't
+   * applied that write, this operation fails with OUT_OF_ORDER. A number below `done_below` counts
+   * as applied. A read with `sequence` and `after` goes through the log like a write, so a later
+   * write can name the read in its own `after`.
+   */
+  readonly after: number;
+  /** Further operations that must take effect first, like `after`. */
+  readonly alsoAfter?: Sequences | undefined;
+}
+
+export function writePipelineOperation(writer: pb.Writer, message: PipelineOperation): void {
+  if (message.id !== 0) {
+    writer.int64(1, message.id);
+  }
+  if (message.sequence !== 0) {
+    writer.int64(2, message.sequence);
+  }
+  if (message.timeoutMs !== 0) {
+    writer.int64(3, message.timeoutMs);
+  }
+  switch (message.operation?.type) {
+    case "put": {
+      const opened = writer.open(4, message.operation.key.length + 2 + message.operation.value.length + 2);
+      writePutRequest(writer, message.operation);
+      writer.close(opened);
+      break;
+    }
+    case "get": {
+      const opened = writer.open(5, message.operation.key.length + 2);
+      writeGetRequest(writer, message.operation);
+      writer.close(opened);
+      break;
+    }
+    case "delete": {
+      const opened = writer.open(6);
+      writeDeleteRequest(writer, message.operation);
+      writer.close(opened);
+      break;
+    }
+    case "transact": {
+      const opened = writer.open(7);
+      writeTransactRequest(writer, message.operation);
+      writer.close(opened);
+      break;
+    }
+    case "atomicWrite": {
+      const opened = writer.open(9);
+      writeAtomicWriteRequest(writer, message.operation);
+      writer.close(opened);
+      break;
+    }
+    case "query": {
+      const opened = writer.open(10, message.operation.cursor.length + 2);
+      writeQueryRequest(writer, message.operation);
+      writer.close(opened);
+      break;
+    }
+    case "enqueue": {
+      const opened = writer.open(11, message.operation.queue.length + 2 + message.operation.value.length + 2);
+      writeEnqueueRequest(writer, message.operation);
+      writer.close(opened);
+      break;
+    }
+  }
+  if (message.after !== 0) {
+    writer.int64(8, message.after);
+  }
+  if (message.alsoAfter !== undefined) {
+    const opened = writer.open(15);
+    writeSequences(writer, message.alsoAfter);
+    writer.close(opened);
+  }
+}
+
+export interface PipelineResponse {
+  readonly header: Header;
+  readonly results: readonly (PipelineResult)[];
+  /**
+   * True if this node is a follower that makes a majority together with the leader. The client can
+   * then ask this node to confirm a `parallel_get`.
+   */
+  readonly isWitness?: boolean | undefined;
+  /**
+   * The index of the last log entry that the node has applied, for the `since` of later writes.
+   * Absent if the client may not use the database.
+   */
+  readonly appliedIndex?: number | undefined;
+}
+
+export function readPipelineResponse(reader: pb.Reader): PipelineResponse {
+  let $header: PipelineResponse["header"] | null = null;
+  const $results: PipelineResponse["results"][number][] = [];
+  let $isWitness: PipelineResponse["isWitness"];
+  let $appliedIndex: PipelineResponse["appliedIndex"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $header = reader.message(readHeader);
+        break;
+      }
+      case 18: {
+        reader.countElement($results);
+        $results.push(reader.message(readPipelineResult));
+        break;
+      }
+      case 24: {
+        $isWitness = reader.bool();
+        break;
+      }
+      case 32: {
+        $appliedIndex = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
+    }
+  }
+  $header ??= reader.absent(readHeader);
+  return { header: $header, results: $results, isWitness: $isWitness, appliedIndex: $appliedIndex };
+}
+
+/** The result of one operation. The responses in it have no headers. */
+export interface PipelineResult {
+  /** The id of the operation. */
+  readonly id: number;
+  readonly result: { readonly type: "error" } & Error | { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "atomicWrite" } & AtomicWriteResponse | { readonly type: "query" } & QueryResponse | { readonly type: "enqueue" } & EnqueueResponse | { readonly type: "statement" } & Statement;
+  /**
+   * Only in the leader's result of a `parallel_get`: the statements of followers that would prove
+   * that it was still the leader, separated by spaces. If the field is present, the result counts
+   * only if the statement that the client got from the follower is among them. Otherwise, the
+   * client must repeat the get.
+   */
+  readonly confirmedBy?: string | undefined;
+}
+
+export function readPipelineResult(reader: pb.Reader): PipelineResult {
+  let $id: PipelineResult["id"] = 0;
+  let $result: PipelineResult["result"] | null = null;
+  let $confirmedBy: PipelineResult["confirmedBy"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $id = reader.int64();
+        break;
+      }
+      case 18: {
+        $result = reader.member(readErrorInOneof, "error");
+        break;
+      }
+      case 26: {
+        $result = reader.member(readPutResponseInOneof, "put");
         break;
       }
       case 34: {
-        reader.countElement($slowest);
-        $slowest.push(reader.message(readSlowOperation));
+        $result = reader.member(readGetResponseInOneof, "get");
         break;
       }
       case 42: {
-        reader.countElement($missingNodes);
-        $missingNodes.push(reader.string());
+        $result = reader.member(readDeleteResponseInOneof, "delete");
         break;
       }
       case 50: {
-        reader.countElement($clients);
-        $clients.push(reader.message(readBusyClient));
+        $result = reader.member(readTransactResponseInOneof, "transact");
+        break;
+      }
+      case 58: {
+        $result = reader.member(readAtomicWriteResponseInOneof, "atomicWrite");
+        break;
+      }
+      case 66: {
+        $result = reader.member(readQueryResponseInOneof, "query");
+        break;
+      }
+      case 74: {
+        $result = reader.member(readEnqueueResponseInOneof, "enqueue");
+        break;
+      }
+      case 82: {
+        $result = reader.member(readStatementInOneof, "statement");
+        break;
+      }
+      case 90: {
+        $confirmedBy = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, 11);
+    }
+  }
+  if ($result === null) throw reader.malformed("PipelineResult is empty, or has an unknown result");
+  return { id: $id, result: $result, confirmedBy: $confirmedBy };
+}
+
+/** What a follower says about its term and its leader. */
+export interface Statement {
+  /** Opaque text without spaces. */
+  readonly value: string;
+}
+
+/** An atomic write of Deno KV, as in kvconnect.proto, except that it is applied only once. */
+export interface AtomicWriteRequest {
+  /** The name of the Deno KV database. Its entries have keys that begin with "denokv/NAME/". */
+  readonly database: string;
+  /** The write changes nothing unless all of them hold. */
+  readonly checks: readonly (AtomicCheck)[];
+  /** Each sees the changes of the earlier ones. */
+  readonly mutations: readonly (AtomicMutation)[];
+  /** The queue of Deno KV is "denokv/NAME/\xffqueue:denokv/". Its values are in V8's format. */
+  readonly enqueues?: readonly (EnqueueRequest)[] | undefined;
+}
+
+export function writeAtomicWriteRequest(writer: pb.Writer, message: AtomicWriteRequest): void {
+  if (message.database !== "") {
+    writer.string(1, message.database);
+  }
+  for (const element of message.checks) {
+    const opened = writer.open(2, element.key.length + 2 + element.versionstamp.length + 2);
+    writeAtomicCheck(writer, element);
+    writer.close(opened);
+  }
+  for (const element of message.mutations) {
+    const opened = writer.open(3, element.key.length + 2 + element.value.length + 2);
+    writeAtomicMutation(writer, element);
+    writer.close(opened);
+  }
+  if (message.enqueues !== undefined) {
+    for (const element of message.enqueues) {
+      const opened = writer.open(4, element.queue.length + 2 + element.value.length + 2);
+      writeEnqueueRequest(writer, element);
+      writer.close(opened);
+    }
+  }
+}
+
+/** Requires that an entry of Deno KV is unchanged. */
+export interface AtomicCheck {
+  /** As Deno encodes it. */
+  readonly key: Uint8Array;
+  /** 10 bytes; empty if the entry must not exist. */
+  readonly versionstamp: Uint8Array;
+}
+
+export function writeAtomicCheck(writer: pb.Writer, message: AtomicCheck): void {
+  if (message.key.length !== 0) {
+    writer.bytes(1, message.key);
+  }
+  if (message.versionstamp.length !== 0) {
+    writer.bytes(2, message.versionstamp);
+  }
+}
+
+/** A change of an entry of Deno KV. */
+export interface AtomicMutation {
+  /** As Deno encodes it. */
+  readonly key: Uint8Array;
+  /**
+   * "set", "delete", "sum", "min", "max", or "setSuffixed", which appends the versionstamp to the
+   * key.
+   */
+  readonly kind: string;
+  /** The value or the operand. */
+  readonly value: Uint8Array;
+  /** "v8", "u64" or "bytes". */
+  readonly encoding: string;
+  /** The entry of a set expires after this time; absent for never. */
+  readonly ttlMs?: number | undefined;
+}
+
+export function writeAtomicMutation(writer: pb.Writer, message: AtomicMutation): void {
+  if (message.key.length !== 0) {
+    writer.bytes(1, message.key);
+  }
+  if (message.kind !== "") {
+    writer.string(2, message.kind);
+  }
+  if (message.value.length !== 0) {
+    writer.bytes(3, message.value);
+  }
+  if (message.encoding !== "") {
+    writer.string(4, message.encoding);
+  }
+  if (message.ttlMs !== undefined) {
+    writer.int64(5, message.ttlMs);
+  }
+}
+
+export interface AtomicWriteResponse {
+  /** The revision of the write, which is the first 8 bytes of its versionstamp. */
+  readonly revision: number;
+  /** True if all checks held. */
+  readonly succeeded: boolean;
+  /**
+   * The last 2 bytes of the versionstamp; absent for 0. A write that only enqueues takes no
+   * revision, so this number makes its versionstamp higher than all earlier ones.
+   */
+  readonly stampCount?: number | undefined;
+}
+
+/** Checks a password. Clients send the returned token as the metadata `token` of later calls. */
+export const USERS_LOG_IN: pb.ClientMethod<LogInRequest, LogInResponse, "unary"> = {
+  path: "/kvstore.v1.Users/LogIn",
+  kind: "unary",
+  writeRequest: writeLogInRequest,
+  readResponse: readLogInResponse,
+};
+
+/** Changes a user or a role, or enables or disables authentication. Only for the role root. */
+export const USERS_CHANGE_USERS: pb.ClientMethod<ChangeUsersRequest, ChangeUsersResponse, "unary"> = {
+  path: "/kvstore.v1.Users/ChangeUsers",
+  kind: "unary",
+  writeRequest: writeChangeUsersRequest,
+  readResponse: readChangeUsersResponse,
+};
+
+/** Returns users and roles. Only for the role root, except for one's own user. */
+export const USERS_LIST_USERS: pb.ClientMethod<ListUsersRequest, ListUsersResponse, "unary"> = {
+  path: "/kvstore.v1.Users/ListUsers",
+  kind: "unary",
+  writeRequest: writeListUsersRequest,
+  readResponse: readListUsersResponse,
+};
+
+/** Users, their roles and the permissions of the roles, as in etcd. */
+export const USERS_METHODS: {
+  readonly LogIn: typeof USERS_LOG_IN;
+  readonly ChangeUsers: typeof USERS_CHANGE_USERS;
+  readonly ListUsers: typeof USERS_LIST_USERS;
+} = {
+  LogIn: USERS_LOG_IN,
+  ChangeUsers: USERS_CHANGE_USERS,
+  ListUsers: USERS_LIST_USERS,
+};
+
+export interface LogInRequest {
+  /** The name of the user. */
+  readonly user: string;
+  /** Sent in clear text unless the connection is encrypted. */
+  readonly password: string;
+}
+
+export function writeLogInRequest(writer: pb.Writer, message: LogInRequest): void {
+  if (message.user !== "") {
+    writer.string(1, message.user);
+  }
+  if (message.password !== "") {
+    writer.string(2, message.password);
+  }
+}
+
+export interface LogInResponse {
+  /** Part of every response. */
+  readonly header: Header | null;
+  /** Valid for an hour, on every node. */
+  readonly token: string;
+}
+
+export function readLogInResponse(reader: pb.Reader): LogInResponse {
+  let $header: LogInResponse["header"] | null = null;
+  let $token: LogInResponse["token"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $header = reader.message(readHeader);
+        break;
+      }
+      case 18: {
+        $token = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, 2);
+    }
+  }
+  return { header: $header, token: $token };
+}
+
+export type ChangeUsersRequest = { readonly type: "addUser" } & ChangeUsersRequestAddUser | { readonly type: "setPassword" } & ChangeUsersRequestAddUser | { readonly type: "deleteUser"; readonly value: string } | { readonly type: "grantRole" } & ChangeUsersRequestMembership | { readonly type: "revokeRole" } & ChangeUsersRequestMembership | { readonly type: "addRole"; readonly value: string } | { readonly type: "deleteRole"; readonly value: string } | { readonly type: "grantPermission" } & ChangeUsersRequestRolePermission | { readonly type: "revokePermission" } & ChangeUsersRequestRolePermission | { readonly type: "enableAuth"; readonly value: boolean } | { readonly type: "disableAuth"; readonly value: boolean } | { readonly type: "addTokenUser" } & ChangeUsersRequestAddTokenUser;
+
+export function writeChangeUsersRequest(writer: pb.Writer, message: ChangeUsersRequest): void {
+  switch (message?.type) {
+    case "addUser": {
+      const opened = writer.open(1);
+      writeChangeUsersRequestAddUser(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "setPassword": {
+      const opened = writer.open(2);
+      writeChangeUsersRequestAddUser(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "deleteUser": {
+      writer.string(3, message.value);
+      break;
+    }
+    case "grantRole": {
+      const opened = writer.open(4);
+      writeChangeUsersRequestMembership(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "revokeRole": {
+      const opened = writer.open(5);
+      writeChangeUsersRequestMembership(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "addRole": {
+      writer.string(6, message.value);
+      break;
+    }
+    case "deleteRole": {
+      writer.string(7, message.value);
+      break;
+    }
+    case "grantPermission": {
+      const opened = writer.open(8);
+      writeChangeUsersRequestRolePermission(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "revokePermission": {
+      const opened = writer.open(9);
+      writeChangeUsersRequestRolePermission(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "enableAuth": {
+      writer.boolean(10, message.value);
+      break;
+    }
+    case "disableAuth": {
+      writer.boolean(11, message.value);
+      break;
+    }
+    case "addTokenUser": {
+      const opened = writer.open(12);
+      writeChangeUsersRequestAddTokenUser(writer, message);
+      writer.close(opened);
+      break;
+    }
+  }
+}
+
+/** A user and its password. */
+export interface ChangeUsersRequestAddUser {
+  /** The name of the user. */
+  readonly user: string;
+  /** Absent for a user who only logs in with a certificate. */
+  readonly password?: string | undefined;
+  /** The database for calls that don't name one; empty for `default`. Only for `add_user`. */
+  readonly database: string;
+}
+
+export function writeChangeUsersRequestAddUser(writer: pb.Writer, message: ChangeUsersRequestAddUser): void {
+  if (message.user !== "") {
+    writer.string(1, message.user);
+  }
+  if (message.password !== undefined) {
+    writer.string(2, message.password);
+  }
+  if (message.database !== "") {
+    writer.string(3, message.database);
+  }
+}
+
+/** A user with an access token. */
+export interface ChangeUsersRequestAddTokenUser {
+  /** The name of the user. */
+  readonly user: string;
+  /** The name of the Deno KV database. */
+  readonly database: string;
+  /** Refuse writes. */
+  readonly isReadOnly: boolean;
+  /**
+   * 32 random bytes for the token, so that a retry returns the same token. Required with a write
+   * id; otherwise, the node chooses them by default.
+   */
+  readonly secret?: Uint8Array | undefined;
+}
+
+export function writeChangeUsersRequestAddTokenUser(writer: pb.Writer, message: ChangeUsersRequestAddTokenUser): void {
+  if (message.user !== "") {
+    writer.string(1, message.user);
+  }
+  if (message.database !== "") {
+    writer.string(2, message.database);
+  }
+  if (message.isReadOnly !== false) {
+    writer.boolean(3, message.isReadOnly);
+  }
+  if (message.secret !== undefined) {
+    writer.bytes(4, message.secret);
+  }
+}
+
+/** A user and one of its roles. */
+export interface ChangeUsersRequestMembership {
+  /** The name of the user. */
+  readonly user: string;
+  /** The name of the role. */
+  readonly role: string;
+}
+
+export function writeChangeUsersRequestMembership(writer: pb.Writer, message: ChangeUsersRequestMembership): void {
+  if (message.user !== "") {
+    writer.string(1, message.user);
+  }
+  if (message.role !== "") {
+    writer.string(2, message.role);
+  }
+}
+
+/** A role and one of its permissions. */
+export interface ChangeUsersRequestRolePermission {
+  /** The name of the role. */
+  readonly role: string;
+  /** What the role allows. */
+  readonly permission: Permission | null;
+}
+
+export function writeChangeUsersRequestRolePermission(writer: pb.Writer, message: ChangeUsersRequestRolePermission): void {
+  if (message.role !== "") {
+    writer.string(1, message.role);
+  }
+  if (message.permission !== null) {
+    const opened = writer.open(2);
+    writePermission(writer, message.permission);
+    writer.close(opened);
+  }
+}
+
+export interface ChangeUsersResponse {
+  /** Part of every response. */
+  readonly header: Header | null;
+  /** The access token of the new user. It can't be read again later. */
+  readonly token: string;
+}
+
+export function readChangeUsersResponse(reader: pb.Reader): ChangeUsersResponse {
+  let $header: ChangeUsersResponse["header"] | null = null;
+  let $token: ChangeUsersResponse["token"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $header = reader.message(readHeader);
+        break;
+      }
+      case 18: {
+        $token = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, 2);
+    }
+  }
+  return { header: $header, token: $token };
+}
+
+/** Allows a role to access a range of keys. */
+export interface Permission {
+  /** What may be done with the keys. */
+  readonly access: PermissionAccess;
+  /** The keys. */
+  readonly range: Range;
+  /** The database with the keys; empty for `default`. */
+  readonly database: string;
+}
+
+export function readPermission(reader: pb.Reader): Permission {
+  let $access: Permission["access"] = "read";
+  let $range: Permission["range"] | null = null;
+  let $database: Permission["database"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $access = readPermissionAccess(reader);
+        break;
+      }
+      case 18: {
+        $range = reader.message(readRange);
+        break;
+      }
+      case 26: {
+        $database = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, 3);
+    }
+  }
+  $range ??= reader.absent(readRange);
+  return { access: $access, range: $range, database: $database };
+}
+
+export function writePermission(writer: pb.Writer, message: Permission): void {
+  if (message.access !== "read") {
+    writer.int64(1, numberOfPermissionAccess(message.access));
+  }
+  if (message.range !== null) {
+    const opened = writer.open(2, message.range.start.length + 2 + message.range.end.length + 2);
+    writeRange(writer, message.range);
+    writer.close(opened);
+  }
+  if (message.database !== "") {
+    writer.string(3, message.database);
+  }
+}
+
+/** What may be done with the keys. */
+export type PermissionAccess = "read" | "write" | "readWrite";
+
+export function readPermissionAccess(reader: pb.Reader): PermissionAccess {
+  const number = reader.int64();
+  if (number === 0) return "read";
+  if (number === 1) return "write";
+  if (number === 2) return "readWrite";
+  throw reader.malformed(`unknown access ${number}`);
+}
+
+export function numberOfPermissionAccess(name: PermissionAccess): number {
+  if (name === "read") return 0;
+  if (name === "write") return 1;
+  if (name === "readWrite") return 2;
+  throw new RangeError(`Unknown access: ${name}`);
+}
+
+export interface ListUsersRequest {
+  /** Return only this user and its roles; empty for all. */
+  readonly user: string;
+}
+
+export function writeListUsersRequest(writer: pb.Writer, message: ListUsersRequest): void {
+  if (message.user !== "") {
+    writer.string(1, message.user);
+  }
+}
+
+export interface ListUsersResponse {
+  /** Part of every response. */
+  readonly header: Header | null;
+  /** True if permissions are checked. */
+  readonly isAuthEnabled: boolean;
+  /** Sorted by name. */
+  readonly users: readonly (ListUsersResponseUser)[];
+  /** Sorted by name. */
+  readonly roles: readonly (ListUsersResponseRole)[];
+}
+
+export function readListUsersResponse(reader: pb.Reader): ListUsersResponse {
+  let $header: ListUsersResponse["header"] | null = null;
+  let $isAuthEnabled: ListUsersResponse["isAuthEnabled"] = false;
+  const $users: ListUsersResponse["users"][number][] = [];
+  const $roles: ListUsersResponse["roles"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $header = reader.message(readHeader);
+        break;
+      }
+      case 16: {
+        $isAuthEnabled = reader.bool();
+        break;
+      }
+      case 26: {
+        reader.countElement($users);
+        $users.push(reader.message(readListUsersResponseUser));
+        break;
+      }
+      case 34: {
+        reader.countElement($roles);
+        $roles.push(reader.message(readListUsersResponseRole));
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
+    }
+  }
+  return { header: $header, isAuthEnabled: $isAuthEnabled, users: $users, roles: $roles };
+}
+
+/** A user. */
+export interface ListUsersResponseUser {
+  /** Its name. */
+  readonly name: string;
+  /** False if the user can only use a certificate or an access token. */
+  readonly hasPassword: boolean;
+  /** The names of its roles. */
+  readonly roles: readonly (string)[];
+  /**
+   * The only Deno KV database that the user can use, with an access token; empty for other users.
+   */
+  readonly denoKvDatabase: string;
+  /** True if the access token doesn't allow writes. */
+  readonly isReadOnly: boolean;
+  /** The database for calls that don't name one. */
+  readonly database: string;
+}
+
+export function readListUsersResponseUser(reader: pb.Reader): ListUsersResponseUser {
+  let $name: ListUsersResponseUser["name"] = "";
+  let $hasPassword: ListUsersResponseUser["hasPassword"] = false;
+  const $roles: ListUsersResponseUser["roles"][number][] = [];
+  let $denoKvDatabase: ListUsersResponseUser["denoKvDatabase"] = "";
+  let $isReadOnly: ListUsersResponseUser["isReadOnly"] = false;
+  let $database: ListUsersResponseUser["database"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 16: {
+        $hasPassword = reader.bool();
+        break;
+      }
+      case 26: {
+        reader.countElement($roles);
+        $roles.push(reader.string());
+        break;
+      }
+      case 34: {
+        $denoKvDatabase = reader.string();
+        break;
+      }
+      case 40: {
+        $isReadOnly = reader.bool();
+        break;
+      }
+      case 50: {
+        $database = reader.string();
         break;
       }
       default: reader.skipUnknown(tag, 6);
     }
   }
-  return { header: $header, keys: $keys, prefixes: $prefixes, slowest: $slowest, missingNodes: $missingNodes, clients: $clients };
+  return { name: $name, hasPassword: $hasPassword, roles: $roles, denoKvDatabase: $denoKvDatabase, isReadOnly: $isReadOnly, database: $database };
 }
 
-/** The estimated number of requests that one user has sent from one address to one database. */
-export interface BusyClient {
-  /** The name of the database, without the number of a shard. */
-  readonly database: string;
-  /** The name of the user; `anonymous` without a login. */
-  readonly user: string;
-  /** The IP address, without a port. */
-  readonly address: string;
-  /** Requests that change no keys or messages. */
-  readonly reads: number;
-  /** Requests that may change keys or messages. */
-  readonly writes: number;
+/** A role. */
+export interface ListUsersResponseRole {
+  /** Its name. */
+  readonly name: string;
+  /** The permissions that the role grants. */
+  readonly permissions: readonly (Permission)[];
 }
 
-export function readBusyClient(reader: pb.Reader): BusyClient {
-  let $database: BusyClient["database"] = "";
-  let $user: BusyClient["user"] = "";
-  let $address: BusyClient["address"] = "";
-  let $reads: BusyClient["reads"] = 0;
-  let $writes: BusyClient["writes"] = 0;
+export function readListUsersResponseRole(reader: pb.Reader): ListUsersResponseRole {
+  let $name: ListUsersResponseRole["name"] = "";
+  const $permissions: ListUsersResponseRole["permissions"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $database = reader.string();
+        $name = reader.string();
+        break;
+      }
+      case 18: {
+        reader.countElement($permissions);
+        $permissions.push(reader.message(readPermission));
+        break;
+      }
+      default: reader.skipUnknown(tag, 2);
+    }
+  }
+  return { name: $name, permissions: $permissions };
+}
+
+/** Returns `default` and the databases for which the user has a permission, and where they are. */
+export const DATABASES_LIST_DATABASES: pb.ClientMethod<ListDatabasesRequest, ListDatabasesResponse, "unary"> = {
+  path: "/kvstore.v1.Databases/ListDatabases",
+  kind: "unary",
+  writeRequest: writeListDatabasesRequest,
+  readResponse: readListDatabasesResponse,
+};
+
+/** Creates, changes or deletes a database. Only for the role root. */
+export const DATABASES_CHANGE_DATABASES: pb.ClientMethod<ChangeDatabasesRequest, ChangeDatabasesResponse, "unary"> = {
+  path: "/kvstore.v1.Databases/ChangeDatabases",
+  kind: "unary",
+  writeRequest: writeChangeDatabasesRequest,
+  readResponse: readChangeDatabasesResponse,
+};
+
+/**
+ * Databases: each is a key space with its own revisions, watches and leases. Calls of `KeyValue`
+ * choose one with the metadata `dkv-database`; without it, they use the database `default`.
+ */
+export const DATABASES_METHODS: {
+  readonly ListDatabases: typeof DATABASES_LIST_DATABASES;
+  readonly ChangeDatabases: typeof DATABASES_CHANGE_DATABASES;
+} = {
+  ListDatabases: DATABASES_LIST_DATABASES,
+  ChangeDatabases: DATABASES_CHANGE_DATABASES,
+};
+
+export interface ListDatabasesRequest {
+}
+
+export function writeListDatabasesRequest(_writer: pb.Writer, _message: ListDatabasesRequest): void {
+}
+
+export interface ListDatabasesResponse {
+  /** As in all responses. */
+  readonly header: Header | null;
+  /** Sorted by name. */
+  readonly databases: readonly (Database)[];
+  /** Nodes that are losing their replicas. */
+  readonly drainingNodes: readonly (string)[];
+  /** The databases of unfinished restores. Except for `default`, they aren't in `databases`. */
+  readonly restoring: readonly (string)[];
+}
+
+export function readListDatabasesResponse(reader: pb.Reader): ListDatabasesResponse {
+  let $header: ListDatabasesResponse["header"] | null = null;
+  const $databases: ListDatabasesResponse["databases"][number][] = [];
+  const $drainingNodes: ListDatabasesResponse["drainingNodes"][number][] = [];
+  const $restoring: ListDatabasesResponse["restoring"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $header = reader.message(readHeader);
+        break;
+      }
+      case 18: {
+        reader.countElement($databases);
+        $databases.push(reader.message(readDatabase));
+        break;
+      }
+      case 26: {
+        reader.countElement($drainingNodes);
+        $drainingNodes.push(reader.string());
+        break;
+      }
+      case 82: {
+        reader.countElement($restoring);
+        $restoring.push(reader.string());
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 10]);
+    }
+  }
+  return { header: $header, databases: $databases, drainingNodes: $drainingNodes, restoring: $restoring };
+}
+
+export interface Database {
+  /** 1 to 64 of a-z 0-9 . _ - */
+  readonly name: string;
+  /**
+   * True if the keys are divided among shards. The first part of a key, up to `/`, then determines
+   * its shard.
+   */
+  readonly isSharded: boolean;
+  /** What its clients may use. */
+  readonly quota: Quota;
+  /**
+   * The shards. A database that isn't sharded has one. `default` has none, because every node has
+   * that database.
+   */
+  readonly shards: readonly (Shard)[];
+  /** The node or zone where its leaders should be. Absent: anywhere. */
+  readonly leaderPlace?: string | undefined;
+  /**
+   * The number of keys in all shards, without the bookkeeping of queues and locks. It may be two
+   * seconds old, and is 0 unless the user may read all keys.
+   */
+  readonly keys: number;
+  /** The number of messages in all queues, in any state. It is counted like `keys`. */
+  readonly messages: number;
+  /** The indexes in all shards, counted like `keys`. Absent if there are none. */
+  readonly indexes?: IndexCounts | undefined;
+  /**
+   * The positions at which shards were split, oldest first. Each cut has divided the range of one
+   * shard, whose upper part has become the shard with the next number.
+   */
+  readonly cuts?: readonly (number)[] | undefined;
+  /** The number of the shard that is being split. Absent if no split is running. */
+  readonly splittingShard?: number | undefined;
+  /** Why the last split was given up. It goes away after an hour, or when another split begins. */
+  readonly splitError?: Error | undefined;
+  /**
+   * The cluster splits large or busy shards by itself, up to this number of shards. Absent: never.
+   */
+  readonly shardsMax?: number | undefined;
+  /**
+   * What the quota of keys counts in `default`, which lists no shards. Absent for other databases,
+   * without such a quota, and unless the user may read all keys.
+   */
+  readonly quotaKeys?: number | undefined;
+  /**
+   * The size of `default`, as a quota of bytes counts it. Absent for other databases, and unless
+   * the user may read all keys.
+   */
+  readonly quotaBytes?: number | undefined;
+  /** Absent until all shards have reported, and unless the user may read all keys. */
+  readonly history?: HistoryExtent | undefined;
+}
+
+export function readDatabase(reader: pb.Reader): Database {
+  let $name: Database["name"] = "";
+  let $isSharded: Database["isSharded"] = false;
+  let $quota: Database["quota"] | null = null;
+  const $shards: Database["shards"][number][] = [];
+  let $leaderPlace: Database["leaderPlace"];
+  let $keys: Database["keys"] = 0;
+  let $messages: Database["messages"] = 0;
+  let $indexes: Database["indexes"];
+  let $cuts: NonNullable<Database["cuts"]>[number][] | undefined;
+  let $splittingShard: Database["splittingShard"];
+  let $splitError: Database["splitError"];
+  let $shardsMax: Database["shardsMax"];
+  let $quotaKeys: Database["quotaKeys"];
+  let $quotaBytes: Database["quotaBytes"];
+  let $history: Database["history"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 16: {
+        $isSharded = reader.bool();
+        break;
+      }
+      case 26: {
+        $quota = reader.message(readQuota);
+        break;
+      }
+      case 34: {
+        reader.countElement($shards);
+        $shards.push(reader.message(readShard));
+        break;
+      }
+      case 42: {
+        $leaderPlace = reader.string();
+        break;
+      }
+      case 88: {
+        $keys = reader.int64();
+        break;
+      }
+      case 96: {
+        $messages = reader.int64();
+        break;
+      }
+      case 106: {
+        $indexes = reader.message(readIndexCounts);
+        break;
+      }
+      case 160: {
+        reader.countElement($cuts ??= []);
+        $cuts.push(reader.int64());
+        break;
+      }
+      case 162: {
+        const outer = reader.enter();
+        while (reader.more) {
+          reader.countElement($cuts ??= []);
+          $cuts.push(reader.int64());
+        }
+        reader.leave(outer);
+        break;
+      }
+      case 168: {
+        $splittingShard = reader.int64();
+        break;
+      }
+      case 178: {
+        $splitError = reader.message(readError);
+        break;
+      }
+      case 184: {
+        $shardsMax = reader.int64();
+        break;
+      }
+      case 192: {
+        $quotaKeys = reader.int64();
+        break;
+      }
+      case 200: {
+        $quotaBytes = reader.int64();
+        break;
+      }
+      case 242: {
+        $history = reader.message(readHistoryExtent);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 11, 12, 13, 20, 21, 22, 23, 24, 25, 30]);
+    }
+  }
+  $quota ??= reader.absent(readQuota);
+  return { name: $name, isSharded: $isSharded, quota: $quota, shards: $shards, leaderPlace: $leaderPlace, keys: $keys, messages: $messages, indexes: $indexes, cuts: $cuts, splittingShard: $splittingShard, splitError: $splitError, shardsMax: $shardsMax, quotaKeys: $quotaKeys, quotaBytes: $quotaBytes, history: $history };
+}
+
+/** A shard of a database, or all of a database that isn't sharded. */
+export interface Shard {
+  /** The Raft group with the data. */
+  readonly group: string;
+  /** The ids of the nodes that should have a replica. */
+  readonly replicas: readonly (string)[];
+  /** The data is being copied to other nodes. */
+  readonly isMoving: boolean;
+  /** The node that leads the group; empty if there is none. */
+  readonly leader: string;
+  /** What the group needs on the node of its leader, estimated, in percent of a CPU core. */
+  readonly loadPercent: number;
+  /** The size of one replica; 0 unless the user may read all keys. */
+  readonly bytes: number;
+  /** Nodes that keep their replica until the move is complete. */
+  readonly leaving: readonly (string)[];
+  /** Nodes whose replica is down, lost, damaged or still opening. */
+  readonly unavailable: readonly (string)[];
+  /** Too few replicas are available to read and write. */
+  readonly lacksMajority: boolean;
+  /** Says why the shard should be split, or why a split wouldn't help. Usually absent. */
+  readonly splitAdvice?: string | undefined;
+  /**
+   * The shard key with more than 80 % of the requests of a busy shard, or of the data of a large
+   * shard, quoted for display. Absent if there is none, and unless the user may read all keys.
+   */
+  readonly hotShardKey?: string | undefined;
+  /**
+   * How much of the quota of keys the shard uses, with its indexes, locks and messages. Absent
+   * without a quota of keys, and unless the user may read all keys.
+   */
+  readonly quotaKeys?: number | undefined;
+}
+
+export function readShard(reader: pb.Reader): Shard {
+  let $group: Shard["group"] = "";
+  const $replicas: Shard["replicas"][number][] = [];
+  let $isMoving: Shard["isMoving"] = false;
+  let $leader: Shard["leader"] = "";
+  let $loadPercent: Shard["loadPercent"] = 0;
+  let $bytes: Shard["bytes"] = 0;
+  const $leaving: Shard["leaving"][number][] = [];
+  const $unavailable: Shard["unavailable"][number][] = [];
+  let $lacksMajority: Shard["lacksMajority"] = false;
+  let $splitAdvice: Shard["splitAdvice"];
+  let $hotShardKey: Shard["hotShardKey"];
+  let $quotaKeys: Shard["quotaKeys"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $group = reader.string();
+        break;
+      }
+      case 18: {
+        reader.countElement($replicas);
+        $replicas.push(reader.string());
+        break;
+      }
+      case 24: {
+        $isMoving = reader.bool();
+        break;
+      }
+      case 34: {
+        $leader = reader.string();
+        break;
+      }
+      case 40: {
+        $loadPercent = reader.int64();
+        break;
+      }
+      case 48: {
+        $bytes = reader.int64();
+        break;
+      }
+      case 58: {
+        reader.countElement($leaving);
+        $leaving.push(reader.string());
+        break;
+      }
+      case 98: {
+        reader.countElement($unavailable);
+        $unavailable.push(reader.string());
+        break;
+      }
+      case 104: {
+        $lacksMajority = reader.bool();
+        break;
+      }
+      case 162: {
+        $splitAdvice = reader.string();
+        break;
+      }
+      case 170: {
+        $hotShardKey = reader.string();
+        break;
+      }
+      case 176: {
+        $quotaKeys = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 12, 13, 20, 21, 22]);
+    }
+  }
+  return { group: $group, replicas: $replicas, isMoving: $isMoving, leader: $leader, loadPercent: $loadPercent, bytes: $bytes, leaving: $leaving, unavailable: $unavailable, lacksMajority: $lacksMajority, splitAdvice: $splitAdvice, hotShardKey: $hotShardKey, quotaKeys: $quotaKeys };
+}
+
+/** The limits of a database. In each field, 0 means unlimited. */
+export interface Quota {
+  /** In each shard: the size of the data on disk, with its history. */
+  readonly bytes: number;
+  /** In each shard: the number of keys. */
+  readonly keys: number;
+  /** On each node: the requests of all its clients together. */
+  readonly requestsPerSecond: number;
+}
+
+export function readQuota(reader: pb.Reader): Quota {
+  let $bytes: Quota["bytes"] = 0;
+  let $keys: Quota["keys"] = 0;
+  let $requestsPerSecond: Quota["requestsPerSecond"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $bytes = reader.int64();
+        break;
+      }
+      case 16: {
+        $keys = reader.int64();
+        break;
+      }
+      case 24: {
+        $requestsPerSecond = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 3);
+    }
+  }
+  return { bytes: $bytes, keys: $keys, requestsPerSecond: $requestsPerSecond };
+}
+
+export function writeQuota(writer: pb.Writer, message: Quota): void {
+  if (message.bytes !== 0) {
+    writer.int64(1, message.bytes);
+  }
+  if (message.keys !== 0) {
+    writer.int64(2, message.keys);
+  }
+  if (message.requestsPerSecond !== 0) {
+    writer.int64(3, message.requestsPerSecond);
+  }
+}
+
+/** How much history a database has. */
+export interface HistoryExtent {
+  /** How far back all shards can be read and reverted, in milliseconds. */
+  readonly reachMs: number;
+  /** About how much of the size of all shards is replaced and deleted versions. */
+  readonly bytes: number;
+  /**
+   * About how much the jobs of queues take besides that size, also after they have finished: the
+   * log of their changes for backups, and the results that are kept by default. Absent if 0.
+   */
+  readonly jobBytes?: number | undefined;
+  /**
+   * The hold that keeps the oldest revision from compaction. Absent if nobody has a hold. Only
+   * users with the role root get this field.
+   */
+  readonly oldestHold?: OldestHold | undefined;
+}
+
+export function readHistoryExtent(reader: pb.Reader): HistoryExtent {
+  let $reachMs: HistoryExtent["reachMs"] = 0;
+  let $bytes: HistoryExtent["bytes"] = 0;
+  let $jobBytes: HistoryExtent["jobBytes"];
+  let $oldestHold: HistoryExtent["oldestHold"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $reachMs = reader.int64();
+        break;
+      }
+      case 16: {
+        $bytes = reader.int64();
+        break;
+      }
+      case 24: {
+        $jobBytes = reader.int64();
+        break;
+      }
+      case 34: {
+        $oldestHold = reader.message(readOldestHold);
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
+    }
+  }
+  return { reachMs: $reachMs, bytes: $bytes, jobBytes: $jobBytes, oldestHold: $oldestHold };
+}
+
+/** Work that keeps a revision from being compacted: see `History.Hold`. */
+export interface OldestHold {
+  /** The revision, in its shard. */
+  readonly revision: number;
+  /** The name of the user; `anonymous` without a login. */
+  readonly user: string;
+  /** The IP address of the client, without a port. */
+  readonly address: string;
+  /** For how long the leader has known the hold, in milliseconds. */
+  readonly ageMs: number;
+}
+
+export function readOldestHold(reader: pb.Reader): OldestHold {
+  let $revision: OldestHold["revision"] = 0;
+  let $user: OldestHold["user"] = "";
+  let $address: OldestHold["address"] = "";
+  let $ageMs: OldestHold["ageMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $revision = reader.int64();
         break;
       }
       case 18: {
@@ -6666,233 +7147,306 @@ export function readBusyClient(reader: pb.Reader): BusyClient {
         break;
       }
       case 32: {
-        $reads = reader.int64();
-        break;
-      }
-      case 40: {
-        $writes = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, 5);
-    }
-  }
-  return { database: $database, user: $user, address: $address, reads: $reads, writes: $writes };
-}
-
-/** The estimated number of requests for a key or prefix. */
-export interface BusyKey {
-  /** The name of the database, without the number of a shard. */
-  readonly database: string;
-  /** The key or prefix. */
-  readonly key: Uint8Array;
-  /** Requests that only read or compare it. */
-  readonly reads: number;
-  /** Requests that may change it. */
-  readonly writes: number;
-}
-
-export function readBusyKey(reader: pb.Reader): BusyKey {
-  let $database: BusyKey["database"] = "";
-  let $key: BusyKey["key"] = pb.NO_BYTES;
-  let $reads: BusyKey["reads"] = 0;
-  let $writes: BusyKey["writes"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $database = reader.string();
-        break;
-      }
-      case 18: {
-        $key = reader.copy();
-        break;
-      }
-      case 24: {
-        $reads = reader.int64();
-        break;
-      }
-      case 32: {
-        $writes = reader.int64();
+        $ageMs = reader.int64();
         break;
       }
       default: reader.skipUnknown(tag, 4);
     }
   }
-  return { database: $database, key: $key, reads: $reads, writes: $writes };
+  return { revision: $revision, user: $user, address: $address, ageMs: $ageMs };
 }
 
-export interface SlowOperation {
-  /** The name of the database, without the number of a shard. */
-  readonly database: string;
-  /** Its first key, or the start of its range; at most 512 bytes. Empty if it has no key. */
-  readonly key: Uint8Array;
-  /** Such as get, put, range or transact. */
-  readonly operation: string;
-  /** How long the node took, in microseconds. */
-  readonly durationUs: number;
-  /** The Unix time of its end. */
-  readonly timeMs: number;
-}
+/** Exactly one field is set. */
+export type ChangeDatabasesRequest = { readonly type: "create" } & CreateDatabase | { readonly type: "delete"; readonly value: string } | { readonly type: "setQuota" } & SetQuota | { readonly type: "drain" } & DrainNode | { readonly type: "placeLeaders" } & PlaceLeaders | { readonly type: "split" } & SplitShard | { readonly type: "setShardsMax" } & SetShardsMax;
 
-export function readSlowOperation(reader: pb.Reader): SlowOperation {
-  let $database: SlowOperation["database"] = "";
-  let $key: SlowOperation["key"] = pb.NO_BYTES;
-  let $operation: SlowOperation["operation"] = "";
-  let $durationUs: SlowOperation["durationUs"] = 0;
-  let $timeMs: SlowOperation["timeMs"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $database = reader.string();
-        break;
-      }
-      case 18: {
-        $key = reader.copy();
-        break;
-      }
-      case 26: {
-        $operation = reader.string();
-        break;
-      }
-      case 32: {
-        $durationUs = reader.int64();
-        break;
-      }
-      case 40: {
-        $timeMs = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, 5);
+export function writeChangeDatabasesRequest(writer: pb.Writer, message: ChangeDatabasesRequest): void {
+  switch (message?.type) {
+    case "create": {
+      const opened = writer.open(1);
+      writeCreateDatabase(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "delete": {
+      writer.string(2, message.value);
+      break;
+    }
+    case "setQuota": {
+      const opened = writer.open(3);
+      writeSetQuota(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "drain": {
+      const opened = writer.open(4);
+      writeDrainNode(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "placeLeaders": {
+      const opened = writer.open(5);
+      writePlaceLeaders(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "split": {
+      const opened = writer.open(6);
+      writeSplitShard(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "setShardsMax": {
+      const opened = writer.open(7);
+      writeSetShardsMax(writer, message);
+      writer.close(opened);
+      break;
     }
   }
-  return { database: $database, key: $key, operation: $operation, durationUs: $durationUs, timeMs: $timeMs };
 }
 
-export interface ActivityRequest {
-  /** Leave out what happened before this Unix time. */
-  readonly sinceMs: number;
-}
-
-export function writeActivityRequest(writer: pb.Writer, message: ActivityRequest): void {
-  if (message.sinceMs !== 0) {
-    writer.int64(1, message.sinceMs);
-  }
-}
-
-export interface ActivityResponse {
+export interface ChangeDatabasesResponse {
+  /** As in all responses. */
   readonly header: Header | null;
-  /** About one per second, for five minutes, the oldest first. */
-  readonly samples: readonly (ActivitySample)[];
-  /** The last 200 lines of the node's log, without audit lines, the oldest first. */
-  readonly events: readonly (ActivityEvent)[];
 }
 
-export function readActivityResponse(reader: pb.Reader): ActivityResponse {
-  let $header: ActivityResponse["header"] | null = null;
-  const $samples: ActivityResponse["samples"][number][] = [];
-  const $events: ActivityResponse["events"][number][] = [];
+export function readChangeDatabasesResponse(reader: pb.Reader): ChangeDatabasesResponse {
+  let $header: ChangeDatabasesResponse["header"] | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
         $header = reader.message(readHeader);
         break;
       }
-      case 18: {
-        reader.countElement($samples);
-        $samples.push(reader.message(readActivitySample));
-        break;
-      }
-      case 26: {
-        reader.countElement($events);
-        $events.push(reader.message(readActivityEvent));
-        break;
-      }
-      default: reader.skipUnknown(tag, 3);
+      default: reader.skipUnknown(tag, 1);
     }
   }
-  return { header: $header, samples: $samples, events: $events };
+  return { header: $header };
 }
 
-/** The reads and writes of all APIs that a node has completed since the previous sample. */
-export interface ActivitySample {
-  /** Unix time. */
-  readonly timeMs: number;
-  /** A request that one node passes on to another counts on both. */
-  readonly requestsPerSecond: number;
-  /** The median of their durations, in microseconds; 0 without requests. */
-  readonly medianUs: number;
-  /** The 99th percentile. */
-  readonly slowUs: number;
+export interface CreateDatabase {
+  /** 1 to 64 of a-z 0-9 . _ - */
+  readonly name: string;
+  /** 0 for a database that isn't sharded. */
+  readonly shards: number;
+  /** The number of nodes with a copy; 0 for 3. */
+  readonly replicas: number;
+  /** What its clients may use; absent for no limits. */
+  readonly quota: Quota | null;
 }
 
-export function readActivitySample(reader: pb.Reader): ActivitySample {
-  let $timeMs: ActivitySample["timeMs"] = 0;
-  let $requestsPerSecond: ActivitySample["requestsPerSecond"] = 0;
-  let $medianUs: ActivitySample["medianUs"] = 0;
-  let $slowUs: ActivitySample["slowUs"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $timeMs = reader.int64();
-        break;
-      }
-      case 16: {
-        $requestsPerSecond = reader.int64();
-        break;
-      }
-      case 24: {
-        $medianUs = reader.int64();
-        break;
-      }
-      case 32: {
-        $slowUs = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, 4);
-    }
+export function writeCreateDatabase(writer: pb.Writer, message: CreateDatabase): void {
+  if (message.name !== "") {
+    writer.string(1, message.name);
   }
-  return { timeMs: $timeMs, requestsPerSecond: $requestsPerSecond, medianUs: $medianUs, slowUs: $slowUs };
-}
-
-/** A line of a node's log. */
-export interface ActivityEvent {
-  /** Unix time. */
-  readonly timeMs: number;
-  /** info, warn or error. */
-  readonly level: string;
-  /** The message and its fields. */
-  readonly text: string;
-  /** True if the line says that the node has become the leader of a database or shard. */
-  readonly isElection: boolean;
-}
-
-export function readActivityEvent(reader: pb.Reader): ActivityEvent {
-  let $timeMs: ActivityEvent["timeMs"] = 0;
-  let $level: ActivityEvent["level"] = "";
-  let $text: ActivityEvent["text"] = "";
-  let $isElection: ActivityEvent["isElection"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $timeMs = reader.int64();
-        break;
-      }
-      case 18: {
-        $level = reader.string();
-        break;
-      }
-      case 26: {
-        $text = reader.string();
-        break;
-      }
-      case 32: {
-        $isElection = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, 4);
-    }
+  if (message.shards !== 0) {
+    writer.int64(2, message.shards);
   }
-  return { timeMs: $timeMs, level: $level, text: $text, isElection: $isElection };
+  if (message.replicas !== 0) {
+    writer.int64(3, message.replicas);
+  }
+  if (message.quota !== null) {
+    const opened = writer.open(4);
+    writeQuota(writer, message.quota);
+    writer.close(opened);
+  }
 }
+
+export interface SetQuota {
+  /** The name of the database. */
+  readonly name: string;
+  /** Replaces the old quota. */
+  readonly quota: Quota | null;
+}
+
+export function writeSetQuota(writer: pb.Writer, message: SetQuota): void {
+  if (message.name !== "") {
+    writer.string(1, message.name);
+  }
+  if (message.quota !== null) {
+    const opened = writer.open(2);
+    writeQuota(writer, message.quota);
+    writer.close(opened);
+  }
+}
+
+/** Moves the replicas of all databases except `default` to other nodes, or ends that. */
+export interface DrainNode {
+  /** The id of the node. */
+  readonly node: string;
+  /** False: the node can get replicas again. */
+  readonly isDraining: boolean;
+}
+
+export function writeDrainNode(writer: pb.Writer, message: DrainNode): void {
+  if (message.node !== "") {
+    writer.string(1, message.node);
+  }
+  if (message.isDraining !== false) {
+    writer.boolean(2, message.isDraining);
+  }
+}
+
+/**
+ * Says where the leaders of a database should be. If no node there can lead, another node leads.
+ */
+export interface PlaceLeaders {
+  /** The name of the database. */
+  readonly name: string;
+  /** The id of a node, or a zone. Empty: anywhere. */
+  readonly place: string;
+}
+
+export function writePlaceLeaders(writer: pb.Writer, message: PlaceLeaders): void {
+  if (message.name !== "") {
+    writer.string(1, message.name);
+  }
+  if (message.place !== "") {
+    writer.string(2, message.place);
+  }
+}
+
+/**
+ * Begins to split a shard; `Database.splitting_shard` tells when the split is over. It has no
+ * effect if that cut has been made or is being made.
+ */
+export interface SplitShard {
+  /** The name of a sharded database. */
+  readonly name: string;
+  /** The first position of the new shard. The shard whose range contains this position is split. */
+  readonly cut: number;
+}
+
+export function writeSplitShard(writer: pb.Writer, message: SplitShard): void {
+  if (message.name !== "") {
+    writer.string(1, message.name);
+  }
+  if (message.cut !== 0) {
+    writer.int64(2, message.cut);
+  }
+}
+
+/** Lets the cluster split the shards of a database that stay too large or too busy. */
+export interface SetShardsMax {
+  /** The name of a sharded database. */
+  readonly name: string;
+  /** Automatic splits stop at this number of shards; 0 turns them off. */
+  readonly shardsMax: number;
+}
+
+export function writeSetShardsMax(writer: pb.Writer, message: SetShardsMax): void {
+  if (message.name !== "") {
+    writer.string(1, message.name);
+  }
+  if (message.shardsMax !== 0) {
+    writer.int64(2, message.shardsMax);
+  }
+}
+
+/**
+ * Returns the state of the node that receives the request, or of the one in the metadata
+ * `dkv-node`.
+ */
+export const CLUSTER_STATUS: pb.ClientMethod<StatusRequest, StatusResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/Status",
+  kind: "unary",
+  writeRequest: writeStatusRequest,
+  readResponse: readStatusResponse,
+};
+
+/**
+ * Returns the recent requests and events of the node that Status would describe. Only for the role
+ * root.
+ */
+export const CLUSTER_ACTIVITY: pb.ClientMethod<ActivityRequest, ActivityResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/Activity",
+  kind: "unary",
+  writeRequest: writeActivityRequest,
+  readResponse: readActivityResponse,
+};
+
+/**
+ * Returns the busiest keys and the slowest requests of all nodes and databases in the last 20
+ * seconds, from samples. It leaves out requests for keys that the user may not read.
+ */
+export const CLUSTER_TOP: pb.ClientMethod<TopRequest, TopResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/Top",
+  kind: "unary",
+  writeRequest: writeTopRequest,
+  readResponse: readTopResponse,
+};
+
+/**
+ * Makes the node that Status would describe verify all its files, and doesn't wait for the result.
+ * Only for the role root.
+ */
+export const CLUSTER_VERIFY: pb.ClientMethod<VerifyRequest, VerifyResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/Verify",
+  kind: "unary",
+  writeRequest: writeVerifyRequest,
+  readResponse: readVerifyResponse,
+};
+
+/** Adds, moves or removes a node. Only for the role root. Repeating a change has no effect. */
+export const CLUSTER_CHANGE_MEMBERS: pb.ClientMethod<ChangeMembersRequest, ChangeMembersResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/ChangeMembers",
+  kind: "unary",
+  writeRequest: writeChangeMembersRequest,
+  readResponse: readChangeMembersResponse,
+};
+
+/**
+ * Raises the cluster version to the newest one of the node's release, for good. Fails with
+ * UPGRADE_REQUIRED while a member is older or unreachable. Only for the role root.
+ */
+export const CLUSTER_FINALIZE_UPGRADE: pb.ClientMethod<FinalizeUpgradeRequest, FinalizeUpgradeResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/FinalizeUpgrade",
+  kind: "unary",
+  writeRequest: writeFinalizeUpgradeRequest,
+  readResponse: readFinalizeUpgradeResponse,
+};
+
+/**
+ * Makes another voter the leader of the database. The balancer may soon choose another one, except
+ * for `default`.
+ */
+export const CLUSTER_TRANSFER_LEADERSHIP: pb.ClientMethod<TransferLeadershipRequest, TransferLeadershipResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/TransferLeadership",
+  kind: "unary",
+  writeRequest: writeTransferLeadershipRequest,
+  readResponse: readTransferLeadershipResponse,
+};
+
+/**
+ * Returns a backup of all databases, users and roles, or their changes since an earlier backup.
+ * Only for the roles root and dkv:backup.
+ */
+export const CLUSTER_BACKUP: pb.ClientMethod<BackupRequest, BackupResponse, "stream"> = {
+  path: "/kvstore.v1.Cluster/Backup",
+  kind: "stream",
+  writeRequest: writeBackupRequest,
+  readResponse: readBackupResponse,
+};
+
+/** The state of the cluster. */
+export const CLUSTER_METHODS: {
+  readonly Status: typeof CLUSTER_STATUS;
+  readonly Activity: typeof CLUSTER_ACTIVITY;
+  readonly Top: typeof CLUSTER_TOP;
+  readonly Verify: typeof CLUSTER_VERIFY;
+  readonly ChangeMembers: typeof CLUSTER_CHANGE_MEMBERS;
+  readonly FinalizeUpgrade: typeof CLUSTER_FINALIZE_UPGRADE;
+  readonly TransferLeadership: typeof CLUSTER_TRANSFER_LEADERSHIP;
+  readonly Backup: typeof CLUSTER_BACKUP;
+} = {
+  Status: CLUSTER_STATUS,
+  Activity: CLUSTER_ACTIVITY,
+  Top: CLUSTER_TOP,
+  Verify: CLUSTER_VERIFY,
+  ChangeMembers: CLUSTER_CHANGE_MEMBERS,
+  FinalizeUpgrade: CLUSTER_FINALIZE_UPGRADE,
+  TransferLeadership: CLUSTER_TRANSFER_LEADERSHIP,
+  Backup: CLUSTER_BACKUP,
+};
 
 export interface StatusRequest {
 }
@@ -7350,133 +7904,6 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
   return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes, cuts: $cuts, copies: $copies, verifiedAtMs: $verifiedAtMs, isVerificationOverdue: $isVerificationOverdue, damagedFiles: $damagedFiles, lacksDeleteRoom: $lacksDeleteRoom, isFreeingSpace: $isFreeingSpace, deletingDatabases: $deletingDatabases, availableBytes: $availableBytes, copyLacksBytes: $copyLacksBytes, setAsideBytes: $setAsideBytes, nodesWithoutCopyRoom: $nodesWithoutCopyRoom };
 }
 
-/** A copy of a replica, for a node that is new or far behind. */
-export interface Copy {
-  /** The database, or the shard such as events#12. */
-  readonly database: string;
-  /** The node that gets the copy. */
-  readonly nodeId: string;
-  /**
-   * waiting (for an answer, or after a failure), waiting for room, queued (behind another copy),
-   * preparing, sending or loading.
-   */
-  readonly state: string;
-  /** The size of the copy; an estimate until the state is sending. */
-  readonly bytes: number;
-  /** How much of the copy has arrived. */
-  readonly receivedBytes: number;
-  /** Why the copy was last refused or interrupted; empty if it never was. */
-  readonly lastError: string;
-}
-
-export function readCopy(reader: pb.Reader): Copy {
-  let $database: Copy["database"] = "";
-  let $nodeId: Copy["nodeId"] = "";
-  let $state: Copy["state"] = "";
-  let $bytes: Copy["bytes"] = 0;
-  let $receivedBytes: Copy["receivedBytes"] = 0;
-  let $lastError: Copy["lastError"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $database = reader.string();
-        break;
-      }
-      case 18: {
-        $nodeId = reader.string();
-        break;
-      }
-      case 26: {
-        $state = reader.string();
-        break;
-      }
-      case 32: {
-        $bytes = reader.int64();
-        break;
-      }
-      case 40: {
-        $receivedBytes = reader.int64();
-        break;
-      }
-      case 50: {
-        $lastError = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, 6);
-    }
-  }
-  return { database: $database, nodeId: $nodeId, state: $state, bytes: $bytes, receivedBytes: $receivedBytes, lastError: $lastError };
-}
-
-export interface ChangeMembersRequest {
-  /** The id of the node. */
-  readonly nodeId: string;
-  /** The advertised `host:port` of a new node, which joins when it starts. */
-  readonly add?: string | undefined;
-  /** The new `host:port` of a member. */
-  readonly move?: string | undefined;
-  /** True removes the node, unless a database would lose its majority. */
-  readonly remove?: boolean | undefined;
-}
-
-export function writeChangeMembersRequest(writer: pb.Writer, message: ChangeMembersRequest): void {
-  if (message.nodeId !== "") {
-    writer.string(1, message.nodeId);
-  }
-  if (message.add !== undefined) {
-    writer.string(2, message.add);
-  }
-  if (message.move !== undefined) {
-    writer.string(3, message.move);
-  }
-  if (message.remove !== undefined) {
-    writer.boolean(4, message.remove);
-  }
-}
-
-/** How to start the node. After a removal, it has only the header. */
-export interface ChangeMembersResponse {
-  /** As in all responses. */
-  readonly header: Header | null;
-  /** The options of `dkv node` that describe the cluster, such as `--cluster=orders`. */
-  readonly nodeOptions: readonly (string)[];
-  /** The HTTP port of the responding node; 0 if it has none. */
-  readonly httpPort: number;
-  /** The shared names of the nodes, which a certificate must include. */
-  readonly httpHosts: readonly (string)[];
-}
-
-export function readChangeMembersResponse(reader: pb.Reader): ChangeMembersResponse {
-  let $header: ChangeMembersResponse["header"] | null = null;
-  const $nodeOptions: ChangeMembersResponse["nodeOptions"][number][] = [];
-  let $httpPort: ChangeMembersResponse["httpPort"] = 0;
-  const $httpHosts: ChangeMembersResponse["httpHosts"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $header = reader.message(readHeader);
-        break;
-      }
-      case 18: {
-        reader.countElement($nodeOptions);
-        $nodeOptions.push(reader.string());
-        break;
-      }
-      case 24: {
-        $httpPort = reader.int64();
-        break;
-      }
-      case 34: {
-        reader.countElement($httpHosts);
-        $httpHosts.push(reader.string());
-        break;
-      }
-      default: reader.skipUnknown(tag, 4);
-    }
-  }
-  return { header: $header, nodeOptions: $nodeOptions, httpPort: $httpPort, httpHosts: $httpHosts };
-}
-
 /** A member of the cluster. */
 export interface Member {
   /**
@@ -7553,6 +7980,438 @@ export function readMember(reader: pb.Reader): Member {
   return { memberId: $memberId, nodeId: $nodeId, address: $address, suffrage: $suffrage, matchIndex: $matchIndex, progress: $progress, connected: $connected, shortfall: $shortfall };
 }
 
+/** A copy of a replica, for a node that is new or far behind. */
+export interface Copy {
+  /** The database, or the shard such as events#12. */
+  readonly database: string;
+  /** The node that gets the copy. */
+  readonly nodeId: string;
+  /**
+   * waiting (for an answer, or after a failure), waiting for room, queued (behind another copy),
+   * preparing, sending or loading.
+   */
+  readonly state: string;
+  /** The size of the copy; an estimate until the state is sending. */
+  readonly bytes: number;
+  /** How much of the copy has arrived. */
+  readonly receivedBytes: number;
+  /** Why the copy was last refused or interrupted; empty if it never was. */
+  readonly lastError: string;
+}
+
+export function readCopy(reader: pb.Reader): Copy {
+  let $database: Copy["database"] = "";
+  let $nodeId: Copy["nodeId"] = "";
+  let $state: Copy["state"] = "";
+  let $bytes: Copy["bytes"] = 0;
+  let $receivedBytes: Copy["receivedBytes"] = 0;
+  let $lastError: Copy["lastError"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $database = reader.string();
+        break;
+      }
+      case 18: {
+        $nodeId = reader.string();
+        break;
+      }
+      case 26: {
+        $state = reader.string();
+        break;
+      }
+      case 32: {
+        $bytes = reader.int64();
+        break;
+      }
+      case 40: {
+        $receivedBytes = reader.int64();
+        break;
+      }
+      case 50: {
+        $lastError = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, 6);
+    }
+  }
+  return { database: $database, nodeId: $nodeId, state: $state, bytes: $bytes, receivedBytes: $receivedBytes, lastError: $lastError };
+}
+
+/** The number of indexes in each state, and their size. */
+export interface IndexCounts {
+  /** The indexes that can be queried. */
+  readonly ready: number;
+  /** The indexes whose build hasn't ended. */
+  readonly building: number;
+  /** The indexes whose build has failed. */
+  readonly failed: number;
+  /** The entries of all indexes. Each counts as a key towards a quota. */
+  readonly entries: number;
+}
+
+export function readIndexCounts(reader: pb.Reader): IndexCounts {
+  let $ready: IndexCounts["ready"] = 0;
+  let $building: IndexCounts["building"] = 0;
+  let $failed: IndexCounts["failed"] = 0;
+  let $entries: IndexCounts["entries"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $ready = reader.int64();
+        break;
+      }
+      case 16: {
+        $building = reader.int64();
+        break;
+      }
+      case 24: {
+        $failed = reader.int64();
+        break;
+      }
+      case 32: {
+        $entries = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
+    }
+  }
+  return { ready: $ready, building: $building, failed: $failed, entries: $entries };
+}
+
+export interface ActivityRequest {
+  /** Leave out what happened before this Unix time. */
+  readonly sinceMs: number;
+}
+
+export function writeActivityRequest(writer: pb.Writer, message: ActivityRequest): void {
+  if (message.sinceMs !== 0) {
+    writer.int64(1, message.sinceMs);
+  }
+}
+
+export interface ActivityResponse {
+  readonly header: Header | null;
+  /** About one per second, for five minutes, the oldest first. */
+  readonly samples: readonly (ActivitySample)[];
+  /** The last 200 lines of the node's log, without audit lines, the oldest first. */
+  readonly events: readonly (ActivityEvent)[];
+}
+
+export function readActivityResponse(reader: pb.Reader): ActivityResponse {
+  let $header: ActivityResponse["header"] | null = null;
+  const $samples: ActivityResponse["samples"][number][] = [];
+  const $events: ActivityResponse["events"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $header = reader.message(readHeader);
+        break;
+      }
+      case 18: {
+        reader.countElement($samples);
+        $samples.push(reader.message(readActivitySample));
+        break;
+      }
+      case 26: {
+        reader.countElement($events);
+        $events.push(reader.message(readActivityEvent));
+        break;
+      }
+      default: reader.skipUnknown(tag, 3);
+    }
+  }
+  return { header: $header, samples: $samples, events: $events };
+}
+
+/** The reads and writes of all APIs that a node has completed since the previous sample. */
+export interface ActivitySample {
+  /** Unix time. */
+  readonly timeMs: number;
+  /** A request that one node passes on to another counts on both. */
+  readonly requestsPerSecond: number;
+  /** The median of their durations, in microseconds; 0 without requests. */
+  readonly medianUs: number;
+  /** The 99th percentile. */
+  readonly slowUs: number;
+}
+
+export function readActivitySample(reader: pb.Reader): ActivitySample {
+  let $timeMs: ActivitySample["timeMs"] = 0;
+  let $requestsPerSecond: ActivitySample["requestsPerSecond"] = 0;
+  let $medianUs: ActivitySample["medianUs"] = 0;
+  let $slowUs: ActivitySample["slowUs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $timeMs = reader.int64();
+        break;
+      }
+      case 16: {
+        $requestsPerSecond = reader.int64();
+        break;
+      }
+      case 24: {
+        $medianUs = reader.int64();
+        break;
+      }
+      case 32: {
+        $slowUs = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
+    }
+  }
+  return { timeMs: $timeMs, requestsPerSecond: $requestsPerSecond, medianUs: $medianUs, slowUs: $slowUs };
+}
+
+/** A line of a node's log. */
+export interface ActivityEvent {
+  /** Unix time. */
+  readonly timeMs: number;
+  /** info, warn or error. */
+  readonly level: string;
+  /** The message and its fields. */
+  readonly text: string;
+  /** True if the line says that the node has become the leader of a database or shard. */
+  readonly isElection: boolean;
+}
+
+export function readActivityEvent(reader: pb.Reader): ActivityEvent {
+  let $timeMs: ActivityEvent["timeMs"] = 0;
+  let $level: ActivityEvent["level"] = "";
+  let $text: ActivityEvent["text"] = "";
+  let $isElection: ActivityEvent["isElection"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $timeMs = reader.int64();
+        break;
+      }
+      case 18: {
+        $level = reader.string();
+        break;
+      }
+      case 26: {
+        $text = reader.string();
+        break;
+      }
+      case 32: {
+        $isElection = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
+    }
+  }
+  return { timeMs: $timeMs, level: $level, text: $text, isElection: $isElection };
+}
+
+export interface TopRequest {
+  /** Return longer lists, of only the node that receives the request. */
+  readonly onlyThisNode: boolean;
+}
+
+export function writeTopRequest(writer: pb.Writer, message: TopRequest): void {
+  if (message.onlyThisNode !== false) {
+    writer.boolean(1, message.onlyThisNode);
+  }
+}
+
+/** Each list has up to ten rows, the busiest or slowest first. */
+export interface TopResponse {
+  readonly header: Header | null;
+  /** The keys with the most requests. */
+  readonly keys: readonly (BusyKey)[];
+  /** The folders with the most requests, as in `Browse`, up to the fourth level. */
+  readonly prefixes: readonly (BusyKey)[];
+  /** The slowest among the sampled requests and all requests with a range or a large value. */
+  readonly slowest: readonly (SlowOperation)[];
+  /** The nodes that didn't respond, whose requests are missing. */
+  readonly missingNodes: readonly (string)[];
+  /** The users and addresses with the most requests. Empty unless the user has the role root. */
+  readonly clients: readonly (BusyClient)[];
+}
+
+export function readTopResponse(reader: pb.Reader): TopResponse {
+  let $header: TopResponse["header"] | null = null;
+  const $keys: TopResponse["keys"][number][] = [];
+  const $prefixes: TopResponse["prefixes"][number][] = [];
+  const $slowest: TopResponse["slowest"][number][] = [];
+  const $missingNodes: TopResponse["missingNodes"][number][] = [];
+  const $clients: TopResponse["clients"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $header = reader.message(readHeader);
+        break;
+      }
+      case 18: {
+        reader.countElement($keys);
+        $keys.push(reader.message(readBusyKey));
+        break;
+      }
+      case 26: {
+        reader.countElement($prefixes);
+        $prefixes.push(reader.message(readBusyKey));
+        break;
+      }
+      case 34: {
+        reader.countElement($slowest);
+        $slowest.push(reader.message(readSlowOperation));
+        break;
+      }
+      case 42: {
+        reader.countElement($missingNodes);
+        $missingNodes.push(reader.string());
+        break;
+      }
+      case 50: {
+        reader.countElement($clients);
+        $clients.push(reader.message(readBusyClient));
+        break;
+      }
+      default: reader.skipUnknown(tag, 6);
+    }
+  }
+  return { header: $header, keys: $keys, prefixes: $prefixes, slowest: $slowest, missingNodes: $missingNodes, clients: $clients };
+}
+
+/** The estimated number of requests for a key or prefix. */
+export interface BusyKey {
+  /** The name of the database, without the number of a shard. */
+  readonly database: string;
+  /** The key or prefix. */
+  readonly key: Uint8Array;
+  /** Requests that only read or compare it. */
+  readonly reads: number;
+  /** Requests that may change it. */
+  readonly writes: number;
+}
+
+export function readBusyKey(reader: pb.Reader): BusyKey {
+  let $database: BusyKey["database"] = "";
+  let $key: BusyKey["key"] = pb.NO_BYTES;
+  let $reads: BusyKey["reads"] = 0;
+  let $writes: BusyKey["writes"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $database = reader.string();
+        break;
+      }
+      case 18: {
+        $key = reader.copy();
+        break;
+      }
+      case 24: {
+        $reads = reader.int64();
+        break;
+      }
+      case 32: {
+        $writes = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
+    }
+  }
+  return { database: $database, key: $key, reads: $reads, writes: $writes };
+}
+
+/** The estimated number of requests that one user has sent from one address to one database. */
+export interface BusyClient {
+  /** The name of the database, without the number of a shard. */
+  readonly database: string;
+  /** The name of the user; `anonymous` without a login. */
+  readonly user: string;
+  /** The IP address, without a port. */
+  readonly address: string;
+  /** Requests that change no keys or messages. */
+  readonly reads: number;
+  /** Requests that may change keys or messages. */
+  readonly writes: number;
+}
+
+export function readBusyClient(reader: pb.Reader): BusyClient {
+  let $database: BusyClient["database"] = "";
+  let $user: BusyClient["user"] = "";
+  let $address: BusyClient["address"] = "";
+  let $reads: BusyClient["reads"] = 0;
+  let $writes: BusyClient["writes"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $database = reader.string();
+        break;
+      }
+      case 18: {
+        $user = reader.string();
+        break;
+      }
+      case 26: {
+        $address = reader.string();
+        break;
+      }
+      case 32: {
+        $reads = reader.int64();
+        break;
+      }
+      case 40: {
+        $writes = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 5);
+    }
+  }
+  return { database: $database, user: $user, address: $address, reads: $reads, writes: $writes };
+}
+
+export interface SlowOperation {
+  /** The name of the database, without the number of a shard. */
+  readonly database: string;
+  /** Its first key, or the start of its range; at most 512 bytes. Empty if it has no key. */
+  readonly key: Uint8Array;
+  /** Such as get, put, range or transact. */
+  readonly operation: string;
+  /** How long the node took, in microseconds. */
+  readonly durationUs: number;
+  /** The Unix time of its end. */
+  readonly timeMs: number;
+}
+
+export function readSlowOperation(reader: pb.Reader): SlowOperation {
+  let $database: SlowOperation["database"] = "";
+  let $key: SlowOperation["key"] = pb.NO_BYTES;
+  let $operation: SlowOperation["operation"] = "";
+  let $durationUs: SlowOperation["durationUs"] = 0;
+  let $timeMs: SlowOperation["timeMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $database = reader.string();
+        break;
+      }
+      case 18: {
+        $key = reader.copy();
+        break;
+      }
+      case 26: {
+        $operation = reader.string();
+        break;
+      }
+      case 32: {
+        $durationUs = reader.int64();
+        break;
+      }
+      case 40: {
+        $timeMs = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 5);
+    }
+  }
+  return { database: $database, key: $key, operation: $operation, durationUs: $durationUs, timeMs: $timeMs };
+}
+
 export interface VerifyRequest {
 }
 
@@ -7576,6 +8435,75 @@ export function readVerifyResponse(reader: pb.Reader): VerifyResponse {
     }
   }
   return { header: $header };
+}
+
+export interface ChangeMembersRequest {
+  /** The id of the node. */
+  readonly nodeId: string;
+  /** The advertised `host:port` of a new node, which joins when it starts. */
+  readonly add?: string | undefined;
+  /** The new `host:port` of a member. */
+  readonly move?: string | undefined;
+  /** True removes the node, unless a database would lose its majority. */
+  readonly remove?: boolean | undefined;
+}
+
+export function writeChangeMembersRequest(writer: pb.Writer, message: ChangeMembersRequest): void {
+  if (message.nodeId !== "") {
+    writer.string(1, message.nodeId);
+  }
+  if (message.add !== undefined) {
+    writer.string(2, message.add);
+  }
+  if (message.move !== undefined) {
+    writer.string(3, message.move);
+  }
+  if (message.remove !== undefined) {
+    writer.boolean(4, message.remove);
+  }
+}
+
+/** How to start the node. After a removal, it has only the header. */
+export interface ChangeMembersResponse {
+  /** As in all responses. */
+  readonly header: Header | null;
+  /** The options of `dkv node` that describe the cluster, such as `--cluster=orders`. */
+  readonly nodeOptions: readonly (string)[];
+  /** The HTTP port of the responding node; 0 if it has none. */
+  readonly httpPort: number;
+  /** The shared names of the nodes, which a certificate must include. */
+  readonly httpHosts: readonly (string)[];
+}
+
+export function readChangeMembersResponse(reader: pb.Reader): ChangeMembersResponse {
+  let $header: ChangeMembersResponse["header"] | null = null;
+  const $nodeOptions: ChangeMembersResponse["nodeOptions"][number][] = [];
+  let $httpPort: ChangeMembersResponse["httpPort"] = 0;
+  const $httpHosts: ChangeMembersResponse["httpHosts"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $header = reader.message(readHeader);
+        break;
+      }
+      case 18: {
+        reader.countElement($nodeOptions);
+        $nodeOptions.push(reader.string());
+        break;
+      }
+      case 24: {
+        $httpPort = reader.int64();
+        break;
+      }
+      case 34: {
+        reader.countElement($httpHosts);
+        $httpHosts.push(reader.string());
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
+    }
+  }
+  return { header: $header, nodeOptions: $nodeOptions, httpPort: $httpPort, httpHosts: $httpHosts };
 }
 
 export interface FinalizeUpgradeRequest {
@@ -7638,1059 +8566,213 @@ export function readTransferLeadershipResponse(reader: pb.Reader): TransferLeade
   return { header: $header, leader: $leader };
 }
 
-export interface LogInRequest {
-  /** The name of the user. */
-  readonly user: string;
-  /** Sent in clear text unless the connection is encrypted. */
-  readonly password: string;
-}
-
-export function writeLogInRequest(writer: pb.Writer, message: LogInRequest): void {
-  if (message.user !== "") {
-    writer.string(1, message.user);
-  }
-  if (message.password !== "") {
-    writer.string(2, message.password);
-  }
-}
-
-export interface LogInResponse {
-  /** Part of every response. */
-  readonly header: Header | null;
-  /** Valid for an hour, on every node. */
-  readonly token: string;
-}
-
-export function readLogInResponse(reader: pb.Reader): LogInResponse {
-  let $header: LogInResponse["header"] | null = null;
-  let $token: LogInResponse["token"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $header = reader.message(readHeader);
-        break;
-      }
-      case 18: {
-        $token = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, 2);
-    }
-  }
-  return { header: $header, token: $token };
-}
-
-export type ChangeUsersRequest = { readonly type: "addUser" } & ChangeUsersRequestAddUser | { readonly type: "setPassword" } & ChangeUsersRequestAddUser | { readonly type: "deleteUser"; readonly value: string } | { readonly type: "grantRole" } & ChangeUsersRequestMembership | { readonly type: "revokeRole" } & ChangeUsersRequestMembership | { readonly type: "addRole"; readonly value: string } | { readonly type: "deleteRole"; readonly value: string } | { readonly type: "grantPermission" } & ChangeUsersRequestRolePermission | { readonly type: "revokePermission" } & ChangeUsersRequestRolePermission | { readonly type: "enableAuth"; readonly value: boolean } | { readonly type: "disableAuth"; readonly value: boolean } | { readonly type: "addTokenUser" } & ChangeUsersRequestAddTokenUser;
-
-export function writeChangeUsersRequest(writer: pb.Writer, message: ChangeUsersRequest): void {
-  switch (message?.type) {
-    case "addUser": {
-      const opened = writer.open(1);
-      writeChangeUsersRequestAddUser(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "setPassword": {
-      const opened = writer.open(2);
-      writeChangeUsersRequestAddUser(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "deleteUser": {
-      writer.string(3, message.value);
-      break;
-    }
-    case "grantRole": {
-      const opened = writer.open(4);
-      writeChangeUsersRequestMembership(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "revokeRole": {
-      const opened = writer.open(5);
-      writeChangeUsersRequestMembership(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "addRole": {
-      writer.string(6, message.value);
-      break;
-    }
-    case "deleteRole": {
-      writer.string(7, message.value);
-      break;
-    }
-    case "grantPermission": {
-      const opened = writer.open(8);
-      writeChangeUsersRequestRolePermission(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "revokePermission": {
-      const opened = writer.open(9);
-      writeChangeUsersRequestRolePermission(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "enableAuth": {
-      writer.boolean(10, message.value);
-      break;
-    }
-    case "disableAuth": {
-      writer.boolean(11, message.value);
-      break;
-    }
-    case "addTokenUser": {
-      const opened = writer.open(12);
-      writeChangeUsersRequestAddTokenUser(writer, message);
-      writer.close(opened);
-      break;
-    }
-  }
-}
-
-/** A user and its password. */
-export interface ChangeUsersRequestAddUser {
-  /** The name of the user. */
-  readonly user: string;
-  /** Absent for a user who only logs in with a certificate. */
-  readonly password?: string | undefined;
-  /** The database for calls that don't name one; empty for `default`. Only for `add_user`. */
-  readonly database: string;
-}
-
-export function writeChangeUsersRequestAddUser(writer: pb.Writer, message: ChangeUsersRequestAddUser): void {
-  if (message.user !== "") {
-    writer.string(1, message.user);
-  }
-  if (message.password !== undefined) {
-    writer.string(2, message.password);
-  }
-  if (message.database !== "") {
-    writer.string(3, message.database);
-  }
-}
-
-/** A user with an access token. */
-export interface ChangeUsersRequestAddTokenUser {
-  /** The name of the user. */
-  readonly user: string;
-  /** The name of the Deno KV database. */
-  readonly database: string;
-  /** Refuse writes. */
-  readonly isReadOnly: boolean;
+/** Empty for a full backup. */
+export interface BackupRequest {
+  /** Where the previous backup ended, for an incremental one. */
+  readonly cursors: readonly (BackupCursor)[];
+  /** The call fails on a cluster with another id. Empty for any cluster. */
+  readonly clusterId: string;
   /**
-   * 32 random bytes for the token, so that a retry returns the same token. Required with a write
-   * id; otherwise, the node chooses them by default.
+   * The number of this backup in a series of incremental backups. The node only copies it into the
+   * header of the backup.
    */
-  readonly secret?: Uint8Array | undefined;
-}
-
-export function writeChangeUsersRequestAddTokenUser(writer: pb.Writer, message: ChangeUsersRequestAddTokenUser): void {
-  if (message.user !== "") {
-    writer.string(1, message.user);
-  }
-  if (message.database !== "") {
-    writer.string(2, message.database);
-  }
-  if (message.isReadOnly !== false) {
-    writer.boolean(3, message.isReadOnly);
-  }
-  if (message.secret !== undefined) {
-    writer.bytes(4, message.secret);
-  }
-}
-
-/** A user and one of its roles. */
-export interface ChangeUsersRequestMembership {
-  /** The name of the user. */
-  readonly user: string;
-  /** The name of the role. */
-  readonly role: string;
-}
-
-export function writeChangeUsersRequestMembership(writer: pb.Writer, message: ChangeUsersRequestMembership): void {
-  if (message.user !== "") {
-    writer.string(1, message.user);
-  }
-  if (message.role !== "") {
-    writer.string(2, message.role);
-  }
-}
-
-/** A role and one of its permissions. */
-export interface ChangeUsersRequestRolePermission {
-  /** The name of the role. */
-  readonly role: string;
-  /** What the role allows. */
-  readonly permission: Permission | null;
-}
-
-export function writeChangeUsersRequestRolePermission(writer: pb.Writer, message: ChangeUsersRequestRolePermission): void {
-  if (message.role !== "") {
-    writer.string(1, message.role);
-  }
-  if (message.permission !== null) {
-    const opened = writer.open(2);
-    writePermission(writer, message.permission);
-    writer.close(opened);
-  }
-}
-
-export interface ChangeUsersResponse {
-  /** Part of every response. */
-  readonly header: Header | null;
-  /** The access token of the new user. It can't be read again later. */
-  readonly token: string;
-}
-
-export function readChangeUsersResponse(reader: pb.Reader): ChangeUsersResponse {
-  let $header: ChangeUsersResponse["header"] | null = null;
-  let $token: ChangeUsersResponse["token"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $header = reader.message(readHeader);
-        break;
-      }
-      case 18: {
-        $token = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, 2);
-    }
-  }
-  return { header: $header, token: $token };
-}
-
-/** Allows a role to access a range of keys. */
-export interface Permission {
-  /** What may be done with the keys. */
-  readonly access: PermissionAccess;
-  /** The keys. */
-  readonly range: Range;
-  /** The database with the keys; empty for `default`. */
-  readonly database: string;
-}
-
-export function readPermission(reader: pb.Reader): Permission {
-  let $access: Permission["access"] = "read";
-  let $range: Permission["range"] | null = null;
-  let $database: Permission["database"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $access = readPermissionAccess(reader);
-        break;
-      }
-      case 18: {
-        $range = reader.message(readRange);
-        break;
-      }
-      case 26: {
-        $database = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, 3);
-    }
-  }
-  $range ??= reader.absent(readRange);
-  return { access: $access, range: $range, database: $database };
-}
-
-export function writePermission(writer: pb.Writer, message: Permission): void {
-  if (message.access !== "read") {
-    writer.int64(1, numberOfPermissionAccess(message.access));
-  }
-  if (message.range !== null) {
-    const opened = writer.open(2, message.range.start.length + 2 + message.range.end.length + 2);
-    writeRange(writer, message.range);
-    writer.close(opened);
-  }
-  if (message.database !== "") {
-    writer.string(3, message.database);
-  }
-}
-
-/** What may be done with the keys. */
-export type PermissionAccess = "read" | "write" | "readWrite";
-
-export function readPermissionAccess(reader: pb.Reader): PermissionAccess {
-  const number = reader.int64();
-  if (number === 0) return "read";
-  if (number === 1) return "write";
-  if (number === 2) return "readWrite";
-  throw reader.malformed(`unknown access ${number}`);
-}
-
-export function numberOfPermissionAccess(name: PermissionAccess): number {
-  if (name === "read") return 0;
-  if (name === "write") return 1;
-  if (name === "readWrite") return 2;
-  throw new RangeError(`Unknown access: ${name}`);
-}
-
-export interface ListUsersRequest {
-  /** Return only this user and its roles; empty for all. */
-  readonly user: string;
-}
-
-export function writeListUsersRequest(writer: pb.Writer, message: ListUsersRequest): void {
-  if (message.user !== "") {
-    writer.string(1, message.user);
-  }
-}
-
-export interface ListUsersResponse {
-  /** Part of every response. */
-  readonly header: Header | null;
-  /** True if permissions are checked. */
-  readonly isAuthEnabled: boolean;
-  /** Sorted by name. */
-  readonly users: readonly (ListUsersResponseUser)[];
-  /** Sorted by name. */
-  readonly roles: readonly (ListUsersResponseRole)[];
-}
-
-export function readListUsersResponse(reader: pb.Reader): ListUsersResponse {
-  let $header: ListUsersResponse["header"] | null = null;
-  let $isAuthEnabled: ListUsersResponse["isAuthEnabled"] = false;
-  const $users: ListUsersResponse["users"][number][] = [];
-  const $roles: ListUsersResponse["roles"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $header = reader.message(readHeader);
-        break;
-      }
-      case 16: {
-        $isAuthEnabled = reader.bool();
-        break;
-      }
-      case 26: {
-        reader.countElement($users);
-        $users.push(reader.message(readListUsersResponseUser));
-        break;
-      }
-      case 34: {
-        reader.countElement($roles);
-        $roles.push(reader.message(readListUsersResponseRole));
-        break;
-      }
-      default: reader.skipUnknown(tag, 4);
-    }
-  }
-  return { header: $header, isAuthEnabled: $isAuthEnabled, users: $users, roles: $roles };
-}
-
-/** A user. */
-export interface ListUsersResponseUser {
-  /** Its name. */
-  readonly name: string;
-  /** False if the user can only use a certificate or an access token. */
-  readonly hasPassword: boolean;
-  /** The names of its roles. */
-  readonly roles: readonly (string)[];
+  readonly round: number;
   /**
-   * The only Deno KV database that the user can use, with an access token; empty for other users.
+   * Between nodes: return only the section of this group, from this node's replica, one frame per
+   * response.
    */
-  readonly denoKvDatabase: string;
-  /** True if the access token doesn't allow writes. */
-  readonly isReadOnly: boolean;
-  /** The database for calls that don't name one. */
-  readonly database: string;
-}
-
-export function readListUsersResponseUser(reader: pb.Reader): ListUsersResponseUser {
-  let $name: ListUsersResponseUser["name"] = "";
-  let $hasPassword: ListUsersResponseUser["hasPassword"] = false;
-  const $roles: ListUsersResponseUser["roles"][number][] = [];
-  let $denoKvDatabase: ListUsersResponseUser["denoKvDatabase"] = "";
-  let $isReadOnly: ListUsersResponseUser["isReadOnly"] = false;
-  let $database: ListUsersResponseUser["database"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 16: {
-        $hasPassword = reader.bool();
-        break;
-      }
-      case 26: {
-        reader.countElement($roles);
-        $roles.push(reader.string());
-        break;
-      }
-      case 34: {
-        $denoKvDatabase = reader.string();
-        break;
-      }
-      case 40: {
-        $isReadOnly = reader.bool();
-        break;
-      }
-      case 50: {
-        $database = reader.string();
-        break;
-      }
-      default: reader.skipUnknown(tag, 6);
-    }
-  }
-  return { name: $name, hasPassword: $hasPassword, roles: $roles, denoKvDatabase: $denoKvDatabase, isReadOnly: $isReadOnly, database: $database };
-}
-
-/** A role. */
-export interface ListUsersResponseRole {
-  /** Its name. */
-  readonly name: string;
-  /** The permissions that the role grants. */
-  readonly permissions: readonly (Permission)[];
-}
-
-export function readListUsersResponseRole(reader: pb.Reader): ListUsersResponseRole {
-  let $name: ListUsersResponseRole["name"] = "";
-  const $permissions: ListUsersResponseRole["permissions"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 18: {
-        reader.countElement($permissions);
-        $permissions.push(reader.message(readPermission));
-        break;
-      }
-      default: reader.skipUnknown(tag, 2);
-    }
-  }
-  return { name: $name, permissions: $permissions };
-}
-
-/** The limits of a database. In each field, 0 means unlimited. */
-export interface Quota {
-  /** In each shard: the size of the data on disk, with its history. */
-  readonly bytes: number;
-  /** In each shard: the number of keys. */
-  readonly keys: number;
-  /** On each node: the requests of all its clients together. */
-  readonly requestsPerSecond: number;
-}
-
-export function readQuota(reader: pb.Reader): Quota {
-  let $bytes: Quota["bytes"] = 0;
-  let $keys: Quota["keys"] = 0;
-  let $requestsPerSecond: Quota["requestsPerSecond"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $bytes = reader.int64();
-        break;
-      }
-      case 16: {
-        $keys = reader.int64();
-        break;
-      }
-      case 24: {
-        $requestsPerSecond = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, 3);
-    }
-  }
-  return { bytes: $bytes, keys: $keys, requestsPerSecond: $requestsPerSecond };
-}
-
-export function writeQuota(writer: pb.Writer, message: Quota): void {
-  if (message.bytes !== 0) {
-    writer.int64(1, message.bytes);
-  }
-  if (message.keys !== 0) {
-    writer.int64(2, message.keys);
-  }
-  if (message.requestsPerSecond !== 0) {
-    writer.int64(3, message.requestsPerSecond);
-  }
-}
-
-export interface ListDatabasesRequest {
-}
-
-export function writeListDatabasesRequest(_writer: pb.Writer, _message: ListDatabasesRequest): void {
-}
-
-export interface ListDatabasesResponse {
-  /** As in all responses. */
-  readonly header: Header | null;
-  /** Sorted by name. */
-  readonly databases: readonly (Database)[];
-  /** Nodes that are losing their replicas. */
-  readonly drainingNodes: readonly (string)[];
-  /** The databases of unfinished restores. Except for `default`, they aren't in `databases`. */
-  readonly restoring: readonly (string)[];
-}
-
-export function readListDatabasesResponse(reader: pb.Reader): ListDatabasesResponse {
-  let $header: ListDatabasesResponse["header"] | null = null;
-  const $databases: ListDatabasesResponse["databases"][number][] = [];
-  const $drainingNodes: ListDatabasesResponse["drainingNodes"][number][] = [];
-  const $restoring: ListDatabasesResponse["restoring"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $header = reader.message(readHeader);
-        break;
-      }
-      case 18: {
-        reader.countElement($databases);
-        $databases.push(reader.message(readDatabase));
-        break;
-      }
-      case 26: {
-        reader.countElement($drainingNodes);
-        $drainingNodes.push(reader.string());
-        break;
-      }
-      case 82: {
-        reader.countElement($restoring);
-        $restoring.push(reader.string());
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 10]);
-    }
-  }
-  return { header: $header, databases: $databases, drainingNodes: $drainingNodes, restoring: $restoring };
-}
-
-export interface Database {
-  /** 1 to 64 of a-z 0-9 . _ - */
-  readonly name: string;
-  /**
-   * True if the keys are divided among shards. The first part of a key, up to `/`, then determines
-   * its shard.
-   */
-  readonly isSharded: boolean;
-  /** What its clients may use. */
-  readonly quota: Quota;
-  /**
-   * The shards. A database that isn't sharded has one. `default` has none, because every node has
-   * that database.
-   */
-  readonly shards: readonly (Shard)[];
-  /** The node or zone where its leaders should be. Absent: anywhere. */
-  readonly leaderPlace?: string | undefined;
-  /**
-   * The number of keys in all shards, without the bookkeeping of queues and locks. It may be two
-   * seconds old, and is 0 unless the user may read all keys.
-   */
-  readonly keys: number;
-  /** The number of messages in all queues, in any state. It is counted like `keys`. */
-  readonly messages: number;
-  /** The indexes in all shards, counted like `keys`. Absent if there are none. */
-  readonly indexes?: IndexCounts | undefined;
-  /**
-   * The positions at which shards were split, oldest first. Each cut has divided the range of one
-   * shard, whose upper part has become the shard with the next number.
-   */
-  readonly cuts?: readonly (number)[] | undefined;
-  /** The number of the shard that is being split. Absent if no split is running. */
-  readonly splittingShard?: number | undefined;
-  /** Why the last split was given up. It goes away after an hour, or when another split begins. */
-  readonly splitError?: Error | undefined;
-  /**
-   * The cluster splits large or busy shards by itself, up to this number of shards. Absent: never.
-   */
-  readonly shardsMax?: number | undefined;
-  /**
-   * What the quota of keys counts in `default`, which lists no shards. Absent for other databases,
-   * without such a quota, and unless the user may read all keys.
-   */
-  readonly quotaKeys?: number | undefined;
-  /**
-   * The size of `default`, as a quota of bytes counts it. Absent for other databases, and unless
-   * the user may read all keys.
-   */
-  readonly quotaBytes?: number | undefined;
-  /** Absent until all shards have reported, and unless the user may read all keys. */
-  readonly history?: HistoryExtent | undefined;
-}
-
-export function readDatabase(reader: pb.Reader): Database {
-  let $name: Database["name"] = "";
-  let $isSharded: Database["isSharded"] = false;
-  let $quota: Database["quota"] | null = null;
-  const $shards: Database["shards"][number][] = [];
-  let $leaderPlace: Database["leaderPlace"];
-  let $keys: Database["keys"] = 0;
-  let $messages: Database["messages"] = 0;
-  let $indexes: Database["indexes"];
-  let $cuts: NonNullable<Database["cuts"]>[number][] | undefined;
-  let $splittingShard: Database["splittingShard"];
-  let $splitError: Database["splitError"];
-  let $shardsMax: Database["shardsMax"];
-  let $quotaKeys: Database["quotaKeys"];
-  let $quotaBytes: Database["quotaBytes"];
-  let $history: Database["history"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 16: {
-        $isSharded = reader.bool();
-        break;
-      }
-      case 26: {
-        $quota = reader.message(readQuota);
-        break;
-      }
-      case 34: {
-        reader.countElement($shards);
-        $shards.push(reader.message(readShard));
-        break;
-      }
-      case 42: {
-        $leaderPlace = reader.string();
-        break;
-      }
-      case 88: {
-        $keys = reader.int64();
-        break;
-      }
-      case 96: {
-        $messages = reader.int64();
-        break;
-      }
-      case 106: {
-        $indexes = reader.message(readIndexCounts);
-        break;
-      }
-      case 160: {
-        reader.countElement($cuts ??= []);
-        $cuts.push(reader.int64());
-        break;
-      }
-      case 162: {
-        const outer = reader.enter();
-        while (reader.more) {
-          reader.countElement($cuts ??= []);
-          $cuts.push(reader.int64());
-        }
-        reader.leave(outer);
-        break;
-      }
-      case 168: {
-        $splittingShard = reader.int64();
-        break;
-      }
-      case 178: {
-        $splitError = reader.message(readError);
-        break;
-      }
-      case 184: {
-        $shardsMax = reader.int64();
-        break;
-      }
-      case 192: {
-        $quotaKeys = reader.int64();
-        break;
-      }
-      case 200: {
-        $quotaBytes = reader.int64();
-        break;
-      }
-      case 242: {
-        $history = reader.message(readHistoryExtent);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 11, 12, 13, 20, 21, 22, 23, 24, 25, 30]);
-    }
-  }
-  $quota ??= reader.absent(readQuota);
-  return { name: $name, isSharded: $isSharded, quota: $quota, shards: $shards, leaderPlace: $leaderPlace, keys: $keys, messages: $messages, indexes: $indexes, cuts: $cuts, splittingShard: $splittingShard, splitError: $splitError, shardsMax: $shardsMax, quotaKeys: $quotaKeys, quotaBytes: $quotaBytes, history: $history };
-}
-
-/** How much history a database has. */
-export interface HistoryExtent {
-  /** How far back all shards can be read and reverted, in milliseconds. */
-  readonly reachMs: number;
-  /** About how much of the size of all shards is replaced and deleted versions. */
-  readonly bytes: number;
-  /**
-   * About how much the jobs of queues take besides that size, also after they have finished: the
-   * log of their changes for backups, and the results that are kept by default. Absent if 0.
-   */
-  readonly jobBytes?: number | undefined;
-  /**
-   * The hold that keeps the oldest revision from compaction. Absent if nobody has a hold. Only
-   * users with the role root get this field.
-   */
-  readonly oldestHold?: OldestHold | undefined;
-}
-
-export function readHistoryExtent(reader: pb.Reader): HistoryExtent {
-  let $reachMs: HistoryExtent["reachMs"] = 0;
-  let $bytes: HistoryExtent["bytes"] = 0;
-  let $jobBytes: HistoryExtent["jobBytes"];
-  let $oldestHold: HistoryExtent["oldestHold"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $reachMs = reader.int64();
-        break;
-      }
-      case 16: {
-        $bytes = reader.int64();
-        break;
-      }
-      case 24: {
-        $jobBytes = reader.int64();
-        break;
-      }
-      case 34: {
-        $oldestHold = reader.message(readOldestHold);
-        break;
-      }
-      default: reader.skipUnknown(tag, 4);
-    }
-  }
-  return { reachMs: $reachMs, bytes: $bytes, jobBytes: $jobBytes, oldestHold: $oldestHold };
-}
-
-/** Work that keeps a revision from being compacted: see `History.Hold`. */
-export interface OldestHold {
-  /** The revision, in its shard. */
-  readonly revision: number;
-  /** The name of the user; `anonymous` without a login. */
-  readonly user: string;
-  /** The IP address of the client, without a port. */
-  readonly address: string;
-  /** For how long the leader has known the hold, in milliseconds. */
-  readonly ageMs: number;
-}
-
-export function readOldestHold(reader: pb.Reader): OldestHold {
-  let $revision: OldestHold["revision"] = 0;
-  let $user: OldestHold["user"] = "";
-  let $address: OldestHold["address"] = "";
-  let $ageMs: OldestHold["ageMs"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $revision = reader.int64();
-        break;
-      }
-      case 18: {
-        $user = reader.string();
-        break;
-      }
-      case 26: {
-        $address = reader.string();
-        break;
-      }
-      case 32: {
-        $ageMs = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, 4);
-    }
-  }
-  return { revision: $revision, user: $user, address: $address, ageMs: $ageMs };
-}
-
-/** A shard of a database, or all of a database that isn't sharded. */
-export interface Shard {
-  /** The Raft group with the data. */
   readonly group: string;
-  /** The ids of the nodes that should have a replica. */
-  readonly replicas: readonly (string)[];
-  /** The data is being copied to other nodes. */
-  readonly isMoving: boolean;
-  /** The node that leads the group; empty if there is none. */
-  readonly leader: string;
-  /** What the group needs on the node of its leader, estimated, in percent of a CPU core. */
-  readonly loadPercent: number;
-  /** The size of one replica; 0 unless the user may read all keys. */
-  readonly bytes: number;
-  /** Nodes that keep their replica until the move is complete. */
-  readonly leaving: readonly (string)[];
-  /** Nodes whose replica is down, lost, damaged or still opening. */
-  readonly unavailable: readonly (string)[];
-  /** Too few replicas are available to read and write. */
-  readonly lacksMajority: boolean;
-  /** Says why the shard should be split, or why a split wouldn't help. Usually absent. */
-  readonly splitAdvice?: string | undefined;
-  /**
-   * The shard key with more than 80 % of the requests of a busy shard, or of the data of a large
-   * shard, quoted for display. Absent if there is none, and unless the user may read all keys.
-   */
-  readonly hotShardKey?: string | undefined;
-  /**
-   * How much of the quota of keys the shard uses, with its indexes, locks and messages. Absent
-   * without a quota of keys, and unless the user may read all keys.
-   */
-  readonly quotaKeys?: number | undefined;
 }
 
-export function readShard(reader: pb.Reader): Shard {
-  let $group: Shard["group"] = "";
-  const $replicas: Shard["replicas"][number][] = [];
-  let $isMoving: Shard["isMoving"] = false;
-  let $leader: Shard["leader"] = "";
-  let $loadPercent: Shard["loadPercent"] = 0;
-  let $bytes: Shard["bytes"] = 0;
-  const $leaving: Shard["leaving"][number][] = [];
-  const $unavailable: Shard["unavailable"][number][] = [];
-  let $lacksMajority: Shard["lacksMajority"] = false;
-  let $splitAdvice: Shard["splitAdvice"];
-  let $hotShardKey: Shard["hotShardKey"];
-  let $quotaKeys: Shard["quotaKeys"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $group = reader.string();
-        break;
-      }
-      case 18: {
-        reader.countElement($replicas);
-        $replicas.push(reader.string());
-        break;
-      }
-      case 24: {
-        $isMoving = reader.bool();
-        break;
-      }
-      case 34: {
-        $leader = reader.string();
-        break;
-      }
-      case 40: {
-        $loadPercent = reader.int64();
-        break;
-      }
-      case 48: {
-        $bytes = reader.int64();
-        break;
-      }
-      case 58: {
-        reader.countElement($leaving);
-        $leaving.push(reader.string());
-        break;
-      }
-      case 98: {
-        reader.countElement($unavailable);
-        $unavailable.push(reader.string());
-        break;
-      }
-      case 104: {
-        $lacksMajority = reader.bool();
-        break;
-      }
-      case 162: {
-        $splitAdvice = reader.string();
-        break;
-      }
-      case 170: {
-        $hotShardKey = reader.string();
-        break;
-      }
-      case 176: {
-        $quotaKeys = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 12, 13, 20, 21, 22]);
-    }
+export function writeBackupRequest(writer: pb.Writer, message: BackupRequest): void {
+  for (const element of message.cursors) {
+    const opened = writer.open(1);
+    writeBackupCursor(writer, element);
+    writer.close(opened);
   }
-  return { group: $group, replicas: $replicas, isMoving: $isMoving, leader: $leader, loadPercent: $loadPercent, bytes: $bytes, leaving: $leaving, unavailable: $unavailable, lacksMajority: $lacksMajority, splitAdvice: $splitAdvice, hotShardKey: $hotShardKey, quotaKeys: $quotaKeys };
-}
-
-/** Exactly one field is set. */
-export type ChangeDatabasesRequest = { readonly type: "create" } & CreateDatabase | { readonly type: "delete"; readonly value: string } | { readonly type: "setQuota" } & SetQuota | { readonly type: "drain" } & DrainNode | { readonly type: "placeLeaders" } & PlaceLeaders | { readonly type: "split" } & SplitShard | { readonly type: "setShardsMax" } & SetShardsMax;
-
-export function writeChangeDatabasesRequest(writer: pb.Writer, message: ChangeDatabasesRequest): void {
-  switch (message?.type) {
-    case "create": {
-      const opened = writer.open(1);
-      writeCreateDatabase(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "delete": {
-      writer.string(2, message.value);
-      break;
-    }
-    case "setQuota": {
-      const opened = writer.open(3);
-      writeSetQuota(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "drain": {
-      const opened = writer.open(4);
-      writeDrainNode(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "placeLeaders": {
-      const opened = writer.open(5);
-      writePlaceLeaders(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "split": {
-      const opened = writer.open(6);
-      writeSplitShard(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "setShardsMax": {
-      const opened = writer.open(7);
-      writeSetShardsMax(writer, message);
-      writer.close(opened);
-      break;
-    }
+  if (message.clusterId !== "") {
+    writer.string(2, message.clusterId);
+  }
+  if (message.round !== 0) {
+    writer.int64(3, message.round);
+  }
+  if (message.group !== "") {
+    writer.string(4, message.group);
   }
 }
 
-export interface ChangeDatabasesResponse {
-  /** As in all responses. */
-  readonly header: Header | null;
+/** The end of a group's section in a backup. */
+export interface BackupCursor {
+  /** The id of the group. */
+  readonly group: string;
+  /** The index of the last log entry that the section includes. */
+  readonly appliedIndex: number;
+  /**
+   * The position of the last put or delete that the section includes. A group numbers these changes
+   * from 1.
+   */
+  readonly position: number;
+  /** The revision of the group at the end of the section. */
+  readonly revision: number;
 }
 
-export function readChangeDatabasesResponse(reader: pb.Reader): ChangeDatabasesResponse {
-  let $header: ChangeDatabasesResponse["header"] | null = null;
+export function writeBackupCursor(writer: pb.Writer, message: BackupCursor): void {
+  if (message.group !== "") {
+    writer.string(1, message.group);
+  }
+  if (message.appliedIndex !== 0) {
+    writer.int64(2, message.appliedIndex);
+  }
+  if (message.position !== 0) {
+    writer.int64(3, message.position);
+  }
+  if (message.revision !== 0) {
+    writer.int64(4, message.revision);
+  }
+}
+
+export interface BackupResponse {
+  /** The next bytes of the file, whose format cluster/backup/frame.ts describes. */
+  readonly data: Uint8Array;
+}
+
+export function readBackupResponse(reader: pb.Reader): BackupResponse {
+  let $data: BackupResponse["data"] = pb.NO_BYTES;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $header = reader.message(readHeader);
+        $data = reader.copy();
         break;
       }
       default: reader.skipUnknown(tag, 1);
     }
   }
-  return { header: $header };
+  return { data: $data };
 }
 
-export interface CreateDatabase {
-  /** 1 to 64 of a-z 0-9 . _ - */
-  readonly name: string;
-  /** 0 for a database that isn't sharded. */
-  readonly shards: number;
-  /** The number of nodes with a copy; 0 for 3. */
-  readonly replicas: number;
-  /** What its clients may use; absent for no limits. */
-  readonly quota: Quota | null;
+export interface RestoreRequest {
+  /** Message RestoreStep of entry.proto, which may change between releases. */
+  readonly step: string | Uint8Array;
 }
 
-export function writeCreateDatabase(writer: pb.Writer, message: CreateDatabase): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
-  }
-  if (message.shards !== 0) {
-    writer.int64(2, message.shards);
-  }
-  if (message.replicas !== 0) {
-    writer.int64(3, message.replicas);
-  }
-  if (message.quota !== null) {
-    const opened = writer.open(4);
-    writeQuota(writer, message.quota);
-    writer.close(opened);
+export function writeRestoreRequest(writer: pb.Writer, message: RestoreRequest): void {
+  if (message.step.length !== 0) {
+    writer.textOrBytes(1, message.step);
   }
 }
 
-/**
- * Begins to split a shard; `Database.splitting_shard` tells when the split is over. It has no
- * effect if that cut has been made or is being made.
- */
-export interface SplitShard {
-  /** The name of a sharded database. */
-  readonly name: string;
-  /** The first position of the new shard. The shard whose range contains this position is split. */
-  readonly cut: number;
+export interface RestoreResponse {
+  readonly header: Header | null;
+  /** True until the group has derived the entries of its indexes from all loaded records. */
+  readonly lacksEntries: boolean;
+  /** The number of keys that the group has so far, with these entries. */
+  readonly keys: number;
 }
 
-export function writeSplitShard(writer: pb.Writer, message: SplitShard): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
+export function readRestoreResponse(reader: pb.Reader): RestoreResponse {
+  let $header: RestoreResponse["header"] | null = null;
+  let $lacksEntries: RestoreResponse["lacksEntries"] = false;
+  let $keys: RestoreResponse["keys"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $header = reader.message(readHeader);
+        break;
+      }
+      case 16: {
+        $lacksEntries = reader.bool();
+        break;
+      }
+      case 24: {
+        $keys = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 3);
+    }
   }
-  if (message.cut !== 0) {
-    writer.int64(2, message.cut);
-  }
+  return { header: $header, lacksEntries: $lacksEntries, keys: $keys };
 }
 
-/** Lets the cluster split the shards of a database that stay too large or too busy. */
-export interface SetShardsMax {
-  /** The name of a sharded database. */
-  readonly name: string;
-  /** Automatic splits stop at this number of shards; 0 turns them off. */
-  readonly shardsMax: number;
+function readWatchCreatedInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $fromRevision: WatchCreated["fromRevision"] = 0;
+  let $clusterId: WatchCreated["clusterId"] = "";
+  let $hiddenUntilMs: WatchCreated["hiddenUntilMs"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $fromRevision = reader.int64();
+        break;
+      }
+      case 18: {
+        $clusterId = reader.string();
+        break;
+      }
+      case 24: {
+        $hiddenUntilMs = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 3);
+    }
+  }
+  return { type, fromRevision: $fromRevision, clusterId: $clusterId, hiddenUntilMs: $hiddenUntilMs };
 }
 
-export function writeSetShardsMax(writer: pb.Writer, message: SetShardsMax): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
+function readWatchEventsInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  const $events: WatchEvents["events"][number][] = [];
+  let $throughRevision: WatchEvents["throughRevision"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        reader.countElement($events);
+        $events.push(reader.message(readEvent));
+        break;
+      }
+      case 16: {
+        $throughRevision = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 2);
+    }
   }
-  if (message.shardsMax !== 0) {
-    writer.int64(2, message.shardsMax);
-  }
+  return { type, events: $events, throughRevision: $throughRevision };
 }
 
-export interface SetQuota {
-  /** The name of the database. */
-  readonly name: string;
-  /** Replaces the old quota. */
-  readonly quota: Quota | null;
+function readWatchCancelledInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $error: WatchCancelled["error"] | null = null;
+  let $compactRevision: WatchCancelled["compactRevision"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $error = reader.message(readError);
+        break;
+      }
+      case 16: {
+        $compactRevision = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 2);
+    }
+  }
+  return { type, error: $error, compactRevision: $compactRevision };
 }
 
-export function writeSetQuota(writer: pb.Writer, message: SetQuota): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
+function readWatchConfirmedInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
+  let $isCurrent: WatchConfirmed["isCurrent"] = false;
+  let $wallMs: WatchConfirmed["wallMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $isCurrent = reader.bool();
+        break;
+      }
+      case 16: {
+        $wallMs = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, 2);
+    }
   }
-  if (message.quota !== null) {
-    const opened = writer.open(2);
-    writeQuota(writer, message.quota);
-    writer.close(opened);
-  }
-}
-
-/**
- * Says where the leaders of a database should be. If no node there can lead, another node leads.
- */
-export interface PlaceLeaders {
-  /** The name of the database. */
-  readonly name: string;
-  /** The id of a node, or a zone. Empty: anywhere. */
-  readonly place: string;
-}
-
-export function writePlaceLeaders(writer: pb.Writer, message: PlaceLeaders): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
-  }
-  if (message.place !== "") {
-    writer.string(2, message.place);
-  }
-}
-
-/** Moves the replicas of all databases except `default` to other nodes, or ends that. */
-export interface DrainNode {
-  /** The id of the node. */
-  readonly node: string;
-  /** False: the node can get replicas again. */
-  readonly isDraining: boolean;
-}
-
-export function writeDrainNode(writer: pb.Writer, message: DrainNode): void {
-  if (message.node !== "") {
-    writer.string(1, message.node);
-  }
-  if (message.isDraining !== false) {
-    writer.boolean(2, message.isDraining);
-  }
+  return { type, isCurrent: $isCurrent, wallMs: $wallMs };
 }
 
 function readPutResponseInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
@@ -9021,88 +9103,6 @@ function readQueryResponseInOneof<Tag extends string>(reader: pb.Reader, type: T
     }
   }
   return { type, header: $header, revision: $revision, entries: $entries, positions: $positions, more: $more, count: $count, hiddenUntilMs: $hiddenUntilMs };
-}
-
-function readWatchCreatedInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
-  let $fromRevision: WatchCreated["fromRevision"] = 0;
-  let $clusterId: WatchCreated["clusterId"] = "";
-  let $hiddenUntilMs: WatchCreated["hiddenUntilMs"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $fromRevision = reader.int64();
-        break;
-      }
-      case 18: {
-        $clusterId = reader.string();
-        break;
-      }
-      case 24: {
-        $hiddenUntilMs = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, 3);
-    }
-  }
-  return { type, fromRevision: $fromRevision, clusterId: $clusterId, hiddenUntilMs: $hiddenUntilMs };
-}
-
-function readWatchEventsInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
-  const $events: WatchEvents["events"][number][] = [];
-  let $throughRevision: WatchEvents["throughRevision"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        reader.countElement($events);
-        $events.push(reader.message(readEvent));
-        break;
-      }
-      case 16: {
-        $throughRevision = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, 2);
-    }
-  }
-  return { type, events: $events, throughRevision: $throughRevision };
-}
-
-function readWatchCancelledInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
-  let $error: WatchCancelled["error"] | null = null;
-  let $compactRevision: WatchCancelled["compactRevision"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $error = reader.message(readError);
-        break;
-      }
-      case 16: {
-        $compactRevision = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, 2);
-    }
-  }
-  return { type, error: $error, compactRevision: $compactRevision };
-}
-
-function readWatchConfirmedInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {
-  let $isCurrent: WatchConfirmed["isCurrent"] = false;
-  let $wallMs: WatchConfirmed["wallMs"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $isCurrent = reader.bool();
-        break;
-      }
-      case 16: {
-        $wallMs = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, 2);
-    }
-  }
-  return { type, isCurrent: $isCurrent, wallMs: $wallMs };
 }
 
 function readErrorInOneof<Tag extends string>(reader: pb.Reader, type: Tag) {

@@ -188,9 +188,9 @@ clusterTest(
           "KeyValue/KeepAliveOnce",
           "KeyValue/TimeToLive",
           "History/Locate",
+          "Databases/ListDatabases",
           "Cluster/Status",
           "Cluster/Top",
-          "Databases/ListDatabases",
         ],
       };
       assertEquals(
