@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "635bbaf07d3cf27a72ff33cb5ecd76314bb5e2323bd6b8e23b753d5ece14b157";
+export const SOURCES_HASH: string = "c0cfe052f681902064ebe5854c51b873fe6fe347ca7616512ac38c7ddf87d3a1";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `
