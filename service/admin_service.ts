@@ -58,7 +58,7 @@ import { recentSplitError } from "../store/catalogue_splits.ts";
 import { printable } from "../store/validate.ts";
 import { type Caller, TRUSTED } from "../store/caller.ts";
 import type { Privileges } from "../store/privileges.ts";
-import type { Request } from "../store/command.ts";
+import { NO_OP, type Request } from "../store/command.ts";
 import type { Access, Footprint } from "../store/footprint.ts";
 import { commandOf } from "../store/operations/table.ts";
 import { Authentication, type Credentials } from "./authentication.ts";
@@ -338,8 +338,7 @@ export class AdminService {
    * done, so that a retry of the call changes nothing.
    */
   #writeNothing(options: CallOptions): Promise<void> {
-    const request = { type: "endSessions", clients: [] } as const;
-    return this.#write(request, { ...options, caller: TRUSTED });
+    return this.#write(NO_OP, { ...options, caller: TRUSTED });
   }
 
   /**

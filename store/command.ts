@@ -21,6 +21,12 @@ import type { Operation } from "../proto/generated/kvstore.ts";
 /** The change that a command makes. */
 export type Request = Command["request"];
 
+/**
+ * A request that changes nothing, for a node that only needs a log entry. The log has no command of
+ * its own for that, so this request ends the sessions of no clients.
+ */
+export const NO_OP: Request = { type: "endSessions", clients: [] };
+
 export type DeleteOperation = Extract<Operation, { type: "delete" }>;
 export type TransactRequest = Extract<Operation, { type: "transact" }>;
 export type AtomicWriteRequest = Extract<Request, { type: "atomicWrite" }>;

@@ -14,7 +14,7 @@ import type { MemberId } from "../../replicate/message.ts";
 import { EXCUSED_TIMEOUTS_MAX } from "../../replicate/silence.ts";
 import type { ReplicaStatus } from "../../replicate/status.ts";
 import { TRUSTED } from "../../store/caller.ts";
-import type { Request } from "../../store/command.ts";
+import { NO_OP, type Request } from "../../store/command.ts";
 import type { Result } from "../../store/result.ts";
 import { EndedSessions } from "./ended_sessions.ts";
 import type { GroupClock } from "./group_clock.ts";
@@ -172,7 +172,7 @@ export class Requests {
     };
     // Each entry has the time, so the command needs no effect of its own.
     const options = { caller: TRUSTED, writeId: null, timeoutMs, settle };
-    this.propose({ type: "endSessions", clients: [] }, options);
+    this.propose(NO_OP, options);
   }
 
   /** Ends the session of a client that has closed. The command waits to share a log entry. */

@@ -6,6 +6,7 @@
 import { assert, assertEquals } from "@std/assert";
 import type { Settings } from "../../base/config.ts";
 import { nodeOfMember } from "../../cluster/peer/identity.ts";
+import { NO_OP } from "../../store/command.ts";
 import { Cluster } from "./cluster.ts";
 import type { Machine } from "./machine.ts";
 import { planOf } from "./plan.ts";
@@ -242,7 +243,7 @@ function writeThrough(
   let outcome = "no result";
   server.process!.run(() =>
     groupOn(server).requests.proposeOwn(
-      { type: "endSessions", clients: [] },
+      NO_OP,
       (result) => outcome = result instanceof Error ? result.message : "ok",
     )
   );

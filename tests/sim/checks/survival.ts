@@ -14,6 +14,7 @@ import {
 } from "../../../client/admin/cluster_summary.ts";
 import { nodeStatusOf } from "../../../proto/formats/node_status.ts";
 import { readStatusResponse } from "../../../proto/generated/kvstore_client.ts";
+import { NO_OP } from "../../../store/command.ts";
 import type { Cluster } from "../cluster.ts";
 import type { SimGroup } from "../group.ts";
 import type { Machine } from "../machine.ts";
@@ -21,8 +22,6 @@ import { Random } from "../random.ts";
 import { must } from "../violation.ts";
 
 const EMPTY_STATUS = nodeStatusOf(readStatusResponse(new Reader(NO_BYTES)));
-/** A command that takes a log entry, and changes nothing that the other checks follow. */
-const WRITE = { type: "endSessions", clients: [] } as const;
 const FOREVER_MS = 1e9;
 /** How long the nodes get to notice the fault: an election, an election timeout and a report. */
 const NOTICE_MS = 3000;
@@ -70,7 +69,7 @@ function harm(machine: Machine, random: Random): void {
   machine.takesCopies = false;
   for (let entry = 0; entry < MISSED_ENTRIES; entry++) {
     group.leader?.whenAvailable((leader) =>
-      leader.requests.proposeOwn(WRITE, () => {})
+      leader.requests.proposeOwn(NO_OP, () => {})
     );
     cluster.runFor(100);
   }
@@ -106,7 +105,7 @@ function findUnwritable(cluster: Cluster): SimGroup | undefined {
           const mayWrite = own.core.role === "leader" &&
             !own.leadership.lacksSpace;
           if (!mayWrite || own.pending.proposals > 0) return;
-          own.requests.proposeOwn(WRITE, (outcome) => {
+          own.requests.proposeOwn(NO_OP, (outcome) => {
             if (!(outcome instanceof Error)) waiting.delete(group);
           });
         });
