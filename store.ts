@@ -6,16 +6,28 @@
  * A put arrives here once Raft (`replicate.ts`) has committed its log entry:
  *
  * ```text
- *   applyInSteps               advances the clocks, and ends the keys and leases that are due
- *   store/sessions.ts          gives a retry the result of its first attempt
- *   store/authorization.ts     checks the caller's permissions for the footprint
- *   store/operations/put.ts    checks the budget and the unique indexes, before any change
- *   store/keys.ts              changes the key with its index entries, and notes the event
- *   store/mvcc.ts              appends the version to the rows, and adds it to the key index
+ *   #beginEntry                  advances the clocks, and ends the keys and leases that are due
+ *   #applyCommands               takes the entry's commands one by one. For the put:
+ *     store/sessions.ts          gives a retry the result of its first attempt
+ *     #applyCommand              checks the shard, and the permissions (`store/authorization.ts`)
+ *     store/operations/put.ts    checks the budget and the unique indexes, before any change
+ *     store/keys.ts              changes the key with its index entries, and notes the event
+ *     store/mvcc.ts              appends the version to the rows, and adds it to the key index
+ *   #endEntry                    hands out the messages of queues, and updates the state's hash
  * ```
  *
  * The disk commits the rows later, together with {@linkcode Store.state}. After a crash, the group
  * applies the missing entries again.
+ *
+ * A get takes no log entry. `cluster/group/read_gate.ts` waits until this store has applied all
+ * acknowledged writes, and then reads the key in one step:
+ *
+ * ```text
+ *   refusalOf                    checks the permissions (`store/authorization.ts`)
+ *   ownership.filterFor          refuses the key of another shard
+ *   keys.get                     hides an unfinished command (`store/reads/visible_keys.ts`)
+ *     store/mvcc.ts              finds the version in the key index, and reads the value's row
+ * ```
  *
  * @module
  */
@@ -103,7 +115,7 @@ export interface AppliedResult {
 type CheckOptions = DatabaseUsers & { readonly isApplying?: boolean };
 
 export class Store {
-  /** Reads single keys, ranges and counts. */
+  /** Reads single keys, ranges and counts. A get is `keys.get(key, revision)`. */
   readonly keys: VisibleKeyReader;
   /** Counts what the store holds. */
   readonly usage: Usage;
@@ -322,26 +334,29 @@ export class Store {
     this.#visible.resume();
   }
 
-  *#entrySteps(
-    { index, term, batch, members }: AppliedEntry,
-  ): Steps<AppliedResult[]> {
+  *#entrySteps(entry: AppliedEntry): Steps<AppliedResult[]> {
+    yield* this.#beginEntry(entry);
+    const results = yield* this.#applyCommands(entry);
+    yield* this.#endEntry(entry);
+    return results;
+  }
+
+  /** Advances the clocks to the time of a log entry, and does everything that is due by then. */
+  *#beginEntry({ index, term, batch, members }: AppliedEntry): Steps<void> {
     assert(
       index === this.#state.appliedIndex + 1,
       () => `Entry ${index} applied after entry ${this.#state.appliedIndex}`,
     );
-    this.#parts.digest.number(index);
-    this.#parts.digest.number(term);
-    const { keys, queues, sessions, budget, expiry, limits } = this.#parts;
-    const lastTimeMs = this.#state.timeMs;
-    this.#entryEnd.work = this.#state.work + limits.transactionWorkMax;
-    budget.deleteBytesMax = batch?.deleteBytesMax || Infinity;
-    this.#entryEnd.bytes = this.#writtenBytes +
-      Math.min(limits.entryWrittenBytesMax, budget.deleteBytesMax);
+    const { digest, queues, sessions, expiry } = this.#parts;
+    digest.number(index);
+    digest.number(term);
     if (members !== undefined) this.#state.hosts = members;
-    queues.writer.isFull = sessions.isFull = batch?.isFull ?? false;
-    expiry.isPaused = batch?.isExpiryPaused ?? false;
+    this.#setLimits(batch);
+
+    const lastTimeMs = this.#state.timeMs;
     if (batch !== null) this.#advance(batch);
-    this.#parts.digest.number(this.#state.timeMs);
+    digest.number(this.#state.timeMs);
+
     if (batch !== null) yield* expiry.beginEntry(lastTimeMs);
     sessions.expire(this.#state.timeMs);
     if (batch !== null && !this.restore.isLoading && queues.isTimerDue) {
@@ -349,6 +364,14 @@ export class Store {
       yield* queues.runTimers();
     }
     if (batch !== null && expiry.isBatchDue) yield* expiry.deleteOldest();
+  }
+
+  /**
+   * Applies the commands of a log entry in order, each at most once for its write id. The pauses of
+   * a command are in this loop, because a generator for each command would slow every put.
+   */
+  *#applyCommands({ index, batch }: AppliedEntry): Steps<AppliedResult[]> {
+    const { keys, queues, sessions, budget, expiry } = this.#parts;
     const results: AppliedResult[] = [];
     for (const command of batch?.commands ?? []) {
       // The previous command may have put a key whose deadline has passed.
@@ -356,6 +379,7 @@ export class Store {
       this.#visible.markComplete();
       keys.stepBudget.beginCommand();
       if (keys.stepBudget.meter(0)) yield;
+
       const { origin, id, writeId } = command;
       const at = { index, offset: results.length, timeMs: this.#state.timeMs };
       budget.begin(command);
@@ -363,16 +387,23 @@ export class Store {
       const earlier = this.#mustPostpone(command.request)
         ? POSTPONED
         : writeId && this.#earlierResult(writeId, at);
-      const work = earlier ?? this.#applyRequest(command, at);
+      const work = earlier ?? this.#applyCommand(command, at);
       const result = isSteps(work) ? yield* work : work;
       if (keys.hasUpkeep) yield* keys.finishUpkeep();
       budget.end();
+
       if (writeId !== null && earlier === null && !isProvisional(result)) {
         sessions.remember(writeId, { result, at });
       }
       if (keys.hasEndedBookkeeping) yield* queues.followExpiries();
       results.push({ origin, id, result });
     }
+    return results;
+  }
+
+  /** Hands the ready messages of queues to listeners, and records the log entry as applied. */
+  *#endEntry({ index, term }: AppliedEntry): Steps<void> {
+    const { digest, keys, queues, sessions, splitting } = this.#parts;
     if (queues.hasChanged) {
       keys.stepBudget.beginCommand();
       this.#visible.markComplete();
@@ -383,13 +414,25 @@ export class Store {
       });
     }
     sessions.flush();
-    this.#parts.splitting.endEntry(index);
+    splitting.endEntry(index);
     this.#state.appliedIndex = index;
     this.#state.appliedTerm = term;
-    this.#parts.digest.number(this.#state.work);
-    this.#state.hash = this.#parts.digest.seal();
+    digest.number(this.#state.work);
+    this.#state.hash = digest.seal();
     this.#recentHashes.add(this.#state.hash);
-    return results;
+  }
+
+  // ---------------------------------------------------------------- the beginning of an entry
+
+  /** Sets how much a log entry may do, which is less if its leader has found the disks full. */
+  #setLimits(batch: CommandBatch | null): void {
+    const { queues, sessions, budget, expiry, limits } = this.#parts;
+    this.#entryEnd.work = this.#state.work + limits.transactionWorkMax;
+    budget.deleteBytesMax = batch?.deleteBytesMax || Infinity;
+    this.#entryEnd.bytes = this.#writtenBytes +
+      Math.min(limits.entryWrittenBytesMax, budget.deleteBytesMax);
+    queues.writer.isFull = sessions.isFull = batch?.isFull ?? false;
+    expiry.isPaused = batch?.isExpiryPaused ?? false;
   }
 
   /**
@@ -417,6 +460,8 @@ export class Store {
     this.#parts.digest.number(clusterVersion);
   }
 
+  // ---------------------------------------------------------------- one command
+
   /**
    * True if the current log entry must run no further command. The changes of an entry stay in
    * memory until it ends, and thousands of commands could each use a whole budget.
@@ -441,7 +486,8 @@ export class Store {
     return budget.refusal ?? earlier;
   }
 
-  #applyRequest(command: Command, at: LogPosition): MaybeSteps<Result> {
+  /** Runs a command, unless a restore, the shard or the caller's permissions refuse it. */
+  #applyCommand(command: Command, at: LogPosition): MaybeSteps<Result> {
     const { request, caller, deferReads = false } = command;
     const footprint = commandOf(request).footprint(request);
     const { users } = this;
@@ -458,6 +504,7 @@ export class Store {
     return andThen(check, (refusal) => refusal ?? this.#run(request, context));
   }
 
+  /** Makes the change. For a put, `commandOf` leads to `store/operations/put.ts`. */
   #run(request: Request, context: CommandContext): MaybeSteps<Result> {
     return this.#parts.expired.exist
       ? this.#runAmongExpired(request, context)

@@ -686,9 +686,9 @@ export const MUTANTS: readonly Mutant[] = [
     name: "no-deduplication",
     what: "a retried write is applied again",
     file: "store.ts",
-    find: "earlier ?? this.#applyRequest(command, at)",
+    find: "earlier ?? this.#applyCommand(command, at)",
     replace:
-      'earlier?.type === "error" ? earlier : this.#applyRequest(command, at)',
+      'earlier?.type === "error" ? earlier : this.#applyCommand(command, at)',
   },
   {
     name: "tombstone-dropped",
@@ -1008,9 +1008,9 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 42,
     what: "a retried change of users is applied again",
     file: "store.ts",
-    find: "earlier ?? this.#applyRequest(command, at)",
+    find: "earlier ?? this.#applyCommand(command, at)",
     replace:
-      '(command.request.type === "changeUsers" ? null : earlier) ?? this.#applyRequest(command, at)',
+      '(command.request.type === "changeUsers" ? null : earlier) ?? this.#applyCommand(command, at)',
   },
   {
     name: "active-session-replaced",
