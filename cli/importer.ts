@@ -23,7 +23,10 @@ import { writeAccepted, writeRefused } from "../base/refused_writes.ts";
 import { counted } from "../base/text.ts";
 import type { Client } from "../client/client.ts";
 import { LowLevel } from "../client/low_level.ts";
-import { leaseOfDeadline } from "../proto/formats/deadline.ts";
+import {
+  leaseOfDeadline,
+  type LeaseOrDeadline,
+} from "../proto/formats/deadline.ts";
 import { parseEntryKey } from "../proto/formats/denokv_keys.ts";
 import { CommandError, UsageError } from "./exit.ts";
 import { isPipe, openFile, streamOf } from "./input.ts";
@@ -280,7 +283,7 @@ interface Put {
   readonly type: "put";
   readonly key: Uint8Array;
   readonly value: Uint8Array;
-  readonly lease: bigint;
+  readonly lease: LeaseOrDeadline;
   readonly line: number;
 }
 

@@ -7,6 +7,7 @@
 
 import { NO_BYTES } from "../base/protobuf.ts";
 import { isPromise } from "../base/realms.ts";
+import type { LeaseOrDeadline } from "../proto/formats/deadline.ts";
 import { queuePath } from "../proto/formats/queue_path.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import {
@@ -64,7 +65,7 @@ export interface PutOptions extends CallOptions {
    * The id of the lease to attach the key to: the key is deleted when the lease ends. Default:
    * none; a key that was attached to a lease is detached.
    */
-  readonly lease?: bigint;
+  readonly lease?: LeaseOrDeadline;
   /**
    * Milliseconds after which the key is deleted, unless another write comes first. Default: none; a
    * TTL that the key had is removed. Can't be combined with `lease`.
@@ -249,7 +250,7 @@ export type ModifyOperation =
     /** The key to change. */
     readonly key: Key;
     /** The id of the lease to attach the key to; 0n removes lease and TTL. Default: unchanged. */
-    readonly lease?: bigint;
+    readonly lease?: LeaseOrDeadline;
     /**
      * Milliseconds after which the key is deleted. A key that already has a TTL or a lease keeps
      * it; add `lease: 0n` to replace it. Default: unchanged.
@@ -663,7 +664,9 @@ function encodeNumber(
   return bytes;
 }
 
-function toLease(lease: bigint | undefined): bigint | undefined {
+function toLease(
+  lease: LeaseOrDeadline | undefined,
+): LeaseOrDeadline | undefined {
   if (lease === undefined || BigInt.asIntN(64, lease) === lease) return lease;
   throw new RangeError(`${lease} is out of range for a lease id`);
 }
@@ -702,7 +705,7 @@ export type KeyProperty =
   | { readonly createRevision: number }
   | { readonly modRevision: number }
   | { readonly value: Value }
-  | { readonly lease: bigint };
+  | { readonly lease: LeaseOrDeadline };
 
 const QUERIED = Symbol("queried");
 

@@ -4,7 +4,11 @@
  * @module
  */
 
-import { deadlineOf, isDeadline } from "../proto/formats/deadline.ts";
+import {
+  deadlineOf,
+  isDeadline,
+  type LeaseOrDeadline,
+} from "../proto/formats/deadline.ts";
 import { toLatin1 } from "../base/latin1.ts";
 import { decodeUtf8 } from "../base/text.ts";
 
@@ -58,7 +62,7 @@ export class Entry {
    * negative number that encodes when the TTL ends. A put with that number as its `lease` makes its
    * key expire at the same time.
    */
-  readonly lease: bigint;
+  readonly lease: LeaseOrDeadline;
   #key: string | undefined;
 
   /** Creates an entry from its fields. The client does this; programs receive entries. */

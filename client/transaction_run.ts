@@ -20,6 +20,7 @@
 import { DkvError, hasCode } from "../base/errors.ts";
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
 import { isPromise } from "../base/realms.ts";
+import type { LeaseOrDeadline } from "../proto/formats/deadline.ts";
 import type { IndexSelection } from "../proto/formats/index_selection.ts";
 import type { Range } from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
@@ -195,7 +196,7 @@ export class TransactionRun {
    * The TTLs that `expiryOf` has returned, encoded as in `Entry.lease`, by the name of their key.
    * The commit compares them separately, because renewing a TTL doesn't change `modRevision`.
    */
-  readonly #ttls = new Map<string, bigint>();
+  readonly #ttls = new Map<string, LeaseOrDeadline>();
   /** The requests of the client whose transaction this is. */
   readonly #client: Pick<Requests, "checkTogether">;
   readonly #observe: Observe;

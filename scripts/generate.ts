@@ -19,7 +19,7 @@
  *   message with only a oneof        the same, without the outer object     malformed
  *     a member that can't be spread  { type: "fieldName", value }
  *   any other oneof                  optional properties, at most one set   undefined
- *   `lease` with `expires_at_ms`     only `lease`, which encodes either     as `lease`
+ *   `lease` with `expires_at_ms`     only `lease`, a `LeaseOrDeadline`      as `lease`
  * ```
  *
  * @see docs/decisions.md#types-and-codecs-come-from-our-own-generator

@@ -51,6 +51,7 @@ export type {
 export type { OccurrenceOptions } from "../client/queues/queue.ts";
 export type { ResultTypes } from "../client/queues/result_types.ts";
 export type { Holding } from "../client/recipes/candidate.ts";
+export type { LeaseOrDeadline } from "../proto/formats/deadline.ts";
 export type {
   Copy,
   Header,

@@ -8,6 +8,7 @@
 import type { Parts } from "../base/bytes.ts";
 import { varintBytes, Writer } from "../base/protobuf.ts";
 import type { Steps } from "../base/scheduler.ts";
+import type { LeaseOrDeadline } from "../proto/formats/deadline.ts";
 import type { LeaseInfo } from "../store/timers.ts";
 import type { Key } from "../store/range.ts";
 import type { LeaseView } from "../store/reads/lease_view.ts";
@@ -25,7 +26,7 @@ const writer = new Writer();
 export function* leaseLayout(
   leases: LeaseView,
   { lease, encodeInfo }: {
-    lease: bigint;
+    lease: LeaseOrDeadline;
     encodeInfo: (info: LeaseInfo) => Uint8Array;
   },
 ): Steps<Parts> {

@@ -16,6 +16,7 @@ import type { Steps } from "../base/scheduler.ts";
 import type { StepTimer } from "../base/step_timer.ts";
 import { KEYS_PER_STEP, stepsOf, WORK } from "../base/work.ts";
 import { isBookkeeping } from "../proto/formats/bookkeeping.ts";
+import type { LeaseOrDeadline } from "../proto/formats/deadline.ts";
 import { entryRange } from "../proto/formats/denokv_keys.ts";
 import {
   type Access,
@@ -54,7 +55,9 @@ export function usesData(footprint: Footprint): boolean {
 export interface Rules {
   readonly privileges: Privileges;
   readonly leases: Pick<Leases, "isWithin" | "size">;
-  readonly keys: { find(key: Key): { readonly lease: bigint } | undefined };
+  readonly keys: {
+    find(key: Key): { readonly lease: LeaseOrDeadline } | undefined;
+  };
   /**
    * True if a replica is applying the request from the log, and false before the request is
    * proposed. As in etcd 3.5.30, a replica skips the permission checks for granting and renewing
@@ -103,7 +106,7 @@ function needsLookup(access: Access): boolean {
 /** Thousands of puts may have the same lease, and each search of its keys may read the disk. */
 function withEachLeaseOnce(rules: Rules): Rules {
   const { leases } = rules;
-  const known = new Map<bigint, boolean>();
+  const known = new Map<LeaseOrDeadline, boolean>();
   const isWithin: Leases["isWithin"] = (lease, writable) =>
     known.getOrInsertComputed(lease, () => leases.isWithin(lease, writable));
   return { ...rules, leases: { size: leases.size, isWithin } };
@@ -235,7 +238,7 @@ function refusalOfLeases(
  * doesn't name the keys, which the user may not know.
  */
 function refusalOfLease(
-  lease: bigint,
+  lease: LeaseOrDeadline,
   { privileges, leases }: Rules,
 ): ErrorResult | null {
   return privileges.writable === null ||

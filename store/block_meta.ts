@@ -12,6 +12,7 @@
 
 import { type Key, latin1At } from "../base/latin1.ts";
 import { Reader, Writer } from "../base/protobuf.ts";
+import type { LeaseOrDeadline } from "../proto/formats/deadline.ts";
 import type { VersionRow, VersionView } from "./rows.ts";
 
 /**
@@ -71,7 +72,7 @@ export class VersionCursor implements VersionView {
   revision = 0;
   version = 0;
   createRevision = 0;
-  lease = 0n;
+  lease: LeaseOrDeadline = 0n;
   valueBytes = 0;
   /** Where the value begins among the values of the block. */
   valueStart = 0;

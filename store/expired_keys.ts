@@ -5,7 +5,7 @@
  * @module
  */
 
-import { deadlineOf } from "../proto/formats/deadline.ts";
+import { deadlineOf, type LeaseOrDeadline } from "../proto/formats/deadline.ts";
 import { expiryOf } from "./key_index/deadline_order.ts";
 import type { Mvcc } from "./mvcc.ts";
 import type { Key, KeyVersion } from "./range.ts";
@@ -62,7 +62,7 @@ export class ExpiredKeys {
    * True if a new key with this deadline would count as expired before its time, because the clocks
    * were set back. The write must wait until `untilMs` has followed the clocks.
    */
-  wouldEndEarly(lease: bigint): boolean {
+  wouldEndEarly(lease: LeaseOrDeadline): boolean {
     const deadlineMs = deadlineOf(lease);
     return deadlineMs <= this.untilMs &&
       deadlineMs > this.#store.state.wallTimeMs;

@@ -12,6 +12,7 @@
  * @module
  */
 
+import type { LeaseOrDeadline } from "../proto/formats/deadline.ts";
 import type { Index, Range } from "../proto/generated/kvstore.ts";
 import type { Key, RangeOperation } from "./range.ts";
 
@@ -129,7 +130,7 @@ export interface StoreAccess {
    */
   readonly value?: Uint8Array | undefined;
   /** The lease that the request attaches the key to; 0n for none. */
-  readonly lease: bigint;
+  readonly lease: LeaseOrDeadline;
   /**
    * The key whose current value becomes part of the new value: the key itself for an append, or the
    * old key for a rename. If it is another key, the request deletes that key.

@@ -16,6 +16,7 @@ import {
   isDeadline,
   isLease,
   leaseOfDeadline,
+  type LeaseOrDeadline,
 } from "../proto/formats/deadline.ts";
 import { mayBeRecord } from "../proto/formats/record_fields.ts";
 import { AWAITS_EXPIRY } from "./command_budget.ts";
@@ -37,7 +38,7 @@ export interface KeyWrite {
   readonly key: Key;
   readonly value: Uint8Array;
   /** The lease or the deadline of the key; 0n for none. */
-  readonly lease: bigint;
+  readonly lease: LeaseOrDeadline;
   /** If set, the key expires this many milliseconds after the write, and `lease` is ignored. */
   readonly ttlMs?: number | undefined;
 }
@@ -258,7 +259,7 @@ export class Keys {
   }
 
   /** The lease or the deadline that a key has after a write. */
-  #leaseAfter({ lease, ttlMs }: KeyWrite): bigint {
+  #leaseAfter({ lease, ttlMs }: KeyWrite): LeaseOrDeadline {
     return ttlMs === undefined
       ? lease
       : leaseOfDeadline(this.wallTimeMs + ttlMs);

@@ -13,7 +13,7 @@
 import sortedBtree from "sorted-btree";
 import type { Steps } from "../base/scheduler.ts";
 import { pathOf } from "../proto/formats/bookkeeping.ts";
-import { isLease } from "../proto/formats/deadline.ts";
+import { isLease, type LeaseOrDeadline } from "../proto/formats/deadline.ts";
 import { positionOfLatin1 } from "../proto/formats/shard_layout.ts";
 import { assert } from "../base/errors.ts";
 import { isDeclaration } from "../proto/formats/tenant.ts";
@@ -114,7 +114,7 @@ export class Leases {
    * key it jumps to the end of that key's range. So its time depends on the number of ranges, and
    * not on the number of keys.
    */
-  isWithin(lease: bigint, ranges: readonly Range[]): boolean {
+  isWithin(lease: LeaseOrDeadline, ranges: readonly Range[]): boolean {
     for (let from: Key | null = ""; from !== null;) {
       const key: Key | undefined = this.keys(lease, from).next().value;
       if (key === undefined) break;

@@ -12,6 +12,7 @@ import { assert, DkvError } from "../base/errors.ts";
 import type { Mutable } from "../base/protobuf.ts";
 import { allSteps } from "../base/scheduler.ts";
 import type { StepTimer } from "../base/step_timer.ts";
+import type { LeaseOrDeadline } from "../proto/formats/deadline.ts";
 import type { SearchStep } from "./key_index/expiry_minutes.ts";
 import type { KeyIndex } from "./key_index/key_index.ts";
 import type {
@@ -142,7 +143,7 @@ export interface KeyChange {
   readonly record: KeyVersion | undefined;
   /** Empty for a delete. */
   readonly value: Uint8Array;
-  readonly lease: bigint;
+  readonly lease: LeaseOrDeadline;
   /**
    * The revision of the change: the next revision, or the current revision if the change is a
    * further part of it, as in a transaction.

@@ -15,6 +15,7 @@
 import { assert } from "../base/errors.ts";
 import { fromLatin1 } from "../base/latin1.ts";
 import { pathOf } from "../proto/formats/bookkeeping.ts";
+import type { LeaseOrDeadline } from "../proto/formats/deadline.ts";
 import { shardKeyOfRange } from "../proto/formats/shard_key.ts";
 import {
   INITIAL_WIDTH,
@@ -228,7 +229,7 @@ export class Ownership {
   };
 
   /** The error doesn't name the lease's shard key, which the caller may not be allowed to know. */
-  #checkLeaseAt(lease: bigint, position: number): ErrorResult | null {
+  #checkLeaseAt(lease: LeaseOrDeadline, position: number): ErrorResult | null {
     if ((this.#leases.get(lease)?.position ?? position) === position) {
       return null;
     }

@@ -11,7 +11,11 @@
  * @module
  */
 
-import { deadlineOf, renewalId } from "../proto/formats/deadline.ts";
+import {
+  deadlineOf,
+  type LeaseOrDeadline,
+  renewalId,
+} from "../proto/formats/deadline.ts";
 import type { KeyVersion } from "./range.ts";
 import type { KeyIndex } from "./key_index/key_index.ts";
 import type { LeaseRow, Rows } from "./rows.ts";
@@ -32,7 +36,7 @@ export class Renewals {
   }
 
   /** Gives the newest version of a key another deadline. */
-  add(record: KeyVersion, lease: bigint): void {
+  add(record: KeyVersion, lease: LeaseOrDeadline): void {
     const { index, rows, digest } = this.#store;
     const { position } = record;
     index.renew(record, lease);

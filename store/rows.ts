@@ -5,6 +5,7 @@
  * @module
  */
 import { DkvError, hasCode } from "../base/errors.ts";
+import type { LeaseOrDeadline } from "../proto/formats/deadline.ts";
 import type {
   MessageChange,
   MessageHead,
@@ -33,7 +34,7 @@ export interface VersionMeta {
   readonly type: "put" | "delete";
   readonly createRevision: number;
   readonly version: number;
-  readonly lease: bigint;
+  readonly lease: LeaseOrDeadline;
 }
 
 /** A version of a key. */
@@ -72,6 +73,7 @@ export interface PlacedBlock extends VersionBlock {
 
 /** A lease on disk. It doesn't list its keys: the row of each key's version names the lease. */
 export interface LeaseRow {
+  /** The id of the lease, or of a renewal (`renewals.ts`). Never a deadline. */
   readonly lease: bigint;
   readonly ttlMs: number;
   /** The log time at which the lease expires. */

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { deadlineOf } from "../proto/formats/deadline.ts";
+import { deadlineOf, type LeaseOrDeadline } from "../proto/formats/deadline.ts";
 import { fillSlots, sumSlots } from "./key_slots.ts";
 import type { StoreParts } from "./parts.ts";
 import {
@@ -22,7 +22,7 @@ import type { Range } from "../proto/generated/kvstore.ts";
 const EXPIRED_KEYS_SEARCHED_MAX = 256;
 
 export interface LeaseInfo {
-  readonly lease: bigint;
+  readonly lease: LeaseOrDeadline;
   readonly ttlMs: number;
   /** Log time until the lease expires; 0 if it expires with the next entry. */
   readonly remainingMs: number;
@@ -108,7 +108,7 @@ export class Timers {
   }
 
   /** The lease or the deadline of a key, 0n for none; null if the key doesn't exist. */
-  leaseOfKey(key: Key): bigint | null {
+  leaseOfKey(key: Key): LeaseOrDeadline | null {
     return this.#store.visible.find(key)?.lease ?? null;
   }
 

@@ -6,7 +6,11 @@
 
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
-import { deadlineOf, isDeadline } from "../proto/formats/deadline.ts";
+import {
+  deadlineOf,
+  isDeadline,
+  type LeaseOrDeadline,
+} from "../proto/formats/deadline.ts";
 import {
   BOOKKEEPING,
   isBookkeeping,
@@ -114,7 +118,10 @@ export function checkLease(lease: bigint): void {
  * for leases. The minimum is 1 ms, whereas a lease must outlast an election.
  */
 export function checkTtl(
-  { ttlMs, lease }: { ttlMs?: number | undefined; lease?: bigint | undefined },
+  { ttlMs, lease }: {
+    ttlMs?: number | undefined;
+    lease?: LeaseOrDeadline | undefined;
+  },
 ): void {
   if (ttlMs === undefined) return;
   if (

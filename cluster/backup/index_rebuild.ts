@@ -17,6 +17,7 @@ import { counted } from "../../base/text.ts";
 import {
   isDeadline,
   leaseOfDeadline,
+  type LeaseOrDeadline,
   renewedPosition,
 } from "../../proto/formats/deadline.ts";
 import { ALL_DISCARDED, definitionsRange } from "../../store/indexes/layout.ts";
@@ -198,7 +199,7 @@ class Rebuild {
   }
 
   /** The lease or last deadline of a version; null if the old index can't tell. */
-  #oldLeaseOf(record: KeyVersion): bigint | null {
+  #oldLeaseOf(record: KeyVersion): LeaseOrDeadline | null {
     return unlessDamaged(() => this.#oldRenewals?.leaseOf(record) ?? null);
   }
 

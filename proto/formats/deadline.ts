@@ -7,6 +7,9 @@
  *         marker    1    the position of a version              the id of a renewal
  * ```
  *
+ * A `lease` that may be a deadline has the type {@linkcode LeaseOrDeadline}. Ask
+ * {@linkcode isLease} or {@linkcode isDeadline} before you use it as either.
+ *
  * `store/renewals.ts` explains renewals. With this encoding, rows, snapshots, backups and etcd's
  * API carry deadlines without a field of their own, and a write that keeps the lease of a key also
  * keeps its TTL. No lease can be granted with such an id. These ids are negative, and etcd and dkv
@@ -22,6 +25,12 @@
 
 import { DkvError } from "../../base/errors.ts";
 
+/**
+ * How a key ends: 0n if it doesn't expire, the id of its lease, or a negative number that encodes
+ * when its TTL ends.
+ */
+export type LeaseOrDeadline = bigint;
+
 const NUMBERS = 2 ** 44;
 const FIRST_DEADLINE = BigInt.asIntN(64, 0xdead0n << 44n);
 const FIRST_RENEWAL = FIRST_DEADLINE + BigInt(NUMBERS);
@@ -31,7 +40,7 @@ const END = FIRST_RENEWAL + BigInt(NUMBERS);
  * Encodes a deadline, in Unix milliseconds, as a lease id. A deadline that is too early or too late
  * to encode becomes the first or the last possible moment.
  */
-export function leaseOfDeadline(deadlineMs: number): bigint {
+export function leaseOfDeadline(deadlineMs: number): LeaseOrDeadline {
   const wholeMs = Math.max(1, Math.min(Math.ceil(deadlineMs), NUMBERS - 1));
   return FIRST_DEADLINE + BigInt(wholeMs);
 }
@@ -45,7 +54,7 @@ export function leaseOfDeadline(deadlineMs: number): bigint {
 export function joinExpiry<Lease extends bigint | undefined>(
   lease: Lease,
   expiresAtMs: number | undefined,
-): Lease | bigint {
+): Lease | LeaseOrDeadline {
   if (expiresAtMs === undefined) return lease;
   if (expiresAtMs === 0) return lease ?? 0n;
   if (expiresAtMs < 0 || expiresAtMs >= NUMBERS) {
@@ -62,17 +71,17 @@ export function joinExpiry<Lease extends bigint | undefined>(
   return leaseOfDeadline(expiresAtMs);
 }
 
-export function isDeadline(lease: bigint): boolean {
+export function isDeadline(lease: LeaseOrDeadline): boolean {
   return lease < FIRST_RENEWAL && lease > FIRST_DEADLINE;
 }
 
 /** Unix time in milliseconds; Infinity if the id doesn't encode a deadline. */
-export function deadlineOf(lease: bigint): number {
+export function deadlineOf(lease: LeaseOrDeadline): number {
   return isDeadline(lease) ? Number(lease - FIRST_DEADLINE) : Infinity;
 }
 
 /** True for the id of a granted lease, to which keys are attached. */
-export function isLease(lease: bigint): boolean {
+export function isLease(lease: LeaseOrDeadline): boolean {
   return lease !== 0n && (lease >= END || lease < FIRST_DEADLINE);
 }
 

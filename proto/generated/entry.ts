@@ -507,7 +507,7 @@ export interface EarlierKey {
   /** Absent if the key didn't exist. */
   readonly value?: Uint8Array | undefined;
   /** The lease or the deadline of the key; 0 for none. */
-  readonly lease: bigint;
+  readonly lease: deadline.LeaseOrDeadline;
 }
 
 export function readEarlierKey(reader: pb.Reader): EarlierKey {

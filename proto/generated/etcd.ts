@@ -6,6 +6,7 @@
  */
 
 import * as pb from "../../base/protobuf.ts";
+import * as deadline from "../formats/deadline.ts";
 
 /** Reads a range of keys at one revision. */
 export const KVRANGE: pb.ServerMethod<RangeRequest, RangeResponse, "unary"> = {
@@ -662,7 +663,7 @@ export interface PutRequest {
   /** May be empty. */
   readonly value: Uint8Array;
   /** The lease to attach the key to; 0 detaches the key. */
-  readonly lease: bigint;
+  readonly lease: deadline.LeaseOrDeadline;
   /** Return the entry that was replaced. */
   readonly prevKv: boolean;
   /** Keep the current value. The key must exist, and `value` must be empty. */
@@ -871,7 +872,7 @@ export interface Compare {
   /** For VALUE. */
   readonly value?: Uint8Array | undefined;
   /** For LEASE. */
-  readonly lease?: bigint | undefined;
+  readonly lease?: deadline.LeaseOrDeadline | undefined;
   /** The end of the range; see the top of this file. */
   readonly rangeEnd: string;
 }
@@ -1426,7 +1427,7 @@ export function writeLeaseKeepAliveResponse(writer: pb.Writer, message: LeaseKee
 
 export interface LeaseTimeToLiveRequest {
   /** The id of the lease. */
-  readonly ID: bigint;
+  readonly ID: deadline.LeaseOrDeadline;
   /** Return the keys of the lease. */
   readonly keys: boolean;
 }
@@ -1453,7 +1454,7 @@ export function readLeaseTimeToLiveRequest(reader: pb.Reader): LeaseTimeToLiveRe
 export interface LeaseTimeToLiveResponse {
   readonly header?: ResponseHeader | undefined;
   /** The id of the lease. */
-  readonly ID: bigint;
+  readonly ID: deadline.LeaseOrDeadline;
   /** The remaining seconds; -1 if the lease doesn't exist. */
   readonly TTL: number;
   /** The TTL that the lease was created with, in seconds. */
@@ -2695,7 +2696,7 @@ export interface KeyValue {
   /** Empty if only keys were requested. */
   readonly value: Uint8Array;
   /** The lease that the key is attached to; 0 for none. */
-  readonly lease: bigint;
+  readonly lease: deadline.LeaseOrDeadline;
 }
 
 export function writeKeyValue(writer: pb.Writer, message: KeyValue): void {

@@ -268,7 +268,7 @@ export interface PutRequest {
    * The lease to attach the key to; 0 removes its lease or TTL. This property also holds the field
    * `expires_at_ms`, as an id of `proto/formats/deadline.ts`.
    */
-  readonly lease: bigint;
+  readonly lease: deadline.LeaseOrDeadline;
   /** Return the entry that was replaced. */
   readonly returnPrevious: boolean;
   /** Makes retries safe. Not allowed in a transaction or a pipeline, which have their own. */
@@ -501,7 +501,7 @@ export interface Entry {
    * The lease that the key is attached to; 0 for none. This property also holds the field
    * `expires_at_ms`, as an id of `proto/formats/deadline.ts`.
    */
-  readonly lease: bigint;
+  readonly lease: deadline.LeaseOrDeadline;
 }
 
 export function readEntry(reader: pb.Reader): Entry {
@@ -1726,7 +1726,7 @@ export interface Compare {
   readonly modRevision?: number | undefined;
   readonly value?: Uint8Array | undefined;
   /** The value 0 matches only a key that has neither a lease nor a TTL, or an absent key. */
-  readonly lease?: bigint | undefined;
+  readonly lease?: deadline.LeaseOrDeadline | undefined;
   /**
    * Compare all keys from `key` up to this exclusive end; empty for no upper bound. If there are
    * none, the comparison is made with a key that doesn't exist.
@@ -2316,7 +2316,7 @@ export interface ModifyRequest {
    * The lease to attach the key to; 0 removes its lease or TTL, absent keeps them. This property
    * also holds the field `expires_at_ms`, as an id of `proto/formats/deadline.ts`.
    */
-  readonly lease?: bigint | undefined;
+  readonly lease?: deadline.LeaseOrDeadline | undefined;
   /** Return the entry that was replaced. */
   readonly returnPrevious: boolean;
   /**
@@ -2772,7 +2772,7 @@ export function writeKeepAliveResponse(writer: pb.Writer, message: KeepAliveResp
 }
 
 export interface TimeToLiveRequest {
-  readonly lease: bigint;
+  readonly lease: deadline.LeaseOrDeadline;
   /** Return the keys of the lease. */
   readonly withKeys: boolean;
   /** Instead of a lease: a key that is attached to one or has a TTL. */
@@ -2809,7 +2809,7 @@ export interface TimeToLiveResponse {
    * 0 if the requested key has no lease. This property also holds the field `expires_at_ms`, as an
    * id of `proto/formats/deadline.ts`.
    */
-  readonly lease: bigint;
+  readonly lease: deadline.LeaseOrDeadline;
   /** The TTL that the lease was created with. */
   readonly grantedTtlMs: number;
   /** The lease expires after this time unless renewed. */
@@ -6892,7 +6892,7 @@ export interface TreeNode {
    * As in Entry; 0 for a folder. This property also holds the field `expires_at_ms`, as an id of
    * `proto/formats/deadline.ts`.
    */
-  readonly lease: bigint;
+  readonly lease: deadline.LeaseOrDeadline;
 }
 
 export function writeTreeNode(writer: pb.Writer, message: TreeNode): void {

@@ -139,6 +139,7 @@ function unionType({ fieldsArray }: protobuf.OneOf, schema: Schema): string {
 }
 
 function valueType(field: protobuf.Field, schema: Schema): string {
+  if (schema.mayBeDeadline(field)) return "deadline.LeaseOrDeadline";
   const kind = schema.kindOf(field);
   return typeof kind === "string" ? SCALARS[kind][0] : schema.nameOf(kind);
 }

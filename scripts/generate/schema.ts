@@ -149,6 +149,11 @@ export class Schema {
       (this.#targetOf(field).optional?.test(pathOf(field)) ?? false);
   }
 
+  mayBeDeadline(field: protobuf.Field): boolean {
+    const { leasesOrDeadlines } = this.#targetOf(field);
+    return leasesOrDeadlines?.test(pathOf(field)) ?? false;
+  }
+
   isRequired(property: Property): boolean {
     return this.#targetOf(property).required?.test(pathOf(property)) ?? false;
   }

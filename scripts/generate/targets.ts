@@ -22,6 +22,8 @@ export interface Target {
   readonly side: "server" | "client";
   /** Other types for fields of a type of protobuf. The first rule that matches counts. */
   readonly scalars?: readonly (readonly [type: string, RegExp, Scalar])[];
+  /** Fields that have the type `LeaseOrDeadline` (`proto/formats/deadline.ts`). */
+  readonly leasesOrDeadlines?: RegExp;
   /** Messages and oneofs that are never null. An absent message is read like an empty message. */
   readonly required?: RegExp;
   /**
@@ -41,6 +43,10 @@ export interface Target {
    */
   readonly isOpen?: true;
 }
+
+/** The fields of dkv's API with the `lease` of a key, which is a deadline if the key has a TTL. */
+const LEASES_OF_KEYS =
+  /^(Entry|TreeNode|Compare|(Put|Modify)Request|TimeToLive(Request|Response))\.lease$/;
 
 /**
  * The node keeps keys as latin1 strings, which sort like their bytes and can be keys of a `Map`.
@@ -74,6 +80,7 @@ const KVSTORE: Target = {
     ["int64", /^CreateWatch\.fromRevision$/, "wide"],
     ["int64", /evision/, "revision"],
   ],
+  leasesOrDeadlines: LEASES_OF_KEYS,
   required:
     /^DropIndexRequest\.index$|^(?!DeleteRequest|CreateWatch)\w+\.(range|quota)$|^ScheduleRequest\.message$|^SetCapacityRequest\.capacity$|^Index(Info|Range)\.index$/,
   optional: /\.(header|writeId|where|enqueues|cuts|requiredIndexes)$/,
@@ -107,6 +114,7 @@ export const TARGETS: readonly Target[] = [
       // Copies, so that a result that a program keeps doesn't keep the whole response in memory.
       ["bytes", /./, "copy"],
     ],
+    leasesOrDeadlines: LEASES_OF_KEYS,
     required:
       /^((Status|Watch|Pipeline)Response\.header|PipelineResult\.result|Event\.entry|Database\.quota|(Permission|ListRequest|QueryRequest|QueriedRange)\.range|GetQueueResponse\.status|Index(Info|Range)\.index)$/,
     optional:
@@ -125,6 +133,7 @@ export const TARGETS: readonly Target[] = [
       ],
       ["int64", /^EarlierKey\.lease$/, "bigint"],
     ],
+    leasesOrDeadlines: /^EarlierKey\.lease$/,
     required:
       /\.capacity$|^(Command\.(caller|request)|\w+Mutation\.value|StoredResult\.result|Change\w+\.change|Restore\.step|\w*Database\.quota|RolePermission\.permission|TokenUser\.access|Listen\.request|StoredIndex\.index|MessageRow\.head|Revert\.transaction|Splitting\.split)$/,
     optional: /\.(enqueues|cuts)$/,
@@ -176,6 +185,8 @@ export const TARGETS: readonly Target[] = [
       ["string", /./, "lossyString"],
       ["uint64", /(ID|Id|\.leader)$/, "bigUint64"],
     ],
+    leasesOrDeadlines:
+      /^(KeyValue|PutRequest|Compare)\.lease$|^LeaseTimeToLive\w+\.ID$/,
     isOpen: true,
     optional: /\.header$/,
   },

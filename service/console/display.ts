@@ -5,7 +5,11 @@
  */
 
 import type { VNode } from "preact";
-import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
+import {
+  deadlineOf,
+  isDeadline,
+  type LeaseOrDeadline,
+} from "../../proto/formats/deadline.ts";
 import { keyText as partsText } from "../../proto/formats/denokv_key.ts";
 import {
   decodeStoredValue,
@@ -139,7 +143,7 @@ export function preview(entry: Pick<ShownEntry, "key" | "value">): string {
 }
 
 /** Says how a key expires: `TTL 45 s`, `lease`, or nothing if it doesn't expire. */
-export function expiryText(lease: bigint): string {
+export function expiryText(lease: LeaseOrDeadline): string {
   if (isDeadline(lease)) {
     return `TTL ${durationText(deadlineOf(lease) - Date.now())}`;
   }

@@ -17,7 +17,11 @@ import {
   type RevertResult,
   type Version,
 } from "../../client/history.ts";
-import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
+import {
+  deadlineOf,
+  isDeadline,
+  type LeaseOrDeadline,
+} from "../../proto/formats/deadline.ts";
 import { folderRange } from "../../proto/formats/folder.ts";
 import { type Action, actionButton } from "./action.ts";
 import {
@@ -329,7 +333,7 @@ function DifferenceRow(
 }
 
 /** When a key with this lease or deadline is deleted. */
-function endText(lease: bigint): string {
+function endText(lease: LeaseOrDeadline): string {
   if (isDeadline(lease)) return timeText(deadlineOf(lease));
   return lease === 0n ? "never" : `with lease ${lease}`;
 }

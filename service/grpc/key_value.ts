@@ -8,6 +8,7 @@ import { sendOnlyOnce } from "../../base/buffer_pool.ts";
 import { detached } from "../../base/call.ts";
 import { DkvError } from "../../base/errors.ts";
 import { encode, Reader, Writer } from "../../base/protobuf.ts";
+import type { LeaseOrDeadline } from "../../proto/formats/deadline.ts";
 import { readRestoreStep } from "../../proto/generated/entry.ts";
 import {
   KEY_VALUE_METHODS,
@@ -199,7 +200,7 @@ export const KEY_VALUE: HandlersOf<typeof METHODS, Context> = {
 /** @throws {DkvError} LEASE_NOT_FOUND */
 async function timeToLive(
   context: Context,
-  { lease, withKeys }: { lease: bigint; withKeys: boolean },
+  { lease, withKeys }: { lease: LeaseOrDeadline; withKeys: boolean },
   options: CallOptions,
 ) {
   checkLease(lease);

@@ -16,6 +16,7 @@
  */
 
 import { prefixEnd } from "../../base/latin1.ts";
+import type { LeaseOrDeadline } from "../../proto/formats/deadline.ts";
 import type { KeySpan } from "../lsm/layer.ts";
 import type { Tree } from "../lsm/tree.ts";
 import type { TreeReader } from "../lsm/tree_reader.ts";
@@ -53,7 +54,7 @@ export class DerivedKeys {
   }
 
   /** Adds a key that doesn't exist. */
-  add(key: Key, lease = 0n): void {
+  add(key: Key, lease: LeaseOrDeadline = 0n): void {
     const version = onlyKey(key);
     this.#tree.add(lease === 0n ? version : { ...version, lease }, false);
     this.sum.add(version);

@@ -20,7 +20,11 @@ import {
   isBookkeeping,
   QUEUE_KEYS,
 } from "../../proto/formats/bookkeeping.ts";
-import { isDeadline, isLease } from "../../proto/formats/deadline.ts";
+import {
+  isDeadline,
+  isLease,
+  type LeaseOrDeadline,
+} from "../../proto/formats/deadline.ts";
 import { fillSlots, slotsOf } from "../key_slots.ts";
 import type { KeySpan } from "../lsm/layer.ts";
 import { joinFigures } from "../lsm/memory.ts";
@@ -387,7 +391,7 @@ export class KeyIndex {
   }
 
   /** Gives the current record of a key with a TTL another deadline. */
-  renew(record: KeyVersion, lease: bigint): void {
+  renew(record: KeyVersion, lease: LeaseOrDeadline): void {
     const renewed = { ...record, lease };
     this.#listOf(record)!.delete(record);
     this.#listOf(renewed)!.add(renewed);
@@ -401,7 +405,7 @@ export class KeyIndex {
    * Stores a renewal before its version, while an index is rebuilt. After the {@linkcode append} of
    * that version, the caller must {@linkcode renew} it.
    */
-  loadRenewal(position: number, lease: bigint): void {
+  loadRenewal(position: number, lease: LeaseOrDeadline): void {
     this.#renewed.set({ position, lease });
   }
 

@@ -5,7 +5,10 @@
  * @module
  */
 
-import { isDeadline } from "../../proto/formats/deadline.ts";
+import {
+  isDeadline,
+  type LeaseOrDeadline,
+} from "../../proto/formats/deadline.ts";
 import type { Key, KeyVersion } from "../range.ts";
 import {
   type DerivedKeys,
@@ -29,7 +32,7 @@ export class RenewedDeadlines {
   }
 
   /** The deadline after a version's last renewal; otherwise its own lease or deadline. */
-  leaseOf({ position, lease }: Expiring): bigint {
+  leaseOf({ position, lease }: Expiring): LeaseOrDeadline {
     if (this.#count === 0 || !isDeadline(lease)) return lease;
     return this.#find(position) || lease;
   }
@@ -63,7 +66,7 @@ export class RenewedDeadlines {
   }
 
   /** 0n if the version wasn't renewed. */
-  #find(position: number): bigint {
+  #find(position: number): LeaseOrDeadline {
     return this.#derived.reader.at(derivedKeyOf(position))?.lease ?? 0n;
   }
 }

@@ -4,6 +4,7 @@
  * @module
  */
 
+import type { LeaseOrDeadline } from "../../proto/formats/deadline.ts";
 import type { Key, KeyVersion } from "../range.ts";
 import type { ByteReader, ByteWriter } from "./buffers.ts";
 import { encoded, finalMix, mix } from "./encoded_key.ts";
@@ -124,7 +125,7 @@ export function readVersion(reader: ByteReader, key: Key): KeyVersion {
   };
 }
 
-function readLease(reader: ByteReader): bigint {
+function readLease(reader: ByteReader): LeaseOrDeadline {
   for (let at = 0; at < leaseParts.length; at++) {
     leaseParts[at] = reader.varint();
   }

@@ -18,7 +18,10 @@
 import { KIB, LIMITS } from "../../base/limits.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { WORK } from "../../base/work.ts";
-import { leaseOfDeadline } from "../../proto/formats/deadline.ts";
+import {
+  leaseOfDeadline,
+  type LeaseOrDeadline,
+} from "../../proto/formats/deadline.ts";
 import { commitKey, entryKey } from "../../proto/formats/denokv_keys.ts";
 import {
   decodeStoredValue,
@@ -282,7 +285,7 @@ function* commit(
   return state.stampCount = 0;
 }
 
-function leaseOf({ expireAtMs }: PendingValue): bigint {
+function leaseOf({ expireAtMs }: PendingValue): LeaseOrDeadline {
   return expireAtMs === 0 ? 0n : leaseOfDeadline(expireAtMs);
 }
 

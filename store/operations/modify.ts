@@ -26,7 +26,11 @@
 import { DkvError } from "../../base/errors.ts";
 import { fromLatin1 } from "../../base/latin1.ts";
 import { NO_BYTES } from "../../base/protobuf.ts";
-import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
+import {
+  deadlineOf,
+  isDeadline,
+  type LeaseOrDeadline,
+} from "../../proto/formats/deadline.ts";
 import { decodeDecimal, isInt64 } from "../../proto/formats/decimal.ts";
 import type {
   ModifyRequest,
@@ -138,7 +142,7 @@ function onlySetsExpiry(request: ModifyRequest): boolean {
  */
 function postpones(
   write: KeyWrite,
-  { lease, nowMs }: { lease: bigint; nowMs: number },
+  { lease, nowMs }: { lease: LeaseOrDeadline; nowMs: number },
 ): boolean {
   if (!isDeadline(lease)) return false;
   if (write.ttlMs !== undefined) {

@@ -21,6 +21,7 @@ import {
   deadlineOf,
   isDeadline,
   isLease,
+  type LeaseOrDeadline,
 } from "../../proto/formats/deadline.ts";
 import type { Undo } from "../../proto/generated/entry.ts";
 import type { Entry, Operation } from "../../proto/generated/kvstore.ts";
@@ -127,7 +128,7 @@ function isSameOrRenewed(now: Content, earlier: Content): boolean {
 
 /** Why an unchanged key can't get its earlier `lease` or deadline back; null if it can. */
 function obstacleTo(
-  lease: bigint,
+  lease: LeaseOrDeadline,
   { now, store }: { now: Content; store: StoreParts },
 ): string | null {
   // Such a key belongs to a running program, such as the holder of a lock.

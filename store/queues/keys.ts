@@ -26,6 +26,7 @@ import {
   pathOf,
   QUEUE_KEYS,
 } from "../../proto/formats/bookkeeping.ts";
+import type { LeaseOrDeadline } from "../../proto/formats/deadline.ts";
 import type { Keys } from "../keys.ts";
 import type { Mvcc } from "../mvcc.ts";
 import type { KeyVersion } from "../range.ts";
@@ -178,7 +179,11 @@ export class QueueWriter {
     this.#revision = revision;
   }
 
-  put(key: Key, value: Uint8Array = NO_BYTES, lease = 0n): void {
+  put(
+    key: Key,
+    value: Uint8Array = NO_BYTES,
+    lease: LeaseOrDeadline = 0n,
+  ): void {
     if (this.mvcc.record(key)?.modRevision === this.#revision) this.begin();
     this.#keys.put({ key, value, lease }, this.#revision);
     this.#keys.stepBudget.spend(WORK.row);

@@ -26,6 +26,7 @@ import type {
 } from "../../proto/generated/kvstore.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { KEYS_PER_STEP, stepsOf } from "../../base/work.ts";
+import type { LeaseOrDeadline } from "../../proto/formats/deadline.ts";
 import { folderOf, folderRange } from "../../proto/formats/folder.ts";
 import type { ScanPart } from "../mvcc.ts";
 import { isWithin, type Key, keyAfter, type KeyVersion } from "../range.ts";
@@ -41,7 +42,7 @@ export interface TreeNode {
   readonly bytes: number;
   readonly isEstimate: boolean;
   /** 0n for a folder. */
-  readonly lease: bigint;
+  readonly lease: LeaseOrDeadline;
 }
 
 export interface TreeQuery {

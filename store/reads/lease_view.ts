@@ -9,7 +9,11 @@ import { DkvError } from "../../base/errors.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import { KEYS_PER_STEP, stepsOf } from "../../base/work.ts";
 import { QUEUE_KEYS } from "../../proto/formats/bookkeeping.ts";
-import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
+import {
+  deadlineOf,
+  isDeadline,
+  type LeaseOrDeadline,
+} from "../../proto/formats/deadline.ts";
 import type { LeaseInfo } from "../timers.ts";
 import type { Store } from "../../store.ts";
 import type { Access } from "../footprint.ts";
@@ -63,7 +67,7 @@ export class LeaseView {
   }
 
   /** Null if the lease doesn't exist, or belongs to another shard. */
-  find(lease: bigint): LeaseInfo | null {
+  find(lease: LeaseOrDeadline): LeaseInfo | null {
     const { replica } = this.#options;
     if (!isDeadline(lease)) {
       const store = this.#source();
@@ -77,7 +81,7 @@ export class LeaseView {
   }
 
   /** @throws {DkvError} LEASE_NOT_FOUND */
-  get(lease: bigint): LeaseInfo {
+  get(lease: LeaseOrDeadline): LeaseInfo {
     const info = this.find(lease);
     if (info !== null) return info;
     throw new DkvError("LEASE_NOT_FOUND", `Lease ${lease} does not exist`);
@@ -103,7 +107,10 @@ export class LeaseView {
    *
    * @throws {DkvError} LEASE_NOT_FOUND; PERMISSION_DENIED unless the caller may read all the keys
    */
-  *withKeys(lease: bigint, sizeOf: (key: Key) => number): Steps<LeaseWithKeys> {
+  *withKeys(
+    lease: LeaseOrDeadline,
+    sizeOf: (key: Key) => number,
+  ): Steps<LeaseWithKeys> {
     // A paused command may be ending the lease.
     while (this.#source().isPaused) yield;
     const info = this.get(lease);
