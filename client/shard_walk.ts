@@ -12,7 +12,6 @@
 import type { Range } from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
 import { deepCopy } from "./deep_copy.ts";
-import type { Requests } from "./requests.ts";
 import type { Shard, Shards } from "./shards.ts";
 
 /** The work in one shard. @internal */
@@ -43,7 +42,7 @@ export class ShardWalk<Progress> {
 
   /** A walk over the shards that can have keys of a range, which all begin with one progress. */
   static over<Progress>(
-    requests: Requests,
+    requests: { readonly shards: Shards; shardsWith(range: Range): Shard[] },
     { range, progress }: { range: Range; progress: Progress },
   ): ShardWalk<Progress> {
     const visits = requests.shardsWith(range).map((shard) => ({
