@@ -10,7 +10,7 @@ import { toLatin1 } from "../base/latin1.ts";
 import { CLIENT_LIMITS } from "../base/client_limits.ts";
 import { shardKeyOf } from "../proto/formats/shard_key.ts";
 import { type CallOptions, checkBytes } from "./arguments.ts";
-import { bytesIn, deepCopy } from "./deep_copy.ts";
+import { bytesIn, copyPlainData } from "./plain_data.ts";
 import { type Key, nameOf, toBytes } from "./keys.ts";
 import type {
   DeleteOptions,
@@ -127,7 +127,7 @@ export function deleteMany(
       return deleteTogether(requests, part, options);
     }
     // Without a turn, a half could delete what the client has written since the call.
-    const copy = deepCopy(part);
+    const copy = copyPlainData(part);
     const targets = copy.map((key) => requests.prefix.key(key));
     return requests.inTurn(
       { ...options, targets, bytes: bytesIn(copy) },

@@ -23,7 +23,7 @@ import {
   type Kinds,
   limitsOf,
 } from "./arguments.ts";
-import { deepCopy } from "./deep_copy.ts";
+import { copyPlainData } from "./plain_data.ts";
 import { Diff, type DiffPlan, type RevertResult } from "./history/diff.ts";
 import { justBefore, locate } from "./history/period.ts";
 import { REVERT_OPTIONS, type RevertOptions } from "./history/reverter.ts";
@@ -379,14 +379,14 @@ export class History {
     checkTarget(options);
     return "key" in options
       ? rangeOf(this.#fullKey(options.key))
-      : deepCopy(this.#requests.prefix.range(options));
+      : copyPlainData(this.#requests.prefix.range(options));
   }
 
   /** A key with its prefix. It is a copy, because the program may reuse its buffer. */
   #fullKey(key: Key): Key {
     // A node gets the key as a range, and a range may begin with an empty key.
     if (key.length === 0) throw new DkvError("KEY_EMPTY", "The key is empty");
-    return deepCopy(this.#requests.prefix.add(key));
+    return copyPlainData(this.#requests.prefix.add(key));
   }
 
   #checkMoment(moment: Moment, range: api.Range): void {

@@ -12,7 +12,7 @@ import { DkvError, hasCode, OutcomeUnknownError } from "../base/errors.ts";
 import { LeftoverError } from "../base/outcome.ts";
 import { counted } from "../base/text.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
-import { deepCopy } from "./deep_copy.ts";
+import { copyPlainData } from "./plain_data.ts";
 import type { DeleteOptions, DeleteResult } from "./operation.ts";
 import type { Prefix } from "./prefix.ts";
 import type { Rerouted } from "./rerouting.ts";
@@ -66,7 +66,7 @@ export class RangeDelete {
     const { shards } = this.#sender, { shardHash } = this.#options;
     const { connections } = shards.endpoints;
     // The program may reuse its buffers.
-    const range = deepCopy(keys);
+    const range = copyPlainData(keys);
     const among = shardHash === null ? shards.all : [shards.at(shardHash)];
     // Otherwise, a closing client would see no write to wait for between two batches.
     connections.beginWrite();

@@ -16,7 +16,7 @@ import {
 } from "../proto/generated/kvstore_client.ts";
 import { type CallOptions, limitsOf, STEP_OF } from "./arguments.ts";
 import { Contender } from "./contenders.ts";
-import { bytesIn, deepCopy } from "./deep_copy.ts";
+import { bytesIn, copyPlainData } from "./plain_data.ts";
 import { closedError, type Connections } from "./transport/connections.ts";
 import { Deadline } from "./transport/deadline.ts";
 import type { QueryOperation, QueryResult } from "./index_query.ts";
@@ -234,7 +234,7 @@ export class Requests {
       return shards.at(options.shardHash).pipeline.submit(request, marked);
     }
     // The program may reuse its buffers while the request waits.
-    const [copy, targets] = deepCopy([request, options.targets] as const);
+    const [copy, targets] = copyPlainData([request, options.targets] as const);
     const waiting = { ...options, bytes: bytesIn(copy) };
     return this.inTurn(waiting, async (_, deadline) => {
       if (options.complete) await deadline.wait(options.complete(copy));

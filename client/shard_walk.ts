@@ -11,13 +11,13 @@
 
 import type { Range } from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
-import { deepCopy } from "./deep_copy.ts";
+import { copyPlainData } from "./plain_data.ts";
 import type { Shard, Shards } from "./shards.ts";
 
 /** The work in one shard. @internal */
 export interface ShardVisit<Progress> {
   readonly shard: Shard;
-  /** The progress in this shard, which the caller updates. `deepCopy` must be able to copy it. */
+  /** The progress in this shard, which the caller updates. A split calls `copyPlainData` on it. */
   readonly progress: Progress;
 }
 
@@ -122,5 +122,5 @@ export class ShardWalk<Progress> {
 function copyVisit<Progress>(
   { shard, progress }: ShardVisit<Progress>,
 ): ShardVisit<Progress> {
-  return { shard, progress: deepCopy(progress) };
+  return { shard, progress: copyPlainData(progress) };
 }

@@ -172,7 +172,7 @@ export function withFields(
 }
 
 /** A copy of a value that has no cycle, at any depth. @internal */
-export function deepCopy(value: unknown): unknown {
+export function copyRecordValue(value: unknown): unknown {
   const root = [value];
   /** The copies that still share their members with the original. */
   const pending: (unknown[] | Container)[] = [root];

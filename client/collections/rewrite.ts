@@ -6,7 +6,7 @@
  * @module
  */
 
-import { deepCopy, exactCopy, isEqual } from "./difference.ts";
+import { copyRecordValue, exactCopy, isEqual } from "./difference.ts";
 import { InvalidValueError, type ValuePlace } from "./invalid_value.ts";
 import {
   checkUnchanged,
@@ -123,13 +123,15 @@ export async function readOld(
     text = textOf(place, bytes);
     json = decode(place, text);
     // An upgrade may change its argument in place.
-    const own = upgrades.length > 0 ? deepCopy(json) : json;
+    const own = upgrades.length > 0 ? copyRecordValue(json) : json;
     let value = stored = upgraded(own, { place, upgrades });
     if (schema !== undefined) {
-      const result = await schema["~standard"].validate(deepCopy(stored));
+      const result = await schema["~standard"].validate(
+        copyRecordValue(stored),
+      );
       const output = outputOf(place, result);
       value = await withDefaults(place, {
-        stored: deepCopy(stored),
+        stored: copyRecordValue(stored),
         output,
         schema,
         advice: CONVERT_RECORD,
@@ -151,7 +153,7 @@ export async function readOld(
  * @internal
  */
 export function copyOfValue({ value }: OldRecord): unknown {
-  return deepCopy(value);
+  return copyRecordValue(value);
 }
 
 /**
@@ -193,7 +195,7 @@ export async function rewritten<Output>(
     });
   const text = encode(merged, { place, format, old });
   const stored = decodeCurrent(text, { place, format });
-  const again = await validateSafely(deepCopy(stored), schema);
+  const again = await validateSafely(copyRecordValue(stored), schema);
   checkUnchanged(place, { output: stored, again, unknown });
   await checkNotStripped(place, {
     schema,

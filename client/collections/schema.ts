@@ -24,7 +24,7 @@ import { jsonTextOf } from "../../proto/formats/json_text.ts";
 import type { Prefix } from "../prefix.ts";
 import type { Entry } from "../result.ts";
 import {
-  deepCopy,
+  copyRecordValue,
   differences,
   exactCopy,
   hasField,
@@ -192,10 +192,13 @@ export function parseJson<Output>(
   if (schema === undefined) return stored as Output;
   const advice = upgrades ? CONVERT_RECORD : CONVERT_MESSAGE;
   // The schema gets a copy, because a transform may work in place.
-  return andThen(schema["~standard"].validate(deepCopy(stored)), (result) => {
-    const output = outputOf(place, result);
-    return withDefaults(place, { stored, output, schema, advice });
-  });
+  return andThen(
+    schema["~standard"].validate(copyRecordValue(stored)),
+    (result) => {
+      const output = outputOf(place, result);
+      return withDefaults(place, { stored, output, schema, advice });
+    },
+  );
 }
 
 /**
@@ -363,7 +366,7 @@ function findRenamed(
     unknown: readonly Path[];
   },
 ): Path | undefined | Promise<Path | undefined> {
-  const known = deepCopy(stored);
+  const known = copyRecordValue(stored);
   for (const path of unknown) {
     Reflect.deleteProperty(
       Object(partAt(known, path.slice(0, -1))),

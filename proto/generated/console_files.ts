@@ -100,7 +100,6 @@ import client_collections_upgrades_ts from "../../client/collections/upgrades.ts
 import client_condition_ts from "../../client/condition.ts" with { type: "text" };
 import client_contenders_ts from "../../client/contenders.ts" with { type: "text" };
 import client_databases_ts from "../../client/databases.ts" with { type: "text" };
-import client_deep_copy_ts from "../../client/deep_copy.ts" with { type: "text" };
 import client_every_shard_ts from "../../client/every_shard.ts" with { type: "text" };
 import client_history_ts from "../../client/history.ts" with { type: "text" };
 import client_history_diff_ts from "../../client/history/diff.ts" with { type: "text" };
@@ -123,6 +122,7 @@ import client_low_level_ts from "../../client/low_level.ts" with { type: "text" 
 import client_operation_ts from "../../client/operation.ts" with { type: "text" };
 import client_owner_ts from "../../client/owner.ts" with { type: "text" };
 import client_pending_increment_ts from "../../client/pending_increment.ts" with { type: "text" };
+import client_plain_data_ts from "../../client/plain_data.ts" with { type: "text" };
 import client_prefix_ts from "../../client/prefix.ts" with { type: "text" };
 import client_query_delete_ts from "../../client/query_delete.ts" with { type: "text" };
 import client_queue_limits_ts from "../../client/queue_limits.ts" with { type: "text" };
@@ -349,7 +349,6 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/condition.ts": client_condition_ts,
   "client/contenders.ts": client_contenders_ts,
   "client/databases.ts": client_databases_ts,
-  "client/deep_copy.ts": client_deep_copy_ts,
   "client/every_shard.ts": client_every_shard_ts,
   "client/history.ts": client_history_ts,
   "client/history/diff.ts": client_history_diff_ts,
@@ -372,6 +371,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/operation.ts": client_operation_ts,
   "client/owner.ts": client_owner_ts,
   "client/pending_increment.ts": client_pending_increment_ts,
+  "client/plain_data.ts": client_plain_data_ts,
   "client/prefix.ts": client_prefix_ts,
   "client/query_delete.ts": client_query_delete_ts,
   "client/queue_limits.ts": client_queue_limits_ts,

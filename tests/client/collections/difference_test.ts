@@ -6,7 +6,7 @@ import { Buffer } from "node:buffer";
 import { z } from "zod";
 import "../../harness/seed.ts";
 import {
-  deepCopy,
+  copyRecordValue,
   differences,
   isEqual,
 } from "../../../client/collections/difference.ts";
@@ -32,7 +32,7 @@ Deno.test("difference: two values are equal if they have no differences", () => 
   const agree = fc.property(part, part, depth, (first, second, depth) => {
     const old = nested(first, depth), next = nested(second, depth);
     assertEquals(isEqual(old, next), differences(old, next).length === 0);
-    assertEquals(isEqual(old, deepCopy(old)), true);
+    assertEquals(isEqual(old, copyRecordValue(old)), true);
   });
   fc.assert(agree, { numRuns: 3000 });
 });

@@ -7,15 +7,15 @@
 
 import { isBuiltIn, isBytes } from "../base/realms.ts";
 
-export function deepCopy<Data>(data: Data): Data;
-export function deepCopy(data: unknown): unknown {
+export function copyPlainData<Data>(data: Data): Data;
+export function copyPlainData(data: unknown): unknown {
   if (isBytes(data)) return new Uint8Array(data);
-  if (Array.isArray(data)) return data.map(deepCopy);
+  if (Array.isArray(data)) return data.map(copyPlainData);
   if (typeof data !== "object" || data === null) return data;
   if (isBuiltIn(data, "Set")) {
-    return new Set(deepCopy([...data as Set<unknown>]));
+    return new Set(copyPlainData([...data as Set<unknown>]));
   }
-  return Object.fromEntries(deepCopy(Object.entries(data)));
+  return Object.fromEntries(copyPlainData(Object.entries(data)));
 }
 
 /** Adds up the lengths of all texts and byte arrays in the data, to estimate its memory. */
