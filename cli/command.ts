@@ -5,7 +5,10 @@
  * @module
  */
 
-import type { Operation, OperationResult } from "../client/operation.ts";
+import type {
+  Operation,
+  OperationResult,
+} from "../client/operations/operation.ts";
 import { type Flags, toggle, type ValuesOf } from "./flags.ts";
 import type { DeclaredFlags, Invocation } from "./invocation.ts";
 

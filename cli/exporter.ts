@@ -9,7 +9,7 @@ import { hasCode } from "../base/errors.ts";
 import { toLatin1 } from "../base/latin1.ts";
 import { counted } from "../base/text.ts";
 import type { Client, Entry, ListOptions } from "../client/client.ts";
-import { BRIEFLY } from "../client/left_out.ts";
+import { BRIEFLY } from "../client/history/left_out.ts";
 import { LowLevel } from "../client/low_level.ts";
 import type { NodeStatus } from "../proto/formats/node_status.ts";
 import { shardKeyOf } from "../proto/formats/shard_key.ts";

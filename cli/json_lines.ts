@@ -20,7 +20,7 @@ import { crc32 } from "node:zlib";
 import { KIB, LIMITS } from "../base/limits.ts";
 import { decodeUtf8, escaped } from "../base/text.ts";
 import type { Entry } from "../client/client.ts";
-import { bytesField } from "../client/result.ts";
+import { bytesField } from "../client/calls/result.ts";
 import { denoKvText } from "./denokv_text.ts";
 import { CommandError } from "./exit.ts";
 

@@ -1,6 +1,6 @@
 /**
- * Describes the databases and users that `dkv export` leaves out. `client/left_out.ts` describes
- * what it leaves out of its own database.
+ * Describes the databases and users that `dkv export` leaves out. `client/history/left_out.ts`
+ * describes what it leaves out of its own database.
  *
  * @see docs/reference/state.md
  * @module
@@ -8,7 +8,7 @@
 
 import { counted } from "../base/text.ts";
 import type { Client } from "../client/client.ts";
-import { BRIEFLY } from "../client/left_out.ts";
+import { BRIEFLY } from "../client/history/left_out.ts";
 import { Users } from "../client/users.ts";
 
 /** Describes the other databases, the settings of the client's database, and the users. */

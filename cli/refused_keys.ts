@@ -6,7 +6,7 @@
 
 import { attemptText, type DkvError } from "../base/errors.ts";
 import { counted } from "../base/text.ts";
-import { bytesField } from "../client/result.ts";
+import { bytesField } from "../client/calls/result.ts";
 import { shownKey } from "./denokv_text.ts";
 import { note, oneLine } from "./terminal.ts";
 

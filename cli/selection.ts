@@ -6,7 +6,7 @@
 
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
 import type { Key, Keys } from "../client/client.ts";
-import type { Target } from "../client/keys.ts";
+import type { Target } from "../client/calls/keys.ts";
 import { parseDenoKvText } from "../proto/formats/denokv_key_text.ts";
 import { folderRange } from "../proto/formats/folder.ts";
 import { UsageError } from "./exit.ts";

@@ -23,13 +23,13 @@ import {
   type CallOptions,
   checkArgument,
   checkOptions,
-} from "./arguments.ts";
-import { clearDatabase } from "./clear.ts";
+} from "./calls/arguments.ts";
+import { clearDatabase } from "./admin/clear.ts";
 import type { Client } from "./client.ts";
 import { requestsOf } from "./key_reader.ts";
-import { type Key, toRange } from "./keys.ts";
-import type { DeleteOptions } from "./operation.ts";
-import type { Requests } from "./requests.ts";
+import { type Key, toRange } from "./calls/keys.ts";
+import type { DeleteOptions } from "./operations/operation.ts";
+import type { Requests } from "./keys/requests.ts";
 import type { Endpoints } from "./transport/endpoints.ts";
 
 export type {

@@ -21,7 +21,11 @@
 
 import { DkvError } from "../base/errors.ts";
 import type { NodeStatus } from "../proto/formats/node_status.ts";
-import { CALL_OPTIONS, type CallOptions, checkOptions } from "./arguments.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  checkOptions,
+} from "./calls/arguments.ts";
 import {
   CONNECT_OPTIONS,
   type ConnectOptions,
@@ -32,11 +36,11 @@ import {
   TLS_OPTIONS,
 } from "./transport/connect_target.ts";
 import { Connections } from "./transport/connections.ts";
-import { Databases } from "./databases.ts";
+import { Databases } from "./databases/databases.ts";
 import { Endpoints } from "./transport/endpoints.ts";
 import { Keyspace } from "./keyspace.ts";
-import { Requests } from "./requests.ts";
-import { Shards } from "./shards.ts";
+import { Requests } from "./keys/requests.ts";
+import { Shards } from "./databases/shards.ts";
 import { Tenants } from "./tenants/tenants.ts";
 import { Tracing } from "./transport/tracing.ts";
 
@@ -49,19 +53,19 @@ export type {
   Quota,
   ShardPlace,
   SplitOptions,
-} from "./databases.ts";
+} from "./databases/databases.ts";
 export type {
   FieldValue,
   IndexDefinition,
   QueryDeleteResult,
-} from "./index_query.ts";
+} from "./operations/index_query.ts";
 export type {
   CreateIndexOptions,
   Indexes,
   IndexInfo,
   ListIndexesOptions,
-} from "./indexes.ts";
-export type { Lease, LeaseOptions } from "./lease.ts";
+} from "./indexes/indexes.ts";
+export type { Lease, LeaseOptions } from "./keys/lease.ts";
 export type { CampaignOptions } from "./recipes/candidate.ts";
 export type { Election, Leadership } from "./recipes/election.ts";
 export type { Lock, LockOptions } from "./recipes/lock.ts";
@@ -109,7 +113,7 @@ export type {
   MessagePart,
   MessageState,
   QueueMessage,
-} from "./queue_message.ts";
+} from "./operations/queue_message.ts";
 export type { ListQueuesOptions } from "./queues/queue_list.ts";
 export type { ResultOptions } from "./queues/queue_result.ts";
 export type {
@@ -136,11 +140,16 @@ export {
   type IndexViolation,
   OutcomeUnknownError,
 } from "../base/errors.ts";
-export type { Change, Entry } from "./result.ts";
+export type { Change, Entry } from "./calls/result.ts";
 export type { MemberStatus, NodeStatus } from "../proto/formats/node_status.ts";
-export type { CountOptions, ListOptions, Page, PageOptions } from "./list.ts";
-export type { ListIterator } from "./list_iterator.ts";
-export type { CallOptions } from "./arguments.ts";
+export type {
+  CountOptions,
+  ListOptions,
+  Page,
+  PageOptions,
+} from "./keys/list.ts";
+export type { ListIterator } from "./calls/list_iterator.ts";
+export type { CallOptions } from "./calls/arguments.ts";
 export type { ConnectOptions, TlsOptions } from "./transport/connect_target.ts";
 export {
   json,
@@ -149,7 +158,7 @@ export {
   type Keys,
   type Target,
   type Value,
-} from "./keys.ts";
+} from "./calls/keys.ts";
 export type {
   Atomic,
   AtomicResult,
@@ -166,11 +175,15 @@ export type {
   PutIfAbsentOptions,
   PutOptions,
   PutResult,
-} from "./operation.ts";
+} from "./operations/operation.ts";
 export type { Cache } from "./recipes/cache.ts";
 export type { CacheOptions } from "./recipes/feed.ts";
 export type { Mirror, MirrorOptions } from "./recipes/mirror.ts";
-export type { Tx, TxFunction, TxListOptions } from "./transaction.ts";
+export type {
+  Tx,
+  TxFunction,
+  TxListOptions,
+} from "./transactions/transaction.ts";
 export type {
   IndexDeclarations,
   IndexOptions,
@@ -199,8 +212,8 @@ export type {
   TenantQueues,
 } from "./tenants/tenant_queues.ts";
 export type { Tenants } from "./tenants/tenants.ts";
-export type { Updater } from "./update.ts";
-export type { Watch, WatchOptions } from "./watch.ts";
+export type { Updater } from "./transactions/update.ts";
+export type { Watch, WatchOptions } from "./keys/watch.ts";
 
 /**
  * Connects to a cluster. Pass the addresses of all its nodes, so that the client can switch to
@@ -425,8 +438,8 @@ export class Client extends Keyspace implements AsyncDisposable {
   async #close(): Promise<void> {
     const { connections } = this.#endpoints;
     connections.isClosing = true;
-    // Writes that wait for their turn (`turns.ts`) aren't in the pipeline yet, so `finish` wouldn't
-    // wait for them.
+    // Writes that wait for their turn (`waiting/turns.ts`) aren't in the pipeline yet, so `finish`
+    // wouldn't wait for them.
     const { pending } = this.#requests.shards.turns;
     if (pending.length > 0) await Promise.all(pending);
     const writes = connections.finish();

@@ -22,18 +22,24 @@ import {
   describe,
   type Kinds,
   limitsOf,
-} from "./arguments.ts";
-import { copyPlainData } from "./plain_data.ts";
+} from "./calls/arguments.ts";
+import { copyPlainData } from "./calls/plain_data.ts";
 import { Diff, type DiffPlan, type RevertResult } from "./history/diff.ts";
 import { justBefore, locate } from "./history/period.ts";
 import { REVERT_OPTIONS, type RevertOptions } from "./history/reverter.ts";
-import { HistoryHold } from "./history_hold.ts";
+import { HistoryHold } from "./keys/history_hold.ts";
 import { type KeyReader, requestsOf } from "./key_reader.ts";
-import { checkTarget, type Key, rangeOf, TARGET, type Target } from "./keys.ts";
-import type { Requests } from "./requests.ts";
-import type { Entry } from "./result.ts";
-import type { Shard } from "./shards.ts";
-import { type ListIterator, listIterator } from "./list_iterator.ts";
+import {
+  checkTarget,
+  type Key,
+  rangeOf,
+  TARGET,
+  type Target,
+} from "./calls/keys.ts";
+import type { Requests } from "./keys/requests.ts";
+import type { Entry } from "./calls/result.ts";
+import type { Shard } from "./databases/shards.ts";
+import { type ListIterator, listIterator } from "./calls/list_iterator.ts";
 
 export type { Diff, Difference, RevertResult } from "./history/diff.ts";
 export type {
@@ -41,7 +47,7 @@ export type {
   RevertCounts,
   RevertOptions,
 } from "./history/reverter.ts";
-export type { LeftOut } from "./left_out.ts";
+export type { LeftOut } from "./history/left_out.ts";
 
 /**
  * A state of the store: a time by the cluster's clock, or a number, which is always a revision.

@@ -13,9 +13,15 @@ import {
   checkArgument,
   checkBytes,
   checkOptions,
-} from "./arguments.ts";
-import { getMany } from "./batch.ts";
-import { checkKeys, type Key, keyAfter, type Target, toBytes } from "./keys.ts";
+} from "./calls/arguments.ts";
+import { getMany } from "./keys/batch.ts";
+import {
+  checkKeys,
+  type Key,
+  keyAfter,
+  type Target,
+  toBytes,
+} from "./calls/keys.ts";
 import {
   COUNT_OPTIONS,
   type CountOptions,
@@ -25,12 +31,12 @@ import {
   page,
   PAGE_OPTIONS,
   type PageOptions,
-} from "./list.ts";
-import { GET_OPTIONS, type GetOptions } from "./operation.ts";
-import type { Requests } from "./requests.ts";
-import type { Entry } from "./result.ts";
-import { Watch, type WatchOptions } from "./watch.ts";
-import { type ListIterator, listIterator } from "./list_iterator.ts";
+} from "./keys/list.ts";
+import { GET_OPTIONS, type GetOptions } from "./operations/operation.ts";
+import type { Requests } from "./keys/requests.ts";
+import type { Entry } from "./calls/result.ts";
+import { Watch, type WatchOptions } from "./keys/watch.ts";
+import { type ListIterator, listIterator } from "./calls/list_iterator.ts";
 
 /** The key under which a client has its requests, for the other entry points of the library. */
 const REQUESTS: unique symbol = Symbol("requests");

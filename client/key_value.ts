@@ -13,9 +13,9 @@ import {
   checkBytes,
   checkOptions,
   splitOptions,
-} from "./arguments.ts";
-import { deleteMany } from "./batch.ts";
-import { LeaseCalls } from "./lease_calls.ts";
+} from "./calls/arguments.ts";
+import { deleteMany } from "./keys/batch.ts";
+import { LeaseCalls } from "./keys/lease_calls.ts";
 import {
   checkTarget,
   isKey,
@@ -24,8 +24,8 @@ import {
   type Keys,
   TARGET,
   type Value,
-} from "./keys.ts";
-import { Lease, type LeaseOptions } from "./lease.ts";
+} from "./calls/keys.ts";
+import { Lease, type LeaseOptions } from "./keys/lease.ts";
 import { KeyReader } from "./key_reader.ts";
 import {
   Atomic,
@@ -45,11 +45,14 @@ import {
   type PutIfAbsentOptions,
   type PutOptions,
   type PutResult,
-} from "./operation.ts";
-import type { Requests } from "./requests.ts";
-import { REQUIRED_INDEXES, type RequiredIndexes } from "./required_indexes.ts";
-import { transaction, type TxFunction } from "./transaction.ts";
-import { update, type Updater } from "./update.ts";
+} from "./operations/operation.ts";
+import type { Requests } from "./keys/requests.ts";
+import {
+  REQUIRED_INDEXES,
+  type RequiredIndexes,
+} from "./operations/required_indexes.ts";
+import { transaction, type TxFunction } from "./transactions/transaction.ts";
+import { update, type Updater } from "./transactions/update.ts";
 
 /**
  * The operations on keys and leases. A {@linkcode Client} has them for a whole database.

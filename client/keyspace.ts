@@ -6,10 +6,10 @@
  */
 
 import { queuePath } from "../proto/formats/queue_path.ts";
-import { CALL_OPTIONS, checkBytes, checkOptions } from "./arguments.ts";
-import { Indexes } from "./indexes.ts";
+import { CALL_OPTIONS, checkBytes, checkOptions } from "./calls/arguments.ts";
+import { Indexes } from "./indexes/indexes.ts";
 import { KeyValue } from "./key_value.ts";
-import type { Key, Value } from "./keys.ts";
+import type { Key, Value } from "./calls/keys.ts";
 import { Cache } from "./recipes/cache.ts";
 import { CAMPAIGN_OPTIONS, contestOf, win } from "./recipes/candidate.ts";
 import { Election } from "./recipes/election.ts";
@@ -28,8 +28,8 @@ import { Queue } from "./queues/queue.ts";
 import { type ListQueuesOptions, queuesOf } from "./queues/queue_list.ts";
 import { queueSchemasOf } from "./queues/queue_schemas.ts";
 import type { ResultTypes, TypedResults } from "./queues/result_types.ts";
-import type { Requests } from "./requests.ts";
-import { type ListIterator, listIterator } from "./list_iterator.ts";
+import type { Requests } from "./keys/requests.ts";
+import { type ListIterator, listIterator } from "./calls/list_iterator.ts";
 
 /**
  * The keys of a database, or the keys with a prefix, and their collections, caches, mirrors,

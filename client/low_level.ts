@@ -13,9 +13,9 @@ import {
   type CallOptions,
   checkArgument,
   checkOptions,
-} from "./arguments.ts";
-import { LeaseCalls } from "./lease_calls.ts";
-import type { GrantOptions, LeaseStatus } from "./lease.ts";
+} from "./calls/arguments.ts";
+import { LeaseCalls } from "./keys/lease_calls.ts";
+import type { GrantOptions, LeaseStatus } from "./keys/lease.ts";
 import { type KeyReader, requestsOf } from "./key_reader.ts";
 import {
   checkOperation,
@@ -23,17 +23,17 @@ import {
   type OperationResult,
   type Transaction,
   type TransactResult,
-} from "./operation.ts";
-import type { BatchOperation, Requests } from "./requests.ts";
-import type { Entry } from "./result.ts";
-import { IndexQueries } from "./untyped_queries.ts";
+} from "./operations/operation.ts";
+import type { BatchOperation, Requests } from "./keys/requests.ts";
+import type { Entry } from "./calls/result.ts";
+import { IndexQueries } from "./indexes/untyped_queries.ts";
 
 export type {
   IndexFilter,
   QueryOperation,
   QueryResult,
-} from "./index_query.ts";
-export type { GrantOptions, LeaseStatus } from "./lease.ts";
+} from "./operations/index_query.ts";
+export type { GrantOptions, LeaseStatus } from "./keys/lease.ts";
 export type {
   DeleteOperation,
   EnqueueOperation,
@@ -45,13 +45,13 @@ export type {
   PutOperation,
   Transaction,
   TransactResult,
-} from "./operation.ts";
-export type { BatchOperation } from "./requests.ts";
+} from "./operations/operation.ts";
+export type { BatchOperation } from "./keys/requests.ts";
 export type {
   IndexQueries,
   QueryCountOptions,
   QueryOptions,
-} from "./untyped_queries.ts";
+} from "./indexes/untyped_queries.ts";
 
 /**
  * Transactions as lists of operations, leases by their ids, and queries without types. The methods

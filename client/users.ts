@@ -15,10 +15,10 @@ import {
   type CallOptions,
   checkArgument,
   checkOptions,
-} from "./arguments.ts";
+} from "./calls/arguments.ts";
 import type { Client } from "./client.ts";
 import { requestsOf } from "./key_reader.ts";
-import { checkTarget, KEYS, type Keys, toRange } from "./keys.ts";
+import { checkTarget, KEYS, type Keys, toRange } from "./calls/keys.ts";
 import type { Endpoints } from "./transport/endpoints.ts";
 
 /** What a role allows. */

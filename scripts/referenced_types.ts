@@ -41,13 +41,13 @@ export type {
   KeyProperty,
   ListingOptions,
   Relation,
-} from "../client/operation.ts";
+} from "../client/operations/operation.ts";
 export type {
   ENCODE,
   QUEUE_CLIENT,
   QUEUE_PATH,
   QueueTarget,
-} from "../client/queue_message.ts";
+} from "../client/operations/queue_message.ts";
 export type { OccurrenceOptions } from "../client/queues/queue.ts";
 export type { ResultTypes } from "../client/queues/result_types.ts";
 export type { Holding } from "../client/recipes/candidate.ts";

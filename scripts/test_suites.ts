@@ -61,7 +61,7 @@ export const LONGEST_FILES: readonly string[] = [
   "tests/docs/state/table_e2e_test.ts",
   "tests/cluster/placement/redundancy_e2e_test.ts",
   "tests/cli/causes_e2e_test.ts",
-  "tests/client/sharded_e2e_test.ts",
+  "tests/client/databases/sharded_e2e_test.ts",
   "tests/cluster/recovery_e2e_test.ts",
   "tests/cli/launch/cluster_task_e2e_test.ts",
   "tests/service/history_e2e_test.ts",

@@ -106,7 +106,14 @@ const AREAS: Readonly<Record<string, readonly string[]>> = {
 const LAYERS: Readonly<Record<string, readonly string[]>> = {
   store: ["lsm", "key_index", "indexes", "queues", "reads", "operations"],
   client: [
+    "calls",
     "transport",
+    "waiting",
+    "databases",
+    "operations",
+    "keys",
+    "indexes",
+    "transactions",
     "recipes",
     "collections",
     "queues",
@@ -120,7 +127,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
 
 /** The modules with which code could call a gRPC method, or find the successors of a shard. */
 const CALLING_MODULES_REGEXP =
-  /^(proto\/generated\/(kvstore|etcd)\w*|proto\/formats\/shard_layout|client\/(requests|shards|shard_walk|owner|every_shard|admin\/response_stream|transport\/(\w*channel|connections|endpoints|pipeline)))\.ts$/;
+  /^(proto\/generated\/(kvstore|etcd)\w*|proto\/formats\/shard_layout|client\/(keys\/requests|databases\/(shards|shard_walk|shard_owner|every_shard)|admin\/response_stream|transport\/(\w*channel|connections|endpoints|pipeline)))\.ts$/;
 
 /** Every area may import these areas. */
 const SHARED_AREAS: readonly string[] = ["base", "proto"];

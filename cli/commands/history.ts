@@ -13,8 +13,8 @@ import {
   History,
   type Version,
 } from "../../client/history.ts";
-import type { Target } from "../../client/keys.ts";
-import { bytesField, type Entry } from "../../client/result.ts";
+import type { Target } from "../../client/calls/keys.ts";
+import { bytesField, type Entry } from "../../client/calls/result.ts";
 import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import { command } from "../command.ts";
 import {

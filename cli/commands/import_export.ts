@@ -13,8 +13,8 @@ import {
   shardStates,
 } from "../../client/admin/revisions.ts";
 import type { Client } from "../../client/client.ts";
-import { toRange } from "../../client/keys.ts";
-import { leftOutOfExport } from "../../client/left_out.ts";
+import { toRange } from "../../client/calls/keys.ts";
+import { leftOutOfExport } from "../../client/history/left_out.ts";
 import { command } from "../command.ts";
 import { connect, DATABASE_FLAGS, timeoutFlag } from "../connection.ts";
 import { EXIT, exitCodeOf } from "../exit.ts";

@@ -15,11 +15,11 @@ import {
   type IndexDefinition,
   type IndexFilter,
   isSameDefinition,
-} from "../../client/index_query.ts";
-import type { IndexInfo } from "../../client/indexes.ts";
-import { type Key, keyOf, nameOf } from "../../client/keys.ts";
+} from "../../client/operations/index_query.ts";
+import type { IndexInfo } from "../../client/indexes/indexes.ts";
+import { type Key, keyOf, nameOf } from "../../client/calls/keys.ts";
 import { LowLevel } from "../../client/low_level.ts";
-import { bytesField } from "../../client/result.ts";
+import { bytesField } from "../../client/calls/result.ts";
 import { encodeExtendedJson } from "../../proto/formats/extended_json.ts";
 import {
   optionTexts,

@@ -9,7 +9,7 @@ import { format } from "@std/fmt/bytes";
 import { assert, DkvError, hasCode } from "../../base/errors.ts";
 import { formatCount, printable, shortened } from "../../base/text.ts";
 import type { Change, Client, Entry, Key } from "../../client/client.ts";
-import { bytesField } from "../../client/result.ts";
+import { bytesField } from "../../client/calls/result.ts";
 import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import { command, operation } from "../command.ts";
 import { BULK_TIMEOUT_MS, connect, DATABASE_FLAGS } from "../connection.ts";

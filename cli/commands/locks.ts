@@ -10,7 +10,7 @@ import { Admin } from "../../client/admin.ts";
 import type { Client, Entry, Keyspace, Lock } from "../../client/client.ts";
 import { LowLevel } from "../../client/low_level.ts";
 import { holderName } from "../../client/transport/runtime.ts";
-import { bytesField } from "../../client/result.ts";
+import { bytesField } from "../../client/calls/result.ts";
 import { command } from "../command.ts";
 import { connect, DATABASE_FLAGS } from "../connection.ts";
 import { EXIT, notFound, UsageError } from "../exit.ts";

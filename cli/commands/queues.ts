@@ -13,7 +13,7 @@ import type {
   QueueMessage,
   TenantQueues,
 } from "../../client/client.ts";
-import { bytesField } from "../../client/result.ts";
+import { bytesField } from "../../client/calls/result.ts";
 import {
   ALL_MESSAGE_STATES,
   DENO_KV_QUEUE,

@@ -11,7 +11,7 @@ import { counted } from "../../base/text.ts";
 import { delay } from "../../base/timer.ts";
 import { Admin } from "../../client/admin.ts";
 import type { Client } from "../../client/client.ts";
-import type { Target } from "../../client/keys.ts";
+import type { Target } from "../../client/calls/keys.ts";
 import { command } from "../command.ts";
 import {
   BULK_TIMEOUT_MS,

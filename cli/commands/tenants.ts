@@ -5,7 +5,7 @@
  */
 
 import { counted, printable } from "../../base/text.ts";
-import { toBytes } from "../../client/keys.ts";
+import { toBytes } from "../../client/calls/keys.ts";
 import { command } from "../command.ts";
 import { connect, DATABASE_FLAGS } from "../connection.ts";
 import { notFound, UsageError } from "../exit.ts";

@@ -12,7 +12,7 @@ import {
   type SlowOperation,
   type Top,
 } from "../../client/admin.ts";
-import { bytesField } from "../../client/result.ts";
+import { bytesField } from "../../client/calls/result.ts";
 import { isOutage } from "../../client/transport/retry.ts";
 import { command } from "../command.ts";
 import { CLIENT_FLAGS, connect } from "../connection.ts";

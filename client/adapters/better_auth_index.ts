@@ -13,7 +13,7 @@ import {
 import { ClientIndexSource, queryOf } from "../collections/query.ts";
 import { parseJson } from "../collections/schema.ts";
 import { requestsOf } from "../key_reader.ts";
-import type { QueryReadOptions } from "../operation.ts";
+import type { QueryReadOptions } from "../operations/operation.ts";
 import type { Row } from "./better_auth_filter.ts";
 import type { SearchPlan } from "./better_auth_plan.ts";
 import type { TableSchema } from "./better_auth_schema.ts";

@@ -11,10 +11,10 @@ import {
   KEY_VALUE_BROWSE,
   type TreeNode,
 } from "../../proto/generated/kvstore_client.ts";
-import type { CallOptions } from "../arguments.ts";
-import { type Key, toBytes, toRange } from "../keys.ts";
-import type { Requests } from "../requests.ts";
-import { ShardWalk } from "../shard_walk.ts";
+import type { CallOptions } from "../calls/arguments.ts";
+import { type Key, toBytes, toRange } from "../calls/keys.ts";
+import type { Requests } from "../keys/requests.ts";
+import { ShardWalk } from "../databases/shard_walk.ts";
 
 /** Options of {@linkcode Admin.browse}. The timeout applies to each call to a node. */
 export interface BrowseOptions extends CallOptions {

@@ -8,12 +8,12 @@
 
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { KEY_VALUE_WATCH_KEYS } from "../../proto/generated/kvstore_client.ts";
-import type { CallOptions } from "../arguments.ts";
+import type { CallOptions } from "../calls/arguments.ts";
 import { type KeyReader, requestsOf } from "../key_reader.ts";
-import type { Keys } from "../keys.ts";
-import type { Requests } from "../requests.ts";
-import type { Change } from "../result.ts";
-import { ShardWalk } from "../shard_walk.ts";
+import type { Keys } from "../calls/keys.ts";
+import type { Requests } from "../keys/requests.ts";
+import type { Change } from "../calls/result.ts";
+import { ShardWalk } from "../databases/shard_walk.ts";
 import { callOf } from "../transport/endpoints.ts";
 import { errorOf } from "../transport/messages.ts";
 import { isOutage } from "../transport/retry.ts";

@@ -22,7 +22,7 @@ import {
   checkArgument,
   checkOptions,
   checkPresent,
-} from "../arguments.ts";
+} from "../calls/arguments.ts";
 import { callOf, type Endpoints } from "../transport/endpoints.ts";
 import { openStream } from "./response_stream.ts";
 

@@ -16,12 +16,12 @@ import {
   QUEUES_LIST_MESSAGES,
   QUEUES_LIST_QUEUES,
 } from "../../proto/generated/kvstore_client.ts";
-import type { CallOptions } from "../arguments.ts";
+import type { CallOptions } from "../calls/arguments.ts";
 import type { Client } from "../client.ts";
-import { ALL_KEYS } from "../every_shard.ts";
+import { ALL_KEYS } from "../databases/every_shard.ts";
 import { requestsOf } from "../key_reader.ts";
-import { type Key, nameOf, rangeOf, toRange } from "../keys.ts";
-import { QUEUE_PATH, QueueMessage } from "../queue_message.ts";
+import { type Key, nameOf, rangeOf, toRange } from "../calls/keys.ts";
+import { QUEUE_PATH, QueueMessage } from "../operations/queue_message.ts";
 import {
   type ListenerStatus,
   Queue,
@@ -30,7 +30,7 @@ import {
 } from "../queues/queue.ts";
 import { type QueueSettings, settingsOf } from "../queues/queue_settings.ts";
 import { byUrgency, sumOfStatuses } from "../queues/queue_totals.ts";
-import type { Requests } from "../requests.ts";
+import type { Requests } from "../keys/requests.ts";
 import { declaredPath } from "../tenants/shard_route.ts";
 import type { TenantQueues } from "../tenants/tenant_queues.ts";
 

@@ -12,12 +12,12 @@ import {
   KEY_VALUE_COMPACT,
   KEY_VALUE_TRANSACT,
 } from "../../proto/generated/kvstore_client.ts";
-import type { CallOptions } from "../arguments.ts";
-import { ALL_KEYS } from "../every_shard.ts";
+import type { CallOptions } from "../calls/arguments.ts";
+import { ALL_KEYS } from "../databases/every_shard.ts";
 import { type KeyReader, requestsOf } from "../key_reader.ts";
-import type { Requests } from "../requests.ts";
-import { ShardWalk } from "../shard_walk.ts";
-import type { Shard } from "../shards.ts";
+import type { Requests } from "../keys/requests.ts";
+import { ShardWalk } from "../databases/shard_walk.ts";
+import type { Shard } from "../databases/shards.ts";
 
 /** The current revision of each shard, and about how many keys it has. @internal */
 export function shardStates(

@@ -11,7 +11,7 @@
 import type { NodeStatus } from "../../proto/formats/node_status.ts";
 import { USERS_LOG_IN } from "../../proto/generated/kvstore_client.ts";
 import type { Client } from "../client.ts";
-import { Databases } from "../databases.ts";
+import { Databases } from "../databases/databases.ts";
 import type { CallLimits } from "../transport/channel.ts";
 import { Connections } from "../transport/connections.ts";
 import { callOf, Endpoint, Endpoints } from "../transport/endpoints.ts";

@@ -17,7 +17,7 @@ import {
   upgradeOf,
 } from "./cluster_summary.ts";
 import type { NodeStatus } from "../../proto/formats/node_status.ts";
-import type { DatabaseInfo, DatabaseList } from "../databases.ts";
+import type { DatabaseInfo, DatabaseList } from "../databases/databases.ts";
 
 /** A database gets a line below the table once it uses this much of a quota. */
 export const QUOTA_WARNING_PERCENT = 90;

@@ -11,10 +11,10 @@ import {
   checkArgument,
   checkBytes,
   checkOptions,
-} from "../arguments.ts";
-import { getMany } from "../batch.ts";
+} from "../calls/arguments.ts";
+import { getMany } from "../keys/batch.ts";
 import { KeyValue } from "../key_value.ts";
-import type { Keys, Target } from "../keys.ts";
+import type { Keys, Target } from "../calls/keys.ts";
 import { CACHE_OPTIONS } from "../recipes/feed.ts";
 import { Mirror, type MirrorOptions } from "../recipes/mirror.ts";
 import {
@@ -29,14 +29,14 @@ import {
   type PutIfAbsentOptions,
   type PutOptions,
   type PutResult,
-} from "../operation.ts";
-import type { Requests } from "../requests.ts";
-import { writeWhenReady } from "../required_indexes.ts";
-import type { Entry } from "../result.ts";
-import { Tx } from "../transaction.ts";
+} from "../operations/operation.ts";
+import type { Requests } from "../keys/requests.ts";
+import { writeWhenReady } from "../operations/required_indexes.ts";
+import type { Entry } from "../calls/result.ts";
+import { Tx } from "../transactions/transaction.ts";
 import { Deadline } from "../transport/deadline.ts";
-import { update } from "../update.ts";
-import { Watch, type WatchOptions } from "../watch.ts";
+import { update } from "../transactions/update.ts";
+import { Watch, type WatchOptions } from "../keys/watch.ts";
 import type { DeclaredIndexes } from "./declared_indexes.ts";
 import type { CheckedIndexes } from "./index_types.ts";
 import { ClientIndexSource } from "./query.ts";
@@ -394,8 +394,8 @@ export class Collection<Input, Output = Input, Declared = unknown>
 
   /**
    * Sends a write that may have to wait for an asynchronous schema, or for indexes. The write keeps
-   * a turn (`turns.ts`) until it has its result. Otherwise, later calls on its key would overtake a
-   * write that is repeated because an index was dropped.
+   * a turn (`waiting/turns.ts`) until it has its result. Otherwise, later calls on its key would
+   * overtake a write that is repeated because an index was dropped.
    *
    * That takes a round trip for each write, so a burst on one key would time out. The writes of a
    * burst share one new check of the indexes instead. They end their turns when they are sent, and

@@ -14,20 +14,20 @@ import {
   checkArgument,
   checkOptions,
   describe,
-} from "../arguments.ts";
+} from "../calls/arguments.ts";
 import {
   type IndexDefinition,
   isSameDefinition,
   toIndex,
-} from "../index_query.ts";
-import { Indexes, type IndexInfo } from "../indexes.ts";
-import { Requests } from "../requests.ts";
+} from "../operations/index_query.ts";
+import { Indexes, type IndexInfo } from "../indexes/indexes.ts";
+import { Requests } from "../keys/requests.ts";
 import {
   type CollectionIndexes,
   REQUIRED_INDEXES,
   type RequiredIndexes,
-} from "../required_indexes.ts";
-import type { Shards } from "../shards.ts";
+} from "../operations/required_indexes.ts";
+import type { Shards } from "../databases/shards.ts";
 import type { Deadline } from "../transport/deadline.ts";
 import { keepRequestAlive } from "../transport/worker_requests.ts";
 import type { IndexOptions } from "./index_types.ts";

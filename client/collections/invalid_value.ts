@@ -6,8 +6,8 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { textOfKey } from "../../base/latin1.ts";
-import { nameOf } from "../keys.ts";
-import type { Prefix } from "../prefix.ts";
+import { nameOf } from "../calls/keys.ts";
+import type { Prefix } from "../calls/prefix.ts";
 
 /** What an error names: a record, or the queue of a message. @internal */
 export interface ValuePlace {

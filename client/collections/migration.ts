@@ -16,11 +16,11 @@ import {
   checkArgument,
   checkOptions,
   type OptionKinds,
-} from "../arguments.ts";
-import { list } from "../list.ts";
-import type { Requests } from "../requests.ts";
-import type { Entry } from "../result.ts";
-import { ShardWalk } from "../shard_walk.ts";
+} from "../calls/arguments.ts";
+import { list } from "../keys/list.ts";
+import type { Requests } from "../keys/requests.ts";
+import type { Entry } from "../calls/result.ts";
+import { ShardWalk } from "../databases/shard_walk.ts";
 import {
   Failure,
   type MigrationCall,

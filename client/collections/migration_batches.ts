@@ -13,26 +13,26 @@
 import { hasClass, hasCode } from "../../base/errors.ts";
 import { performance } from "../../base/timer.ts";
 import { KEY_VALUE_TRANSACT } from "../../proto/generated/kvstore_client.ts";
-import type { CallOptions } from "../arguments.ts";
+import type { CallOptions } from "../calls/arguments.ts";
 import {
   describeKey,
   type Key,
   keyAfter,
   nameOf,
   toBase64Url,
-} from "../keys.ts";
-import { keyOfCursor } from "../list.ts";
+} from "../calls/keys.ts";
+import { keyOfCursor } from "../keys/list.ts";
 import {
   type Transaction,
   transactRequest,
   type TransactResult,
   transactResult,
-} from "../operation.ts";
-import { Prefix } from "../prefix.ts";
-import type { Requests } from "../requests.ts";
-import type { Entry } from "../result.ts";
-import type { ShardVisit } from "../shard_walk.ts";
-import type { Shard } from "../shards.ts";
+} from "../operations/operation.ts";
+import { Prefix } from "../calls/prefix.ts";
+import type { Requests } from "../keys/requests.ts";
+import type { Entry } from "../calls/result.ts";
+import type { ShardVisit } from "../databases/shard_walk.ts";
+import type { Shard } from "../databases/shards.ts";
 import type { Deadline } from "../transport/deadline.ts";
 import type { ShardProgress } from "./migration_cursor.ts";
 import type { Plan } from "./migration_plan.ts";

@@ -11,10 +11,10 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import type { CallOptions } from "../arguments.ts";
-import { type Key, toBase64Url, toBytes } from "../keys.ts";
-import type { ShardVisit } from "../shard_walk.ts";
-import type { Shards } from "../shards.ts";
+import type { CallOptions } from "../calls/arguments.ts";
+import { type Key, toBase64Url, toBytes } from "../calls/keys.ts";
+import type { ShardVisit } from "../databases/shard_walk.ts";
+import type { Shards } from "../databases/shards.ts";
 
 /** The progress of a migration in one shard. @internal */
 export interface ShardProgress {

@@ -4,10 +4,10 @@
  * @module
  */
 
-import type { Key } from "../keys.ts";
-import type { Operation } from "../operation.ts";
-import type { Entry } from "../result.ts";
-import { compareAndWrite } from "../update.ts";
+import type { Key } from "../calls/keys.ts";
+import type { Operation } from "../operations/operation.ts";
+import type { Entry } from "../calls/result.ts";
+import { compareAndWrite } from "../transactions/update.ts";
 import { isEqual } from "./difference.ts";
 import type { InvalidValueError } from "./invalid_value.ts";
 import { copyOfValue, readOld, rewritten } from "./rewrite.ts";

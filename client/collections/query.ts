@@ -11,7 +11,7 @@ import {
   checkOptions,
   describe,
   limitsOf,
-} from "../arguments.ts";
+} from "../calls/arguments.ts";
 import {
   checkDefined,
   checkHasFilter,
@@ -21,13 +21,13 @@ import {
   type QueryDeleteResult,
   type QueryOperation,
   type QueryResult,
-} from "../index_query.ts";
-import type { GetOptions, QueryReadOptions } from "../operation.ts";
-import { deleteMatches } from "../query_delete.ts";
-import type { Requests } from "../requests.ts";
-import type { Entry } from "../result.ts";
-import type { Tx } from "../transaction.ts";
-import type { Match } from "../transaction_query.ts";
+} from "../operations/index_query.ts";
+import type { GetOptions, QueryReadOptions } from "../operations/operation.ts";
+import { deleteMatches } from "../indexes/query_delete.ts";
+import type { Requests } from "../keys/requests.ts";
+import type { Entry } from "../calls/result.ts";
+import type { Tx } from "../transactions/transaction.ts";
+import type { Match } from "../transactions/query.ts";
 import type { Declaration, DeclaredIndexes } from "./declared_indexes.ts";
 
 /** A query, with the options of its read. @internal */

@@ -12,24 +12,24 @@ import {
   checkBytes,
   checkOptions,
   type Kinds,
-} from "../arguments.ts";
-import { cursorOf, type QueryDeleteResult } from "../index_query.ts";
-import { checkKeys, isKeyList, KEYS } from "../keys.ts";
+} from "../calls/arguments.ts";
+import { cursorOf, type QueryDeleteResult } from "../operations/index_query.ts";
+import { checkKeys, isKeyList, KEYS } from "../calls/keys.ts";
 import {
   type ListOptions,
   type Page,
   page,
   PAGE_LIMIT,
   type PageOptions,
-} from "../list.ts";
+} from "../keys/list.ts";
 import {
   EXPIRY,
   type Expiry,
   GET_OPTIONS,
   type GetOptions,
-} from "../operation.ts";
-import type { Entry } from "../result.ts";
-import type { Tx } from "../transaction.ts";
+} from "../operations/operation.ts";
+import type { Entry } from "../calls/result.ts";
+import type { Tx } from "../transactions/transaction.ts";
 import type { Deadline } from "../transport/deadline.ts";
 import type { Tracing } from "../transport/tracing.ts";
 import type { DeclaredIndexes } from "./declared_indexes.ts";
@@ -50,7 +50,7 @@ import {
   toStored,
   type ValueFormat,
 } from "./schema.ts";
-import { type ListIterator, listIterator } from "../list_iterator.ts";
+import { type ListIterator, listIterator } from "../calls/list_iterator.ts";
 
 /**
  * Reads in a transaction take no options, because the transaction sets their revision and timeout.

@@ -6,7 +6,7 @@
  */
 
 import { isError, isPromise } from "../../base/realms.ts";
-import type { Change } from "../result.ts";
+import type { Change } from "../calls/result.ts";
 import { parseJson, type StoredJson, type ValueFormat } from "./schema.ts";
 
 /** A key of a collection, and its value. */

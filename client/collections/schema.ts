@@ -21,8 +21,8 @@ import {
   UnencodableError,
 } from "../../proto/formats/extended_json.ts";
 import { jsonTextOf } from "../../proto/formats/json_text.ts";
-import type { Prefix } from "../prefix.ts";
-import type { Entry } from "../result.ts";
+import type { Prefix } from "../calls/prefix.ts";
+import type { Entry } from "../calls/result.ts";
 import {
   copyRecordValue,
   differences,

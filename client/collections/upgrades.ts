@@ -19,7 +19,7 @@ import {
   encodeExtendedJson,
   isPlainObject,
 } from "../../proto/formats/extended_json.ts";
-import { checkArgument } from "../arguments.ts";
+import { checkArgument } from "../calls/arguments.ts";
 import { typeOf } from "./difference.ts";
 import { InvalidValueError, type ValuePlace } from "./invalid_value.ts";
 

@@ -26,7 +26,7 @@ import type {
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { NO_BYTES } from "../../base/protobuf.ts";
 import { toInteger } from "../transport/messages.ts";
-import { enqueueRequest } from "../queue_message.ts";
+import { enqueueRequest } from "../operations/queue_message.ts";
 
 /**
  * A placeholder for the last part of a key. The store replaces it with the versionstamp of the

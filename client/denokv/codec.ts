@@ -21,7 +21,7 @@ import {
 } from "../../proto/formats/denokv_value.ts";
 import { deserializeWith, type KvSerializer } from "./serializer.ts";
 import type { KvEntry, KvKey } from "./types.ts";
-import type { Entry } from "../result.ts";
+import type { Entry } from "../calls/result.ts";
 
 /** The longest encoded key. Deno's own client couldn't read or write a longer key. */
 const KEY_BYTES_MAX = 2048;

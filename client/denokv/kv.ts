@@ -25,10 +25,10 @@ import type {
   AtomicWriteRequest,
   AtomicWriteResponse,
 } from "../../proto/generated/kvstore_client.ts";
-import { checkArgument, checkOptions } from "../arguments.ts";
+import { checkArgument, checkOptions } from "../calls/arguments.ts";
 import { type Client, connect } from "../client.ts";
 import { requestsOf } from "../key_reader.ts";
-import { QUEUE_PATH } from "../queue_message.ts";
+import { QUEUE_PATH } from "../operations/queue_message.ts";
 import { AtomicOperation, COMMIT_VERSIONSTAMP } from "./atomic.ts";
 import { checkConsistency, fromEntry, toKey } from "./codec.ts";
 import { KvListIterator } from "./list.ts";
@@ -52,10 +52,10 @@ import {
   CONNECT_OPTIONS,
   type ConnectOptions,
 } from "../transport/connect_target.ts";
-import { toBytes } from "../keys.ts";
+import { toBytes } from "../calls/keys.ts";
 import type { Queue } from "../queues/queue.ts";
 import type { QueueListener } from "../queues/queue_listener.ts";
-import type { Watch } from "../watch.ts";
+import type { Watch } from "../keys/watch.ts";
 
 export { KvU64 } from "./codec.ts";
 export type { AtomicOperation } from "./atomic.ts";

@@ -7,9 +7,9 @@
 import { Buffer } from "node:buffer";
 import { checkConsistency, toKey } from "./codec.ts";
 import type { KvEntry, KvListOptions, KvListSelector } from "./types.ts";
-import { keyAfter } from "../keys.ts";
-import type { ListOptions } from "../list.ts";
-import type { Entry } from "../result.ts";
+import { keyAfter } from "../calls/keys.ts";
+import type { ListOptions } from "../keys/list.ts";
+import type { Entry } from "../calls/result.ts";
 
 const BATCH_ENTRIES = 100;
 const BATCH_ENTRIES_MAX = 500;

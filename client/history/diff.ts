@@ -5,13 +5,17 @@
  */
 
 import type * as api from "../../proto/generated/kvstore_client.ts";
-import { CALL_OPTIONS, type CallOptions, checkOptions } from "../arguments.ts";
-import { HistoryHold } from "../history_hold.ts";
-import { type LeftOut, leftOutOfRevert } from "../left_out.ts";
-import { list, type ListOptions, merge } from "../list.ts";
-import type { Requests } from "../requests.ts";
-import type { Entry } from "../result.ts";
-import { type ShardVisit, ShardWalk } from "../shard_walk.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  checkOptions,
+} from "../calls/arguments.ts";
+import { HistoryHold } from "../keys/history_hold.ts";
+import { type LeftOut, leftOutOfRevert } from "./left_out.ts";
+import { list, type ListOptions, merge } from "../keys/list.ts";
+import type { Requests } from "../keys/requests.ts";
+import type { Entry } from "../calls/result.ts";
+import { type ShardVisit, ShardWalk } from "../databases/shard_walk.ts";
 import { type Period, readPage, turnPage } from "./period.ts";
 import {
   REVERT_OPTIONS,
@@ -19,7 +23,7 @@ import {
   Reverter,
   type RevertOptions,
 } from "./reverter.ts";
-import { type ListIterator, listIterator } from "../list_iterator.ts";
+import { type ListIterator, listIterator } from "../calls/list_iterator.ts";
 
 /** A key whose value, lease or expiry differs between two moments. */
 export interface Difference {

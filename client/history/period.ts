@@ -11,9 +11,9 @@ import {
   HISTORY_DIFF,
   HISTORY_LOCATE,
 } from "../../proto/generated/kvstore_client.ts";
-import type { CallOptions } from "../arguments.ts";
-import type { ShardVisit } from "../shard_walk.ts";
-import type { Shard } from "../shards.ts";
+import type { CallOptions } from "../calls/arguments.ts";
+import type { ShardVisit } from "../databases/shard_walk.ts";
+import type { Shard } from "../databases/shards.ts";
 
 /** @internal */
 export interface Period {

@@ -19,9 +19,9 @@ import {
   CALL_OPTIONS,
   type CallOptions,
   type OptionKinds,
-} from "../arguments.ts";
-import type { Requests } from "../requests.ts";
-import { type ShardVisit, ShardWalk } from "../shard_walk.ts";
+} from "../calls/arguments.ts";
+import type { Requests } from "../keys/requests.ts";
+import { type ShardVisit, ShardWalk } from "../databases/shard_walk.ts";
 import { type Period, readPage, turnPage } from "./period.ts";
 
 /** Options of a revert. The timeout applies to each of its calls. */

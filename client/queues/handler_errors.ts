@@ -5,7 +5,7 @@
  */
 
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
-import { checkArgument } from "../arguments.ts";
+import { checkArgument } from "../calls/arguments.ts";
 
 /**
  * A handler throws this error to make its message a dead letter at once, whatever retries are left.

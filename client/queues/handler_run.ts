@@ -19,8 +19,8 @@ import {
   checkArgument,
   checkBytes,
   checkOptions,
-} from "../arguments.ts";
-import type { Key, Value } from "../keys.ts";
+} from "../calls/arguments.ts";
+import type { Key, Value } from "../calls/keys.ts";
 import {
   Atomic,
   type CheckedTransaction,
@@ -28,13 +28,13 @@ import {
   type Committed,
   committed,
   type TransactResult,
-} from "../operation.ts";
-import type { Requests } from "../requests.ts";
+} from "../operations/operation.ts";
+import type { Requests } from "../keys/requests.ts";
 import {
   transaction,
   type TransactionOutcome,
   type Tx,
-} from "../transaction.ts";
+} from "../transactions/transaction.ts";
 import { backoffMs, isOutage } from "../transport/retry.ts";
 import { failureKindOf } from "./refused_messages.ts";
 import type { RunningHandlers } from "./running_handlers.ts";

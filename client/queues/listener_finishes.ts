@@ -10,7 +10,7 @@ import { hasClass, hasCode, lastFailureOf } from "../../base/errors.ts";
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import { delay } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
-import type { Requests } from "../requests.ts";
+import type { Requests } from "../keys/requests.ts";
 import { backoffMs } from "../transport/retry.ts";
 
 export type Finish = Extract<api.Operation, { type: "finish" }>;

@@ -27,7 +27,7 @@ import {
   type Timer,
 } from "../../base/timer.ts";
 import { KEY_VALUE_KEEP_ALIVE } from "../../proto/generated/kvstore_client.ts";
-import type { Owner } from "../owner.ts";
+import type { Owner } from "../databases/shard_owner.ts";
 import type { CallLimits } from "../transport/channel.ts";
 import { closedError } from "../transport/connections.ts";
 import { isJumpPending, watchJumps } from "../transport/elapsed_time.ts";

@@ -7,9 +7,9 @@
 
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { KEY_VALUE_REVOKE } from "../../proto/generated/kvstore_client.ts";
-import type { Key } from "../keys.ts";
-import type { Owner } from "../owner.ts";
-import type { Requests } from "../requests.ts";
+import type { Key } from "../calls/keys.ts";
+import type { Owner } from "../databases/shard_owner.ts";
+import type { Requests } from "../keys/requests.ts";
 
 /** The queue that has a message. */
 export interface MessageSource {

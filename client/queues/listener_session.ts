@@ -12,8 +12,8 @@ import { isPromise } from "../../base/realms.ts";
 import { after, clearTimeout, delay, performance } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { QUEUES_GET_MESSAGE } from "../../proto/generated/kvstore_client.ts";
-import { randomLeaseId } from "../lease_calls.ts";
-import type { Requests } from "../requests.ts";
+import { randomLeaseId } from "../keys/lease_calls.ts";
+import type { Requests } from "../keys/requests.ts";
 import { backoffMs } from "../transport/retry.ts";
 import { DeliveryAges, TOLERANCE_MS } from "./delivery_ages.ts";
 import { GiveUpError, RetryAfterError } from "./handler_errors.ts";
@@ -29,7 +29,7 @@ import { JobCounts, type JobState } from "./job_state.ts";
 import { type Finish, Finishes } from "./listener_finishes.ts";
 import type { ListenerLease } from "./listener_lease.ts";
 import type { ListenerRoute, MessageSource } from "./listener_route.ts";
-import { failuresOf, QueueMessage } from "../queue_message.ts";
+import { failuresOf, QueueMessage } from "../operations/queue_message.ts";
 import { StartsByTenant } from "./recent_starts.ts";
 import {
   type FailureKind,

@@ -23,9 +23,9 @@ import {
   checkBytes,
   checkOptions,
   type OptionKinds,
-} from "../arguments.ts";
-import { type Key, toBytes, type Value } from "../keys.ts";
-import type { Requests } from "../requests.ts";
+} from "../calls/arguments.ts";
+import { type Key, toBytes, type Value } from "../calls/keys.ts";
+import type { Requests } from "../keys/requests.ts";
 import { parseJson, type StandardSchema } from "../collections/schema.ts";
 import { routeOfQueue } from "./listener_route.ts";
 import {
@@ -45,7 +45,7 @@ import {
   QUEUE_PATH,
   QueueMessage,
   type QueueTarget,
-} from "../queue_message.ts";
+} from "../operations/queue_message.ts";
 import { type QueueDetail, queueRequest } from "./queue_request.ts";
 import { awaitResult, type ResultOptions } from "./queue_result.ts";
 import { bindHandler, toJson } from "./queue_schemas.ts";
@@ -61,7 +61,7 @@ import type {
   PlainResults,
   ResultTypes,
 } from "./result_types.ts";
-import { type ListIterator, listIterator } from "../list_iterator.ts";
+import { type ListIterator, listIterator } from "../calls/list_iterator.ts";
 
 /** How many messages a queue has in each state, at one moment. */
 export interface QueueStatus extends Readonly<Record<MessageState, number>> {

@@ -11,9 +11,13 @@ import { decodeUtf8 } from "../../base/text.ts";
 import { queuePartsOf } from "../../proto/formats/queue_path.ts";
 import { EVERY_TENANT, isDeclaration } from "../../proto/formats/tenant.ts";
 import { QUEUES_LIST_QUEUES } from "../../proto/generated/kvstore_client.ts";
-import { CALL_OPTIONS, type CallOptions, checkOptions } from "../arguments.ts";
-import type { Requests } from "../requests.ts";
-import type { Shard } from "../shards.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  checkOptions,
+} from "../calls/arguments.ts";
+import type { Requests } from "../keys/requests.ts";
+import type { Shard } from "../databases/shards.ts";
 import { Queue } from "./queue.ts";
 
 /** Options of {@linkcode Keyspace.queues}. */

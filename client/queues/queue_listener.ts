@@ -23,7 +23,7 @@ import {
   QUEUES_LISTEN,
   readListenResponse,
 } from "../../proto/generated/kvstore_client.ts";
-import { checkOptions, type OptionKinds } from "../arguments.ts";
+import { checkOptions, type OptionKinds } from "../calls/arguments.ts";
 import {
   type CallLimits,
   cannotReach,
@@ -34,8 +34,8 @@ import type { Endpoint } from "../transport/endpoints.ts";
 import { backoffMs, isOutage } from "../transport/retry.ts";
 import { emitWarning, holderName, inspect } from "../transport/runtime.ts";
 import { responseReader } from "../transport/messages.ts";
-import type { Requests } from "../requests.ts";
-import { Condition } from "../condition.ts";
+import type { Requests } from "../keys/requests.ts";
+import { Condition } from "../waiting/condition.ts";
 import { HandlerPool } from "./handler_pool.ts";
 import type { MessageContext } from "./handler_run.ts";
 import { isolation } from "./isolation.ts";
@@ -46,8 +46,8 @@ import {
 } from "./listener_lease.ts";
 import type { ListenerRoute } from "./listener_route.ts";
 import { ListenerSession, type SessionOptions } from "./listener_session.ts";
-import { checkBetween } from "../queue_limits.ts";
-import type { QueueMessage } from "../queue_message.ts";
+import { checkBetween } from "../operations/queue_limits.ts";
+import type { QueueMessage } from "../operations/queue_message.ts";
 import type { PlainResults, ResultTypes } from "./result_types.ts";
 import { RunningHandlers } from "./running_handlers.ts";
 import { SharedPool } from "./shared_pool.ts";

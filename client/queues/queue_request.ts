@@ -5,7 +5,7 @@
  */
 
 import type { GetQueueRequest } from "../../proto/generated/kvstore_client.ts";
-import type { Key } from "../keys.ts";
+import type { Key } from "../calls/keys.ts";
 
 /** A list in the response to `GetQueue`. @internal */
 export type QueueDetail = "listeners" | "schedules" | "backlogs";

@@ -10,13 +10,13 @@ import { encode } from "../../base/protobuf.ts";
 import { after, clearTimeout } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { QUEUES_WATCH_MESSAGE } from "../../proto/generated/kvstore_client.ts";
-import type { CallOptions } from "../arguments.ts";
-import type { Owner } from "../owner.ts";
-import { forwardAbort } from "../signals.ts";
+import type { CallOptions } from "../calls/arguments.ts";
+import type { Owner } from "../databases/shard_owner.ts";
+import { forwardAbort } from "../calls/signals.ts";
 import { cannotReach } from "../transport/channel.ts";
 import type { Endpoint } from "../transport/endpoints.ts";
 import { responseReader } from "../transport/messages.ts";
-import { QueueMessage } from "../queue_message.ts";
+import { QueueMessage } from "../operations/queue_message.ts";
 
 /** Options of {@linkcode Queue.result}. */
 export interface ResultOptions extends CallOptions {

@@ -5,7 +5,7 @@
  */
 
 import { isPromise } from "../../base/realms.ts";
-import { checkArgument, checkOptions } from "../arguments.ts";
+import { checkArgument, checkOptions } from "../calls/arguments.ts";
 import {
   checkSchema,
   parseJson,
@@ -14,7 +14,10 @@ import {
 } from "../collections/schema.ts";
 import type { RunContext } from "./handler_run.ts";
 import type { SessionOptions } from "./listener_session.ts";
-import { checkQueueName, type QueueMessage } from "../queue_message.ts";
+import {
+  checkQueueName,
+  type QueueMessage,
+} from "../operations/queue_message.ts";
 
 /** @internal */
 export interface QueueSchemas<Input, Output> {

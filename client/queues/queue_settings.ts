@@ -11,9 +11,9 @@ import {
   checkOptions,
   type Kinds,
   type OptionKinds,
-} from "../arguments.ts";
-import { toDurationMs, toPriority } from "../queue_limits.ts";
-import { backoffOf, type MessageOptions } from "../queue_message.ts";
+} from "../calls/arguments.ts";
+import { toDurationMs, toPriority } from "../operations/queue_limits.ts";
+import { backoffOf, type MessageOptions } from "../operations/queue_message.ts";
 
 /**
  * At most `count` handlers of a queue, retries included, start in any period of `perMs`. A start

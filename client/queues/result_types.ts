@@ -4,8 +4,8 @@
  * @module
  */
 
-import type { Value } from "../keys.ts";
-import type { QueueMessage } from "../queue_message.ts";
+import type { Value } from "../calls/keys.ts";
+import type { QueueMessage } from "../operations/queue_message.ts";
 
 /** The types that a queue's results have on their way. `Client.queue` chooses them. */
 export interface ResultTypes {

@@ -25,12 +25,12 @@ import {
   type CallOptions,
   checkBytes,
   checkOptions,
-} from "../arguments.ts";
+} from "../calls/arguments.ts";
 import { coarseElapsedMs, skippedMs } from "../transport/elapsed_time.ts";
 import { bytesOf, type CacheOptions, Feeds } from "./feed.ts";
-import { type Key, keyOf, nameOf, toBytes } from "../keys.ts";
-import type { Requests } from "../requests.ts";
-import { Entry } from "../result.ts";
+import { type Key, keyOf, nameOf, toBytes } from "../calls/keys.ts";
+import type { Requests } from "../keys/requests.ts";
+import { Entry } from "../calls/result.ts";
 import type { PlainPut } from "../transport/connections.ts";
 import { type Caller, SharedRead, timeLeftMs } from "./shared_read.ts";
 
@@ -203,7 +203,9 @@ export class Cache implements Disposable {
     return this.#share(slot.read!, { name, caller, changedAt: slot.changedAt });
   }
 
-  /** True if a write of a key waits to be sent (`turns.ts`). The feeds don't know of it yet. */
+  /**
+   * True if a write of a key waits to be sent (`waiting/turns.ts`). The feeds don't know of it yet.
+   */
   #hasWaitingWrite(name: string): boolean {
     const { prefix, shards } = this.#requests;
     return !shards.turns.isEmpty &&

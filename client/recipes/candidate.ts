@@ -18,18 +18,18 @@ import {
   checkArgument,
   checkOptions,
   type OptionKinds,
-} from "../arguments.ts";
+} from "../calls/arguments.ts";
 import { Deadline } from "../transport/deadline.ts";
 import { backoffMs, isOutage } from "../transport/retry.ts";
 import { KeyValue } from "../key_value.ts";
-import { nameOf, type Value } from "../keys.ts";
-import type { Lease } from "../lease.ts";
-import { type Compare, withFullKey } from "../operation.ts";
-import { Prefix } from "../prefix.ts";
-import type { Requests } from "../requests.ts";
-import { anySignal, forwardAbort } from "../signals.ts";
+import { nameOf, type Value } from "../calls/keys.ts";
+import type { Lease } from "../keys/lease.ts";
+import { type Compare, withFullKey } from "../operations/operation.ts";
+import { Prefix } from "../calls/prefix.ts";
+import type { Requests } from "../keys/requests.ts";
+import { anySignal, forwardAbort } from "../calls/signals.ts";
 import { holderName } from "../transport/runtime.ts";
-import { promptsOf } from "../watch.ts";
+import { promptsOf } from "../keys/watch.ts";
 
 /** Options for waiting for a lock or an election. */
 export interface CampaignOptions {

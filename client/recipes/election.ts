@@ -11,7 +11,7 @@ import {
   type CallOptions,
   checkBytes,
   checkOptions,
-} from "../arguments.ts";
+} from "../calls/arguments.ts";
 import {
   CAMPAIGN_OPTIONS,
   type CampaignOptions,
@@ -20,9 +20,9 @@ import {
   Holding,
   win,
 } from "./candidate.ts";
-import type { Value } from "../keys.ts";
-import type { Entry } from "../result.ts";
-import { promptsOf } from "../watch.ts";
+import type { Value } from "../calls/keys.ts";
+import type { Entry } from "../calls/result.ts";
+import { promptsOf } from "../keys/watch.ts";
 
 /**
  * An election among programs. `Client.election` returns one.

@@ -34,7 +34,7 @@ import {
 } from "../../base/timer.ts";
 import { pathOfBytes } from "../../proto/formats/bookkeeping.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
-import type { OptionKinds } from "../arguments.ts";
+import type { OptionKinds } from "../calls/arguments.ts";
 import {
   closedError,
   type Connections,
@@ -42,15 +42,21 @@ import {
   type WriteScope,
 } from "../transport/connections.ts";
 import { Deadline } from "../transport/deadline.ts";
-import { type FullTarget, isKey, type Key, nameOf, toBytes } from "../keys.ts";
-import type { ScanOptions } from "../list.ts";
+import {
+  type FullTarget,
+  isKey,
+  type Key,
+  nameOf,
+  toBytes,
+} from "../calls/keys.ts";
+import type { ScanOptions } from "../keys/list.ts";
 import { elapsedMs, watchJumps } from "../transport/elapsed_time.ts";
 import { backoffMs } from "../transport/retry.ts";
-import type { Prefix } from "../prefix.ts";
-import type { Requests } from "../requests.ts";
-import type { Change, Entry } from "../result.ts";
-import type { Shard, Shards } from "../shards.ts";
-import { ShardWatch, sizeOf } from "../watch.ts";
+import type { Prefix } from "../calls/prefix.ts";
+import type { Requests } from "../keys/requests.ts";
+import type { Change, Entry } from "../calls/result.ts";
+import type { Shard, Shards } from "../databases/shards.ts";
+import { ShardWatch, sizeOf } from "../keys/watch.ts";
 import { ClusterClock } from "./cluster_clock.ts";
 
 /** The options that a cache and a mirror share. */

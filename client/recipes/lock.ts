@@ -4,7 +4,7 @@
  * @module
  */
 
-import type { CallOptions } from "../arguments.ts";
+import type { CallOptions } from "../calls/arguments.ts";
 import { type CampaignOptions, Holding } from "./candidate.ts";
 
 /** Options of {@linkcode Client.lock}. */

@@ -15,7 +15,7 @@ import {
   performance,
   TIMER_MS_MAX,
 } from "../../base/timer.ts";
-import { type CallOptions, checkBytes } from "../arguments.ts";
+import { type CallOptions, checkBytes } from "../calls/arguments.ts";
 import { closedError } from "../transport/connections.ts";
 import { Deadline } from "../transport/deadline.ts";
 import { elapsedMs } from "../transport/elapsed_time.ts";
@@ -28,10 +28,10 @@ import {
   Feeds,
   type LoadedState,
 } from "./feed.ts";
-import { type Key, nameOf } from "../keys.ts";
-import { list } from "../list.ts";
-import type { Requests } from "../requests.ts";
-import type { Entry } from "../result.ts";
+import { type Key, nameOf } from "../calls/keys.ts";
+import { list } from "../keys/list.ts";
+import type { Requests } from "../keys/requests.ts";
+import type { Entry } from "../calls/result.ts";
 
 /**
  * Options of {@linkcode Client.mirror}. `timeoutMs` and `signal` end only the wait for the first
@@ -281,8 +281,8 @@ export class Mirror implements Disposable {
       const key = prefix.add(keyBytes);
       const shardHash = shards.hashOf(key)!;
       // This read goes straight to the pipeline, outside the order of calls. A write may be waiting
-      // for it while holding the turn of the key (`turns.ts`), so waiting for that turn would be a
-      // deadlock.
+      // for it while holding the turn of the key (`waiting/turns.ts`), so waiting for that turn
+      // would be a deadlock.
       const entry = await shards.at(shardHash).pipeline.submit(
         { type: "get", key, revision: 0, allowStale: false },
         {

@@ -8,7 +8,7 @@
  */
 
 import { performance } from "../../base/timer.ts";
-import type { Entry } from "../result.ts";
+import type { Entry } from "../calls/result.ts";
 import { withCaller } from "../transport/caller.ts";
 import { Deadline } from "../transport/deadline.ts";
 import { elapsedMs } from "../transport/elapsed_time.ts";

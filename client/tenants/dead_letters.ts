@@ -8,11 +8,11 @@
 import { allWrites, inSteps } from "../../base/outcome.ts";
 import { NO_BYTES } from "../../base/protobuf.ts";
 import { QUEUES_LIST_QUEUES } from "../../proto/generated/kvstore_client.ts";
-import type { CallOptions } from "../arguments.ts";
-import { ALL_KEYS } from "../every_shard.ts";
+import type { CallOptions } from "../calls/arguments.ts";
+import { ALL_KEYS } from "../databases/every_shard.ts";
 import { Queue } from "../queues/queue.ts";
-import type { Requests } from "../requests.ts";
-import { ShardWalk } from "../shard_walk.ts";
+import type { Requests } from "../keys/requests.ts";
+import { ShardWalk } from "../databases/shard_walk.ts";
 import { declaredPath } from "./shard_route.ts";
 
 /** How many tenants' queues are changed at the same time. */

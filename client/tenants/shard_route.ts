@@ -14,12 +14,12 @@ import {
   KEY_VALUE_REVOKE,
   KEY_VALUE_TRANSACT,
 } from "../../proto/generated/kvstore_client.ts";
-import { ALL_KEYS, writeInEveryShard } from "../every_shard.ts";
-import { type Key, keyOf, nameOf } from "../keys.ts";
-import { Owner } from "../owner.ts";
+import { ALL_KEYS, writeInEveryShard } from "../databases/every_shard.ts";
+import { type Key, keyOf, nameOf } from "../calls/keys.ts";
+import { Owner } from "../databases/shard_owner.ts";
 import type { ListenerRoute, MessageSource } from "../queues/listener_route.ts";
-import type { Requests } from "../requests.ts";
-import type { Shard } from "../shards.ts";
+import type { Requests } from "../keys/requests.ts";
+import type { Shard } from "../databases/shards.ts";
 
 /** The path of the declaration of the queues with this name. */
 export function declaredPath(name: string): Key {

@@ -5,14 +5,18 @@
  */
 
 import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
-import { CALL_OPTIONS, type CallOptions, checkOptions } from "../arguments.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  checkOptions,
+} from "../calls/arguments.ts";
 import type {
   MigrateOptions,
   MigrateResult,
 } from "../collections/migration.ts";
 import type { MigrateFunction } from "../collections/migration_plan.ts";
-import { keyOf } from "../keys.ts";
-import type { Requests } from "../requests.ts";
+import { keyOf } from "../calls/keys.ts";
+import type { Requests } from "../keys/requests.ts";
 import {
   declarationsOf,
   KnownIndexes,

@@ -9,10 +9,10 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { allWrites } from "../../base/outcome.ts";
-import type { CallOptions } from "../arguments.ts";
-import { isSameDefinition } from "../index_query.ts";
-import { Indexes, type IndexInfo } from "../indexes.ts";
-import type { Requests } from "../requests.ts";
+import type { CallOptions } from "../calls/arguments.ts";
+import { isSameDefinition } from "../operations/index_query.ts";
+import { Indexes, type IndexInfo } from "../indexes/indexes.ts";
+import type { Requests } from "../keys/requests.ts";
 import { Deadline } from "../transport/deadline.ts";
 import {
   type Declaration,

@@ -11,8 +11,8 @@ import {
   migrateRecords,
   type MigrateResult,
 } from "../collections/migration.ts";
-import { keyOf, nameOf } from "../keys.ts";
-import type { Requests } from "../requests.ts";
+import { keyOf, nameOf } from "../calls/keys.ts";
+import type { Requests } from "../keys/requests.ts";
 import { scanTenants } from "./tenant_scan.ts";
 
 /** `prefix` follows the tenant in the keys of the records. @internal */

@@ -18,9 +18,9 @@ import {
   type CallOptions,
   checkArgument,
   checkOptions,
-} from "../arguments.ts";
-import { ALL_KEYS, writeInEveryShard } from "../every_shard.ts";
-import type { Value } from "../keys.ts";
+} from "../calls/arguments.ts";
+import { ALL_KEYS, writeInEveryShard } from "../databases/every_shard.ts";
+import type { Value } from "../calls/keys.ts";
 import { GiveUpError } from "../queues/handler_errors.ts";
 import type { MessageContext } from "../queues/handler_run.ts";
 import {
@@ -33,7 +33,7 @@ import {
   type ListenOptions,
   QueueListener,
 } from "../queues/queue_listener.ts";
-import type { QueueMessage } from "../queue_message.ts";
+import type { QueueMessage } from "../operations/queue_message.ts";
 import { type QueueDetail, queueRequest } from "../queues/queue_request.ts";
 import { bindHandler, type QueueSchemas } from "../queues/queue_schemas.ts";
 import {
@@ -43,11 +43,11 @@ import {
   settingsOf,
 } from "../queues/queue_settings.ts";
 import type { PlainResults, ResultTypes } from "../queues/result_types.ts";
-import type { Requests } from "../requests.ts";
+import type { Requests } from "../keys/requests.ts";
 import { changeEach, queuesWithDead } from "./dead_letters.ts";
 import { declaredPath, ShardRoute } from "./shard_route.ts";
 import { requestsOfTenant } from "./tenant_requests.ts";
-import { type ListIterator, listIterator } from "../list_iterator.ts";
+import { type ListIterator, listIterator } from "../calls/list_iterator.ts";
 
 /** The context of a handler for all tenants. Its transactions have the prefix of the tenant. */
 export interface TenantContext<Input = Value | void>

@@ -4,7 +4,7 @@
  * @module
  */
 
-import type { Requests } from "../requests.ts";
+import type { Requests } from "../keys/requests.ts";
 
 /**
  * The requests for the keys of one tenant.

@@ -8,11 +8,11 @@
 import { compareBytes } from "../../base/byte_order.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { KEY_VALUE_SCAN_TENANTS } from "../../proto/generated/kvstore_client.ts";
-import type { CallOptions } from "../arguments.ts";
-import { ALL_KEYS } from "../every_shard.ts";
-import type { Requests } from "../requests.ts";
-import type { Entry } from "../result.ts";
-import type { Shard } from "../shards.ts";
+import type { CallOptions } from "../calls/arguments.ts";
+import { ALL_KEYS } from "../databases/every_shard.ts";
+import type { Requests } from "../keys/requests.ts";
+import type { Entry } from "../calls/result.ts";
+import type { Shard } from "../databases/shards.ts";
 
 /** @internal */
 export interface TenantScan

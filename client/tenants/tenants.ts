@@ -14,16 +14,16 @@ import {
   type CallOptions,
   checkArgument,
   checkOptions,
-} from "../arguments.ts";
-import { Indexes } from "../indexes.ts";
-import { keyOf } from "../keys.ts";
-import type { DeleteOptions } from "../operation.ts";
-import type { Value } from "../keys.ts";
+} from "../calls/arguments.ts";
+import { Indexes } from "../indexes/indexes.ts";
+import { keyOf } from "../calls/keys.ts";
+import type { DeleteOptions } from "../operations/operation.ts";
+import type { Value } from "../calls/keys.ts";
 import { Keyspace } from "../keyspace.ts";
 import { declaredNames } from "../queues/queue_list.ts";
 import { queueSchemasOf } from "../queues/queue_schemas.ts";
 import type { ResultTypes, TypedResults } from "../queues/result_types.ts";
-import type { Requests } from "../requests.ts";
+import type { Requests } from "../keys/requests.ts";
 import type { IndexDeclarations } from "../collections/index_types.ts";
 import { checkSchema, type StandardSchema } from "../collections/schema.ts";
 import { upgradesOf } from "../collections/upgrades.ts";
@@ -32,7 +32,7 @@ import { TenantQueues } from "./tenant_queues.ts";
 import { requestsOfTenant } from "./tenant_requests.ts";
 import { TenantCollections } from "./tenant_collections.ts";
 import { scanTenants } from "./tenant_scan.ts";
-import { type ListIterator, listIterator } from "../list_iterator.ts";
+import { type ListIterator, listIterator } from "../calls/list_iterator.ts";
 
 const PAGE_TENANTS = 1000;
 

@@ -6,7 +6,7 @@
 
 import { joinHostPort, parseHostPort } from "../../base/host_port.ts";
 import { DkvError } from "../../base/errors.ts";
-import { checkArgument } from "../arguments.ts";
+import { checkArgument } from "../calls/arguments.ts";
 
 /** The addresses of the local cluster in `config/nodes.json`. */
 export const DEFAULT_ENDPOINTS =

@@ -26,7 +26,7 @@
  */
 
 import type { Range } from "../../proto/generated/kvstore_client.ts";
-import { type FullTarget, isKey } from "../keys.ts";
+import { type FullTarget, isKey } from "../calls/keys.ts";
 
 /** What the order needs to know of a call. */
 export interface OrderedCall<Call> {

@@ -16,7 +16,7 @@ import {
   CALL_OPTIONS,
   type CallOptions,
   type OptionKinds,
-} from "../arguments.ts";
+} from "../calls/arguments.ts";
 import { readFileSync, variable } from "./runtime.ts";
 
 /** Options of `connect`. */

@@ -17,9 +17,9 @@ import {
 } from "./channel.ts";
 import { ClusterChoice } from "./cluster_choice.ts";
 import type { TlsOptions } from "./connect_target.ts";
-import type { CallOptions } from "../arguments.ts";
+import type { CallOptions } from "../calls/arguments.ts";
 import { FetchChannel } from "./fetch_channel.ts";
-import { type FullTarget, toBase64Url, toBytes } from "../keys.ts";
+import { type FullTarget, toBase64Url, toBytes } from "../calls/keys.ts";
 import { DefaultChannel, latestOf, setImmediate } from "./runtime.ts";
 import type { Tracing } from "./tracing.ts";
 import { MemberAddresses } from "./members.ts";

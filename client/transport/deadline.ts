@@ -6,8 +6,12 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { performance } from "../../base/timer.ts";
-import { type CallOptions, STEP_OF, type WholeCall } from "../arguments.ts";
-import { onAbort } from "../signals.ts";
+import {
+  type CallOptions,
+  STEP_OF,
+  type WholeCall,
+} from "../calls/arguments.ts";
+import { onAbort } from "../calls/signals.ts";
 import type { Line } from "./line.ts";
 import { watchDeadlines } from "./deadline_watcher.ts";
 import { attend } from "./worker_requests.ts";

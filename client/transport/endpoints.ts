@@ -53,7 +53,7 @@ import {
   type Connections,
   type NodeConnection,
 } from "./connections.ts";
-import type { CallOptions } from "../arguments.ts";
+import type { CallOptions } from "../calls/arguments.ts";
 import { Deadline } from "./deadline.ts";
 import { KnownLayout } from "./known_layout.ts";
 import { type LogPosition, LogPositions } from "./log_positions.ts";
@@ -136,7 +136,10 @@ export interface RetryOptions extends CallOptions {
   readonly read?: ReadRouting | undefined;
   /** Replaces the timeout of the first attempt, for calls that are expensive to repeat. */
   readonly firstAttemptMs?: number | undefined;
-  /** True for a step of a write that has its turn (`turns.ts`). A closing client still sends it. */
+  /**
+   * True for a step of a write that has its turn (`waiting/turns.ts`). A closing client still sends
+   * it.
+   */
   readonly hasTurn?: boolean;
   /**
    * True if the call waits while too many others are in flight (`call_slots.ts`). That is the

@@ -9,9 +9,9 @@
 
 import { assert, DkvError } from "../../base/errors.ts";
 import { performance } from "../../base/timer.ts";
-import { type CallOptions, STEP_OF } from "../arguments.ts";
-import type { FullTarget } from "../keys.ts";
-import { onAbort } from "../signals.ts";
+import { type CallOptions, STEP_OF } from "../calls/arguments.ts";
+import type { FullTarget } from "../calls/keys.ts";
+import { onAbort } from "../calls/signals.ts";
 import { CallOrder, commonPrefixOf, namesOf } from "./call_order.ts";
 import { rejected } from "./caller.ts";
 import {
@@ -43,8 +43,8 @@ export interface SubmitOptions<Response, Result> extends CallOptions {
    */
   readonly shardHash: number | null;
   /**
-   * True for a step of a call that has begun earlier (`client/turns.ts`). A closing client refuses
-   * new calls, but still sends such steps.
+   * True for a step of a call that has begun earlier (`client/waiting/turns.ts`). A closing client
+   * refuses new calls, but still sends such steps.
    */
   readonly hasTurn?: boolean;
   /**

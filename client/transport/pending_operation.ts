@@ -11,7 +11,7 @@ import { encode, type Writer } from "../../base/protobuf.ts";
 import { performance } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { writePipelineOperation } from "../../proto/generated/kvstore_client.ts";
-import type { WholeCall } from "../arguments.ts";
+import type { WholeCall } from "../calls/arguments.ts";
 import type { OrderedCall } from "./call_order.ts";
 import { afterFailure, type FailedCall, type RetryDecision } from "./retry.ts";
 

@@ -129,7 +129,10 @@ export class Pipeline {
   #isScheduled = false;
   #isSearching = false;
   #isClosed = false;
-  /** While true, operations that were never sent are handed over instead (`../rerouting.ts`). */
+  /**
+   * While true, operations that were never sent are handed over instead
+   * (`../databases/rerouting.ts`).
+   */
   isSuspended = false;
 
   constructor(endpoints: Endpoints, reroute?: LifecycleOptions["reroute"]) {

@@ -12,9 +12,9 @@ import { DkvError } from "../../base/errors.ts";
 import { isError } from "../../base/realms.ts";
 import { queuePartsOf } from "../../proto/formats/queue_path.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
-import type { Key } from "../keys.ts";
+import type { Key } from "../calls/keys.ts";
 import type { Request } from "./pending_operation.ts";
-import { listIterator } from "../list_iterator.ts";
+import { listIterator } from "../calls/list_iterator.ts";
 
 /**
  * The global property in which `@opentelemetry/api` 1.x keeps the tracer provider that a program

@@ -1,6 +1,6 @@
 /**
  * Holds delay the automatic compaction for work that has begun, such as a revert or a long list.
- * Its client renews each hold (`client/history_hold.ts`), so holds need no place in the log.
+ * Its client renews each hold (`client/keys/history_hold.ts`), so holds need no place in the log.
  *
  * Only the leader's holds count. But the replica that gets a hold tells all other replicas, since
  * any of them may be the next leader. All times here are log times, so no hold lapses while the

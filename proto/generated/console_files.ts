@@ -68,6 +68,7 @@ import base_work_ts from "../../base/work.ts" with { type: "text" };
 import client_admin_ts from "../../client/admin.ts" with { type: "text" };
 import client_admin_browse_ts from "../../client/admin/browse.ts" with { type: "text" };
 import client_admin_change_poller_ts from "../../client/admin/change_poller.ts" with { type: "text" };
+import client_admin_clear_ts from "../../client/admin/clear.ts" with { type: "text" };
 import client_admin_cluster_ts from "../../client/admin/cluster.ts" with { type: "text" };
 import client_admin_cluster_summary_ts from "../../client/admin/cluster_summary.ts" with { type: "text" };
 import client_admin_queue_overview_ts from "../../client/admin/queue_overview.ts" with { type: "text" };
@@ -75,9 +76,14 @@ import client_admin_response_stream_ts from "../../client/admin/response_stream.
 import client_admin_revisions_ts from "../../client/admin/revisions.ts" with { type: "text" };
 import client_admin_single_node_ts from "../../client/admin/single_node.ts" with { type: "text" };
 import client_admin_warnings_ts from "../../client/admin/warnings.ts" with { type: "text" };
-import client_arguments_ts from "../../client/arguments.ts" with { type: "text" };
-import client_batch_ts from "../../client/batch.ts" with { type: "text" };
-import client_clear_ts from "../../client/clear.ts" with { type: "text" };
+import client_calls_arguments_ts from "../../client/calls/arguments.ts" with { type: "text" };
+import client_calls_keys_ts from "../../client/calls/keys.ts" with { type: "text" };
+import client_calls_list_iterator_ts from "../../client/calls/list_iterator.ts" with { type: "text" };
+import client_calls_plain_data_ts from "../../client/calls/plain_data.ts" with { type: "text" };
+import client_calls_prefix_ts from "../../client/calls/prefix.ts" with { type: "text" };
+import client_calls_result_ts from "../../client/calls/result.ts" with { type: "text" };
+import client_calls_signals_ts from "../../client/calls/signals.ts" with { type: "text" };
+import client_calls_span_ts from "../../client/calls/span.ts" with { type: "text" };
 import client_client_ts from "../../client/client.ts" with { type: "text" };
 import client_collections_collection_ts from "../../client/collections/collection.ts" with { type: "text" };
 import client_collections_declared_indexes_ts from "../../client/collections/declared_indexes.ts" with { type: "text" };
@@ -97,36 +103,40 @@ import client_collections_schema_ts from "../../client/collections/schema.ts" wi
 import client_collections_stripped_fields_ts from "../../client/collections/stripped_fields.ts" with { type: "text" };
 import client_collections_unknown_fields_ts from "../../client/collections/unknown_fields.ts" with { type: "text" };
 import client_collections_upgrades_ts from "../../client/collections/upgrades.ts" with { type: "text" };
-import client_condition_ts from "../../client/condition.ts" with { type: "text" };
-import client_contenders_ts from "../../client/contenders.ts" with { type: "text" };
-import client_databases_ts from "../../client/databases.ts" with { type: "text" };
-import client_every_shard_ts from "../../client/every_shard.ts" with { type: "text" };
+import client_databases_databases_ts from "../../client/databases/databases.ts" with { type: "text" };
+import client_databases_every_shard_ts from "../../client/databases/every_shard.ts" with { type: "text" };
+import client_databases_rerouting_ts from "../../client/databases/rerouting.ts" with { type: "text" };
+import client_databases_shard_owner_ts from "../../client/databases/shard_owner.ts" with { type: "text" };
+import client_databases_shard_walk_ts from "../../client/databases/shard_walk.ts" with { type: "text" };
+import client_databases_shards_ts from "../../client/databases/shards.ts" with { type: "text" };
+import client_databases_splitter_ts from "../../client/databases/splitter.ts" with { type: "text" };
 import client_history_ts from "../../client/history.ts" with { type: "text" };
 import client_history_diff_ts from "../../client/history/diff.ts" with { type: "text" };
+import client_history_left_out_ts from "../../client/history/left_out.ts" with { type: "text" };
 import client_history_period_ts from "../../client/history/period.ts" with { type: "text" };
 import client_history_reverter_ts from "../../client/history/reverter.ts" with { type: "text" };
-import client_history_hold_ts from "../../client/history_hold.ts" with { type: "text" };
-import client_index_query_ts from "../../client/index_query.ts" with { type: "text" };
-import client_index_totals_ts from "../../client/index_totals.ts" with { type: "text" };
-import client_indexes_ts from "../../client/indexes.ts" with { type: "text" };
+import client_indexes_indexes_ts from "../../client/indexes/indexes.ts" with { type: "text" };
+import client_indexes_query_delete_ts from "../../client/indexes/query_delete.ts" with { type: "text" };
+import client_indexes_totals_ts from "../../client/indexes/totals.ts" with { type: "text" };
+import client_indexes_untyped_queries_ts from "../../client/indexes/untyped_queries.ts" with { type: "text" };
 import client_key_reader_ts from "../../client/key_reader.ts" with { type: "text" };
 import client_key_value_ts from "../../client/key_value.ts" with { type: "text" };
-import client_keys_ts from "../../client/keys.ts" with { type: "text" };
+import client_keys_batch_ts from "../../client/keys/batch.ts" with { type: "text" };
+import client_keys_history_hold_ts from "../../client/keys/history_hold.ts" with { type: "text" };
+import client_keys_lease_ts from "../../client/keys/lease.ts" with { type: "text" };
+import client_keys_lease_calls_ts from "../../client/keys/lease_calls.ts" with { type: "text" };
+import client_keys_list_ts from "../../client/keys/list.ts" with { type: "text" };
+import client_keys_range_delete_ts from "../../client/keys/range_delete.ts" with { type: "text" };
+import client_keys_requests_ts from "../../client/keys/requests.ts" with { type: "text" };
+import client_keys_watch_ts from "../../client/keys/watch.ts" with { type: "text" };
+import client_keys_watch_token_ts from "../../client/keys/watch_token.ts" with { type: "text" };
 import client_keyspace_ts from "../../client/keyspace.ts" with { type: "text" };
-import client_lease_ts from "../../client/lease.ts" with { type: "text" };
-import client_lease_calls_ts from "../../client/lease_calls.ts" with { type: "text" };
-import client_left_out_ts from "../../client/left_out.ts" with { type: "text" };
-import client_list_ts from "../../client/list.ts" with { type: "text" };
-import client_list_iterator_ts from "../../client/list_iterator.ts" with { type: "text" };
 import client_low_level_ts from "../../client/low_level.ts" with { type: "text" };
-import client_operation_ts from "../../client/operation.ts" with { type: "text" };
-import client_owner_ts from "../../client/owner.ts" with { type: "text" };
-import client_pending_increment_ts from "../../client/pending_increment.ts" with { type: "text" };
-import client_plain_data_ts from "../../client/plain_data.ts" with { type: "text" };
-import client_prefix_ts from "../../client/prefix.ts" with { type: "text" };
-import client_query_delete_ts from "../../client/query_delete.ts" with { type: "text" };
-import client_queue_limits_ts from "../../client/queue_limits.ts" with { type: "text" };
-import client_queue_message_ts from "../../client/queue_message.ts" with { type: "text" };
+import client_operations_index_query_ts from "../../client/operations/index_query.ts" with { type: "text" };
+import client_operations_operation_ts from "../../client/operations/operation.ts" with { type: "text" };
+import client_operations_queue_limits_ts from "../../client/operations/queue_limits.ts" with { type: "text" };
+import client_operations_queue_message_ts from "../../client/operations/queue_message.ts" with { type: "text" };
+import client_operations_required_indexes_ts from "../../client/operations/required_indexes.ts" with { type: "text" };
 import client_queues_credits_ts from "../../client/queues/credits.ts" with { type: "text" };
 import client_queues_delivery_ages_ts from "../../client/queues/delivery_ages.ts" with { type: "text" };
 import client_queues_handler_errors_ts from "../../client/queues/handler_errors.ts" with { type: "text" };
@@ -153,7 +163,6 @@ import client_queues_shard_share_ts from "../../client/queues/shard_share.ts" wi
 import client_queues_shared_pool_ts from "../../client/queues/shared_pool.ts" with { type: "text" };
 import client_queues_suspect_gate_ts from "../../client/queues/suspect_gate.ts" with { type: "text" };
 import client_queues_turn_budget_ts from "../../client/queues/turn_budget.ts" with { type: "text" };
-import client_range_delete_ts from "../../client/range_delete.ts" with { type: "text" };
 import client_recipes_cache_ts from "../../client/recipes/cache.ts" with { type: "text" };
 import client_recipes_candidate_ts from "../../client/recipes/candidate.ts" with { type: "text" };
 import client_recipes_cluster_clock_ts from "../../client/recipes/cluster_clock.ts" with { type: "text" };
@@ -163,15 +172,6 @@ import client_recipes_feed_ts from "../../client/recipes/feed.ts" with { type: "
 import client_recipes_lock_ts from "../../client/recipes/lock.ts" with { type: "text" };
 import client_recipes_mirror_ts from "../../client/recipes/mirror.ts" with { type: "text" };
 import client_recipes_shared_read_ts from "../../client/recipes/shared_read.ts" with { type: "text" };
-import client_requests_ts from "../../client/requests.ts" with { type: "text" };
-import client_required_indexes_ts from "../../client/required_indexes.ts" with { type: "text" };
-import client_rerouting_ts from "../../client/rerouting.ts" with { type: "text" };
-import client_result_ts from "../../client/result.ts" with { type: "text" };
-import client_shard_walk_ts from "../../client/shard_walk.ts" with { type: "text" };
-import client_shards_ts from "../../client/shards.ts" with { type: "text" };
-import client_signals_ts from "../../client/signals.ts" with { type: "text" };
-import client_span_ts from "../../client/span.ts" with { type: "text" };
-import client_splitter_ts from "../../client/splitter.ts" with { type: "text" };
 import client_tenants_dead_letters_ts from "../../client/tenants/dead_letters.ts" with { type: "text" };
 import client_tenants_shard_route_ts from "../../client/tenants/shard_route.ts" with { type: "text" };
 import client_tenants_tenant_collections_ts from "../../client/tenants/tenant_collections.ts" with { type: "text" };
@@ -181,11 +181,14 @@ import client_tenants_tenant_queues_ts from "../../client/tenants/tenant_queues.
 import client_tenants_tenant_requests_ts from "../../client/tenants/tenant_requests.ts" with { type: "text" };
 import client_tenants_tenant_scan_ts from "../../client/tenants/tenant_scan.ts" with { type: "text" };
 import client_tenants_tenants_ts from "../../client/tenants/tenants.ts" with { type: "text" };
-import client_transaction_ts from "../../client/transaction.ts" with { type: "text" };
-import client_transaction_count_ts from "../../client/transaction_count.ts" with { type: "text" };
-import client_transaction_index_ts from "../../client/transaction_index.ts" with { type: "text" };
-import client_transaction_query_ts from "../../client/transaction_query.ts" with { type: "text" };
-import client_transaction_run_ts from "../../client/transaction_run.ts" with { type: "text" };
+import client_transactions_count_ts from "../../client/transactions/count.ts" with { type: "text" };
+import client_transactions_index_entries_ts from "../../client/transactions/index_entries.ts" with { type: "text" };
+import client_transactions_pending_increment_ts from "../../client/transactions/pending_increment.ts" with { type: "text" };
+import client_transactions_query_ts from "../../client/transactions/query.ts" with { type: "text" };
+import client_transactions_run_ts from "../../client/transactions/run.ts" with { type: "text" };
+import client_transactions_transaction_ts from "../../client/transactions/transaction.ts" with { type: "text" };
+import client_transactions_update_ts from "../../client/transactions/update.ts" with { type: "text" };
+import client_transactions_written_keys_ts from "../../client/transactions/written_keys.ts" with { type: "text" };
 import client_transport_addresses_ts from "../../client/transport/addresses.ts" with { type: "text" };
 import client_transport_call_order_ts from "../../client/transport/call_order.ts" with { type: "text" };
 import client_transport_call_slots_ts from "../../client/transport/call_slots.ts" with { type: "text" };
@@ -217,14 +220,11 @@ import client_transport_silence_ts from "../../client/transport/silence.ts" with
 import client_transport_tracing_ts from "../../client/transport/tracing.ts" with { type: "text" };
 import client_transport_unreachable_ts from "../../client/transport/unreachable.ts" with { type: "text" };
 import client_transport_worker_requests_ts from "../../client/transport/worker_requests.ts" with { type: "text" };
-import client_turns_ts from "../../client/turns.ts" with { type: "text" };
-import client_untyped_queries_ts from "../../client/untyped_queries.ts" with { type: "text" };
-import client_update_ts from "../../client/update.ts" with { type: "text" };
-import client_update_queue_ts from "../../client/update_queue.ts" with { type: "text" };
 import client_users_ts from "../../client/users.ts" with { type: "text" };
-import client_watch_ts from "../../client/watch.ts" with { type: "text" };
-import client_watch_token_ts from "../../client/watch_token.ts" with { type: "text" };
-import client_written_keys_ts from "../../client/written_keys.ts" with { type: "text" };
+import client_waiting_condition_ts from "../../client/waiting/condition.ts" with { type: "text" };
+import client_waiting_contenders_ts from "../../client/waiting/contenders.ts" with { type: "text" };
+import client_waiting_turns_ts from "../../client/waiting/turns.ts" with { type: "text" };
+import client_waiting_update_queue_ts from "../../client/waiting/update_queue.ts" with { type: "text" };
 import proto_formats_api_version_ts from "../../proto/formats/api_version.ts" with { type: "text" };
 import proto_formats_bookkeeping_ts from "../../proto/formats/bookkeeping.ts" with { type: "text" };
 import proto_formats_case_folding_ts from "../../proto/formats/case_folding.ts" with { type: "text" };
@@ -317,6 +317,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/admin.ts": client_admin_ts,
   "client/admin/browse.ts": client_admin_browse_ts,
   "client/admin/change_poller.ts": client_admin_change_poller_ts,
+  "client/admin/clear.ts": client_admin_clear_ts,
   "client/admin/cluster.ts": client_admin_cluster_ts,
   "client/admin/cluster_summary.ts": client_admin_cluster_summary_ts,
   "client/admin/queue_overview.ts": client_admin_queue_overview_ts,
@@ -324,9 +325,14 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/admin/revisions.ts": client_admin_revisions_ts,
   "client/admin/single_node.ts": client_admin_single_node_ts,
   "client/admin/warnings.ts": client_admin_warnings_ts,
-  "client/arguments.ts": client_arguments_ts,
-  "client/batch.ts": client_batch_ts,
-  "client/clear.ts": client_clear_ts,
+  "client/calls/arguments.ts": client_calls_arguments_ts,
+  "client/calls/keys.ts": client_calls_keys_ts,
+  "client/calls/list_iterator.ts": client_calls_list_iterator_ts,
+  "client/calls/plain_data.ts": client_calls_plain_data_ts,
+  "client/calls/prefix.ts": client_calls_prefix_ts,
+  "client/calls/result.ts": client_calls_result_ts,
+  "client/calls/signals.ts": client_calls_signals_ts,
+  "client/calls/span.ts": client_calls_span_ts,
   "client/client.ts": client_client_ts,
   "client/collections/collection.ts": client_collections_collection_ts,
   "client/collections/declared_indexes.ts": client_collections_declared_indexes_ts,
@@ -346,36 +352,40 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/collections/stripped_fields.ts": client_collections_stripped_fields_ts,
   "client/collections/unknown_fields.ts": client_collections_unknown_fields_ts,
   "client/collections/upgrades.ts": client_collections_upgrades_ts,
-  "client/condition.ts": client_condition_ts,
-  "client/contenders.ts": client_contenders_ts,
-  "client/databases.ts": client_databases_ts,
-  "client/every_shard.ts": client_every_shard_ts,
+  "client/databases/databases.ts": client_databases_databases_ts,
+  "client/databases/every_shard.ts": client_databases_every_shard_ts,
+  "client/databases/rerouting.ts": client_databases_rerouting_ts,
+  "client/databases/shard_owner.ts": client_databases_shard_owner_ts,
+  "client/databases/shard_walk.ts": client_databases_shard_walk_ts,
+  "client/databases/shards.ts": client_databases_shards_ts,
+  "client/databases/splitter.ts": client_databases_splitter_ts,
   "client/history.ts": client_history_ts,
   "client/history/diff.ts": client_history_diff_ts,
+  "client/history/left_out.ts": client_history_left_out_ts,
   "client/history/period.ts": client_history_period_ts,
   "client/history/reverter.ts": client_history_reverter_ts,
-  "client/history_hold.ts": client_history_hold_ts,
-  "client/index_query.ts": client_index_query_ts,
-  "client/index_totals.ts": client_index_totals_ts,
-  "client/indexes.ts": client_indexes_ts,
+  "client/indexes/indexes.ts": client_indexes_indexes_ts,
+  "client/indexes/query_delete.ts": client_indexes_query_delete_ts,
+  "client/indexes/totals.ts": client_indexes_totals_ts,
+  "client/indexes/untyped_queries.ts": client_indexes_untyped_queries_ts,
   "client/key_reader.ts": client_key_reader_ts,
   "client/key_value.ts": client_key_value_ts,
-  "client/keys.ts": client_keys_ts,
+  "client/keys/batch.ts": client_keys_batch_ts,
+  "client/keys/history_hold.ts": client_keys_history_hold_ts,
+  "client/keys/lease.ts": client_keys_lease_ts,
+  "client/keys/lease_calls.ts": client_keys_lease_calls_ts,
+  "client/keys/list.ts": client_keys_list_ts,
+  "client/keys/range_delete.ts": client_keys_range_delete_ts,
+  "client/keys/requests.ts": client_keys_requests_ts,
+  "client/keys/watch.ts": client_keys_watch_ts,
+  "client/keys/watch_token.ts": client_keys_watch_token_ts,
   "client/keyspace.ts": client_keyspace_ts,
-  "client/lease.ts": client_lease_ts,
-  "client/lease_calls.ts": client_lease_calls_ts,
-  "client/left_out.ts": client_left_out_ts,
-  "client/list.ts": client_list_ts,
-  "client/list_iterator.ts": client_list_iterator_ts,
   "client/low_level.ts": client_low_level_ts,
-  "client/operation.ts": client_operation_ts,
-  "client/owner.ts": client_owner_ts,
-  "client/pending_increment.ts": client_pending_increment_ts,
-  "client/plain_data.ts": client_plain_data_ts,
-  "client/prefix.ts": client_prefix_ts,
-  "client/query_delete.ts": client_query_delete_ts,
-  "client/queue_limits.ts": client_queue_limits_ts,
-  "client/queue_message.ts": client_queue_message_ts,
+  "client/operations/index_query.ts": client_operations_index_query_ts,
+  "client/operations/operation.ts": client_operations_operation_ts,
+  "client/operations/queue_limits.ts": client_operations_queue_limits_ts,
+  "client/operations/queue_message.ts": client_operations_queue_message_ts,
+  "client/operations/required_indexes.ts": client_operations_required_indexes_ts,
   "client/queues/credits.ts": client_queues_credits_ts,
   "client/queues/delivery_ages.ts": client_queues_delivery_ages_ts,
   "client/queues/handler_errors.ts": client_queues_handler_errors_ts,
@@ -402,7 +412,6 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/queues/shared_pool.ts": client_queues_shared_pool_ts,
   "client/queues/suspect_gate.ts": client_queues_suspect_gate_ts,
   "client/queues/turn_budget.ts": client_queues_turn_budget_ts,
-  "client/range_delete.ts": client_range_delete_ts,
   "client/recipes/cache.ts": client_recipes_cache_ts,
   "client/recipes/candidate.ts": client_recipes_candidate_ts,
   "client/recipes/cluster_clock.ts": client_recipes_cluster_clock_ts,
@@ -412,15 +421,6 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/recipes/lock.ts": client_recipes_lock_ts,
   "client/recipes/mirror.ts": client_recipes_mirror_ts,
   "client/recipes/shared_read.ts": client_recipes_shared_read_ts,
-  "client/requests.ts": client_requests_ts,
-  "client/required_indexes.ts": client_required_indexes_ts,
-  "client/rerouting.ts": client_rerouting_ts,
-  "client/result.ts": client_result_ts,
-  "client/shard_walk.ts": client_shard_walk_ts,
-  "client/shards.ts": client_shards_ts,
-  "client/signals.ts": client_signals_ts,
-  "client/span.ts": client_span_ts,
-  "client/splitter.ts": client_splitter_ts,
   "client/tenants/dead_letters.ts": client_tenants_dead_letters_ts,
   "client/tenants/shard_route.ts": client_tenants_shard_route_ts,
   "client/tenants/tenant_collections.ts": client_tenants_tenant_collections_ts,
@@ -430,11 +430,14 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/tenants/tenant_requests.ts": client_tenants_tenant_requests_ts,
   "client/tenants/tenant_scan.ts": client_tenants_tenant_scan_ts,
   "client/tenants/tenants.ts": client_tenants_tenants_ts,
-  "client/transaction.ts": client_transaction_ts,
-  "client/transaction_count.ts": client_transaction_count_ts,
-  "client/transaction_index.ts": client_transaction_index_ts,
-  "client/transaction_query.ts": client_transaction_query_ts,
-  "client/transaction_run.ts": client_transaction_run_ts,
+  "client/transactions/count.ts": client_transactions_count_ts,
+  "client/transactions/index_entries.ts": client_transactions_index_entries_ts,
+  "client/transactions/pending_increment.ts": client_transactions_pending_increment_ts,
+  "client/transactions/query.ts": client_transactions_query_ts,
+  "client/transactions/run.ts": client_transactions_run_ts,
+  "client/transactions/transaction.ts": client_transactions_transaction_ts,
+  "client/transactions/update.ts": client_transactions_update_ts,
+  "client/transactions/written_keys.ts": client_transactions_written_keys_ts,
   "client/transport/addresses.ts": client_transport_addresses_ts,
   "client/transport/call_order.ts": client_transport_call_order_ts,
   "client/transport/call_slots.ts": client_transport_call_slots_ts,
@@ -466,14 +469,11 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/transport/tracing.ts": client_transport_tracing_ts,
   "client/transport/unreachable.ts": client_transport_unreachable_ts,
   "client/transport/worker_requests.ts": client_transport_worker_requests_ts,
-  "client/turns.ts": client_turns_ts,
-  "client/untyped_queries.ts": client_untyped_queries_ts,
-  "client/update.ts": client_update_ts,
-  "client/update_queue.ts": client_update_queue_ts,
   "client/users.ts": client_users_ts,
-  "client/watch.ts": client_watch_ts,
-  "client/watch_token.ts": client_watch_token_ts,
-  "client/written_keys.ts": client_written_keys_ts,
+  "client/waiting/condition.ts": client_waiting_condition_ts,
+  "client/waiting/contenders.ts": client_waiting_contenders_ts,
+  "client/waiting/turns.ts": client_waiting_turns_ts,
+  "client/waiting/update_queue.ts": client_waiting_update_queue_ts,
   "proto/formats/api_version.ts": proto_formats_api_version_ts,
   "proto/formats/bookkeeping.ts": proto_formats_bookkeeping_ts,
   "proto/formats/case_folding.ts": proto_formats_case_folding_ts,

@@ -8,7 +8,10 @@ import type { ComponentChildren, VNode } from "preact";
 import { prefixEnd, toLatin1 } from "../../base/latin1.ts";
 import { counted, formatCount } from "../../base/text.ts";
 import { Admin } from "../../client/admin.ts";
-import type { DatabaseInfo, Databases } from "../../client/databases.ts";
+import type {
+  DatabaseInfo,
+  Databases,
+} from "../../client/databases/databases.ts";
 import type {
   MemberCondition,
   NodeRow,

@@ -7,7 +7,7 @@
 
 import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
 import { SingleNode } from "../../client/admin/single_node.ts";
-import type { Entry } from "../../client/result.ts";
+import type { Entry } from "../../client/calls/result.ts";
 
 /** Bytes as a string with one code unit per byte: see `base/latin1.ts`. */
 export type Bytes = string;

@@ -13,7 +13,10 @@ import {
 } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { hasCode } from "../../base/errors.ts";
-import type { DatabaseInfo, DatabaseList } from "../../client/databases.ts";
+import type {
+  DatabaseInfo,
+  DatabaseList,
+} from "../../client/databases/databases.ts";
 import type { NodeStatus } from "../../proto/formats/node_status.ts";
 import { Dialog } from "./action.ts";
 import { node, session } from "./api.ts";

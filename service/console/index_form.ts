@@ -10,8 +10,8 @@ import {
   type FieldValue,
   type IndexDefinition,
   toIndex,
-} from "../../client/index_query.ts";
-import { Prefix } from "../../client/prefix.ts";
+} from "../../client/operations/index_query.ts";
+import { Prefix } from "../../client/calls/prefix.ts";
 import { decodeExtendedJson } from "../../proto/formats/extended_json.ts";
 import { typedValueJson } from "../../proto/formats/index_text.ts";
 

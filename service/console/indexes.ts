@@ -9,8 +9,8 @@ import { type ComponentChildren, h } from "preact";
 import { hasCode } from "../../base/errors.ts";
 import { fromLatin1 } from "../../base/latin1.ts";
 import { formatCount } from "../../base/text.ts";
-import type { DatabaseInfo } from "../../client/databases.ts";
-import type { IndexInfo } from "../../client/indexes.ts";
+import type { DatabaseInfo } from "../../client/databases/databases.ts";
+import type { IndexInfo } from "../../client/indexes/indexes.ts";
 import {
   optionTexts,
   stateText,

@@ -12,7 +12,7 @@ import { fromLatin1, prefixEnd, toLatin1 } from "../../base/latin1.ts";
 import { counted, formatCount } from "../../base/text.ts";
 import { Admin, type TreeNode } from "../../client/admin.ts";
 import type { Client, Entry, ListOptions } from "../../client/client.ts";
-import type { DatabaseInfo } from "../../client/databases.ts";
+import type { DatabaseInfo } from "../../client/databases/databases.ts";
 import { LowLevel, type Transaction } from "../../client/low_level.ts";
 import { Users } from "../../client/users.ts";
 import { denoKvParts, folderRange } from "../../proto/formats/folder.ts";

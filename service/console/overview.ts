@@ -27,7 +27,7 @@ import type {
   DatabaseInfo,
   DatabaseList,
   ShardPlace,
-} from "../../client/databases.ts";
+} from "../../client/databases/databases.ts";
 import { isLimited, type NodeStatus } from "../../proto/formats/node_status.ts";
 import { node } from "./api.ts";
 import { Chart } from "./chart.ts";

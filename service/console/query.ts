@@ -9,7 +9,7 @@ import { h, type VNode } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { fromLatin1 } from "../../base/latin1.ts";
 import { counted } from "../../base/text.ts";
-import type { IndexFilter } from "../../client/index_query.ts";
+import type { IndexFilter } from "../../client/operations/index_query.ts";
 import { LowLevel } from "../../client/low_level.ts";
 import { type Action, actionButton, commandLine } from "./action.ts";
 import { node } from "./api.ts";

@@ -8,7 +8,7 @@ import { type ComponentChildren, h, type VNode } from "preact";
 import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
 import { formatCount, shortened } from "../../base/text.ts";
 import type { ListedQueue } from "../../client/admin/queue_overview.ts";
-import type { QueueMessage } from "../../client/queue_message.ts";
+import type { QueueMessage } from "../../client/operations/queue_message.ts";
 import { DENO_KV_QUEUE, shownQueue } from "../../proto/formats/queue_path.ts";
 import type { Bytes } from "./api.ts";
 import { bytesOf, keyField, lineOf } from "./display.ts";

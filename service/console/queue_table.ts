@@ -7,7 +7,7 @@
 import type { ComponentChildren } from "preact";
 import { counted, formatCount } from "../../base/text.ts";
 import type { ListedQueue } from "../../client/admin/queue_overview.ts";
-import type { DatabaseInfo } from "../../client/databases.ts";
+import type { DatabaseInfo } from "../../client/databases/databases.ts";
 import { href } from "./location.ts";
 import { pauseButton } from "./queue_actions.ts";
 import { nameOf, spanText, stateBadge, STATES } from "./queue_text.ts";

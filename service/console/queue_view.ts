@@ -16,7 +16,7 @@ import type {
   MessageDefaults,
   Schedule,
 } from "../../client/client.ts";
-import type { DatabaseInfo } from "../../client/databases.ts";
+import type { DatabaseInfo } from "../../client/databases/databases.ts";
 import { isDeclaration } from "../../proto/formats/tenant.ts";
 import { href, type Parameters } from "./location.ts";
 import {

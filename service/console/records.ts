@@ -7,7 +7,7 @@
 import type { ComponentChildren, VNode } from "preact";
 import { useMemo, useState } from "preact/hooks";
 import { counted } from "../../base/text.ts";
-import type { Entry } from "../../client/result.ts";
+import type { Entry } from "../../client/calls/result.ts";
 import { type Bytes, toShown } from "./api.ts";
 import { keyText, preview } from "./display.ts";
 import { href, hrefWith, selectionHref } from "./location.ts";

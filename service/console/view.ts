@@ -16,7 +16,7 @@ import {
 } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { attemptText, DkvError, hasClass, hasCode } from "../../base/errors.ts";
-import type { DatabaseInfo } from "../../client/databases.ts";
+import type { DatabaseInfo } from "../../client/databases/databases.ts";
 import { currentPlace, href, type Parameters } from "./location.ts";
 
 type Tag<Name extends keyof JSX.IntrinsicElements> = (

@@ -15,7 +15,7 @@ import {
   parseJson,
   type StandardSchema,
 } from "../../client/collections/schema.ts";
-import { toBytes } from "../../client/keys.ts";
+import { toBytes } from "../../client/calls/keys.ts";
 import { encodeExtendedJson } from "../../proto/formats/extended_json.ts";
 
 Deno.test("realms: each check takes its own type of any realm, and no other type", () => {

@@ -1,4 +1,4 @@
-/** `split_integration_test.ts` has the history during splits. */
+/** `databases/split_integration_test.ts` has the history during splits. */
 
 import {
   assert,

@@ -1,4 +1,6 @@
-/** `split_integration_test.ts` has an undo during a split, and `outcomes/` its retries. */
+/**
+ * `databases/split_integration_test.ts` has an undo during a split, and `outcomes/` its retries.
+ */
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { hasCode } from "../../base/errors.ts";

@@ -12,7 +12,7 @@ import { assertEquals, assertGreater, assertMatch } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { type Client, connect } from "../../client/client.ts";
 import { openKv } from "../../client/denokv/kv.ts";
-import { keyOf } from "../../client/keys.ts";
+import { keyOf } from "../../client/calls/keys.ts";
 import type { Keyspace } from "../../client/keyspace.ts";
 import { LowLevel } from "../../client/low_level.ts";
 import { Users } from "../../client/users.ts";

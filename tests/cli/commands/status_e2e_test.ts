@@ -3,7 +3,7 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { setColorEnabled } from "@std/fmt/colors";
 import { HISTORY_ADVICE } from "../../../base/space_advice.ts";
-import type { DatabaseInfo } from "../../../client/databases.ts";
+import type { DatabaseInfo } from "../../../client/databases/databases.ts";
 import { overviewOf } from "../../../cli/commands/databases.ts";
 import { statusTable } from "../../../cli/commands/status.ts";
 import { noResponseText } from "../../../cli/connection.ts";

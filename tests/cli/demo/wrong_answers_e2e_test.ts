@@ -11,7 +11,7 @@ import { crash } from "../../../cli/demo/crash.ts";
 import { StepFailed } from "../../../cli/demo/report.ts";
 import * as steps from "../../../cli/demo/steps.ts";
 import type { NodeProcess } from "../../../cli/launch/launcher.ts";
-import { listIterator } from "../../../client/list_iterator.ts";
+import { listIterator } from "../../../client/calls/list_iterator.ts";
 import type { Change, Client, Entry } from "../../../client/client.ts";
 import { startNode } from "../../../mod.ts";
 import { PATIENT, type TestCluster } from "../../harness/cluster.ts";

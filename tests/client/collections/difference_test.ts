@@ -12,7 +12,7 @@ import {
 } from "../../../client/collections/difference.ts";
 import { InvalidValueError } from "../../../client/collections/invalid_value.ts";
 import { parseJson, toStored } from "../../../client/collections/schema.ts";
-import { toBytes } from "../../../client/keys.ts";
+import { toBytes } from "../../../client/calls/keys.ts";
 import { decodeExtendedJson } from "../../../proto/formats/extended_json.ts";
 
 Deno.test("difference: two values are equal if they have no differences", () => {

@@ -7,7 +7,7 @@
  */
 
 import { deepStrictEqual, ok, rejects } from "node:assert/strict";
-import { toBytes } from "../../../client/keys.ts";
+import { toBytes } from "../../../client/calls/keys.ts";
 import { updated } from "../../../client/collections/rewrite.ts";
 import { InvalidValueError } from "../../../client/collections/invalid_value.ts";
 import {

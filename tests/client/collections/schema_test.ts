@@ -2,7 +2,7 @@
 
 import { assertEquals, assertRejects, assertThrows } from "@std/assert";
 import { z } from "zod";
-import { toBytes } from "../../../client/keys.ts";
+import { toBytes } from "../../../client/calls/keys.ts";
 import { updated } from "../../../client/collections/rewrite.ts";
 import { InvalidValueError } from "../../../client/collections/invalid_value.ts";
 import {

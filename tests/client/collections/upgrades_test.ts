@@ -15,8 +15,8 @@ import {
   type ValueFormat,
 } from "../../../client/collections/schema.ts";
 import type { RecordUpgrade } from "../../../client/collections/upgrades.ts";
-import { toBytes } from "../../../client/keys.ts";
-import { Entry } from "../../../client/result.ts";
+import { toBytes } from "../../../client/calls/keys.ts";
+import { Entry } from "../../../client/calls/result.ts";
 
 interface InEuros {
   euros: number;

@@ -12,7 +12,7 @@ import { assert, assertEquals } from "@std/assert";
 import { SYSTEM_CLOCK } from "../../../base/clock.ts";
 import { encode, Reader } from "../../../base/protobuf.ts";
 import type { ClientCall } from "../../../client/transport/channel.ts";
-import { HistoryHold } from "../../../client/history_hold.ts";
+import { HistoryHold } from "../../../client/keys/history_hold.ts";
 import { Endpoints } from "../../../client/transport/endpoints.ts";
 import { LogPositions } from "../../../client/transport/log_positions.ts";
 import { PendingOperation } from "../../../client/transport/pending_operation.ts";

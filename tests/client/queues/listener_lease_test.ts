@@ -1,6 +1,6 @@
 import { assertEquals } from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";
-import type { Owner } from "../../../client/owner.ts";
+import type { Owner } from "../../../client/databases/shard_owner.ts";
 import { ListenerLease } from "../../../client/queues/listener_lease.ts";
 import { JUMP_CHECK_MS } from "../../../client/transport/elapsed_time.ts";
 import { FakeTime } from "../fake_time.ts";

@@ -9,7 +9,7 @@ import {
   type Queue,
 } from "../../../client/client.ts";
 import { LowLevel } from "../../../client/low_level.ts";
-import { QUEUE_PATH } from "../../../client/queue_message.ts";
+import { QUEUE_PATH } from "../../../client/operations/queue_message.ts";
 import { holderName } from "../../../client/transport/runtime.ts";
 import { QUEUES_GET_QUEUE } from "../../../proto/generated/kvstore_client.ts";
 import { eventually } from "../../harness/cluster.ts";

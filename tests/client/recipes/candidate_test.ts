@@ -3,10 +3,10 @@
 import { assertEquals, assertMatch } from "@std/assert";
 import { DkvError, type ErrorCode } from "../../../base/errors.ts";
 import { delay } from "../../../base/timer.ts";
-import type { CallOptions } from "../../../client/arguments.ts";
+import type { CallOptions } from "../../../client/calls/arguments.ts";
 import type { KeyValue } from "../../../client/key_value.ts";
-import { Lease } from "../../../client/lease.ts";
-import { Prefix } from "../../../client/prefix.ts";
+import { Lease } from "../../../client/keys/lease.ts";
+import { Prefix } from "../../../client/calls/prefix.ts";
 import { type Contest, win } from "../../../client/recipes/candidate.ts";
 import { FakeTime } from "../fake_time.ts";
 

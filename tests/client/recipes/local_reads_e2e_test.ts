@@ -15,7 +15,7 @@ import {
   type Mirror,
   unchecked,
 } from "../../../client/client.ts";
-import { toRange } from "../../../client/keys.ts";
+import { toRange } from "../../../client/calls/keys.ts";
 import { LowLevel } from "../../../client/low_level.ts";
 import { Users } from "../../../client/users.ts";
 import { HISTORY_METHODS } from "../../../proto/generated/kvstore_client.ts";

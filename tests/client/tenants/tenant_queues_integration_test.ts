@@ -8,7 +8,7 @@ import { encode } from "../../../base/protobuf.ts";
 import { delay } from "../../../base/timer.ts";
 import { type Client, connect, type Queue } from "../../../client/client.ts";
 import { LowLevel } from "../../../client/low_level.ts";
-import { QUEUE_PATH } from "../../../client/queue_message.ts";
+import { QUEUE_PATH } from "../../../client/operations/queue_message.ts";
 import { Users } from "../../../client/users.ts";
 import { layoutOf, ownerOf } from "../../../proto/formats/shard_layout.ts";
 import { QUEUES_LISTEN } from "../../../proto/generated/kvstore_client.ts";

@@ -4,7 +4,7 @@ import { assertEquals, assertLess } from "@std/assert";
 import { fetchBackup } from "../../../cli/backup.ts";
 import { openStream } from "../../../client/admin/response_stream.ts";
 import { type Client, connect } from "../../../client/client.ts";
-import { rangeOf } from "../../../client/keys.ts";
+import { rangeOf } from "../../../client/calls/keys.ts";
 import { LowLevel } from "../../../client/low_level.ts";
 import type { Channel } from "../../../client/transport/channel.ts";
 import { NodeConnection } from "../../../client/transport/connections.ts";

@@ -18,7 +18,7 @@ import {
   OutcomeUnknownError,
 } from "../../../client/client.ts";
 import { DkvError, hasCode } from "../../../base/errors.ts";
-import type { CallOptions } from "../../../client/arguments.ts";
+import type { CallOptions } from "../../../client/calls/arguments.ts";
 import { LowLevel } from "../../../client/low_level.ts";
 import { watchDeadlines } from "../../../client/transport/deadline_watcher.ts";
 import { eventually } from "../../harness/cluster.ts";

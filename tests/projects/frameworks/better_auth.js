@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { connect } from "@dkv/client";
 import { dkvAdapter } from "@dkv/client/better-auth";
 import { betterAuth } from "better-auth";
-import { Requests } from "../../../client/requests.ts";
+import { Requests } from "../../../client/keys/requests.ts";
 
 await using client = await connect(Deno.args[0], { timeoutMs: 60_000 });
 const { api, $context } = betterAuth({

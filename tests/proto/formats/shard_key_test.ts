@@ -5,7 +5,7 @@ import {
   shardKeyOfRange,
   shardOf,
 } from "../../../proto/formats/shard_key.ts";
-import { prefixEnd } from "../../../client/keys.ts";
+import { prefixEnd } from "../../../client/calls/keys.ts";
 
 const bytes = (text: string) => new TextEncoder().encode(text);
 const text = (key: Uint8Array | null) =>

@@ -1,0 +1,242 @@
+/**
+ * Checks the arguments of the client's methods, for programs in plain JavaScript. Without these
+ * checks, an array would become a wrong key, and a misspelled option would be ignored.
+ *
+ * Next to each type of options is a table that names the kind of each option, such as
+ * `CALL_OPTIONS`. `checkOptions` checks against such a table, and the type checker reports an
+ * option that the table lacks.
+ *
+ * @module
+ */
+
+import { isAbortSignal, isBytes } from "../../base/realms.ts";
+
+/**
+ * The key of an option that only the client sets. It is a symbol, so that the checks of a program's
+ * options pass it by.
+ *
+ * @internal
+ */
+export const STEP_OF: unique symbol = Symbol();
+
+/** A call of several steps, as one of its steps sees it (`transport/deadline.ts`). @internal */
+export interface WholeCall {
+  /** True if the call has the client's timeout, which starts again while the call waits in line. */
+  readonly isPatient: boolean;
+  /** Call when the store has answered a call ahead of the step, at `performance.now()`. */
+  moveUp(atMs: number): void;
+  /** Call when the store has answered the step. */
+  noteAnswer(): void;
+}
+
+/** Options of every operation. */
+export interface CallOptions {
+  /**
+   * Milliseconds after which the operation fails, retries included. Default: the `timeoutMs` passed
+   * to `connect`, or 5000. That default starts again while the operation waits in the client behind
+   * others that the store answers; a timeout that you pass here never does.
+   */
+  readonly timeoutMs?: number | undefined;
+  /**
+   * Aborts the operation. It rejects with the signal's reason, or with an `OutcomeUnknownError` if
+   * it is a write that was already sent.
+   */
+  readonly signal?: AbortSignal | undefined;
+  /** Set if `timeoutMs` is the time that a larger call has left. @internal */
+  readonly [STEP_OF]?: WholeCall | undefined;
+}
+
+/** What an argument must be, in words for the error message, and the function that checks it. */
+type KindCheck = readonly [string, (value: unknown) => boolean];
+
+const isObject = (value: unknown) =>
+  typeof value === "object" && value !== null;
+
+const isDuration = (value: unknown) => typeof value === "number" && value >= 0;
+
+const isFiniteDuration = (value: unknown) =>
+  isDuration(value) && value !== Infinity;
+
+const oneOf = (...words: string[]): KindCheck => [
+  `one of ${words.join(", ")}`,
+  (value) => words.some((word) => word === value),
+];
+
+const KINDS = {
+  bytes: [
+    "text or a Uint8Array",
+    (value) => typeof value === "string" || isBytes(value),
+  ],
+  text: ["text", (value) => typeof value === "string"],
+  name: [
+    "text that isn't empty",
+    (value) => typeof value === "string" && value !== "",
+  ],
+  boolean: ["true or false", (value) => typeof value === "boolean"],
+  number: [
+    "a number",
+    (value) => typeof value === "number" && !Number.isNaN(value),
+  ],
+  duration: ["a number from 0 on", isDuration],
+  durations: [
+    "an array of finite numbers from 0 on",
+    (value) =>
+      Array.isArray(value) &&
+      Array.from(value).every(isFiniteDuration),
+  ],
+  callback: ["a function", (value) => typeof value === "function"],
+  integer: ["a whole number", Number.isSafeInteger],
+  count: [
+    "a whole number from 1 on",
+    (value) => Number.isSafeInteger(value) && Number(value) > 0,
+  ],
+  size: [
+    "a whole number from 0 on",
+    (value) => Number.isSafeInteger(value) && Number(value) >= 0,
+  ],
+  operand: [
+    "a whole number",
+    (value) => typeof value === "bigint" || Number.isSafeInteger(value),
+  ],
+  cursor: [
+    "text or null",
+    (value) => typeof value === "string" || value === null,
+  ],
+  position: [
+    "a revision or a token",
+    (value) => typeof value === "string" || Number.isSafeInteger(value),
+  ],
+  ttl: [
+    "a number or null",
+    (value) => typeof value === "number" || value === null,
+  ],
+  lease: ["a bigint", (value) => typeof value === "bigint"],
+  signal: ["an AbortSignal", isAbortSignal],
+  tls: [
+    "true, false, an object or a function",
+    (value) => /boolean|function/.test(typeof value) || isObject(value),
+  ],
+  clusterId: [
+    "32 hexadecimal digits",
+    (value) => typeof value === "string" && /^[\da-f]{32}$/.test(value),
+  ],
+  array: ["an array", Array.isArray],
+  object: ["an object", isObject],
+  setting: [
+    "an object or null",
+    (value) => typeof value === "object" && !Array.isArray(value),
+  ],
+  /** For an option that its method checks by itself. */
+  any: ["anything", () => true],
+  access: oneOf("read", "write", "readWrite"),
+  relation: oneOf("equal", "notEqual", "less", "greater"),
+  function: oneOf("add", "min", "max", "append", "keep", "set"),
+  state: oneOf("ready", "blocked", "delayed", "running", "dead", "completed"),
+  part: oneOf("value", "progress", "result"),
+  encoding: oneOf("decimal", "uint64le"),
+} as const satisfies Readonly<Record<string, KindCheck>>;
+
+/** What an argument can be. */
+type ArgumentKind = keyof typeof KINDS;
+
+/** The allowed options, each with the kind of value that it must have. */
+export type Kinds = Readonly<Record<string, ArgumentKind>>;
+
+/**
+ * The property names of every member of a union. `keyof` has only the names that all members share.
+ */
+type NamesOf<Type> = Type extends unknown ? keyof Type : never;
+
+/** A table with every option of a type. */
+export type OptionKinds<Options> = Readonly<
+  Record<NamesOf<Options> & string, ArgumentKind>
+>;
+
+/** @throws {TypeError} if the argument isn't of this kind. */
+export function checkArgument(
+  name: string,
+  { kind, value }: { kind: ArgumentKind; value: unknown },
+): void {
+  const [expected, accepts] = KINDS[kind];
+  if (accepts(value)) return;
+  if (kind === "durations" && Array.isArray(value)) {
+    // Names the wrong item. Otherwise the message would say "must be an array …, not an array".
+    const at = value.findIndex((ms) => !isFiniteDuration(ms));
+    const shown = describe(value[at]);
+    throw new TypeError(
+      `${name}[${at}] must be a finite number from 0 on, not ${shown}`,
+    );
+  }
+  // A password must not reach a log, even if it has ended up in the wrong argument.
+  const isSecret = name === "password" ||
+    typeof value === "string" && kind === "object";
+  const shown = isSecret ? `of the type ${typeof value}` : describe(value);
+  throw new TypeError(`${name} must be ${expected}, not ${shown}`);
+}
+
+/** @throws {TypeError} if a key or value is neither text nor a `Uint8Array`. */
+export function checkBytes(
+  name: string,
+  value: unknown,
+): asserts value is string | Uint8Array {
+  // A shortcut for the usual case, because every put and get calls this function.
+  if (typeof value === "string" || isBytes(value)) return;
+  checkArgument(name, { kind: "bytes", value });
+}
+
+/** @throws {TypeError} if an option is unknown or isn't of its kind. */
+export function checkOptions(options: object, kinds: Kinds): void {
+  if (!isObject(options)) {
+    checkArgument("options", { kind: "object", value: options });
+  }
+  for (const name in options) {
+    const kind = Object.hasOwn(kinds, name) ? kinds[name] : undefined;
+    if (kind === undefined) {
+      const known = Object.keys(kinds).join(", ");
+      throw new TypeError(`Unknown option ${name}. The options are: ${known}`);
+    }
+    const value = (options as Record<string, unknown>)[name];
+    if (value !== undefined) checkArgument(name, { kind, value });
+  }
+}
+
+/** Shows a wrong value in an error message. Of an object or array, it shows only the type. */
+export function describe(value: unknown): string {
+  if (Array.isArray(value)) return "an array";
+  if (typeof value === "function") return "a function";
+  if (isObject(value)) return "an object";
+  return typeof value === "string" ? JSON.stringify(value) : String(value);
+}
+
+/**
+ * Counts how many of the options in `kinds` are present. Unlike `checkOptions`, it throws a
+ * `TypeError` for an option that is present but `undefined`.
+ */
+export function checkPresent(options: object, kinds: Kinds): number {
+  let count = 0;
+  for (const name in kinds) {
+    if (!(name in options)) continue;
+    const value = Reflect.get(options, name);
+    checkArgument(name, { kind: kinds[name]!, value });
+    count++;
+  }
+  return count;
+}
+
+export const CALL_OPTIONS = {
+  timeoutMs: "number",
+  signal: "signal",
+} as const satisfies OptionKinds<CallOptions>;
+
+/** Splits options into `timeoutMs` and `signal`, which limit the call, and all other options. */
+export function splitOptions<Options extends CallOptions>(
+  { timeoutMs, signal, [STEP_OF]: whole, ...others }: Options,
+): [CallOptions, Omit<Options, keyof CallOptions>] {
+  return [{ timeoutMs, signal, [STEP_OF]: whole }, others];
+}
+
+/** Only the options that limit a call. */
+export function limitsOf(options: CallOptions): CallOptions {
+  const { timeoutMs, signal, [STEP_OF]: whole } = options;
+  return { timeoutMs, signal, [STEP_OF]: whole };
+}

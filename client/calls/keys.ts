@@ -1,0 +1,204 @@
+/**
+ * Keys, values and ranges as programs pass them, and their bytes.
+ *
+ * @module
+ */
+
+import { DkvError } from "../../base/errors.ts";
+import { isBytes, isError } from "../../base/realms.ts";
+import type * as api from "../../proto/generated/kvstore_client.ts";
+import { checkOptions, checkPresent, type Kinds } from "./arguments.ts";
+import { fromLatin1, textOfKey, toLatin1 } from "../../base/latin1.ts";
+
+/** A key: text, which is stored as UTF-8, or bytes. Not empty. */
+export type Key = string | Uint8Array;
+
+/** A value: text, which is stored as UTF-8, or bytes. With its key, at most 8 MiB by default. */
+export type Value = string | Uint8Array;
+
+/**
+ * Converts a JavaScript value to JSON text, to store it; `Entry.json` parses it again.
+ *
+ * ```ts
+ * import { connect, json } from "@dkv/client";
+ *
+ * await using kv = await connect("127.0.0.1:50051");
+ * await kv.put("flight/7", json({ seats: 180 }));
+ * ```
+ *
+ * @throws {DkvError} MALFORMED if JSON can't represent it: `undefined`, a function, a bigint or a
+ * circular reference.
+ */
+export function json(value: unknown): string {
+  let text: string | undefined;
+  let cause: unknown;
+  try {
+    text = JSON.stringify(value);
+  } catch (error) {
+    cause = error;
+  }
+  if (text !== undefined) return text;
+  const why = isError(cause) ? cause.message.split("\n")[0] : typeof value;
+  const message = `JSON can't represent the value: ${why}`;
+  throw new DkvError("MALFORMED", message, { cause });
+}
+
+/**
+ * The keys from `start` (inclusive) to `end` (exclusive), in byte order. A read ignores an
+ * undefined bound. A delete and `History` throw a `TypeError` for an undefined bound, because they
+ * could change more keys than the program intends.
+ */
+export interface KeyRange {
+  /** The first key of the range. Default: the first key of the store. */
+  readonly start?: Key | undefined;
+  /** The first key after the range. Default: none, so that the range extends to the last key. */
+  readonly end?: Key | undefined;
+}
+
+/** Several keys: all with a prefix, or all in a range. */
+export type Keys = { readonly prefix: Key } | { readonly range: KeyRange };
+
+/** One key, all keys with a prefix, or all keys in a range. */
+export type Target = { readonly key: Key } | Keys;
+
+/**
+ * A key or a range that already includes the prefix of its client, as requests to the cluster need
+ * it.
+ *
+ * @internal
+ */
+export type FullTarget = Key | api.Range;
+
+/** @internal */
+export const KEYS = { prefix: "bytes", range: "object" } as const;
+/** @internal */
+export const TARGET = { key: "bytes", ...KEYS } as const;
+
+const RANGE = { start: "bytes", end: "bytes" } as const;
+
+/**
+ * Checks that exactly one of `key`, `prefix` and `range` is given. Otherwise, a misspelled or
+ * undefined option could select all keys.
+ */
+export function checkTarget(
+  target: object,
+  { optional = false } = {},
+): void {
+  const given = checkPresent(target, TARGET);
+  if (given > 1 || given === 0 && !optional) {
+    throw new TypeError("Expected one of key, prefix and range");
+  }
+  const { range }: { range?: KeyRange } = target;
+  if (range === undefined) return;
+  checkOptions(range, RANGE);
+  // A read may cover all keys anyway.
+  if (!optional) checkPresent(range, RANGE);
+}
+
+/**
+ * Checks the options of a call that covers all keys, unless it has a `key`, `prefix` or `range`.
+ */
+export function checkKeys(options: object, kinds: Kinds): void {
+  checkOptions(options, kinds);
+  checkTarget(options, { optional: true });
+}
+
+export function isKey(target: Key | object): target is Key {
+  return typeof target === "string" || isBytes(target);
+}
+
+/** Unlike `Array.isArray`, it also tells the compiler about a readonly array. */
+export function isKeyList(target: unknown): target is readonly Key[] {
+  return Array.isArray(target);
+}
+
+const encoder = new TextEncoder();
+
+/** Encodes text as UTF-8; returns bytes unchanged. */
+export function toBytes(text: string | Uint8Array): Uint8Array {
+  return typeof text === "string" ? encoder.encode(text) : text;
+}
+
+/** The bounds of `keys`. An empty `end` means no upper bound. */
+export function toRange(keys: Keys): api.Range {
+  if ("prefix" in keys) {
+    const start = toBytes(keys.prefix);
+    return { start, end: prefixEnd(start) };
+  }
+  const { start = "", end = "" } = keys.range;
+  return { start: toBytes(start), end: toBytes(end) };
+}
+
+/** The range with all keys of a target. */
+export function rangeOf(target: FullTarget): api.Range {
+  if (!isKey(target)) return target;
+  const start = toBytes(target);
+  return { start, end: keyAfter(start) };
+}
+
+/** The first key after all keys with this prefix; empty if there is none. */
+export function prefixEnd(prefix: Uint8Array): Uint8Array {
+  const last = prefix.findLastIndex((byte) => byte !== 0xff);
+  // Not `slice`, which doesn't copy a `Buffer`.
+  const end = new Uint8Array(prefix.subarray(0, last + 1));
+  if (last >= 0) end[last]!++;
+  return end;
+}
+
+/** The key that follows directly after `key`. */
+export function keyAfter(key: Uint8Array): Uint8Array {
+  const after = new Uint8Array(key.length + 1);
+  after.set(key);
+  return after;
+}
+
+export function toBase64Url(bytes: Uint8Array): string {
+  return btoa(toLatin1(bytes)).replace(/=+$/, "").replaceAll("+", "-")
+    .replaceAll("/", "_");
+}
+
+/** Reverses {@linkcode toBase64Url}. Returns null for text that this function can't have made. */
+export function fromBase64Url(text: string): Uint8Array | null {
+  if (!/^[\w-]*$/.test(text) || text.length % 4 === 1) return null;
+  const bytes = fromLatin1(
+    atob(text.replaceAll("-", "+").replaceAll("_", "/")),
+  );
+  return toBase64Url(bytes) === text ? bytes : null;
+}
+
+/**
+ * The name of a key: a string with one character for each of its bytes (Latin-1). Unlike keys,
+ * names can be looked up in a `Map`, and they sort like the bytes.
+ *
+ * @internal
+ */
+export function nameOf(key: Key): string {
+  return typeof key === "string" && isAscii(key) ? key : toLatin1(toBytes(key));
+}
+
+/**
+ * Reverses {@linkcode nameOf}. An ASCII key is returned as text, which is much faster to send than
+ * bytes.
+ *
+ * @internal
+ */
+export function keyOf(name: string): Key {
+  return isAscii(name) ? name : fromLatin1(name);
+}
+
+function isAscii(text: string): boolean {
+  return !/[^ -~]/.test(text);
+}
+
+/** A key for the message of an error, from its {@linkcode nameOf}. @internal */
+export function describeKey(name: string): string {
+  return `the key ${JSON.stringify(textOfKey(name.slice(0, 200)))}`;
+}
+
+/** The error for a string that isn't a valid cursor. @internal */
+export function foreignCursor(): DkvError {
+  return new DkvError("MALFORMED", "The cursor doesn't come from a page", {
+    advice:
+      "pass the cursor of the previous page unchanged, or none for the first page",
+  });
+}

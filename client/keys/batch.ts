@@ -1,0 +1,214 @@
+/**
+ * Reads and deletes several keys in one call.
+ *
+ * @module
+ */
+
+import { DkvError, hasCode } from "../../base/errors.ts";
+import { afterChange, allWrites } from "../../base/outcome.ts";
+import { toLatin1 } from "../../base/latin1.ts";
+import { CLIENT_LIMITS } from "../../base/client_limits.ts";
+import { shardKeyOf } from "../../proto/formats/shard_key.ts";
+import { type CallOptions, checkBytes } from "../calls/arguments.ts";
+import { bytesIn, copyPlainData } from "../calls/plain_data.ts";
+import { type Key, nameOf, toBytes } from "../calls/keys.ts";
+import type {
+  DeleteOptions,
+  DeleteResult,
+  GetOptions,
+  SnapshotOptions,
+} from "../operations/operation.ts";
+import type { Prefix } from "../calls/prefix.ts";
+import type { Requests } from "./requests.ts";
+import type { Entry } from "../calls/result.ts";
+import type { Deadline } from "../transport/deadline.ts";
+
+/**
+ * The most bytes that a transaction needs for the delete or comparison of a key, besides the key.
+ */
+const OPERATION_OVERHEAD_BYTES = 32;
+/** A delete of this many keys is never divided, so later calls needn't wait for its response. */
+const UNDIVIDED_KEYS_MAX = 8;
+
+/**
+ * Reads several keys. Keys with the same shard key are read at one revision.
+ *
+ * @internal
+ */
+export async function getMany(
+  requests: Requests,
+  keys: readonly Key[],
+  options: GetOptions,
+): Promise<(Entry | null)[]> {
+  const groups = groupsOf(requests, keys);
+  if (options.revision && groups.length > 1) {
+    const text =
+      `Each shard has its own revisions, so revision ${options.revision} needs keys with one shard key`;
+    throw new DkvError("CROSS_SHARD", text);
+  }
+  const entries = new Map<Key, Entry | null>();
+  const deadline = requests.deadline(options);
+  const isCurrent = !options.allowStale && !options.revision;
+  await Promise.all(groups.map(async (group) => {
+    const found = isCurrent && group.length > 1
+      ? await getTogether(requests, group, deadline)
+      : await getEach(requests, group, options);
+    for (const [at, key] of group.entries()) {
+      entries.set(key, found[at] ?? null);
+    }
+  }));
+  return keys.map((key) => entries.get(key) ?? null);
+}
+
+/**
+ * Reads keys at one current revision: with one transaction if their entries fit into its response,
+ * and otherwise one by one, at the revision of a snapshot.
+ */
+async function getTogether(
+  requests: Requests,
+  keys: readonly Key[],
+  deadline: Deadline,
+): Promise<(Entry | null)[]> {
+  const keysMax = CLIENT_LIMITS.transactionOperationsSettingMin;
+  const parts = partsOf(keys, { prefix: requests.prefix, keysMax });
+  // A snapshot that began only after a refusal would show the client's later writes.
+  const [snapshots, entries] = await Promise.all([
+    Promise.all(parts.map((part) => requests.snapshot(part, deadline.left()))),
+    parts.length === 1 ? getIfFitting(requests, keys, deadline.left()) : null,
+  ]);
+  return entries ?? await getEach(requests, keys, {
+    revision: Math.max(...snapshots.map((state) => state.storeRevision)),
+    hiddenUntilMs: Math.max(
+      ...snapshots.map((state) => state.hiddenUntilMs ?? 0),
+    ),
+    ...deadline.left(),
+  });
+}
+
+/** Reads keys with one transaction. Returns null if that would be too large. */
+async function getIfFitting(
+  requests: Requests,
+  keys: readonly Key[],
+  options: CallOptions,
+): Promise<(Entry | null)[] | null> {
+  const then = keys.map((key) => ({ type: "get" as const, key }));
+  try {
+    const { results } = await requests.transact({ then }, options);
+    return results.map((result) => result.type === "get" ? result.entry : null);
+  } catch (error) {
+    if (hasCode(error, "REQUEST_TOO_LARGE")) return null;
+    throw error;
+  }
+}
+
+function getEach(
+  requests: Requests,
+  keys: readonly Key[],
+  options: SnapshotOptions,
+): Promise<(Entry | null)[]> {
+  return Promise.all(keys.map((key) => requests.get(key, options)));
+}
+
+/**
+ * Deletes several keys, with one transaction for each shard key if the keys fit into one.
+ *
+ * @internal
+ */
+export function deleteMany(
+  requests: Requests,
+  keys: readonly Key[],
+  options: DeleteOptions,
+): Promise<DeleteResult> {
+  const keysMax = CLIENT_LIMITS.transactionOperationsMax;
+  const divide = (group: Key[]) =>
+    partsOf(group, { prefix: requests.prefix, keysMax });
+  const parts = groupsOf(requests, keys).flatMap(divide).map((part) => {
+    if (options.returnPrevious || part.length <= UNDIVIDED_KEYS_MAX) {
+      return deleteTogether(requests, part, options);
+    }
+    // Without a turn, a half could delete what the client has written since the call.
+    const copy = copyPlainData(part);
+    const targets = copy.map((key) => requests.prefix.key(key));
+    return requests.inTurn(
+      { ...options, targets, bytes: bytesIn(copy) },
+      (inTurn, deadline) => deleteOrHalve(inTurn, copy, deadline.left()),
+    );
+  });
+  return parts.length === 1 ? parts[0]! : allWrites(parts).then(sumOf);
+}
+
+async function deleteTogether(
+  requests: Requests,
+  keys: readonly Key[],
+  { returnPrevious = false, ...call }: DeleteOptions,
+): Promise<DeleteResult> {
+  const type = "delete" as const;
+  const then = keys.map((key) => ({ type, key, returnPrevious }));
+  const { revision, results } = await requests.transact({ then }, call);
+  const deletes = results.filter((result) => result.type === type);
+  return { ...sumOf(deletes), revision };
+}
+
+/** Only the store knows whether the index entries of the keys fit into one transaction. */
+async function deleteOrHalve(
+  requests: Requests,
+  keys: readonly Key[],
+  options: DeleteOptions,
+): Promise<DeleteResult> {
+  try {
+    return await deleteTogether(requests, keys, options);
+  } catch (error) {
+    if (keys.length === 1 || !hasCode(error, "REQUEST_TOO_LARGE")) throw error;
+  }
+  const middle = keys.length >> 1;
+  const first = await deleteOrHalve(requests, keys.slice(0, middle), options);
+  const second = deleteOrHalve(requests, keys.slice(middle), options);
+  return sumOf([
+    first,
+    await afterChange(second, "Only some of the keys were deleted"),
+  ]);
+}
+
+/** Adds up deletes, which have no common revision. */
+function sumOf(results: readonly DeleteResult[]): DeleteResult {
+  return {
+    revision: undefined,
+    deleted: results.reduce((sum, { deleted }) => sum + deleted, 0),
+    previous: results.flatMap(({ previous }) => previous),
+  };
+}
+
+/**
+ * Groups keys by their shard keys; all keys form one group if they must be in one shard. It
+ * throws for an invalid key, so that the caller sends nothing unless all keys are valid.
+ */
+function groupsOf(requests: Requests, keys: readonly Key[]): Key[][] {
+  const groups = new Map<string, Key[]>();
+  for (const key of new Set(keys)) {
+    checkBytes("key", key);
+    const shardKey = requests.home !== null
+      ? ""
+      : toLatin1(shardKeyOf(toBytes(requests.prefix.add(key))));
+    groups.get(shardKey)?.push(key) ?? groups.set(shardKey, [key]);
+  }
+  return [...groups.values()];
+}
+
+/** Divides keys into parts of at most `keysMax` keys, each of which fits into a request. */
+function partsOf(
+  keys: readonly Key[],
+  { prefix, keysMax }: { prefix: Prefix; keysMax: number },
+): Key[][] {
+  const parts: Key[][] = [];
+  let bytesLeft = 0;
+  for (const key of keys) {
+    const bytes = OPERATION_OVERHEAD_BYTES + nameOf(prefix.add(key)).length;
+    if (bytes > bytesLeft || parts.at(-1)!.length === keysMax) {
+      parts.push([]);
+      bytesLeft = CLIENT_LIMITS.valueBytesMax;
+    }
+    parts.at(-1)!.push(key);
+    bytesLeft -= bytes;
+  }
+  return parts;
+}

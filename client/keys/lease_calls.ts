@@ -1,0 +1,91 @@
+/**
+ * The calls that create, renew and end a lease. `Lease` makes them by itself, and `LowLevel` offers
+ * and documents them.
+ *
+ * @module
+ */
+
+import { DkvError, hasCode, lastFailureOf } from "../../base/errors.ts";
+import {
+  KEY_VALUE_GRANT,
+  KEY_VALUE_KEEP_ALIVE,
+  KEY_VALUE_REVOKE,
+} from "../../proto/generated/kvstore_client.ts";
+import type { CallOptions } from "../calls/arguments.ts";
+import type { Owner } from "../databases/shard_owner.ts";
+import { callOf, type RetryOptions } from "../transport/endpoints.ts";
+import { toBytes } from "../calls/keys.ts";
+import { errorOf, toInteger } from "../transport/messages.ts";
+import type { Requests } from "./requests.ts";
+
+/** @internal */
+export class LeaseCalls {
+  readonly #requests: Requests;
+
+  constructor(requests: Requests) {
+    this.#requests = requests;
+  }
+
+  async grant(
+    options: RetryOptions & { ttlMs: number; lease?: bigint },
+  ): Promise<{ lease: bigint; ttlMs: number }> {
+    // The client chooses a random id. The store's own ids would start over if the database were
+    // created again, and an old holder could then renew or revoke another program's lease.
+    const { ttlMs, lease = randomLeaseId(), ...call } = options;
+    // The key binds the lease to its shard key, so that a split keeps the lease with its keys.
+    const { shards, home } = this.#requests;
+    const key = shards.isSharded && home !== null ? toBytes(home) : undefined;
+    const request = { lease, ttlMs: toInteger(ttlMs), key };
+    for (const leases of shards.laterLeases) leases.add(lease);
+    await this.owner.write(KEY_VALUE_GRANT, request, call);
+    return { lease, ttlMs };
+  }
+
+  async revoke(lease: bigint, options: RetryOptions = {}): Promise<void> {
+    await this.owner.write(KEY_VALUE_REVOKE, { lease }, options);
+  }
+
+  async keepAlive(
+    lease: bigint,
+    options: CallOptions = {},
+  ): Promise<{ ttlMs: number }> {
+    const call = callOf(KEY_VALUE_KEEP_ALIVE, { lease });
+    return await this.owner.retry(async (endpoint, attempt) => {
+      const { ttlMs, error } = await endpoint.call(call, attempt);
+      if (error !== null) throw errorOf(error);
+      return { ttlMs };
+    }, { ...options, write: true }).catch((error) => {
+      // A renewal has no stored result. But once the lease is gone, so is the effect of any copy.
+      const last = lastFailureOf(error);
+      throw hasCode(last, "LEASE_NOT_FOUND", "DATABASE_REPLACED")
+        ? last
+        : error;
+    });
+  }
+
+  /**
+   * The way to the shard that keeps this client's leases.
+   *
+   * @throws {DkvError} CROSS_SHARD unless all keys of this client are in one shard.
+   */
+  get owner(): Owner {
+    const { home } = this.#requests;
+    if (home !== null) return this.#requests.ownerOf(home);
+    const text =
+      'A lease belongs to one shard. Create and use it with a client for a prefix, such as kv.prefix("ann/")';
+    throw new DkvError("CROSS_SHARD", text, {
+      advice: "use the client of a prefix or a tenant",
+    });
+  }
+}
+
+/**
+ * A random positive id below 2^53. Other programs see the id in entries, and some generated clients
+ * throw on a number that JavaScript can't hold exactly.
+ *
+ * @internal
+ */
+export function randomLeaseId(): bigint {
+  const [bits = 0n] = crypto.getRandomValues(new BigUint64Array(1));
+  return (bits >> 11n) | 1n;
+}

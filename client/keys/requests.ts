@@ -1,0 +1,650 @@
+/**
+ * The requests that all operations on keys are built on. Each request gets the prefix of its
+ * client, and goes to the shards that have its keys.
+ *
+ * @module
+ */
+
+import { DkvError } from "../../base/errors.ts";
+import { prefixEnd, textOfKey } from "../../base/latin1.ts";
+import { NO_BYTES } from "../../base/protobuf.ts";
+import { pathOf } from "../../proto/formats/bookkeeping.ts";
+import type * as api from "../../proto/generated/kvstore_client.ts";
+import {
+  INDEXES_QUERY,
+  KEY_VALUE_COUNT,
+} from "../../proto/generated/kvstore_client.ts";
+import { type CallOptions, limitsOf, STEP_OF } from "../calls/arguments.ts";
+import { Contender } from "../waiting/contenders.ts";
+import { bytesIn, copyPlainData } from "../calls/plain_data.ts";
+import { closedError, type Connections } from "../transport/connections.ts";
+import { Deadline } from "../transport/deadline.ts";
+import type { QueryOperation, QueryResult } from "../operations/index_query.ts";
+import {
+  describeKey,
+  type FullTarget,
+  isKey,
+  type Key,
+  keyOf,
+  type Keys,
+  nameOf,
+  type Value,
+} from "../calls/keys.ts";
+import { list, listedKeys, merge, type ScanOptions } from "./list.ts";
+import {
+  type CheckedTransaction,
+  definitionOf,
+  type DeleteResult,
+  type GetOptions,
+  type Operation,
+  type QueryReadOptions,
+  recordsOf,
+  type ResultOf,
+  type SnapshotResult,
+  transactRequest,
+  type TransactResult,
+  transactResult,
+} from "../operations/operation.ts";
+import { toInteger } from "../transport/messages.ts";
+import type { SubmitOptions } from "../transport/operation_lifecycle.ts";
+import type { Request } from "../transport/pending_operation.ts";
+import type { PipelineResponse } from "../transport/pipeline.ts";
+import type { Owner } from "../databases/shard_owner.ts";
+import { Prefix } from "../calls/prefix.ts";
+import { QUEUE_CLIENT } from "../operations/queue_message.ts";
+import { HistoryHold } from "./history_hold.ts";
+import { NodeAffinity } from "../transport/node_affinity.ts";
+import { RangeDelete, type RangeDeleteOptions } from "./range_delete.ts";
+import type { Entry } from "../calls/result.ts";
+import type { Shard, ShardCall, Shards } from "../databases/shards.ts";
+import type { Turn } from "../waiting/turns.ts";
+
+/** One operation of {@linkcode LowLevel.batch}. */
+export type BatchOperation = Extract<
+  Operation,
+  { readonly type: "put" | "get" | "delete" }
+>;
+
+/** @internal */
+export class Requests {
+  readonly shards: Shards;
+  readonly connections: Connections;
+  readonly prefix: Prefix;
+  /**
+   * A key with the shard key of all keys of this client; null if they can be in different shards.
+   */
+  readonly home: Key | null;
+  readonly #homeHash: number | null;
+  /**
+   * True for the requests of a call whose turn has come, as in {@linkcode inTurn}. They ignore
+   * turns, because they would otherwise wait for their own call, or for later calls.
+   */
+  readonly hasTurn: boolean;
+  /**
+   * For the client of a tenant: the tenant's prefix as latin1, such as `acme/`. Otherwise empty.
+   */
+  readonly tenantPrefix: string;
+  #root: Requests | undefined;
+  #withTurn: Requests | undefined;
+
+  /** By default, the requests for the whole database. */
+  constructor(
+    shards: Shards,
+    {
+      prefix = new Prefix(""),
+      home = homeOf(shards, prefix),
+      hasTurn = false,
+      tenantPrefix = "",
+    }: Partial<Pick<Requests, "prefix" | "home" | "hasTurn" | "tenantPrefix">> =
+      {},
+  ) {
+    this.shards = shards;
+    this.connections = shards.endpoints.connections;
+    this.prefix = prefix;
+    this.home = home;
+    this.#homeHash = home === null ? null : shards.hashOf(home);
+    this.hasTurn = hasTurn;
+    this.tenantPrefix = tenantPrefix;
+  }
+
+  /** The requests for the keys that start with `start`. */
+  within(start: Key): Requests {
+    const prefix = new Prefix(this.prefix.add(start));
+    return new Requests(this.shards, {
+      prefix,
+      tenantPrefix: this.tenantPrefix,
+    });
+  }
+
+  /** The requests of the tenant whose keys begin with `start`, such as `acme/`. */
+  forTenant(start: Key): Requests {
+    return new Requests(this.shards, {
+      prefix: new Prefix(start),
+      tenantPrefix: nameOf(start),
+    });
+  }
+
+  /**
+   * Checks that one transaction may use all these keys. A tenant's transaction stays in its tenant
+   * also without shards, or the program would break on the day that its database gets shards.
+   *
+   * @throws {DkvError} CROSS_SHARD
+   */
+  checkTogether(targets: readonly FullTarget[]): void {
+    if (this.tenantPrefix !== "") {
+      for (const target of targets) checkInTenant(target, this.tenantPrefix);
+    }
+    this.shards.checkShardKeys(targets);
+  }
+
+  /**
+   * Requests that go to the shard of `key`, whatever their own keys are, and that add `prefix` to
+   * their keys. Neither `key` nor `prefix` gets the prefix of this client.
+   */
+  beside(key: Key, prefix: Prefix = new Prefix("")): Requests {
+    return new Requests(this.shards, { prefix, home: key });
+  }
+
+  /** The same requests without copies of entries, for a reader that keeps none of their bytes. */
+  forParser(): Requests {
+    const { shards, home, hasTurn, tenantPrefix } = this;
+    const prefix = new Prefix(this.prefix.add(""), { keepsViews: true });
+    return new Requests(shards, { prefix, home, hasTurn, tenantPrefix });
+  }
+
+  /** The same requests without the prefix. */
+  get root(): Requests {
+    return this.#root ??= new Requests(this.shards, { hasTurn: this.hasTurn });
+  }
+
+  /** The same requests for a call whose turn has come: see {@linkcode hasTurn}. */
+  withTurn(): Requests {
+    const { shards, prefix, home, tenantPrefix } = this;
+    return this.#withTurn ??= new Requests(shards, {
+      prefix,
+      home,
+      tenantPrefix,
+      hasTurn: true,
+    });
+  }
+
+  deadline(limits: CallOptions): Deadline {
+    return new Deadline(limits, this.connections);
+  }
+
+  /**
+   * Creates the object with which an update or a transaction waits for other calls after a
+   * conflict.
+   */
+  contender(deadline: Deadline): Contender {
+    const { timeoutMs } = this.connections;
+    return new Contender(this.shards.conflictQueues, { deadline, timeoutMs });
+  }
+
+  /**
+   * Runs a call that has several steps, and keeps its place in the order of calls
+   * (`waiting/turns.ts`): it begins after the earlier calls on `targets`, and later calls on these
+   * keys wait until it ends.
+   */
+  async inTurn<Result>(
+    options: CallOptions & {
+      readonly targets: readonly FullTarget[];
+      /** The size of the request that waits, as in `Turns.take`. */
+      readonly bytes?: number | Promise<number>;
+    },
+    call: (
+      requests: Requests,
+      deadline: Deadline,
+      turn: Turn,
+    ) => Promise<Result>,
+  ): Promise<Result> {
+    if (this.connections.isClosing) throw closedError();
+    const deadline = this.deadline(options);
+    const turn = this.shards.turns.take(options.targets, options.bytes ?? 0);
+    try {
+      for (const line of turn.lines) deadline.join(line);
+      if (turn.ready !== null) {
+        await deadline.waitInLine(turn.ready, turn.lines);
+      }
+      return await call(this.withTurn(), deadline, turn);
+    } finally {
+      turn.end();
+    }
+  }
+
+  /**
+   * Hands a request to the pipeline, usually at once. The request first waits for a turn if an
+   * earlier call has a turn on one of its keys, or if an asynchronous schema is still computing
+   * its messages.
+   */
+  #submit<Sent extends Request, Result>(
+    request: Sent,
+    options:
+      & SubmitOptions<PipelineResponse<Sent["type"]>, Result>
+      & {
+        readonly shardHash: number;
+        /** Completes a copy of the request, in place, before the copy is sent. */
+        readonly complete?: ((request: Sent) => Promise<void>) | undefined;
+      },
+  ): Promise<Result> {
+    const { shards } = this, { turns } = shards;
+    const mustWait = options.complete ||
+      !this.hasTurn && turns.isTaken(options.targets);
+    if (!mustWait) {
+      const marked = this.hasTurn ? { ...options, hasTurn: true } : options;
+      return shards.at(options.shardHash).pipeline.submit(request, marked);
+    }
+    // The program may reuse its buffers while the request waits.
+    const [copy, targets] = copyPlainData([request, options.targets] as const);
+    const waiting = { ...options, bytes: bytesIn(copy) };
+    return this.inTurn(waiting, async (_, deadline) => {
+      if (options.complete) await deadline.wait(options.complete(copy));
+      const left = { ...options, targets, hasTurn: true, ...deadline.left() };
+      // The array keeps `inTurn` from awaiting the response. The turn can end now, because from
+      // here on the pipeline keeps the order.
+      return [shards.at(options.shardHash).pipeline.submit(copy, left)];
+    }).then(([result]) => result!);
+  }
+
+  async get(key: Key, options?: GetOptions): Promise<Entry | null> {
+    return (await this.run({ type: "get", key, ...options })).entry;
+  }
+
+  /** Runs an operation that needs no transaction. */
+  run<Single extends BatchOperation & GetOptions>(
+    operation: Single,
+  ): Promise<ResultOf<Single["type"]>>;
+  run(operation: BatchOperation & GetOptions): Promise<unknown> {
+    if (operation.type === "delete" && !("key" in operation)) {
+      return this.deleteRange(operation);
+    }
+    const definition = definitionOf(operation);
+    const request = definition.request(operation, this.prefix);
+    const targets = definition.targets(request);
+    if (operation.type === "put") this.shards.keyWrites++;
+    const options = {
+      write: definition.writes,
+      shardHash: this.#homeHash ?? this.shards.hashOf(targets[0])!,
+      // No other call can change what an earlier revision has, and a stale read may be outdated
+      // anyway.
+      targets: operation.revision || operation.allowStale ? [] : targets,
+      convert: this.#convert,
+      timeoutMs: operation.timeoutMs,
+      signal: operation.signal,
+      [STEP_OF]: operation[STEP_OF],
+    };
+    return this.#submit(request, options);
+  }
+
+  /** Deletes a prefix or a range, in all shards that can have its keys. */
+  deleteRange(options: Keys & RangeDeleteOptions): Promise<DeleteResult> {
+    const range = this.prefix.range(options);
+    const shardHash = this.#homeHash ?? this.shards.hashOf(range);
+    return new RangeDelete(this, { ...options, shardHash }).run(range);
+  }
+
+  /**
+   * Converts the response to a put, get or delete. All calls share this function, which saves a
+   * closure for each call.
+   */
+  readonly #convert = (response: PipelineResponse<BatchOperation["type"]>) =>
+    definitionOf(response).result(response, this.prefix);
+
+  /**
+   * Reads one page of an index. Like a list, it has no place in the order of calls.
+   *
+   * @throws {DkvError} CROSS_SHARD, at once, if the prefix doesn't determine the shard.
+   */
+  query(
+    query: QueryOperation & QueryReadOptions & CallOptions,
+  ): Promise<QueryResult> {
+    // The pipeline would retry.
+    if (this.connections.readOnce) return this.#queryOneNode(query);
+    const request = definitionOf(query).request(query, this.prefix);
+    return this.#submit(request, {
+      write: false,
+      shardHash: this.#shardHashOfIndex(request.range.index),
+      targets: [],
+      convert: this.#convertQuery,
+      ...limitsOf(query),
+    });
+  }
+
+  readonly #convertQuery = (response: PipelineResponse<"query">) =>
+    definitionOf(response).result(response, this.prefix);
+
+  /**
+   * Reads the pages of a query up to its limit, all at the revision of the first page. Each page
+   * has the whole timeout. `expected` is how many records the caller will probably consume, which
+   * sizes the first page.
+   */
+  async *queryPages(
+    query: QueryOperation & QueryReadOptions & CallOptions,
+    expected = Infinity,
+  ): AsyncGenerator<QueryResult, void, undefined> {
+    let left = query.limit ?? Infinity;
+    let hold: HistoryHold | undefined;
+    const affinity = new NodeAffinity();
+    try {
+      for (let rest = query; left > 0; expected = Infinity) {
+        const limit = toInteger(Math.max(1, Math.min(left, expected)));
+        const page = await (query.allowStale
+          ? this.#queryOneNode({ ...rest, limit }, affinity)
+          : this.query({ ...rest, limit }));
+        left = page.more ? left - page.entries.length : 0;
+        if (left > 0) {
+          hold ??= this.#holdForQuery(query, page.revision);
+        } else hold?.release();
+        yield page;
+        const { revision, hiddenUntilMs, positions } = page;
+        const after = positions.at(-1);
+        rest = { ...query, revision, hiddenUntilMs, after, offset: undefined };
+      }
+    } finally {
+      hold?.release();
+    }
+  }
+
+  #holdForQuery(
+    query: QueryOperation & QueryReadOptions & CallOptions,
+    revision: number,
+  ): HistoryHold {
+    const { index } = definitionOf(query).request(query, this.prefix).range;
+    const { shards } = this, shard = shards.at(this.#shardHashOfIndex(index));
+    return new HistoryHold(shard.endpoints, {
+      follows: { shards, shard },
+      range: recordsOf(index),
+      revision,
+      isPast: Boolean(query.revision),
+      allowStale: query.allowStale,
+      signal: query.signal,
+    });
+  }
+
+  /**
+   * Reads a page of a stale query. The pipeline would send each page to another node, which
+   * may not have reached the revision of the first page.
+   */
+  async #queryOneNode(
+    query: QueryOperation & QueryReadOptions & CallOptions,
+    affinity?: NodeAffinity,
+  ): Promise<QueryResult> {
+    const request = definitionOf(query).request(query, this.prefix);
+    const owner = this.ownerOfIndex(request.range.index);
+    const { timeoutMs, signal } = query;
+    const call = { timeoutMs, signal, read: { allowStale: true, affinity } };
+    const response = await owner.call(INDEXES_QUERY, request, call);
+    return this.#convertQuery({ type: "query", ...response });
+  }
+
+  /** @throws {DkvError} CROSS_SHARD if the prefix of the index doesn't determine the shard. */
+  ownerOfIndex(index: api.Index): Owner {
+    return this.shards.ownerOf(this.#shardHashOfIndex(index));
+  }
+
+  #shardHashOfIndex(index: api.Index): number {
+    const hash = this.#homeHash ?? this.shards.hashOf(recordsOf(index));
+    if (hash !== null) return hash;
+    const prefix = JSON.stringify(textOfKey(index.prefix));
+    throw new DkvError(
+      "CROSS_SHARD",
+      `An index must be in one shard, but the keys that start with ${prefix} can be in different shards. Use a prefix that includes the first "/" of the keys`,
+      { advice: "use a longer prefix, or declare the index with `kv.tenants`" },
+    );
+  }
+
+  /** @throws {DkvError} CROSS_SHARD, also for the guard of a lock in another shard. */
+  transact(
+    transaction: CheckedTransaction,
+    options: CallOptions,
+  ): Promise<SnapshotResult> {
+    this.#checkQueues(transaction);
+    const request = transactRequest(transaction, this.prefix);
+    const { targets, write } = footprintOf(request);
+    this.checkTogether(targets);
+    if (write) this.shards.keyWrites++;
+    return this.#submit(request, {
+      write,
+      // The only key may be the guard of a lock that isn't below this client's prefix.
+      shardHash: this.shards.hashOf(targets[0] ?? this.home ?? NO_BYTES)!,
+      targets,
+      complete: completion(transaction, 0),
+      convert: (response) => transactResult(response, this.prefix),
+      ...limitsOf(options),
+    });
+  }
+
+  /**
+   * Finds a revision at which to read some keys of one shard. It has a place in the order of the
+   * calls on each key, so the revision includes this client's earlier writes, and no later write.
+   */
+  snapshot(
+    keys: readonly Key[],
+    options: CallOptions,
+  ): Promise<SnapshotResult> {
+    // The result of the comparison doesn't matter. Its key makes a shard that has split refuse.
+    const compares = [{ key: keys[0]!, version: 0 }];
+    const request = transactRequest(
+      { compares, isSnapshot: true },
+      this.prefix,
+    );
+    const targets = keys.map((key) => this.prefix.key(key));
+    this.checkTogether(targets);
+    return this.#submit(request, {
+      write: false,
+      shardHash: this.shards.hashOf(targets[0]!)!,
+      targets,
+      convert: (response) => transactResult(response, this.prefix),
+      ...limitsOf(options),
+    });
+  }
+
+  /**
+   * Refuses the queues of other clients. A request names only the path of a queue, so a job for
+   * another database would go to the queue with the same path in this database.
+   */
+  #checkQueues(transaction: CheckedTransaction): void {
+    const isForeign = (operation: Operation) =>
+      operation.type === "enqueue" && typeof operation.queue === "object" &&
+      operation.queue[QUEUE_CLIENT] !== this.shards;
+    if (
+      transaction.then?.some(isForeign) || transaction.else?.some(isForeign)
+    ) {
+      throw new TypeError("Expected a queue of the transaction's client");
+    }
+  }
+
+  /**
+   * Sends a change of a queue, in one commit with the program's `transaction` if there is one. The
+   * change follows this client's earlier calls on the queue. A handler's change follows only the
+   * earlier changes of its own message, so that handlers needn't wait for each other.
+   */
+  changeQueue(
+    queue: Key,
+    { change, transaction = {}, timeoutMs, signal }: CallOptions & {
+      change: api.Operation;
+      transaction?: CheckedTransaction;
+    },
+  ): Promise<TransactResult & api.QueueChangeResponse> {
+    this.#checkQueues(transaction);
+    const request = transactRequest(transaction, this.prefix);
+    const { targets } = footprintOf(request);
+    this.checkTogether([queue, ...targets]);
+    const isHandler = change.type === "finish" || change.type === "report";
+    targets.push(isHandler ? nameOf(queue) + change.id : queue);
+    const then = [change, ...request.then];
+    return this.#submit({ ...request, then }, {
+      write: true,
+      shardHash: this.shardHashOf(queue),
+      targets,
+      complete: completion(transaction, 1),
+      convert: ({ results: [first, ...results], ...response }) => ({
+        ...first && "count" in first ? first : { count: 0 },
+        ...transactResult({ ...response, results }, this.prefix),
+      }),
+      timeoutMs,
+      signal,
+    });
+  }
+
+  /**
+   * Adds one message to a queue, and returns the id of the message. `lateValue` replaces the value
+   * of the message, if an asynchronous schema is still computing that value.
+   */
+  enqueue(
+    message: api.EnqueueRequest,
+    { lateValue, timeoutMs, signal }: CallOptions & {
+      lateValue: Promise<Value> | undefined;
+    },
+  ): Promise<string> {
+    // The call may fail for another reason before anything awaits the schema.
+    lateValue?.catch(() => {});
+    const request = { type: "enqueue", ...message } as const;
+    return this.#submit(request, {
+      write: true,
+      shardHash: this.shardHashOf(message.queue),
+      targets: [message.queue],
+      complete: lateValue && (async (copy) => {
+        Object.assign(copy, { value: await lateValue });
+      }),
+      convert: ({ id }) => id,
+      timeoutMs,
+      signal,
+    });
+  }
+
+  /** Ends deliveries of one queue, in one transaction that follows no other call. */
+  finishMessages(
+    then: readonly Extract<api.Operation, { type: "finish" }>[],
+  ): Promise<void> {
+    const request = { type: "transact", compares: [], then, else: [] } as const;
+    const shardHash = this.shardHashOf(then[0]!.queue);
+    return this.shards.at(shardHash).pipeline
+      .submit(request, { write: true, shardHash, targets: [], convert() {} });
+  }
+
+  /** See `Shards.hashOf`. The key must already include the prefix of this client. */
+  shardHashOf(key: Key): number {
+    return this.#homeHash ?? this.shards.hashOf(key)!;
+  }
+
+  /** The way to the shard of a key. The key must already include the prefix of this client. */
+  ownerOf(key: Key): Owner {
+    return this.shards.ownerOf(this.shardHashOf(key));
+  }
+
+  list(options: ScanOptions): AsyncGenerator<Entry, void, undefined> {
+    const { prefix, shards } = this;
+    const range = prefix.range(listedKeys(options));
+    const listIn = (parts: Shard[]): AsyncGenerator<Entry, void, undefined> => {
+      const lists = parts.map((shard) =>
+        list(shard.endpoints, {
+          ...options,
+          prefix,
+          range,
+          async instead(error) {
+            if (!shards.isSplit(error)) throw error;
+            return listIn(await shards.successors(shard, range, options));
+          },
+        })
+      );
+      return lists.length === 1 ? lists[0]! : merge(lists, options);
+    };
+    return listIn(this.shardsWith(range, options.revision));
+  }
+
+  async count(options: ScanOptions): Promise<number> {
+    const { revision = 0, allowStale = false, hiddenUntilMs } = options;
+    const range = this.prefix.range(listedKeys(options));
+    const request = { range, revision, allowStale, hiddenUntilMs };
+    const read = { allowStale };
+    const responses = await this.across(
+      range,
+      options,
+      ({ endpoints }, left) =>
+        endpoints.call(KEY_VALUE_COUNT, request, { ...left, read }),
+    );
+    return responses.reduce((sum, { count }) => sum + count, 0);
+  }
+
+  /**
+   * Makes a call in each shard that can have keys of a range, and returns all results. If a shard
+   * has split, the call starts over in its successors.
+   */
+  across<Result>(
+    target: api.Range,
+    options: GetOptions,
+    call: ShardCall<Result>,
+  ): Promise<Result[]> {
+    const shards = this.shardsWith(target, options.revision);
+    return this.shards.across(shards, { ...options, target }, call);
+  }
+
+  /**
+   * The shards that can have some of these keys: one shard, or all shards.
+   *
+   * @throws {DkvError} CROSS_SHARD for a revision of several shards.
+   */
+  shardsWith(target: FullTarget, revision = 0): Shard[] {
+    const hash = this.#homeHash ?? this.shards.hashOf(target);
+    if (hash !== null) return [this.shards.at(hash)];
+    if (revision === 0) return this.shards.all;
+    throw new DkvError(
+      "CROSS_SHARD",
+      `Each shard has its own revisions, so revision ${revision} needs a key, or a prefix such as ann/`,
+    );
+  }
+}
+
+/** See {@linkcode Requests.home}. */
+function homeOf(shards: Shards, prefix: Prefix): Key | null {
+  const range = prefix.range({ prefix: "" });
+  return shards.hashOf(range) === null ? null : range.start;
+}
+
+/** @throws {DkvError} CROSS_SHARD for a key, range, queue or lock outside of a tenant. */
+function checkInTenant(target: FullTarget, tenantPrefix: string): void {
+  const path = pathOf(nameOf(isKey(target) ? target : target.start));
+  const endsInTenant = isKey(target) ||
+    target.end.length > 0 && nameOf(target.end) <= prefixEnd(tenantPrefix)!;
+  if (path.startsWith(tenantPrefix) && endsInTenant) return;
+  const tenant = JSON.stringify(textOfKey(tenantPrefix.slice(0, -1)));
+  throw new DkvError(
+    "CROSS_SHARD",
+    `A transaction of the tenant ${tenant} reaches outside of it, at ${
+      describeKey(path)
+    }`,
+    {
+      advice:
+        "use that key in a call of its own, or in a job that the transaction enqueues",
+    },
+  );
+}
+
+/**
+ * Returns a function that waits for the late messages of a transaction, and puts them into the
+ * transaction's request; undefined if there are none. In the request, `offset` other operations
+ * precede the transaction's own.
+ */
+function completion({ lateMessages }: CheckedTransaction, offset: number) {
+  return lateMessages && (async ({ then }: api.TransactRequest) => {
+    for (const { position, value } of await lateMessages) {
+      Object.assign(then[offset + position]!, { value });
+    }
+  });
+}
+
+/** The keys and ranges of a transaction, and whether it may change any. */
+function footprintOf(
+  request: api.TransactRequest,
+): { targets: FullTarget[]; write: boolean } {
+  const targets: FullTarget[] = request.compares.map(({ key, queried }) =>
+    queried ? keyOf(queried.range.index.prefix) : key
+  );
+  let write = false;
+  for (const operation of [...request.then, ...request.else]) {
+    targets.push(...definitionOf(operation).targets(operation));
+    write ||= definitionOf(operation).writes;
+  }
+  return { targets, write };
+}

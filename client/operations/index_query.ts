@@ -1,0 +1,327 @@
+/**
+ * What a program says about a query of an index, and the conversion to the messages of
+ * `proto/kvstore.proto`.
+ *
+ * @module
+ */
+
+import { isBytes, isDate } from "../../base/realms.ts";
+import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
+import {
+  encodeExtendedJson,
+  isPlainObject,
+} from "../../proto/formats/extended_json.ts";
+import { isSameIndex } from "../../proto/formats/index_definition.ts";
+import { IndexSelection } from "../../proto/formats/index_selection.ts";
+import { encodeValue } from "../../proto/formats/index_value.ts";
+import {
+  type JsonBinary,
+  type JsonDecimal,
+  type JsonObjectId,
+  unwrap,
+} from "../../proto/formats/json_wrappers.ts";
+import type * as api from "../../proto/generated/kvstore_client.ts";
+import {
+  checkArgument,
+  checkBytes,
+  checkOptions,
+  describe,
+  type OptionKinds,
+} from "../calls/arguments.ts";
+import {
+  foreignCursor,
+  fromBase64Url,
+  type Key,
+  nameOf,
+  toBase64Url,
+} from "../calls/keys.ts";
+import { Prefix } from "../calls/prefix.ts";
+import type { Entry } from "../calls/result.ts";
+
+/**
+ * An index of the JSON objects below a prefix. Two indexes are the same only if all their
+ * properties are equal.
+ */
+export interface IndexDefinition {
+  /** The index covers the keys that start with this prefix. */
+  readonly prefix: Key;
+  /** Any text that isn't empty. */
+  readonly name: string;
+  /**
+   * Paths into the value, such as `email` or `profile.city`. A new index has its name as its only
+   * field by default. Elsewhere, leave them out to mean the only index with this prefix and name.
+   */
+  readonly fields?: readonly string[] | undefined;
+  /** No two records may have the same values. Default: false. */
+  readonly unique?: boolean | undefined;
+  /** Texts that differ only in case are equal, by the case folding of Unicode. Default: false. */
+  readonly ignoreCase?: boolean | undefined;
+  /**
+   * The index has only the records with these values, by path: `{ deletedAt: null }`. Null also
+   * matches a missing field. Default: all records.
+   */
+  readonly where?: { readonly [path: string]: FieldValue } | undefined;
+}
+
+/** What an index can sort. The types sort in this order; all kinds of numbers sort together. */
+export type FieldValue =
+  | null
+  | boolean
+  | number
+  | bigint
+  | JsonDecimal
+  | string
+  | Date
+  | Uint8Array
+  | JsonBinary
+  | JsonObjectId;
+
+/** The records that a query selects. By default, all records that are in the index. */
+export interface IndexFilter {
+  /** The values of the first fields. Null also finds the records that lack the field. */
+  readonly equals?: readonly FieldValue[] | undefined;
+  /**
+   * Up to 1000 alternatives for the next field, or as arrays, for several next fields. They only
+   * select: the records are sorted by the fields after them, and then by key.
+   */
+  readonly anyOf?: readonly (FieldValue | readonly FieldValue[])[] | undefined;
+  /** Instead of `range`: the text with which the next field begins. */
+  readonly startsWith?: string | undefined;
+  /** The values of the next field. With only one bound, only values of its type match. */
+  readonly range?: {
+    /** The lowest value. */
+    readonly start?: FieldValue | undefined;
+    /** Exclusive. */
+    readonly end?: FieldValue | undefined;
+  } | undefined;
+}
+
+/** Reads one page of an index. Only a transaction without writes can have this operation. */
+export interface QueryOperation extends IndexFilter {
+  /** The kind of operation. */
+  readonly type: "query";
+  /** The index to read. */
+  readonly index: IndexDefinition;
+  /** Return at most this many records. A page ends after 1000 records or 512 KiB in any case. */
+  readonly limit?: number | undefined;
+  /** Start at the last record. */
+  readonly reverse?: boolean | undefined;
+  /**
+   * Start after this position, from the `positions` of an earlier result of the same query. If that
+   * query had the other direction, the position's own record comes first.
+   */
+  readonly after?: string | undefined;
+  /** Return no records, only their `count`. */
+  readonly countOnly?: boolean | undefined;
+}
+
+/** The result of a {@linkcode QueryOperation}. */
+export interface QueryResult {
+  /** The revision that was read. */
+  readonly revision: number;
+  /** The records. A record comes once, even if several elements of an array match. */
+  readonly entries: readonly Entry[];
+  /** For each record, its position in the query, as a string with one character per byte. */
+  readonly positions: readonly string[];
+  /** True if more records match. */
+  readonly more: boolean;
+  /** With `countOnly`: the number of matches. */
+  readonly count: number;
+  /** See `QueryResponse` in `proto/kvstore.proto`. @internal */
+  readonly hiddenUntilMs?: number | undefined;
+}
+
+/** The result of deleting by a query. */
+export interface QueryDeleteResult {
+  /** How many records were deleted. */
+  readonly deleted: number;
+}
+
+/**
+ * A comparison that holds if a query would still return the same records, and none of them has
+ * changed. See `QueriedRange` in `proto/kvstore.proto`.
+ *
+ * @internal
+ */
+export interface QueriedRange {
+  /** The query; for several pages, the query of the first page. */
+  readonly query: QueryOperation;
+  /** The position of the last record that was read. Default: all records were read. */
+  readonly last?: string | undefined;
+  /** The number of records that were read. */
+  readonly count: number;
+  /** The revision at which they were read. */
+  readonly revision: number;
+}
+
+const DEFINITION = {
+  prefix: "bytes",
+  name: "name",
+  fields: "array",
+  unique: "boolean",
+  ignoreCase: "boolean",
+  where: "object",
+} as const satisfies OptionKinds<IndexDefinition>;
+
+export const FILTER = {
+  equals: "array",
+  anyOf: "array",
+  startsWith: "text",
+  range: "object",
+} as const satisfies OptionKinds<IndexFilter>;
+
+const BOUNDS = { start: "any", end: "any" } as const;
+
+export function checkIndex(index: IndexDefinition): void {
+  checkArgument("index", { kind: "object", value: index });
+  checkBytes("prefix", index.prefix);
+  checkArgument("name", { kind: "name", value: index.name });
+  // The elements of a list of indexes have further properties, and may be passed as they are.
+  if (!("state" in index)) checkOptions(index, DEFINITION);
+  for (const value of index.fields ?? []) {
+    checkArgument("A field", { kind: "text", value });
+  }
+}
+
+export function checkQuery({ index, range }: QueryOperation): void {
+  checkIndex(index);
+  if (range !== undefined) checkOptions(range, BOUNDS);
+}
+
+/**
+ * Refuses a filter that may select more than the program means, because a value is undefined: a
+ * program that has lost a customer's name must not get, or delete, the orders of everyone.
+ */
+export function checkDefined(filter: object): void {
+  for (const [name, value] of Object.entries(filter)) {
+    if (!(name in FILTER) || name === "range") continue;
+    if (value !== undefined) continue;
+    throw new TypeError(
+      `The option ${name} of a query is undefined. For no filter, leave it out`,
+    );
+  }
+}
+
+/**
+ * Refuses to delete all records of an index, unless the program says so with an empty range. An
+ * undefined bound, which a read ignores, is refused too: the program may have lost its value.
+ */
+export function checkHasFilter(
+  { equals = [], anyOf, range, startsWith }: IndexFilter,
+): void {
+  for (const [name, bound] of Object.entries(range ?? {})) {
+    if (bound === undefined) {
+      throw new TypeError(`The option ${name} of a delete is undefined`);
+    }
+  }
+  if (equals.length > 0 || (anyOf ?? range ?? startsWith) !== undefined) return;
+  throw new TypeError(
+    "A delete needs equals, anyOf, range or startsWith. For all records, pass { range: {} }",
+  );
+}
+
+/** @throws {TypeError} if a condition has a value that no index can have. */
+export function toIndex(index: IndexDefinition, prefix: Prefix): api.Index {
+  const { name, fields = [], unique = false, ignoreCase, where } = index;
+  return {
+    prefix: nameOf(prefix.add(index.prefix)),
+    name,
+    fields,
+    unique,
+    ignoreCase: ignoreCase || undefined,
+    where: where && Object.entries(where).map(([field, value]) => (
+      { field, equals: encodeFieldValue(value) }
+    )),
+  };
+}
+
+/** True if two definitions with `fields` mean the same index. */
+export function isSameDefinition(
+  a: IndexDefinition,
+  b: IndexDefinition,
+): boolean {
+  const none = new Prefix("");
+  return isSameIndex(toIndex(a, none), toIndex(b, none));
+}
+
+/** What a query selects. Its index must have the whole definition. */
+export function selectionOf(
+  query: QueryOperation,
+  prefix: Prefix,
+): IndexSelection {
+  const range = toIndexRange(query, prefix);
+  return new IndexSelection(range.index, {
+    range,
+    reverse: query.reverse === true,
+    cursor: query.after,
+  });
+}
+
+/** @throws {TypeError} for a value that no index can have. */
+export function toIndexRange(
+  { index, equals = [], anyOf, range, startsWith }: Pick<
+    QueryOperation,
+    "index" | keyof IndexFilter
+  >,
+  prefix: Prefix,
+): api.IndexRange {
+  return {
+    index: toIndex(index, prefix),
+    equals: [...equals].map(encodeFieldValue),
+    anyOf: anyOf && { alternatives: [...anyOf].map(toAlternative) },
+    startsWith: startsWith === undefined
+      ? undefined
+      : encodeFieldValue(startsWith),
+    start: range?.start === undefined
+      ? undefined
+      : encodeFieldValue(range.start),
+    end: range?.end === undefined ? undefined : encodeFieldValue(range.end),
+  };
+}
+
+export function toQueriedRange(
+  { query, last = "", count, revision }: QueriedRange,
+  prefix: Prefix,
+): api.QueriedRange {
+  const { reverse = false, after: cursor = "" } = query;
+  const range = toIndexRange(query, prefix);
+  return { range, reverse, cursor, last, count, revision };
+}
+
+function toAlternative(
+  values: FieldValue | readonly FieldValue[],
+): api.IndexAlternative {
+  const all = Array.isArray(values) ? [...values] : [values];
+  return { equals: all.map(encodeFieldValue) };
+}
+
+function encodeFieldValue(value: FieldValue): string {
+  if (isFieldValue(value)) return encodeExtendedJson(value);
+  const given = isDate(value) ? "an invalid Date" : describe(value);
+  throw new TypeError(
+    `A value of a query or condition must be null, a boolean, a number, a bigint, text, a valid Date, a Uint8Array, or an id, UUID or decimal in Extended JSON, not ${given}`,
+  );
+}
+
+function isFieldValue(value: unknown): boolean {
+  if (isDate(value)) return !Number.isNaN(value.getTime());
+  if (typeof value === "number") return !Number.isNaN(value);
+  if (isPlainObject(value)) {
+    return encodeValue(value) !== null && unwrap(value) === undefined;
+  }
+  return typeof value === "string" || typeof value === "boolean" ||
+    typeof value === "bigint" || value === null ||
+    isBytes(value);
+}
+
+/** Turns a position in an index into a text that fits into a URL. @internal */
+export function cursorOf(position: string): string {
+  return toBase64Url(fromLatin1(position));
+}
+
+/** Reverses {@linkcode cursorOf}. @throws {DkvError} MALFORMED @internal */
+export function positionOf(cursor: string): string {
+  const bytes = fromBase64Url(cursor);
+  if (bytes !== null) return toLatin1(bytes);
+  throw foreignCursor();
+}

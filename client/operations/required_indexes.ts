@@ -1,0 +1,58 @@
+/**
+ * Writes that depend on unique indexes. An index that is missing or still being built lets
+ * duplicates in. So such a write names its indexes, and the store refuses it unless they are ready.
+ *
+ * @module
+ */
+
+import { type DkvError, hasCode } from "../../base/errors.ts";
+import type * as api from "../../proto/generated/kvstore_client.ts";
+import type { Deadline } from "../transport/deadline.ts";
+
+/** The option of a put that only collections can set: see `PutRequest` in `proto/kvstore.proto`. */
+export const REQUIRED_INDEXES: unique symbol = Symbol("required indexes");
+
+/** @internal */
+export interface RequiredIndexes {
+  readonly [REQUIRED_INDEXES]?: readonly api.Index[] | undefined;
+}
+
+/** The indexes of a collection that must be ready before a write. @internal */
+export interface CollectionIndexes {
+  /** The options for each put of the collection. */
+  readonly required: RequiredIndexes;
+  /** True if the indexes were ready when the client last heard of them. */
+  readonly isConfirmed: boolean;
+  /** Creates the missing indexes, and waits until the unique indexes are ready. */
+  untilReady(deadline: Deadline): Promise<void>;
+  /** Ends the confirmation, because the store has refused a write with this error. */
+  noteRefusal(error: DkvError): void;
+}
+
+/**
+ * Makes a write once the indexes of its collections are ready. If the store refuses the write
+ * because an index was dropped since, this waits for a new build, and repeats the write.
+ *
+ * @internal
+ */
+export async function writeWhenReady<Result>(
+  write: () => Promise<Result>,
+  { collections, deadline }: {
+    collections: readonly CollectionIndexes[];
+    deadline: Deadline;
+  },
+): Promise<Result> {
+  while (true) {
+    for (const collection of collections) {
+      if (!collection.isConfirmed) await collection.untilReady(deadline);
+    }
+    try {
+      return await write();
+    } catch (error) {
+      if (collections.length === 0 || !hasCode(error, "INDEX_NOT_READY")) {
+        throw error;
+      }
+      for (const collection of collections) collection.noteRefusal(error);
+    }
+  }
+}

@@ -1,0 +1,868 @@
+/**
+ * One run of a transaction's function, with optimistic concurrency control as in FoundationDB. All
+ * reads see one revision, the writes wait in memory, and the commit checks that everything read is
+ * still the same:
+ *
+ * ```text
+ *   read      check at the commit
+ *   key       the same modRevision, which is 0 if the key is absent
+ *   range     no key has a later modRevision, and the number of keys is the same
+ *   query     the same, for the records in a range of an index
+ *   count     the number of keys in a range, or of records in a range of an index, is the same
+ * ```
+ *
+ * So a transaction that writes takes effect at its commit, and a transaction that only reads takes
+ * effect at the revision of its reads. All keys in this module include the prefix of their client.
+ *
+ * @module
+ */
+
+import { DkvError, hasCode } from "../../base/errors.ts";
+import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
+import { isPromise } from "../../base/realms.ts";
+import type { LeaseOrDeadline } from "../../proto/formats/deadline.ts";
+import type { IndexSelection } from "../../proto/formats/index_selection.ts";
+import type { Range } from "../../proto/generated/kvstore_client.ts";
+import type { CallOptions } from "../calls/arguments.ts";
+import type { Contested, ContestedRange } from "../waiting/contenders.ts";
+import type { Deadline } from "../transport/deadline.ts";
+import {
+  type QueriedRange,
+  type QueryOperation,
+  type QueryResult,
+  selectionOf,
+} from "../operations/index_query.ts";
+import {
+  describeKey,
+  type FullTarget,
+  isKey,
+  type Key,
+  keyOf,
+  nameOf,
+  toBytes,
+  toRange,
+  type Value,
+} from "../calls/keys.ts";
+import type { ScanOptions } from "../keys/list.ts";
+import {
+  Atomic,
+  type CheckedTransaction,
+  type Compare,
+  type Expiry,
+  type Increment,
+  isUnchanged,
+  type Operation,
+  type TransactResult,
+} from "../operations/operation.ts";
+import { PendingIncrement } from "./pending_increment.ts";
+import type { Requests } from "../keys/requests.ts";
+import {
+  type CollectionIndexes,
+  writeWhenReady,
+} from "../operations/required_indexes.ts";
+import { Entry } from "../calls/result.ts";
+import {
+  includes,
+  overlap,
+  rangeOfSpan,
+  type Span,
+  spanOf,
+  without,
+} from "../calls/span.ts";
+import { KeyCounts } from "./count.ts";
+import { IndexChanges } from "./index_entries.ts";
+import { type Match, matchesAmong, mergeMatches } from "./query.ts";
+import { lookUpAll, WrittenKeys } from "./written_keys.ts";
+
+/** @internal */
+export type Commit = (
+  transaction: CheckedTransaction,
+  options: CallOptions,
+) => Promise<TransactResult>;
+
+/** Sees each wait of a transaction for the store. @internal */
+export type Observe = <Result>(call: Promise<Result>) => Promise<Result>;
+
+interface Put {
+  readonly value: Value;
+  readonly expiry: Expiry;
+  /** Set if a collection made the put. */
+  readonly indexes?: CollectionIndexes | undefined;
+}
+
+type Write = Put | null;
+
+/** What the commit will do to a key: either a write or an increment. */
+interface Change {
+  /** The name of the key. */
+  readonly position: string;
+  readonly write: Write | undefined;
+  readonly increment: PendingIncrement | undefined;
+}
+
+type Scan = Pick<ScanOptions, "expected" | "reverse" | "keysOnly">;
+
+/**
+ * A run keeps the entries that it has read, to answer repeated gets. Beyond this size, it forgets
+ * them, and reads them again if necessary.
+ */
+const CACHED_BYTES_MAX = 8 * 1024 * 1024;
+/** About the memory of an entry besides its key and value. */
+const ENTRY_BYTES = 200;
+
+/**
+ * The promise of a collection's write in a transaction. It records whether the program has awaited
+ * it. If not, nobody has seen its error, and the transaction must fail instead of committing
+ * without the write.
+ */
+class WritePromise<Result> extends Promise<Result> {
+  isAwaited = false;
+  hasFailed = false;
+
+  override then<Value = Result, Recovery = never>(
+    onValue?: ((result: Result) => Value | PromiseLike<Value>) | null,
+    onError?: ((error: unknown) => Recovery | PromiseLike<Recovery>) | null,
+  ): Promise<Value | Recovery> {
+    this.isAwaited = true;
+    return super.then(onValue, onError);
+  }
+}
+
+/** @internal */
+export class TransactionRun {
+  /** The requests for the whole database. */
+  readonly requests: Requests;
+  /** Builds the commit. Messages are added to it at once; checks and writes only in `commit`. */
+  readonly atomic: Atomic;
+  /**
+   * The comparisons of `Tx.guard`, such as that a lock is held. If one of them fails, the
+   * transaction throws, because running it again wouldn't help.
+   */
+  readonly guards: Compare[] = [];
+  /** True if the run enqueues or completes a message, and so must commit even without writes. */
+  changesQueue = false;
+  /**
+   * True once a read has found that this run can't go on: its revision was compacted, or an index
+   * wasn't ready at its revision. The transaction then runs again, even if the function has caught
+   * the error of that read.
+   */
+  isOvertaken = false;
+  /** True once the function has returned or failed. Further calls of its `Tx` then throw. */
+  isOver = false;
+  /** The revision of the commit, once it has put or deleted a key. */
+  committedRevision: number | undefined;
+  /** The time limit of all runs of the transaction together. */
+  readonly deadline: Deadline;
+  /** The writes that wait for the commit, by the name of their key; null for a delete. */
+  readonly #writes = new Map<string, Write>();
+  /** What the commit adds to stored values, by the name of their key, which isn't in `#writes`. */
+  readonly #increments = new Map<string, PendingIncrement>();
+  /** The name of the key for each change of `#writes` or `#increments` so far, in their order. */
+  readonly #log: string[] = [];
+  /** Where `#log` has the first write of each key. A query ignores the writes after its start. */
+  readonly #replacedAt = new Map<string, number>();
+  readonly #byName = new WrittenKeys(this.#log, (name): Change[] => {
+    const write = this.#writes.get(name);
+    const increment = this.#increments.get(name);
+    const isChanged = write !== undefined || increment !== undefined;
+    return isChanged ? [{ position: name, write, increment }] : [];
+  });
+  /** The changes of each queried index, by the JSON of its definition. */
+  readonly #byIndex = new Map<string, IndexChanges>();
+  /**
+   * The ranges that the function has deleted. A write in `#writes` is newer, and takes precedence.
+   */
+  readonly #cleared: Span[] = [];
+  /** The `modRevision` of each key that was read. */
+  readonly #reads = new Map<string, number>();
+  /** Stored entries that gets and queries have returned. The commit checks all of them. */
+  readonly #cached = new Map<string, Entry | null>();
+  #cachedBytes = 0;
+  /** The whole range of each list, count and queried collection, for the message of an error. */
+  readonly #listed: Span[] = [];
+  /** Of the entries in lists and queries, the entry that was changed last. */
+  #newestListed: Entry | undefined;
+  /** The part of each list that the function has seen. */
+  readonly #ranges: (Span & { count: number })[] = [];
+  /** The range of each count of keys. */
+  readonly #counted: Span[] = [];
+  readonly #keyCounts = new KeyCounts({
+    count: (span) => this.#countStored(rangeOfSpan(span)),
+    exists: (name) => {
+      if (this.#reads.has(name)) return this.#reads.get(name) !== 0;
+      return this.#cached.get(name) ? true : undefined;
+    },
+  });
+  /** The part of each query's result that the function has seen. */
+  readonly #queried: QueriedRange[] = [];
+  /**
+   * The TTLs that `expiryOf` has returned, encoded as in `Entry.lease`, by the name of their key.
+   * The commit compares them separately, because renewing a TTL doesn't change `modRevision`.
+   */
+  readonly #ttls = new Map<string, LeaseOrDeadline>();
+  /** The requests of the client whose transaction this is. */
+  readonly #client: Pick<Requests, "checkTogether">;
+  readonly #observe: Observe;
+  /** The first key or range that the run has used. All others need the same shard key. */
+  #first: FullTarget | null = null;
+  #pinning: Promise<unknown> | null = null;
+  #revision = 0;
+  /** Set if that revision has expired keys, which all reads of the run must leave out. */
+  #hiddenUntilMs: number | undefined;
+  /** By the name of a key: the last step that `inOrder` got for it, until that step has ended. */
+  readonly #steps = new Map<string, Promise<unknown>>();
+  /** The writes of collections that are still running, or have failed. */
+  readonly #unfinished = new Set<WritePromise<unknown>>();
+
+  constructor(
+    requests: Requests,
+    { deadline, commit, observe }: {
+      deadline: Deadline;
+      commit: Commit;
+      observe: Observe;
+    },
+  ) {
+    this.requests = requests.root;
+    this.#client = requests;
+    this.#observe = observe;
+    this.deadline = deadline;
+    this.atomic = new Atomic((request) => commit(request, deadline.left()));
+  }
+
+  /**
+   * The keys and ranges that this run has both read and written. A key that the run has only read
+   * counts while its client updates that key, because the updates would otherwise never give way.
+   */
+  get contested(): Contested {
+    const { updateQueues } = this.requests.shards;
+    const read = new Set([...this.#reads.keys(), ...this.#cached.keys()]);
+    return {
+      keys: [...read].filter((name) =>
+        this.#writes.has(name) || this.#increments.has(name) ||
+        updateQueues.has(name)
+      ),
+      ranges: [
+        ...this.#ranges.filter((span) => this.#hasChanges(span)),
+        ...this.#counted.filter((span) => this.#mayChangeCount(span)),
+        ...this.#queried.flatMap((queried) => this.#contestedIn(queried)),
+      ],
+    };
+  }
+
+  #hasCleared(span: Span): boolean {
+    return this.#cleared.some((deleted) => overlap(span, deleted));
+  }
+
+  #hasChanges(span: Span): boolean {
+    return this.#byName.count(span) > 0 || this.#hasCleared(span);
+  }
+
+  #mayChangeCount(span: Span): boolean {
+    const mayAddOrRemove = ({ position, write }: Change) =>
+      this.#keyCounts.exists(position) !== (write !== null);
+    return this.#hasCleared(span) ||
+      this.#byName.within(span).some(mayAddOrRemove);
+  }
+
+  #contestedIn(queried: QueriedRange): ContestedRange[] {
+    const { query, query: { countOnly = false } } = queried;
+    const selection = selectionOf(query, this.requests.prefix);
+    const changes = this.#changesOf(selection);
+    const hasCleared = this.#hasCleared(spanOf(toRange(query.index)));
+    const index = JSON.stringify(selection.index);
+    return selection.between(query.after ?? "", queried.last ?? "")
+      .filter((range) => hasCleared || changes.affects(range, { countOnly }))
+      .map(({ start, end }) => ({ start, end, index }));
+  }
+
+  /**
+   * Names the cause of this run's conflict, for the message of an error. A failed commit doesn't
+   * tell which check has failed, so this looks for a key that has changed since the run before. If
+   * there is no such key, as after a delete in a range, it names what the run has read.
+   */
+  describeConflict(previous: TransactionRun = this): string {
+    for (const [name, modRevision] of this.#reads) {
+      const before = previous.#reads.get(name) ?? modRevision;
+      if (before !== modRevision) return describeKey(name);
+    }
+    const newest = this.#newestListed;
+    if (
+      newest && previous.#revision > 0 &&
+      newest.modRevision > previous.#revision
+    ) {
+      return describeKey(toLatin1(newest.keyBytes));
+    }
+    const [first = "its keys", ...others] = [
+      ...this.#listed.map(({ start }) =>
+        `the range from ${describeKey(start)}`
+      ),
+      ...[...this.#reads.keys()].slice(0, 2).map(describeKey),
+    ];
+    return others.length > 0 ? `${first} or other keys that it read` : first;
+  }
+
+  #noteListed(entry: Entry): void {
+    const newest = this.#newestListed?.modRevision ?? 0;
+    if (entry.modRevision > newest) this.#newestListed = entry;
+  }
+
+  /**
+   * Checks that the run may use a key or range. Call this before each read and write.
+   *
+   * @throws {DkvError} CROSS_SHARD; CANCELLED once the function has returned.
+   */
+  use(target: FullTarget): void {
+    if (this.isOver) {
+      const text = "The transaction is over: await all calls in its function";
+      throw new DkvError("CANCELLED", text, {
+        advice: "use `tx` only inside its function, and await its reads there",
+      });
+    }
+    this.#client.checkTogether([this.#first ??= target, target]);
+  }
+
+  put(key: Key, { value, ...put }: Put): void {
+    this.use(key);
+    const copy = typeof value === "string" ? value : new Uint8Array(value);
+    this.#write(nameOf(key), { ...put, value: copy });
+  }
+
+  delete(key: Key): void {
+    this.use(key);
+    this.#write(nameOf(key), null);
+  }
+
+  increment(key: Key, options: Increment): void {
+    this.use(key);
+    const name = nameOf(key);
+    const increment = new PendingIncrement(keyOf(name), options);
+    if (this.#own(name) === undefined) {
+      this.#increments.set(name, increment.after(this.#increments.get(name)));
+      this.#log.push(name);
+    } else this.#write(name, increment.applyTo(this.#writes.get(name) ?? null));
+  }
+
+  #write(name: string, write: Write): void {
+    this.#increments.delete(name);
+    this.#writes.set(name, write);
+    if (!this.#replacedAt.has(name)) {
+      this.#replacedAt.set(name, this.#log.length);
+    }
+    this.#log.push(name);
+  }
+
+  /** The names in a span that have a write or an increment waiting for the commit, sorted. */
+  #pendingIn(span: Span): string[] {
+    return this.#byName.within(span).map(({ position }) => position);
+  }
+
+  clear(range: Range): void {
+    this.use(range);
+    const span = spanOf(range);
+    for (const name of this.#pendingIn(span)) {
+      this.#writes.delete(name);
+      this.#increments.delete(name);
+      this.#log.push(name);
+    }
+    this.#cleared.push(span);
+  }
+
+  async get(key: Key): Promise<Entry | null> {
+    this.use(key);
+    const name = nameOf(key);
+    const own = this.#own(name);
+    if (own !== undefined) return own;
+    const increment = this.#increments.get(name);
+    const stored = await this.#getStored(key, name);
+    if (increment === undefined) return stored;
+    return entryOf(name, increment.applyTo(contentOf(stored)));
+  }
+
+  /** Reads a key from the store, without the run's own writes. */
+  async #getStored(key: Key, name: string): Promise<Entry | null> {
+    let entry = this.#cached.get(name);
+    if (entry === undefined) {
+      const result = await this.#pin({ type: "get", key });
+      entry = result?.type === "get"
+        ? result.entry
+        : await this.#readPinned((at) => this.requests.get(key, at));
+      this.#cache(name, entry);
+    }
+    this.#reads.set(name, entry?.modRevision ?? 0);
+    return entry;
+  }
+
+  /**
+   * The TTL or lease of a key, as options for a put that keeps it; undefined if the key doesn't
+   * exist.
+   */
+  async expiryOf(key: Key): Promise<Expiry | undefined> {
+    const entry = await this.get(key);
+    const name = nameOf(key);
+    if (this.#own(name) !== undefined) return this.#writes.get(name)?.expiry;
+    if (entry === null) return undefined;
+    const lease = this.#ttls.get(name) ?? entry.lease;
+    if (entry.expiresAtMs) this.#ttls.set(name, lease);
+    return this.#increments.get(name)?.expiryAfter({ lease }) ?? { lease };
+  }
+
+  /**
+   * Lists a range as the function must see it: the stored entries, merged with the run's own
+   * writes. Writes made after the iteration has begun don't show.
+   */
+  async *list(range: Range, options: Scan): AsyncGenerator<Entry> {
+    this.use(range);
+    const { expected = Infinity, reverse = false } = options;
+    const span = spanOf(range);
+    this.#listed.push(span);
+    const changes = this.#byName.within(span);
+    const kept = without(span, this.#cleared);
+    // Sorts the changes against the order of the list, so that `pop` returns the next change.
+    if (!reverse) changes.reverse();
+    function* ownWhile(isDue: (name: string) => boolean, stored: Write = null) {
+      while (changes.length > 0 && isDue(changes.at(-1)!.position)) {
+        const { position, write, increment } = changes.pop()!;
+        const put = increment?.applyTo(stored) ?? write;
+        if (put) yield entryOf(position, put);
+      }
+    }
+    const scan = { ...options, expected: expected + changes.length };
+    for await (const entry of this.#scanAll(kept, scan)) {
+      const name = toLatin1(entry.keyBytes);
+      yield* ownWhile((written) => reverse ? written > name : written < name);
+      if (changes.at(-1)?.position === name) {
+        // A list with `keysOnly` has no stored value for an increment to add to.
+        const stored = options.keysOnly ? null : contentOf(entry);
+        yield* ownWhile((written) => written === name, stored);
+      } else yield entry;
+    }
+    yield* ownWhile(() => true);
+  }
+
+  /** Counts the keys that `list` would yield. */
+  async count(range: Range): Promise<number> {
+    this.use(range);
+    const span = spanOf(range);
+    this.#listed.push(span);
+    this.#counted.push(span);
+    let count =
+      this.#byName.within(span).filter(({ write }) => write !== null).length;
+    const parts = without(span, this.#cleared).map((part) => ({
+      part,
+      written: this.#pendingIn(part),
+    }));
+    await lookUpAll(parts, async ({ part, written }) => {
+      const others = await this.#keyCounts.countOthers(part, written);
+      count += others;
+    });
+    return count;
+  }
+
+  async #countStored(range: Range): Promise<number> {
+    await this.#pin({ type: "list", range, limit: 1, keysOnly: true });
+    return await this.#readPinned((at) =>
+      this.requests.count({ range, ...at })
+    );
+  }
+
+  /**
+   * Queries an index as the function must see it: the stored records, merged with the run's own
+   * writes. Writes made after the iteration has begun don't show. `expected` is how many records
+   * the caller will probably consume.
+   */
+  async *matches(
+    query: QueryOperation,
+    expected: number,
+  ): AsyncGenerator<Match> {
+    const span = this.#useIndex(query);
+    const written = this.#byName.count(span);
+    const logLength = this.#log.length;
+    const cleared = [...this.#cleared];
+    const isReplaced = ({ keyBytes }: Entry) => {
+      const name = toLatin1(keyBytes);
+      return (this.#replacedAt.get(name) ?? Infinity) < logLength ||
+        cleared.some((deleted) => includes(deleted, name));
+    };
+    const own = written === 0 ? [] : this.#ownMatches(query);
+    const stored = this.#storedMatches(query, { expected, written });
+    yield* mergeMatches(stored, { own, isReplaced, reverse: query.reverse });
+  }
+
+  /** The matches of a query among the run's own writes. */
+  #ownMatches(query: QueryOperation): Iterable<Match> {
+    const selection = selectionOf(query, this.requests.prefix);
+    const { added } = this.#changesOf(selection);
+    const ranges = selection.ranges.map((range) => added.within(range));
+    return matchesAmong(ranges, { query, selection });
+  }
+
+  #changesOf(selection: IndexSelection): IndexChanges {
+    const id = JSON.stringify(selection.index);
+    const changes = this.#byIndex.get(id) ?? new IndexChanges(selection, {
+      log: this.#log,
+      has: (name) => this.#replacedAt.has(name),
+      written: (name) => {
+        const put = this.#writes.get(name);
+        return put ? () => entryOf(name, put) : undefined;
+      },
+      cached: (name) => this.#cached.get(name),
+      // The check of a query covers its records, so a cached record needs no further check.
+      stored: async (name) =>
+        this.#cached.get(name) ?? await this.#getStored(keyOf(name), name),
+    });
+    this.#byIndex.set(id, changes);
+    return changes;
+  }
+
+  /**
+   * Counts the records that `matches` would yield: the stored matches, without the records that the
+   * run has replaced or deleted, and the matches among its own writes.
+   */
+  async countMatches(query: QueryOperation): Promise<number> {
+    const span = this.#useIndex(query);
+    if (!this.#hasChanges(span)) return await this.#countStoredMatches(query);
+    const selection = selectionOf(query, this.requests.prefix);
+    const { ranges } = selection;
+    const changes = this.#changesOf(selection);
+    const own = changes.addedTo(ranges).size;
+    const logLength = this.#log.length;
+    const kept = without(span, this.#cleared);
+    let stored = kept.length === 0 ? 0 : await this.#countStoredMatches(query);
+    if (stored === 0) return own;
+    await changes.readReplaced();
+    for (const name of changes.removedFrom(ranges)) {
+      const isEarlier = this.#replacedAt.get(name)! < logLength;
+      if (isEarlier && kept.some((part) => includes(part, name))) stored--;
+    }
+    for (const cleared of without(span, kept)) {
+      for await (const record of this.#scan(rangeOfSpan(cleared), {})) {
+        const name = toLatin1(record.keyBytes);
+        if (changes.isIn(ranges, { name, record })) stored--;
+      }
+    }
+    return stored + own;
+  }
+
+  async #countStoredMatches(filter: QueryOperation): Promise<number> {
+    const query = { ...filter, countOnly: true };
+    const { count } = await this.#queryPage(query);
+    // The function has seen no record, so the commit accepts records of any revision.
+    this.#queried.push({ query, count, revision: Number.MAX_SAFE_INTEGER });
+    return count;
+  }
+
+  /** Like `use`, for the keys that the index of a query covers. Returns these keys. */
+  #useIndex({ index }: QueryOperation): Span {
+    const range = toRange({ prefix: index.prefix });
+    this.use(range);
+    const span = spanOf(range);
+    this.#listed.push(span);
+    return span;
+  }
+
+  /** See `Tx.inOrder`. */
+  inOrder<Result>(
+    key: Key,
+    step: () => Result | Promise<Result>,
+  ): Result | Promise<Result> {
+    const name = nameOf(key);
+    const result = this.#steps.get(name)?.then(step, step) ?? step();
+    // A step that returns no promise has already ended, so the next step can run at once, too.
+    if (!isPromise(result)) return result;
+    const done = () =>
+      this.#steps.get(name) === result && this.#steps.delete(name);
+    this.#steps.set(name, result);
+    result.then(done, done);
+    return result;
+  }
+
+  /**
+   * Registers a collection's write, so that `finishWrites` waits for it even if the program
+   * doesn't. Give the returned promise to the program.
+   */
+  track<Result>(write: Promise<Result>): Promise<Result> {
+    if (this.isOver) return write;
+    const result = new WritePromise<Result>((resolve) => resolve(write));
+    this.#unfinished.add(result);
+    result.then(
+      () => this.#unfinished.delete(result),
+      () => result.hasFailed = true,
+    );
+    result.isAwaited = false;
+    return result;
+  }
+
+  /**
+   * Call when the program's function has returned. Waits for the writes of collections that are
+   * still running. Throws the error of a failed write, unless the function has awaited that write
+   * and so has seen the error.
+   */
+  async finishWrites(): Promise<void> {
+    for (const write of this.#unfinished) {
+      if (write.hasFailed && write.isAwaited) this.#unfinished.delete(write);
+    }
+    for (const write of this.#unfinished) await write;
+  }
+
+  /** Sends the writes, with checks of everything that was read. Returns false after a conflict. */
+  async commit(): Promise<boolean> {
+    const { atomic } = this;
+    const changes = this.#writes.size + this.#increments.size +
+      this.#cleared.length;
+    if (changes === 0 && !this.changesQueue) return true;
+    for (const compare of [...this.guards, ...this.#checks()]) {
+      atomic.guard(compare);
+    }
+    for (const span of this.#cleared) this.#deleteAroundWrites(span);
+    const collections = new Set<CollectionIndexes>();
+    for (const [name, write] of this.#writes) {
+      if (write === null) {
+        atomic.delete(keyOf(name));
+        continue;
+      }
+      const { value, expiry, indexes } = write;
+      // A refused put fails the whole commit, so only the first put of a collection names its
+      // indexes. Thousands of copies of their definitions would not fit into the request.
+      const isFirst = indexes !== undefined && !collections.has(indexes);
+      if (isFirst) collections.add(indexes);
+      atomic.put(keyOf(name), value, {
+        ...expiry,
+        ...isFirst && indexes.required,
+      });
+    }
+    for (const [name, { options }] of this.#increments) {
+      atomic.increment(keyOf(name), options);
+    }
+    const { ok, revision } = await writeWhenReady(() => atomic.commit(), {
+      collections: [...collections],
+      deadline: this.deadline,
+    });
+    this.committedRevision = revision;
+    if (!ok && this.guards.length > 0) {
+      const check = { compares: this.guards };
+      const options = this.deadline.left();
+      if ((await this.requests.transact(check, options)).succeeded) {
+        return false;
+      }
+      const text = "A guard of the transaction doesn't hold: its lock is lost";
+      throw new DkvError("LEASE_NOT_FOUND", text);
+    }
+    return ok;
+  }
+
+  /**
+   * The entry that this run has written; null if it has deleted the key; undefined if it has done
+   * neither.
+   */
+  #own(name: string): Entry | null | undefined {
+    const write = this.#writes.get(name);
+    if (write === undefined) {
+      return this.#cleared.some((deleted) => includes(deleted, name))
+        ? null
+        : undefined;
+    }
+    return write && entryOf(name, write);
+  }
+
+  #cache(name: string, entry: Entry | null): void {
+    this.#cached.set(name, entry);
+    this.#cachedBytes += ENTRY_BYTES + name.length + (entry?.value.length ?? 0);
+    if (this.#cachedBytes <= CACHED_BYTES_MAX) return;
+    this.#cached.clear();
+    this.#cachedBytes = 0;
+  }
+
+  /**
+   * Chooses the revision of all reads, once for each run. The same request runs `read`, whose
+   * result is returned. Later calls only wait for the revision, and return undefined.
+   */
+  async #pin(read: Operation) {
+    if (this.#pinning !== null) return void await this.#pinning;
+    const send = async (requests: Requests, then: Operation[]) =>
+      await requests.transact({ then, isSnapshot: true }, this.deadline.left());
+    // The other reads of the run must not fail because of `read`. So an empty request chooses the
+    // revision, and the caller meets the error again when it repeats its read.
+    const sendEmpty = (error: unknown) => {
+      const first = this.#first!;
+      const inShard = this.requests.beside(isKey(first) ? first : first.start);
+      return send(inShard, []).catch(() => Promise.reject(error));
+    };
+    const pin = async () => {
+      const { storeRevision, hiddenUntilMs, results } = await send(
+        this.requests,
+        [read],
+      )
+        .catch(
+          sendEmpty,
+        );
+      this.#revision = storeRevision;
+      this.#hiddenUntilMs = hiddenUntilMs;
+      return results[0];
+    };
+    const pinning = this.#pinning = this.#observe(pin());
+    return await pinning;
+  }
+
+  /** The options with which a read sees the state that `#pin` has chosen. */
+  get #pinned() {
+    return {
+      revision: this.#revision,
+      hiddenUntilMs: this.#hiddenUntilMs,
+      ...this.deadline.left(),
+    };
+  }
+
+  /** Makes a request at the revision of the run. Await `#pin` first. */
+  #readPinned<Result>(
+    read: (at: CallOptions & { revision: number }) => Promise<Result>,
+  ): Promise<Result> {
+    return this.#observe(read(this.#pinned)).catch((error) =>
+      this.#fail(error)
+    );
+  }
+
+  /**
+   * Lists stored entries. The commit checks only the part of the range that the caller has
+   * consumed, so that part grows with each entry.
+   */
+  async *#scan(range: Range, options: Scan): AsyncGenerator<Entry> {
+    await this.#pin({ type: "list", range, limit: 1, keysOnly: true });
+    const span = spanOf(range);
+    const seen = { ...span, count: 0 };
+    const scan = { ...options, ...this.#pinned, range, run: this };
+    const entries = this.requests.list(scan);
+    try {
+      while (true) {
+        const { value: entry } = await this.#observe(entries.next());
+        if (!entry) break;
+        if (seen.count++ === 0) this.#ranges.push(seen);
+        if (options.reverse) seen.start = toLatin1(entry.keyBytes);
+        else seen.end = `${toLatin1(entry.keyBytes)}\0`;
+        this.#noteListed(entry);
+        yield entry;
+      }
+    } catch (error) {
+      this.#fail(error);
+    } finally {
+      await entries.return();
+    }
+    if (seen.count === 0) this.#ranges.push(seen);
+    Object.assign(seen, span);
+  }
+
+  /** Like `#scan`, for several ranges, which must be sorted. */
+  async *#scanAll(
+    spans: readonly Span[],
+    options: Scan,
+  ): AsyncGenerator<Entry> {
+    for (const span of options.reverse ? [...spans].reverse() : spans) {
+      yield* this.#scan(rangeOfSpan(span), options);
+    }
+  }
+
+  /** Like `#scan`, for the stored records that match a query. */
+  async *#storedMatches(
+    query: QueryOperation,
+    { expected, written }: { expected: number; written: number },
+  ): AsyncGenerator<Match> {
+    const isBounded = expected <= Number.MAX_SAFE_INTEGER;
+    const limit = isBounded ? Math.ceil(expected) : undefined;
+    let page = await this.#queryPage({ ...query, limit });
+    const seen = { query, count: 0, last: "", revision: this.#revision };
+    this.#queried.push(seen);
+    // The caller skips the records that the run has written, and may need that many more.
+    let nextLimit = limit && written > 0 ? written : undefined;
+    while (true) {
+      for (const [at, entry] of page.entries.entries()) {
+        seen.count++;
+        seen.last = page.positions[at]!;
+        this.#noteListed(entry);
+        // Copies the entry, because the program may change the bytes that it gets.
+        const value = new Uint8Array(entry.value);
+        const keyBytes = new Uint8Array(entry.keyBytes);
+        this.#cache(
+          toLatin1(keyBytes),
+          new Entry({ ...entry, keyBytes, value }),
+        );
+        yield { entry, position: seen.last };
+      }
+      if (!page.more) break;
+      page = await this.#queryPage(
+        { ...query, after: seen.last, limit: nextLimit },
+      );
+      nextLimit = undefined;
+    }
+    seen.last = "";
+  }
+
+  /** Reads one page of a query at the revision of the run. */
+  async #queryPage(
+    query: QueryOperation,
+  ): Promise<QueryResult> {
+    const result = await this.#pin(query);
+    if (result?.type === "query") return result;
+    return await this.#readPinned((at) =>
+      this.requests.query({ ...query, ...at })
+    );
+  }
+
+  #fail(error: unknown): never {
+    this.isOvertaken ||= hasCode(error, "REVISION_COMPACTED");
+    throw error;
+  }
+
+  /** The comparisons that hold if all reads would have the same results now. */
+  #checks(): Compare[] {
+    const checks: Compare[] = [];
+    for (const [name, modRevision] of this.#reads) {
+      checks.push({ key: keyOf(name), modRevision });
+    }
+    for (const [name, lease] of this.#ttls) {
+      checks.push({ key: keyOf(name), lease });
+    }
+    for (const span of [...this.#ranges, ...this.#keyCounts.seen]) {
+      checks.push({ ...comparedKeys(span), count: span.count });
+    }
+    const modRevision = this.#revision + 1;
+    for (const span of this.#ranges) {
+      if (span.count === 0) continue;
+      checks.push({ ...comparedKeys(span), relation: "less", modRevision });
+    }
+    return [...checks, ...this.#queried.map(isUnchanged)];
+  }
+
+  /**
+   * Adds the delete of a range to the commit, in pieces that leave out the keys that the run has
+   * written since. The store would refuse a transaction that changes a key twice.
+   */
+  #deleteAroundWrites(span: Span): void {
+    let { start } = span;
+    for (const end of [...this.#pendingIn(span), span.end]) {
+      const range = rangeOfSpan({ start, end });
+      if (start !== end || end === "") this.atomic.delete({ range });
+      start = `${end}\0`;
+    }
+  }
+}
+
+function comparedKeys({ start, end }: Span) {
+  // No key is empty, and a comparison needs a key.
+  return { key: fromLatin1(start || "\0"), end: fromLatin1(end) };
+}
+
+/** The entry that a run shows for its own write of the key with this name. */
+function entryOf(name: string, { value, expiry }: Put): Entry {
+  return new Entry({
+    keyBytes: fromLatin1(name),
+    value: new Uint8Array(toBytes(value)),
+    createRevision: 0,
+    modRevision: 0,
+    version: 0,
+    lease: expiry.lease ?? 0n,
+  });
+}
+
+/** The value and the expiry of a stored entry, in the form of a write; null without an entry. */
+function contentOf(entry: Entry | null): Write {
+  return entry && { value: entry.value, expiry: { lease: entry.lease } };
+}

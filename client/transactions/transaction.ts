@@ -1,0 +1,409 @@
+/**
+ * Transactions as functions: what the function can call, and the loop that runs it again after a
+ * conflict.
+ *
+ * The client reads at one revision, and its commit checks these reads. A range is unchanged
+ * if no key in it is newer and the number of keys is the same. So the store keeps no state for open
+ * transactions, but its limit on comparisons also limits the reads of a transaction that writes.
+ *
+ * @module
+ */
+
+import { delay, performance } from "../../base/timer.ts";
+import { queuePath } from "../../proto/formats/queue_path.ts";
+import { checkArgument, checkBytes, checkOptions } from "../calls/arguments.ts";
+import { type Commit, type Observe, TransactionRun } from "./run.ts";
+import { backoffMs } from "../transport/retry.ts";
+import type { QueryOperation } from "../operations/index_query.ts";
+import type { Match } from "./query.ts";
+import {
+  checkKeys,
+  checkTarget,
+  isKey,
+  isKeyList,
+  type Key,
+  KEYS,
+  type Keys,
+  type Value,
+} from "../calls/keys.ts";
+import { listedKeys, type ListOptions } from "../keys/list.ts";
+import {
+  COMMIT_OPTIONS,
+  type CommitOptions,
+  type Compare,
+  EXPIRY,
+  type Expiry,
+  INCREMENT,
+  type Increment,
+  LISTING,
+} from "../operations/operation.ts";
+import type { Prefix } from "../calls/prefix.ts";
+import {
+  checkQueueName,
+  ENCODE,
+  type MessageOptions,
+  QUEUE_CLIENT,
+  QUEUE_PATH,
+  type QueueTarget,
+} from "../operations/queue_message.ts";
+import type { Requests } from "../keys/requests.ts";
+import type { CollectionIndexes } from "../operations/required_indexes.ts";
+import type { Entry } from "../calls/result.ts";
+import type { Deadline } from "../transport/deadline.ts";
+import { type ListIterator, listIterator } from "../calls/list_iterator.ts";
+
+/** The function of a transaction. It may run several times, so it should have no other effects. */
+export type TxFunction<Result> = (tx: Tx) => Result | Promise<Result>;
+
+/** Options of {@linkcode Tx.list}. */
+export type TxListOptions = Pick<
+  ListOptions,
+  "prefix" | "range" | "limit" | "reverse" | "keysOnly"
+>;
+
+const LIST = { ...KEYS, ...LISTING, limit: "number" } as const;
+
+/**
+ * Reads and writes in a transaction; the function of `Client.transaction` gets it. Reads see one
+ * revision and the transaction's own writes, whose entries have 0 as their revisions and version. A
+ * later write of a key replaces an earlier write. Each method throws CROSS_SHARD for a key in
+ * another shard than the first key.
+ */
+export class Tx {
+  /** @internal */
+  readonly run: TransactionRun;
+  readonly #prefix: Prefix;
+  readonly #indexes: CollectionIndexes | undefined;
+
+  /** A collection passes its `indexes`, which each put then requires. @internal */
+  constructor(
+    run: TransactionRun,
+    prefix: Prefix,
+    indexes?: CollectionIndexes,
+  ) {
+    this.#indexes = indexes;
+    this.run = run;
+    this.#prefix = prefix;
+  }
+
+  /** Reads a key; null if it doesn't exist. */
+  async get(key: Key): Promise<Entry | null> {
+    const entry = await this.run.get(this.#full(key));
+    // The result is a copy, so later gets don't see what the program does to its bytes.
+    return entry && this.#stripped(entry);
+  }
+
+  /**
+   * Reads several keys, and returns an entry, or null, for each. Each key counts as one read.
+   *
+   * ```ts
+   * import { connect } from "@dkv/client";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * await kv.transaction(async (tx) => {
+   *   const seats = ["seat/12A", "seat/12B"];
+   *   if ((await tx.getMany(seats)).some((entry) => entry !== null)) return;
+   *   for (const seat of seats) tx.put(seat, "ann");
+   * });
+   * ```
+   */
+  async getMany(keys: readonly Key[]): Promise<(Entry | null)[]> {
+    checkArgument("keys", { kind: "array", value: keys });
+    return await Promise.all(Array.from(keys, (key) => this.get(key)));
+  }
+
+  /**
+   * Iterates like `Client.list`. A change in the part that the loop has seen is a conflict, even a
+   * new key.
+   */
+  list(
+    options: TxListOptions = {},
+  ): ListIterator<Entry> {
+    return listIterator(this.#list(options));
+  }
+
+  async *#list(
+    options: TxListOptions,
+  ): AsyncGenerator<Entry, void, undefined> {
+    checkKeys(options, LIST);
+    const { limit = Infinity, ...others } = options;
+    let left = limit;
+    if (left <= 0) return;
+    const range = this.#prefix.range(listedKeys(options));
+    const scan = { ...others, expected: left };
+    for await (const entry of this.run.list(range, scan)) {
+      yield this.#stripped(entry);
+      if (--left <= 0) return;
+    }
+  }
+
+  /** Queries an index; see `TransactionRun.matches`. @internal */
+  async *matches(
+    query: QueryOperation,
+    expected: number,
+  ): AsyncGenerator<Match> {
+    const matches = this.run.matches(this.fullQuery(query), expected);
+    for await (const { entry, position } of matches) {
+      yield { entry: this.#stripped(entry), position };
+    }
+  }
+
+  /** The query with the prefix of this transaction before the prefix of its index. @internal */
+  fullQuery(query: QueryOperation): QueryOperation {
+    const prefix = this.#prefix.add(query.index.prefix);
+    return { ...query, index: { ...query.index, prefix } };
+  }
+
+  /**
+   * Counts the keys in a `prefix` or `range`. An edit of a value isn't a conflict. The count also
+   * looks up each key that the transaction has written there without reading it.
+   */
+  async count(
+    keys: Pick<ListOptions, "prefix" | "range"> = {},
+  ): Promise<number> {
+    checkOptions(keys, KEYS);
+    return await this.run.count(this.#prefix.range(listedKeys(keys)));
+  }
+
+  /** Stores a value. The options mean the same as in `Client.put`. */
+  put(key: Key, value: Value, options: Expiry = {}): void {
+    checkBytes("value", value);
+    checkOptions(options, EXPIRY);
+    this.run.put(this.#full(key), {
+      value,
+      expiry: { ...options },
+      indexes: this.#indexes,
+    });
+  }
+
+  /**
+   * Stores a value unless the key exists, and returns whether it has. It reads the key, so await it
+   * before you use the key again.
+   *
+   * ```ts
+   * import { connect } from "@dkv/client";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * await kv.transaction(async (tx) => {
+   *   if (await tx.putIfAbsent("payment/17", "seen")) tx.enqueue("receipts", "17");
+   * });
+   * ```
+   */
+  putIfAbsent(key: Key, value: Value, options: Expiry = {}): Promise<boolean> {
+    checkBytes("key", key);
+    checkBytes("value", value);
+    checkOptions(options, EXPIRY);
+    // Copies the bytes, because the program may reuse its buffers during the read.
+    if (typeof key !== "string") key = new Uint8Array(key);
+    if (typeof value !== "string") value = new Uint8Array(value);
+    return this.run.track(this.inOrder(key, async () => {
+      if (await this.get(key) !== null) return false;
+      this.put(key, value, options);
+      return true;
+    }));
+  }
+
+  /**
+   * Adds to a number, with the options of `Client.increment`. The store does the addition at the
+   * commit, so other writes of the key cause no conflict. For the same reason, it returns nothing.
+   * A later read of the key returns the sum, and makes other writes a conflict as any read does.
+   *
+   * ```ts
+   * import { connect } from "@dkv/client";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * await kv.transaction((tx) => {
+   *   tx.put("order/17", "3 pears");
+   *   tx.increment("sold/pears", { by: 3 });
+   * });
+   * ```
+   *
+   * @throws {DkvError} VALUE_INVALID if the value isn't a whole number, or if the sum doesn't fit
+   *   in 64 bits. For a stored value, the commit or a read of the key throws the error.
+   */
+  increment(key: Key, options: Increment = {}): void {
+    checkOptions(options, INCREMENT);
+    this.run.increment(this.#full(key), options);
+  }
+
+  /**
+   * Deletes a key, an array of keys, or all keys in a `{ prefix }` or `{ range }`.
+   *
+   * For a later query of an index, the cost grows with the deleted records, because the store finds
+   * them until the commit.
+   */
+  delete(target: Key | readonly Key[] | Keys): void {
+    if (isKey(target)) return this.run.delete(this.#full(target));
+    if (isKeyList(target)) {
+      this.checkUsable(target);
+      return target.forEach((key) => this.delete(key));
+    }
+    checkOptions(target, KEYS);
+    checkTarget(target);
+    this.run.clear(this.#prefix.range(target));
+  }
+
+  /**
+   * Reads the TTL or lease of a key, as options for {@linkcode Tx.put}; undefined if the key
+   * doesn't exist.
+   */
+  expiryOf(key: Key): Promise<Expiry | undefined> {
+    return this.run.expiryOf(this.#full(key));
+  }
+
+  /** Adds a message to a queue, or to the queue with this name, like {@linkcode Atomic.enqueue}. */
+  enqueue<Input = Value>(
+    queue: string | QueueTarget<Input>,
+    value: NoInfer<Input>,
+    options: MessageOptions = {},
+  ): void {
+    const { run } = this;
+    const target = typeof queue === "object" ? queue : this.#queue(queue);
+    run.use(target[QUEUE_PATH]);
+    run.atomic.enqueue(target, value, options);
+    run.changesQueue = true;
+  }
+
+  /**
+   * Applies the writes only while a lock or a leadership is held. Otherwise, the transaction throws
+   * LEASE_NOT_FOUND.
+   */
+  guard(holding: { readonly guard: Compare }): void {
+    checkArgument("guard", { kind: "object", value: holding?.guard });
+    this.run.use(holding.guard.key);
+    this.run.guards.push(holding.guard);
+  }
+
+  /**
+   * Runs a step of a collection's write once the earlier steps on the same key have ended. A step
+   * may wait for a schema or a read, and a later write of the key would otherwise overtake it.
+   *
+   * @internal
+   */
+  async inOrder<Result>(
+    key: Key,
+    step: () => Result | Promise<Result>,
+  ): Promise<Result> {
+    return await this.run.inOrder(this.#full(key), step);
+  }
+
+  /**
+   * Throws for an invalid key, or a key of another shard. Call it before a write of several keys:
+   * a function that catches the error would otherwise commit a part of that write.
+   *
+   * @internal
+   */
+  checkUsable(keys: readonly Key[]): void {
+    for (const key of keys) this.run.use(this.#full(key));
+  }
+
+  #queue(name: string): QueueTarget<unknown> {
+    checkQueueName(name);
+    const encode = (stored: unknown) => {
+      checkBytes("value", stored);
+      return stored;
+    };
+    return {
+      [QUEUE_PATH]: this.#prefix.add(queuePath(name)),
+      [QUEUE_CLIENT]: this.run.requests.shards,
+      [ENCODE]: encode,
+    };
+  }
+
+  #full(key: Key): Key {
+    checkBytes("key", key);
+    return this.#prefix.key(key);
+  }
+
+  #stripped(entry: Entry): Entry {
+    return this.#prefix.entry({ ...entry, key: entry.keyBytes });
+  }
+}
+
+/**
+ * What the function has returned, and the revision of its writes; undefined if it has none.
+ * @internal
+ */
+export interface TransactionOutcome<Result> {
+  readonly value: Result;
+  readonly revision: number | undefined;
+}
+
+interface TransactionOptions extends CommitOptions {
+  /**
+   * Sends the commit in place of `transact`. A queue's handler uses it to tie the commit to its
+   * message.
+   */
+  readonly commit?: Commit;
+  /** A tenant's job uses this function to give up its place while the store doesn't answer. */
+  readonly observe?: Observe | undefined;
+  /** The time limit of all attempts together. Default: `timeoutMs`, or the client's timeout. */
+  readonly deadline?: Deadline;
+}
+
+/**
+ * Runs a function again after each conflict, until its transaction commits. A commit that throws is
+ * not repeated, because it may have been applied.
+ *
+ * @internal
+ */
+export function transaction<Result>(
+  requests: Requests,
+  body: TxFunction<Result>,
+  options: TransactionOptions,
+): Promise<TransactionOutcome<Result>> {
+  return requests.connections.tracing
+    ?.parent("transaction", () => runUntilCommitted(requests, body, options)) ??
+    runUntilCommitted(requests, body, options);
+}
+
+async function runUntilCommitted<Result>(
+  requests: Requests,
+  body: TxFunction<Result>,
+  { commit, deadline, observe = (call) => call, ...options }:
+    TransactionOptions,
+): Promise<TransactionOutcome<Result>> {
+  checkArgument("function", { kind: "callback", value: body });
+  checkOptions(options, COMMIT_OPTIONS);
+  const { root } = requests;
+  deadline ??= requests.deadline(options);
+  commit ??= (request, left) => root.transact(request, left);
+  const contender = requests.contender(deadline);
+  let previous: TransactionRun | undefined;
+  try {
+    for (let conflicts = 0;; conflicts++) {
+      deadline.left();
+      const run = new TransactionRun(requests, { deadline, commit, observe });
+      const runAll = async () => {
+        const result = await body(new Tx(run, requests.prefix));
+        await run.finishWrites();
+        return { result };
+      };
+      let done: { result: Result } | undefined;
+      try {
+        done = await deadline.wait(runAll());
+      } catch (error) {
+        if (!run.isOvertaken) throw error;
+      } finally {
+        run.isOver = true;
+      }
+      const startMs = performance.now();
+      if (done && !run.isOvertaken && await observe(run.commit())) {
+        return { value: done.result, revision: run.committedRevision };
+      }
+      deadline.noteConflict(startMs, run.describeConflict(previous));
+      previous = run;
+      // A write that has the turn of its key must not wait for other transactions: their reads of
+      // the key wait for that turn.
+      if (!root.hasTurn) await observe(contender.waitForOthers(run.contested));
+      if (conflicts === 0) continue;
+      const pauseMs = backoffMs(conflicts, {
+        cause: "conflict",
+        random: Math.random(),
+      });
+      await deadline.wait(delay(pauseMs, options.signal));
+    }
+  } finally {
+    contender.leave();
+  }
+}

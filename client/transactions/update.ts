@@ -1,0 +1,237 @@
+/**
+ * Reads a value, passes it to a function of the program, and writes the result unless the key has
+ * changed meanwhile. After such a conflict, it starts over.
+ *
+ * The updates of a key wait for each other's requests (`waiting/update_queue.ts`), but not for a
+ * function that waits for a timer or for I/O: that function may hang, or await another update of
+ * the key. Its update leaves the queue, and handles conflicts like a transaction
+ * (`waiting/contenders.ts`).
+ *
+ * Each update has its own write, and calls its function itself. So the function runs in the
+ * async context of its caller, and only ever gets a value that the store has held.
+ *
+ * An update has no place in the order of calls. Its function may hang or call the client, so later
+ * calls could only wait for it with a timer, and the order would depend on that timer.
+ *
+ * @module
+ */
+
+import { isBytes } from "../../base/realms.ts";
+import { performance } from "../../base/timer.ts";
+import { type CallOptions, checkBytes } from "../calls/arguments.ts";
+import {
+  describeKey,
+  type Key,
+  nameOf,
+  toBytes,
+  type Value,
+} from "../calls/keys.ts";
+import type { Operation, Transaction } from "../operations/operation.ts";
+import type { Requests } from "../keys/requests.ts";
+import type { RequiredIndexes } from "../operations/required_indexes.ts";
+import { Deadline } from "../transport/deadline.ts";
+import { nextTurn } from "../transport/runtime.ts";
+import { keepRequestAlive } from "../transport/worker_requests.ts";
+import { type KeyState, QueuePlace } from "../waiting/update_queue.ts";
+
+/**
+ * Computes the new value of a key from the current value, which is null if the key doesn't exist.
+ */
+export type Updater = (current: Uint8Array | null) => Value | Promise<Value>;
+
+/** The value that an update has written, and the revision of that write. */
+interface Outcome {
+  readonly value: Uint8Array;
+  readonly revision: number;
+}
+
+interface UpdateOptions extends CallOptions {
+  readonly change: Updater;
+  readonly required?: RequiredIndexes;
+}
+
+/**
+ * Runs an update until it succeeds or its time is up. `timeoutMs` counts from the call. Without it,
+ * the client's timeout counts from the end of the wait for the client's other updates of the key.
+ * Otherwise, the last of many updates of a key would fail although the cluster is healthy.
+ *
+ * @internal
+ */
+export function update(
+  requests: Requests,
+  key: Key,
+  options: UpdateOptions,
+): Promise<Outcome> {
+  // Copies a binary key, because the program may reuse its buffer while the update runs.
+  if (typeof key !== "string") key = new Uint8Array(key);
+  const result = new Update(requests, key, options).run(options.change);
+  keepRequestAlive(result);
+  return result;
+}
+
+/** One call of `update`, which may take several attempts. */
+class Update {
+  readonly #requests: Requests;
+  readonly #key: Key;
+  /**
+   * The name of the key with its prefix, which is the same for all prefixed clients and
+   * collections.
+   */
+  readonly #name: string;
+  readonly #deadline: Deadline;
+  readonly #hasOwnTimeout: boolean;
+  readonly #place: QueuePlace;
+  readonly #required: RequiredIndexes | undefined;
+
+  constructor(requests: Requests, key: Key, options: UpdateOptions) {
+    this.#requests = requests;
+    this.#key = key;
+    this.#name = nameOf(requests.prefix.key(key));
+    const { timeoutMs, signal } = options;
+    const describe = () => `The update of ${describeKey(this.#name)}`;
+    this.#deadline = new Deadline({ timeoutMs, signal, describe });
+    this.#hasOwnTimeout = timeoutMs !== undefined;
+    this.#required = options.required;
+    this.#place = new QueuePlace(requests.shards.updateQueues, this.#name);
+  }
+
+  async run(change: Updater): Promise<Outcome> {
+    const place = this.#place;
+    const contender = this.#requests.contender(this.#deadline);
+    try {
+      if (place.isFirst) this.#startTimeout();
+      let old = await (place.isFirst ? this.#read() : this.#waitForState());
+      while (true) {
+        const value = await this.#changed(old, change);
+        const { succeeded, state } = await this.#write(old, value);
+        // The caller gets a copy, because the next update may still need the value.
+        if (succeeded) {
+          return { value: value.slice(), revision: state!.modRevision };
+        }
+        const hasWaited = !place.isFirst &&
+          await contender.waitForOthers({ keys: [this.#name] });
+        // The failed write has read the key, which saves a get unless the update has waited since.
+        // That gives the loser of a conflict a head start: otherwise, another client that updates
+        // the key without a break could win every time.
+        old = hasWaited ? await this.#read() : state;
+      }
+    } finally {
+      place.end();
+      contender.leave();
+    }
+  }
+
+  /** Counts the client's timeout from now, unless the call has its own timeout. */
+  #startTimeout(): void {
+    this.#deadline.restart(this.#requests.connections);
+  }
+
+  /** Waits for the earlier updates. Returns what they hand over, or else reads the key. */
+  async #waitForState(): Promise<KeyState> {
+    const place = this.#place;
+    const deadline = this.#deadline;
+    const requestMs = this.#requests.connections.timeoutMs;
+    const stalledMsMax =
+      Math.min(requestMs, deadline.left().timeoutMs ?? Infinity) / 2;
+    await deadline.wait(
+      place.wait(stalledMsMax),
+      () => `The earlier updates of ${describeKey(this.#name)} did not end`,
+    );
+    this.#startTimeout();
+    if (place.givesWay) {
+      const contender = this.#requests.contender(deadline);
+      await contender.waitForOthers({ keys: [this.#name] }).finally(() =>
+        contender.leave()
+      );
+    }
+    // As after a conflict, a write that begins at the last moment would have an unknown outcome.
+    deadline.reserveLastPart(place.roundTripMs);
+    const limits = deadline.left();
+    const { handedOver } = place;
+    if (handedOver !== undefined) return handedOver;
+    if (this.#hasOwnTimeout) return await this.#read(limits);
+    // The time for which the queue has stood still counts toward the timeout of the read.
+    // Otherwise, an outage would take more than one timeout to fail the update.
+    const stalledMs = Math.min(
+      place.stalledMs(performance.now()),
+      stalledMsMax,
+    );
+    return await this.#read({ ...limits, timeoutMs: requestMs - stalledMs });
+  }
+
+  async #read(limits = this.#deadline.left()): Promise<KeyState> {
+    this.#place.noteRequest();
+    const entry = await this.#requests.get(this.#key, limits);
+    this.#place.noteOutcome(entry);
+    return entry;
+  }
+
+  /** Calls the program's function. Copies its argument and its result, since it may change both. */
+  async #changed(old: KeyState, change: Updater): Promise<Uint8Array> {
+    let value = change(old && new Uint8Array(old.value));
+    // Only an asynchronous function is raced against the deadline. A synchronous function can't be
+    // interrupted, and usually costs less than the race.
+    if (typeof value !== "string" && !isBytes(value)) {
+      // A function that waits for no timer or I/O is done before the event loop goes on.
+      let isDone = false;
+      nextTurn(() => {
+        if (!isDone) this.#place.leave();
+      });
+      value = await this.#deadline.wait(Promise.resolve(value));
+      isDone = true;
+    }
+    checkBytes("The result of change", value);
+    return new Uint8Array(toBytes(value));
+  }
+
+  /** Writes `value` unless the key has changed since `old`. Returns the key's state either way. */
+  async #write(
+    old: KeyState,
+    value: Uint8Array,
+  ): Promise<{ succeeded: boolean; state: KeyState }> {
+    const limits = this.#deadline.left();
+    const startMs = performance.now();
+    const write = compareAndWrite(this.#key, {
+      old,
+      value,
+      required: this.#required,
+    });
+    this.#place.noteRequest();
+    const { succeeded, storeRevision, results: [result] } = await this.#requests
+      .transact(write, limits);
+    const state = result?.type === "get"
+      ? result.entry
+      : { value, modRevision: storeRevision, lease: old?.lease ?? 0n };
+    this.#place.noteOutcome(state);
+    if (!succeeded) {
+      this.#deadline.noteConflict(startMs, describeKey(this.#name));
+    }
+    return { succeeded, state };
+  }
+}
+
+/**
+ * The transaction that writes `value` if the key is still as in `old`, and else reads the key.
+ *
+ * @internal
+ */
+export function compareAndWrite(
+  key: Key,
+  { old, value, required }: {
+    old: KeyState;
+    value: Value;
+    required?: RequiredIndexes | undefined;
+  },
+): Transaction {
+  const { modRevision = 0, lease = 0n } = old ?? {};
+  // `set` keeps the TTL or lease that the key has at the time of the write. A put with the old
+  // lease could undo a renewal of the TTL, because a renewal doesn't change `modRevision`.
+  const write: Operation = lease === 0n
+    ? { type: "put", key, value, ...required }
+    : { type: "modify", function: "set", key, operand: value, ...required };
+  return {
+    compares: [{ key, modRevision }],
+    then: [write],
+    else: [{ type: "get", key }],
+  };
+}
