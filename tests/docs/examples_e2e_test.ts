@@ -202,7 +202,10 @@ clusterTest("docs: every example runs", {}, async (cluster) => {
     const [output = ""] = rest.split(/^# /m);
     const lines = output.split("\n");
     const promised = promisedOutput(example);
-    const printed = promised.filter((line) => lines.includes(line));
+    // Callbacks print in another order than the source has, but each line keeps only one promise.
+    const printed = promised.filter((line) =>
+      lines.includes(line) && lines.splice(lines.indexOf(line), 1)
+    );
     assertEquals(printed, promised, example.place);
   }
 });
