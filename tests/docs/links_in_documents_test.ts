@@ -31,7 +31,7 @@ function pages(): string[] {
   ];
   return folders.flatMap((folder) =>
     Array.from(Deno.readDirSync(`${ROOT}${folder}`), ({ name }) => name)
-      .filter((name) => name.endsWith(".md") && name !== "CHANGELOG.md")
+      .filter((name) => name.endsWith(".md"))
       .map((name) => `${folder}${name}`)
   );
 }
