@@ -32,8 +32,11 @@ const RECENT_POSITIONS = 16 * 1024;
 
 /** The cached values of one file, by the positions of their versions. */
 export interface CachedValues {
-  /** True if another value would push none out. */
-  hasRoom(): boolean;
+  /**
+   * True if a value at this position would push no other value out. Small values use up the slots
+   * long before the memory.
+   */
+  hasRoom(position: number): boolean;
   get(position: number): Uint8Array | undefined;
   /** Caches a copy of a value, unless the value is too large. */
   add(position: number, value: Uint8Array): void;
@@ -112,8 +115,9 @@ export class ValueCache {
     const firstSlot = Math.floor(share * slots);
     const owner: Owner = { firstSlot, chunkIds: new Set(), lastChunkId: 0 };
     return {
-      hasRoom: () =>
-        (this.#chunks.size + 1) * CHUNK_BYTES <= this.#chunkBytesMax,
+      hasRoom: (position) =>
+        (this.#chunks.size + 1) * CHUNK_BYTES <= this.#chunkBytesMax &&
+        this.#chunkAt(this.#addressIn(firstSlot + position)) === undefined,
       get: (position) => this.#get(owner, position),
       add: (position, value) => this.#add(owner, position, value),
       offer: (position, value) => {

@@ -195,7 +195,7 @@ export class VersionTable {
 
   /**
    * Reads a value that wasn't cached. While the cache has room, it gets the whole block, which has
-   * been read and verified anyway. A full cache gets only the value, by the method `ifFull`.
+   * been read and verified anyway. Without room, it gets only the value, by the method `ifFull`.
    */
   #load(position: number, ifFull: "add" | "offer"): Uint8Array {
     const isBuffered = position >= (this.#buffer[0]?.position ?? Infinity);
@@ -203,8 +203,9 @@ export class VersionTable {
     const value = block?.value(position) ?? this.read(position).value;
     const cached = this.#cached;
     if (block === null || !cached || cached.get(position)) return value;
-    if (cached.hasRoom()) {
+    if (cached.hasRoom(position)) {
       for (const row = block.cursor(); row.next();) {
+        if (!cached.hasRoom(row.position)) continue;
         cached.add(row.position, block.valueAt(row));
       }
     } else cached[ifFull](position, value);

@@ -857,6 +857,22 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "null;",
   },
   {
+    name: "cached-values-outlive-file",
+    test: "tests/store/value_cache_test.ts",
+    what: "after a snapshot, the cache still has the values of the old file",
+    file: "cluster/disk/sqlite.ts",
+    find: "    cached?.clear();\n",
+    replace: "",
+  },
+  {
+    name: "scan-takes-slots",
+    test: "tests/store/value_cache_test.ts",
+    what: "a scan of small values pushes all other values out of the cache",
+    file: "store/value_cache.ts",
+    find: "this.#chunkAt(this.#addressIn(firstSlot + position)) === undefined",
+    replace: "true",
+  },
+  {
     name: "removal-skips-windows",
     test: "tests/store/compactor_test.ts",
     what: "a removal ends after its first window of positions",

@@ -1,14 +1,23 @@
 import { Buffer } from "node:buffer";
-import { assert, assertEquals, assertLessOrEqual } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertLessOrEqual,
+  assertThrows,
+} from "@std/assert";
 import fc from "fast-check";
 import "../harness/seed.ts";
+import { DkvError } from "../../base/errors.ts";
 import { KIB, MIB } from "../../base/limits.ts";
 import { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import { IndexMemory, MemoryShare } from "../../store/lsm/memory.ts";
 import { type CachedValues, ValueCache } from "../../store/value_cache.ts";
 import { versionAt } from "../cluster/disk/sqlite_rows.ts";
+import { committedImage } from "../harness/image.ts";
 
 const VALUE = new Uint8Array(1000);
+const OLD = Uint8Array.of(1);
+const NEW = Uint8Array.of(2);
 
 function positions(first: number, length: number): number[] {
   return Array.from({ length }, (_, at) => first + at);
@@ -18,13 +27,21 @@ function countCached(file: CachedValues, among: number[]): number {
   return among.filter((position) => file.get(position)).length;
 }
 
-/** A file with `count` versions of `VALUE`. */
-function rowsWith(count: number, indexMemory: IndexMemory): SqliteRows {
-  const rows = new SqliteRows({ path: ":memory:", indexMemory });
-  for (const at of positions(1, count)) {
-    rows.appendVersion(versionAt(at, VALUE));
-  }
+/** Adds versions with one value to the table of a file, without a commit. */
+function append(rows: SqliteRows, at: number[], value: Uint8Array): SqliteRows {
+  for (const position of at) rows.appendVersion(versionAt(position, value));
+  rows.endBlocks();
   return rows;
+}
+
+/** A file with `count` versions of one value. */
+function rowsWith(
+  count: number,
+  indexMemory: IndexMemory,
+  value = VALUE,
+): SqliteRows {
+  const rows = new SqliteRows({ path: ":memory:", indexMemory });
+  return append(rows, positions(1, count), value);
 }
 
 Deno.test("value cache: a file gets only its own values, within the limit", () => {
@@ -38,7 +55,8 @@ Deno.test("value cache: a file gets only its own values, within the limit", () =
   const steps = fc.array(step, { maxLength: 100, size: "max" });
   fc.assert(
     fc.property(steps, (steps) => {
-      const cache = new ValueCache(96 * KIB);
+      const cache = new ValueCache(MIB);
+      cache.resize(96 * KIB);
       const files = [cache.forFile(), cache.forFile()];
       const stored = files.map(() => new Map<number, Uint8Array>());
       const returned: [Uint8Array, Uint8Array][] = [];
@@ -90,9 +108,19 @@ Deno.test("value cache: a scan fills free memory, and displaces nothing", () => 
   for (const position of positions(1, 100)) hot.add(position, VALUE);
   const rows = rowsWith(3500, memory);
   for (let at = 1; at < 3500; at += 100) rows.readValues(positions(at, 100));
-  assertEquals(hot.hasRoom(), false);
-  // A few may have lost their slots to other values.
-  assertLessOrEqual(90, countCached(hot, positions(1, 100)));
+  assertLessOrEqual(2 * MIB, memory.values.bytes);
+  assertEquals(countCached(hot, positions(1, 100)), 100);
+  rows.close();
+});
+
+Deno.test("value cache: a scan of small values takes the slot of no other value", () => {
+  const memory = new IndexMemory(MIB);
+  const hot = memory.values.forFile();
+  for (const position of positions(1, 100)) hot.add(position, VALUE);
+  // The values are more than the slots, but far less than the memory.
+  const rows = rowsWith(10_000, memory, new Uint8Array(10));
+  for (let at = 1; at < 10_000; at += 100) rows.readValues(positions(at, 100));
+  assertEquals(countCached(hot, positions(1, 100)), 100);
   rows.close();
 });
 
@@ -128,21 +156,93 @@ Deno.test("value cache: removed versions and closed files take no memory", () =>
   }
 });
 
-Deno.test("value cache: replicas and reused positions get their own values", () => {
-  const indexMemory = new IndexMemory();
-  const files = [0, 1].map(() =>
-    new SqliteRows({ path: ":memory:", indexMemory })
-  );
-  for (let byte = 0; byte < 4; byte++) {
-    const rows = files[byte % 2]!;
-    rows.clearKeys();
-    // Enough versions to leave the buffer.
-    for (const at of positions(1, 300)) {
-      rows.appendVersion(versionAt(at, Uint8Array.of(byte)));
-    }
-    for (let read = 0; read < 3; read++) {
-      assertEquals([...rows.readValues([1])[0]!], [byte]);
-    }
+/** A node whose cache has the value `OLD` at position 2 of a file. Only position 1 is committed. */
+class CachingNode implements Disposable {
+  readonly #memory = new IndexMemory();
+  readonly #files: SqliteRows[] = [];
+  readonly rows = append(this.open(), [1], OLD);
+  readonly committed: Uint8Array;
+
+  constructor() {
+    this.rows.commits.commit();
+    this.committed = committedImage(this.rows);
+    assertEquals(append(this.rows, [2], OLD).readValues([2]), [OLD]);
+    assertLessOrEqual(1, this.#memory.values.bytes);
   }
-  for (const rows of files) rows.close();
+
+  open(image?: Uint8Array): SqliteRows {
+    const indexMemory = this.#memory;
+    this.#files.push(new SqliteRows({ path: ":memory:", image, indexMemory }));
+    return this.#files.at(-1)!;
+  }
+
+  [Symbol.dispose](): void {
+    for (const rows of this.#files) rows.abandon();
+  }
+}
+
+/** Each event returns a file that has the value `NEW` at position 2. */
+const EVENTS: Record<string, (node: CachingNode) => SqliteRows> = {
+  "the installation of a snapshot"(node) {
+    node.rows.replaceWith(append(node.open(), [1, 2], NEW));
+    return node.rows;
+  },
+  "a repair, which drops the file and installs a snapshot"(node) {
+    node.rows.abandon();
+    const empty = node.open();
+    empty.replaceWith(append(node.open(), [1, 2], NEW));
+    return empty;
+  },
+  "the deletion and the new creation of its database"(node) {
+    node.rows.close();
+    return append(node.open(), [1, 2], NEW);
+  },
+  "a clear of all keys"({ rows }) {
+    rows.clearKeys();
+    return append(rows, [1, 2], NEW);
+  },
+  "a split, after which both shards use the same positions"(node) {
+    const child = append(node.open(node.committed), [2], NEW);
+    child.readValues([2]);
+    assertEquals(node.rows.readValues([2]), [OLD]);
+    return child;
+  },
+  "the loss of its uncommitted write"(node) {
+    node.rows.abandon();
+    return append(node.open(node.committed), [2], NEW);
+  },
+};
+
+for (const [name, event] of Object.entries(EVENTS)) {
+  Deno.test(`value cache: no value outlives ${name}`, () => {
+    using node = new CachingNode();
+    assertEquals(event(node).readValues([2]), [NEW]);
+  });
+}
+
+Deno.test("value cache: it returns no value after an error has rolled the write back", () => {
+  using node = new CachingNode();
+  const { file } = node.rows;
+  const failure = assertThrows(() =>
+    file.run(() =>
+      file.db.exec("INSERT OR ROLLBACK INTO event SELECT * FROM event")
+    )
+  );
+  assertEquals(assertThrows(() => node.rows.readValues([2])), failure);
+});
+
+Deno.test("value cache: a verification and a backup read the disk, and find damage", () => {
+  using node = new CachingNode();
+  const { rows } = node;
+  rows.file.db.prepare("UPDATE event SET value = ? WHERE position = 2").run(
+    NEW,
+  );
+  // The table keeps the last two blocks that it has read. Two other blocks push this block out.
+  append(rows, [3], OLD).readValues([3]);
+  append(rows, [4], OLD).readValues([4]);
+  assertEquals(rows.readValues([2]), [OLD]);
+  const backup = () => rows.versionBlocks({ after: 0, last: 4, bytesMax: MIB });
+  for (const read of [() => rows.verify(), backup]) {
+    assertEquals(assertThrows(read, DkvError).code, "DATA_CORRUPT");
+  }
 });
