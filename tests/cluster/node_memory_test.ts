@@ -21,7 +21,7 @@ class FakeProcess {
 
   usage() {
     const heapUsed = (this.liveMib + this.garbageMib) * MIB;
-    const external = this.keyIndexes.bytes;
+    const external = this.keyIndexes.bytes + this.keyIndexes.values.bytes;
     return {
       rss: (100 + this.keptMib) * MIB + heapUsed + external,
       heapUsed,
@@ -129,6 +129,28 @@ Deno.test("node memory: a full cache causes no refusals, and gives way to other 
   assertEquals(cacheWith({ liveMib: 150, keptMib: 150 }), "full");
   assertEquals(cacheWith({ liveMib: 320, keptMib: 0 }), "small");
   assertEquals(cacheWith({ liveMib: 200, keptMib: 0 }), "full");
+});
+
+Deno.test("node memory: cached values cause no refusals, and give way at the first measurement", () => {
+  const process = new FakeProcess();
+  const memory = memoryOf(process);
+  const { values } = process.keyIndexes;
+  const file = values.forFile(), value = new Uint8Array(16_000);
+  const valueMibWith = (use: { liveMib: number; keptMib: number }) => {
+    Object.assign(process, use);
+    return [0, 1].map(() => {
+      for (let position = 0; position < 7000; position++) {
+        file.add(position, value);
+      }
+      run(memory);
+      assertEquals(memory.refusal, null);
+      return Math.floor(values.bytes / MIB);
+    });
+  };
+  // The values don't count as data that the node must keep.
+  assertEquals(valueMibWith({ liveMib: 150, keptMib: 150 }), [104, 104]);
+  assertEquals(valueMibWith({ liveMib: 340, keptMib: 0 }), [3, 3]);
+  assertEquals(valueMibWith({ liveMib: 200, keptMib: 0 }), [3, 104]);
 });
 
 Deno.test("node memory: messages have a limit, with a headroom below it and a margin above it", () => {
