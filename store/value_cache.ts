@@ -20,7 +20,9 @@ import { KIB } from "../base/limits.ts";
 /** Larger values aren't cached: copying them costs more than finding them in SQLite. */
 const VALUE_BYTES_MAX = 16 * KIB;
 /** A chunk is small, because a view of one value keeps its whole chunk in memory. */
-const CHUNK_BYTES = 32 * KIB;
+const CHUNK_BYTES_MAX = 32 * KIB;
+/** A tiny cache, as the simulator has, gets smaller chunks, so that it works like a large cache. */
+const CHUNKS_MIN = 8;
 /** What precedes each value in a chunk: its position in 8 bytes, and its length in 2. */
 const HEADER = { lengthAt: 8, bytes: 10 } as const;
 /** There is one slot of 8 bytes for this many bytes of the largest size of the cache. */
@@ -83,27 +85,32 @@ export class ValueCache {
   /** No chunk has a lower id. */
   #oldestId = 1;
   #newestId = 0;
-  /** A slot has the address of a header: its chunk's id times `CHUNK_BYTES`, plus an offset. */
+  /** A slot has the address of a header: its chunk's id times the chunk size, plus an offset. */
   readonly #segments: (Float64Array | undefined)[];
   #slotBytes = 0;
   #recent: Float64Array | undefined;
-  #chunkBytesMax: number;
+  readonly #chunkBytes: number;
+  #bytesMax: number;
   #files = 0;
 
   /** `bytesMax` is the most that {@linkcode resize} will allow. The slots take up to 3% more. */
   constructor(bytesMax: number) {
-    this.#chunkBytesMax = bytesMax;
+    this.#bytesMax = bytesMax;
+    this.#chunkBytes = Math.min(
+      CHUNK_BYTES_MAX,
+      Math.ceil(bytesMax / CHUNKS_MIN),
+    );
     const length = Math.ceil(bytesMax / BYTES_PER_SLOT / SEGMENT_SLOTS) || 1;
     this.#segments = Array.from({ length });
   }
 
   get bytes(): number {
-    return this.#chunks.size * CHUNK_BYTES + this.#slotBytes;
+    return this.#chunks.size * this.#chunkBytes + this.#slotBytes;
   }
 
   /** Limits the memory for values. It drops the oldest values at once. */
   resize(bytesMax: number): void {
-    this.#chunkBytesMax = bytesMax;
+    this.#bytesMax = bytesMax;
     this.#shrinkTo(bytesMax);
   }
 
@@ -116,7 +123,7 @@ export class ValueCache {
     const owner: Owner = { firstSlot, chunkIds: new Set(), lastChunkId: 0 };
     return {
       hasRoom: (position) =>
-        (this.#chunks.size + 1) * CHUNK_BYTES <= this.#chunkBytesMax &&
+        (this.#chunks.size + 1) * this.#chunkBytes <= this.#bytesMax &&
         this.#chunkAt(this.#addressIn(firstSlot + position)) === undefined,
       get: (position) => this.#get(owner, position),
       add: (position, value) => this.#add(owner, position, value),
@@ -136,7 +143,7 @@ export class ValueCache {
 
   #get(owner: Owner, position: number): Uint8Array | undefined {
     const address = this.#addressIn(owner.firstSlot + position);
-    const chunk = this.#chunkAt(address), at = address % CHUNK_BYTES;
+    const chunk = this.#chunkAt(address), at = address % this.#chunkBytes;
     if (chunk?.owner !== owner) return undefined;
     if (chunk.view.getFloat64(at) !== position) return undefined;
     const start = at + HEADER.bytes;
@@ -145,18 +152,19 @@ export class ValueCache {
   }
 
   #add(owner: Owner, position: number, value: Uint8Array): void {
-    if (value.length > VALUE_BYTES_MAX) return;
+    const bytes = HEADER.bytes + value.length;
+    if (value.length > VALUE_BYTES_MAX || bytes > this.#chunkBytes) return;
     if (this.#get(owner, position) !== undefined) return;
     const slot = owner.firstSlot + position;
     this.#clearSlot(slot);
-    const chunk = this.#chunkWithRoom(owner, HEADER.bytes + value.length);
+    const chunk = this.#chunkWithRoom(owner, bytes);
     const at = chunk.end;
     chunk.view.setFloat64(at, position);
     chunk.view.setUint16(at + HEADER.lengthAt, value.length);
     chunk.bytes.set(value, at + HEADER.bytes);
-    chunk.end += HEADER.bytes + value.length;
+    chunk.end += bytes;
     chunk.count++;
-    this.#setSlot(slot, chunk.id * CHUNK_BYTES + at);
+    this.#setSlot(slot, chunk.id * this.#chunkBytes + at);
   }
 
   /** Forgets the value in a slot, and drops its chunk if that was the last value there. */
@@ -182,10 +190,10 @@ export class ValueCache {
 
   #chunkWithRoom(owner: Owner, bytes: number): Chunk {
     const last = this.#chunks.get(owner.lastChunkId);
-    if (last !== undefined && last.end + bytes <= CHUNK_BYTES) return last;
-    this.#shrinkTo(this.#chunkBytesMax - CHUNK_BYTES);
+    if (last !== undefined && last.end + bytes <= this.#chunkBytes) return last;
+    this.#shrinkTo(this.#bytesMax - this.#chunkBytes);
     const id = ++this.#newestId;
-    const buffer = new ArrayBuffer(CHUNK_BYTES);
+    const buffer = new ArrayBuffer(this.#chunkBytes);
     const views = { bytes: new Uint8Array(buffer), view: new DataView(buffer) };
     const chunk = { id, owner, ...views, end: 0, count: 0 };
     this.#chunks.set(id, chunk);
@@ -195,13 +203,13 @@ export class ValueCache {
   }
 
   #shrinkTo(bytesMax: number): void {
-    while (this.#chunks.size * CHUNK_BYTES > Math.max(0, bytesMax)) {
+    while (this.#chunks.size * this.#chunkBytes > Math.max(0, bytesMax)) {
       this.#drop(this.#oldestId++);
     }
   }
 
   #chunkAt(address: number): Chunk | undefined {
-    return this.#chunks.get(Math.floor(address / CHUNK_BYTES));
+    return this.#chunks.get(Math.floor(address / this.#chunkBytes));
   }
 
   #addressIn(slot: number): number {

@@ -23,6 +23,7 @@ import type { Identity } from "../../cluster/peer/identity.ts";
 import type { MemberId } from "../../replicate/message.ts";
 import type { GroupId } from "../../store/catalogue.ts";
 import type { StoreState } from "../../store/rows.ts";
+import { observeHits } from "../store/cached_rows.ts";
 import { tinyMemory } from "../store/fake_page_rows.ts";
 import { Crashed, damageIn, type ReplicaFile, SimDisk } from "./disk.ts";
 import type { Process } from "./machine.ts";
@@ -30,7 +31,10 @@ import type { Random } from "./random.ts";
 import { FIRST_FRAME_AT, SALT_BYTES } from "../../cluster/disk/journal_salt.ts";
 import { committedImage } from "../harness/image.ts";
 
-/** The budgets for key indexes. Neighbouring machines differ, so they merge at different times. */
+/**
+ * The budgets for key indexes and cached values. Neighbouring machines differ, so they merge at
+ * different times.
+ */
 const INDEX_BYTES = [2000, 4000, 8000];
 
 /** Everything that survives a crash. */
@@ -90,6 +94,8 @@ export class SimFiles implements ReplicaFiles {
     this.indexMemory = plan.hasTinyKeyIndexes
       ? tinyMemory(INDEX_BYTES[turn % INDEX_BYTES.length])
       : new IndexMemory();
+    const { cluster } = process.machine;
+    observeHits(this.indexMemory, () => cluster.count("values from the cache"));
     this.largeEntries = new LargeEntries(turn % 2 === 0 ? 0 : 1024);
     const { segments } = directory;
     this.journal = allSteps(Journal.load({

@@ -64,7 +64,8 @@ const MIXES: readonly [groups: number, only: Fault[], seeds?: number[]][] = [
 
 for (const [groups, only, seeds = [1]] of MIXES) {
   Deno.test(`sim: ${groups} groups with ${only.join(", ")}`, async () => {
-    await mustReach(only, { ...SHORT, groups, only, seeds });
+    const events = [...only, "values from the cache"];
+    await mustReach(events, { ...SHORT, groups, only, seeds });
   });
 }
 
@@ -106,6 +107,7 @@ needs(
       "splits: writes under locks",
       "splits: reverts",
       "splits: moments restored",
+      "values from the cache",
     ];
     await mustReach(events, { ...changes, seeds: [103, 90] });
   },

@@ -1,5 +1,5 @@
 import { ANONYMOUS } from "../../store/caller.ts";
-import { assertEquals, assertThrows } from "@std/assert";
+import { assertEquals, assertGreater, assertThrows } from "@std/assert";
 import { serialize } from "node:v8";
 import fc from "fast-check";
 import "../harness/seed.ts";
@@ -15,7 +15,7 @@ import type {
 import { IndexMemory } from "../../store/lsm/memory.ts";
 import { DkvError } from "../../base/errors.ts";
 import { atOnce } from "../../store/maybe_steps.ts";
-import { EMPTY_STATE, type Store } from "../../store.ts";
+import { EMPTY_STATE, type Rows, type Store } from "../../store.ts";
 import {
   catalogueChanges,
   deletions,
@@ -25,6 +25,7 @@ import {
   runs,
   transactions,
 } from "./arbitrary.ts";
+import { CachedFiles } from "./cached_rows.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 import { stamp } from "./denokv_model.ts";
 import { listPage } from "./list_page.ts";
@@ -320,14 +321,19 @@ function withStamps(
  */
 class Pair {
   readonly model = new Model(LIMITS);
-  readonly rows = new FakeRows(tinyMemory());
-  store = loadStore(this.rows, EMPTY_STATE, LIMITS);
+  readonly rows: Rows;
+  store: Store;
   readonly twin = loadStore(
     new FakeRows(new IndexMemory()),
     EMPTY_STATE,
     LIMITS,
   );
   #timeMs = 0;
+
+  constructor(rows: Rows = new FakeRows(tinyMemory())) {
+    this.rows = rows;
+    this.store = loadStore(rows, EMPTY_STATE, LIMITS);
+  }
 
   perform(action: Action): void {
     switch (action.type) {
@@ -529,13 +535,14 @@ function toWatchEvent(event: ModelEvent): unknown {
   return { type, ...entry ?? bare, previousPosition: 0, previous, ...cause };
 }
 
-Deno.test("store: behaves like the model, also after reloads and removal of rows", () => {
-  const property = fc.property(
+/** The property that a store with these rows behaves like the model. */
+function followsModel(newRows: () => Rows) {
+  return fc.property(
     fc.array(action, { minLength: 5, maxLength: 40 }),
     fc.array(range, { maxLength: 2 }),
     fc.integer({ min: 1, max: 5 }),
     (actions, ranges, eventsMax) => {
-      const pair = new Pair();
+      const pair = new Pair(newRows());
       for (const action of actions) {
         pair.perform(action);
         pair.check();
@@ -548,7 +555,16 @@ Deno.test("store: behaves like the model, also after reloads and removal of rows
       pair.checkHistory(eventsMax);
     },
   );
-  fc.assert(property, runs(200));
+}
+
+Deno.test("store: behaves like the model, also after reloads and removal of rows", () => {
+  fc.assert(followsModel(() => new FakeRows(tinyMemory())), runs(200));
+});
+
+Deno.test("store: behaves like the model on SQLite, with a tiny cache of values", () => {
+  using files = new CachedFiles(200);
+  fc.assert(followsModel(() => files.open()), runs(30));
+  assertGreater(files.hits, 0);
 });
 
 Deno.test("store: removes all rows that can't be read anymore", () => {
@@ -556,7 +572,8 @@ Deno.test("store: removes all rows that can't be read anymore", () => {
     fc.array(fc.oneof(put, deletion), { minLength: 1, maxLength: 40 }),
     fc.array(fc.nat(40), { maxLength: 4 }),
     (requests, compactions) => {
-      const pair = new Pair();
+      const rows = new FakeRows(tinyMemory());
+      const pair = new Pair(rows);
       const plainPuts = requests.map((one) =>
         one.type === "put" ? { ...one, lease: 0n } : one
       );
@@ -578,7 +595,7 @@ Deno.test("store: removes all rows that can't be read anymore", () => {
         return event.type === "put" &&
           (next === undefined || next.revision > compactRevision);
       });
-      assertEquals(pair.rows.size, reachable.length);
+      assertEquals(rows.size, reachable.length);
     },
   );
   fc.assert(property, runs(50));

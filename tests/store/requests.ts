@@ -24,7 +24,7 @@ import {
 } from "../../store/indexes/growth.ts";
 import { encodeBlocks } from "../../store/restore_block.ts";
 import { type Applied, applyAtOnce } from "../harness/store.ts";
-import type { Result, Store } from "../../store.ts";
+import type { Result, Rows, Store } from "../../store.ts";
 import { ANONYMOUS, type Caller } from "../../store/caller.ts";
 import type { Request, TransactRequest } from "../../store/command.ts";
 import type {
@@ -33,7 +33,6 @@ import type {
   UserChange,
 } from "../../proto/generated/entry.ts";
 import { isLease } from "../../proto/formats/deadline.ts";
-import type { FakeRows } from "./fake_rows.ts";
 
 export type PutOperation = Extract<Operation, { type: "put" }>;
 export type ModifyOperation = Extract<Operation, { type: "modify" }>;
@@ -206,9 +205,12 @@ export function encodeVersions(versions: readonly BackupVersion[]): Uint8Array {
   return encodeBlocks(pack(versions));
 }
 
+/** More rows than any test has. SQLite refuses an infinite limit. */
+const ROWS_MAX = 2 ** 30;
+
 /** The steps that copy the rows of a store, with one version in each block. */
 export function restoreSteps(
-  { rows, store }: { rows: FakeRows; store: Store },
+  { rows, store }: { rows: Rows; store: Store },
   { id, revision }: { id: string; revision: number },
 ): RestoreStep[] {
   const versions = rows.scanVersions(1, Infinity).map(({ position }) => ({
@@ -216,14 +218,18 @@ export function restoreSteps(
     leases: [],
     messages: [],
   }));
-  const leases = rows.leases(null, Infinity).filter(({ lease }) =>
+  const leases = rows.leases(null, ROWS_MAX).filter(({ lease }) =>
     isLease(lease)
   ).map((row) => ({
     ...row,
     remainingMs: row.deadlineMs - store.state.timeMs,
   }));
   const value = new Uint8Array(0);
-  const messages = rows.messages.all();
+  const messages = rows.messages.heads(0, ROWS_MAX).map((head) => ({
+    head,
+    body: head.bodyBytes ? rows.messages.readPart(head.number, "body") : value,
+    note: head.noteBytes ? rows.messages.readPart(head.number, "note") : value,
+  }));
   // Each step derives the entries of at least one record, and further steps do no harm.
   const derivations = Array(
     store.usage.contents.indexes ? store.keys.count(ALL, 0) + 1 : 0,

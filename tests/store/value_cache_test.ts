@@ -124,6 +124,15 @@ Deno.test("value cache: a scan of small values takes the slot of no other value"
   rows.close();
 });
 
+Deno.test("value cache: a tiny cache has several values, and stays within its limit", () => {
+  const cache = new ValueCache(2000), file = cache.forFile();
+  for (const position of positions(1, 1000)) {
+    file.add(position, new Uint8Array(position % 2 === 0 ? 40 : 400));
+  }
+  const count = countCached(file, positions(1, 1000));
+  assert(count > 20 && count <= 2000 / 40, `${count} values`);
+});
+
 Deno.test("value cache: it gives way to keys, and shrinks at once when memory is short", () => {
   const memory = new IndexMemory(64 * MIB), file = memory.values.forFile();
   const value = new Uint8Array(16_000);

@@ -22,6 +22,7 @@ import type { Request } from "../../../store/command.ts";
 import { queryIndex } from "../../../store/reads/index_query.ts";
 import { View } from "../../../store/reads/view.ts";
 import type { ResultOf } from "../../../store/result.ts";
+import type { Rows } from "../../../store/rows.ts";
 import { decodeDefinition } from "../../../store/indexes/index_reader.ts";
 import { definitionsRange } from "../../../store/indexes/layout.ts";
 import { deadlineOf } from "../../../proto/formats/deadline.ts";
@@ -70,7 +71,7 @@ export class IndexModel implements IndexRules {
   /** What the store has answered to the command that the model is applying. */
   #result: Result = { type: "done" };
 
-  constructor(rows = new FakeRows()) {
+  constructor(rows: Rows = new FakeRows()) {
     this.store = loadStore(rows, EMPTY_STATE, LIMITS);
   }
 

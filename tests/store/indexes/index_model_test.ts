@@ -3,17 +3,18 @@
  * reloads, compactions and restores in the middle of builds.
  */
 
-import { assertEquals } from "@std/assert";
+import { assertEquals, assertGreater } from "@std/assert";
 import { LIMITS } from "../../../base/limits.ts";
 import { allSteps } from "../../../base/scheduler.ts";
-import { EMPTY_STATE } from "../../../store.ts";
+import { EMPTY_STATE, type Rows } from "../../../store.ts";
 import type { Request } from "../../../store/command.ts";
 import { query } from "../../../store/operations/read_only_transaction.ts";
 import { View } from "../../../store/reads/view.ts";
 import { smallerLimits } from "../../harness/limits.ts";
-import { forEachSeed } from "../../harness/seed.ts";
+import { forEachSeed, SEED } from "../../harness/seed.ts";
 import { anyWrite } from "../../sim/denokv_writes.ts";
 import { Random } from "../../sim/random.ts";
+import { CachedFiles } from "../cached_rows.ts";
 import { FakeRows } from "../fake_rows.ts";
 import {
   applyEntry,
@@ -36,13 +37,19 @@ const ADVANCE: Request = { type: "advanceIndexes" };
 
 /** One random history of a store. */
 class Run {
-  #rows = new FakeRows();
-  readonly indexes = new IndexModel(this.#rows);
-  readonly #model = this.indexes.model;
+  #rows: Rows;
+  /** Without these files, the rows are in memory. */
+  readonly #files: CachedFiles | undefined;
+  readonly indexes: IndexModel;
+  readonly #model: IndexModel["model"];
   readonly #random: Random;
   readonly #worker: IndexWorker;
 
-  constructor(random: Random) {
+  constructor(random: Random, files?: CachedFiles) {
+    this.#files = files;
+    this.#rows = files?.open() ?? new FakeRows();
+    this.indexes = new IndexModel(this.#rows);
+    this.#model = this.indexes.model;
     this.#random = random;
     this.#worker = new IndexWorker(random);
   }
@@ -148,7 +155,7 @@ class Run {
   #restore(): void {
     const source = { rows: this.#rows, store: this.indexes.store };
     const revision = source.store.revision + 1;
-    this.#rows = new FakeRows(tinyMemory());
+    this.#rows = this.#files?.open() ?? new FakeRows(tinyMemory());
     this.indexes.store = loadStore(this.#rows, EMPTY_STATE, LIMITS);
     for (const step of restoreSteps(source, { id: "copy", revision })) {
       const request = { type: "restore", step } as const;
@@ -160,14 +167,14 @@ class Run {
 }
 
 /** Returns what has happened in the run. */
-function runSeed(seed: number): Iterable<string> {
+function runSeed(seed: number, files?: CachedFiles): Iterable<string> {
   const random = new Random(seed, "indexes");
   using _limits = smallerLimits({
     indexBuildStepRecords: random.pick([1, 2, 4, 100]),
     indexDeleteStepEntries: random.pick([1, 4, 100]),
     indexQueryRecordsSeenMax: seed % 2 === 0 ? 2 : 100,
   });
-  const run = new Run(random);
+  const run = new Run(random, files);
   for (let count = 0; count < ACTIONS; count++) run.act();
   for (let count = 0; count < DELETES; count++) {
     run.deleteMatches();
@@ -192,4 +199,10 @@ Deno.test("indexes: each equals a scan of its records, and refuses exactly the w
     ...["comparisons true", "comparisons false", "deletes by a query"],
   ];
   assertEquals(wanted.filter((what) => !seen.has(what)), []);
+});
+
+Deno.test("indexes: they follow the model on SQLite, with a tiny cache of values", () => {
+  using files = new CachedFiles(2000);
+  runSeed(SEED, files);
+  assertGreater(files.hits, 0);
 });
