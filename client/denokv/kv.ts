@@ -187,10 +187,11 @@ export class Kv implements Disposable, AsyncDisposable {
     const encoded = keys.map(toKey).map((key) =>
       key.length > 0 ? key : DENO_KV_QUEUES
     );
+    const asked = [...keys]; // The program may reuse its array while the call waits.
     const entries = (await this.#keys.getMany(encoded)).map((entry, at) =>
       entry
         ? fromEntry(entry, this.#options.serializer)
-        : { key: keys[at]!, value: null, versionstamp: null }
+        : { key: asked[at]!, value: null, versionstamp: null }
     );
     return entries as { [K in keyof T]: KvEntryMaybe<T[K]> };
   }

@@ -6,6 +6,7 @@
 
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { afterChange, allWrites } from "../../base/outcome.ts";
+import { isBytes } from "../../base/realms.ts";
 import { toLatin1 } from "../../base/latin1.ts";
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import { shardKeyOf } from "../../proto/formats/shard_key.ts";
@@ -37,9 +38,14 @@ const UNDIVIDED_KEYS_MAX = 8;
  */
 export async function getMany(
   requests: Requests,
-  keys: readonly Key[],
+  given: readonly Key[],
   options: GetOptions,
 ): Promise<(Entry | null)[]> {
+  // The program may reuse its array and its buffers while the call waits.
+  const keys = Array.from(
+    given,
+    (key) => isBytes(key) ? new Uint8Array(key) : key,
+  );
   const groups = groupsOf(requests, keys);
   if (options.revision && groups.length > 1) {
     const text =

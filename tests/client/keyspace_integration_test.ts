@@ -237,6 +237,15 @@ clientSteps("keyspace", {
       assertEquals([entry?.value, entry?.value.buffer.byteLength], [key, 100]);
     },
 
+  "getMany reads the keys that it was called with": async (kv) => {
+    await Promise.all(["a", "b"].map((key) => kv.put(key, key)));
+    const bytes = new TextEncoder().encode("b"), keys = ["a", bytes];
+    const entries = kv.getMany(keys);
+    bytes.fill(0);
+    keys.length = 0;
+    assertEquals((await entries).map((entry) => entry?.text()), ["a", "b"]);
+  },
+
   "a transaction compares each property, and computes with binary numbers":
     async (kv) => {
       const { revision } = await kv.put("k", "b");
