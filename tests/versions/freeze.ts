@@ -3,8 +3,8 @@
  *
  *     deno run -A --deny-sys=hostname tests/versions/freeze.ts
  *
- * It replaces the folder that is named after the release, and no other folder. Run it only until
- * the release is published. Later releases must read these files as they are.
+ * It replaces the folder that is named after the release, and no other folder. Run it only while
+ * you prepare the release. Later releases must read these files as they are.
  *
  * @module
  */
