@@ -524,7 +524,7 @@ export const LIMITS = {
    * full.
    */
   journalReserveBytes: 24 * MIB,
-  /** What a node's cache of values gets besides the memory that the cached keys leave. */
+  /** The part of a node's caches that is reserved for values. They also get what the keys leave. */
   valueCacheBytes: 24 * MIB,
   /**
    * SQLite's cache for each shard or database other than `default`. On a node with more than 16 of

@@ -3,8 +3,8 @@
  * (`store/lsm/memory.ts`). Two limits cover the rest:
  *
  * - If the heads of messages have taken their share, the node refuses new messages.
- * - If the whole process is nearly too large, the node first shrinks these caches. If that isn't
- *   enough, it refuses all writes that add data.
+ * - If the whole process is nearly too large, the node first shrinks these caches, and collects
+ *   garbage. If that isn't enough, it refuses all writes that add data.
  *
  * It refuses only its own clients, and still applies the log, so it never falls behind.
  *
@@ -26,7 +26,7 @@ const HEADROOM_PART = 1 / 10;
 const RUNTIME_BYTES = 192 * MIB;
 /** Shares of the memory of the process. */
 const PROCESS_PARTS = {
-  /** The share for the key indexes, after `RUNTIME_BYTES` is subtracted. */
+  /** The share for the key indexes and cached values, after `RUNTIME_BYTES` is subtracted. */
   index: 1 / 4,
   /** Likewise for the heads of messages. The rest is for buffers, garbage and all other state. */
   heads: 1 / 4,
@@ -66,7 +66,7 @@ export interface ProcessMemory {
   collectGarbage(): void;
 }
 
-/** The budget for the memtables and the cached pages of all key indexes of a process. */
+/** The budget for the memtables, the cached pages and the cached values of a process. */
 export function keyIndexBytesMax(
   { bytesMax, heapBytesMax }: ProcessMemory,
 ): number {
@@ -104,6 +104,8 @@ export class NodeMemory {
   messageRefusal: MemoryRefusal | null = null;
   /** The process has at most this size, judging from its last measurement. */
   #rssBytesMax = Infinity;
+  /** True if the last {@linkcode measure} found the process above the share `refuse`. */
+  #isTooLarge = false;
   readonly #options: NodeMemoryOptions;
   /** Tells an operator how to raise `headBytesMax`. That depends on which limit is the lower. */
   readonly #remedy: string;
@@ -167,6 +169,8 @@ export class NodeMemory {
   measure(): void {
     const { process } = this.#options;
     const { refusal, messageRefusal } = this;
+    // New values may have filled their reserved part, while no new page has made the pages yield.
+    this.#options.keyIndexes.shrinkCache();
     this.refusal = process === undefined ? null : this.#measureProcess(process);
     this.messageRefusal = this.#measureHeads();
     this.#logChange("writes", { before: refusal, now: this.refusal });
@@ -201,8 +205,10 @@ export class NodeMemory {
       keyIndexes.isTight = false;
       keyIndexes.shrinkCache();
     }
-    if (roomBytes > 0) return null;
-    if (!keyIndexes.isTight) {
+    const wasTooLarge = this.#isTooLarge;
+    this.#isTooLarge = roomBytes <= 0;
+    if (!this.#isTooLarge) return null;
+    if (!wasTooLarge) {
       keyIndexes.isTight = true;
       keyIndexes.shrinkCache();
       this.#collectGarbage(process);

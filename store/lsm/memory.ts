@@ -1,7 +1,10 @@
 /**
- * The one budget of memory for the key indexes of all replicas of a node. Memtables take up to
- * about a quarter of it, and cached pages the rest. Cached values get what these two leave, and
- * some memory of their own.
+ * The one budget of memory for the key indexes and the cached values of all replicas of a node.
+ * Memtables take up to about a quarter of it. Cached pages may take the rest, except for a part
+ * that is reserved for values. Cached values also get whatever the pages leave.
+ *
+ * The caches must not exceed the budget even while the process has memory to spare: the C library
+ * keeps much of what they free later, and the heap of V8 can't use that memory.
  *
  * @module
  */
@@ -47,6 +50,8 @@ const ALL_MEMTABLES_BYTES_MAX = 64 * MIB;
  */
 const DISK_ROOM = { part: 1 / 6, bytesMin: 4 * MIB } as const;
 const TREES_PER_REPLICA = 2;
+/** At most this share of a small budget is reserved for values. */
+const RESERVED_VALUES_PART = 3 / 10;
 /** The share of its room that each cache keeps while the process is short of memory. */
 const TIGHT_CACHE_PART = 1 / 8;
 
@@ -74,14 +79,17 @@ export class IndexMemory {
   /** The size of the memtables of each share that has reported one. */
   readonly #memtables = new Map<MemoryShare, number>();
   #memtableBytes = 0;
-  /** What cached values get besides the budget, so that many keys can't crowd them out. */
-  readonly #ownValueBytes: number;
+  /** Cached pages give way to this many bytes of values, so that keys can't crowd values out. */
+  readonly #reservedValueBytes: number;
 
   constructor(bytesMax = DEFAULT_BYTES, sizes = SIZES) {
     this.bytesMax = bytesMax;
     this.sizes = sizes;
-    this.#ownValueBytes = Math.min(LIMITS.valueCacheBytes, bytesMax);
-    this.values = new ValueCache(this.#ownValueBytes + bytesMax);
+    this.#reservedValueBytes = Math.min(
+      LIMITS.valueCacheBytes,
+      RESERVED_VALUES_PART * bytesMax,
+    );
+    this.values = new ValueCache(bytesMax);
   }
 
   /** About how much of the budget the key indexes use. */
@@ -118,15 +126,12 @@ export class IndexMemory {
 
   /** Makes both caches fit their room. */
   shrinkCache(): void {
-    const roomBytes = Math.max(0, this.bytesMax - this.#memtableBytes);
-    this.cache.shrinkTo(
-      this.isTight ? TIGHT_CACHE_PART * roomBytes : roomBytes,
-    );
-    this.values.resize(
-      this.isTight
-        ? TIGHT_CACHE_PART * this.#ownValueBytes
-        : this.#ownValueBytes + roomBytes - this.cache.bytes,
-    );
+    const { cache, values } = this;
+    const part = this.isTight ? TIGHT_CACHE_PART : 1;
+    const roomBytes = part * Math.max(0, this.bytesMax - this.#memtableBytes);
+    const reservedBytes = Math.min(roomBytes, part * this.#reservedValueBytes);
+    cache.shrinkTo(roomBytes - Math.min(values.bytes, reservedBytes));
+    values.resize(Math.max(reservedBytes, roomBytes - cache.bytes));
   }
 }
 

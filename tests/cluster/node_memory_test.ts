@@ -87,6 +87,16 @@ Deno.test("node memory: garbage is collected, and causes no refusals", () => {
   assertLess(process.collections, 20);
 });
 
+Deno.test("node memory: a little garbage causes no refusals, even just below the limit", () => {
+  const process = Object.assign(new FakeProcess(), { liveMib: 335 });
+  const memory = memoryOf(process);
+  for (let count = 0; count < 100; count++) {
+    process.garbageMib += 5;
+    run(memory);
+    assertEquals(memory.refusal, null);
+  }
+});
+
 Deno.test("node memory: memory that the C library keeps for reuse causes no refusals", () => {
   const process = Object.assign(new FakeProcess(), { keptMib: 280 });
   const memory = memoryOf(process);
@@ -148,9 +158,9 @@ Deno.test("node memory: cached values cause no refusals, and give way at the fir
     });
   };
   // The values don't count as data that the node must keep.
-  assertEquals(valueMibWith({ liveMib: 150, keptMib: 150 }), [104, 104]);
-  assertEquals(valueMibWith({ liveMib: 340, keptMib: 0 }), [3, 3]);
-  assertEquals(valueMibWith({ liveMib: 200, keptMib: 0 }), [3, 104]);
+  assertEquals(valueMibWith({ liveMib: 150, keptMib: 150 }), [80, 80]);
+  assertEquals(valueMibWith({ liveMib: 330, keptMib: 0 }), [10, 10]);
+  assertEquals(valueMibWith({ liveMib: 200, keptMib: 0 }), [10, 80]);
 });
 
 Deno.test("node memory: messages have a limit, with a headroom below it and a margin above it", () => {

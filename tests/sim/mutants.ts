@@ -2024,7 +2024,7 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/cluster/node_memory_test.ts",
     what: "a node refuses writes, although it could shrink its cache",
     file: "cluster/node_memory.ts",
-    find: "!keyIndexes.isTight",
+    find: "!wasTooLarge",
     replace: "false",
   },
   {

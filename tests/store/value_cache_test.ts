@@ -108,7 +108,7 @@ Deno.test("value cache: a scan fills free memory, and displaces nothing", () => 
   for (const position of positions(1, 100)) hot.add(position, VALUE);
   const rows = rowsWith(3500, memory);
   for (let at = 1; at < 3500; at += 100) rows.readValues(positions(at, 100));
-  assertLessOrEqual(2 * MIB, memory.values.bytes);
+  assertLessOrEqual(MIB, memory.values.bytes);
   assertEquals(countCached(hot, positions(1, 100)), 100);
   rows.close();
 });
@@ -140,13 +140,26 @@ Deno.test("value cache: it gives way to keys, and shrinks at once when memory is
     for (const position of positions(1, 6000)) file.add(position, value);
     return Math.floor(memory.values.bytes / MIB);
   };
-  assertEquals(mibWhenFull(), 88);
-  memory.report(new MemoryShare(memory), 60 * MIB);
+  assertEquals(mibWhenFull(), 64);
+  memory.report(new MemoryShare(memory), 36 * MIB);
   assertLessOrEqual(memory.values.bytes, 29 * MIB);
   assertEquals(mibWhenFull(), 28);
   memory.isTight = true;
   memory.shrinkCache();
   assertLessOrEqual(memory.values.bytes, 4 * MIB);
+});
+
+Deno.test("value cache: values and pages together stay within the budget, and both get room", () => {
+  const memory = new IndexMemory(8 * MIB), file = memory.values.forFile();
+  const share = new MemoryShare(memory);
+  for (const id of positions(1, 6000)) {
+    share.cache(id, new DataView(new ArrayBuffer(4000)), { isUsed: false });
+    file.add(id, new Uint8Array(4000));
+  }
+  // The slots of the values take a little more.
+  assertLessOrEqual(memory.bytes + memory.values.bytes, 8.5 * MIB);
+  assertLessOrEqual(2 * MIB, memory.values.bytes);
+  assertLessOrEqual(5 * MIB, memory.bytes);
 });
 
 Deno.test("value cache: removed versions and closed files take no memory", () => {
