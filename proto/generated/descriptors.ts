@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "c0cfe052f681902064ebe5854c51b873fe6fe347ca7616512ac38c7ddf87d3a1";
+export const SOURCES_HASH: string = "c42a3dd9c91685bb25be2cf81efa123b66b9b20a4a4ecf7367d48473a2f092e6";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `
