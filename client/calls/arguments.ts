@@ -42,7 +42,11 @@ export interface CallOptions {
    * it is a write that was already sent.
    */
   readonly signal?: AbortSignal | undefined;
-  /** Set if `timeoutMs` is the time that a larger call has left. @internal */
+  /**
+   * Set if `timeoutMs` is the time that a larger call has left.
+   *
+   * @internal
+   */
   readonly [STEP_OF]?: WholeCall | undefined;
 }
 

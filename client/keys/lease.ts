@@ -147,7 +147,11 @@ export class Lease implements AsyncDisposable {
     await this.end(options);
   }
 
-  /** Like {@linkcode revoke}, with the options of the client's own calls. @internal */
+  /**
+   * Like {@linkcode revoke}, with the options of the client's own calls.
+   *
+   * @internal
+   */
   async end(options: RetryOptions): Promise<void> {
     if (this.#isRevoked) return;
     this.#isRevoked = true;
