@@ -821,7 +821,7 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.press("Resume");
     for (const name of "abcdefgh") await tab.see(`${name}/${long}`);
     await events.put("a/large", "z".repeat(100_000));
-    await tab.see("Some changes may be missing.");
+    await tab.see("Some changes may be missing");
     assertEquals(await tab.page.locator("tbody tr").count(), 9);
     await tab.checkClipping();
     await tab.go("admin");
