@@ -240,9 +240,9 @@ function createAnnouncer(
 /** Says that a node has ended before it listened. The node has printed the reason itself. */
 function failedStartNotice({ id, spec: { config } }: NodeProcess): string {
   const { port, http } = nodeOf(config, id);
-  const ports = http ? `ports ${port} and ${http.port}` : `port ${port}`;
-  return `${id} could not start on ${ports}, so all nodes were stopped; its reason is above. ` +
-    `To use other ports, change them in ${config.path}, or in a copy of that file: ` +
+  const ports = http ? `port ${port} or ${http.port}` : `port ${port}`;
+  return `${id} could not start, so all nodes were stopped; its reason is above. If the reason is ` +
+    `that ${ports} is in use, change the ports in ${config.path}, or in a copy of that file: ` +
     typed("cluster", "--config FILE");
 }
 
