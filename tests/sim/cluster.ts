@@ -277,8 +277,7 @@ export class Cluster {
 
   /**
    * Makes all disks so slow that a vote outlasts the election timeout, and pauses a leader. Every
-   * group must then get a leader that commits an entry. All must have one at the same time, too,
-   * but that may take as long as the moves of replicas, because a move can cost an election.
+   * group must then have a leader that has committed an entry.
    */
   progressOnSlowDisks(): void {
     const { tickMs, electionTicksMin } = this.config.settings;
@@ -287,18 +286,14 @@ export class Cluster {
     const paused = this.main.leader?.machine.process;
     if (paused) paused.pausedUntilMs = this.clock.nowMs + 4 * timeoutMs;
     this.runFor(8 * timeoutMs);
-    const leaderless = () =>
-      this.liveGroups.filter(({ leader }) =>
-        !leader?.group?.core.hasCommittedInTerm
-      );
-    let waiting = leaderless();
-    const stuck = this.runWhile(MANY_GROUPS.progressMs, () => {
-      waiting = leaderless().filter((group) => waiting.includes(group));
-      return waiting[0];
-    });
+    const stuck = this.runWhile(
+      MANY_GROUPS.progressMs,
+      () =>
+        this.liveGroups.find(({ leader }) =>
+          !leader?.group?.core.hasCommittedInTerm
+        ),
+    );
     must(!stuck, "progress on slow disks", () => `${stuck}`);
-    const restless = this.runWhile(MANY_GROUPS.settleMs, () => leaderless()[0]);
-    must(!restless, "elections end on slow disks", () => `${restless}`);
     for (const machine of this.machines) machine.syncMs = 0;
   }
 
