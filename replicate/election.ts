@@ -4,9 +4,10 @@
  * drawn from a seed, so that a simulated run can be repeated.
  *
  * An election takes two syncs in a row: the candidate's and the voter's. On slow disks, they
- * outlast the timeout, and every election would be given up. So each election that fails doubles
- * the time for the next one. The waits for a silent leader and for a pre-vote never grow, so a
- * failover is as quick after a long partition as at any other time.
+ * outlast the timeout, and every election would be given up. So the time for an election grows
+ * while the replica waits for its own disk. The disks of the others may be slower still, so each
+ * election that fails also doubles the time for the next one. The waits for a silent leader and for
+ * a pre-vote never grow, so a failover is as quick after a long partition as at any other time.
  *
  * @module
  */
@@ -17,6 +18,11 @@ import { Silence } from "./silence.ts";
 
 /** With the default settings, an election gets at most 8 to 16 seconds. */
 const DOUBLINGS_MAX = 4;
+/**
+ * The syncs that a candidate may wait for in a row: its own, one that the voter's disk is still
+ * busy with, and that of the voter's vote.
+ */
+const SYNCS_PER_ELECTION = 3;
 
 /** One replica's election timer and vote count. */
 export class Election {
@@ -32,7 +38,7 @@ export class Election {
    * campaign.
    */
   readonly #elapsed = new Silence();
-  /** The current election timeout, in [ticksMin, 2 * ticksMin) unless elections have failed. */
+  /** The current election timeout, in [ticksMin, 2 * ticksMin) unless an election needs more. */
   #timeoutTicks = 0;
   /** The elections since this replica last knew a leader, up to `DOUBLINGS_MAX`. */
   #doublings = 0;
@@ -97,6 +103,17 @@ export class Election {
   noteElection(): void {
     this.#timeoutTicks *= 2 ** this.#doublings;
     this.#doublings = Math.min(this.#doublings + 1, DOUBLINGS_MAX);
+  }
+
+  /**
+   * Call before each tick of an election in which this replica's term or vote isn't durable yet.
+   * Otherwise, it would give up the election before the others could have heard of its vote.
+   */
+  noteWaitForDisk(): void {
+    this.#timeoutTicks = Math.min(
+      this.#timeoutTicks + SYNCS_PER_ELECTION,
+      2 * this.#ticksMin * 2 ** DOUBLINGS_MAX,
+    );
   }
 
   /** Call when the leader of the term becomes known. */

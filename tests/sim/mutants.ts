@@ -2213,11 +2213,27 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "elections-never-lengthen",
-    options: "--groups 1 --only slowDisk",
+    test: "tests/replicate/election_test.ts",
     what: "a failed election doesn't lengthen the timeout of the next one",
     file: "replicate/election.ts",
     find: "this.#timeoutTicks *= 2 ** this.#doublings;",
     replace: "",
+  },
+  {
+    name: "election-ignores-own-disk",
+    test: "tests/replicate/election_test.ts",
+    what: "a candidate gives up while its own vote is still on its way to disk",
+    file: "replicate.ts",
+    find: "if (isVoting) this.#election.noteWaitForDisk();",
+    replace: "",
+  },
+  {
+    name: "slow-follower-waits-longer",
+    test: "tests/replicate/election_test.ts",
+    what: "a slow sync also lengthens the wait for a silent leader",
+    file: "replicate.ts",
+    find: "this.#leader === null && !this.#termAndVote.isDurable",
+    replace: "!this.#termAndVote.isDurable",
   },
   {
     name: "lock-without-local-deadline",
