@@ -131,6 +131,8 @@ class Predictor {
   *run(accesses: readonly Access[]): Steps<GrowthOf> {
     const growths = new Map<Access, Growth>();
     for (const access of accesses) {
+      // A search that finds nothing does no counted work, but may have used up the step's time.
+      if (this.#meter(0)) yield;
       if (this.#work <= LIMITS.transactionWorkMax) {
         growths.set(access, yield* this.#growthOf(access));
       } else if (access.type !== "delete") {

@@ -48,10 +48,11 @@ export type Visitor = (newest: KeyVersion) => boolean;
 const READ_AHEAD_BYTES = { first: 1, max: 16 * KIB, factor: 16 } as const;
 
 /**
- * About how long it takes to find a span in one cached layer, and to skip a tombstone. The prices
- * of `base/work.ts` can't depend on the layers, so this work counts as time of the step instead.
+ * About how long it takes to find a span in one cached layer, and to skip one slot of a tombstone
+ * (`../key_slots.ts`), whose key is copied out of its page. The prices of `base/work.ts` can't
+ * depend on the layers, so this work counts as time of the step instead.
  */
-const ESTIMATED_MS = { search: 0.005, skip: 0.0005 } as const;
+const ESTIMATED_MS = { search: 0.005, skipSlot: 0.0005 } as const;
 
 /**
  * A long tombstone counts as several keys, but as no more than this: it then has a leaf of its
@@ -259,8 +260,9 @@ export class TreeReader {
       } else if (skipped >= this.context.file.sizes.skippedKeysMax) {
         return restFrom(span, item.key, selection);
       } else {
-        skipped += Math.min(slotsOf(item), SKIPPED_SLOTS_MAX);
-        this.#timer.add(ESTIMATED_MS.skip);
+        const slots = slotsOf(item);
+        skipped += Math.min(slots, SKIPPED_SLOTS_MAX);
+        this.#timer.add(slots * ESTIMATED_MS.skipSlot);
         iterator.skipKey().skippedBytes += logicalBytesOf(item.key.length);
       }
     }

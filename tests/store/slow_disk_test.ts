@@ -9,7 +9,7 @@ import {
   assertGreater,
   assertLessOrEqual,
 } from "@std/assert";
-import { LIMITS } from "../../base/limits.ts";
+import { LIMITS, MIB } from "../../base/limits.ts";
 import { allSteps, type Steps } from "../../base/scheduler.ts";
 import { STEP_READ_MS, StepTimer } from "../../base/step_timer.ts";
 import { INITIAL_WIDTH } from "../../proto/formats/shard_layout.ts";
@@ -20,6 +20,7 @@ import { TRUSTED } from "../../store/caller.ts";
 import type { Request } from "../../store/command.ts";
 import { accessesOf } from "../../store/footprint.ts";
 import { IndexMemory } from "../../store/lsm/memory.ts";
+import { SortedPage } from "../../store/lsm/sorted_page.ts";
 import { query } from "../../store/operations/read_only_transaction.ts";
 import { commandOf } from "../../store/operations/table.ts";
 import { STEP_LIMITS } from "../../store/step_budget.ts";
@@ -33,6 +34,7 @@ import { FakeRows } from "./fake_rows.ts";
 import {
   ALL,
   CURRENT,
+  del,
   delRange,
   encodeVersions,
   get,
@@ -301,4 +303,39 @@ Deno.test("slow disk: the check of a unique value pauses among the duplicates th
   assertEquals(twins.slow.usage.contents.indexes?.failed, 1);
   const old = { start: "a/", end: "a/new" };
   twins.apply(transact(delRange(old), put("a/new", '{"n":1}')));
+});
+
+Deno.test("slow disk: searches that pass deleted keys of megabytes end a step even if no read waits", () => {
+  const rows = new FakeRows(new IndexMemory(100 * MIB));
+  rows.pages.timer = new StepTimer(STEP_READ_MS);
+  const store = openStore(rows);
+  const keys = KEYS.slice(0, 4).map((key) => key.padEnd(4 * MIB));
+  for (const key of keys) allSteps(applying(store, put(key)));
+  // From memory, a key and its tombstone would be skipped together.
+  store.merges.flushMemtables();
+  while (store.merges.mergeAhead());
+  for (const key of keys) allSteps(applying(store, del(key)));
+  const indexes = KEYS.slice(0, 8).map((_, at) => ({
+    ...INDEX,
+    name: `${at}`,
+  }));
+  const request: Request = { type: "createIndexes", indexes };
+  const footprint = commandOf(request).footprint(request);
+  const prediction = store.usage.indexGrowth(footprint)!();
+  let passedBytes = 0;
+  using _spy = observe(
+    SortedPage.prototype,
+    "keyAt",
+    (_, { length }) => passedBytes += length,
+  );
+  for (const steps of [prediction, applying(store, request)]) {
+    const byStep: number[] = [];
+    for (let isDone = false; !isDone; byStep.push(passedBytes)) {
+      passedBytes = 0;
+      store.stepBudget.beginStep(STEP_LIMITS.keysPerStep);
+      isDone = store.timer.step(() => steps.next()).done!;
+    }
+    // A step can't end within one search, so it passes all keys once.
+    assertEquals(Math.max(...byStep), keys.join("").length);
+  }
 });
