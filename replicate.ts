@@ -280,8 +280,10 @@ export class Replica implements ReplicaStatus {
       this.#outbox.emit({ type: "readLost", id });
     }
     if (this.#leading !== null) return this.#leading.tick();
-    const isVoting = this.#leader === null && !this.#termAndVote.isDurable;
-    if (isVoting) this.#election.noteWaitForDisk();
+    const isElecting = this.#leader === null && this.#role !== "preCandidate";
+    if (isElecting && !this.#termAndVote.isDurable) {
+      this.#election.noteWaitForDisk();
+    }
     if (this.#election.tick()) this.#campaign("preVote");
   }
 

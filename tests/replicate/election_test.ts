@@ -4,7 +4,13 @@
  * @module
  */
 
-import { assert, assertEquals, assertLessOrEqual } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertGreater,
+  assertLess,
+  assertLessOrEqual,
+} from "@std/assert";
 import type { Replica } from "../../replicate.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import type { MemberId } from "../../replicate/message.ts";
@@ -94,6 +100,20 @@ for (const [name, end] of Object.entries(ENDS)) {
   });
 }
 
+Deno.test("a candidate waits for voters whose syncs take twice as long as its own", () => {
+  for (const seed of SEEDS) {
+    const cluster = new TimedCluster(3, seed);
+    const { id, term, lastIndex } = cluster.elect().leader;
+    const target = cluster.replicas.find((replica) =>
+      replica.id !== id && replica.stableIndex === lastIndex
+    )!;
+    cluster.slowDown(cluster.replicas, 8 * TIMEOUT_TICKS);
+    cluster.slowDown([target], 4 * TIMEOUT_TICKS);
+    cluster.turn(id, { type: "transfer", target: target.id });
+    assertEquals(cluster.elect(term).leader.term, term + 1);
+  }
+});
+
 Deno.test("a candidate on a fast disk is elected by voters on slow disks", () => {
   for (const seed of SEEDS) {
     const cluster = new TimedCluster(3, seed);
@@ -124,9 +144,39 @@ Deno.test("an election on slow disks doesn't delay the next failover", () => {
   }
 });
 
-Deno.test("a follower that syncs its leader's term slowly doesn't wait longer for that leader", () => {
+const HEARTBEAT = { type: "heartbeat", commit: 0, readRound: 0 };
+const VOTE = {
+  type: "vote",
+  preVote: false,
+  transfer: true,
+  lastIndex: 0,
+  lastTerm: 0,
+};
+
+Deno.test("a stalled disk lengthens neither the wait for a leader nor that for a pre-vote", () => {
   const { replica, step, receive } = startReplica();
-  receive("2", { type: "heartbeat", commit: 0, readRound: 0 }, 2);
-  for (let tick = 0; tick < 2 * TIMEOUT_TICKS; tick++) step({ type: "tick" });
+  receive("2", HEARTBEAT, 2);
+  for (let tick = 0; tick < 10 * TIMEOUT_TICKS; tick++) {
+    step({ type: "tick" });
+    assertLess(replica.ticksUntilDue, 2 * TIMEOUT_TICKS);
+  }
   assertEquals(replica.role, "preCandidate");
+});
+
+Deno.test("an election ends after 32 timeouts, even if the disk stalls", () => {
+  const { replica, step, receive } = startReplica();
+  receive("2", VOTE, 2);
+  for (let tick = 1; tick < 32 * TIMEOUT_TICKS; tick++) step({ type: "tick" });
+  assertEquals(replica.role, "follower");
+  step({ type: "tick" });
+  assertEquals(replica.role, "preCandidate");
+});
+
+Deno.test("failed elections count only until there is a leader", () => {
+  const { replica, receive } = startReplica();
+  for (const term of [2, 3, 4]) receive("2", VOTE, term);
+  assertGreater(replica.ticksUntilDue, 2 * TIMEOUT_TICKS);
+  receive("2", HEARTBEAT, 4);
+  receive("3", VOTE, 5);
+  assertLess(replica.ticksUntilDue, 2 * TIMEOUT_TICKS);
 });

@@ -2224,15 +2224,15 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/replicate/election_test.ts",
     what: "a candidate gives up while its own vote is still on its way to disk",
     file: "replicate.ts",
-    find: "if (isVoting) this.#election.noteWaitForDisk();",
+    find: "this.#election.noteWaitForDisk();",
     replace: "",
   },
   {
     name: "slow-follower-waits-longer",
     test: "tests/replicate/election_test.ts",
-    what: "a slow sync also lengthens the wait for a silent leader",
+    what: "a slow sync also lengthens the waits for a leader and a pre-vote",
     file: "replicate.ts",
-    find: "this.#leader === null && !this.#termAndVote.isDurable",
+    find: "isElecting && !this.#termAndVote.isDurable",
     replace: "!this.#termAndVote.isDurable",
   },
   {
