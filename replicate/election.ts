@@ -19,8 +19,8 @@ import { Silence } from "./silence.ts";
 /** With the default settings, an election gets at most 8 to 16 seconds. */
 const DOUBLINGS_MAX = 4;
 /**
- * The syncs that a candidate may wait for in a row: its own, one that the voter's disk is still
- * busy with, and that of the voter's vote.
+ * A candidate may wait for this many syncs in a row: its own sync, a sync that the voter's disk is
+ * still busy with, and the sync of the voter's vote.
  */
 const SYNCS_PER_ELECTION = 3;
 
