@@ -2213,6 +2213,15 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "elections-never-lengthen",
+    options: "--groups 1 --only slowDisk",
+    what: "no election gets more than the usual timeout",
+    file: "replicate/election.ts",
+    find: "this.#elapsed.ticks >= this.#timeoutTicks",
+    replace:
+      "this.#elapsed.ticks >= Math.min(this.#timeoutTicks, 2 * this.#ticksMin)",
+  },
+  {
+    name: "failed-election-never-doubles",
     test: "tests/replicate/election_test.ts",
     what: "a failed election doesn't lengthen the timeout of the next one",
     file: "replicate/election.ts",
