@@ -22,7 +22,7 @@ const SEEDS = Array.from({ length: 20 }, (_, seed) => seed);
 /** A cluster with an instant network, in which each disk takes its time for a sync. */
 class TimedCluster extends TestCluster {
   /** How long a sync takes on each disk. Default: no time. */
-  readonly syncTicks = new Map<MemberId, number>();
+  readonly #syncTicks = new Map<MemberId, number>();
   /** For how long each disk has had unsynced writes. */
   readonly #dirtyTicks = new Map<MemberId, number>();
 
@@ -39,7 +39,7 @@ class TimedCluster extends TestCluster {
   }
 
   slowDown(replicas: readonly Replica[], syncTicks: number): void {
-    for (const { id } of replicas) this.syncTicks.set(id, syncTicks);
+    for (const { id } of replicas) this.#syncTicks.set(id, syncTicks);
   }
 
   /** Runs until a leader has committed an entry in a term after `term`. */
@@ -58,7 +58,7 @@ class TimedCluster extends TestCluster {
     for (const { id } of this.replicas) {
       this.turn(id, { type: "tick" });
       const ticks = this.node(id).isDirty ? this.#dirtyTicks.get(id) ?? 0 : -1;
-      const isSynced = ticks >= (this.syncTicks.get(id) ?? 0);
+      const isSynced = ticks >= (this.#syncTicks.get(id) ?? 0);
       this.#dirtyTicks.set(id, isSynced ? 0 : ticks + 1);
       if (isSynced) this.persist(id);
       while (this.queue.length > 0) this.deliver(this.queue.shift()!);

@@ -311,7 +311,7 @@ Deno.test("slow disk: searches that pass deleted keys of megabytes end a step ev
   const store = openStore(rows);
   const keys = KEYS.slice(0, 4).map((key) => key.padEnd(4 * MIB));
   for (const key of keys) allSteps(applying(store, put(key)));
-  // From memory, a key and its tombstone would be skipped together.
+  // A search passes a deleted key only if its put and its tombstone are in different layers.
   store.merges.flushMemtables();
   while (store.merges.mergeAhead());
   for (const key of keys) allSteps(applying(store, del(key)));
