@@ -400,7 +400,7 @@ export class Kv implements Disposable, AsyncDisposable {
     if (this.#closed === null) return;
     const { Deno: deno }: { Deno?: Pick<typeof Deno, "errors"> } = globalThis;
     const error = new (deno?.errors.BadResource ?? Error)(
-      "The database is closed",
+      "The database is closed, probably by `using`, `await using` or `close`",
     );
     throw Object.assign(error, { name: "BadResource" });
   }

@@ -343,10 +343,14 @@ function checkTls(address: string, read: () => TlsOptions): void {
   }
 }
 
-/** The error of every operation of a closed client. */
+/**
+ * The error of every operation of a closed client. The message itself names the likely cause,
+ * because the log of a server often shows no `advice`.
+ */
 export function closedError(): DkvError {
-  return new DkvError("CANCELLED", "The client is closed", {
+  const text = "The client is closed, probably by `await using` or `close`";
+  return new DkvError("CANCELLED", text, {
     advice:
-      "await all calls before `close`, or before the scope of `await using` ends",
+      "declare a lasting client with `const`, and await all calls before `close`",
   });
 }
