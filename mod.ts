@@ -5,10 +5,11 @@
  * ```ts
  * import { connect } from "@dkv/client";
  *
- * await using kv = await connect("127.0.0.1:50051,127.0.0.1:50052,127.0.0.1:50053");
+ * const kv = await connect("127.0.0.1:50051,127.0.0.1:50052,127.0.0.1:50053");
  * await kv.put("greeting", "hello");
  * const entry = await kv.get("greeting");
  * console.log(entry?.text(), entry?.version, entry?.modRevision);
+ * await kv.close();
  * ```
  *
  * In the source, `put` is in `client/key_value.ts`, and `node.ts` shows its way through a node.
@@ -120,9 +121,11 @@ export interface RunningNode extends AsyncDisposable {
  * import { connect, startNode } from "dkv";
  *
  * const nodes = [{ id: "node1", address: "127.0.0.1:50051" }];
- * await using node = await startNode({ nodes, id: "node1", directory: "data/node1" });
- * await using kv = await connect(node.address);
+ * const node = await startNode({ nodes, id: "node1", directory: "data/node1" });
+ * const kv = await connect(node.address);
  * await kv.put("greeting", "hello");
+ * await kv.close();
+ * await node.stop();
  * ```
  *
  * On Node and Bun, the package `dkv` runs the node in a child process, which ends with the program.

@@ -66,7 +66,7 @@ export interface DkvErrorOptions extends ErrorOptions {
  * ```ts
  * import { connect, DkvError } from "@dkv/client";
  *
- * await using kv = await connect("127.0.0.1:50051");
+ * const kv = await connect("127.0.0.1:50051");
  * try {
  *   await kv.increment("user/ann");
  * } catch (error) {
@@ -74,6 +74,7 @@ export interface DkvErrorOptions extends ErrorOptions {
  *   if (error.code === "VALUE_INVALID") console.log("not a number");
  *   else console.log(`${error.message} (${error.code}): ${error.advice}`);
  * }
+ * await kv.close();
  * ```
  */
 export class DkvError extends Error {
@@ -217,7 +218,7 @@ const DOUBT = "may or may not";
  * ```ts
  * import { connect, OutcomeUnknownError } from "@dkv/client";
  *
- * await using kv = await connect("127.0.0.1:50051");
+ * const kv = await connect("127.0.0.1:50051");
  * const sale = kv.atomic().check("order/17", null).put("order/17", "ann").increment("sold");
  * try {
  *   await sale.commit();
@@ -226,6 +227,7 @@ const DOUBT = "may or may not";
  *   const { ok } = await sale.commit();
  *   console.log(ok ? "sold now" : "already sold, by the first attempt or by someone else");
  * }
+ * await kv.close();
  * ```
  */
 export class OutcomeUnknownError extends DkvError {

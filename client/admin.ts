@@ -89,12 +89,14 @@ export class Admin extends ClusterAdmin {
    * import { connect } from "@dkv/client";
    * import { Admin } from "@dkv/client/admin";
    *
-   * await using root = await connect("127.0.0.1:50051");
+   * const root = await connect("127.0.0.1:50051");
    * await root.databases.create("scratch");
-   * await using kv = await connect("127.0.0.1:50051", { database: "scratch" });
+   * const kv = await connect("127.0.0.1:50051", { database: "scratch" });
    * await kv.queue("mail").enqueue("to ann");
    * await new Admin(kv).clear();
    * console.log((await kv.queue("mail").status()).ready); // 0
+   * await kv.close();
+   * await root.close();
    * ```
    *
    * @throws {DkvError} PERMISSION_DENIED, and changes nothing, unless the user may read and write
@@ -117,9 +119,10 @@ export class Admin extends ClusterAdmin {
    * import { connect } from "@dkv/client";
    * import { Admin } from "@dkv/client/admin";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const { revision } = await kv.put("user/ann", "Ann");
    * await new Admin(kv).compact(revision);
+   * await kv.close();
    * ```
    *
    * @throws {DkvError} REVISION_COMPACTED if that has been done already; REVISION_FUTURE;
@@ -160,10 +163,11 @@ export class Admin extends ClusterAdmin {
    * import { connect } from "@dkv/client";
    * import { Admin } from "@dkv/client/admin";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * for await (const { nodes } of new Admin(kv).browse({ prefix: "user/" })) {
    *   for (const { key, keys } of nodes) console.log(new TextDecoder().decode(key), keys);
    * }
+   * await kv.close();
    * ```
    *
    * @throws {DkvError} PERMISSION_DENIED unless the user may read the prefix.

@@ -4,10 +4,11 @@
  * ```ts
  * import { connect } from "@dkv/client";
  *
- * await using kv = await connect("127.0.0.1:50051,127.0.0.1:50052,127.0.0.1:50053");
+ * const kv = await connect("127.0.0.1:50051,127.0.0.1:50052,127.0.0.1:50053");
  * await kv.put("greeting", "hello");
  * const entry = await kv.get("greeting");
  * console.log(entry?.text());
+ * await kv.close();
  * ```
  *
  * The client sends writes to the leader and distributes reads over the other nodes. It batches the
@@ -230,12 +231,13 @@ export type { Watch, WatchOptions } from "./keys/watch.ts";
  * ```ts
  * import { connect } from "@dkv/client";
  *
- * await using kv = await connect(["127.0.0.1:50051", "127.0.0.1:50052"], { timeoutMs: 2000 });
+ * const kv = await connect(["127.0.0.1:50051", "127.0.0.1:50052"], { timeoutMs: 2000 });
  * console.log(kv.endpoints);
+ * await kv.close();
  * ```
  *
  * @param endpoints Addresses as `host:port`, in an array or separated by commas; or a URL.
- * @returns a client, which `await using` or `close` closes.
+ * @returns a client, which keeps the program running until {@linkcode Client.close} is called.
  * @throws {DkvError} CONFIG_INVALID if an address is invalid, or if the program has no permission
  *   to connect; UNREACHABLE if no node responds within `timeoutMs`; NO_LEADER if too few respond to
  *   choose a cluster; WRONG_CLUSTER; DATABASE_NOT_FOUND; AUTH_FAILED. With `lazy`, only invalid
@@ -383,11 +385,12 @@ export class Client extends Keyspace implements AsyncDisposable {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * for (const address of kv.endpoints) {
    *   const { nodeId, role, revision } = await kv.status(address);
    *   console.log(nodeId, role, revision);
    * }
+   * await kv.close();
    * ```
    *
    * @throws {DkvError} UNREACHABLE if the node doesn't respond; AUTH_FAILED.

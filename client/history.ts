@@ -120,11 +120,12 @@ export class History {
    * import { connect } from "@dkv/client";
    * import { History } from "@dkv/client/history";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * await kv.put("color", "red");
    * for await (const { revision, entry } of new History(kv).versions("color")) {
    *   console.log(revision, entry?.text() ?? "deleted");
    * }
+   * await kv.close();
    * ```
    */
   versions(
@@ -192,11 +193,12 @@ export class History {
    * import { connect } from "@dkv/client";
    * import { History } from "@dkv/client/history";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * await kv.put("note/7", "Call Ann");
    * const { revision } = await kv.put("note/7", "Call Bob");
    * const { reverted } = await new History(kv).undo({ key: "note/7", revision });
    * console.log(reverted); // 1
+   * await kv.close();
    * ```
    *
    * @throws {DkvError} UNDO_REFUSED if a key has changed by now (a renewal of its TTL doesn't
@@ -229,11 +231,12 @@ export class History {
    * import { connect } from "@dkv/client";
    * import { History } from "@dkv/client/history";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const { revision } = await kv.put("price/pear", "2");
    * await kv.put("price/pear", "200");
    * const diff = await new History(kv).diff({ prefix: "price/", since: revision });
    * for await (const { key, from, to } of diff.list()) console.log(key, from?.text(), to?.text());
+   * await kv.close();
    * ```
    */
   async diff(options: DiffOptions): Promise<Diff> {
@@ -252,11 +255,12 @@ export class History {
    * import { connect } from "@dkv/client";
    * import { History } from "@dkv/client/history";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const { revision } = await kv.put("price/plum", "3");
    * await kv.delete({ prefix: "price/" });
    * const history = new History(kv);
    * console.log(await history.revert({ prefix: "price/", since: revision, deletedOnly: true }));
+   * await kv.close();
    * ```
    *
    * @throws {OutcomeUnknownError} if some keys may have been reverted. Call it again, with the

@@ -80,9 +80,10 @@ export class KeyReader {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const entry = await kv.get("user/ann", { timeoutMs: 1000 });
    * console.log(entry === null ? "nobody" : `${entry.text()}, version ${entry.version}`);
+   * await kv.close();
    * ```
    *
    * @throws {DkvError} REVISION_COMPACTED if the history at `revision` has been deleted.
@@ -100,9 +101,10 @@ export class KeyReader {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const [ann, bob] = await kv.getMany(["user/ann", "user/bob"]);
    * console.log(ann?.text(), bob?.text());
+   * await kv.close();
    * ```
    *
    * @throws {DkvError} REVISION_COMPACTED; CROSS_SHARD for a `revision` with different shard keys.
@@ -123,10 +125,11 @@ export class KeyReader {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * await kv.put("code/ann", "4711", { ttlMs: 60_000 });
    * const leftMs = await kv.ttl("code/ann");
    * console.log(leftMs === null ? "expired" : `valid for ${leftMs} ms`);
+   * await kv.close();
    * ```
    *
    * @throws {DkvError} KEY_EMPTY
@@ -169,8 +172,9 @@ export class KeyReader {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * for await (const entry of kv.list({ prefix: "user/" })) console.log(entry.key);
+   * await kv.close();
    * ```
    *
    * @throws {DkvError} REVISION_COMPACTED if a compaction by hand, or a full disk or quota, deletes
@@ -189,7 +193,7 @@ export class KeyReader {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const url = new URL("http://localhost/users?cursor=");
    * const { entries, cursor } = await kv.page({
    *   prefix: "user/",
@@ -197,6 +201,7 @@ export class KeyReader {
    *   cursor: url.searchParams.get("cursor"),
    * });
    * console.log(entries.map(({ key }) => key), cursor === null ? "the end" : `?cursor=${cursor}`);
+   * await kv.close();
    * ```
    *
    * Each page shows the current entries that follow the last key of the previous page. So a cursor
@@ -219,8 +224,9 @@ export class KeyReader {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * console.log(await kv.count({ prefix: "user/" }), "users");
+   * await kv.close();
    * ```
    *
    * @throws {DkvError} REVISION_COMPACTED, RANGE_INVERTED; CROSS_SHARD for a `revision` of several
@@ -240,12 +246,13 @@ export class KeyReader {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const { revision } = await kv.put("user/ann", "Ann");
    * for await (const change of kv.watch({ prefix: "user/", from: revision })) {
    *   console.log(change.type, change.key, change.revision);
    *   break; // Ends the watch.
    * }
+   * await kv.close();
    * ```
    *
    * The iteration throws a {@linkcode DkvError} `REVISION_COMPACTED` if the history that it needs

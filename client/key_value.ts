@@ -87,11 +87,12 @@ export class KeyValue extends KeyReader {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const { revision, version } = await kv.put("user/ann", "Ann");
    * const { previous } = await kv.put("user/ann", "Anne", { returnPrevious: true });
    * console.log(revision, version, previous?.text());
    * await kv.put("code/ann", "4711", { ttlMs: 60_000 }); // Deleted after a minute.
+   * await kv.close();
    * ```
    *
    * @throws {OutcomeUnknownError} if the write may or may not have been applied.
@@ -139,9 +140,10 @@ export class KeyValue extends KeyReader {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const isFirst = await kv.putIfAbsent("payment/17", "seen", { ttlMs: 86_400_000 });
    * console.log(isFirst ? "charging" : "charged already");
+   * await kv.close();
    * ```
    *
    * @throws {OutcomeUnknownError} if the value may or may not have been stored.
@@ -174,11 +176,12 @@ export class KeyValue extends KeyReader {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const { deleted } = await kv.delete({ prefix: "session/" });
    * await kv.delete("user/ann");
    * await kv.delete(["user/bob", "user/eve"]);
    * console.log(`deleted ${deleted} sessions`);
+   * await kv.close();
    * ```
    *
    * @throws {OutcomeUnknownError} if the delete may or may not have been applied, or only in part.
@@ -209,13 +212,14 @@ export class KeyValue extends KeyReader {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const isBooked = await kv.transaction(async (tx) => {
    *   if (await tx.count({ prefix: "guest/" }) >= 20) return false;
    *   tx.put("guest/ann", "2 seats");
    *   return true;
    * });
    * console.log(isBooked);
+   * await kv.close();
    * ```
    *
    * @throws {OutcomeUnknownError} if the writes may or may not have been applied. After any other
@@ -239,12 +243,13 @@ export class KeyValue extends KeyReader {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const { ok } = await kv.atomic()
    *   .check("seat/12A", null)
    *   .put("seat/12A", "ann")
    *   .commit();
    * console.log(ok ? "booked" : "taken");
+   * await kv.close();
    * ```
    */
   atomic(): Atomic {
@@ -270,8 +275,9 @@ export class KeyValue extends KeyReader {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * await kv.update("motto", (old) => new TextDecoder().decode(old ?? undefined).toUpperCase());
+   * await kv.close();
    * ```
    *
    * @throws {DkvError} DEADLINE_EXCEEDED if the key keeps changing until the timeout.
@@ -300,10 +306,11 @@ export class KeyValue extends KeyReader {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const sold = await kv.increment("sold");
    * const left = await kv.increment("left", { by: -1 });
    * console.log(sold, left);
+   * await kv.close();
    * ```
    *
    * With `ttlMs`, the key is deleted that long after the first increment; later increments don't
@@ -312,9 +319,10 @@ export class KeyValue extends KeyReader {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const requests = await kv.increment("requests/ann", { ttlMs: 60_000 });
    * console.log(requests <= 100 ? "served" : "too many requests");
+   * await kv.close();
    * ```
    *
    * @throws {DkvError} VALUE_INVALID if the current value isn't a whole number, or if the sum
@@ -338,9 +346,10 @@ export class KeyValue extends KeyReader {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const lowest = await kv.min("price/lowest", 250);
    * console.log(`lowest price so far: ${lowest}`);
+   * await kv.close();
    * ```
    *
    * @throws {DkvError} VALUE_INVALID if the current value isn't a whole number of 64 bits.
@@ -362,9 +371,10 @@ export class KeyValue extends KeyReader {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const highest = await kv.max("price/highest", 250);
    * console.log(`highest price so far: ${highest}`);
+   * await kv.close();
    * ```
    *
    * @throws {DkvError} VALUE_INVALID if the current value isn't a whole number of 64 bits.
@@ -386,9 +396,10 @@ export class KeyValue extends KeyReader {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const { value } = await kv.append("visitors", "ann\n");
    * console.log(new TextDecoder().decode(value));
+   * await kv.close();
    * ```
    *
    * @throws {DkvError} VALUE_TOO_LARGE if the new value would be too large.
@@ -411,9 +422,10 @@ export class KeyValue extends KeyReader {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * await kv.put("cart/guest", "3 pears", { ttlMs: 60_000 });
    * await kv.rename("cart/guest", "cart/ann");
+   * await kv.close();
    * ```
    *
    * @throws {DkvError} KEY_NOT_FOUND if `from` doesn't exist; CROSS_SHARD if the keys have
@@ -440,9 +452,10 @@ export class KeyValue extends KeyReader {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * await kv.put("cart/ann", "3 pears", { ttlMs: 60_000 });
    * await kv.expire("cart/ann", 3_600_000);
+   * await kv.close();
    * ```
    *
    * @throws {OutcomeUnknownError} if the TTL may or may not have been changed.
@@ -473,9 +486,11 @@ export class KeyValue extends KeyReader {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
-   * await using lease = await kv.lease({ ttlMs: 10_000 });
+   * const kv = await connect("127.0.0.1:50051");
+   * const lease = await kv.lease({ ttlMs: 10_000 });
    * await kv.put("workers/7", "busy", { lease: lease.id });
+   * await lease.revoke();
+   * await kv.close();
    * ```
    *
    * @throws {DkvError} LEASE_INVALID unless `ttlMs` is from 1 second to 285 years; CROSS_SHARD in a

@@ -51,11 +51,12 @@ export class Keyspace extends KeyValue {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const orders = kv.prefix("order/");
    * await orders.put("17", "1 pear");
    * for await (const { key } of orders.list()) console.log(key); // 17
    * console.log((await kv.get("order/17"))?.text()); // 1 pear
+   * await kv.close();
    * ```
    */
   prefix(prefix: Key): Keyspace {
@@ -73,11 +74,12 @@ export class Keyspace extends KeyValue {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const flights = kv.collection<{ seats: number }>("flight/"); // Or pass a schema.
    * await flights.put("7", { seats: 180 });
    * const { seats } = await flights.update("7", (old) => ({ seats: (old?.seats ?? 0) - 1 }));
    * console.log(seats);
+   * await kv.close();
    * ```
    *
    * @throws {DkvError} CROSS_SHARD for indexes in a sharded database, unless the prefix determines
@@ -114,9 +116,11 @@ export class Keyspace extends KeyValue {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
-   * using users = kv.cache("user/", { bytesMax: 64 * 1024 * 1024 });
+   * const kv = await connect("127.0.0.1:50051");
+   * const users = kv.cache("user/", { bytesMax: 64 * 1024 * 1024 });
    * console.log((await users.get("ann"))?.text());
+   * users.close();
+   * await kv.close();
    * ```
    */
   cache(prefix: Key, options: CacheOptions = {}): Cache {
@@ -133,10 +137,12 @@ export class Keyspace extends KeyValue {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
-   * using flags = await kv.mirror("flag/");
+   * const kv = await connect("127.0.0.1:50051");
+   * const flags = await kv.mirror("flag/");
    * await kv.put("flag/dark", "on");
    * console.log(flags.get("dark")?.text(), flags.isStale); // on false
+   * flags.close();
+   * await kv.close();
    * ```
    *
    * @throws {DkvError} PERMISSION_DENIED unless the user may read the whole prefix; QUOTA_EXCEEDED
@@ -156,8 +162,9 @@ export class Keyspace extends KeyValue {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * await kv.queue("reminders").enqueue("ann", { delayMs: 60_000 });
+   * await kv.close();
    * ```
    */
   queue(name: string): Queue;
@@ -200,8 +207,9 @@ export class Keyspace extends KeyValue {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * for await (const queue of kv.queues()) console.log(queue.name, await queue.status());
+   * await kv.close();
    * ```
    *
    * @throws {DkvError} PERMISSION_DENIED if the user may read no queue with the prefix of this
@@ -223,10 +231,12 @@ export class Keyspace extends KeyValue {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
-   * await using lock = await kv.lock("jobs/nightly");
+   * const kv = await connect("127.0.0.1:50051");
+   * const lock = await kv.lock("jobs/nightly");
    * const done = await kv.atomic().guard(lock.guard).put("report", "…").commit();
    * console.log(lock.token, done.ok);
+   * await lock.release();
+   * await kv.close();
    * ```
    *
    * A program that is suspended or disconnected for longer than `ttlMs` loses its lock and may not
@@ -246,9 +256,11 @@ export class Keyspace extends KeyValue {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
-   * await using lock = await kv.tryLock("jobs/nightly");
+   * const kv = await connect("127.0.0.1:50051");
+   * const lock = await kv.tryLock("jobs/nightly");
    * console.log(lock === null ? "another program is working" : "working");
+   * await lock?.release();
+   * await kv.close();
    * ```
    *
    * @throws {DkvError} LEASE_INVALID if `ttlMs` is less than 1000.
@@ -270,9 +282,11 @@ export class Keyspace extends KeyValue {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
-   * await using leadership = await kv.election("leader").campaign("worker 7");
+   * const kv = await connect("127.0.0.1:50051");
+   * const leadership = await kv.election("leader").campaign("worker 7");
    * console.log(leadership.token);
+   * await leadership.resign();
+   * await kv.close();
    * ```
    */
   election(name: string): Election {
@@ -286,9 +300,10 @@ export class Keyspace extends KeyValue {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const banner = kv.seemsDown("banner") ? null : await kv.get("banner");
    * console.log(banner?.text() ?? "Welcome");
+   * await kv.close();
    * ```
    */
   seemsDown(key: Key): boolean {

@@ -80,13 +80,14 @@ export class LowLevel {
    * import { connect } from "@dkv/client";
    * import { LowLevel } from "@dkv/client/low-level";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const { succeeded } = await new LowLevel(kv).transact({
    *   compares: [{ key: "seat/12A", version: 0 }],
    *   then: [{ type: "put", key: "seat/12A", value: "ann" }],
    *   else: [{ type: "get", key: "seat/12A" }],
    * });
    * console.log(succeeded ? "booked" : "taken");
+   * await kv.close();
    * ```
    *
    * @throws {OutcomeUnknownError} if the transaction may or may not have been applied.
@@ -112,12 +113,13 @@ export class LowLevel {
    * import { connect } from "@dkv/client";
    * import { LowLevel } from "@dkv/client/low-level";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const [put, got] = await new LowLevel(kv).batch([
    *   { type: "put", key: "user/ann", value: "Ann" },
    *   { type: "get", key: "user/bob" },
    * ]);
    * console.log(put, got);
+   * await kv.close();
    * ```
    *
    * @throws {BatchError} if any operation failed, once all of them are done.
@@ -154,7 +156,7 @@ export class LowLevel {
    * import { connect } from "@dkv/client";
    * import { LowLevel } from "@dkv/client/low-level";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const lowLevel = new LowLevel(kv);
    * const { lease } = await lowLevel.grant({ ttlMs: 60_000 });
    * await kv.put("session/7", "ann", { lease });
@@ -162,6 +164,7 @@ export class LowLevel {
    * const { remainingMs, keys } = await lowLevel.timeToLive(lease, { withKeys: true });
    * console.log(remainingMs, keys.length);
    * await lowLevel.revoke(lease);
+   * await kv.close();
    * ```
    *
    * @throws {DkvError} LEASE_INVALID if `ttlMs` is out of range; LEASE_EXISTS if the id is taken.
@@ -238,7 +241,7 @@ export class LowLevel {
  * import { connect } from "@dkv/client";
  * import { BatchError, LowLevel } from "@dkv/client/low-level";
  *
- * await using kv = await connect("127.0.0.1:50051");
+ * const kv = await connect("127.0.0.1:50051");
  * try {
  *   await new LowLevel(kv).batch([
  *     { type: "put", key: "user/ann", value: "Ann" },
@@ -250,6 +253,7 @@ export class LowLevel {
  *     console.log(result instanceof Error ? result.message : "done");
  *   }
  * }
+ * await kv.close();
  * ```
  */
 export class BatchError extends AggregateError {

@@ -87,12 +87,13 @@ export interface UserList {
  * import { connect } from "@dkv/client";
  * import { Users } from "@dkv/client/users";
  *
- * await using kv = await connect("127.0.0.1:50051");
+ * const kv = await connect("127.0.0.1:50051");
  * const users = new Users(kv);
  * await users.addRole("orders");
  * await users.grantPermission("orders", "readWrite", { prefix: "orders/" });
  * await users.add("ann", "correct horse battery staple");
  * await users.grantRole("ann", "orders");
+ * await kv.close();
  * ```
  */
 export class Users {

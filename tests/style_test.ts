@@ -9,7 +9,7 @@ import { assertEquals } from "@std/assert";
 import { LIMITS } from "../base/limits.ts";
 import { READABLE_VARIABLES } from "../cli/launch/launcher.ts";
 import { importsOf, withoutComments } from "./harness/imports.ts";
-import { anchorsOf } from "./harness/markdown.ts";
+import { anchorsOf, type Example, examplesOf } from "./harness/markdown.ts";
 import { needs, ROOT } from "./harness/needs.ts";
 
 /**
@@ -238,7 +238,7 @@ const LIMITS_HANDED_ON: readonly string[] = [
 
 /** Pictures and formats that are not text. */
 const TEXT_REGEXP =
-  /\.(ts|json|jsonc|md|proto|txt|lock|yml|yaml|sh)$|^\.ci\/run$/;
+  /\.(ts|js|json|jsonc|md|proto|txt|lock|yml|yaml|sh)$|^\.ci\/run$/;
 const SKIPPED_DIRS: readonly string[] = [
   ".git",
   ".tmp",
@@ -347,6 +347,26 @@ function functionLengths(text: string): [string, number][] {
     if (lines[end] === `${indent}}`) lengths.push([name, end - at + 1]);
   }
   return lengths;
+}
+
+/** The `using` and `await using` declarations of an example that are in no function. */
+function usingOutsideFunctions({ place, text }: Example): string[] {
+  // Some examples are fragments, which the parser would refuse.
+  if (!/\busing\b/.test(text)) return [];
+  const rule: Deno.lint.Rule = {
+    create: (context) => ({
+      VariableDeclaration(node) {
+        const isInFunction = context.sourceCode.getAncestors(node)
+          .some(({ type }) => type.includes("Function"));
+        if (node.kind.endsWith("using") && !isInFunction) {
+          context.report({ node, message: context.sourceCode.getText(node) });
+        }
+      },
+    }),
+  };
+  const plugin = { name: "style", rules: { using: rule } };
+  return Deno.lint.runPlugin(plugin, "example.ts", text)
+    .map(({ message }) => `${place}: ${message}`);
 }
 
 Deno.test("style: the counters of this test count", () => {
@@ -655,6 +675,37 @@ needs(["read"], "style: comments and documents repeat the noun", () => {
     );
   });
   assertEquals(found, []);
+});
+
+Deno.test("style: the search for `using` tells functions from other blocks", () => {
+  const code = [
+    "await using a = open();",
+    "if (a) {",
+    "  using b = open();",
+    "}",
+    "",
+    "for (await using c of all) test(() => { using d = open(); });",
+    "async function run() { await using e = open(); } // using f = open();",
+  ];
+  // On a page, in an item of a list, and in a docstring.
+  for (const margin of ["", "  ", "   * "]) {
+    const text = ["```ts", ...code, "```"]
+      .map((line) => (margin + line).trimEnd()).join("\n");
+    const found = examplesOf(text, "page").flatMap(usingOutsideFunctions);
+    const names = found.map((hit) => hit.match(/using (\w)/)?.[1]);
+    assertEquals(names, ["a", "b", "c"]);
+  }
+});
+
+// Outside a function, `using` closes a client after the last line of the module. A server or a
+// worker that a reader adds below a copied example would then lose its client.
+needs(["read"], "style: examples have `using` only inside functions", () => {
+  const examples = sources().flatMap(({ path, text }) =>
+    /^examples\/.*\.[jt]s$/.test(path)
+      ? [{ place: path, text }]
+      : examplesOf(text, path, "[jt]s|javascript|typescript")
+  );
+  assertEquals(examples.flatMap(usingOutsideFunctions), []);
 });
 
 needs(["read"], "style: the repository speaks of no machine", () => {

@@ -56,8 +56,9 @@ export class ClusterAdmin {
    * import { connect } from "@dkv/client";
    * import { Admin } from "@dkv/client/admin";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * console.log(`${await new Admin(kv).transferLeadership()} leads`);
+   * await kv.close();
    * ```
    *
    * @throws {DkvError} MEMBERSHIP_REFUSED if the node isn't a voter of the cluster;
@@ -166,10 +167,11 @@ export class ClusterAdmin {
    * import { connect } from "@dkv/client";
    * import { Admin } from "@dkv/client/admin";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * let bytes = 0;
    * for await (const chunk of new Admin(kv).backup()) bytes += chunk.length;
    * console.log(bytes);
+   * await kv.close();
    * ```
    */
   backup(

@@ -22,8 +22,9 @@ export type Value = string | Uint8Array;
  * ```ts
  * import { connect, json } from "@dkv/client";
  *
- * await using kv = await connect("127.0.0.1:50051");
+ * const kv = await connect("127.0.0.1:50051");
  * await kv.put("flight/7", json({ seats: 180 }));
+ * await kv.close();
  * ```
  *
  * @throws {DkvError} MALFORMED if JSON can't represent it: `undefined`, a function, a bigint or a

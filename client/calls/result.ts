@@ -36,11 +36,12 @@ type Inspect = (value: unknown, options: object) => string;
  * ```ts
  * import { connect } from "@dkv/client";
  *
- * await using kv = await connect("127.0.0.1:50051");
+ * const kv = await connect("127.0.0.1:50051");
  * await kv.put("user/ann", JSON.stringify({ seats: 2 }));
  * const entry = await kv.get("user/ann");
  * const user = entry?.json<{ seats: number }>();
  * console.log(entry?.key, user?.seats, entry?.modRevision);
+ * await kv.close();
  * ```
  */
 export class Entry {

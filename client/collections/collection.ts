@@ -182,9 +182,10 @@ export class Collection<Input, Output = Input, Declared = unknown>
    * ```ts
    * import { connect, unchecked } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const ships = kv.collection("ship/", unchecked<{ port: string }>(), { indexes: { port: {} } });
    * await ships.ready();
+   * await kv.close();
    * ```
    *
    * @throws {DkvError} UNIQUE_VIOLATION or INDEX_VALUE_INVALID if a build has failed: correct the
@@ -227,9 +228,10 @@ export class Collection<Input, Output = Input, Declared = unknown>
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const flights = kv.collection<{ seats: number }>("flight/");
    * console.log(await flights.putIfAbsent("7", { seats: 180 }) ? "created" : "exists");
+   * await kv.close();
    * ```
    */
   async putIfAbsent(
@@ -303,11 +305,12 @@ export class Collection<Input, Output = Input, Declared = unknown>
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * await kv.put("toll/E6", '{"euros":2}');
    * const toCents = ({ euros, ...old }: { euros: number }) => ({ ...old, cents: 100 * euros });
    * await kv.collection("toll/", undefined, { upgrades: [toCents] }).migrate();
    * console.log((await kv.get("toll/E6"))?.text()); // {"cents":200,"$v":1}
+   * await kv.close();
    * ```
    *
    * `change` is for repairs: it also gets invalid records, and can return

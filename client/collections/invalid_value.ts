@@ -32,13 +32,14 @@ export interface SchemaIssue {
  * ```ts
  * import { connect, InvalidValueError } from "@dkv/client";
  *
- * await using kv = await connect("127.0.0.1:50051");
+ * const kv = await connect("127.0.0.1:50051");
  * try {
  *   await kv.collection("user/").put("ann", { tags: new Set() });
  * } catch (error) {
  *   if (!(error instanceof InvalidValueError)) throw error;
  *   console.log(error.issues[0]?.path?.[0]); // tags
  * }
+ * await kv.close();
  * ```
  */
 export class InvalidValueError extends DkvError {

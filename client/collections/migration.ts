@@ -76,7 +76,7 @@ export interface MigrateResult {
  * ```ts
  * import { connect, MigrationError } from "@dkv/client";
  *
- * await using kv = await connect("127.0.0.1:50051");
+ * const kv = await connect("127.0.0.1:50051");
  * await kv.put("score/ann", "not JSON");
  * try {
  *   await kv.collection("score/").migrate();
@@ -84,6 +84,7 @@ export interface MigrateResult {
  *   if (!(error instanceof MigrationError)) throw error;
  *   console.log(error.key); // ann
  * }
+ * await kv.close();
  * ```
  */
 export class MigrationError extends DkvError {

@@ -251,10 +251,11 @@ export class CollectionReader<
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const flights = kv.collection<{ seats: number }>("flight/");
    * const [there, back] = await flights.getMany(["7", "8"]);
    * console.log(there?.seats, back?.seats);
+   * await kv.close();
    * ```
    */
   async getMany(

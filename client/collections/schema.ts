@@ -63,10 +63,11 @@ export interface StandardSchema<Input = unknown, Output = Input> {
  * ```ts
  * import { connect, unchecked } from "@dkv/client";
  *
- * await using kv = await connect("127.0.0.1:50051");
+ * const kv = await connect("127.0.0.1:50051");
  * const crew = kv.collection("crew/", unchecked<{ base: string }>(), { indexes: { base: {} } });
  * await crew.put("ann", { base: "OSL" });
  * console.log(await crew.by("base").count({ equals: "OSL" })); // 1
+ * await kv.close();
  * ```
  */
 export function unchecked<Type>(): StandardSchema<Type> {

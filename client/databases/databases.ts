@@ -182,12 +182,14 @@ const SPLIT_OPTIONS = {
  * ```ts
  * import { connect } from "@dkv/client";
  *
- * await using kv = await connect("127.0.0.1:50051");
+ * const kv = await connect("127.0.0.1:50051");
  * await kv.databases.create("orders");
- * await using orders = await connect("127.0.0.1:50051", { database: "orders" });
+ * const orders = await connect("127.0.0.1:50051", { database: "orders" });
  * await orders.put("17", "1 pear");
  * console.log(await kv.get("17")); // null
  * await kv.databases.delete("orders");
+ * await orders.close();
+ * await kv.close();
  * ```
  */
 export class Databases {

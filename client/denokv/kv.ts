@@ -6,9 +6,10 @@
  * ```ts
  * import { openKv } from "@dkv/client/kv";
  *
- * using kv = await openKv("127.0.0.1:50051");
+ * const kv = await openKv("127.0.0.1:50051");
  * await kv.set(["users", "ann"], { seats: 2 });
  * console.log((await kv.get(["users", "ann"])).value);
+ * kv.close();
  * ```
  *
  * @module

@@ -101,10 +101,11 @@ const PAUSE_MS = { first: 10, max: 250 };
  * ```ts
  * import { connect } from "@dkv/client";
  *
- * await using kv = await connect("127.0.0.1:50051");
+ * const kv = await connect("127.0.0.1:50051");
  * const byCity = await kv.indexes.create({ prefix: "resident/", name: "city" });
  * console.log(byCity.state); // ready
  * await kv.indexes.drop(byCity);
+ * await kv.close();
  * ```
  */
 export class Indexes {

@@ -58,10 +58,11 @@ const QUERY_OPTIONS = {
  * import { connect, json } from "@dkv/client";
  * import { LowLevel } from "@dkv/client/low-level";
  *
- * await using kv = await connect("127.0.0.1:50051");
+ * const kv = await connect("127.0.0.1:50051");
  * const byCity = await kv.indexes.create({ prefix: "resident/", name: "city" });
  * await kv.put("resident/ann", json({ city: "Oslo" }));
  * console.log(await new LowLevel(kv).indexes.count(byCity, { equals: ["Oslo"] })); // 1
+ * await kv.close();
  * ```
  */
 export class IndexQueries {

@@ -79,11 +79,12 @@ const RENEW_SHARE = 1 / 3;
  * ```ts
  * import { connect } from "@dkv/client";
  *
- * await using kv = await connect("127.0.0.1:50051");
+ * const kv = await connect("127.0.0.1:50051");
  * const lease = await kv.lease({ ttlMs: 10_000 });
  * lease.signal.addEventListener("abort", () => console.log("lost:", lease.signal.reason));
  * await kv.put("workers/7", "busy", { lease: lease.id });
  * await lease.revoke(); // Deletes the key, too.
+ * await kv.close();
  * ```
  */
 export class Lease implements AsyncDisposable {

@@ -930,7 +930,7 @@ type Transact = (
  * ```ts
  * import { connect } from "@dkv/client";
  *
- * await using kv = await connect("127.0.0.1:50051");
+ * const kv = await connect("127.0.0.1:50051");
  * const account = await kv.get("account/ann");
  * const { ok } = await kv.atomic()
  *   .check("account/ann", account) // Unchanged since it was read.
@@ -938,6 +938,7 @@ type Transact = (
  *   .append("account/log", "ann closed\n")
  *   .commit();
  * console.log(ok ? "closed" : "someone else changed it: read it again");
+ * await kv.close();
  * ```
  */
 export class Atomic {

@@ -176,7 +176,7 @@ const ENQUEUE_OPTIONS = { ...MESSAGE_OPTIONS, ...CALL_OPTIONS } as const;
  * ```ts
  * import { connect, json } from "@dkv/client";
  *
- * await using kv = await connect("127.0.0.1:50051");
+ * const kv = await connect("127.0.0.1:50051");
  * const mail = kv.queue("mail");
  * await mail.enqueue(json({ to: "ann" }));
  *
@@ -184,6 +184,7 @@ const ENQUEUE_OPTIONS = { ...MESSAGE_OPTIONS, ...CALL_OPTIONS } as const;
  * const listener = await mail.listen((message) => sent.resolve(message.json()));
  * console.log(await sent.promise);
  * await listener.stop();
+ * await kv.close();
  * ```
  *
  * Each message is delivered at least once, and to one handler at a time. It is delivered again if

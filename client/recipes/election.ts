@@ -30,14 +30,16 @@ import { promptsOf } from "../keys/watch.ts";
  * ```ts
  * import { connect } from "@dkv/client";
  *
- * await using kv = await connect("127.0.0.1:50051");
+ * const kv = await connect("127.0.0.1:50051");
  * const election = kv.election("leader");
- * await using leadership = await election.campaign("worker 7");
+ * const leadership = await election.campaign("worker 7");
  * console.log(`elected, with fencing token ${leadership.token}`);
  * for await (const leader of election.observe()) {
  *   console.log(leader === null ? "nobody leads" : `${leader.text()} leads`);
  *   break;
  * }
+ * await leadership.resign();
+ * await kv.close();
  * ```
  */
 export class Election {
@@ -123,13 +125,14 @@ export class Election {
  * ```ts
  * import { connect } from "@dkv/client";
  *
- * await using kv = await connect("127.0.0.1:50051");
+ * const kv = await connect("127.0.0.1:50051");
  * const leadership = await kv.election("leader").campaign("worker 7");
  * await leadership.proclaim("worker 7, busy");
  * if (!leadership.signal.aborted) {
  *   await kv.atomic().guard(leadership.guard).put("plan", "…").commit();
  * }
  * await leadership.resign();
+ * await kv.close();
  * ```
  */
 export class Leadership extends Holding {

@@ -19,13 +19,14 @@ export interface LockOptions extends CampaignOptions {
  * ```ts
  * import { connect } from "@dkv/client";
  *
- * await using kv = await connect("127.0.0.1:50051");
+ * const kv = await connect("127.0.0.1:50051");
  * const lock = await kv.lock("printer", { ttlMs: 5000, waitMs: 10_000 });
  * // A transaction with the guard changes nothing once the lock is lost.
  * await kv.atomic().guard(lock.guard).put("printer/job", "report.pdf").commit();
  * // Systems outside the store can refuse requests with an older token.
  * console.log(`X-Fencing-Token: ${lock.token}`);
  * await lock.release();
+ * await kv.close();
  * ```
  */
 export class Lock extends Holding {

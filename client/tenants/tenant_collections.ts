@@ -78,11 +78,12 @@ export class TenantCollections<Input, Output = Input, Declared = unknown> {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * await kv.put("acme/fee/late", '{"euros":2}');
    * const toCents = ({ euros, ...old }: { euros: number }) => ({ ...old, cents: 100 * euros });
    * await kv.tenants.collection("fee/", undefined, { upgrades: [toCents] }).migrate();
    * console.log((await kv.get("acme/fee/late"))?.text()); // {"cents":200,"$v":1}
+   * await kv.close();
    * ```
    *
    * @throws {DkvError} PERMISSION_DENIED unless the user may read all keys.

@@ -57,9 +57,10 @@ export class Tenants {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * await kv.tenants.of("acme").put("plan", "free");
    * console.log((await kv.get("acme/plan"))?.text()); // free
+   * await kv.close();
    * ```
    *
    * @throws {TypeError} if the name is empty, or contains a `/`.
@@ -78,9 +79,10 @@ export class Tenants {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * await kv.tenants.of("acme").put("plan", "free");
    * for await (const tenant of kv.tenants.list()) console.log(tenant); // acme
+   * await kv.close();
    * ```
    *
    * @throws {DkvError} PERMISSION_DENIED unless the user may read all keys.
@@ -110,13 +112,14 @@ export class Tenants {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const guests = kv.tenants.collection("guest/", undefined, {
    *   indexes: { email: { unique: true } },
    * });
    * await guests.ready();
    * await guests.of("acme").put("ann", { email: "ann@example.com" }); // The key acme/guest/ann.
    * console.log(await guests.of("acme").by("email").count()); // 1
+   * await kv.close();
    * ```
    */
   collection<
@@ -152,13 +155,15 @@ export class Tenants {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * const greetings = kv.tenants.queue("greetings");
    * await greetings.of("acme").enqueue("hello");
    *
    * const greeted = Promise.withResolvers<string>();
-   * await using _ = await greetings.listen((_, { tenant }) => greeted.resolve(tenant));
+   * const listener = await greetings.listen((_, { tenant }) => greeted.resolve(tenant));
    * console.log(await greeted.promise); // acme
+   * await listener.stop();
+   * await kv.close();
    * ```
    */
   queue(name: string): TenantQueues;
@@ -211,9 +216,10 @@ export class Tenants {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * await kv.tenants.of("initech").atomic().put("plan", "free").enqueue("mail", "hello").commit();
    * console.log(await kv.tenants.erase("initech")); // { deleted: 2 }
+   * await kv.close();
    * ```
    *
    * @returns how many keys, messages and other things this call has deleted.

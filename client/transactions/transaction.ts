@@ -99,12 +99,13 @@ export class Tx {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * await kv.transaction(async (tx) => {
    *   const seats = ["seat/12A", "seat/12B"];
    *   if ((await tx.getMany(seats)).some((entry) => entry !== null)) return;
    *   for (const seat of seats) tx.put(seat, "ann");
    * });
+   * await kv.close();
    * ```
    */
   async getMany(keys: readonly Key[]): Promise<(Entry | null)[]> {
@@ -183,10 +184,11 @@ export class Tx {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * await kv.transaction(async (tx) => {
    *   if (await tx.putIfAbsent("payment/17", "seen")) tx.enqueue("receipts", "17");
    * });
+   * await kv.close();
    * ```
    */
   putIfAbsent(key: Key, value: Value, options: Expiry = {}): Promise<boolean> {
@@ -211,11 +213,12 @@ export class Tx {
    * ```ts
    * import { connect } from "@dkv/client";
    *
-   * await using kv = await connect("127.0.0.1:50051");
+   * const kv = await connect("127.0.0.1:50051");
    * await kv.transaction((tx) => {
    *   tx.put("order/17", "3 pears");
    *   tx.increment("sold/pears", { by: 3 });
    * });
+   * await kv.close();
    * ```
    *
    * @throws {DkvError} VALUE_INVALID if the value isn't a whole number, or if the sum doesn't fit

@@ -3,7 +3,7 @@
  * README.md, of some pages in docs/, and of the docstrings of what `mod.ts` exports.
  *
  * A comment after `console.log(…);` is the expected output of that line. On the pages, an example
- * that doesn't connect continues the first one of its page.
+ * that doesn't connect goes into the first one of its page, before the line that closes the client.
  */
 
 import { assert, assertEquals } from "@std/assert";
@@ -12,7 +12,7 @@ import { CLIENT_ENTRIES } from "../../scripts/client_entries.ts";
 import { clusterTest, type TestCluster } from "../harness/cluster.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { resolved } from "../harness/imports.ts";
-import { blocksOf } from "../harness/markdown.ts";
+import { blocksOf, type Example, examplesOf } from "../harness/markdown.ts";
 import { needs, ROOT } from "../harness/needs.ts";
 import { outcomeOf } from "../harness/outcome.ts";
 
@@ -36,7 +36,10 @@ const EXAMPLES_MIN = 50;
 const EXAMPLE_MS_MAX = 60_000;
 const FIRST_PAGES_WORDS_MAX = 8000;
 
-/** Prints the place of an example, for error messages, and runs it. */
+/**
+ * `run` prints the place of an example, for error messages, and runs it. `expectExit` fails the
+ * program if something keeps it running after the last example.
+ */
 const RUN = `
 export async function run(place: string, load: () => Promise<unknown>) {
   console.log("# " + place);
@@ -44,6 +47,10 @@ export async function run(place: string, load: () => Promise<unknown>) {
   const timer = setTimeout(late, ${EXAMPLE_MS_MAX});
   await load();
   clearTimeout(timer);
+}
+export function expectExit() {
+  const late = () => { throw new Error("One of the examples has left its client or node open"); };
+  setTimeout(late, ${EXAMPLE_MS_MAX}).unref();
 }`;
 
 /** Methods of the client without an example in their docstring. Only shrinks. */
@@ -52,29 +59,9 @@ const METHODS_WITHOUT: readonly string[] = [
   "constructor",
   "constructor",
   "constructor",
-  // Every example closes its client with `await using`.
+  // Every example ends with it.
   "close",
 ];
-
-interface Example {
-  /** The file and line where it begins: `client/client.ts:245`. */
-  readonly place: string;
-  readonly text: string;
-}
-
-/** The `ts` blocks of docstrings, or of a Markdown page. */
-function examplesOf(text: string, path: string): Example[] {
-  const blocks = text.matchAll(
-    /^( *\*|)( ?)```ts\n((?:\1.*\n)*?)\1\2```$/gm,
-  );
-  return Array.from(blocks, ({ index, 1: margin = "", 3: block = "" }) => {
-    const line = text.slice(0, index).split("\n").length;
-    const lines = block.split("\n").map((line) =>
-      line.slice(margin === "" ? 0 : margin.length + 1)
-    );
-    return { place: `${path}:${line}`, text: lines.join("\n") };
-  });
-}
 
 /** A module and all modules whose exports it re-exports. */
 function exporters(path: string): string[] {
@@ -108,9 +95,14 @@ function programsOf(path: string): Example[] {
     .filter(({ text }) => !text.includes("Deno.openKv"));
   // The type checker refuses a constant that a program neither uses nor exports.
   const start = examples[0]?.text.replace(/^const /gm, "export const ") ?? "";
+  const inserted = (text: string) => {
+    const end = start.lastIndexOf("await kv.close();");
+    assert(end >= 0, `The first example of ${path} doesn't close its client`);
+    return start.slice(0, end) + text + start.slice(end);
+  };
   return examples.map(({ place, text }, at) => ({
     place,
-    text: at === 0 ? start : text.includes("connect(") ? text : start + text,
+    text: at === 0 ? start : text.includes("connect(") ? text : inserted(text),
   }));
 }
 
@@ -182,6 +174,7 @@ clusterTest("docs: every example runs", {}, async (cluster) => {
     Deno.writeTextFileSync(cluster.path(file), sourceOf(example, cluster));
     program.push(`await run("${example.place}", () => import("./${file}"));`);
   }
+  program.push("expectExit();");
   const path = cluster.path("examples.ts");
   Deno.writeTextFileSync(path, program.join("\n"));
   const { code, stdout, stderr } = await outcomeOf([

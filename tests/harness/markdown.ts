@@ -10,6 +10,41 @@ export function blocksOf(page: string, language: string): string[] {
   return Array.from(page.matchAll(regexp), ([, block = ""]) => block);
 }
 
+/** A code block of a page or a docstring. */
+export interface Example {
+  /** The file and line where it begins: `client/client.ts:245`. */
+  readonly place: string;
+  readonly text: string;
+}
+
+/**
+ * The code blocks of the docstrings in a module, or of a Markdown page.
+ *
+ * @param language A regular expression for the word after the opening backticks.
+ */
+export function examplesOf(
+  text: string,
+  path: string,
+  language = "ts",
+): Example[] {
+  const fence = "```";
+  const blocks = text.matchAll(
+    new RegExp(
+      String
+        .raw`^( *\*| *)( ?)${fence}(?:${language})\n((?:(?:\1.*)?\n)*?)\1\2${fence}$`,
+      "gm",
+    ),
+  );
+  return Array.from(blocks, (match) => {
+    const { index, 1: margin = "", 2: gap = "", 3: block = "" } = match;
+    const line = text.slice(0, index).split("\n").length;
+    const lines = block.split("\n").map((line) =>
+      line.slice(margin.length + gap.length)
+    );
+    return { place: `${path}:${line}`, text: lines.join("\n") };
+  });
+}
+
 /** A command in a `console` block. */
 export interface ShownCommand {
   /** The name in its prompt: `node1` for `node1$`, and empty for `$`. */
