@@ -166,17 +166,19 @@ function pathOf(name: string): string {
   return decodeURIComponent(new URL(`../${name}`, import.meta.url).pathname);
 }
 
-/**
- * The folder with the certificate of a node: `data/certs/node1` for the data in `data/node1`. Null
- * if the node has no certificate, and so no TLS.
- */
+/** Where a node looks for its certificate: `data/certs/node1` for the data in `data/node1`. */
+export function certificateFolderOf(dataDir: string, id: string): string {
+  return `${dirname(dataDir)}/certs/${id}`;
+}
+
+/** The folder with the certificate of a node. Null if the node has none, and so no TLS. */
 export function certificatesBeside(dataDir: string, id: string): string | null {
-  const folder = `${dirname(dataDir)}/certs/${id}`;
+  const folder = certificateFolderOf(dataDir, id);
   try {
     return Deno.statSync(folder).isDirectory ? folder : null;
   } catch (error) {
-    // A missing permission also means that there is no certificate, because the launcher grants
-    // access to the folder if it exists.
+    // The launcher always permits the folder. So a missing permission means that the user has
+    // chosen the flags of this process, and has left the folder out.
     const isMissing = error instanceof Deno.errors.NotFound ||
       error instanceof Deno.errors.NotCapable;
     if (isMissing) return null;

@@ -16,7 +16,7 @@
  * @module
  */
 
-import { dirname } from "node:path";
+import { dirname, resolve } from "node:path";
 import type { Config } from "../../base/config.ts";
 import { assert, DkvError } from "../../base/errors.ts";
 import { LISTENING } from "../../base/log.ts";
@@ -29,7 +29,7 @@ import { memoryLimitOf } from "../../base/memory.ts";
 import manifest from "../../deno.json" with { type: "json" };
 import { variableOf } from "../flags.ts";
 import {
-  certificatesBeside,
+  certificateFolderOf,
   installedProgram,
   readableFolders,
 } from "../installation.ts";
@@ -88,7 +88,7 @@ export interface NodeSpec {
   readonly wrapper?: readonly string[] | undefined;
 }
 
-/** The permission flags of a node. */
+/** The permission flags of a node. All paths are absolute. */
 export function nodeFlags(spec: NodeSpec): string[] {
   const { config } = spec;
   const dataDir = realPath(spec.dataDir);
@@ -99,7 +99,7 @@ export function nodeFlags(spec: NodeSpec): string[] {
     ...readableFolders(),
     // On macOS, the directory is a symbolic link.
     ...new Set([config.zoneinfo, realPath(config.zoneinfo)]),
-  ];
+  ].map((path) => resolve(path));
   return [
     `--allow-net=${permittedAddresses(config, spec.id).join(",")}`,
     `--allow-read=${listed(readable)}`,
@@ -112,23 +112,29 @@ export function nodeFlags(spec: NodeSpec): string[] {
 /**
  * The certificate files or folder that a node must be allowed to read. Their symbolic links aren't
  * resolved, because Kubernetes renews a certificate by pointing the links to another directory.
+ * The folder need not exist yet: the binary of a node keeps the permissions that it was built with,
+ * and would otherwise ignore a certificate that is created later.
  */
 function certificatePathsOf({ certificates, dataDir, id }: NodeSpec): string[] {
   if (typeof certificates === "object") {
     return [...Object.values(certificates), rootNamesPath(certificates.ca)];
   }
-  const folder = certificates ?? certificatesBeside(realPath(dataDir), id);
-  return folder === null ? [] : [folder];
+  return [certificates ?? certificateFolderOf(realPath(dataDir), id)];
 }
 
-/** The arguments with which `deno`, or the compiled binary, runs a node. */
-export function nodeArgs(spec: NodeSpec): string[] {
+/** The arguments with which `dkv` runs a node. */
+export function nodeCommand(spec: NodeSpec): string[] {
   const { id, config: { path }, dataDir, extraArgs = [] } = spec;
-  const command = [
+  return [
     ...["node", "--id", id],
     ...path === "" ? [] : ["--config", path],
     ...["--data", realPath(dataDir), ...extraArgs],
   ];
+}
+
+/** The arguments with which `deno`, or the general binary, runs a node. */
+export function nodeArgs(spec: NodeSpec): string[] {
+  const command = nodeCommand(spec);
   if (Deno.build.standalone) return command;
   const program = spec.program ?? installedProgram().nodeMain;
   return ["run", ...spec.denoFlags ?? denoFlags(spec), program, ...command];

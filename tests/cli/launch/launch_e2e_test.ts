@@ -106,7 +106,10 @@ needs(["run"], "launch: a node gets five permissions, each scoped", () => {
     "--allow-sys",
   ]);
   assertMatch(flags[0] ?? "", /^--allow-net=(127\.[\d./]+:500\d\d,?)+$/);
-  assertMatch(flags[1] ?? "", /^--allow-read=\/.*\/a,,b,c\.json,/);
+  assertMatch(
+    flags[1] ?? "",
+    /^--allow-read=(\/.*)\/a,,b,\1\/certs\/node1,\1\/c\.json,/,
+  );
   assertMatch(flags[2] ?? "", /^--allow-write=\/.*\/a,,b$/);
   assertEquals(
     flags[3],
