@@ -83,7 +83,6 @@ class StepFailed extends Error {}
 
 /** The parts of `deno.json` that the packages share. */
 interface Project {
-  readonly tasks: { readonly compile: { readonly command: string } };
   readonly license: string;
   readonly permissions: Readonly<Record<string, object>>;
 }
@@ -205,15 +204,10 @@ async function build(out: string): Promise<string[]> {
   }
 }
 
-/** Builds the binary as the task `compile` does. */
+/** Builds the general binary. `deno task ok` checks its types. */
 async function compile(path: string): Promise<void> {
-  const { command } = readJson<Project>("deno.json").tasks.compile;
-  // `deno task ok` checks the types.
-  const changed = command.replace(
-    `--output ${OUT}/dkv`,
-    () => `--no-check --output ${quoteForShell(path)}`,
-  );
-  await run(Deno.execPath(), ["task", "--quiet", "--eval", changed]);
+  const task = ["task", "--quiet", "compile"];
+  await run(Deno.execPath(), [...task, "--no-check", `--output=${path}`]);
 }
 
 /** Writes the file that `sha256sum --check` reads. */

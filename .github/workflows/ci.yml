@@ -36,3 +36,15 @@ jobs:
         working-directory: ${{ runner.temp }}
         run: |
           "$GITHUB_WORKSPACE/dist/dkv" demo --private
+      - name: Build the binaries of three nodes
+        run: |
+          for id in node1 node2 node3; do
+            npx -y deno@2.9.3 task compile -- --id "$id"
+          done
+      - name: Start these binaries, and write a key
+        run: |
+          trap 'jobs -p | xargs -r kill; wait' EXIT
+          for id in node1 node2 node3; do "dist/dkv-$id" & done
+          dist/dkv status --wait
+          dist/dkv put greeting hello
+          test "$(dist/dkv get greeting)" = hello

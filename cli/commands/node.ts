@@ -34,8 +34,8 @@ const FLAGS = {
 /**
  * The command that runs a node. A node should have access only to the addresses and folders in its
  * configuration, but a process can't narrow its own permissions that way. So the command starts
- * itself again, with the permissions that `launch/launcher.ts` computes. The compiled binary can't
- * do that, because its permissions are built in.
+ * itself again, with the permissions that `launch/launcher.ts` computes. A compiled binary can't do
+ * that, because its permissions are built in: see `scripts/compile.ts`.
  */
 export const node = command({
   usage: [

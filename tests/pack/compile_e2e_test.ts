@@ -1,14 +1,27 @@
-/** What the single binary must hold: every file that the program opens beside its own modules. */
+/** `deno task compile`: the files, permissions and arguments that are built into a binary. */
 
-import { assert, assertEquals, assertStringIncludes } from "@std/assert";
+import { assert, assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";
-import { READABLE_VARIABLES } from "../../cli/launch/launcher.ts";
+import { relative } from "node:path";
+import { readConfig } from "../../base/config.ts";
+import { EXIT } from "../../cli/exit.ts";
+import { quoteForShell } from "../../cli/launch/exec.ts";
+import {
+  listed,
+  nodeFlags,
+  READABLE_VARIABLES,
+} from "../../cli/launch/launcher.ts";
 import { NODE_V8_FLAGS } from "../../cli/launch/node_flags.ts";
-import { protoFile, readableFolders } from "../../cli/installation.ts";
+import {
+  installedProgram,
+  protoFile,
+  readableFolders,
+} from "../../cli/installation.ts";
 import manifest from "../../deno.json" with { type: "json" };
 import importMap from "../../imports.json" with { type: "json" };
+import { freeNodes } from "../harness/cluster_task.ts";
 import { importsOf, resolved } from "../harness/imports.ts";
-import { needs, ROOT, tempDir } from "../harness/needs.ts";
+import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../harness/needs.ts";
 import { outcomeOf } from "../harness/outcome.ts";
 
 const WORKERS = manifest.compile.include.filter((path) =>
@@ -50,21 +63,64 @@ function packagesByUse() {
   };
 }
 
+/** Runs the task on a stand-in for the base binary, which Deno would have to download. */
+function runTask(output: string, args: readonly string[]) {
+  // `deno check` covers the same modules.
+  const task = ["task", "-q", "compile", "--", "--no-check"];
+  return outcomeOf([...task, "--output", output, ...args], {
+    env: { DENORT_BIN: "/bin/true", NO_COLOR: "1" },
+  });
+}
+
+async function compile(output: string, args: readonly string[] = []) {
+  const { code, stderr } = await runTask(output, args);
+  assertEquals({ code, stderr }, { code: 0, stderr: "" });
+}
+
+/** How a binary runs its program. */
+interface BuiltIn {
+  readonly main: string;
+  readonly args: readonly string[];
+  /** Its permissions, as flags in alphabetical order. */
+  readonly flags: readonly string[];
+}
+
+/** Reads the JSON that Deno 2.9.3 stores in a binary, behind its length in eight bytes. */
+function builtInto(binary: string): BuiltIn {
+  const bytes = Buffer.from(Deno.readFileSync(binary).buffer);
+  const start = bytes.indexOf('{"argv":');
+  const end = start + bytes.readUInt32LE(start - 8);
+  const json = JSON.parse(bytes.toString("utf8", start, end));
+  // Deno always stores its default for imports, which needs no flag.
+  const { allow_import: _, prompt, ...permissions } = json.permissions;
+  assertEquals(prompt, false);
+  const flags = Object.entries<string[] | null>(permissions)
+    .flatMap(([name, list]) => {
+      const flag = `--${name.replace("_", "-")}`;
+      if (list === null) return [];
+      return list.length === 0 ? [flag] : [`${flag}=${listed(list)}`];
+    });
+  return { main: json.entrypoint_key, args: json.argv, flags: flags.sort() };
+}
+
+/** The stand-in runs nothing. So this script runs the same program from its source. */
+function replaceWithScript(binary: string, { main, args, flags }: BuiltIn) {
+  const command = [
+    ...[Deno.execPath(), "run", "-q", "--no-prompt"],
+    ...[...installedProgram().flags, ...flags, ROOT + main, ...args],
+  ].map(quoteForShell).join(" ");
+  Deno.writeTextFileSync(binary, `#!/bin/sh\nexec ${command} "$@"\n`, {
+    mode: 0o755,
+  });
+}
+
 needs(
   ["read", "write", "run"],
   "compile: on a stand-in for the base, the binary has the program's files and only its packages",
   async () => {
     await using dir = await tempDir();
     const binary = `${dir.path}/dkv`;
-    const { command } = manifest.tasks.compile;
-    assertStringIncludes(command, "--output dist/dkv ");
-    // `deno check` covers the same modules.
-    const changed = command.replace("dist/dkv", `'${binary}' --no-check`);
-    const args = ["task", "-q", "--eval", changed];
-    // The real one is downloaded, and differs from release to release.
-    const env = { DENORT_BIN: "/bin/true", NO_COLOR: "1" };
-    const { code, stderr } = await outcomeOf(args, { env });
-    assertEquals({ code, stderr }, { code: 0, stderr: "" });
+    await compile(binary);
     // The program and its packages lie behind the base binary.
     const bytes = Buffer.from(Deno.readFileSync(binary).buffer);
     assert(bytes.length > 1_000_000, `${bytes.length} bytes`);
@@ -76,6 +132,17 @@ needs(
         `The binary lacks ${path}`,
       );
     }
+    // Its addresses and directories are not known when it is built; what a command does not need,
+    // `cli/main.ts` gives up before it begins.
+    assertEquals(builtInto(binary), {
+      args: [],
+      main: "cli/main.ts",
+      flags: [
+        `--allow-env=${READABLE_VARIABLES},DKV_*,HOME,TERM,TMPDIR`,
+        ...["--allow-net", "--allow-read", "--allow-run"],
+        ...["--allow-sys=hostname,statfs,systemMemoryInfo", "--allow-write"],
+      ],
+    });
     const { all, used } = packagesByUse();
     assert(used.includes("zod") && !used.includes("fast-check"));
     // The binary has the `package.json` of each package that it holds.
@@ -109,23 +176,58 @@ needs(["read"], "compile: the binary holds every file that it opens", () => {
 });
 
 needs(
-  ["read"],
-  "compile: the binary is granted what the command line is, no more",
-  () => {
-    assertStringIncludes(manifest.tasks.compile.command, " -P=dkv ");
-    // Its addresses and directories are not known when it is built; what a command does not need,
-    // `cli/main.ts` gives up before it begins.
-    assertEquals(manifest.permissions.dkv, {
-      read: true,
-      write: true,
-      run: true,
-      net: true,
-      env: [
-        ...READABLE_VARIABLES,
-        ...["DKV_*", "HOME", "TERM", "TMPDIR"],
-      ],
-      sys: ["hostname", "statfs", "systemMemoryInfo"],
+  CLUSTER_NEEDS,
+  "compile: the binary of a node has the launcher's permissions, and starts as that node",
+  async () => {
+    await using dir = await tempDir();
+    const nodes = freeNodes();
+    const path = `${dir.path}/nodes.json`;
+    Deno.writeTextFileSync(path, JSON.stringify({ cluster: "dkv", nodes }));
+    // The launcher gets the path as the user gives it, which is relative to the checkout.
+    const config = readConfig(relative(ROOT, path));
+    for (const { id } of nodes) {
+      const binary = `${dir.path}/dist/dkv-${id}`;
+      const dataDir = `${dir.path}/data/${id}`;
+      await compile(binary, [
+        ...["--id", id, "--config", config.path, "--data", dataDir],
+      ]);
+      const built = builtInto(binary);
+      assertEquals(built.flags, nodeFlags({ config, id, dataDir }).sort());
+      assert(built.flags.includes(`--allow-write=${dataDir}`));
+      replaceWithScript(binary, built);
+    }
+    const general = { args: [], main: "cli/main.ts", flags: ["-P=dkv"] };
+    replaceWithScript(`${dir.path}/dist/dkv`, general);
+    const [, step] = Deno.readTextFileSync(`${ROOT}.github/workflows/ci.yml`)
+      .match(/and write a key\n +run: \|\n((?: {10}.*\n)+)/)!;
+    const { code, stderr } = await outcomeOf(["-ec", step!], {
+      command: "bash",
+      cwd: dir.path,
+      env: { DKV_ENDPOINTS: nodes.map(({ address }) => address).join() },
     });
+    assertEquals(code, 0, stderr);
+  },
+);
+
+needs(
+  ["read", "write", "run"],
+  "compile: builds nothing unless the options name one node, or none",
+  async () => {
+    await using dir = await tempDir();
+    for (
+      const [expected, ...args] of [
+        [EXIT.error, "--id", "node4"],
+        [EXIT.error, "--id", "node1", "--config", "missing.json"],
+        [EXIT.usage, "--id", ""],
+        [EXIT.usage, "--id"],
+        [EXIT.usage, "node1"],
+        [EXIT.usage, "--config", "config/nodes.json"],
+      ] as const
+    ) {
+      const { code } = await runTask(`${dir.path}/dkv`, args);
+      assertEquals(code, expected, args.join(" "));
+    }
+    assertEquals([...Deno.readDirSync(dir.path)], []);
   },
 );
 
