@@ -12,7 +12,12 @@ import { CLIENT_ENTRIES } from "../../scripts/client_entries.ts";
 import { clusterTest, type TestCluster } from "../harness/cluster.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { resolved } from "../harness/imports.ts";
-import { blocksOf, type Example, examplesOf } from "../harness/markdown.ts";
+import {
+  blocksOf,
+  type Example,
+  examplesOf,
+  promisedOutput,
+} from "../harness/markdown.ts";
 import { needs, ROOT } from "../harness/needs.ts";
 import { outcomeOf } from "../harness/outcome.ts";
 
@@ -133,14 +138,6 @@ function allExamples(): Example[] {
   ];
 }
 
-/** The output that the comments of an example promise. */
-function promisedOutput({ text }: Example): string[] {
-  return Array.from(
-    text.matchAll(/console\.log\(.*\); \/\/ (.*)$/gm),
-    ([, output = ""]) => output,
-  );
-}
-
 /** The source of an example with the addresses of this cluster and the modules of this checkout. */
 function sourceOf({ place, text }: Example, cluster: TestCluster): string {
   const isNode = text.includes("startNode");
@@ -194,7 +191,7 @@ clusterTest("docs: every example runs", {}, async (cluster) => {
     const [, rest = ""] = stdout.split(`# ${example.place}\n`);
     const [output = ""] = rest.split(/^# /m);
     const lines = output.split("\n");
-    const promised = promisedOutput(example);
+    const promised = promisedOutput(example.text);
     // Callbacks print in another order than the source has, but each line keeps only one promise.
     const printed = promised.filter((line) =>
       lines.includes(line) && lines.splice(lines.indexOf(line), 1)

@@ -17,6 +17,7 @@ import {
   blocksOf,
   commandsOf,
   excerptPattern,
+  promisedOutput,
   type ShownCommand,
 } from "../harness/markdown.ts";
 import { ROOT, tempDir } from "../harness/needs.ts";
@@ -30,7 +31,10 @@ const TUTORIAL = "docs/tutorial.md";
 /** A page with the addresses of these nodes. */
 function pageFor(path: string, nodes: PackedProject["nodes"]): string {
   return Deno.readTextFileSync(ROOT + path)
-    .replace("connect()", `connect("${nodes.map(({ address }) => address)}")`)
+    .replaceAll(
+      "connect()",
+      `connect("${nodes.map(({ address }) => address)}")`,
+    )
     .replace(/127\.0\.0\.1:5005(\d)/g, (_, nth) => nodes[nth - 1]!.address)
     .replaceAll("127.0.0.1:8051", nodes[0]!.http);
 }
@@ -70,14 +74,19 @@ export async function followReadme(): Promise<void> {
     http: freeAddresses(1)[0]!,
   }));
   const page = pageFor("README.md", nodes)
-    .replace("./mod.ts", `${ROOT}mod.ts`)
+    .replaceAll("./mod.ts", `${ROOT}mod.ts`)
     .replace("data in data/", `data in ${dir.path}/data/`);
-  const [app = "", cities = ""] = blocksOf(page, "ts");
+  const [app = "", shop = "", cities = ""] = blocksOf(page, "ts");
   write("app.ts", app);
+  write("shop.ts", shop);
   write("cities.ts", cities);
   write("nodes.json", JSON.stringify({ cluster: "dkv", nodes }));
   const commands = commandsOf(page);
   assertEquals(commands[0]!.line, "deno task cluster");
+  // The page shows no command for its second program, and has the output in comments.
+  const line = commands[1]!.line.replace("app.ts", "shop.ts");
+  const output = promisedOutput(shop).join("\n");
+  commands.splice(2, 0, { ...commands[1]!, line, output });
   await using cluster = clusterTask(
     `${dir.path}/nodes.json`,
     `${dir.path}/data`,

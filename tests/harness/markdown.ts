@@ -98,3 +98,11 @@ export function excerptPattern(excerpt: string): RegExp {
     excerpt.trimEnd().split("\n…\n").map(withAnyNumbers).join("[^]+"),
   );
 }
+
+/** The output that the comments of an example promise. */
+export function promisedOutput(program: string): string[] {
+  return Array.from(
+    program.matchAll(/console\.log\(.*\); \/\/ (.*)$/gm),
+    ([, output = ""]) => output,
+  );
+}
