@@ -68,10 +68,6 @@ export const node = command({
       extraArgs: cli.flagWords(["id", "config", "data"]),
     };
     nodeOf(spec.config, id);
-    if (cli.flags.data === undefined) {
-      const { hideFromGit } = await import("../launch/git_ignore.ts");
-      hideFromGit("data", spec.config);
-    }
     // The permission `ffi` shows that the user has run `deno run -A`, because no task grants it.
     // Such a user has chosen the flags of this process, so the node runs in it.
     const isUnrestricted =

@@ -15,7 +15,6 @@ import { DEFAULT_ENDPOINTS } from "../../client/transport/addresses.ts";
 import type { GivenFlags } from "../arguments.ts";
 import { certificatesBeside, defaultConfig, typed } from "../installation.ts";
 import { quoteForShell } from "./exec.ts";
-import { hideFromGit } from "./git_ignore.ts";
 import { ClusterLauncher, exitText, NodeProcess, onStop } from "./launcher.ts";
 import { localConfig } from "./local_cluster.ts";
 import { configOf } from "./node_config.ts";
@@ -60,7 +59,6 @@ export async function runCluster(options: ClusterOptions): Promise<number> {
   // With `--nodes`, the nodes read another file, which lists the added nodes.
   const { path } = localConfig(file, { data, count, isFree });
   const config = configOf({ given: new Map(given).set("config", [path]) });
-  hideFromGit(data, config);
   checkCertificates(config, data);
   await using _ = output;
   return await run(config, { data, nodeArgs });

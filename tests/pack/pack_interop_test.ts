@@ -431,7 +431,7 @@ needs(
     assertEquals(
       Array.from(Deno.readDirSync(`${project.path}/data`), ({ name }) => name)
         .sort(),
-      [".gitignore", ...nodes.map(({ id }) => id)],
+      nodes.map(({ id }) => id),
     );
     const { success } = await outcomeOf(["install", "--no-save", BUN], {
       command: "npm",

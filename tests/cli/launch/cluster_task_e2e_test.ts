@@ -213,7 +213,6 @@ needs(
     });
     await preflight.body?.cancel();
     assertEquals(preflight.headers.get("access-control-allow-origin"), origin);
-    assertMatch(Deno.readTextFileSync(`${env.DKV_DATA}/.gitignore`), /^\*$/m);
 
     const [, pid] = task.output.match(/\(process (\d+)\)/)!;
     await outcomeOf(["eval", `Deno.kill(${pid}, "SIGKILL")`]);
