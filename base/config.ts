@@ -350,7 +350,7 @@ export function checkConfig(json: unknown, path: string): Config {
     nodes,
     denoKvLimits: kvConnect.limits,
     isInsecure: insecure,
-    notices: noticesOf(nodes),
+    notices: isForDevelopment({ ...file, nodes }) ? [] : noticesOf(nodes),
   };
   checkUnique(config);
   checkTimeouts(config);
@@ -397,8 +397,21 @@ export function isLocal(node: NodeConfig): boolean {
 /**
  * True if `httpHosts` shows that a proxy passes HTTP requests from other machines on to the nodes.
  */
-export function isBehindProxy({ httpHosts }: Config): boolean {
+export function isBehindProxy(
+  { httpHosts }: Pick<Config, "httpHosts">,
+): boolean {
   return !httpHosts.every(isLoopback);
+}
+
+/**
+ * True if the configuration lists a single node, which only programs on its own machine can reach.
+ * Nobody expects such a node to survive a failure, so a warning about that would only be noise.
+ */
+export function isForDevelopment(
+  config: Pick<Config, "nodes" | "httpHosts">,
+): boolean {
+  const { nodes } = config;
+  return nodes.length === 1 && nodes.every(isLocal) && !isBehindProxy(config);
 }
 
 /**

@@ -20,6 +20,7 @@ import {
   summaryOf,
   UNREACHABLE,
 } from "../client/admin/cluster_summary.ts";
+import { DEFAULT_ENDPOINTS } from "../client/transport/addresses.ts";
 import { connectionFailure } from "../client/transport/unreachable.ts";
 import { isLimited } from "../proto/formats/node_status.ts";
 import { ConnectError, isStalled } from "./connection.ts";
@@ -118,7 +119,7 @@ export class Monitor implements AsyncDisposable {
     const given = await this.#statuses(this.#addresses);
     const rows = inOneCluster(given, this.#clusterId);
     const discovered = this.#discover(rows);
-    if (discovered.length === 0) return rows;
+    if (discovered.length === 0) return withoutUnusedDefaults(rows);
     this.#addresses.push(...discovered);
     // A client's addresses are fixed when it connects, so close it to connect to the new addresses
     // too.
@@ -198,6 +199,18 @@ export class Monitor implements AsyncDisposable {
     );
     return [...new Set(unknown.map(({ address }) => address))].sort();
   }
+}
+
+/**
+ * A single node for development uses only one of the default addresses. Rows for the other two
+ * would look like failed nodes.
+ */
+export function withoutUnusedDefaults(rows: NodeRow[]): NodeRow[] {
+  const isDefault =
+    rows.map(({ address }) => address).join() === DEFAULT_ENDPOINTS;
+  return isDefault && rows.some(({ status }) => status?.isForDevelopment)
+    ? rows.filter(({ error }) => error !== UNREACHABLE)
+    : rows;
 }
 
 /**

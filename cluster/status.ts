@@ -4,7 +4,7 @@
  * @module
  */
 
-import type { Config } from "../base/config.ts";
+import { type Config, isForDevelopment } from "../base/config.ts";
 import type { Readiness } from "../base/readiness.ts";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
 import type { Copy, StatusResponse } from "../proto/generated/kvstore.ts";
@@ -48,12 +48,15 @@ export interface StatusFacts {
 }
 
 /** Most fields of a `StatusResponse` about `default`, with `revision` in place of the header. */
-export function statusOf(node: StatusFacts, { cluster, nodes }: Config) {
+export function statusOf(node: StatusFacts, config: Config) {
+  const { cluster, nodes } = config;
   const { main, readiness: { isReady, reason }, weakest } = node;
+  const memberCount = membersOf(main.latestConfiguration).length;
   return {
     cluster,
     clusterId: main.clusterId,
-    memberCount: membersOf(main.latestConfiguration).length,
+    memberCount,
+    isForDevelopment: memberCount === 1 && isForDevelopment(config),
     restoredRevision: main.restoredRevision,
     defaultAppliedIndex: main.appliedIndex,
     role: roleOf(main),

@@ -10,6 +10,7 @@ import { formatTime } from "../../base/text.ts";
 import { type ActivityEvent, Admin } from "../../client/admin.ts";
 import type { NodeStatus } from "../../client/client.ts";
 import {
+  isFine,
   type NodeRow,
   STALLED,
   summaryOf,
@@ -302,8 +303,8 @@ function warningLinesOf(rows: readonly NodeRow[]): string[] {
 function summaryLine(rows: readonly NodeRow[]): string[] {
   const summary = summaryOf(rows);
   if (summary === null) return [];
-  const { acceptsWrites, survivesLoss, text } = summary;
-  if (survivesLoss) return [green(text)];
+  const { acceptsWrites, text } = summary;
+  if (isFine(summary)) return [green(text)];
   return SUMMARY_WARNING.lines(rows).map(acceptsWrites ? yellow : red);
 }
 

@@ -6,11 +6,12 @@
  */
 
 import * as colors from "@std/fmt/colors";
-import { type Config, nodeOf } from "../../base/config.ts";
+import { type Config, isForDevelopment, nodeOf } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
 import { makeDirectory } from "../../base/files.ts";
 import { LineWriter } from "../../base/line_writer.ts";
 import { BECAME_LEADER, LISTENING } from "../../base/log.ts";
+import { counted } from "../../base/text.ts";
 import { DEFAULT_ENDPOINTS } from "../../client/transport/addresses.ts";
 import type { GivenFlags } from "../arguments.ts";
 import { certificatesBeside, defaultConfig, typed } from "../installation.ts";
@@ -124,8 +125,9 @@ async function run(
   { data, nodeArgs }: { data: string; nodeArgs: readonly string[] },
 ): Promise<number> {
   for (const notice of config.notices) print(notice);
+  const count = counted(config.nodes.length, "node");
   print(
-    `starting ${config.nodes.length} nodes with data in ${data}/; press Ctrl-C to stop`,
+    `starting ${count} with data in ${data}/; press Ctrl-C to stop`,
   );
   const specOf = (id: string) => ({
     config,
@@ -208,9 +210,9 @@ function createAnnouncer(
 ): (node: NodeProcess, line: string) => void {
   const web = config.nodes.find(({ http }) => http !== null);
   const addresses = config.nodes.map(({ address }) => address).join(",");
-  const endpoints = addresses.startsWith(DEFAULT_ENDPOINTS)
-    ? ""
-    : ` --endpoints ${addresses}`;
+  const isDefault = addresses.startsWith(DEFAULT_ENDPOINTS) ||
+    isForDevelopment(config) && DEFAULT_ENDPOINTS.startsWith(`${addresses},`);
+  const endpoints = isDefault ? "" : ` --endpoints ${addresses}`;
   const listening = new Set<string>();
   let isFirstLeader = true;
   return ({ id, pid }, line) => {
@@ -258,6 +260,9 @@ function exitNotice(
   exited: NodeProcess,
   nodes: readonly NodeProcess[],
 ): string {
+  const reason = exited.exit === null ? "" : ` with ${exitText(exited.exit)}`;
+  const restart = `Restart it with: ${typed("node", nodeOptions(exited))}`;
+  if (nodes.length === 1) return `${exited.id} exited${reason}. ${restart}`;
   const running =
     nodes.filter((node) =>
       node.exit === null || node !== exited && isRestarted(node)
@@ -269,9 +274,8 @@ function exitNotice(
     : running >= majority
     ? "enough for a majority: the cluster keeps working"
     : `fewer than the majority of ${majority}: the cluster is unavailable`;
-  const reason = exited.exit === null ? "" : ` with ${exitText(exited.exit)}`;
   return `${exited.id} exited${reason}; ${running} of ${nodes.length} nodes are running, ` +
-    `${state}. Restart it with: ${typed("node", nodeOptions(exited))}`;
+    `${state}. ${restart}`;
 }
 
 /** The options with which `dkv node` starts the same node. */

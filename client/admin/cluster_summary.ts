@@ -69,6 +69,8 @@ export interface ClusterSummary {
   readonly mayStopNode?: true;
   /** True if any one node can be lost and replaced, while every database accepts writes. */
   readonly survivesLoss?: true;
+  /** True for a single node for development that accepts writes. It needn't survive a loss. */
+  readonly isForDevelopment?: true;
   /** True if `text` is the warning of one node, and begins with the id of that node. */
   readonly isWarning?: true;
   readonly text: string;
@@ -127,6 +129,11 @@ export function summaryOf(rows: readonly NodeRow[]): ClusterSummary | null {
   return survivalOf(statuses, { members, weakestShard, spareReplicas });
 }
 
+/** True if the summary gives no reason to act. */
+export function isFine(summary: ClusterSummary): boolean {
+  return summary.survivesLoss ?? summary.isForDevelopment ?? false;
+}
+
 /** How many nodes a cluster that accepts writes can lose. */
 function survivalOf(
   statuses: readonly NodeStatus[],
@@ -151,6 +158,10 @@ function survivalOf(
   const isReplicated = statuses.every((status) =>
     status.isReplicated || status.notReady !== ""
   );
+  if (problems === "" && statuses.every((status) => status.isForDevelopment)) {
+    const text = "a single node, for development";
+    return { acceptsWrites, text, mayStopNode: true, isForDevelopment: true };
+  }
   if (complete <= majority) {
     const only = `only ${counted(voters.length, "node")} can vote`;
     const text = `cannot lose another node: ${problems || only}`;

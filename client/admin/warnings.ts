@@ -11,6 +11,7 @@
 import { HISTORY_ADVICE } from "../../base/space_advice.ts";
 import { counted, formatCount } from "../../base/text.ts";
 import {
+  isFine,
   type NodeRow,
   summaryOf,
   timeZoneWarningOf,
@@ -33,7 +34,7 @@ export interface Warning<Facts> {
   lines(facts: Facts): readonly string[];
 }
 
-/** The first line of the status, unless the cluster survives the loss of a node. */
+/** The first line of the status, if it gives a reason to act. */
 export const SUMMARY_WARNING: Warning<readonly NodeRow[]> = {
   alerts: [
     ["DkvNoMajority", "dkv_ready"],
@@ -50,7 +51,7 @@ export const SUMMARY_WARNING: Warning<readonly NodeRow[]> = {
   ],
   lines(rows) {
     const summary = summaryOf(rows);
-    return summary === null || summary.survivesLoss ? [] : [summary.text];
+    return summary === null || isFine(summary) ? [] : [summary.text];
   },
 };
 

@@ -8639,6 +8639,11 @@ export interface StatusResponse {
    * replaceable, so the cluster doesn't count as surviving the loss of a node.
    */
   readonly nodesWithoutCopyRoom: readonly (string)[];
+  /**
+   * True if the node is the only one in its configuration and in its cluster, and only programs on
+   * its own machine can reach it.
+   */
+  readonly isForDevelopment?: boolean | undefined;
 }
 
 export function readStatusResponse(reader: pb.Reader): StatusResponse {
@@ -8693,6 +8698,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
   let $copyLacksBytes: StatusResponse["copyLacksBytes"];
   let $setAsideBytes: StatusResponse["setAsideBytes"];
   const $nodesWithoutCopyRoom: StatusResponse["nodesWithoutCopyRoom"][number][] = [];
+  let $isForDevelopment: StatusResponse["isForDevelopment"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -8855,6 +8861,10 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         $isVerificationOverdue = reader.bool();
         break;
       }
+      case 1520: {
+        $isForDevelopment = reader.bool();
+        break;
+      }
       case 1138: {
         reader.countElement($damagedFiles);
         $damagedFiles.push(reader.string());
@@ -8914,10 +8924,10 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 90, 13, 170, 171, 172, 173, 14, 40, 41, 15, 16, 17, 150, 151, 152, 18, 19, 20, 21, 22, 23, 30, 31, 120, 140, 141, 142, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54, 100]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 90, 13, 170, 171, 172, 173, 14, 40, 41, 15, 16, 17, 150, 151, 152, 18, 19, 20, 21, 22, 23, 30, 31, 120, 140, 141, 190, 142, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54, 100]);
     }
   }
-  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes, cuts: $cuts, copies: $copies, verifiedAtMs: $verifiedAtMs, isVerificationOverdue: $isVerificationOverdue, damagedFiles: $damagedFiles, lacksDeleteRoom: $lacksDeleteRoom, isFreeingSpace: $isFreeingSpace, deletingDatabases: $deletingDatabases, availableBytes: $availableBytes, copyLacksBytes: $copyLacksBytes, setAsideBytes: $setAsideBytes, nodesWithoutCopyRoom: $nodesWithoutCopyRoom };
+  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes, cuts: $cuts, copies: $copies, verifiedAtMs: $verifiedAtMs, isVerificationOverdue: $isVerificationOverdue, damagedFiles: $damagedFiles, lacksDeleteRoom: $lacksDeleteRoom, isFreeingSpace: $isFreeingSpace, deletingDatabases: $deletingDatabases, availableBytes: $availableBytes, copyLacksBytes: $copyLacksBytes, setAsideBytes: $setAsideBytes, nodesWithoutCopyRoom: $nodesWithoutCopyRoom, isForDevelopment: $isForDevelopment };
 }
 
 export function writeStatusResponse(writer: pb.Writer, message: StatusResponse): void {
@@ -9087,6 +9097,9 @@ export function writeStatusResponse(writer: pb.Writer, message: StatusResponse):
   }
   for (const element of message.nodesWithoutCopyRoom) {
     writer.string(173, element);
+  }
+  if (message.isForDevelopment !== undefined) {
+    writer.boolean(190, message.isForDevelopment);
   }
 }
 

@@ -7622,6 +7622,11 @@ export interface StatusResponse {
    * replaceable, so the cluster doesn't count as surviving the loss of a node.
    */
   readonly nodesWithoutCopyRoom: readonly (string)[];
+  /**
+   * True if the node is the only one in its configuration and in its cluster, and only programs on
+   * its own machine can reach it.
+   */
+  readonly isForDevelopment?: boolean | undefined;
 }
 
 export function readStatusResponse(reader: pb.Reader): StatusResponse {
@@ -7676,6 +7681,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
   let $copyLacksBytes: StatusResponse["copyLacksBytes"];
   let $setAsideBytes: StatusResponse["setAsideBytes"];
   const $nodesWithoutCopyRoom: StatusResponse["nodesWithoutCopyRoom"][number][] = [];
+  let $isForDevelopment: StatusResponse["isForDevelopment"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -7838,6 +7844,10 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         $isVerificationOverdue = reader.bool();
         break;
       }
+      case 1520: {
+        $isForDevelopment = reader.bool();
+        break;
+      }
       case 1138: {
         reader.countElement($damagedFiles);
         $damagedFiles.push(reader.string());
@@ -7897,11 +7907,11 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 90, 13, 170, 171, 172, 173, 14, 40, 41, 15, 16, 17, 150, 151, 152, 18, 19, 20, 21, 22, 23, 30, 31, 120, 140, 141, 142, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54, 100]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 71, 90, 13, 170, 171, 172, 173, 14, 40, 41, 15, 16, 17, 150, 151, 152, 18, 19, 20, 21, 22, 23, 30, 31, 120, 140, 141, 190, 142, 63, 64, 24, 25, 50, 51, 52, 85, 53, 54, 100]);
     }
   }
   $header ??= reader.absent(readHeader);
-  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes, cuts: $cuts, copies: $copies, verifiedAtMs: $verifiedAtMs, isVerificationOverdue: $isVerificationOverdue, damagedFiles: $damagedFiles, lacksDeleteRoom: $lacksDeleteRoom, isFreeingSpace: $isFreeingSpace, deletingDatabases: $deletingDatabases, availableBytes: $availableBytes, copyLacksBytes: $copyLacksBytes, setAsideBytes: $setAsideBytes, nodesWithoutCopyRoom: $nodesWithoutCopyRoom };
+  return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax, clusterId: $clusterId, memberCount: $memberCount, restoredRevision: $restoredRevision, databaseId: $databaseId, defaultAppliedIndex: $defaultAppliedIndex, clockWarning: $clockWarning, timeMs: $timeMs, messages: $messages, timeZoneVersion: $timeZoneVersion, indexes: $indexes, cuts: $cuts, copies: $copies, verifiedAtMs: $verifiedAtMs, isVerificationOverdue: $isVerificationOverdue, damagedFiles: $damagedFiles, lacksDeleteRoom: $lacksDeleteRoom, isFreeingSpace: $isFreeingSpace, deletingDatabases: $deletingDatabases, availableBytes: $availableBytes, copyLacksBytes: $copyLacksBytes, setAsideBytes: $setAsideBytes, nodesWithoutCopyRoom: $nodesWithoutCopyRoom, isForDevelopment: $isForDevelopment };
 }
 
 /** A member of the cluster. */

@@ -15,6 +15,7 @@ import type {
   ActivitySample,
 } from "../../client/admin.ts";
 import {
+  isFine,
   type MemberCondition,
   membersOf,
   type NodeRow,
@@ -197,7 +198,8 @@ function headline(
   rows: readonly NodeRow[],
   { mayLook, list }: { mayLook: boolean; list: DatabaseList },
 ): VNode {
-  const { text, acceptsWrites, survivesLoss, isWarning } = summaryOf(rows)!;
+  const summary = summaryOf(rows)!;
+  const { text, acceptsWrites, isWarning } = summary;
   const statuses = rows.flatMap(({ status }) => status ?? []);
   if (!mayLook) {
     const isReady = statuses.some(({ notReady }) => notReady === "");
@@ -220,7 +222,7 @@ function headline(
     ...down.length > 0 ? [advice] : [],
     ...firstWarningsOf(rows, list),
   ];
-  const isHealthy = survivesLoss && notes.length === 0 &&
+  const isHealthy = isFine(summary) && notes.length === 0 &&
     membersOf(rows).every(({ problem }) => problem === "");
   const sentence = `${isWarning ? text : capitalized(text)}.`;
   if (isHealthy) return verdict("good", `Healthy. ${sentence}`, []);

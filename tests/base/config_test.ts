@@ -333,9 +333,18 @@ Deno.test("config: the default settings replace a dead leader within two seconds
 
 Deno.test("config: clusters with one node, or an even number of nodes, get a warning", () => {
   const notices = (count: number) => parse({ nodes: nodes(count) }).notices;
-  assertEquals(notices(1), [
-    "1 node tolerates no failure: the cluster is unavailable while it is down",
-  ]);
+  const [local] = nodes(1);
+  const reachable = [
+    { nodes: [{ ...local, address: "10.0.0.1:50051" }] },
+    { nodes: [{ ...local, listen: "0.0.0.0:50051" }] },
+    { nodes: [local], httpHosts: ["dkv.example.com"] },
+  ];
+  for (const part of reachable) {
+    assertEquals(parse(part).notices, [
+      "1 node tolerates no failure: the cluster is unavailable while it is down",
+    ]);
+  }
+  assertEquals(notices(1), [], "a single node for development");
   assertEquals(notices(2), [
     "2 nodes tolerate no failure, the same as 1; 3 would tolerate 1 failure",
   ]);

@@ -53,7 +53,7 @@ const OUTPUT: Readonly<Record<string, RegExp>> = {
   "dkv lease ttl $id --keys": /^\d+ ms of 60000 ms left\nworkers\/7\n$/,
   "dkv lock jobs/nightly -- dkv locks jobs/": /^jobs\/nightly\s+holds/,
   "dkv status":
-    /^cannot lose another node: only 1 node can vote\nNODE +ADDRESS[^\n]*\nnode1 .*leader/,
+    /^a single node, for development\nNODE +ADDRESS[^\n]*\nnode1 .*leader/,
   "dkv compact": /^old versions before revision \d+ deleted\n$/,
   "dkv export > all.jsonl": /^[\d,]+ records? exported in [^\n]*\n/m,
   "dkv import all.jsonl": /[\d,]+ records? imported in [^\n]*\n$/m,

@@ -1,0 +1,48 @@
+import { assertEquals } from "@std/assert";
+import { withoutUnusedDefaults } from "../../cli/monitor.ts";
+import { UNREACHABLE } from "../../client/admin/cluster_summary.ts";
+import { SUMMARY_WARNING } from "../../client/admin/warnings.ts";
+import { connect } from "../../client/client.ts";
+import { DEFAULT_ENDPOINTS } from "../../client/transport/addresses.ts";
+import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
+import { outputOf } from "../harness/outcome.ts";
+
+clusterTest(
+  "status: a single node for development gets no warning, and no rows of absent nodes",
+  ONE_NODE,
+  async (cluster) => {
+    await using kv = await connect(cluster.addresses);
+    await kv.put("key", "value");
+    const address = cluster.address("node1");
+    const row = { address, status: await kv.status(address) };
+    assertEquals(SUMMARY_WARNING.lines([row]), []);
+
+    const countRows = (addresses: string) =>
+      withoutUnusedDefaults(
+        addresses.split(",").map((address, at) =>
+          at === 0 ? { ...row, address } : { address, error: UNREACHABLE }
+        ),
+      ).length;
+    assertEquals([countRows(DEFAULT_ENDPOINTS), countRows("a:1,b:1")], [1, 2]);
+  },
+);
+
+clusterTest(
+  "status: a cluster that has shrunk to a single node gets a warning",
+  { inProcess: true },
+  async (cluster) => {
+    const address = cluster.address("node1");
+    for (const id of ["node3", "node2"]) {
+      const remove = ["member", "remove", id, "--yes", "--endpoints", address];
+      await outputOf(["task", "-q", "dkv", "--", ...remove]);
+    }
+    await using kv = await connect(address);
+    const status = await eventually("node1 is alone", async () => {
+      const status = await kv.status(address);
+      return status.memberCount === 1 && status.notReady === "" && status;
+    });
+    assertEquals(SUMMARY_WARNING.lines([{ address, status }]), [
+      "cannot lose another node: only 1 node can vote",
+    ]);
+  },
+);
