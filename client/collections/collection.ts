@@ -31,7 +31,10 @@ import {
   type PutResult,
 } from "../operations/operation.ts";
 import type { Requests } from "../keys/requests.ts";
-import { writeWhenReady } from "../operations/required_indexes.ts";
+import {
+  throwExplained,
+  writeWhenReady,
+} from "../operations/required_indexes.ts";
 import type { Entry } from "../calls/result.ts";
 import { Tx } from "../transactions/transaction.ts";
 import { Deadline } from "../transport/deadline.ts";
@@ -208,7 +211,9 @@ export class Collection<Input, Output = Input, Declared = unknown>
     if (
       !isPromise(stored) && !this.#definition.indexes.mayDelayWrites
     ) {
-      const result = await this.raw.put(key, stored.text, options);
+      const result = await this.#explained(
+        this.raw.put(key, stored.text, options),
+      );
       return { ...result, value: stored.output };
     }
     return await this.#writeLater(
@@ -244,7 +249,9 @@ export class Collection<Input, Output = Input, Declared = unknown>
     if (
       !isPromise(stored) && !this.#definition.indexes.mayDelayWrites
     ) {
-      return await this.raw.putIfAbsent(key, stored.text, options);
+      return await this.#explained(
+        this.raw.putIfAbsent(key, stored.text, options),
+      );
     }
     return await this.#writeLater(
       { key, stored, options },
@@ -291,8 +298,9 @@ export class Collection<Input, Output = Input, Declared = unknown>
         deadline: this.#requests.deadline(options),
       });
     };
-    const { revision } =
-      await (indexes.mayDelayWrites ? writeWithIndexes() : write(options));
+    const { revision } = await this.#explained(
+      indexes.mayDelayWrites ? writeWithIndexes() : write(options),
+    );
     return committed({ value: output!, revision }, options);
   }
 
@@ -395,6 +403,13 @@ export class Collection<Input, Output = Input, Declared = unknown>
     };
   }
 
+  /** Adds to the error of a write whether it comes from an index that the collection lacks. */
+  #explained<Result>(write: Promise<Result>): Promise<Result> {
+    return write.catch((error) =>
+      throwExplained(error, [this.#definition.indexes])
+    );
+  }
+
   /**
    * Sends a write that may have to wait for an asynchronous schema, or for indexes. The write keeps
    * a turn (`waiting/turns.ts`) until it has its result. Otherwise, later calls on its key would
@@ -428,11 +443,11 @@ export class Collection<Input, Output = Input, Declared = unknown>
     return this.#requests.inTurn(call, async (requests, deadline, turn) => {
       const checked = isPromise(stored) ? await deadline.wait(stored) : stored;
       const send = () =>
-        write(
+        this.#explained(write(
           new KeyValue(requests),
           checked,
           Object.assign(deadline.left(), indexes.required),
-        );
+        ));
       if (!indexes.isConfirmed || turn.countWaiting() < BURST_CALLS_MIN) {
         return await writeWhenReady(send, { collections: [indexes], deadline });
       }

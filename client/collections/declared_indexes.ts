@@ -7,6 +7,7 @@
  */
 
 import { DkvError, hasCode } from "../../base/errors.ts";
+import { fromLatin1 } from "../../base/latin1.ts";
 import { LeftoverError } from "../../base/outcome.ts";
 import { delay } from "../../base/timer.ts";
 import {
@@ -198,6 +199,10 @@ export class DeclaredIndexes implements CollectionIndexes {
   /** How many checks have begun so far: see {@linkcode check}. */
   get checksBegun(): number {
     return this.#checksBegun;
+  }
+
+  includes(key: string): boolean {
+    return this.#requests.prefix.includes(fromLatin1(key));
   }
 
   noteRefusal(error: DkvError): void {

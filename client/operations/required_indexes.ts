@@ -5,7 +5,7 @@
  * @module
  */
 
-import { type DkvError, hasCode } from "../../base/errors.ts";
+import { DkvError, hasCode } from "../../base/errors.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import type { Deadline } from "../transport/deadline.ts";
 
@@ -23,6 +23,8 @@ export interface CollectionIndexes {
   readonly required: RequiredIndexes;
   /** True if the indexes were ready when the client last heard of them. */
   readonly isConfirmed: boolean;
+  /** True if the key belongs to the collection. It has one code unit per byte. */
+  includes(key: string): boolean;
   /** Creates the missing indexes, and waits until the unique indexes are ready. */
   untilReady(deadline: Deadline): Promise<void>;
   /** Ends the confirmation, because the store has refused a write with this error. */
@@ -55,4 +57,33 @@ export async function writeWhenReady<Result>(
       for (const collection of collections) collection.noteRefusal(error);
     }
   }
+}
+
+/**
+ * Throws the error of a write to these collections. If a unique index has refused a record whose
+ * collection doesn't declare that index, the error says so. Removing `unique` from a program drops
+ * no index, so the usual advice, to choose another value, would mislead the program's author.
+ *
+ * @internal
+ */
+export function throwExplained(
+  error: unknown,
+  collections: readonly CollectionIndexes[],
+): never {
+  if (!hasCode(error, "UNIQUE_VIOLATION") || !error.violation) throw error;
+  const { code, message, violation, isStored } = error;
+  const owners = collections.filter((collection) =>
+    collection.includes(violation.key)
+  );
+  const isDeclared = owners.some(({ required }) =>
+    required[REQUIRED_INDEXES]?.some(({ name }) => name === violation.index)
+  );
+  if (isDeclared || owners.length === 0) throw error;
+  const text =
+    `${message}. This program's collection doesn't declare that unique index, ` +
+    "but an index stays until it is dropped";
+  const advice = "if no program needs the index any longer, drop it with " +
+    `\`dkv index drop ${violation.index} --unique --prefix PREFIX\`, and with \`--all-tenants\` ` +
+    `if all tenants have it; otherwise ${error.advice}`;
+  throw new DkvError(code, text, { violation, isStored, advice });
 }

@@ -58,6 +58,7 @@ import { PendingIncrement } from "./pending_increment.ts";
 import type { Requests } from "../keys/requests.ts";
 import {
   type CollectionIndexes,
+  throwExplained,
   writeWhenReady,
 } from "../operations/required_indexes.ts";
 import { Entry } from "../calls/result.ts";
@@ -636,7 +637,7 @@ export class TransactionRun {
     const { ok, revision } = await writeWhenReady(() => atomic.commit(), {
       collections: [...collections],
       deadline: this.deadline,
-    });
+    }).catch((error) => throwExplained(error, [...collections]));
     this.committedRevision = revision;
     if (!ok && this.guards.length > 0) {
       const check = { compares: this.guards };

@@ -3,6 +3,7 @@
 import {
   assertEquals,
   assertLess,
+  assertMatch,
   assertRejects,
   assertThrows,
 } from "@std/assert";
@@ -17,6 +18,7 @@ import {
 import { failureKindOf } from "../../../client/queues/refused_messages.ts";
 import { Users } from "../../../client/users.ts";
 import { CommandLine } from "../../cli/command_line.ts";
+import { outputOf } from "../../harness/outcome.ts";
 import {
   clientSteps,
   create,
@@ -49,6 +51,69 @@ const times = <Result>(length: number, run: (at: number) => Promise<Result>) =>
 
 // Indexes outlast the keys that a step deletes, so each step has a prefix of its own.
 clientSteps("indexes of collections", {
+  "a duplicate's error tells how to drop an index that is no longer declared":
+    async (kv, cluster) => {
+      const ann = { email: "ann@example.com" };
+      const places = [
+        {
+          flags: ["--prefix", "relaxed/"],
+          open: (options: object) =>
+            kv.collection("relaxed/", undefined, options),
+        },
+        {
+          flags: ["--prefix", "eased/", "--all-tenants"],
+          open: (options: object) =>
+            kv.tenants.collection("eased/", undefined, options).of("acme"),
+        },
+      ];
+      for (const { flags, open } of places) {
+        const old = open({ indexes: { email: { unique: true } } });
+        await old.put("ann", ann);
+        const usual = await rejectsWith(
+          "UNIQUE_VIOLATION",
+          old.put("bob", ann),
+        );
+        assertEquals(
+          (usual.message + usual.advice).match(/declare|drop/),
+          null,
+        );
+
+        let advice = "";
+        for (const indexes of [{}, { email: {} }, { id: { unique: true } }]) {
+          const users = open({ indexes });
+          const writes: (() => Promise<unknown>)[] = [
+            () => users.put("bob", ann),
+            () => users.putIfAbsent("bob", ann),
+            () => users.update("bob", () => ann),
+            () =>
+              kv.transaction(async (tx) => {
+                // Another collection's index of the same name doesn't count.
+                await usersOf(kv, "strict/").in(tx).put("bob", ann);
+                await users.in(tx).put("bob", ann);
+              }),
+          ];
+          for (const write of writes) {
+            const error = await rejectsWith("UNIQUE_VIOLATION", write());
+            assertMatch(error.message, /doesn't declare/);
+            assertEquals(error.violation, usual.violation);
+            advice = error.advice;
+          }
+        }
+        const [, command = ""] = advice.match(/`dkv (.*?) --prefix PREFIX`/)!;
+        const endpoints = ["--endpoints", cluster.addresses.join()];
+        await outputOf([
+          "task",
+          "-q",
+          "dkv",
+          "--",
+          ...command.split(" "),
+          ...flags,
+          ...endpoints,
+        ]);
+        await open({ indexes: { email: {} } }).put("bob", ann);
+      }
+    },
+
   "a compound index has ranges, both directions and pages": inEachKind(
     async (kv) => {
       const orders = ordersOf(kv.prefix("ann/"), "order/");
