@@ -5,7 +5,7 @@ import { SUMMARY_WARNING } from "../../client/admin/warnings.ts";
 import { connect } from "../../client/client.ts";
 import { DEFAULT_ENDPOINTS } from "../../client/transport/addresses.ts";
 import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
-import { outputOf } from "../harness/outcome.ts";
+import { CommandLine } from "./command_line.ts";
 
 clusterTest(
   "status: a single node for development gets no warning, and no rows of absent nodes",
@@ -33,8 +33,10 @@ clusterTest(
   async (cluster) => {
     const address = cluster.address("node1");
     for (const id of ["node3", "node2"]) {
-      const remove = ["member", "remove", id, "--yes", "--endpoints", address];
-      await outputOf(["task", "-q", "dkv", "--", ...remove]);
+      const { code, err } = await new CommandLine(cluster).run(
+        `member remove ${id}`,
+      );
+      assertEquals(code, 0, err);
     }
     await using kv = await connect(address);
     const status = await eventually("node1 is alone", async () => {

@@ -18,7 +18,6 @@ import {
 import { failureKindOf } from "../../../client/queues/refused_messages.ts";
 import { Users } from "../../../client/users.ts";
 import { CommandLine } from "../../cli/command_line.ts";
-import { outputOf } from "../../harness/outcome.ts";
 import {
   clientSteps,
   create,
@@ -56,12 +55,12 @@ clientSteps("indexes of collections", {
       const ann = { email: "ann@example.com" };
       const places = [
         {
-          flags: ["--prefix", "relaxed/"],
+          flags: "--prefix relaxed/",
           open: (options: object) =>
             kv.collection("relaxed/", undefined, options),
         },
         {
-          flags: ["--prefix", "eased/", "--all-tenants"],
+          flags: "--prefix eased/ --all-tenants",
           open: (options: object) =>
             kv.tenants.collection("eased/", undefined, options).of("acme"),
         },
@@ -100,16 +99,7 @@ clientSteps("indexes of collections", {
           }
         }
         const [, command = ""] = advice.match(/`dkv (.*?) --prefix PREFIX`/)!;
-        const endpoints = ["--endpoints", cluster.addresses.join()];
-        await outputOf([
-          "task",
-          "-q",
-          "dkv",
-          "--",
-          ...command.split(" "),
-          ...flags,
-          ...endpoints,
-        ]);
+        await new CommandLine(cluster).prints(`${command} ${flags}`);
         await open({ indexes: { email: {} } }).put("bob", ann);
       }
     },
