@@ -1,29 +1,72 @@
-/** The tutorial's first program in a project that has only the `deno.json` of docs/runtimes.md. */
+/** A project that has only the `deno.json` of docs/runtimes.md, and a colleague's clone of it. */
 
-import { assertEquals } from "@std/assert";
-import { clusterTest, ONE_NODE } from "../harness/cluster.ts";
+import { assertEquals, assertMatch } from "@std/assert";
+import { ClusterTask, freeNodes } from "../harness/cluster_task.ts";
 import { blocksOf } from "../harness/markdown.ts";
-import { ROOT, tempDir } from "../harness/needs.ts";
-import { outputOf } from "../harness/outcome.ts";
+import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../harness/needs.ts";
+import { cloneWithShop, runIn } from "./shared_project.ts";
 
-clusterTest(
-  "docs: a plain Deno project imports the client",
-  ONE_NODE,
-  async (cluster) => {
+const read = (page: string) => Deno.readTextFileSync(ROOT + page);
+
+/** Makes a checkout for a project. Its commit also has the changes that aren't committed here. */
+async function createCheckout(project: string): Promise<void> {
+  await runIn(
+    project,
+    `git init -q CHECKOUT
+    git -C ${ROOT} ls-files -z --cached --others --exclude-standard |
+      tar -c -C ${ROOT} --null --ignore-failed-read -T - | tar -x -C CHECKOUT
+    git -C CHECKOUT add .
+    git -C CHECKOUT commit -qm dkv`,
+  );
+}
+
+/** Starts a single node with the project's task, and runs the tutorial's first program. */
+async function tryOneNode(project: string): Promise<void> {
+  const nodes = freeNodes();
+  const { address } = nodes[0]!;
+  const config = `${project}/../nodes.json`;
+  Deno.writeTextFileSync(config, JSON.stringify({ cluster: "dkv", nodes }));
+  await using cluster = new ClusterTask(Deno.execPath(), {
+    args: ["task", "cluster", "--nodes", "1", "--config", config],
+    cwd: project,
+  });
+  await cluster.printed("in another terminal, try");
+  assertMatch(cluster.output, /starting 1 node with/);
+  assertEquals(cluster.output.match(/.*failure.*/), null);
+
+  const [app = ""] = blocksOf(read("docs/tutorial.md"), "js");
+  Deno.writeTextFileSync(
+    `${project}/app.ts`,
+    'import "@dkv/client/admin";\n' +
+      app.replace("connect()", `connect("${address}")`),
+  );
+  const script = `deno run --check --allow-net app.ts
+    deno task dkv -- get seats/14C --endpoints ${address}`;
+  assertEquals((await runIn(project, script)).trim(), "reserved\nann");
+}
+
+needs(
+  CLUSTER_NEEDS,
+  "docs: a plain Deno project works, and its clone passes without the checkout",
+  async () => {
     await using dir = await tempDir();
-    const read = (page: string) => Deno.readTextFileSync(ROOT + page);
-    const [config = ""] = blocksOf(read("docs/runtimes.md"), "json");
-    const [app = ""] = blocksOf(read("docs/tutorial.md"), "js");
-    Deno.writeTextFileSync(
-      `${dir.path}/deno.json`,
-      config.replaceAll("../dkv/", ROOT),
+    const project = `${dir.path}/project`;
+    Deno.mkdirSync(project);
+    await createCheckout(project);
+    const [, page = ""] = read("docs/runtimes.md").split("## A Deno project");
+    await runIn(project, blocksOf(page, "sh")[0]!);
+    Deno.writeTextFileSync(`${project}/deno.json`, blocksOf(page, "json")[0]!);
+    await tryOneNode(project);
+
+    const [, testing = ""] = read("docs/guide.md").split(
+      "## Test your program",
     );
     Deno.writeTextFileSync(
-      `${dir.path}/app.ts`,
-      'import "@dkv/client/admin";\n' +
-        app.replace("connect()", `connect("${cluster.addresses}")`),
+      `${project}/seat_test.ts`,
+      blocksOf(testing, "ts")[0]!,
     );
-    const args = ["run", "--check", "--allow-net", "app.ts"];
-    assertEquals(await outputOf(args, { cwd: dir.path }), "reserved\n");
+    await runIn(project, "deno add npm:zod");
+    const clone = await cloneWithShop(project);
+    assertMatch(await runIn(clone, "deno test --allow-all"), /\b2 passed/);
   },
 );

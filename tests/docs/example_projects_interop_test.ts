@@ -5,13 +5,20 @@ import { eventually, TestCluster } from "../harness/cluster.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { ClusterTask as Program } from "../harness/cluster_task.ts";
 import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../harness/needs.ts";
-import { outcomeOf } from "../harness/outcome.ts";
+import { outcomeOf, outputOf } from "../harness/outcome.ts";
 import { packInto } from "../harness/packed.ts";
 import { type Client, connect } from "../../client/client.ts";
 
 const EXAMPLES = `${ROOT}examples`;
 const BUN = "bun@1.4.5";
 const LINES_MAX = 150;
+
+/** The files of an example, without the folders that its installation adds. */
+function filesOf(name: string): Deno.DirEntry[] {
+  return [...Deno.readDirSync(`${EXAMPLES}/${name}`)].filter(({ isFile }) =>
+    isFile
+  );
+}
 
 /** A copy of an example, whose packages are installed. */
 class Example {
@@ -34,12 +41,16 @@ class Example {
     const path = `${dir}/examples/${name}`;
     Deno.mkdirSync(path, { recursive: true });
     const [address = ""] = freeAddresses(1);
-    for (const file of Deno.readDirSync(`${EXAMPLES}/${name}`)) {
+    for (const file of filesOf(name)) {
       const text = Deno.readTextFileSync(`${EXAMPLES}/${name}/${file.name}`)
         .replace("connect()", `connect("${endpoints}", { timeoutMs: 30_000 })`)
         .replaceAll(/\b800\d\b/g, address.split(":")[1]!);
       Deno.writeTextFileSync(`${path}/${file.name}`, text);
     }
+    const [copy] = Deno.readTextFileSync(`${EXAMPLES}/README.md`).match(
+      /^mkdir .*vendor.*/m,
+    )!;
+    await outputOf(["-c", copy], { command: "bash", cwd: path });
     const options = { command: "npm", cwd: path };
     const args = ["install", "--no-audit", "--no-fund", "--loglevel=error"];
     const installed = await outcomeOf(args, options);
@@ -258,7 +269,7 @@ needs(["read"], "examples: each one is tested, short and typed", () => {
   assertEquals(folders, [...Object.keys(TESTS), "python"].sort());
   for (const folder of folders) {
     let lines = 0;
-    for (const { name } of Deno.readDirSync(`${EXAMPLES}/${folder}`)) {
+    for (const { name } of filesOf(folder)) {
       const text = Deno.readTextFileSync(`${EXAMPLES}/${folder}/${name}`);
       assert(
         !/\bany\b/.test(text.replace(/^\s*(\*|\/\/|\/\*).*$/gm, "")),

@@ -11,10 +11,12 @@ import { blocksOf } from "../harness/markdown.ts";
 import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../harness/needs.ts";
 import { PackedProject } from "../harness/packed.ts";
 import {
+  copyPackages,
   followInstallation,
   followReadme,
   installCommandOf,
 } from "./readme_steps.ts";
+import { cloneWithShop, runIn } from "./shared_project.ts";
 
 needs(CLUSTER_NEEDS, "readme: its commands and programs work", followReadme);
 
@@ -35,13 +37,18 @@ needs(CLUSTER_NEEDS, "readme: it shows the flags of a node", () => {
 
 needs(
   [...CLUSTER_NEEDS, "node", "npm"],
-  "tutorial: the installation works in an empty project",
+  "tutorial: the installation works in an empty project, and in a clone of that project",
   async (t) => {
     await using dir = await tempDir();
     const project = await PackedProject.create(t, dir);
     if (project === null) return;
+    await copyPackages(project);
     await project.run("bash", "-c", installCommandOf("npm"));
     await followInstallation(project);
+
+    await runIn(project.path, "npm install zod; npm pkg set type=module");
+    const clone = await cloneWithShop(project.path);
+    await runIn(clone, "npm install; node shop.test.js; deno test --allow-all");
   },
 );
 

@@ -25,6 +25,7 @@ import { outputOf } from "../harness/outcome.ts";
 import type { PackedProject } from "../harness/packed.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { missingProgram } from "../harness/programs.ts";
+import { CHECKOUT, runIn } from "./shared_project.ts";
 
 const TUTORIAL = "docs/tutorial.md";
 
@@ -39,11 +40,18 @@ function pageFor(path: string, nodes: PackedProject["nodes"]): string {
     .replaceAll("127.0.0.1:8051", nodes[0]!.http);
 }
 
-/** The tutorial's command that installs the packages, whose files are in the current directory. */
+/** Moves the packages from the project to a checkout, and copies them back as the tutorial says. */
+export async function copyPackages({ path }: PackedProject): Promise<void> {
+  const [copy] = commandsOf(Deno.readTextFileSync(ROOT + TUTORIAL));
+  await runIn(path, "mkdir -p CHECKOUT/dist; mv *.tgz CHECKOUT/dist");
+  await runIn(path, copy!.line);
+}
+
+/** The tutorial's command that installs the packages. */
 export function installCommandOf(manager: "npm" | "pnpm"): string {
   const regexp = new RegExp(`\\b${manager} (install|add) .*\\.tgz`);
   const [command] = Deno.readTextFileSync(ROOT + TUTORIAL).match(regexp)!;
-  return command.replace("CHECKOUT/dist/", "./");
+  return command.replaceAll("CHECKOUT", CHECKOUT);
 }
 
 /**
@@ -54,7 +62,7 @@ export async function followInstallation(
 ): Promise<void> {
   const page = pageFor(TUTORIAL, project.nodes);
   project.write("app.mjs", blocksOf(page, "js")[0]!);
-  const [, ...commands] = commandsOf(page);
+  const [_copy, _install, ...commands] = commandsOf(page);
   assertEquals(commands[0]!.line, "npx --no-install dkv cluster");
   await using cluster = project.startCluster();
   await follow(commands, {

@@ -7,7 +7,12 @@ import { assert, assertEquals, assertMatch } from "@std/assert";
 import { CLUSTER_NEEDS, needs, tempDir } from "../harness/needs.ts";
 import { outcomeOf, outputOf } from "../harness/outcome.ts";
 import { PackedProject } from "../harness/packed.ts";
-import { followInstallation, installCommandOf } from "./readme_steps.ts";
+import {
+  copyPackages,
+  followInstallation,
+  installCommandOf,
+} from "./readme_steps.ts";
+import { cloneWithShop, runIn } from "./shared_project.ts";
 
 const PNPM = "pnpm@12.31.0";
 
@@ -41,13 +46,13 @@ needs(
     const tools = `${dir.path}/tools`;
     await project.run("npm", "install", "--no-audit", "--prefix", tools, PNPM);
     await using registry = await startRegistry();
-    const pnpm = (line: string) =>
-      project.run(
-        "bash",
-        "-c",
+    const pnpm = (line: string, cwd = project.path) =>
+      runIn(
+        cwd,
         `${tools}/node_modules/.bin/${line} --registry=${registry.url}`,
       );
 
+    await copyPackages(project);
     const install = installCommandOf("pnpm");
     await pnpm(install.replace("*.tgz", "dkv-[0-9]*.tgz"));
     const alone = await outcomeOf(["--no-install", "dkv", "status"], {
@@ -58,9 +63,16 @@ needs(
 
     await project.run("bash", "-c", "rm -r node_modules package.json pnpm-*");
     await pnpm(install);
+    await followInstallation(project);
+
+    await pnpm("pnpm add zod");
+    await runIn(project.path, "npm pkg set type=module");
+    const clone = await cloneWithShop(project.path);
+    await pnpm("pnpm install", clone);
+    await runIn(clone, "node shop.test.js");
+
     const { paths } = registry;
     assert(paths.includes("deno"), "pnpm has used another registry");
     assertEquals(paths.filter((path) => path.includes("dkv")), []);
-    await followInstallation(project);
   },
 );
