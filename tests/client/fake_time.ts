@@ -1,11 +1,11 @@
 /**
- * Replaces the timers of the runtime, which the client library uses, by a clock that the test
- * advances.
+ * Replaces the timers and clocks of the runtime by a clock that the test advances. No timeout then
+ * expires merely because the machine is slow.
  *
  * @module
  */
 
-import { setImmediate } from "node:timers/promises";
+import { setImmediate, setTimeout as realDelay } from "node:timers/promises";
 import { realTime } from "../../base/real_time.ts";
 // It sets the real timers when it is loaded, which must not happen in the middle of a test.
 import "../../client/transport/node_timers.ts";
@@ -15,22 +15,30 @@ interface Timer {
   /** Null for a timer that fires once. */
   readonly periodMs: number | null;
   readonly run: () => void;
+  unref(): Timer;
 }
+
+/** How far `advanceUntil` moves the clock before the sockets are read again. */
+const STEP_MS = 5;
+/** `advanceUntil` gives up after this much simulated time. */
+const WAIT_MS_MAX = 60_000;
 
 export class FakeTime implements Disposable {
   readonly #timers = new Set<Timer>();
   readonly #real = { setTimeout, setInterval, clearTimeout, clearInterval };
   readonly #clientTime = { ...realTime };
+  readonly #RealDate = Date;
   readonly #realWallMs = Date.now;
   #nowMs = 0;
   #wallLeadMs = Date.now();
 
   constructor() {
     const set = (repeats: boolean) => (run: () => void, ms: number) => {
-      const timer = {
+      const timer: Timer = {
         dueMs: this.#nowMs + ms,
         periodMs: repeats ? ms : null,
         run,
+        unref: () => timer,
       };
       this.#timers.add(timer);
       return timer;
@@ -46,6 +54,11 @@ export class FakeTime implements Disposable {
     Object.assign(realTime, fakes);
     performance.now = () => this.#nowMs;
     Date.now = () => Math.floor(this.#nowMs + this.#wallLeadMs);
+    // grpc-js reads the time with `new Date()`, which doesn't call `Date.now`.
+    globalThis.Date = new Proxy(Date, {
+      construct: (RealDate, args) =>
+        Reflect.construct(RealDate, args.length > 0 ? args : [Date.now()]),
+    });
   }
 
   /** Moves only the wall clock, as a suspension of the machine does. */
@@ -73,9 +86,26 @@ export class FakeTime implements Disposable {
     this.#nowMs = endMs;
   }
 
+  /**
+   * Advances the clock in small steps until a promise settles, and returns the promise's result.
+   * The sockets are read between the steps, so a round trip within the process takes a few steps,
+   * however slow the machine is.
+   */
+  async advanceUntil<T>(promise: Promise<T>): Promise<T> {
+    let isSettled = false;
+    void Promise.allSettled([promise]).then(() => isSettled = true);
+    for (let ms = 0; ms < WAIT_MS_MAX; ms += STEP_MS) {
+      await realDelay(1);
+      if (isSettled) return promise;
+      await this.advance(STEP_MS);
+    }
+    throw new Error(`Not settled within ${WAIT_MS_MAX} ms of simulated time`);
+  }
+
   [Symbol.dispose](): void {
     Object.assign(globalThis, this.#real);
     Object.assign(realTime, this.#clientTime);
+    globalThis.Date = this.#RealDate;
     Date.now = this.#realWallMs;
     Reflect.deleteProperty(performance, "now");
   }

@@ -1,6 +1,7 @@
 /**
  * Tests what the client sends, when and how often, with fake nodes whose responses the test
- * chooses.
+ * chooses. The clock stands still unless a test advances it, so the client sends nothing again
+ * merely because the machine is slow.
  */
 
 import {
@@ -20,10 +21,10 @@ import {
 import { DkvError, hasCode } from "../../../base/errors.ts";
 import type { CallOptions } from "../../../client/calls/arguments.ts";
 import { LowLevel } from "../../../client/low_level.ts";
-import { watchDeadlines } from "../../../client/transport/deadline_watcher.ts";
 import { eventually } from "../../harness/cluster.ts";
 import { needs, NODE_NEEDS } from "../../harness/needs.ts";
-import { type FakeCall, serveFake, stopClock } from "../fake_node.ts";
+import { type FakeCall, serveFake } from "../fake_node.ts";
+import { FakeTime } from "../fake_time.ts";
 
 /** An operation as the node receives it. */
 interface Operation {
@@ -91,6 +92,7 @@ class FakeNode implements Disposable {
       }
       node.#call = call;
       node.messages.push(message);
+      if (message.endsSession) return;
       const results = node.behave(message);
       const { isWitness } = node;
       if (results !== null) call.write({ header, results, isWitness });
@@ -117,11 +119,17 @@ class FakeNode implements Disposable {
   }
 }
 
-async function open(...nodes: FakeNode[]): Promise<Client> {
-  return await connect(nodes.map(({ address }) => address));
+/**
+ * Connects to nodes. The time passes while the client closes, because the client waits for its
+ * pending operations then, and a test that has failed would hang.
+ */
+async function open(time: FakeTime, ...nodes: FakeNode[]): Promise<Client> {
+  const kv = await connect(nodes.map(({ address }) => address));
+  const close = () => time.advanceUntil(kv.close());
+  return Object.assign(kv, { [Symbol.asyncDispose]: close });
 }
 
-function test(name: string, fn: () => Promise<void>): void {
+function testInRealTime(name: string, fn: () => Promise<void>): void {
   needs(NODE_NEEDS, `pipeline: ${name}`, fn, {
     // grpc-js closes its connections a moment after `close` returns.
     sanitizeOps: false,
@@ -129,9 +137,16 @@ function test(name: string, fn: () => Promise<void>): void {
   });
 }
 
-test("operations issued together form one message", async () => {
+function test(name: string, fn: (time: FakeTime) => Promise<void>): void {
+  testInRealTime(name, async () => {
+    using time = new FakeTime();
+    await fn(time);
+  });
+}
+
+test("operations issued together form one message", async (time) => {
   using node = await FakeNode.start(done);
-  await using kv = await open(node);
+  await using kv = await open(time, node);
   const puts = (count: number) =>
     Promise.all(Array.from({ length: count }, () => kv.put("a", "b")));
   await puts(100);
@@ -149,14 +164,13 @@ test("operations issued together form one message", async () => {
   assertEquals(first?.client.length, 16);
 });
 
-test("closing the client ends its session, unless a write got no response", async () => {
-  using _clock = stopClock();
+test("closing the client ends its session, unless a write got no response", async (time) => {
   using node = await FakeNode.start(done);
   const ends = () =>
     node.messages.map(({ endsSession, operations }) =>
       endsSession ? "end" : operations.length
     );
-  const kv = await open(node);
+  const kv = await open(time, node);
   await Promise.all([kv.put("a", "b"), kv.put("c", "d")]);
   await kv.close();
   await eventually("the session has ended", () => ends().length === 2);
@@ -164,11 +178,11 @@ test("closing the client ends its session, unless a write got no response", asyn
   assertEquals(node.messages[1]!.client, node.messages[0]!.client);
   // These sessions must stay, or have never begun.
   node.messages.length = 0;
-  const reader = await open(node);
+  const reader = await open(time, node);
   node.behave = mixed;
   await reader.get("a");
   await reader.close();
-  const writer = await open(node);
+  const writer = await open(time, node);
   node.behave = noResponse;
   const abort = new AbortController();
   const lost = assertRejects(() =>
@@ -179,27 +193,25 @@ test("closing the client ends its session, unless a write got no response", asyn
   await writer.close();
   await lost;
   node.behave = done;
-  const last = await open(node);
+  const last = await open(time, node);
   await last.put("a", "b");
   await last.close();
   await eventually("the last session has ended", () => ends().length === 4);
   assertEquals(ends(), [1, 1, 1, "end"]);
 });
 
-test("a large operation gets more time, and so do the operations behind it", async () => {
-  using _clock = stopClock();
+test("a large operation gets more time, and so do the operations behind it", async (time) => {
   using node = await FakeNode.start(done);
-  await using kv = await open(node);
+  await using kv = await open(time, node);
   await kv.put("before", "");
   await all([kv.put("large", new Uint8Array(2 << 20)), kv.put("behind", "")]);
   const [before, ...others] = node.operations.map((one) => one.timeoutMs);
   assertLess(before! + 500, Math.min(...others));
 });
 
-test("a large operation has half of its timeout for an attempt, but later operations don't", async () => {
-  using _clock = stopClock();
+test("a large operation has half of its timeout for an attempt, but later operations don't", async (time) => {
   using node = await FakeNode.start(done);
-  await using kv = await open(node);
+  await using kv = await open(time, node);
   await kv.put("large", new Uint8Array(200_000), { timeoutMs: 20_000 });
   await kv.put("later", "", { timeoutMs: 20_000 });
   const seconds = node.operations.map(({ timeoutMs }) =>
@@ -208,21 +220,18 @@ test("a large operation has half of its timeout for an attempt, but later operat
   assertEquals(seconds, [10, 1]);
 });
 
-test("a large write leaves a silent node after 3 to 4 seconds, however long its timeout", async () => {
-  using clock = stopClock();
+test("a large write leaves a silent node after 3 to 4 seconds, however long its timeout", async (time) => {
   using silent = await FakeNode.start(noResponse);
   using other = await FakeNode.start(done, "follower");
-  await using kv = await open(silent, other);
+  await using kv = await open(time, silent, other);
   const putAndWait = async (ms: number) => {
     silent.messages.length = 0;
     const put = kv.put("a", new Uint8Array(200_000), { timeoutMs: 60_000 });
     await eventually("the put has arrived", () => silent.messages.length > 0);
-    clock.advance(ms);
-    const checked = Promise.withResolvers<number>();
-    await checked.promise.finally(watchDeadlines(checked.resolve));
+    await time.advance(ms);
     // The response comes too late if the client's check of its deadlines has given the node up.
     silent.send(done(silent.messages[0]!));
-    await put;
+    await time.advanceUntil(put);
   };
   await putAndWait(3000);
   assertEquals(other.operations.length, 0);
@@ -230,10 +239,9 @@ test("a large write leaves a silent node after 3 to 4 seconds, however long its 
   assertEquals(other.operations.length, 1);
 });
 
-test("messages are split at 128 KiB, and at most 2048 operations are in flight", async () => {
-  using _clock = stopClock();
+test("messages are split at 128 KiB, and at most 2048 operations are in flight", async (time) => {
   using node = await FakeNode.start(noResponse);
-  await using kv = await open(node);
+  await using kv = await open(time, node);
   const puts = all(Array.from(
     { length: 5000 },
     () => kv.put("a", "x".repeat(1000)),
@@ -253,10 +261,9 @@ test("messages are split at 128 KiB, and at most 2048 operations are in flight",
   assertEquals(node.operations.length, 5000 - 2048);
 });
 
-test("more than 256 MiB of waiting operations are refused with OVERLOADED", async () => {
-  using _clock = stopClock();
+test("more than 256 MiB of waiting operations are refused with OVERLOADED", async (time) => {
   using node = await FakeNode.start(noResponse);
-  await using kv = await open(node);
+  await using kv = await open(time, node);
   const value = new Uint8Array(1_400_000);
   const codes: string[] = [];
   const stop = new AbortController();
@@ -274,50 +281,53 @@ test("more than 256 MiB of waiting operations are refused with OVERLOADED", asyn
   await Promise.all(puts);
 });
 
-test("operations that timed out while no node was reachable free their memory", async () => {
+test("operations that timed out while no node was reachable free their memory", async (time) => {
   const node = await FakeNode.start(noResponse);
-  await using kv = await open(node);
+  await using kv = await open(time, node);
   node[Symbol.dispose]();
   const value = new Uint8Array(1_400_000);
   const codes = new Set<string>();
   // The three rounds together exceed the limit.
   for (let round = 0; round < 3; round++) {
-    await Promise.all(
-      Array.from(
-        { length: 90 },
-        () =>
-          kv.put("a", value, { timeoutMs: 200 }).catch(({ code }: DkvError) =>
-            codes.add(code)
-          ),
-      ),
+    const puts = Array.from(
+      { length: 90 },
+      () =>
+        kv.put("a", value, { timeoutMs: 200 }).catch(({ code }: DkvError) =>
+          codes.add(code)
+        ),
     );
+    await time.advanceUntil(Promise.all(puts));
   }
   assertEquals(codes.has("OVERLOADED"), false, [...codes].join());
 });
 
-test("timeouts longer than setTimeout supports don't expire at once", async () => {
-  const node = await FakeNode.start(done);
-  node[Symbol.dispose]();
-  const stop = new AbortController();
-  let ended = false;
-  const away = connect(node.address, {
-    timeoutMs: 2 ** 31,
-    signal: stop.signal,
-  }).catch((error) => {
-    ended = true;
-    throw error;
-  });
-  using other = await FakeNode.start(done);
-  await using kv = await open(other);
-  await kv.put("a", "b");
-  assertEquals(ended, false);
-  stop.abort(new Error("enough"));
-  await assertRejects(() => away, Error, "enough");
-});
+// Only the real `setTimeout` has this limit.
+testInRealTime(
+  "timeouts longer than setTimeout supports don't expire at once",
+  async () => {
+    const node = await FakeNode.start(done);
+    node[Symbol.dispose]();
+    const stop = new AbortController();
+    let ended = false;
+    const away = connect(node.address, {
+      timeoutMs: 2 ** 31,
+      signal: stop.signal,
+    }).catch((error) => {
+      ended = true;
+      throw error;
+    });
+    using other = await FakeNode.start(done);
+    await using kv = await connect(other.address);
+    await kv.put("a", "b");
+    assertEquals(ended, false);
+    stop.abort(new Error("enough"));
+    await assertRejects(() => away, Error, "enough");
+  },
+);
 
-test("a status query can be aborted", async () => {
+test("a status query can be aborted", async (time) => {
   using node = await FakeNode.start(noResponse);
-  await using kv = await open(node);
+  await using kv = await open(time, node);
   const stopped = AbortSignal.abort(new Error("stopped"));
   for (const address of [undefined, node.address]) {
     await assertRejects(
@@ -334,12 +344,12 @@ test("a status query can be aborted", async () => {
   await assertRejects(() => status, Error, "stopped midway");
 });
 
-test("a write without a response is sent again to another node", async () => {
+test("a write without a response is sent again to another node", async (time) => {
   using silent = await FakeNode.start(noResponse);
   using other = await FakeNode.start(done, "follower");
-  await using kv = await open(silent, other);
+  await using kv = await open(time, silent, other);
   const start = performance.now();
-  assertEquals((await kv.put("a", "b")).version, 1);
+  assertEquals((await time.advanceUntil(kv.put("a", "b"))).version, 1);
   assertLess(performance.now() - start, 4000);
   const [first] = silent.messages;
   const [second] = other.messages;
@@ -362,40 +372,37 @@ for (
     "DEADLINE_EXCEEDED",
   ]
 ) {
-  test(`a write that failed with ${code} is sent again`, async () => {
-    using node = await FakeNode.start(failing(code));
-    await using kv = await open(node);
-    const put = kv.put("a", "b");
-    await eventually("a second attempt", () => node.operations.length >= 2);
-    node.behave = done;
-    await put;
-    assertEquals(
-      new Set(node.operations.map(({ sequence }) => sequence)),
-      new Set([1]),
+  test(`a write that failed with ${code} is sent again`, async (time) => {
+    let attempts = 0;
+    using node = await FakeNode.start((message) =>
+      ++attempts <= 2 ? failing(code)(message) : done(message)
     );
+    await using kv = await open(time, node);
+    await time.advanceUntil(kv.put("a", "b"));
+    assertEquals(node.operations.map(({ sequence }) => sequence), [1, 1, 1]);
   });
 }
 
-test("a write that failed with DISK_FULL is not sent again", async () => {
+test("a write that failed with DISK_FULL is not sent again", async (time) => {
   using node = await FakeNode.start(failing("DISK_FULL"));
-  await using kv = await open(node);
+  await using kv = await open(time, node);
   const error = await assertRejects(() => kv.put("a", "b"), DkvError);
   assertEquals([error.code, node.operations.length], ["DISK_FULL", 1]);
 });
 
-test("an error after an attempt without a response leaves the outcome unknown", async () => {
+test("an error after an attempt without a response leaves the outcome unknown", async (time) => {
   using silent = await FakeNode.start(noResponse);
   using other = await FakeNode.start(failing("DISK_FULL"), "follower");
-  await using kv = await open(silent, other);
+  await using kv = await open(time, silent, other);
   const error = await assertRejects(
-    () => kv.put("a", "b"),
+    () => time.advanceUntil(kv.put("a", "b")),
     OutcomeUnknownError,
   );
   assertEquals(error.code, "OUTCOME_UNKNOWN");
   assertEquals((error.cause as DkvError).code, "DISK_FULL");
 });
 
-test("a retry stops following a failed write, and tells the store if that write may still arrive", async () => {
+test("a retry stops following a failed write, and tells the store if that write may still arrive", async (time) => {
   for (const [code, givenUp] of [["DISK_FULL", 0], ["INTERNAL", 1]] as const) {
     // The first write gets no response yet, so `doneBelow` stays at 1.
     const codes = [null, code, "OUT_OF_ORDER"];
@@ -407,22 +414,22 @@ test("a retry stops following a failed write, and tells the store if that write 
           error: { code: codes[id - 1], message: "" },
         }))
     );
-    await using kv = await open(node);
-    await Promise.all([
+    await using kv = await open(time, node);
+    await time.advanceUntil(Promise.all([
       kv.put("other", "1"),
       assertRejects(() => kv.put("a", "2"), DkvError),
       kv.put("a", "3"),
-    ]);
+    ]));
     assertEquals(node.operations.map(({ after }) => after), [0, 0, 2, 0]);
     assertEquals(node.messages.map((sent) => sent.givenUp ?? 0), [0, givenUp]);
   }
 });
 
-test("writes stay within 4000 sequence numbers of the oldest pending one", async () => {
+test("writes stay within 4000 sequence numbers of the oldest pending one", async (time) => {
   using node = await FakeNode.start((message) =>
     done(message).filter(({ id }) => id !== 1)
   );
-  await using kv = await open(node);
+  await using kv = await open(time, node);
   let completed = 0;
   const stuck = kv.put("stuck", "");
   const others = Array.from(
@@ -439,10 +446,9 @@ test("writes stay within 4000 sequence numbers of the oldest pending one", async
   await everything;
 });
 
-test("a large value doesn't block the operations after it", async () => {
-  using _clock = stopClock();
+test("a large value doesn't block the operations after it", async (time) => {
   using node = await FakeNode.start(noResponse);
-  await using kv = await open(node);
+  await using kv = await open(time, node);
   const small = (count: number) =>
     Array.from({ length: count }, () => kv.put("a", "small"));
   const respond = (some: readonly Operation[]) =>
@@ -483,7 +489,7 @@ const mixed = ({ operations }: Message) =>
     sequence > 0 ? { id, put: { revision: 1, version: 1 } } : { id, get: {} }
   );
 
-test("equal gets behind a write each get the node's own answer", async () => {
+test("equal gets behind a write each get the node's own answer", async (time) => {
   // Like a node whose quota has room for the put and one get.
   using node = await FakeNode.start((message) =>
     message.operations.at(-1)!.id <= 2 ? mixed(message) : [
@@ -491,7 +497,7 @@ test("equal gets behind a write each get the node's own answer", async () => {
       ...failing("QUOTA_EXCEEDED")(message).slice(1),
     ]
   );
-  await using kv = await open(node);
+  await using kv = await open(time, node);
   const get = () => kv.get("a").catch(({ code }: DkvError) => code);
   const [, ...results] = await Promise.all([kv.put("a", "b"), get(), get()]);
   assertEquals(results, [null, "QUOTA_EXCEEDED"]);
@@ -510,9 +516,9 @@ type Three = [leader: FakeNode, FakeNode, FakeNode];
  */
 function testThree(
   name: string,
-  fn: (kv: Client, nodes: Three) => Promise<void>,
+  fn: (kv: Client, nodes: Three, time: FakeTime) => Promise<void>,
 ): void {
-  test(name, async () => {
+  test(name, async (time) => {
     using stack = new DisposableStack();
     const start = async (nodeId: string) => {
       const role = nodeId === "n1" ? "leader" : "follower";
@@ -524,17 +530,17 @@ function testThree(
       await start("n2"),
       await start("n3"),
     ];
-    await using kv = await open(...nodes);
+    await using kv = await open(time, ...nodes);
     await eventually("a read at each follower", async () => {
       await kv.get("a");
       return counts(nodes).slice(1).every((count) => count > 0);
     });
     for (const node of nodes) node.messages.length = 0;
-    await fn(kv, nodes);
+    await fn(kv, nodes, time);
   });
 }
 
-test("reads avoid far followers, and only stale reads avoid a far leader", async () => {
+test("reads avoid far followers, and only stale reads avoid a far leader", async (time) => {
   for (const delaysMs of [[0, 300], [600, 300]]) {
     using leader = await FakeNode.start(mixed);
     using follower = await FakeNode.start(mixed, "follower");
@@ -546,7 +552,9 @@ test("reads avoid far followers, and only stale reads avoid a far leader", async
         statusDelayMs: delaysMs[at],
       })
     );
-    await using kv = await open(...nodes);
+    await using kv = await time.advanceUntil(open(time, ...nodes));
+    // The status of the farther node is still to come.
+    await time.advance(300);
     await eventually("a write at the leader", async () => {
       await kv.put("a", "b");
       return leader.operations.length > 0;
@@ -575,7 +583,7 @@ testThree(
 
 testThree(
   "a single get at the leader counts only if a follower confirms it",
-  async (kv, [leader, ...followers]) => {
+  async (kv, [leader, ...followers], time) => {
     const got = (id: number, value: string) => {
       const entry = {
         key: new Uint8Array([97]),
@@ -602,7 +610,9 @@ testThree(
     await eventually("a parallel get", async () => await read() === "leader");
     for (statement of ["newer", null]) {
       leader.messages.length = 0;
-      for (let at = 0; at < 3; at++) assertEquals(await read(), "follower");
+      for (let at = 0; at < 3; at++) {
+        assertEquals(await time.advanceUntil(read()), "follower");
+      }
       assert(leader.messages.length > 0);
     }
   },
@@ -635,7 +645,7 @@ testThree(
 
 testThree(
   "a get that waits for its witness keeps its own signal, timeout and stack",
-  async (kv, [leader, ...followers]) => {
+  async (kv, [leader, ...followers], time) => {
     leader.behave = ({ operations }) =>
       operations.map(({ id }) => ({ id, get: {}, confirmedBy: "a" }));
     const stop = new AbortController();
@@ -666,7 +676,7 @@ testThree(
       await unconfirmedGet({ signal: stop.signal }),
       stop.signal.reason,
     );
-    const late = await unconfirmedGet({ timeoutMs: 100 });
+    const late = await time.advanceUntil(unconfirmedGet({ timeoutMs: 100 }));
     assert(hasCode(late, "DEADLINE_EXCEEDED"), late.message);
     assertStringIncludes(late.stack!, "unconfirmedGet");
   },
@@ -693,17 +703,19 @@ testThree(
 
 testThree(
   "reads avoid a node without a leader until it has one again",
-  async (kv, nodes) => {
+  async (kv, nodes, time) => {
     const [, lagging] = nodes;
     lagging.behave = failing("NO_LEADER");
     await eventually("a read at the node without a leader", async () => {
-      await kv.get("a");
+      await time.advanceUntil(kv.get("a"));
       return lagging.operations.length > 0;
     });
     lagging.messages.length = 0;
     for (let at = 0; at < 30; at++) await kv.get("a");
     assertEquals(lagging.operations.length, 0);
     lagging.behave = mixed;
+    // The client asks an avoided node for its status every two seconds.
+    await time.advance(2000);
     await eventually("a read at the node after its recovery", async () => {
       await kv.get("a");
       return lagging.operations.length > 0;

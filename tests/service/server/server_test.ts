@@ -1,11 +1,12 @@
 /**
  * The server as the client of grpc-js sees it. Clients in other languages are in
- * `foreign_clients_test.ts`.
+ * `foreign_clients_test.ts`. The clock of both sides stands still unless a test advances it.
  */
 
 import type * as Grpc from "@grpc/grpc-js";
 import { assert, assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";
+import { FakeTime } from "../../client/fake_time.ts";
 import { eventually } from "../../harness/cluster.ts";
 import { bytes } from "../../harness/load.ts";
 import { needs } from "../../harness/needs.ts";
@@ -82,13 +83,14 @@ class Client implements Disposable {
 
 function check(
   name: string,
-  scenario: (client: Client) => Promise<unknown>,
+  scenario: (client: Client, time: FakeTime) => Promise<unknown>,
 ): void {
   needs(["env", "net"], `grpc server: ${name}`, async () => {
     const grpc = await import("@grpc/grpc-js");
+    using time = new FakeTime();
     await using server = await startTestServer();
     using client = new Client(server, grpc);
-    await scenario(client);
+    await scenario(client, time);
   });
 }
 
@@ -156,16 +158,15 @@ check("other errors end only their call", async (client) => {
   }
 });
 
-check("deadlines", async (client) => {
+check("deadlines", async (client, time) => {
   const far = await client.call("Unary", [{ text: "deadline" }]);
-  const leftMs = far.notes[0]?.count ?? 0;
-  assert(leftMs > LONG_MS - 2000 && leftMs <= LONG_MS, `${leftMs}`);
+  assertEquals(far.notes[0]?.count, LONG_MS);
   for (const method of METHODS) {
     client.server.events.length = 0;
-    const { status } = await client.call(method, [{ text: "wait" }], {
-      deadlineMs: 100,
-    });
-    assertEquals(status.code, 4);
+    const call = client.call(method, [{ text: "wait" }], { deadlineMs: 100 });
+    await seen(client.server, "waiting");
+    await time.advance(100);
+    assertEquals((await call).status.code, 4);
     await seen(client.server, "cancelled true");
   }
 });
@@ -256,7 +257,7 @@ function encoded(text: string): Uint8Array {
 
 check(
   "a server that stops sends GOAWAY only to clients that wait",
-  async ({ server }) => {
+  async ({ server }, time) => {
     const connect = () => RawClient.connect(server.address);
     using idle = await connect();
     using streaming = await connect();
@@ -274,8 +275,8 @@ check(
     await waiting.flush();
     await waiting.read();
     const stopped = server.stop();
-    await Promise.all([idle.closed(), streaming.closed(), waiting.closed()]);
-    await stopped;
+    const closed = [idle, streaming, waiting].map((client) => client.closed());
+    await time.advanceUntil(Promise.all([stopped, ...closed]));
     assertEquals([idle.goAwayCode, streaming.goAwayCode], [null, null]);
     assertEquals(streaming.responses.get(stream)?.status, "14");
     assertEquals(waiting.goAwayCode, 0);
@@ -285,12 +286,15 @@ check(
 
 check(
   "a deadline ends a call that its client doesn't cancel",
-  async ({ server }) => {
+  async ({ server }, time) => {
     using client = await RawClient.connect(server.address);
     const more = ["grpc-timeout", "100m"];
     const id = client.call("/test.Test/Unary", encoded("wait"), { more });
     await client.flush();
-    assertEquals((await client.response(id)).status, "4");
+    await seen(server, "waiting");
+    // The server checks the deadlines once per second.
+    await time.advance(1000);
     assertEquals(server.events, ["waiting", "cancelled true"]);
+    assertEquals((await client.response(id)).status, "4");
   },
 );
