@@ -4,6 +4,7 @@ import { ByteBuffer } from "../../../base/http2/byte_buffer.ts";
 import { Http2Connection } from "../../../base/http2/connection.ts";
 import * as frame from "../../../base/http2/frame.ts";
 import { type Headers, HpackEncoder } from "../../../base/http2/hpack.ts";
+import { cpuTimeMsOf } from "../../harness/cpu_time.ts";
 import {
   blockOf,
   concat,
@@ -660,10 +661,11 @@ Deno.test("http2/connection: 10.5: the time to send many small pieces is linear"
   for (let i = 0; i < 200_000; i++) {
     connection.sendData(stream, new Uint8Array(1));
   }
-  const start = performance.now();
-  assertEquals(bytesOf(parse(connection.takeOutput()), 1), 200_000);
+  const tookMs = cpuTimeMsOf(() => {
+    assertEquals(bytesOf(parse(connection.takeOutput()), 1), 200_000);
+  });
   // It took more than a minute when each piece moved the others.
-  assertLess(performance.now() - start, 10_000);
+  assertLess(tookMs, 10_000);
 });
 
 Deno.test("http2/connection: 5.4.1: after a connection error, nothing but GOAWAY is sent", () => {

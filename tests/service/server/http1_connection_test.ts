@@ -6,6 +6,7 @@ import "../../harness/seed.ts";
 import { Http1Connection } from "../../../service/server/http1_connection.ts";
 import { headerOf } from "../../../base/http2/headers.ts";
 import type { Http2Event, Http2Stream } from "../../../base/http2/stream.ts";
+import { cpuTimeMsOf } from "../../harness/cpu_time.ts";
 
 const HEAD_BYTES_MAX = 4096;
 const OK = { constant: [":status", "200"] };
@@ -244,10 +245,11 @@ Deno.test("http1: headers have the form of HTTP/2", () => {
 Deno.test("http1: the time to trim a header is linear", () => {
   const http = new Http1Connection({ headerBytesMax: 1_000_000 });
   const text = `GET / HTTP/1.1\r\n${HOST}a: b${" ".repeat(200_000)}c\r\n\r\n`;
-  const startMs = performance.now();
-  assertEquals(http.receive(bytes(text))[0]?.type, "headers");
+  const tookMs = cpuTimeMsOf(() => {
+    assertEquals(http.receive(bytes(text))[0]?.type, "headers");
+  });
   // A search for trailing spaces that starts at each space takes half a minute.
-  assertLess(performance.now() - startMs, 5000);
+  assertLess(tookMs, 5000);
 });
 
 Deno.test("http1: damaged requests have the same result, however they are split", () => {
