@@ -9,6 +9,7 @@ import {
 } from "@std/assert";
 import { closedLoop, Histogram } from "../../cli/load.ts";
 import { openLoop } from "../../scripts/bench/open_loop.ts";
+import { FakeTime } from "../client/fake_time.ts";
 
 Deno.test("load: quantiles are at most 1% off", () => {
   const histogram = new Histogram();
@@ -45,16 +46,19 @@ Deno.test("load: a closed loop keeps exactly `inFlight` operations in flight", a
   let now = 0;
   let highest = 0;
   const seen = new Set<number>();
-  const sample = await closedLoop(async (n) => {
+  using time = new FakeTime();
+  const loop = closedLoop(async (n) => {
     seen.add(n);
     highest = Math.max(highest, ++now);
     await new Promise((resolve) => setTimeout(resolve, 1));
     now--;
   }, { inFlight: 7, forMs: 30 });
+  await time.advance(30);
+  const sample = await loop;
   assertEquals(highest, 7);
   assertEquals(now, 0);
   assertEquals(seen.size, sample.count);
-  assertGreaterOrEqual(sample.count, 7);
+  assertEquals(sample.count, 7 * 30);
 });
 
 Deno.test("load: a load generator rejects only after all operations in flight have ended", async () => {

@@ -66,6 +66,11 @@ export class FakeTime implements Disposable {
     this.#wallLeadMs += ms;
   }
 
+  /** Moves the clock without firing a timer, as code that blocks the event loop does. */
+  block(ms: number): void {
+    this.#nowMs += ms;
+  }
+
   /** The number of timers that are set. A real timer would keep the process alive. */
   get timers(): number {
     return this.#timers.size;
@@ -78,12 +83,12 @@ export class FakeTime implements Disposable {
       await setImmediate();
       const [timer] = [...this.#timers].sort((a, b) => a.dueMs - b.dueMs);
       if (timer === undefined || timer.dueMs > endMs) break;
-      this.#nowMs = timer.dueMs;
+      this.#nowMs = Math.max(this.#nowMs, timer.dueMs);
       if (timer.periodMs === null) this.#timers.delete(timer);
       else timer.dueMs += timer.periodMs;
       timer.run();
     }
-    this.#nowMs = endMs;
+    this.#nowMs = Math.max(this.#nowMs, endMs);
   }
 
   /**

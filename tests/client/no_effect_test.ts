@@ -11,6 +11,7 @@ import { LowLevel } from "../../client/low_level.ts";
 import { Users } from "../../client/users.ts";
 import { needs, NODE_NEEDS } from "../harness/needs.ts";
 import { serveFake, stopClock } from "./fake_node.ts";
+import { FakeTime } from "./fake_time.ts";
 
 /** A message, or the gRPC status of a call that breaks. Later calls are refused. */
 type Response = object | number;
@@ -87,7 +88,8 @@ for (const [name, [run, ...responses]] of Object.entries(CASES)) {
   needs(NODE_NEEDS, `noEffect: ${name}`, async () => {
     const first = await refusalOf(run);
     assertEquals([first.code, first.noEffect], [REFUSAL, true]);
-    const later = await errorOf(run, responses);
+    using time = new FakeTime();
+    const later = await time.advanceUntil(errorOf(run, responses));
     assertEquals(later.noEffect, false, later.message);
   }, { sanitizeOps: false, sanitizeResources: false });
 }

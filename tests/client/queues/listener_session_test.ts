@@ -7,6 +7,7 @@ import type { MessageContext } from "../../../client/queues/handler_run.ts";
 import { eventually } from "../../harness/cluster.ts";
 import { needs, NODE_NEEDS } from "../../harness/needs.ts";
 import { type FakeCall, serveFake, stopClock } from "../fake_node.ts";
+import { FakeTime } from "../fake_time.ts";
 import { aborted } from "../helpers.ts";
 
 interface Request {
@@ -20,9 +21,12 @@ interface Request {
 
 const OPTIONS = { sanitizeOps: false, sanitizeResources: false };
 
-/** Blocks the event loop until a renewal is overdue, for a `leaseTtlMs` of 1000. */
-function block(): void {
-  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 310);
+/** A test in simulated time. In real time, a slow machine could let a listener's lease expire. */
+function test(name: string, fn: (time: FakeTime) => Promise<void>): void {
+  needs(NODE_NEEDS, `listener: ${name}`, async () => {
+    using time = new FakeTime();
+    await time.advanceUntil(fn(time));
+  }, OPTIONS);
 }
 
 /** A node that hands some messages to every listener, and records the listeners' requests. */
@@ -119,137 +123,113 @@ needs(
   OPTIONS,
 );
 
-needs(
-  NODE_NEEDS,
-  "listener: between handlers that block, finishes are sent and the lease is renewed",
-  async () => {
-    const queue = new FakeQueue(["first", "second"]);
-    using node = await serveFake(queue.serve);
-    await using kv = await connect(node.address);
-    const renewals: number[] = [];
-    await using _ = await kv.queue("mail").listen(() => {
-      if (renewals.push(queue.renewals) === 1) block();
-    }, { concurrency: 2, leaseTtlMs: 1000, onError() {} });
-    await eventually("the finishes", () => queue.completed.length === 2);
-    assertEquals(queue.requests, [["first"], ["second"]]);
-    assert(renewals[1]! > renewals[0]!);
-  },
-  OPTIONS,
-);
+test("between handlers that block, finishes are sent and the lease is renewed", async (time) => {
+  const queue = new FakeQueue(["first", "second"]);
+  using node = await serveFake(queue.serve);
+  await using kv = await connect(node.address);
+  const renewals: number[] = [];
+  await using _ = await kv.queue("mail").listen(() => {
+    // After this time, a renewal is overdue.
+    if (renewals.push(queue.renewals) === 1) time.block(310);
+  }, { concurrency: 2, leaseTtlMs: 1000, onError() {} });
+  await eventually("the finishes", () => queue.completed.length === 2);
+  assertEquals(queue.requests, [["first"], ["second"]]);
+  assert(renewals[1]! > renewals[0]!);
+});
 
-needs(
-  NODE_NEEDS,
-  "listener: after a silence, only the handler that has seen its signal aborted runs again",
-  async () => {
-    const queue = new FakeQueue(["deaf", "attentive"]);
-    using node = await serveFake(queue.serve);
-    await using kv = await connect(node.address);
-    const silence = Promise.withResolvers<void>();
-    const runs: string[] = [];
-    await using _ = await kv.queue("mail").listen(async ({ id }, context) => {
-      if (runs.push(id) > 2) return;
-      if (id === "deaf") return await silence.promise;
-      queue.answersRenewals = false;
-      await aborted(context.signal);
-      queue.answersRenewals = true;
-      silence.resolve();
-    }, { concurrency: 2, leaseTtlMs: 1000, onError() {} });
-    await eventually("the finishes", () => queue.completed.length === 2);
-    assertEquals(runs, ["deaf", "attentive", "attentive"]);
-  },
-  OPTIONS,
-);
+test("after a silence, only the handler that has seen its signal aborted runs again", async () => {
+  const queue = new FakeQueue(["deaf", "attentive"]);
+  using node = await serveFake(queue.serve);
+  await using kv = await connect(node.address);
+  const silence = Promise.withResolvers<void>();
+  const runs: string[] = [];
+  await using _ = await kv.queue("mail").listen(async ({ id }, context) => {
+    if (runs.push(id) > 2) return;
+    if (id === "deaf") return await silence.promise;
+    queue.answersRenewals = false;
+    await aborted(context.signal);
+    queue.answersRenewals = true;
+    silence.resolve();
+  }, { concurrency: 2, leaseTtlMs: 1000, onError() {} });
+  await eventually("the finishes", () => queue.completed.length === 2);
+  assertEquals(runs, ["deaf", "attentive", "attentive"]);
+});
 
-needs(
-  NODE_NEEDS,
-  "listener: a copy, an heir and a proxy of a handler's context have its signal",
-  async () => {
-    const queue = new FakeQueue(["first"]);
-    using node = await serveFake(queue.serve);
-    await using kv = await connect(node.address);
-    const given = Promise.withResolvers<MessageContext>();
-    await using _ = await kv.queue("mail")
-      .listen((_, context) => given.resolve(context));
-    const context = await given.promise;
-    const heir: MessageContext = Object.create(context);
-    for (const wrapper of [{ ...context }, heir, new Proxy(context, {})]) {
-      assert(wrapper.signal === context.signal);
-    }
-  },
-  OPTIONS,
-);
+test("a copy, an heir and a proxy of a handler's context have its signal", async () => {
+  const queue = new FakeQueue(["first"]);
+  using node = await serveFake(queue.serve);
+  await using kv = await connect(node.address);
+  const given = Promise.withResolvers<MessageContext>();
+  await using _ = await kv.queue("mail")
+    .listen((_, context) => given.resolve(context));
+  const context = await given.promise;
+  const heir: MessageContext = Object.create(context);
+  for (const wrapper of [{ ...context }, heir, new Proxy(context, {})]) {
+    assert(wrapper.signal === context.signal);
+  }
+});
 
-needs(
-  NODE_NEEDS,
-  "listener: stalled jobs give up their credits, go on at once with their answers, and count again",
-  async () => {
-    const queue = new FakeQueue(["writer", "reader", "healthy", "last"]);
+test("stalled jobs give up their credits, go on at once with their answers, and count again", async () => {
+  const queue = new FakeQueue(["writer", "reader", "healthy", "last"]);
+  using node = await serveFake(queue.serve);
+  await using kv = await connect(node.address, { timeoutMs: 60_000 });
+  const outage = Promise.withResolvers<void>();
+  queue.outage = outage.promise;
+  const events: string[] = [];
+  const answered = () => events.filter((one) => one === "answer").length;
+  await using _ = await kv.tenants.queue("mail").listen(
+    async (_, { tenant, progress, transaction }) => {
+      if (tenant === "last") return void events.push("last starts");
+      if (tenant === "healthy") {
+        outage.resolve();
+        // This job keeps the only credit until the stalled jobs have their answers.
+        await eventually("the answers", () => answered() === 2);
+        return;
+      }
+      if (tenant === "writer") await progress("");
+      else await transaction((tx) => tx.get("a"));
+      events.push("answer");
+      await eventually("a finish", () => queue.completed.includes("healthy"));
+      events.push("end");
+    },
+    { prefetch: 3 },
+  );
+  await eventually("the finishes", () => queue.completed.length === 4);
+  assertEquals(events, ["answer", "answer", "end", "end", "last starts"]);
+});
+
+for (const unanswered of ["call", "finish"]) {
+  test(`after a ${unanswered} without an answer, no prefetched job starts until the shard answers`, async () => {
+    const ids = ["first", "second", "third"];
+    const queue = new FakeQueue(ids);
     using node = await serveFake(queue.serve);
     await using kv = await connect(node.address, { timeoutMs: 60_000 });
     const outage = Promise.withResolvers<void>();
-    queue.outage = outage.promise;
-    const events: string[] = [];
-    const answered = () => events.filter((one) => one === "answer").length;
+    const probed = Promise.withResolvers<void>();
+    const started: string[] = [];
     await using _ = await kv.tenants.queue("mail").listen(
-      async (_, { tenant, progress, transaction }) => {
-        if (tenant === "last") return void events.push("last starts");
-        if (tenant === "healthy") {
-          outage.resolve();
-          // This job keeps the only credit until the stalled jobs have their answers.
-          await eventually("the answers", () => answered() === 2);
-          return;
-        }
-        if (tenant === "writer") await progress("");
-        else await transaction((tx) => tx.get("a"));
-        events.push("answer");
-        await eventually("a finish", () => queue.completed.includes("healthy"));
-        events.push("end");
+      async (_, { tenant, progress }) => {
+        started.push(tenant);
+        if (tenant === "second") return await probed.promise;
+        if (tenant !== "first") return;
+        queue.outage = queue.silence = outage.promise;
+        queue.onCapacity = probed.resolve;
+        if (unanswered === "call") await progress("");
       },
-      { prefetch: 3 },
+      { prefetch: 2, leaseTtlMs: 4000 },
     );
-    await eventually("the finishes", () => queue.completed.length === 4);
-    assertEquals(events, ["answer", "answer", "end", "end", "last starts"]);
-  },
-  OPTIONS,
-);
-
-for (const unanswered of ["call", "finish"]) {
-  needs(
-    NODE_NEEDS,
-    `listener: after a ${unanswered} without an answer, no prefetched job starts until the shard answers`,
-    async () => {
-      const ids = ["first", "second", "third"];
-      const queue = new FakeQueue(ids);
-      using node = await serveFake(queue.serve);
-      await using kv = await connect(node.address, { timeoutMs: 60_000 });
-      const outage = Promise.withResolvers<void>();
-      const probed = Promise.withResolvers<void>();
-      const started: string[] = [];
-      await using _ = await kv.tenants.queue("mail").listen(
-        async (_, { tenant, progress }) => {
-          started.push(tenant);
-          if (tenant === "second") return await probed.promise;
-          if (tenant !== "first") return;
-          queue.outage = queue.silence = outage.promise;
-          queue.onCapacity = probed.resolve;
-          if (unanswered === "call") await progress("");
-        },
-        { prefetch: 2, leaseTtlMs: 4000 },
-      );
-      await probed.promise;
-      const { renewals } = queue;
-      await eventually("a later request", () => queue.renewals > renewals);
-      const startedInSilence = [...started];
-      outage.resolve();
-      await eventually(
-        "the finishes",
-        () => new Set(queue.completed).size === 3,
-      );
-      assertEquals(
-        startedInSilence,
-        ids.slice(0, unanswered === "call" ? 1 : 2),
-      );
-    },
-    OPTIONS,
-  );
+    await probed.promise;
+    const { renewals } = queue;
+    await eventually("a later request", () => queue.renewals > renewals);
+    const startedInSilence = [...started];
+    outage.resolve();
+    await eventually(
+      "the finishes",
+      () => new Set(queue.completed).size === 3,
+    );
+    assertEquals(
+      startedInSilence,
+      ids.slice(0, unanswered === "call" ? 1 : 2),
+    );
+  });
 }

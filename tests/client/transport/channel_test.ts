@@ -389,9 +389,10 @@ test("another protocol is reported as such", async () => {
     () => new Response("hello"),
   );
   const address = `127.0.0.1:${server.addr.port}`;
+  using time = new FakeTime();
   const error = await rejectsWith(
     "UNREACHABLE",
-    connect(address, { timeoutMs: 300 }),
+    time.advanceUntil(connect(address, { timeoutMs: 300 })),
   );
   assertMatch(error.message, /^Cannot reach 127\.0\.0\.1:\d+: .* isn't gRPC: /);
   await server.shutdown();
@@ -404,16 +405,17 @@ needs(
     await using dir = await tempDir();
     const path = `${dir.path}/program.ts`;
     const { href } = new URL("../../../mod.ts", import.meta.url);
+    // The program's clock stands still, so a client that waited for anything would print nothing.
     Deno.writeTextFileSync(
       path,
       `import { connect } from "${href}";
-      const start = performance.now();
+      import { FakeTime } from "${import.meta.resolve("../fake_time.ts")}";
+      using _ = new FakeTime();
       for (const address of ["127.0.0.1:1,127.0.0.1:2", "localhost:1", undefined]) {
         await connect(address).catch((error) =>
           console.log(error.code, error.message)
         );
-      }
-      console.log(performance.now() - start < 2000);`,
+      }`,
     );
     const { stdout, stderr } = await outcomeOf(
       // Nor does it need packages.
@@ -424,7 +426,7 @@ needs(
     assertEquals(stderr, "");
     assertMatch(
       stdout,
-      /^CONFIG_INVALID The program has no permission to connect to 127\.0\.0\.1:1: run it with --allow-net=127\.0\.0\.1:1,127\.0\.0\.1:2\nCONFIG_INVALID .*--allow-net=localhost:1\nCONFIG_INVALID .*--allow-net=127\.0\.0\.1:50051,127\.0\.0\.1:50052,127\.0\.0\.1:50053\ntrue\n$/,
+      /^CONFIG_INVALID The program has no permission to connect to 127\.0\.0\.1:1: run it with --allow-net=127\.0\.0\.1:1,127\.0\.0\.1:2\nCONFIG_INVALID .*--allow-net=localhost:1\nCONFIG_INVALID .*--allow-net=127\.0\.0\.1:50051,127\.0\.0\.1:50052,127\.0\.0\.1:50053\n$/,
     );
   },
 );

@@ -9,7 +9,6 @@ import { randomBytes } from "node:crypto";
 import {
   assert,
   assertEquals,
-  assertLess,
   assertRejects,
   assertStringIncludes,
 } from "@std/assert";
@@ -32,6 +31,7 @@ import {
   startedPeer,
   testPeer,
   TestSink,
+  turns,
   until,
 } from "./test_peer.ts";
 
@@ -115,11 +115,13 @@ checkClean(
     const failed = assertFails(sending, { code: "SHUTTING_DOWN", text: "" });
     await until(() => sink.offset > 0);
     n1.peers.send("n2", "g", heartbeat(1));
-    const startMs = performance.now();
+    let isStopped = false;
     // The sender first, so that the receiver doesn't end the transfer.
-    await n1.peers.stop();
-    await n2.peers.stop();
-    assertLess(performance.now() - startMs, 1000);
+    const stopped = n1.peers.stop().then(() => n2.peers.stop())
+      .then(() => isStopped = true);
+    await turns(100);
+    assert(isStopped);
+    await stopped;
     await failed;
     gate.resolve();
     assert(!n1.peers.connected("n2"));

@@ -5,6 +5,7 @@
  * @module
  */
 
+import { delay } from "../../../base/timer.ts";
 import { OLD_CLUSTER_ADVICE } from "../../../base/version.ts";
 import {
   type Hello,
@@ -28,6 +29,7 @@ import { DkvError, type ErrorCode } from "../../../base/errors.ts";
 import { encodeForPeer, encodeFrame } from "../../../cluster/peer/frame.ts";
 import { digestOf } from "../../../cluster/peer/identity.ts";
 import type { PeerLimits } from "../../../cluster/peer/rpc.ts";
+import { FakeTime } from "../../client/fake_time.ts";
 import { type Need, needs } from "../../harness/needs.ts";
 import { Proxy } from "../../harness/proxy.ts";
 
@@ -192,20 +194,21 @@ check(
     const address = bound.address;
     bound.server.forceShutdown();
     const quietMs = 300;
+    using time = new FakeTime();
     await using n1 = await testPeer("n1", {
       addresses: { n2: address },
       limits: { peerBackoffMsMax: 50, peerQuietMs: quietMs },
     });
-    const startMs = performance.now();
     n1.peers.start();
     await until(() => n1.logs.length > 0);
     const warnings = () => n1.logs.filter(({ level }) => level === "warn");
-    await until(() => warnings().length > 0);
-    assert(performance.now() - startMs >= quietMs, "the warning came too soon");
+    await time.advanceUntil(delay(quietMs - 10));
+    assertEquals(warnings(), [], "the warning came too soon");
+    await time.advanceUntil(until(() => warnings().length > 0));
     const before = n1.logs.length;
     const dials = n1.logs.filter(({ level }) => level === "debug").length;
     assert(dials >= 2, `${dials} dials before the warning`);
-    await until(() => performance.now() - startMs > 3 * quietMs);
+    await time.advanceUntil(delay(2 * quietMs));
     assertEquals(n1.logs.length, before);
     assertEquals(warnings().map(({ text }) => text), [
       "cannot connect to n2: connection refused, nothing is listening at its address",
