@@ -18,9 +18,9 @@ interface Timer {
   unref(): Timer;
 }
 
-/** How far `advanceUntil` moves the clock before the sockets are read again. */
+/** How far `advanceWhile` moves the clock before the sockets are read again. */
 const STEP_MS = 5;
-/** `advanceUntil` gives up after this much simulated time. */
+/** `advanceWhile` gives up after this much simulated time. */
 const WAIT_MS_MAX = 60_000;
 
 export class FakeTime implements Disposable {
@@ -92,19 +92,24 @@ export class FakeTime implements Disposable {
   }
 
   /**
-   * Advances the clock in small steps until a promise settles, and returns the promise's result.
-   * The sockets are read between the steps, so a round trip within the process takes a few steps,
-   * however slow the machine is.
+   * Advances the clock in small steps while a condition holds. The sockets are read between the
+   * steps, so a round trip within the process takes a few steps, however slow the machine is.
    */
-  async advanceUntil<T>(promise: Promise<T>): Promise<T> {
-    let isSettled = false;
-    void Promise.allSettled([promise]).then(() => isSettled = true);
+  async advanceWhile(condition: () => boolean): Promise<void> {
     for (let ms = 0; ms < WAIT_MS_MAX; ms += STEP_MS) {
       await realDelay(1);
-      if (isSettled) return promise;
+      if (!condition()) return;
       await this.advance(STEP_MS);
     }
-    throw new Error(`Not settled within ${WAIT_MS_MAX} ms of simulated time`);
+    throw new Error(`After ${WAIT_MS_MAX} simulated ms, still: ${condition}`);
+  }
+
+  /** Advances the clock in the same steps until a promise settles, and returns its result. */
+  async advanceUntil<T>(promise: Promise<T>): Promise<T> {
+    let isPending = true;
+    void Promise.allSettled([promise]).then(() => isPending = false);
+    await this.advanceWhile(() => isPending);
+    return promise;
   }
 
   [Symbol.dispose](): void {

@@ -107,6 +107,7 @@ check(
 check(
   "peers: the bytes in flight to a peer that never acknowledges are limited",
   async () => {
+    using time = new FakeTime();
     await using silent = await silentServer();
     const limits = { peerUnackedBytesMax: 1 * MIB, peerSilenceMsMax: 300 };
     await using nodes = await pair({
@@ -128,9 +129,9 @@ check(
     // Other nodes are unaffected.
     n1.peers.send("n2", "g", heartbeat(1));
     await until(() => messages(n2).length === 1);
-    await until(() => hasLogged(n1, "no response for"));
+    await time.advanceWhile(() => !hasLogged(n1, "no response for"));
     const hellos = silent.hellos();
-    await until(() => silent.hellos() > hellos);
+    await time.advanceWhile(() => silent.hellos() === hellos);
   },
 );
 
@@ -204,7 +205,7 @@ check(
     const warnings = () => n1.logs.filter(({ level }) => level === "warn");
     await time.advanceUntil(delay(quietMs - 10));
     assertEquals(warnings(), [], "the warning came too soon");
-    await time.advanceUntil(until(() => warnings().length > 0));
+    await time.advanceWhile(() => warnings().length === 0);
     const before = n1.logs.length;
     const dials = n1.logs.filter(({ level }) => level === "debug").length;
     assert(dials >= 2, `${dials} dials before the warning`);
@@ -219,6 +220,7 @@ check(
 check(
   "peers: a connection without responses is closed and dialed again",
   async () => {
+    using time = new FakeTime();
     const bound = await bind();
     await using proxy = new Proxy(bound.address);
     await using n1 = await testPeer("n1", {
@@ -232,14 +234,12 @@ check(
     n1.peers.start();
     await until(() => n1.peers.connected("n2"));
     proxy.pause("back");
-    await until(() => !n1.peers.connected("n2"));
+    await time.advanceWhile(() => n1.peers.connected("n2"));
     assertEquals(n1.unreachable, ["n2"]);
     assertStringIncludes(n1.logs.at(-1)?.text ?? "", "no response for");
-    await until(() =>
-      n1.logs.at(-1)?.text.includes("no handshake for") ?? false
-    );
+    await time.advanceWhile(() => !hasLogged(n1, "no handshake for"));
     proxy.resume("back");
-    await until(() => n1.peers.connected("n2"));
+    await time.advanceWhile(() => !n1.peers.connected("n2"));
     n1.peers.send("n2", "g", heartbeat(7));
     await until(() => rounds(n2).includes(7));
   },
@@ -512,6 +512,7 @@ check(
 check(
   "peers: streams without a hello are ended, and limited in number",
   async () => {
+    using time = new FakeTime();
     await using n1 = await startedPeer("n1", {
       addresses: { n2: NOWHERE },
       limits: { peerHandshakesMax: 2, peerHandshakeMsMax: 300 },
@@ -519,7 +520,8 @@ check(
     await using a = await rawCall(n1.port, "Exchange");
     await using b = await rawCall(n1.port, "Exchange");
     await using c = await rawCall(n1.port, "InstallSnapshot");
-    const codes = (await Promise.all([a.status, b.status, c.status]))
+    const statuses = Promise.all([a.status, b.status, c.status]);
+    const codes = (await time.advanceUntil(statuses))
       .map(({ metadata }) => metadata.get("dkv-code")[0]);
     assertEquals(codes.filter((code) => code === "OVERLOADED").length, 1);
   },
@@ -600,6 +602,7 @@ for (const first of ["sender", "receiver"] as const) {
   check(
     `peers: a snapshot whose sink or source hangs is aborted by its ${first}`,
     async () => {
+      using time = new FakeTime();
       for (const writtenBytes of [0, 1]) {
         const gate = Promise.withResolvers<void>();
         if (writtenBytes > 0) gate.resolve();
@@ -607,7 +610,7 @@ for (const first of ["sender", "receiver"] as const) {
           [first]: { snapshotStallMsMax: 300 },
         });
         const bytes = writtenBytes === 0 ? "0 of 10 bytes" : "of 10 bytes";
-        const sending = nodes.send(hangingSnapshot(10));
+        const sending = time.advanceUntil(nodes.send(hangingSnapshot(10)));
         for (const text of ["no progress for 300 ms", bytes]) {
           await assertFails(sending, { code: "DEADLINE_EXCEEDED", text });
         }
