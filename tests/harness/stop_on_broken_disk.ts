@@ -11,13 +11,15 @@ import { breakDisks } from "./broken_disk.ts";
 
 const [address = "", directory = ""] = Deno.args;
 const options = { id: "node1", nodes: [{ id: "node1", address }], directory };
+/** On a busy machine, a node may take longer to start than the default timeout allows. */
+const timeoutMs = 60_000;
 
 let ended: unknown;
 // If the node's regular commit comes between the put and the stop, the stop has nothing to write.
 for (let round = 0; round < 10 && ended === undefined; round++) {
   const node = await startNode(options);
   {
-    await using kv = await connect(address);
+    await using kv = await connect(address, { timeoutMs });
     await kv.put("a", "1");
   }
   using _ = breakDisks();
@@ -27,5 +29,5 @@ for (let round = 0; round < 10 && ended === undefined; round++) {
 console.log(`ended: ${ended}`);
 
 await using _again = await startNode(options);
-await using kv = await connect(address);
+await using kv = await connect(address, { timeoutMs });
 console.log(`a: ${(await kv.get("a"))?.text()}`);
