@@ -20,7 +20,19 @@ export const RELEASE: string = manifest.version;
 /** The oldest cluster version that this release supports. */
 export const CLUSTER_VERSION_MIN = 13;
 /** The newest cluster version that this release supports. New clusters start with it. */
-export const CLUSTER_VERSION_MAX = CLUSTER_VERSION_MIN;
+export const CLUSTER_VERSION_MAX = 14;
+
+/**
+ * True if the rules that dkv 0.4.0 added are in force. Until then, nodes of 0.3.0 may be members.
+ *
+ * Code that applies log entries must ask its `Store`, whose version rises at the same entry on all
+ * replicas. Code that runs before the log asks its `Group`, which learns of the version earlier.
+ */
+export function hasVersion14(
+  { clusterVersion }: { readonly clusterVersion: number },
+): boolean {
+  return clusterVersion >= 14;
+}
 
 /** The advice for data and nodes with a cluster version below {@linkcode CLUSTER_VERSION_MIN}. */
 export const OLD_CLUSTER_ADVICE =

@@ -22,7 +22,7 @@ import { NodeProcess, type NodeSpec } from "../../../cli/launch/launcher.ts";
 import { parseConfig } from "../../../base/config.ts";
 import { clusterTest, eventually, TestCluster } from "../../harness/cluster.ts";
 import { CLUSTER_NEEDS, directoryTest, needs } from "../../harness/needs.ts";
-import { CLUSTER_VERSION_MIN } from "../../../base/version.ts";
+import { CLUSTER_VERSION_MAX } from "../../../base/version.ts";
 
 function options(
   directory: string,
@@ -71,7 +71,7 @@ directoryTest("identity: a directory keeps its identity", (root) => {
   assertEquals(member, {
     ...first,
     memberId: "node1",
-    format: CLUSTER_VERSION_MIN,
+    format: CLUSTER_VERSION_MAX,
   });
   assertEquals(openIdentity(options(directory)), member);
   const other = openIdentity(options(`${root}/c`));
