@@ -4,7 +4,7 @@
  * @module
  */
 
-import type { DeleteOptions } from "../client/client.ts";
+import type { DeleteRangeOptions } from "../client/client.ts";
 import { ProgressBar, StopSignals } from "./terminal.ts";
 
 /**
@@ -12,7 +12,7 @@ import { ProgressBar, StopSignals } from "./terminal.ts";
  * gets the Unix time of each batch that has deleted anything.
  */
 export async function withDeleteProgress<Result>(
-  run: (options: DeleteOptions) => Promise<Result>,
+  run: (options: DeleteRangeOptions) => Promise<Result>,
   onBatch?: (timeMs: number) => void,
 ): Promise<Result> {
   using stop = new StopSignals();

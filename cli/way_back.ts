@@ -7,7 +7,7 @@
 
 import { setTimeout as delay } from "node:timers/promises";
 import { DkvError } from "../base/errors.ts";
-import type { Client, DeleteOptions } from "../client/client.ts";
+import type { Client, DeleteRangeOptions } from "../client/client.ts";
 import { databaseOf } from "./connection.ts";
 import { withDeleteProgress } from "./delete_progress.ts";
 import type { ValuesOf } from "./flags.ts";
@@ -25,7 +25,7 @@ interface Deleting<Result> {
   readonly keys: Partial<ValuesOf<typeof KEYS_FLAGS>>;
   /** Default: the database of the command's flags. */
   readonly database?: string;
-  run(options: DeleteOptions): Promise<Result>;
+  run(options: DeleteRangeOptions): Promise<Result>;
 }
 
 /** Prints the `--at` with which a revert takes back the writes that follow this call. */

@@ -28,7 +28,7 @@ import { clearDatabase } from "./admin/clear.ts";
 import type { Client } from "./client.ts";
 import { requestsOf } from "./key_reader.ts";
 import { type Key, toRange } from "./calls/keys.ts";
-import type { DeleteOptions } from "./operations/operation.ts";
+import type { DeleteRangeOptions } from "./operations/operation.ts";
 import type { Requests } from "./keys/requests.ts";
 import type { Endpoints } from "./transport/endpoints.ts";
 
@@ -104,7 +104,7 @@ export class Admin extends ClusterAdmin {
    * @throws {OutcomeUnknownError} if it fails after a part has been removed. Call it again then.
    */
   async clear(
-    options: Omit<DeleteOptions, "returnPrevious"> = {},
+    options: Omit<DeleteRangeOptions, "returnPrevious"> = {},
   ): Promise<void> {
     checkOptions(options, { ...CALL_OPTIONS, onProgress: "callback" });
     await clearDatabase(this.#requests, options);

@@ -167,6 +167,7 @@ export type {
   Committed,
   Compare,
   DeleteOptions,
+  DeleteRangeOptions,
   DeleteResult,
   Expected,
   Expiry,

@@ -257,7 +257,7 @@ export class History {
    *
    * const kv = await connect("127.0.0.1:50051");
    * const { revision } = await kv.put("price/plum", "3");
-   * await kv.delete({ prefix: "price/" });
+   * await kv.deleteRange({ prefix: "price/" });
    * const history = new History(kv);
    * console.log(await history.revert({ prefix: "price/", since: revision, deletedOnly: true }));
    * await kv.close();

@@ -17,12 +17,10 @@ import {
 import { deleteMany } from "./keys/batch.ts";
 import { LeaseCalls } from "./keys/lease_calls.ts";
 import {
-  checkTarget,
-  isKey,
-  isKeyList,
+  checkKeyToDelete,
+  checkSelection,
   type Key,
   type Keys,
-  TARGET,
   type Value,
 } from "./calls/keys.ts";
 import { Lease, type LeaseOptions } from "./keys/lease.ts";
@@ -35,7 +33,9 @@ import {
   type Committed,
   committed,
   DELETE_OPTIONS,
+  DELETE_RANGE_OPTIONS,
   type DeleteOptions,
+  type DeleteRangeOptions,
   type DeleteResult,
   EXPIRY,
   INCREMENT,
@@ -162,44 +162,79 @@ export class KeyValue extends KeyReader {
   }
 
   /**
-   * Deletes a key, an array of keys, or all keys in a `{ prefix }` or `{ range }`. Returns how many
-   * keys were deleted.
-   *
-   * Up to 1,000 keys of a range in one shard are one revision, if they fit into a transaction. A
-   * larger range goes in batches, in key order, and `timeoutMs` applies to each batch. The result
-   * then has a `period` instead of a `revision`. It deletes every key that existed at its first
-   * batch, even if the key is updated meanwhile. So await it before you write these keys again.
-   *
-   * An array is atomic, too, except across shards, and beyond the limits of a transaction, such as
-   * 10,000 keys. With `returnPrevious`, a write throws REQUEST_TOO_LARGE above 8 MiB of entries.
+   * Deletes one key. The result's `deleted` is 1, or 0 if the key didn't exist.
    *
    * ```ts
    * import { connect } from "@dkv/client";
    *
    * const kv = await connect("127.0.0.1:50051");
-   * const { deleted } = await kv.delete({ prefix: "session/" });
-   * await kv.delete("user/ann");
-   * await kv.delete(["user/bob", "user/eve"]);
+   * const { deleted } = await kv.delete("user/ann");
+   * console.log(deleted === 1 ? "deleted" : "not found");
+   * await kv.close();
+   * ```
+   *
+   * @throws {OutcomeUnknownError} if the key may or may not have been deleted.
+   */
+  async delete(key: Key, options: DeleteOptions = {}): Promise<DeleteResult> {
+    checkKeyToDelete(key);
+    checkOptions(options, DELETE_OPTIONS);
+    return await this.#requests.run({ type: "delete", key, ...options });
+  }
+
+  /**
+   * Deletes the keys of an array, and returns how many of them existed. The delete is atomic,
+   * except across shards, and beyond the limits of a transaction, such as 10,000 keys. With
+   * `returnPrevious`, it throws REQUEST_TOO_LARGE above 8 MiB of entries.
+   *
+   * ```ts
+   * import { connect } from "@dkv/client";
+   *
+   * const kv = await connect("127.0.0.1:50051");
+   * const { deleted } = await kv.deleteMany(["user/bob", "user/eve"]);
+   * console.log(`deleted ${deleted} users`);
+   * await kv.close();
+   * ```
+   *
+   * @throws {OutcomeUnknownError} if the delete may or may not have been applied, or only in part.
+   */
+  async deleteMany(
+    keys: readonly Key[],
+    options: DeleteOptions = {},
+  ): Promise<DeleteResult> {
+    checkArgument("keys", { kind: "array", value: keys });
+    checkOptions(options, DELETE_OPTIONS);
+    return await deleteMany(this.#requests, keys, options);
+  }
+
+  /**
+   * Deletes all keys in a `{ prefix }` or `{ range }`, and returns how many keys were deleted.
+   *
+   * Up to 1,000 keys in one shard are one revision, if they fit into a transaction. A larger range
+   * goes in batches, in key order, and `timeoutMs` applies to each batch. The result then has a
+   * `period` instead of a `revision`. It deletes every key that existed at its first batch, even if
+   * the key is updated meanwhile. So await it before you write these keys again. With
+   * `returnPrevious`, it throws REQUEST_TOO_LARGE above 8 MiB of entries.
+   *
+   * ```ts
+   * import { connect } from "@dkv/client";
+   *
+   * const kv = await connect("127.0.0.1:50051");
+   * const { deleted } = await kv.deleteRange({ prefix: "session/" });
    * console.log(`deleted ${deleted} sessions`);
    * await kv.close();
    * ```
    *
    * @throws {OutcomeUnknownError} if the delete may or may not have been applied, or only in part.
-   *   If a range was deleted in part, the error has `deleted` and `period`. Call it again.
+   *   If the range was deleted in part, the error has `deleted` and `period`. Call it again.
    * @throws {DkvError} DISK_FULL, also midway, with the same two properties: compact first.
    */
-  async delete(
-    target: Key | readonly Key[] | Keys,
-    options: DeleteOptions = {},
+  async deleteRange(
+    keys: Keys,
+    options: DeleteRangeOptions = {},
   ): Promise<DeleteResult> {
-    checkOptions(options, DELETE_OPTIONS);
-    if (isKeyList(target)) {
-      return await deleteMany(this.#requests, target, options);
-    }
-    const keys = isKey(target) ? { key: target } : target;
-    checkOptions(keys, TARGET);
-    checkTarget(keys);
-    return await this.#requests.run({ type: "delete", ...options, ...keys });
+    checkSelection(keys);
+    checkOptions(options, DELETE_RANGE_OPTIONS);
+    return await this.#requests.deleteRange({ ...options, ...keys });
   }
 
   /**

@@ -91,7 +91,7 @@ export const bench = command({
       note(`dkv: ${oneLine(error.message)} (${error.code})`);
       return EXIT.error;
     } finally {
-      await client.delete({ prefix });
+      await client.deleteRange({ prefix });
     }
   },
 });

@@ -238,7 +238,7 @@ const del = command({
       : await deleteWithWayBack(cli, {
         client,
         keys: cli.flags,
-        run: (batches) => client.delete(target, batches),
+        run: (batches) => client.deleteRange(target, batches),
       });
     const when = revision ? `, revision ${revision}` : "";
     await cli.print(

@@ -93,9 +93,9 @@ async function deleteWhatFits(
 ): Promise<{ deleted: number; isComplete: boolean }> {
   if (target === null) return { deleted: 0, isComplete: true };
   try {
-    const { deleted } = await client.delete(
-      "key" in target ? target.key : target,
-    );
+    const { deleted } = "key" in target
+      ? await client.delete(target.key)
+      : await client.deleteRange(target);
     return { deleted, isComplete: true };
   } catch (error) {
     if (!hasCode(error, "DISK_FULL")) throw error;

@@ -109,7 +109,7 @@ export class DemoCluster {
       }
     }
     this.#cleanup.defer(async () => {
-      await this.at(0).client.delete({ prefix: this.prefix });
+      await this.at(0).client.deleteRange({ prefix: this.prefix });
     });
   }
 

@@ -195,7 +195,7 @@ export class Table {
     const rows = await this.find(where, options);
     if (rows.length === 0) return rows;
     if (rows.length >= TOO_MANY_ROWS) cutShort.add(tx);
-    await this.#collection.in(tx).delete(rows.map(({ id }) => `${id}`));
+    await this.#collection.in(tx).deleteMany(rows.map(({ id }) => `${id}`));
     for (const key of this.schema.referrers) {
       await this.#tables.get(key.table)!.release(referringTo(rows, key), {
         key,

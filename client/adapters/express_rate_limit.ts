@@ -64,7 +64,7 @@ export class DkvRateLimitStore {
 
   /** Forgets the hits of all visitors. */
   async resetAll(): Promise<void> {
-    await (await this.#keys()).delete({ prefix: "" });
+    await (await this.#keys()).deleteRange({ prefix: "" });
   }
 
   #infoOf({ count, endMs }: Hits): RateLimitInfo {

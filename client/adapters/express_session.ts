@@ -113,7 +113,7 @@ export class DkvSessionStore extends Store {
   override clear(callback?: Callback<void>): Promise<void> {
     return this.#run(
       callback,
-      async (keys) => void await keys.delete({ prefix: "" }),
+      async (keys) => void await keys.deleteRange({ prefix: "" }),
     );
   }
 

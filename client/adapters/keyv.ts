@@ -76,12 +76,12 @@ export class KeyvDkv extends EventEmitter {
 
   /** Returns whether any of the keys existed. Keyv 6 repeats that answer for each key. */
   async deleteMany(keys: string[]): Promise<boolean> {
-    return (await (await this.#keys()).delete(keys)).deleted > 0;
+    return (await (await this.#keys()).deleteMany(keys)).deleted > 0;
   }
 
   /** Deletes the keys of the namespace. Await it before you set these keys again. */
   async clear(): Promise<void> {
-    await (await this.#keys()).delete({ prefix: "" });
+    await (await this.#keys()).deleteRange({ prefix: "" });
   }
 
   /** Iterates over the keys and values of the namespace. */

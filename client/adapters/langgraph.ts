@@ -231,7 +231,7 @@ export class DkvSaver extends BaseCheckpointSaver {
 
   /** Deletes a thread of any size. After an error, the checkpoints that are left are complete. */
   async deleteThread(threadId: string): Promise<void> {
-    await (await this.#keys()).delete({ prefix: pathOf([threadId, ""]) });
+    await (await this.#keys()).deleteRange({ prefix: pathOf([threadId, ""]) });
   }
 
   /** Reads the first `limit` checkpoints with these keys whose metadata contains `filter`. */

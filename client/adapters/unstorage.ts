@@ -75,7 +75,8 @@ export function dkvDriver(options: DriverOptions): Driver {
       return ttlMs === Infinity ? {} : { ttl: ttlMs / 1000 };
     },
     getKeys: async (base = "") => await keysBelow(await keys(), base),
-    clear: async (prefix = "") => void await (await keys()).delete({ prefix }),
+    clear: async (prefix = "") =>
+      void await (await keys()).deleteRange({ prefix }),
     async watch(callback) {
       const watch = (await keys()).watch();
       watches.add(watch); // So that `dispose` also ends the wait for the cluster.

@@ -17,7 +17,7 @@ import {
 } from "../../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "../calls/arguments.ts";
 import { Indexes } from "../indexes/indexes.ts";
-import type { DeleteOptions } from "../operations/operation.ts";
+import type { DeleteRangeOptions } from "../operations/operation.ts";
 import { queuesOf } from "../queues/queue_list.ts";
 import type { Requests } from "../keys/requests.ts";
 import { Tenants } from "../tenants/tenants.ts";
@@ -30,7 +30,7 @@ const ALL = { start: NO_BYTES, end: NO_BYTES };
 /** Empties all shards, as `Admin.clear` describes. `requests` has no prefix. */
 export async function clearDatabase(
   requests: Requests,
-  { onProgress, ...options }: Omit<DeleteOptions, "returnPrevious">,
+  { onProgress, ...options }: Omit<DeleteRangeOptions, "returnPrevious">,
 ): Promise<void> {
   const { keyWrites } = requests.shards;
   // This step comes first, so that a user who may not read and write all keys changes nothing.

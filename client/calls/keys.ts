@@ -7,7 +7,12 @@
 import { DkvError } from "../../base/errors.ts";
 import { isBytes, isError } from "../../base/realms.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
-import { checkOptions, checkPresent, type Kinds } from "./arguments.ts";
+import {
+  checkOptions,
+  checkPresent,
+  describe,
+  type Kinds,
+} from "./arguments.ts";
 import { fromLatin1, textOfKey, toLatin1 } from "../../base/latin1.ts";
 
 /** A key: text, which is stored as UTF-8, or bytes. Not empty. */
@@ -104,13 +109,29 @@ export function checkKeys(options: object, kinds: Kinds): void {
   checkTarget(options, { optional: true });
 }
 
-export function isKey(target: Key | object): target is Key {
-  return typeof target === "string" || isBytes(target);
+/** Checks the argument of a `deleteRange`: a `prefix` or a `range`, and nothing else. */
+export function checkSelection(keys: Keys): void {
+  if (isKey(keys) || Array.isArray(keys)) {
+    throw new TypeError(
+      `deleteRange takes { prefix } or { range }, not ${describe(keys)}`,
+    );
+  }
+  checkOptions(keys, KEYS);
+  checkTarget(keys);
 }
 
-/** Unlike `Array.isArray`, it also tells the compiler about a readonly array. */
-export function isKeyList(target: unknown): target is readonly Key[] {
-  return Array.isArray(target);
+/** Checks the argument of a `delete`. The error leads to the methods for several keys. */
+export function checkKeyToDelete(key: Key): void {
+  if (isKey(key)) return;
+  throw new TypeError(
+    `key must be text or a Uint8Array, not ${
+      describe(key)
+    }. To delete several keys, use deleteMany or deleteRange`,
+  );
+}
+
+export function isKey(target: Key | object): target is Key {
+  return typeof target === "string" || isBytes(target);
 }
 
 const encoder = new TextEncoder();

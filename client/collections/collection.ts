@@ -23,6 +23,7 @@ import {
   type Committed,
   committed,
   type DeleteOptions,
+  type DeleteRangeOptions,
   type DeleteResult,
   EXPIRY,
   PUT_OPTIONS,
@@ -351,12 +352,28 @@ export class Collection<Input, Output = Input, Declared = unknown>
     return result;
   }
 
-  /** Deletes records, like `Client.delete`. */
+  /** Deletes one record, like `Client.delete`. */
   async delete(
-    target: string | readonly string[] | Keys,
+    key: string,
     options: DeleteOptions = {},
   ): Promise<DeleteResult> {
-    return await this.raw.delete(target, options);
+    return await this.raw.delete(key, options);
+  }
+
+  /** Deletes the records with these keys, like `Client.deleteMany`. */
+  async deleteMany(
+    keys: readonly string[],
+    options: DeleteOptions = {},
+  ): Promise<DeleteResult> {
+    return await this.raw.deleteMany(keys, options);
+  }
+
+  /** Deletes all records in a `{ prefix }` or `{ range }`, like `Client.deleteRange`. */
+  async deleteRange(
+    keys: Keys,
+    options: DeleteRangeOptions = {},
+  ): Promise<DeleteResult> {
+    return await this.raw.deleteRange(keys, options);
   }
 
   /** Sets or removes the TTL of a record, like `Client.expire`. */

@@ -278,7 +278,7 @@ export class TxIndexSource implements IndexSource {
         }
         keys.push(entry.keyBytes);
       }
-      this.#tx.delete(keys);
+      this.#tx.deleteMany(keys);
       return { deleted: keys.length };
     };
     return this.#tx.run.track(deleteAll());

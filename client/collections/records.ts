@@ -14,7 +14,7 @@ import {
   type Kinds,
 } from "../calls/arguments.ts";
 import { cursorOf, type QueryDeleteResult } from "../operations/index_query.ts";
-import { checkKeys, isKeyList, KEYS } from "../calls/keys.ts";
+import { checkKeys, checkKeyToDelete, KEYS } from "../calls/keys.ts";
 import {
   type ListOptions,
   type Page,
@@ -516,16 +516,25 @@ export class CollectionTx<Input, Output = Input, Declared = unknown>
     });
   }
 
-  /** Deletes a record, or an array of records. */
-  delete(target: string | readonly string[]): Promise<void> {
+  /** Deletes one record. */
+  delete(key: string): Promise<void> {
+    const deleteOne = async () => {
+      checkKeyToDelete(key);
+      await this.#tx.inOrder(key, () => this.#tx.delete(key));
+    };
+    return this.#tx.run.track(deleteOne());
+  }
+
+  /** Deletes the records with these keys. */
+  deleteMany(keys: readonly string[]): Promise<void> {
     const tx = this.#tx;
-    const deleteAll = async (keys: readonly string[]) => {
+    const deleteAll = async () => {
       tx.checkUsable(keys);
       await Promise.all(
         keys.map((key) => tx.inOrder(key, () => tx.delete(key))),
       );
     };
-    return tx.run.track(deleteAll(isKeyList(target) ? target : [target]));
+    return tx.run.track(deleteAll());
   }
 
   /** Runs a write after the earlier writes of its key, and makes the commit wait for it. */

@@ -13,14 +13,17 @@ import { LeftoverError } from "../../base/outcome.ts";
 import { counted } from "../../base/text.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import { copyPlainData } from "../calls/plain_data.ts";
-import type { DeleteOptions, DeleteResult } from "../operations/operation.ts";
+import type {
+  DeleteRangeOptions,
+  DeleteResult,
+} from "../operations/operation.ts";
 import type { Prefix } from "../calls/prefix.ts";
 import type { Rerouted } from "../databases/rerouting.ts";
 import type { Entry } from "../calls/result.ts";
 import type { Shard, Shards } from "../databases/shards.ts";
 
 /** @internal */
-export interface RangeDeleteOptions extends DeleteOptions {
+export interface BatchedDeleteOptions extends DeleteRangeOptions {
   /** Delete nothing unless the user may also read the range. */
   readonly requiresRead?: boolean;
 }
@@ -41,7 +44,7 @@ interface Rest {
 }
 
 type Outcome = Rerouted<Shard, api.DeleteResponse>;
-type Options = RangeDeleteOptions & { readonly shardHash: number | null };
+type Options = BatchedDeleteOptions & { readonly shardHash: number | null };
 
 /** Serves one call. @internal */
 export class RangeDelete {

@@ -54,7 +54,7 @@ import { Prefix } from "../calls/prefix.ts";
 import { QUEUE_CLIENT } from "../operations/queue_message.ts";
 import { HistoryHold } from "./history_hold.ts";
 import { NodeAffinity } from "../transport/node_affinity.ts";
-import { RangeDelete, type RangeDeleteOptions } from "./range_delete.ts";
+import { type BatchedDeleteOptions, RangeDelete } from "./range_delete.ts";
 import type { Entry } from "../calls/result.ts";
 import type { Shard, ShardCall, Shards } from "../databases/shards.ts";
 import type { Turn } from "../waiting/turns.ts";
@@ -277,7 +277,7 @@ export class Requests {
   }
 
   /** Deletes a prefix or a range, in all shards that can have its keys. */
-  deleteRange(options: Keys & RangeDeleteOptions): Promise<DeleteResult> {
+  deleteRange(options: Keys & BatchedDeleteOptions): Promise<DeleteResult> {
     const range = this.prefix.range(options);
     const shardHash = this.#homeHash ?? this.shards.hashOf(range);
     return new RangeDelete(this, { ...options, shardHash }).run(range);

@@ -30,9 +30,10 @@ import {
   toQueriedRange,
 } from "./index_query.ts";
 import {
+  checkKeyToDelete,
+  checkSelection,
   checkTarget,
   type FullTarget,
-  isKey,
   type Key,
   keyOf,
   KEYS,
@@ -132,11 +133,15 @@ export function committed<Value, Flag extends boolean, Revision>(
   return result as Committed<Value, Flag, Revision>;
 }
 
-/** Options of {@linkcode Client.delete}. */
+/** Options of {@linkcode Client.delete} and {@linkcode Client.deleteMany}. */
 export interface DeleteOptions extends CallOptions {
   /** Return the deleted entries. A range must then fit into one transaction in each shard. */
   readonly returnPrevious?: boolean;
-  /** Called after each batch of a range. */
+}
+
+/** Options of {@linkcode Client.deleteRange}. */
+export interface DeleteRangeOptions extends DeleteOptions {
+  /** Called after each batch. */
   readonly onProgress?: DeleteProgress | undefined;
 }
 
@@ -185,8 +190,12 @@ export const COMMIT_OPTIONS = {
 export const DELETE_OPTIONS = {
   ...CALL_OPTIONS,
   returnPrevious: "boolean",
-  onProgress: "callback",
 } as const satisfies OptionKinds<DeleteOptions>;
+
+export const DELETE_RANGE_OPTIONS = {
+  ...DELETE_OPTIONS,
+  onProgress: "callback",
+} as const satisfies OptionKinds<DeleteRangeOptions>;
 
 // ------------------------------------------------------------------ operations
 
@@ -975,9 +984,15 @@ export class Atomic {
     return this.#add({ type: "put", key, value, ...options });
   }
 
-  /** Deletes a key, or all keys in a `{ prefix }` or `{ range }`. */
-  delete(target: Key | Target): this {
-    const keys = isKey(target) ? { key: target } : target;
+  /** Deletes one key. */
+  delete(key: Key): this {
+    checkKeyToDelete(key);
+    return this.#add({ type: "delete", key });
+  }
+
+  /** Deletes all keys in a `{ prefix }` or `{ range }`. */
+  deleteRange(keys: Keys): this {
+    checkSelection(keys);
     return this.#add({ type: "delete", ...keys });
   }
 

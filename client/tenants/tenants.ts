@@ -17,7 +17,7 @@ import {
 } from "../calls/arguments.ts";
 import { Indexes } from "../indexes/indexes.ts";
 import { keyOf } from "../calls/keys.ts";
-import type { DeleteOptions } from "../operations/operation.ts";
+import type { DeleteRangeOptions } from "../operations/operation.ts";
 import type { Value } from "../calls/keys.ts";
 import { Keyspace } from "../keyspace.ts";
 import { declaredNames } from "../queues/queue_list.ts";
@@ -228,7 +228,7 @@ export class Tenants {
    */
   async erase(
     tenant: string,
-    options: Omit<DeleteOptions, "returnPrevious"> = {},
+    options: Omit<DeleteRangeOptions, "returnPrevious"> = {},
   ): Promise<{ readonly deleted: number }> {
     checkOptions(options, { ...CALL_OPTIONS, onProgress: "callback" });
     const { onProgress, ...limits } = options;

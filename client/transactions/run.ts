@@ -840,7 +840,7 @@ export class TransactionRun {
     let { start } = span;
     for (const end of [...this.#pendingIn(span), span.end]) {
       const range = rangeOfSpan({ start, end });
-      if (start !== end || end === "") this.atomic.delete({ range });
+      if (start !== end || end === "") this.atomic.deleteRange({ range });
       start = `${end}\0`;
     }
   }

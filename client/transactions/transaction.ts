@@ -18,9 +18,8 @@ import type { QueryOperation } from "../operations/index_query.ts";
 import type { Match } from "./query.ts";
 import {
   checkKeys,
-  checkTarget,
-  isKey,
-  isKeyList,
+  checkKeyToDelete,
+  checkSelection,
   type Key,
   KEYS,
   type Keys,
@@ -229,21 +228,27 @@ export class Tx {
     this.run.increment(this.#full(key), options);
   }
 
+  /** Deletes one key. */
+  delete(key: Key): void {
+    checkKeyToDelete(key);
+    this.run.delete(this.#full(key));
+  }
+
+  /** Deletes the keys of an array. */
+  deleteMany(keys: readonly Key[]): void {
+    this.checkUsable(keys);
+    for (const key of keys) this.delete(key);
+  }
+
   /**
-   * Deletes a key, an array of keys, or all keys in a `{ prefix }` or `{ range }`.
+   * Deletes all keys in a `{ prefix }` or `{ range }`.
    *
    * For a later query of an index, the cost grows with the deleted records, because the store finds
    * them until the commit.
    */
-  delete(target: Key | readonly Key[] | Keys): void {
-    if (isKey(target)) return this.run.delete(this.#full(target));
-    if (isKeyList(target)) {
-      this.checkUsable(target);
-      return target.forEach((key) => this.delete(key));
-    }
-    checkOptions(target, KEYS);
-    checkTarget(target);
-    this.run.clear(this.#prefix.range(target));
+  deleteRange(keys: Keys): void {
+    checkSelection(keys);
+    this.run.clear(this.#prefix.range(keys));
   }
 
   /**
@@ -297,6 +302,7 @@ export class Tx {
    * @internal
    */
   checkUsable(keys: readonly Key[]): void {
+    checkArgument("keys", { kind: "array", value: keys });
     for (const key of keys) this.run.use(this.#full(key));
   }
 

@@ -40,7 +40,7 @@ async function putAndDelete(kv: Client, indexCount: number): Promise<void> {
   await kv.transaction(async (tx) => {
     for (const key of keys) await records.in(tx).put(key, inEachField(key));
   });
-  await records.delete(keys);
+  await records.deleteMany(keys);
 }
 
 if (import.meta.main) {

@@ -293,7 +293,7 @@ async function steps(options: Options, cleanup: Cleanup): Promise<Series[]> {
     await measure("idle", () => delay(3000));
     await measure(
       `a delete of ${keys} keys`,
-      () => kv.delete({ prefix: "a/" }, call),
+      () => kv.deleteRange({ prefix: "a/" }, call),
     );
     const lease = await kv.lease({ ttlMs: WORK_MS_MAX });
     await fill(keys, (n) => kv.put(`b/${n}`, VALUE, { lease: lease.id }));

@@ -581,7 +581,7 @@ function deleteFolderAction(
       }
       let firstMs = Infinity;
       let lastMs = 0;
-      const { deleted } = await kv.delete(folder, {
+      const { deleted } = await kv.deleteRange(folder, {
         timeoutMs: DELETE_TIMEOUT_MS,
         onProgress(_deleted, _total, timeMs) {
           firstMs = Math.min(firstMs, timeMs ?? Infinity);

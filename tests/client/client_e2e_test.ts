@@ -57,7 +57,7 @@ function slowClock(): Disposable {
  * calls.
  */
 async function checkOrder(kv: Client, count: number): Promise<void> {
-  await kv.delete({ prefix: "order/" });
+  await kv.deleteRange({ prefix: "order/" });
   const model = new Map<string, number>();
   const checks = Array.from({ length: count }, (_, at) => {
     const key = `order/${at % 3}`;

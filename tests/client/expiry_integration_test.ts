@@ -79,7 +79,7 @@ clusterTest(
       (await kv.atomic().check("k/96", null).put("k/96", "{}").commit()).ok,
     );
 
-    const waiting = kv.delete(all, { returnPrevious: true });
+    const waiting = kv.deleteRange(all, { returnPrevious: true });
     await kv.put("other", "1");
     assertEquals(await kv.count({ ...all, allowStale: true }), 3);
     stalled[Symbol.dispose]();
@@ -123,7 +123,7 @@ clusterTest(
     const lease = await kv.lease({ ttlMs: 60_000 });
     await Promise.all(KEYS.map((key) => kv.put(key, "", { lease: lease.id })));
     await assertRejects(
-      () => kv.atomic().delete({ prefix: "k/" }).commit(),
+      () => kv.atomic().deleteRange({ prefix: "k/" }).commit(),
       DkvError,
       "dkv del",
     );

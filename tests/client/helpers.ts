@@ -48,7 +48,7 @@ export function clientSteps(
         [name, step],
       ) => [name, async ({ cluster }) => {
         await using kv = await connect(cluster.addresses, { timeoutMs });
-        await kv.delete({ prefix: "" });
+        await kv.deleteRange({ prefix: "" });
         await step(kv, cluster);
       }]),
     ),
@@ -65,7 +65,7 @@ export function inEachKind(
     if (!kinds.has(cluster)) kinds.set(cluster, await createKinds(cluster));
     await Promise.all(kinds.get(cluster)!.map(async (database) => {
       await using kv = await database.connect();
-      await kv.delete({ prefix: "" });
+      await kv.deleteRange({ prefix: "" });
       await step(kv, database).catch((cause) => {
         throw new Error(`In the database ${database.name}: ${cause}`, {
           cause,

@@ -49,7 +49,7 @@ clientSteps("history", {
         return value?.entry === null;
       });
       await ann.rename("moved", "renamed");
-      await ann.delete(["again", "leased", "short", "updated"]);
+      await ann.deleteMany(["again", "leased", "short", "updated"]);
       const { revision: until } = await ann.put("again", "new");
       await ann.delete("later");
 
@@ -102,7 +102,7 @@ clientSteps("history", {
       const { revision: since } = await kv.put("bob/2", '{"email":"bob"}');
       await kv.put("bob/2", '{"email":"newer"}');
       await kv.put("bob/1", ann);
-      await kv.delete({ prefix: "bob/" });
+      await kv.deleteRange({ prefix: "bob/" });
       await kv.put("bob/3", ann);
       const { reverted, refused } = await new History(kv).revert({
         prefix: "bob/",
@@ -123,7 +123,7 @@ clientSteps("history", {
     const history = new History(ann);
     await Promise.all([kv.put("bob/a", "1"), ann.put("a", "1")]);
     const since = await passedMoment(kv);
-    await kv.delete({ prefix: "" });
+    await kv.deleteRange({ prefix: "" });
     const { revision } = await ann.put("b", "2");
     assertEquals(
       (await history.lastChange({ prefix: "" }))?.revision,
@@ -172,7 +172,9 @@ clientSteps("history", {
     const write = kv.atomic();
     for (let n = 0; n < 3000; n++) write.put(`k/${n}`, "");
     const since = (await write.commit()).revision!;
-    const revision = Number((await kv.delete({ prefix: "k/" })).period!.until);
+    const revision = Number(
+      (await kv.deleteRange({ prefix: "k/" })).period!.until,
+    );
     let reverted = 0;
     let compacting: Promise<unknown> | undefined;
     // After its first page, the revert waits in the proxy until the compaction is done.

@@ -124,9 +124,9 @@ clientSteps("keyspace", {
     assertEquals(gone.previous.map((entry) => entry.text()), ["hi"]);
     assertEquals((await kv.delete("greeting")).deleted, 0);
     for (const key of ["p/1", "p/2", "q"]) await kv.put(key, key);
-    assertEquals((await kv.delete({ prefix: "p/" })).deleted, 2);
+    assertEquals((await kv.deleteRange({ prefix: "p/" })).deleted, 2);
     const range = { start: "q", end: "r" };
-    assertEquals((await kv.delete({ range })).deleted, 1);
+    assertEquals((await kv.deleteRange({ range })).deleted, 1);
   }),
 
   "a long list is at one revision, in both directions": inEachKind(
@@ -148,7 +148,7 @@ clientSteps("keyspace", {
       }
       assertEquals(seen, keys);
 
-      await kv.delete({ range: { start: "list/z", end: "list0" } });
+      await kv.deleteRange({ range: { start: "list/z", end: "list0" } });
       keys.splice(3400, 1);
       const list = (options: object) =>
         keysOf(kv, { prefix: "list/", ...options });
@@ -294,7 +294,7 @@ clientSteps("keyspace", {
       await rejectsWith("LEASE_INVALID", new LowLevel(kv).grant({ ttlMs }));
     }
     const range = { start: "b", end: "a" };
-    await rejectsWith("RANGE_INVERTED", kv.delete({ range }));
+    await rejectsWith("RANGE_INVERTED", kv.deleteRange({ range }));
     await rejectsWith("RANGE_INVERTED", kv.list({ range }).next());
     await rejectsWith("RANGE_INVERTED", kv.watch({ range }).next());
     const put = { type: "put", key: "k", value: "x" } as const;
@@ -350,7 +350,7 @@ clientSteps("keyspace", {
       .delete("seat/12A").put("seat/12B", "ann").commit();
     assert(moved.ok);
     const late = await kv.atomic().check("seat/12A", seat)
-      .delete({ prefix: "" }).commit();
+      .deleteRange({ prefix: "" }).commit();
     assertEquals(late.ok, false);
   },
 
@@ -521,7 +521,7 @@ clientSteps("keyspace", {
     assertEquals(await kv.count(), 7);
     assertEquals(await kv.count({ prefix: "p" }), 5);
     assertEquals(await kv.count({ range: { start: "p3" } }), 3);
-    const { revision } = await kv.delete({ prefix: "p" });
+    const { revision } = await kv.deleteRange({ prefix: "p" });
     assertEquals(await kv.count({ revision: revision! - 1 }), 7);
     assertEquals(await kv.count({ prefix: "p", allowStale: true }), 0);
   },

@@ -144,7 +144,7 @@ clientSteps("large requests", {
       [
         "TOO_MANY_OPERATIONS",
         /transactionOperationsMax/,
-        () => kv.transaction((tx) => tx.delete(["photo", ...KEYS])),
+        () => kv.transaction((tx) => tx.deleteMany(["photo", ...KEYS])),
       ],
     ] as const;
     for (const [code, limit, write] of refusals) {
@@ -253,11 +253,11 @@ clientSteps("large requests", {
     kv,
   ) {
     const { revision } = await kv.put(KEYS.at(-1)!, "");
-    assertEquals((await kv.delete(KEYS)).revision, revision + 1);
+    assertEquals((await kv.deleteMany(KEYS)).revision, revision + 1);
     const long = KEYS.slice(0, 9).map((key) => key.repeat(MIB));
     for (const keys of [KEYS, long]) {
       await kv.put("last", "");
-      const { deleted, revision } = await kv.delete([...keys, "last"]);
+      const { deleted, revision } = await kv.deleteMany([...keys, "last"]);
       assertEquals([deleted, revision], [1, undefined]);
     }
   },
@@ -266,13 +266,13 @@ clientSteps("large requests", {
     const notes = kv.collection("note/");
     for (const key of "abcde") await notes.put(key, {});
     await kv.transaction(async (tx) => {
-      tx.delete(["note/a", "note/b", "note/a"]);
+      tx.deleteMany(["note/a", "note/b", "note/a"]);
       // The delete must wait for the update, which would otherwise bring the record back.
       void notes.in(tx).update("c", () => ({}));
-      await notes.in(tx).delete(["c", "d"]);
-      assertThrows(() => tx.delete(["note/e", 1 as never]), TypeError);
+      await notes.in(tx).deleteMany(["c", "d"]);
+      assertThrows(() => tx.deleteMany(["note/e", 1 as never]), TypeError);
       await assertRejects(
-        () => notes.in(tx).delete(["e", 1 as never]),
+        () => notes.in(tx).deleteMany(["e", 1 as never]),
         TypeError,
       );
     });

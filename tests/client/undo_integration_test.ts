@@ -104,7 +104,7 @@ clientSteps("undo", {
     const history = new History(kv);
     const deleteAll = async () => {
       await kv.put("user/other", "{}");
-      const { revision } = await kv.delete({ prefix: "user/" });
+      const { revision } = await kv.deleteRange({ prefix: "user/" });
       return () => history.undo({ prefix: "", revision: revision! });
     };
     await kv.indexes.create({ prefix: "user/", name: "email", unique: true });
@@ -150,7 +150,7 @@ clientSteps("undo", {
     ] as const;
     let deleted = 0;
     for (const [prefix, code] of refusals) {
-      deleted = (await kv.atomic().delete({ prefix }).commit()).revision!;
+      deleted = (await kv.atomic().deleteRange({ prefix }).commit()).revision!;
       const undo = history.undo({ prefix, revision: deleted });
       assertMatch((await rejectsWith(code, undo)).message, /revert/);
       assertEquals(await kv.count({ prefix }), 0);
@@ -168,8 +168,8 @@ clientSteps("undo", {
     const renewal = { function: "keep", lease: 0n, ttlMs: 90_000 } as const;
     const results = [
       await kv.delete("gone"),
-      await kv.delete(["gone", "lost"]),
-      await kv.delete({ prefix: "gone/" }),
+      await kv.deleteMany(["gone", "lost"]),
+      await kv.deleteRange({ prefix: "gone/" }),
       await kv.atomic().delete("gone").commit(),
       await kv.atomic().enqueue("mail", "").commit(),
       await kv.atomic().check("taken", null).put("taken", "ann").commit(),

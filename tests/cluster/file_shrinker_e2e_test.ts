@@ -36,7 +36,7 @@ clusterTest(
     await times(200, () => shop.queue("mail").enqueue(randomBytes(40_000)));
     await eventually("the data is in the files", () => mib() > 20, TIMEOUT_MS);
     await shop.indexes.drop(index);
-    await shop.delete({ prefix: "items/" });
+    await shop.deleteRange({ prefix: "items/" });
     await shop.queue("mail").cancel({ all: true });
     await eventually("the files are nearly empty", () => mib() < 5, TIMEOUT_MS);
 

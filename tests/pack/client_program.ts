@@ -39,7 +39,7 @@ async function main(endpoints: string): Promise<void> {
     await step(kv);
     console.log(`✓ ${step.name}`);
   }
-  const { deleted } = await kv.delete({ prefix: PREFIX });
+  const { deleted } = await kv.deleteRange({ prefix: PREFIX });
   ok(deleted > KEYS, `${deleted} keys were deleted`);
 }
 

@@ -158,7 +158,7 @@ async function checkWorker(
   await using kv = await connect(project.env.DKV_ENDPOINTS, {
     timeoutMs: 30_000,
   });
-  await kv.delete({ prefix: "worker/" });
+  await kv.deleteRange({ prefix: "worker/" });
   await using worker = await startWorker(project, {
     workerd,
     main: "worker.js",

@@ -73,7 +73,7 @@ clusterTest(
     await kv.delete("x");
     await cluster.call("node1", "KeyValue.Grant", { ttlMs: 600_000 });
     assertEquals(await etcd("kv/deleterange", { key: btoa("x") }), []);
-    await kv.delete({ prefix: "a/" });
+    await kv.deleteRange({ prefix: "a/" });
     assertEquals(newLines(), [done('delete range "a/" to "a0"', 2)]);
     await expect("revert --prefix a/ --revision 6 --dry-run");
     await expect(
@@ -132,7 +132,7 @@ clusterTest(
       user: "ann",
       password: "secret",
     });
-    await assertRejects(() => ann.delete({ prefix: "a/" }));
+    await assertRejects(() => ann.deleteRange({ prefix: "a/" }));
     assertEquals(
       await etcd("auth/authenticate", { name: "root", password: "guess" }),
       [
@@ -141,7 +141,7 @@ clusterTest(
       ],
     );
     await Promise.allSettled(
-      Array.from({ length: 300 }, () => ann.delete({ prefix: "a/" })),
+      Array.from({ length: 300 }, () => ann.deleteRange({ prefix: "a/" })),
     );
     await cluster.stop("node1");
     const counts = newLines().map((line) => Number.parseInt(line) || 1);
@@ -157,7 +157,7 @@ clusterTest(
     await using kv = await connect(cluster.addresses);
     for (const key of ["a/1", "a/2"]) await kv.put(key, "old");
     const before = await passedMoment(kv);
-    await kv.delete({ prefix: "a/" });
+    await kv.deleteRange({ prefix: "a/" });
     const line = cluster.linesOf("node1").findLast((line) =>
       line.includes("audit: ")
     )!;

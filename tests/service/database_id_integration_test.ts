@@ -49,7 +49,7 @@ clusterTest(
     await admin.delete("a");
     const { appliedIndex } = await admin.status();
     await checkReplacement(() => connect(addresses, PATIENTLY), async () => {
-      await admin.delete({ prefix: "" });
+      await admin.deleteRange({ prefix: "" });
       await restoreDefault(admin, 2000);
     });
 

@@ -270,7 +270,7 @@ clusterTest(
       "the code has expired",
       async () => await kv.get("code") === null,
     );
-    await kv.delete({ prefix: "" });
+    await kv.deleteRange({ prefix: "" });
     await using held = await kv.lease({ ttlMs: 60_000 });
     await kv.put("held", "", { lease: held.id });
     await using _lock = await kv.lock("job");
@@ -521,7 +521,7 @@ clusterTest(
     );
     const at = new Date().toJSON();
     assertEquals((await dkv("history", "c/1")).out.split("\t").at(-1), "old\n");
-    await kv.delete({ prefix: "" });
+    await kv.deleteRange({ prefix: "" });
     assertEquals((await dkv("get", "c/1", "--at", at)).out, "old");
     assertEquals((await dkv("list", "d/", "--at", at)).out, "d/1\told\n");
     assertEquals((await dkv("list", "--at", at)).code, 2);
@@ -577,7 +577,7 @@ clusterTest(
       allowStale: false,
     });
     assertEquals([next, nodes], [NONE, []]);
-    await kv.delete({ prefix: "ka" });
+    await kv.deleteRange({ prefix: "ka" });
     await kv.put("kept", "v", { ttlMs: 3_600_000 });
     const revert = ["revert", "--prefix", "k", "--revision", `${revision}`];
     assertMatch(
@@ -698,7 +698,7 @@ clusterTest(
     const carts = Array.from({ length: 400 }, (_, n) => `u${100 + n}/cart`);
     await Promise.all(carts.map((key) => kv.put(key, "old")));
     const moment = await momentOf(kv);
-    await kv.delete({ prefix: "" });
+    await kv.deleteRange({ prefix: "" });
 
     const written = carts.slice(-20).flatMap((key) => [key, `${key}2`]);
     const interfere = async () => {
@@ -737,7 +737,7 @@ clusterTest(
     const carts = Array.from({ length: 20 }, (_, n) => `u${n}/cart`);
     await Promise.all(carts.map((key) => kv.put(key, "old")));
     const moment = await momentOf(kv);
-    await kv.delete({ prefix: "" });
+    await kv.deleteRange({ prefix: "" });
 
     const orders = carts.map((key) => key.replace("cart", "order"));
     let writes: Promise<unknown> | undefined;

@@ -108,7 +108,7 @@ clusterTest(
       "the entries count",
       async () => await countedBytes() > 450_000,
     );
-    await tagged.delete({ prefix: "post/" });
+    await tagged.deleteRange({ prefix: "post/" });
     await new Admin(tagged).compactAll();
     await eventually(
       "they have made room",
@@ -146,7 +146,7 @@ clusterTest(
       diskBytes + 2 * value.length - 100_000,
       (await main.status()).diskBytes,
     );
-    await cache.delete({ prefix: "page/" });
+    await cache.deleteRange({ prefix: "page/" });
     await eventually("the quota has room", () => cache.put("page/3", value));
   },
 );

@@ -128,7 +128,7 @@ clusterTest(
     await checkEtcdWatch(cluster);
     await checkDenoKv(cluster);
 
-    const revision = (await kv.delete({ prefix })).revision!;
+    const revision = (await kv.deleteRange({ prefix })).revision!;
     const { reverted } = await new History(kv).undo({ prefix, revision });
     assertEquals(reverted, KEYS.length);
   },

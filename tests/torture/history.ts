@@ -58,7 +58,7 @@ async function storeAndDelete(kv: Client, count: number) {
   await delay(100);
   const { revision } = await kv.put("mark", "");
   report(`stored ${count} records`);
-  assertEquals((await kv.delete({ prefix })).deleted, count);
+  assertEquals((await kv.deleteRange({ prefix })).deleted, count);
   report("deleted them");
   return { since, revision: revision - 1 };
 }

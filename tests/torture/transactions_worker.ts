@@ -78,7 +78,8 @@ async function randomStep(
     return { type: "put", key, value };
   }
   if (choice === 3) {
-    tx.delete(isOne ? key : { range });
+    if (isOne) tx.delete(key);
+    else tx.deleteRange({ range });
     return { type: "delete", ...range };
   }
   const options = {

@@ -145,7 +145,7 @@ async function queryAndDeletePartially({ kv, dkv }: Setting): Promise<void> {
 
 /** Replaces the keys below `r/`, so that the key with the number `at` has the rank `ranks[at]`. */
 async function setRanks(kv: Client, ranks: readonly number[]): Promise<number> {
-  await kv.delete({ prefix: "r/" });
+  await kv.deleteRange({ prefix: "r/" });
   const puts = await Promise.all(
     ranks.map((rank, at) => kv.put(`r/${100 + at}`, json({ rank }))),
   );
@@ -219,7 +219,7 @@ for (const shards of [0, 3]) {
     await showNoEntries(setting);
     await queryAndDeletePartially(setting);
     // An import warns of other shards that have keys and lower revisions than the export.
-    await kv.delete({ prefix: "" });
+    await kv.deleteRange({ prefix: "" });
     await moveUniqueValues(setting);
   });
 }

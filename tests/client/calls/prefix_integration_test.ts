@@ -89,8 +89,8 @@ async function ranges(kv: Client, a: Keyspace): Promise<void> {
   const first = await a.page({ limit: 3 });
   const second = await a.page({ limit: 3, cursor: first.cursor });
   assertEquals(second.entries.map(({ key }) => key), ["n"]);
-  assertEquals((await a.delete({ range: { start: "m" } })).deleted, 2);
-  assertEquals((await a.delete({ prefix: "" })).deleted, 2);
+  assertEquals((await a.deleteRange({ range: { start: "m" } })).deleted, 2);
+  assertEquals((await a.deleteRange({ prefix: "" })).deleted, 2);
   await checkKeys(kv, []);
 }
 
@@ -151,5 +151,5 @@ async function binary(kv: Client): Promise<void> {
   assertEquals(await keysOf(last, ""), ["k"]);
   const bytes = await kv.get(new Uint8Array([255, 107]));
   assertEquals(bytes?.text(), "last");
-  assertEquals((await last.delete({ range: {} })).deleted, 1);
+  assertEquals((await last.deleteRange({ range: {} })).deleted, 1);
 }

@@ -448,7 +448,7 @@ clientSteps("indexes of collections", {
           tags.count(query),
         ]));
       const inside = await kv.transaction(async (tx) => {
-        tx.delete({ range: { start: "own/2", end: "own/5" } });
+        tx.deleteRange({ range: { start: "own/2", end: "own/5" } });
         tx.put("own/8", "no JSON");
         tx.put("owner", '{"customer":"eve","tags":["b"]}');
         await orders.in(tx).delete("0");

@@ -172,7 +172,7 @@ clientSteps("queries of collections", {
         // The first two changes are among the skipped records, in each of the ranges.
         if (runs === 1) await tickets.put("g", { rank: -1, status: "open" });
         if (runs === 2) await tickets.put("h", { rank: -2, status: "new" });
-        if (runs === 3) await tickets.delete([..."abcdef"]);
+        if (runs === 3) await tickets.deleteMany([..."abcdef"]);
         tx.put("feed/seen", "");
       });
       assertEquals(seen, ["b", "a", "g"]);
@@ -426,7 +426,10 @@ clientSteps("queries of collections", {
     );
     assertEquals(await years.by("year").count({ range: { start } }), 3);
     assertEquals(await keysOf(years.list({ range: { start, end: "2" } })), "1");
-    await assertRejects(() => years.delete({ range: { start } }), TypeError);
+    await assertRejects(
+      () => years.deleteRange({ range: { start } }),
+      TypeError,
+    );
   },
 
   "a page and a change with an invalid record can be sent as JSON": async (

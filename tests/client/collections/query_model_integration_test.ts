@@ -155,7 +155,7 @@ async function check(kv: Client, arrayFields: string[]): Promise<void> {
   const property = fc.asyncProperty(
     story,
     async ({ before, own, others, query }) => {
-      await collection.delete({ prefix: "" });
+      await collection.deleteRange({ prefix: "" });
       await commit(before);
       assertEquals(
         await answerOf(collection, query),

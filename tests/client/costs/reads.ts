@@ -227,7 +227,7 @@ const AFTER_DELETE = readsOf<Tx>(async ({ kv }, use) => {
   const rollback = new Error("Keep the users");
   let answer: unknown;
   await kv.transaction(async (tx) => {
-    tx.delete({ prefix: "user/a" });
+    tx.deleteRange({ prefix: "user/a" });
     answer = await use(tx);
     throw rollback;
   }).catch((error) => {
@@ -240,7 +240,7 @@ const AFTER_DELETE = readsOf<Tx>(async ({ kv }, use) => {
     all(tx.list({ range: { start: "old", end: "user/n" }, reverse: true })),
   "Tx.count after a delete": (tx) =>
     tx.count({ range: { start: "user/", end: "user/n" } }),
-  "Tx.delete before a query": {
+  "Tx.deleteRange before a query": {
     run: (tx, { users }) => all(users.in(tx).by("email").list({ limit: 3 })),
     grows: ["requests", "bytes", "visits"],
   },

@@ -202,7 +202,7 @@ async function pollAmongFormer(kv: Keyspace, lease: bigint): Promise<void> {
 async function addRecentPast({ client }: Site, size: number): Promise<void> {
   const kv = client.prefix("app/");
   const objects = otherNames(size / KEYS_PER_OBJECT);
-  await kv.delete({ prefix: "gone/" });
+  await kv.deleteRange({ prefix: "gone/" });
   await Promise.all([
     ...FEW.map((name) => kv.put(`gone/${name}`, "1")),
     ...objects.map((name) => kv.put("busy", name)),

@@ -49,14 +49,14 @@ async function checkKeys(events: Client): Promise<void> {
   assert((await events.ttl("ann/3"))! > 0);
   assertEquals((await events.delete("ann/3")).deleted, 1);
   assertEquals(await events.increment("ann/count"), 1);
-  assertEquals((await events.delete({ prefix: "ann/c" })).deleted, 1);
+  assertEquals((await events.deleteRange({ prefix: "ann/c" })).deleted, 1);
 }
 
 async function checkTogether(events: Client): Promise<void> {
   const { ok } = await events.atomic()
     .check("ann/9", null)
     .put("ann/9", "new")
-    .delete({ prefix: "ann/1" })
+    .deleteRange({ prefix: "ann/1" })
     .commit();
   assert(ok);
   await events.put("ann/1", "ann/1");
@@ -77,12 +77,12 @@ async function checkTogether(events: Client): Promise<void> {
   const read = await events.getMany(["missing", ...cached]);
   assertEquals(read.map((one) => one?.text()), [undefined, ...cached]);
   await refused(events.getMany(cached, { revision }));
-  assertEquals((await events.delete(cached.slice(0, 2))).deleted, 2);
-  const { deleted } = await events.delete({ prefix: "cache:" });
+  assertEquals((await events.deleteMany(cached.slice(0, 2))).deleted, 2);
+  const { deleted } = await events.deleteRange({ prefix: "cache:" });
   assertEquals(deleted, cached.length - 2);
   await refused(events.count({ revision }));
   await refused(events.lease({ ttlMs: 60_000 }));
-  await refused(events.atomic().delete({ prefix: "" }).commit());
+  await refused(events.atomic().deleteRange({ prefix: "" }).commit());
   assertEquals((await events.get("ann/1"))?.text(), "ann/1");
 }
 
@@ -133,7 +133,7 @@ async function checkWatch(events: Client): Promise<void> {
   let token = await take(0);
   await Promise.all(USERS.map((user) => events.put(`${user}/w`, "")));
   // Several changes in one revision: the next watch continues within it.
-  await events.delete({ prefix: "ann/" });
+  await events.deleteRange({ prefix: "ann/" });
   await Promise.all(USERS.map((user) => events.put(`${user}/x`, "")));
   const expected = [
     ...["ann/1", "ann/2", "ann/w"],

@@ -67,8 +67,8 @@ clientSteps("split", {
 
     await Promise.all(runs.map((run) => run()));
     const range = { start: "a", end: "e" };
-    assertEquals((await deleter.delete({ range })).deleted, 4);
-    assertEquals((await lazyDeleter.delete({ prefix: "" })).deleted, 4);
+    assertEquals((await deleter.deleteRange({ range })).deleted, 4);
+    assertEquals((await lazyDeleter.deleteRange({ prefix: "" })).deleted, 4);
     const puts = KEYS.map((key) => closer.put(key, "last"));
     await closer.close();
     await Promise.all(puts);
@@ -157,7 +157,7 @@ clientSteps("split", {
     const keys = Array.from({ length: 450 }, (_, at) => `${1000 + at}`);
     await Promise.all(keys.map((key) => events.put(key, "")));
     const since = await passedMoment(events);
-    await events.delete({ prefix: "" });
+    await events.deleteRange({ prefix: "" });
     // One more shard appears before the second page of each method.
     const calls: Record<string, number> = { Diff: 0, Revert: 0, Browse: 0 };
     let shards = 1;
@@ -196,7 +196,7 @@ clientSteps("split", {
     const entries = events.list();
     await entries.next();
     await admin.databases.split("list", { shards: 2 });
-    await events.delete({ prefix: "" });
+    await events.deleteRange({ prefix: "" });
     const rest = await Array.fromAsync(entries, ({ key }) => key);
     assertEquals(rest, keys.slice(1));
   },
@@ -234,7 +234,7 @@ clientSteps("split", {
       })
     ));
     assert(mirror.get(`${LEAVES}/still`) === still, "the mirror was reloaded");
-    await other.delete({ prefix: "" });
+    await other.deleteRange({ prefix: "" });
     await eventually("the deletes in all copies", async () => {
       const cached = await Promise.all(KEYS.map((key) => cache.get(key)));
       return mirror.list().length + part.list().length === 0 &&

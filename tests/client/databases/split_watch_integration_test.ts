@@ -87,7 +87,7 @@ clientSteps("split", {
     await using deletes = kv.watch();
     await using ofMoved = kv.watch({ prefix: `${MOVED}/` });
     await Promise.all([deletes.started(), ofMoved.started()]);
-    await kv.delete({ prefix: "" });
+    await kv.deleteRange({ prefix: "" });
     // This token is from inside a revision, which has keys of both later shards.
     await take(deletes, 3);
     await take(ofMoved, 1);

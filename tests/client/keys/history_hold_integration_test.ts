@@ -90,7 +90,7 @@ clusterTest(
       },
       async *diff(kv: Keyspace) {
         const { revision: since } = await kv.put("mark", "");
-        await kv.delete({ prefix: "user/" });
+        await kv.deleteRange({ prefix: "user/" });
         yield* (await new History(kv).diff({ prefix: "user/", since })).list();
       },
     };

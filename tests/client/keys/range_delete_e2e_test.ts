@@ -102,7 +102,7 @@ async function revertsWholeMilliseconds({ kv }: Shop) {
     async () => {
       const [{ revision }, { period }] = await Promise.all([
         kv.put(key, ""),
-        kv.delete(range),
+        kv.deleteRange(range),
       ]);
       const put = await history.lastChange({ key, until: revision });
       return put!.timeMs === Number(period!.since) ? period : undefined;
@@ -147,7 +147,7 @@ async function revertsAmongOtherWrites(cluster: TestCluster, shop: Shop) {
   };
   const done = await withPause(
     { proxy, during },
-    (options) => client.delete(WIDE, options),
+    (options) => client.deleteRange(WIDE, options),
   );
   assertEquals((await revertDelete(kv, done)).reverted, KEYS + 1);
   assertEquals(await kv.count(WIDE), KEYS + 3);
@@ -166,7 +166,7 @@ async function revertsAcrossSplits(cluster: TestCluster, shop: Shop) {
   await split(4);
   const done = await withPause(
     { proxy, during: () => split(5) },
-    (options) => client.delete(WIDE, options),
+    (options) => client.deleteRange(WIDE, options),
   );
   await split(6);
   assertEquals(await kv.count(WIDE), 0);
@@ -178,7 +178,7 @@ async function revertsAcrossSplits(cluster: TestCluster, shop: Shop) {
 async function refusesPart(cluster: TestCluster, shop: Shop): Promise<void> {
   const { database, kv, small } = shop;
   await passedMoment(kv);
-  const done = await kv.delete(WIDE);
+  const done = await kv.deleteRange(WIDE);
   await passedMoment(kv);
   const { revision } = await kv.put(`${small[0]}a`, "");
   await cluster.call("node1", "KeyValue.Compact", { revision }, {
@@ -201,8 +201,8 @@ async function fill(kv: Client, prefix = ANN.prefix): Promise<string[]> {
 
 async function keepsNewKeys(kv: Client): Promise<void> {
   const deletes = [
-    () => kv.delete(ANN),
-    () => Promise.all(["b", "a"].map((prefix) => kv.delete({ prefix }))),
+    () => kv.deleteRange(ANN),
+    () => Promise.all(["b", "a"].map((prefix) => kv.deleteRange({ prefix }))),
     () => new Admin(kv).clear(),
   ];
   for (const empty of deletes) {
@@ -221,7 +221,7 @@ async function keepsNewKeys(kv: Client): Promise<void> {
     const left = (await kv.list(ANN).toArray())
       .filter(({ key, version }) => key !== "ann/9" || version > 1);
     assertEquals(left.map(({ key }) => key), ["ann/0", "ann/new"]);
-    assert((await kv.delete(ANN)).revision !== undefined);
+    assert((await kv.deleteRange(ANN)).revision !== undefined);
   }
 }
 
@@ -232,12 +232,12 @@ async function stopsMidway(kv: Client): Promise<void> {
   const stop = new AbortController();
   const options = { signal: stop.signal, onProgress: () => stop.abort() };
   const error = await assertRejects(
-    () => kv.delete(ANN, options),
+    () => kv.deleteRange(ANN, options),
     DkvError,
     "at least 4 keys",
   );
   assertEquals([error.noEffect, error.deleted], [false, 4]);
-  const { revision, deleted, period } = await kv.delete(ANN);
+  const { revision, deleted, period } = await kv.deleteRange(ANN);
   assertEquals([revision, deleted, await cache.get("9")], [
     undefined,
     KEYS - 4,
@@ -256,7 +256,7 @@ async function stopsInBatch(kv: Client): Promise<void> {
     if (batch!.sinceRevision > 0) stop.abort();
   });
   const { period } = await assertRejects(
-    () => kv.delete(ANN, { signal: stop.signal }),
+    () => kv.deleteRange(ANN, { signal: stop.signal }),
     DkvError,
   );
   await new History(kv).revert({ ...ANN, ...period! });
@@ -300,7 +300,7 @@ async function sparesWritesBetweenBatches(
     Promise.all([kv.put("ann/between", ""), kv.put("ann/9", "updated")]);
   const { period } = await withPause(
     { proxy, during },
-    (options) => slow.delete(ANN, options),
+    (options) => slow.deleteRange(ANN, options),
   );
   assertEquals(await kv.count(ANN), 1);
   await new History(kv).revert({ ...ANN, ...period!, deletedOnly: true });
@@ -313,7 +313,7 @@ async function endsBeforeClose(
   database: TestDatabase,
 ): Promise<void> {
   const closing = await database.connect();
-  await Promise.all([closing.delete({ prefix: "a" }), closing.close()]);
+  await Promise.all([closing.deleteRange({ prefix: "a" }), closing.close()]);
   assertEquals(await kv.count(ANN), 0);
 }
 
@@ -335,7 +335,7 @@ async function followsSplit(
   };
   const all = { prefix: "us" };
   const [{ deleted, period }] = await Promise.all([
-    slow.delete(all, { onProgress }),
+    slow.deleteRange(all, { onProgress }),
     slow.put("usual", ""),
   ]);
   await split;
@@ -353,7 +353,7 @@ async function dividesArray(kv: Client): Promise<void> {
   const keys = await fill(kv, "bob/");
   using _ = smallerLimits({ derivedBytesMax: 3000 });
   const [{ revision, deleted }] = await Promise.all([
-    kv.delete(keys),
+    kv.deleteMany(keys),
     kv.put("bob/9", ""),
   ]);
   assertEquals([revision, deleted, await kv.count({ prefix: "bob/" })], [
@@ -408,6 +408,6 @@ async function hidesCursor(cluster: TestCluster, kv: Client): Promise<void> {
     timeoutMs: 60_000,
   });
   await rejectsWith("PERMISSION_DENIED", new Admin(writer).clear());
-  assertEquals((await writer.delete(ANN)).deleted, KEYS);
+  assertEquals((await writer.deleteRange(ANN)).deleted, KEYS);
   assert(!received.includes(ANN.prefix));
 }

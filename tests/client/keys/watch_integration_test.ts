@@ -27,7 +27,7 @@ clientSteps("watch", {
       await Promise.all(keys.map((key) => kv.put(key, value)));
       const watch = kv.watch({ prefix: "large/", withPrevious: true });
       await watch.started();
-      await kv.delete({ prefix: "large/" });
+      await kv.deleteRange({ prefix: "large/" });
       await kv.put("large/end", "");
       const seen = [];
       for await (const { key, previous } of watch) {
@@ -46,7 +46,7 @@ clientSteps("watch", {
       const value = new Uint8Array(100_000);
       // Several times the size of the client's buffer, before the first change is consumed.
       for (let at = 0; at < 120; at++) await kv.put(`w/${at % 10}`, value);
-      await kv.delete({ prefix: "w/" });
+      await kv.deleteRange({ prefix: "w/" });
       await kv.put("w/end", "");
       const changes = await takeUntil(watch, "w/end");
       assertEquals(changes.length, 120 + 10 + 1);

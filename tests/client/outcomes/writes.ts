@@ -85,7 +85,8 @@ const KEYS = scenarios(async ({ kv }) => {
 }, {
   "KeyValue.put": (kv) => kv.put("a", "6"),
   "KeyValue.putIfAbsent": (kv) => kv.putIfAbsent("c", ""),
-  "KeyValue.delete": (kv) => kv.delete(["a", "b"]),
+  "KeyValue.delete": (kv) => kv.delete("a"),
+  "KeyValue.deleteMany": (kv) => kv.deleteMany(["a", "b"]),
   "LowLevel.transact": (kv) =>
     new LowLevel(kv).transact({ then: [{ type: "delete", key: "a" }] }),
   "KeyValue.transaction": (kv) =>
@@ -118,6 +119,9 @@ const COLLECTIONS = scenarios(async ({ kv }) => {
   "Collection.update": (collection) =>
     collection.update("a", (old) => old! + 1),
   "Collection.delete": (collection) => collection.delete("a"),
+  "Collection.deleteMany": (collection) => collection.deleteMany(["a"]),
+  "Collection.deleteRange": (collection) =>
+    collection.deleteRange({ prefix: "a" }),
   "Collection.expire": (collection) => collection.expire("a", ttlMs),
 });
 
@@ -176,7 +180,7 @@ const QUERY_DELETE = scenarios(async ({ kv, cleanup }) => {
   for (const n of [1, 2]) await kv.put(`${n}`, `{"n":${n}}`);
   return [kv, () => keysOf(kv)];
 }, {
-  "KeyValue.delete in batches": (kv) => kv.delete({ prefix: "" }),
+  "KeyValue.deleteRange in batches": (kv) => kv.deleteRange({ prefix: "" }),
   "IndexQueries.delete": (kv) =>
     new LowLevel(kv).indexes.delete(UNIQUE, { range: {} }),
 });
@@ -392,7 +396,9 @@ const SHARDS = scenarios(async ({ client, name, cleanup }) => {
   const kv = cleanup.use(await connect(client.endpoints, { database: name }));
   await Promise.all([..."abcdefgh"].map((key) => kv.put(key, "")));
   return [kv, () => keysOf(kv)];
-}, { "KeyValue.delete in all shards": (kv) => kv.delete({ prefix: "" }) });
+}, {
+  "KeyValue.deleteRange in all shards": (kv) => kv.deleteRange({ prefix: "" }),
+});
 
 const DECLARED_INDEXES = scenarios(async ({ client, name, cleanup }) => {
   await client.databases.create(name, { shards: 2 });
@@ -626,7 +632,7 @@ const HISTORY = scenarios(async ({ kv }) => {
 function deletedKeys(length: number) {
   return async ({ kv }: Stage): Promise<[number, () => Promise<unknown>]> => {
     await Promise.all(Array.from({ length }, (_, at) => kv.put(`${at}`, "")));
-    return [(await kv.delete({ prefix: "" })).revision!, () => keysOf(kv)];
+    return [(await kv.deleteRange({ prefix: "" })).revision!, () => keysOf(kv)];
   };
 }
 

@@ -44,10 +44,11 @@ const EXEMPT: Record<string, Record<string, string>> = {
     Watch: "started synced next return",
   },
   "only adds to a commit, which has a scenario": {
-    Atomic: "check guard put delete increment min max append rename enqueue",
-    AtomicOperation: "check mutate sum min max set delete enqueue",
-    CollectionTx: "put putIfAbsent update delete",
-    Tx: "put putIfAbsent increment delete enqueue guard",
+    Atomic:
+      "check guard put delete deleteRange increment min max append rename enqueue",
+    AtomicOperation: "check mutate sum min max set delete deleteRange enqueue",
+    CollectionTx: "put putIfAbsent update delete deleteMany",
+    Tx: "put putIfAbsent increment delete deleteMany deleteRange enqueue guard",
   },
   "makes one write that has a scenario, and passes on its outcome": {
     DkvSaver: "put putWrites deleteThread",

@@ -244,7 +244,7 @@ clientSteps("queue", {
     await received(queue, 1);
     await queue.enqueue("waiting");
     assertEquals(await kv.count(), 1);
-    await kv.delete({ prefix: "" });
+    await kv.deleteRange({ prefix: "" });
     await runOn(cluster, "revert", "--prefix=app/", `--revision=${revision}`);
     assertEquals((await kv.get("setting"))?.text(), "good");
     const texts = Array.fromAsync(queue.messages("ready"), (one) => one.text());

@@ -161,7 +161,7 @@ clientSteps("lock", {
       assertEquals(await keysOf(client, { reverse: true }), ["app/user/ann"]);
       assertEquals(await client.count({ prefix: "" }), 1);
       const end = new Uint8Array(40).fill(0xff);
-      assertEquals((await client.delete({ range: { end } })).deleted, 1);
+      assertEquals((await client.deleteRange({ range: { end } })).deleted, 1);
       assertEquals(await kv.tryLock("user/ann"), null);
       assert((await kv.atomic().guard(lock.guard).put("a", "").commit()).ok);
 

@@ -40,7 +40,7 @@ async function send(
     case "delete":
       return void await notes.delete(key);
     case "clear":
-      return tx.delete({
+      return tx.deleteRange({
         range: { start: `random/${range.start}`, end: `random/${range.end}` },
       });
     case "get":
@@ -114,7 +114,7 @@ clientSteps("runs of transactions", {
               all.map((one) => send(one, { tx, notes: notes.in(tx) })),
             )
           );
-        await notes.delete({ prefix: "" });
+        await notes.deleteRange({ prefix: "" });
         await commit(before);
         let runs = 0;
         const answers = await kv.transaction(async (tx) => {
@@ -152,7 +152,7 @@ clientSteps("runs of transactions", {
         await count();
         await view.put("new", { tags: [1] });
         await view.put("b", { tags: [2] });
-        tx.delete({ range: { start: "edits/c", end: "edits/e" } });
+        tx.deleteRange({ range: { start: "edits/c", end: "edits/e" } });
         tx.increment("edits/visits");
         await count();
         if (seen.length > 4) return;
@@ -185,8 +185,8 @@ clientSteps("runs of transactions", {
     await Promise.all([..."abcde"].map((key) => kv.put(key, "")));
     let runs = 0;
     await kv.transaction(async (tx) => {
-      tx.delete({ prefix: "b" });
-      tx.delete({ prefix: "d" });
+      tx.deleteRange({ prefix: "b" });
+      tx.deleteRange({ prefix: "d" });
       tx.put("d2", "");
       const keys = (reverse: boolean) =>
         Array.fromAsync(tx.list({ reverse }), ({ key }) => key);

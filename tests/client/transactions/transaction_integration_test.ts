@@ -61,7 +61,7 @@ clientSteps("transactions", {
     await times(4, (at) => kv.put(`k/${at}`, "old"));
     const seen = await kv.transaction(async (tx) => {
       tx.put("k/9", "gone");
-      tx.delete({ range: { start: "k/1" } });
+      tx.deleteRange({ range: { start: "k/1" } });
       tx.put("k/2", "new");
       tx.delete("k/5");
       tx.put("k/5", "new");
@@ -94,7 +94,7 @@ clientSteps("transactions", {
       [() => kv.put("r/5", ""), 1],
     ];
     for (const [disturb, attempts] of cases) {
-      await kv.delete({ prefix: "r/" });
+      await kv.deleteRange({ prefix: "r/" });
       await times(3, (at) => kv.put(`r/${2 + 2 * at}`, "", { ttlMs: HOUR_MS }));
       const read = (tx: Tx) => keysOf(tx.list({ prefix: "r/", limit: 2 }));
       assertEquals(
@@ -286,11 +286,11 @@ clientSteps("transactions", {
 
   "any three writes of a key have the same effect in a transaction as outside":
     async (kv) => {
-      type Writer = Pick<Tx, "put" | "delete" | "increment">;
+      type Writer = Pick<Tx, "put" | "delete" | "deleteRange" | "increment">;
       const writes: ((writer: Writer) => unknown)[] = [
         (writer) => writer.put("n", "5"),
         (writer) => writer.delete("n"),
-        (writer) => writer.delete({ prefix: "" }),
+        (writer) => writer.deleteRange({ prefix: "" }),
         (writer) => writer.increment("n", { by: -2 }),
         (writer) => writer.increment("n", { by: 30n, ttlMs: HOUR_MS }),
       ];
@@ -517,7 +517,7 @@ clientSteps("transactions", {
       mirror.list().length,
     ], [7, 7, 7]);
     assertEquals(mirror.get("6")?.born, born(0));
-    await users.delete({ prefix: "" });
+    await users.deleteRange({ prefix: "" });
     assertEquals(await kv.count(), 0);
   },
 

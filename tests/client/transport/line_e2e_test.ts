@@ -63,7 +63,7 @@ const BURSTS: Record<string, (kv: Client) => Promise<unknown>[]> = {
     increment(kv, "last"),
     kv.lease({ ttlMs: 60_000 }),
     kv.count({ prefix: "none/" }),
-    kv.delete({ prefix: "none/" }),
+    kv.deleteRange({ prefix: "none/" }),
   ],
   "puts that all wait in the socket": (kv) =>
     times(600, (at) => kv.put(`large/${at}`, LONG.repeat(10))),

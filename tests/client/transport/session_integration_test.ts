@@ -158,7 +158,9 @@ async function retriedWritesOfKeys(direct: Client, lose: Lose): Promise<void> {
 
   const { revision: fromRevision } = await direct.put("job/2", LARGE);
   const entries = await Array.fromAsync(direct.list({ prefix: "job/" }));
-  const deleted = await lose((kv) => kv.delete({ prefix: "job/" }, options));
+  const deleted = await lose((kv) =>
+    kv.deleteRange({ prefix: "job/" }, options)
+  );
   assertEquals(deleted.previous, entries);
   const range = { start: encode("job/"), end: encode("job0") };
   const revert = { range, fromRevision, toRevision: deleted.revision! };

@@ -153,7 +153,7 @@ smallDisksTest(
       await kv.put("small", "");
     }
     for (let more = 0; more < 10; more++) await put();
-    await kv.delete({ prefix: "logs/" });
+    await kv.deleteRange({ prefix: "logs/" });
     assertEquals((await runOn(cluster, "compact")).code, 0);
     await eventually(
       "the node has space",

@@ -190,7 +190,7 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await kv.put("crm/c/1", '{"changed":true}');
     await tab.press("Refresh");
     await tab.see("changed", table);
-    await kv.delete({ prefix: "crm/" });
+    await kv.deleteRange({ prefix: "crm/" });
   },
 
   async "see records first, sort them, and find a date"({ kv, tab, dkv }) {
@@ -226,7 +226,7 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     const command = await tab.page.locator(".command code").innerText();
     assertEquals(await dkv(`${command} --keys-only`), "trips/b\n");
     await kv.indexes.drop(index);
-    await kv.delete({ prefix: "trips/" });
+    await kv.deleteRange({ prefix: "trips/" });
   },
 
   async "create, edit with a conflict, and delete"({ kv, tab }) {
@@ -317,7 +317,7 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     }
     await tab.see("There are no indexes for this folder");
     assertEquals(await kv.indexes.list(), []);
-    await kv.delete({ prefix: "staff/" });
+    await kv.deleteRange({ prefix: "staff/" });
   },
 
   async "query a partial index that ignores case, and delete by a query"(
@@ -374,7 +374,7 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await kv.put("tasks/new", "{}");
     assertEquals(await dkv(command), "1 record deleted\n");
     await tab.act("Drop the index owner", "Drop", { "to confirm": "owner" });
-    await kv.delete({ prefix: "tasks/" });
+    await kv.deleteRange({ prefix: "tasks/" });
   },
 
   async "format JSON, change a TTL, rename, and see what others do"(
@@ -419,7 +419,7 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await kv.put("cfg:b", "changed elsewhere");
     await tab.see("changed elsewhere");
     await tab.assertAccessible();
-    await kv.delete({ prefix: "cfg:" });
+    await kv.deleteRange({ prefix: "cfg:" });
     await tab.see("This key doesn't exist.");
     await tab.page.locator(".tree").getByText("cfg:").waitFor({
       state: "hidden",
@@ -515,7 +515,7 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
       (_, at) => `t${at < 20 ? at : 0}/${at}`,
     );
     await Promise.all(keys.map((key) => wide.put(key, "")));
-    const { period } = await wide.delete({ prefix: "t" });
+    const { period } = await wide.deleteRange({ prefix: "t" });
     await wide.put("t1/new", "");
     await tab.go(`history?database=wide&prefix=t&at=${+period!.since - 1}`);
     await tab.see(/^1 created/);

@@ -54,7 +54,7 @@ async function keys(kv, { LowLevel }) {
   expect(await kv.ttl("n") > 0, true);
   const { cursor } = await kv.page({ limit: 2 });
   expect((await kv.page({ cursor })).entries.length, 3);
-  await kv.delete(["large", "é"]);
+  await kv.deleteMany(["large", "é"]);
   expect((await all(kv.list())).map(({ key }) => key), ["a", "c", "n"]);
   expect(await kv.count(), 3);
   expect(

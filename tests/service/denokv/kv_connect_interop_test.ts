@@ -345,7 +345,7 @@ async function underLoad(
   { sumUrls, checkUrls, watch }: Load = {},
 ): Promise<void> {
   await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
-  await kv.delete({ prefix: "denokv/" });
+  await kv.deleteRange({ prefix: "denokv/" });
   await using balancer = new Balancer(urlsOf(cluster, cluster.ids));
   const { url = balancer.url, clients: names = await clients() } = watch ?? {};
   const [add, check] = await Promise.all([

@@ -49,7 +49,7 @@ async function main(): Promise<number> {
     const args = [`${seed}`, `${sequences}`, ...urls];
     console.log(`Deno.openKv: ${(await run("differ.ts", { args })).trim()}`);
     await using kv = await connect(cluster.addresses, { timeoutMs: 60_000 });
-    await kv.delete({ prefix: "" });
+    await kv.deleteRange({ prefix: "" });
     const ours = await run("differ.ts", {
       args: [`${seed}`, `${sequences}`, cluster.addresses.join()],
       client: "dkv",

@@ -22,7 +22,7 @@ const kvConnect = {};
 
 async function clear(cluster: TestCluster): Promise<void> {
   await using kv = await open(cluster);
-  await kv.delete({ prefix: "" });
+  await kv.deleteRange({ prefix: "" });
 }
 
 clusterTest("openKv: behaves like Deno's own store", {}, async (cluster) => {

@@ -136,7 +136,7 @@ async function checkObserver(client: GrpcClient, addresses: string[]) {
   const { lease } = await new LowLevel(kv).grant({ ttlMs: 600_000 });
   await kv.put("e/a", "first", { lease });
   await eventually("a leader", () => observed.length === 1);
-  await kv.delete({ prefix: "e/" });
+  await kv.deleteRange({ prefix: "e/" });
   await kv.put("e/b", "second", { lease });
   await eventually("the next leader", () => observed.length === 2);
   assertEquals(observed.join(), "first,second");

@@ -21,7 +21,7 @@ const client = await connect(undefined, {
   timeoutMs: 60_000,
 });
 const checkpointer = new DkvSaver({ client });
-beforeEach(async () => void await client.delete({ prefix: "langgraph:" }));
+beforeEach(async () => void await client.deleteRange({ prefix: "langgraph:" }));
 afterAll(() => client.close());
 
 const threadOf = (thread_id) => ({ configurable: { thread_id } });
