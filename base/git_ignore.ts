@@ -5,22 +5,28 @@
  * @module
  */
 
-import { existsSync } from "node:fs";
+import { existsSync, readdirSync } from "node:fs";
 import { writeText } from "./files.ts";
 
 /**
- * Writes a `.gitignore` into a directory, unless the directory has one. Git then ignores all its
- * files. In a directory that may also have the user's files, pass the name of dkv's file as `only`.
+ * Hides a directory from Git before dkv writes its first file there. Does nothing unless the
+ * directory is empty: with `--data .`, Git would otherwise ignore the user's whole project.
  */
-export function hideFromGit(
-  directory: string,
-  { only }: { only?: string } = {},
-): void {
-  const path = `${directory}/.gitignore`;
-  const patterns = only === undefined ? "*" : `/.gitignore\n/${only}`;
+export function hideDirectoryFromGit(directory: string): void {
+  if (readdirSync(directory).length === 0) writeGitIgnore(directory, ["*"]);
+}
+
+/** Hides one file from Git, unless its directory has a `.gitignore` already. */
+export function hideFileFromGit(directory: string, name: string): void {
+  if (existsSync(`${directory}/.gitignore`)) return;
+  writeGitIgnore(directory, ["/.gitignore", `/${name}`]);
+}
+
+function writeGitIgnore(directory: string, patterns: readonly string[]): void {
+  const text = `# Written by dkv.\n${patterns.join("\n")}\n`;
   try {
-    if (!existsSync(path)) writeText(path, `# Written by dkv.\n${patterns}\n`);
+    writeText(`${directory}/.gitignore`, text);
   } catch {
-    // A node must also start on a full disk. Other faults show at the next write that matters.
+    // dkv doesn't need the file. If the disk is full or read-only, the next write reports that.
   }
 }

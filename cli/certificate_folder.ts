@@ -16,7 +16,7 @@ import { existsSync, statSync } from "node:fs";
 import { isIpAddress } from "../base/address.ts";
 import type { Config } from "../base/config.ts";
 import { makeDirectory, writeTexts } from "../base/files.ts";
-import { hideFromGit } from "../base/git_ignore.ts";
+import { hideDirectoryFromGit } from "../base/git_ignore.ts";
 import {
   certificatesIn,
   certificateWithKey,
@@ -322,7 +322,7 @@ export class CertificateFolder {
   #write(name: string, files: Readonly<Record<string, string>>): void {
     const directory = `${this.path}/${name}`;
     makeDirectory(directory);
-    hideFromGit(directory);
+    hideDirectoryFromGit(directory);
     // Certificates come last, because a repeated command takes a folder with its certificate for
     // complete.
     const first = Object.entries(files).filter(([file]) =>

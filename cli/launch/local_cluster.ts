@@ -16,7 +16,7 @@ import { joinHostPort, PORT_MAX, splitHostPort } from "../../base/host_port.ts";
 import { type Config, readConfig, readConfigJson } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
 import { writeJson } from "../../base/files.ts";
-import { hideFromGit } from "../../base/git_ignore.ts";
+import { hideFileFromGit } from "../../base/git_ignore.ts";
 import { LIMITS } from "../../base/limits.ts";
 
 export interface LocalClusterOptions {
@@ -64,7 +64,7 @@ export function localConfig(
     const next = { address: nextAfter(address), http: http && nextAfter(http) };
     nodes.push({ id, ...next, zone });
   }
-  hideFromGit(data, { only: "nodes.json" });
+  hideFileFromGit(data, "nodes.json");
   writeJson(path, { ...file, nodes });
   return readConfig(path);
 }

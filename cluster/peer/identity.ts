@@ -49,7 +49,7 @@ import {
   unlessFull,
   writeJson,
 } from "../../base/files.ts";
-import { hideFromGit } from "../../base/git_ignore.ts";
+import { hideDirectoryFromGit } from "../../base/git_ignore.ts";
 import type { MemberId } from "../../replicate/message.ts";
 import {
   checkDirectoryFormat,
@@ -168,7 +168,7 @@ export function openIdentity(options: IdentityOptions): Identity {
   // Check the format before the fields, because another format may have other fields.
   if (!isEmpty) checkDirectoryFormat(directory, format);
   keepOthersOut(directory);
-  hideFromGit(directory);
+  hideDirectoryFromGit(directory);
   if (!isEmpty) return checkIdentity(checked(path, json, IDENTITY), options);
   for (const { name } of Deno.readDirSync(directory)) {
     if (DATA_REGEXP.test(name)) {

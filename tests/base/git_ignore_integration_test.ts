@@ -41,3 +41,23 @@ needs(
     assertEquals(Deno.readTextFileSync(own), "# Mine\n*\n");
   },
 );
+
+needs(
+  CLUSTER_NEEDS,
+  "git ignore: Git still sees the user's files in a directory that a node shares with them",
+  async () => {
+    await using dir = await tempDir();
+    const git = (...args: string[]) =>
+      outputOf(args, { command: "git", cwd: dir.path });
+    await git("init");
+    Deno.writeTextFileSync(`${dir.path}/app.js`, "");
+    const nodes = [{ id: "node1", address: freeAddresses(1)[0]! }];
+    await using _ = await startNode({
+      id: "node1",
+      nodes,
+      directory: dir.path,
+    });
+
+    assertEquals(await git("status", "--porcelain", "app.js"), "?? app.js\n");
+  },
+);
