@@ -194,6 +194,7 @@ needs(
       const built = builtInto(binary);
       assertEquals(built.flags, nodeFlags({ config, id, dataDir }).sort());
       assert(built.flags.includes(`--allow-write=${dataDir}`));
+      assert(built.flags.join().includes(`,${dir.path}/data/certs/${id},`));
       replaceWithScript(binary, built);
     }
     const general = { args: [], main: "cli/main.ts", flags: ["-P=dkv"] };
@@ -203,7 +204,12 @@ needs(
     const { code, stderr } = await outcomeOf(["-ec", step!], {
       command: "bash",
       cwd: dir.path,
-      env: { DKV_ENDPOINTS: nodes.map(({ address }) => address).join() },
+      env: {
+        DKV_ENDPOINTS: nodes.map(({ address }) => address).join(),
+        // A node that read these variables would refuse to start.
+        DKV_SETTINGS: "unknown=1",
+        DKV_TLS_CA: "missing.crt",
+      },
     });
     assertEquals(code, 0, stderr);
   },
