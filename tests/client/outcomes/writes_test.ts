@@ -46,7 +46,7 @@ const EXEMPT: Record<string, Record<string, string>> = {
   "only adds to a commit, which has a scenario": {
     Atomic:
       "check guard put delete deleteRange increment min max append rename enqueue",
-    AtomicOperation: "check mutate sum min max set delete deleteRange enqueue",
+    AtomicOperation: "check mutate sum min max set delete enqueue",
     CollectionTx: "put putIfAbsent update delete deleteMany",
     Tx: "put putIfAbsent increment delete deleteMany deleteRange enqueue guard",
   },
