@@ -43,6 +43,11 @@ async function tryOneNode(project: string): Promise<void> {
   const script = `deno run --check --allow-net app.ts
     deno task dkv -- get seats/14C --endpoints ${address}`;
   assertEquals((await runIn(project, script)).trim(), "reserved\nann");
+
+  // A backup in vendor/ would be committed without anyone noticing.
+  await runIn(project, `deno task dkv backup shop.bak --endpoints ${address}`);
+  assertEquals(await runIn(project, "find . -name shop.bak"), "./shop.bak\n");
+  Deno.removeSync(`${project}/shop.bak`);
 }
 
 needs(
