@@ -17,6 +17,8 @@ import type {
   DeleteRangeOptions,
   DeleteResult,
 } from "../operations/operation.ts";
+import { changesOf } from "./key_changes.ts";
+import { outsideWriteNoter } from "./outside_writes.ts";
 import type { Prefix } from "../calls/prefix.ts";
 import type { Rerouted } from "../databases/rerouting.ts";
 import type { Entry } from "../calls/result.ts";
@@ -112,11 +114,15 @@ export class RangeDelete {
     const batch = returnPrevious ? undefined : { sinceRevision, requiresRead };
     const { pipeline } = shardHash === null ? shard : shards.at(shardHash);
     const request = { type: "delete", range, returnPrevious, batch } as const;
+    const note = outsideWriteNoter(shards);
     return pipeline.submit(request, {
       write: true,
       shardHash,
       targets: [range],
-      convert: (response) => response,
+      convert(response) {
+        note?.(changesOf(request, response));
+        return response;
+      },
       hasTurn: hasTurn || sinceRevision > 0,
       timeoutMs,
       signal,

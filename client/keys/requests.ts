@@ -52,6 +52,8 @@ import type { PipelineResponse } from "../transport/pipeline.ts";
 import type { Owner } from "../databases/shard_owner.ts";
 import { Prefix } from "../calls/prefix.ts";
 import { QUEUE_CLIENT } from "../operations/queue_message.ts";
+import { changesOf } from "./key_changes.ts";
+import { outsideWriteNoter } from "./outside_writes.ts";
 import { HistoryHold } from "./history_hold.ts";
 import { NodeAffinity } from "../transport/node_affinity.ts";
 import { type BatchedDeleteOptions, RangeDelete } from "./range_delete.ts";
@@ -228,6 +230,18 @@ export class Requests {
       },
   ): Promise<Result> {
     const { shards } = this, { turns } = shards;
+    const note = options.write && outsideWriteNoter(shards);
+    if (note) {
+      // The program may reuse its buffers before the response arrives.
+      const sent = copyPlainData(request), { convert } = options;
+      options = {
+        ...options,
+        convert(response) {
+          note(changesOf(sent, response));
+          return convert(response);
+        },
+      };
+    }
     const mustWait = options.complete ||
       !this.hasTurn && turns.isTaken(options.targets);
     if (!mustWait) {

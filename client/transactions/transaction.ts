@@ -45,6 +45,7 @@ import {
   QUEUE_PATH,
   type QueueTarget,
 } from "../operations/queue_message.ts";
+import { OutsideWrites } from "../keys/outside_writes.ts";
 import type { Requests } from "../keys/requests.ts";
 import type { CollectionIndexes } from "../operations/required_indexes.ts";
 import type { Entry } from "../calls/result.ts";
@@ -378,6 +379,7 @@ async function runUntilCommitted<Result>(
   deadline ??= requests.deadline(options);
   commit ??= (request, left) => root.transact(request, left);
   const contender = requests.contender(deadline);
+  const outsideWrites = new OutsideWrites(root.shards, "transaction");
   let previous: TransactionRun | undefined;
   try {
     for (let conflicts = 0;; conflicts++) {
@@ -390,7 +392,7 @@ async function runUntilCommitted<Result>(
       };
       let done: { result: Result } | undefined;
       try {
-        done = await deadline.wait(runAll());
+        done = await deadline.wait(outsideWrites.watch(runAll));
       } catch (error) {
         if (!run.isOvertaken) throw error;
       } finally {
@@ -400,6 +402,7 @@ async function runUntilCommitted<Result>(
       if (done && !run.isOvertaken && await observe(run.commit())) {
         return { value: done.result, revision: run.committedRevision };
       }
+      outsideWrites.noteConflict((changes) => run.findOutdated(changes));
       deadline.noteConflict(startMs, run.describeConflict(previous));
       previous = run;
       // A write that has the turn of its key must not wait for other transactions: their reads of
@@ -413,6 +416,7 @@ async function runUntilCommitted<Result>(
       await deadline.wait(delay(pauseMs, options.signal));
     }
   } finally {
+    outsideWrites.end();
     contender.leave();
   }
 }

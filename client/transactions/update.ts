@@ -27,6 +27,9 @@ import {
   type Value,
 } from "../calls/keys.ts";
 import type { Operation, Transaction } from "../operations/operation.ts";
+import { netChanges, type StoreChange } from "../keys/key_changes.ts";
+import { OutsideWrites } from "../keys/outside_writes.ts";
+import { includes } from "../calls/span.ts";
 import type { Requests } from "../keys/requests.ts";
 import type { RequiredIndexes } from "../operations/required_indexes.ts";
 import { Deadline } from "../transport/deadline.ts";
@@ -98,16 +101,22 @@ class Update {
   async run(change: Updater): Promise<Outcome> {
     const place = this.#place;
     const contender = this.#requests.contender(this.#deadline);
+    const outsideWrites = new OutsideWrites(this.#requests.shards, "update");
     try {
       if (place.isFirst) this.#startTimeout();
       let old = await (place.isFirst ? this.#read() : this.#waitForState());
       while (true) {
-        const value = await this.#changed(old, change);
+        const value = await outsideWrites.watch(() =>
+          this.#changed(old, change)
+        );
         const { succeeded, state } = await this.#write(old, value);
         // The caller gets a copy, because the next update may still need the value.
         if (succeeded) {
           return { value: value.slice(), revision: state!.modRevision };
         }
+        outsideWrites.noteConflict((changes) =>
+          this.#findOutdated(old, changes)
+        );
         const hasWaited = !place.isFirst &&
           await contender.waitForOthers({ keys: [this.#name] });
         // The failed write has read the key, which saves a get unless the update has waited since.
@@ -116,9 +125,24 @@ class Update {
         old = hasWaited ? await this.#read() : state;
       }
     } finally {
+      outsideWrites.end();
       place.end();
       contender.leave();
     }
+  }
+
+  /** The name of the key, if these changes have outdated its state `old`. */
+  #findOutdated(
+    old: KeyState,
+    changes: readonly StoreChange[],
+  ): string | undefined {
+    const { keys, spans } = netChanges(changes, old?.modRevision ?? 0);
+    const isDeleted = old !== null &&
+      spans.some(({ span, selection }) =>
+        !selection && includes(span, this.#name)
+      );
+    const isChanged = keys.some(({ name }) => name === this.#name);
+    return isChanged || isDeleted ? this.#name : undefined;
   }
 
   /** Counts the client's timeout from now, unless the call has its own timeout. */

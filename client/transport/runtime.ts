@@ -5,6 +5,7 @@
  * @module
  */
 
+import { AsyncLocalStorage } from "node:async_hooks";
 import { hostname } from "node:os";
 import process from "node:process";
 import { createSecureContext } from "node:tls";
@@ -17,6 +18,19 @@ export { SocketChannel as DefaultChannel } from "./socket_channel.ts";
 
 /** Certificates, as text or bytes. */
 type Pems = Partial<Record<"ca" | "cert" | "key", string | Uint8Array>>;
+
+/** A value that follows the calls of a function, also across `await`. */
+export interface AsyncContext<Value> {
+  run<Result>(value: Value, body: () => Result): Result;
+  getStore(): Value | undefined;
+  /** Stops following calls until the next `run`. */
+  disable(): void;
+}
+
+/** Undefined in a runtime that has no async context. */
+export function createAsyncContext<Value>(): AsyncContext<Value> | undefined {
+  return new AsyncLocalStorage<Value>();
+}
 
 export function emitWarning(text: string): void {
   process.emitWarning(text);

@@ -33,6 +33,9 @@ export function emitWarning(text: string): void {
 
 export function variable(): undefined {}
 
+/** Returns no context, because browsers have no `AsyncLocalStorage`. */
+export function createAsyncContext(): undefined {}
+
 /** A page or an edge function uses only the addresses that it names: others may be blocked. */
 export function mayConnect(): boolean {
   return false;

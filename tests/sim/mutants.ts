@@ -36,6 +36,22 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "",
   },
   {
+    name: "outside-write-repeats",
+    test: "tests/client/keys/outside_writes_integration_test.ts",
+    what: "a function that conflicts with itself runs until its timeout",
+    file: "client/keys/outside_writes.ts",
+    find: "this.#hasOutdatedItself = name !== undefined;",
+    replace: "",
+  },
+  {
+    name: "outside-write-blamed-at-once",
+    test: "tests/client/keys/outside_writes_integration_test.ts",
+    what: "one run that conflicts with itself ends its transaction",
+    file: "client/keys/outside_writes.ts",
+    find: "name !== undefined && this.#hasOutdatedItself",
+    replace: "name !== undefined",
+  },
+  {
     name: "batch-deletes-new-keys",
     test: "tests/store/delete_batch_test.ts",
     what:
