@@ -126,7 +126,7 @@ Deno.test("sim: full disks pause the expiry, and reads hide the expired keys", a
     "leases ended late",
     "reads in a backlog",
   ].map((what) => `expiry: ${what}`);
-  await mustReach(events, { ...changes, seeds: [47] });
+  await mustReach(events, { ...changes, seeds: [16] });
 });
 
 Deno.test("sim: crashes between the steps of an entry", async () => {
