@@ -70,6 +70,7 @@ import {
   type Restore,
   restoringError,
 } from "./store/restore.ts";
+import { refusalOfLongKey } from "./store/key_limit.ts";
 import { type ErrorResult, type Result, resultBytes } from "./store/result.ts";
 import type { Rows, StoreState } from "./store/rows.ts";
 import type { IndexReader } from "./store/indexes/index_reader.ts";
@@ -499,6 +500,8 @@ export class Store {
     if (isOutdated && usesData(footprint)) return replacedError(DEFAULT);
     const misplaced = this.ownership.refusalOfWrite(request, footprint, caller);
     if (misplaced !== null) return misplaced;
+    const tooLong = refusalOfLongKey(request, { footprint, store: this });
+    if (tooLong !== null) return tooLong;
     const context = { store: this.#parts, at, footprint, deferReads };
     const check = this.refusalOf(footprint, caller, access);
     return andThen(check, (refusal) => refusal ?? this.#run(request, context));

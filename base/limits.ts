@@ -34,6 +34,11 @@ const FRAME_BYTES = REQUEST_BYTES + BATCH_BYTES + 3 * MIB;
 export const LIMITS = {
   // -------------------------------- Sizes and counts that are refused
 
+  /**
+   * A key that a write stores, with its prefix, from cluster version 14 on. Longer keys of dkv
+   * 0.3.0 can still be read, renamed, deleted, reverted and restored.
+   */
+  keyBytesMax: 4 * KIB,
   /** A value, also after an `append`. */
   valueBytesMax: CLIENT_LIMITS.valueBytesMax,
   /**

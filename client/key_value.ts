@@ -79,7 +79,8 @@ export class KeyValue extends KeyReader {
 
   /**
    * Stores a value under a key. Resolves when a majority of the nodes has it on disk, with the
-   * revision of the write and the new version of the key. Key and value can have 8 MiB together.
+   * revision of the write and the new version of the key. A key can have 4 KiB, and 8 MiB with
+   * its value.
    *
    * A TTL ends by the time of day, also while the cluster is down, and no call sees the key
    * afterwards.

@@ -19,6 +19,7 @@ import {
   type ResultFor,
 } from "../store/operations/table.ts";
 import { checkTimeZones } from "../store/operations/queue.ts";
+import { refusalOfLongKey } from "../store/key_limit.ts";
 import { checkWrite, printable } from "../store/validate.ts";
 import type { Settings } from "../base/config.ts";
 import type { TimeZones } from "../base/time_zone.ts";
@@ -96,7 +97,14 @@ export interface ReplicaHandle {
 interface ServedReplica extends ParallelReader {
   readonly store: Pick<
     Store,
-    "appliedIndex" | "revision" | "state" | "restore" | "eventHistory" | "usage"
+    | "appliedIndex"
+    | "clusterVersion"
+    | "revision"
+    | "state"
+    | "restore"
+    | "eventHistory"
+    | "sessions"
+    | "usage"
   >;
   readonly configuration: Configuration;
   readonly watchers: Pick<Watchers, "add">;
@@ -351,6 +359,7 @@ export class KeyValueService {
     }
     this.admission.timeoutOf(waiter);
     checkWrite(footprint, this.settings.requestBytesMax);
+    this.#checkKeyLimit(request, footprint, waiter);
     if (request.type === "transact") {
       checkTimeZones(request.then, this.#timeZones());
       checkTimeZones(request.else, this.#timeZones());
@@ -375,6 +384,25 @@ export class KeyValueService {
     const prepare = () => this.#prepare(request, footprint, waiter);
     this.#writes.addIfAllowed(prepare, footprint, waiter);
     return false;
+  }
+
+  /**
+   * Keeps long keys out of the log. The retry of a write that was applied before the limit came
+   * into force passes, and gets that write's result. A store that has the limit has applied all
+   * such writes, which is why the store's cluster version counts here, and not the node's.
+   *
+   * @throws {DkvError} KEY_TOO_LARGE
+   */
+  #checkKeyLimit(
+    request: Request,
+    footprint: Footprint,
+    { writeId }: WriteWaiter,
+  ): void {
+    const { store } = this.#group;
+    const refusal = refusalOfLongKey(request, { footprint, store });
+    if (refusal === null) return;
+    if (writeId !== null && store.sessions.resultOf(writeId)) return;
+    throw new DkvError(refusal.code, refusal.message);
   }
 
   /** Returns a permitted write as the log needs it. Throws like `#checkSharded`. */

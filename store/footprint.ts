@@ -50,7 +50,12 @@ export type Access =
     readonly value: Uint8Array | undefined;
   }
   /** Read and write any entries of a Deno KV database. */
-  | { readonly type: "useDenoKv"; readonly database: string }
+  | {
+    readonly type: "useDenoKv";
+    readonly database: string;
+    /** The keys, with dkv's prefix, that a new message stores if it can't be delivered. */
+    readonly keysIfUndelivered?: readonly Key[];
+  }
   | {
     /** Change a queue. That needs the permission to write all keys that begin with its name. */
     readonly type: "useQueue";

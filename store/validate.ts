@@ -33,9 +33,9 @@ export function checkTarget({ key, range }: Target): void {
 }
 
 /**
- * Checks the sizes of a write's keys and values. As in etcd, each may be as large as a whole
- * request. Also refuses writes to the reserved keys of queues, which only the operations of queues
- * may change.
+ * Checks the sizes of a write's keys and values. Here, each may be as large as a whole request;
+ * `key_limit.ts` has the lower limit for the keys that a write stores. Also refuses writes to the
+ * reserved keys of queues, which only the operations of queues may change.
  */
 export function checkWrite(footprint: Footprint, bytesMax: number): void {
   const check = (what: "key" | "value", bytes: number) => {

@@ -11,6 +11,7 @@ import { DkvError, NOTHING_CHANGED } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { TimeZones } from "../../base/time_zone.ts";
 import { WORK, workToRead, workToWrite } from "../../base/work.ts";
+import { entryKey } from "../../proto/formats/denokv_keys.ts";
 import {
   denoKvDatabaseOf,
   queuePartsOf,
@@ -216,7 +217,11 @@ function add(
   };
   if (keysIfUndelivered.length === 0) return change;
   const database = denoKvDatabaseOf(queue) ?? "";
-  return all(change, { type: "useDenoKv", database });
+  return all(change, {
+    type: "useDenoKv",
+    database,
+    keysIfUndelivered: keysIfUndelivered.map((key) => entryKey(database, key)),
+  });
 }
 
 /** What a result or a progress adds to a stored message: the data, its tag and its length. */

@@ -103,7 +103,7 @@ needs(["read"], "limits: docs/limits.md has the values of the code", () => {
   }
   const rows = Deno.readTextFileSync(`${ROOT}docs/limits.md`)
     .matchAll(/\| +(\d[^|]*) \| `(\w+)`/g).toArray();
-  assertEquals(rows.length, 13);
+  assertEquals(rows.length, 14);
   for (const [, shown, name = ""] of rows) {
     assertEquals(shown, withUnit(name, values.get(name)!), name);
   }

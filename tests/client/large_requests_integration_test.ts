@@ -132,8 +132,8 @@ clientSteps("large requests", {
           kv.atomic().put("a", LARGEST).put("b", new Uint8Array(MIB)).commit(),
       ],
       [
-        "VALUE_TOO_LARGE",
-        /entryBytesMax/,
+        "KEY_TOO_LARGE",
+        /keyBytesMax/,
         () => kv.rename("photo", "k".repeat(100 * KIB)),
       ],
       [

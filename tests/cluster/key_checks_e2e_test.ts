@@ -1,6 +1,7 @@
 /** Real nodes whose merges have a defect. */
 
 import { assertEquals, assertMatch } from "@std/assert";
+import { LIMITS } from "../../base/limits.ts";
 import { existsSync } from "node:fs";
 import type { NewItem } from "../../store/lsm/stored_item.ts";
 import { CommandLine } from "../cli/command_line.ts";
@@ -14,7 +15,7 @@ import { createDatabase, type TestDatabase } from "../harness/kinds.ts";
 import { dropKey, plantMergeDefect } from "../harness/merge_defect.ts";
 
 /** Too long for the memtable of an idle replica. */
-const FILLER = "filler".repeat(1000);
+const FILLER = "filler".padEnd(LIMITS.keyBytesMax, ".");
 const FAILED = "Its reads may be wrong";
 
 /** Writes a long key, and waits until three replicas have merged it, as idle replicas do. */

@@ -336,9 +336,12 @@ function nestedComparisons(user: User, key: string): WorstRequest {
   };
 }
 
-/** Keys as long as large values. */
+/** The longest keys, which differ only at their ends. */
 async function* longKeys(user: User): AsyncGenerator<WorstRequest, void> {
-  await user.fill(times(8, (at) => put(`app/${at}`.padEnd(4 * MIB))), 1);
+  const keyOf = (at: number) =>
+    `app/${`${at}`.padStart(LIMITS.keyBytesMax - "app/".length)}`;
+  const count = Math.ceil(LIMITS.derivedBytesMax / LIMITS.keyBytesMax);
+  await user.fill(times(count, (at) => put(keyOf(at))), 100);
   yield {
     name: "a delete of long keys",
     covers: "delete KeyValue.Delete",

@@ -53,6 +53,8 @@ export interface TestClusterOptions {
    * restarted, but not killed or frozen.
    */
   readonly inProcess?: boolean;
+  /** Begin with the oldest cluster version, so that an upgrade is pending. */
+  readonly hasOldVersion?: boolean;
   /** Connect the nodes through proxies, one for each ordered pair. */
   readonly proxied?: boolean;
   /** Create certificates, with which the nodes use TLS and authentication. */
@@ -258,8 +260,13 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
     if (options.program === undefined && !options.inProcess) {
       await (packages ??= fetchPackages());
     }
+    using _version = options.hasOldVersion && options.inProcess
+      ? (await import("./old_cluster.ts")).beginWithOldVersion()
+      : null;
+    const program = options.hasOldVersion &&
+      { program: `${ROOT}tests/harness/old_cluster.ts` };
     const cluster = new TestCluster(
-      await withSuiteDefaults(options),
+      await withSuiteDefaults({ ...options, ...program }),
       await tempDir(),
     );
     try {

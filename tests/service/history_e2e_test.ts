@@ -540,7 +540,7 @@ clusterTest(
 
 clusterTest(
   "history: unusual keys neither mislead nor block the commands",
-  { ...ONE_NODE, settings: SMALL_REQUESTS },
+  { ...ONE_NODE, hasOldVersion: true, settings: SMALL_REQUESTS },
   async (cluster) => {
     await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
     const dkv = async (...args: string[]) =>
@@ -566,7 +566,8 @@ clusterTest(
       await dkv("del", "--prefix", 'denokv/x/["a"]'),
       /^1 key deleted/,
     );
-    // A transaction has this key twice, which is more than a request may have.
+    // Only an old cluster takes this key. A transaction has it twice,
+    // which is more than a request may have.
     const huge = `k${"a".repeat(1_000_000)}`;
     await kv.put(huge, "v");
     const { revision } = await kv.put("kept", "v");

@@ -28,9 +28,13 @@ import { TestClock, testOutputs } from "../cluster/group/outputs.ts";
 type SingleOptions =
   & Partial<AdminServiceOptions>
   & { nowMs?: () => number }
-  & JobOptions;
-/** By default, a job runs all its steps at once. */
-type JobOptions = { runJob?: GroupOutputs["runJob"] | undefined };
+  & OutputOptions;
+type OutputOptions = {
+  /** By default, a job runs all its steps at once. */
+  runJob?: GroupOutputs["runJob"] | undefined;
+  /** By default, the cluster has the newest version. */
+  clusterVersion?: GroupOutputs["clusterVersion"] | undefined;
+};
 
 /** The services for a replica of `default` on the node n1. */
 export function servicesOf(
@@ -78,7 +82,7 @@ export function servicesOf(
 export function singleGroup(
   wake: () => void = () => {},
   budgets?: GroupBudgets,
-  outputs: JobOptions & { wallMsOf?: (() => number) | undefined } = {},
+  outputs: OutputOptions & { wallMsOf?: (() => number) | undefined } = {},
 ): Group {
   const group = newReplica(["n1"], { wake, budgets, ...outputs });
   for (let at = 0; group.core.role !== "leader"; at++) {
@@ -92,12 +96,14 @@ export function singleGroup(
 /** Creates the empty replica n1 of a group with these voters. Its messages get lost. */
 export function newReplica(
   voters: string[],
-  { wake = () => {}, budgets, wallMsOf, initialShard, runJob }: JobOptions & {
-    wake?: () => void;
-    wallMsOf?: (() => number) | undefined;
-    budgets?: GroupBudgets | undefined;
-    initialShard?: InitialShard;
-  } = {},
+  { wake = () => {}, budgets, wallMsOf, initialShard, runJob, clusterVersion }:
+    & OutputOptions
+    & {
+      wake?: () => void;
+      wallMsOf?: (() => number) | undefined;
+      budgets?: GroupBudgets | undefined;
+      initialShard?: InitialShard;
+    } = {},
 ): Group {
   const settings = defaultSettings();
   return new Group({
@@ -119,6 +125,7 @@ export function newReplica(
       wake,
       ...wallMsOf && { wallMsOf },
       ...runJob && { runJob },
+      ...clusterVersion && { clusterVersion },
     },
   });
 }
@@ -140,7 +147,11 @@ export function startSingle(
       });
     },
     budgets,
-    { wallMsOf, runJob: options.runJob },
+    {
+      wallMsOf,
+      runJob: options.runJob,
+      clusterVersion: options.clusterVersion,
+    },
   );
   return servicesOf(group, options);
 }

@@ -361,9 +361,9 @@ clientSteps("local reads", {
     cluster,
   ) {
     await using other = await connect(cluster.addresses, { timeoutMs: 60_000 });
-    const long = "k".repeat(100_000);
+    const long = "k".repeat(4000);
     await Promise.all(
-      Array.from({ length: 140 }, (_, at) => other.put(`c/${long}${at}`, "")),
+      Array.from({ length: 3500 }, (_, at) => other.put(`c/${long}${at}`, "")),
     );
     using cache = kv.cache("c/", { ...PATIENT, bytesMax: 10_000 });
     await cached(cache, "hot");

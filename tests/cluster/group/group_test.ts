@@ -10,6 +10,7 @@ import {
   assertMatch,
   assertRejects,
 } from "@std/assert";
+import { CLUSTER_VERSION_MAX } from "../../../base/version.ts";
 import type { Request } from "../../../store/command.ts";
 import type { WriteId } from "../../../proto/generated/kvstore.ts";
 import type { Settings } from "../../../base/config.ts";
@@ -100,6 +101,7 @@ class World {
     first: readonly string[] = [],
     {
       mayQuiesce = false,
+      clusterVersion = CLUSTER_VERSION_MAX,
       largeEntries = new LargeEntries(Infinity),
       disks = MEMBERS.map((_, at) => diskWith(first[at])),
     } = {},
@@ -120,6 +122,7 @@ class World {
         tokenSecret: "",
         outputs: {
           ...testOutputs(this.clock, simpleConfiguration([...MEMBERS])),
+          clusterVersion: () => clusterVersion,
           send: (message) => this.#send(message),
           wake: () => this.#woken.add(member),
           runJob: (step) => {
@@ -1947,7 +1950,8 @@ Deno.test("group: when most disks only have room for a compaction, deletes stay 
 
 /** A leader with 100 keys of 20 KB on lease 1, and with just enough room to accept deletes. */
 function nearlyWithoutDeleteRoom() {
-  const { world, leader } = elected();
+  // Only an old cluster takes such long keys.
+  const { world, leader } = elected(new World({}, [], { clusterVersion: 13 }));
   world.finish(
     world.propose(leader, { type: "grant", lease: 1n, ttlMs: 600_000 }),
   );

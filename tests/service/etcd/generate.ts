@@ -77,7 +77,7 @@ type Kind = typeof KINDS[number] | "small";
 const LARGE_BYTES = [3000, 70_000, 500_000];
 /** The largest object of Kubernetes, and sizes above each of etcd's two limits. */
 const LIMIT_BYTES = [1_568_000, 1_600_000, 2_200_000];
-const LONG_KEYS: readonly string[] = [300, 5000, 40_000].map((bytes) =>
+const LONG_KEYS: readonly string[] = [300, 2000, 4000].map((bytes) =>
   "c".repeat(bytes)
 );
 /** The range of the many keys. Their values differ, so their order by value is certain. */

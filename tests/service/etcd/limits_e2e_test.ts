@@ -30,7 +30,7 @@ interface Response {
 }
 
 /** Of the largest keys and values. */
-const SIZES = [[40, 1_568_000], [1_000_000, 1]] as const;
+const SIZES = [[40, 1_568_000], [4096, 1]] as const;
 const VALUES = 140;
 const VALUE_BYTES = 500_000;
 

@@ -274,10 +274,10 @@ const TABLES: Steps = {
   "keys, values and transactions at the limits are accepted": async (
     { rpcs: [rpc] },
   ) => {
-    const longest = longKey.subarray(0, 5000);
+    const longest = longKey.subarray(0, LIMITS.keyBytesMax);
     await rpc.call("KeyValue.Put", {
       key: longest,
-      value: longKey.subarray(5100),
+      value: longKey.subarray(LIMITS.keyBytesMax + 100),
     });
     await rpc.call("KeyValue.Delete", { key: longest });
     await rpc.call("KeyValue.Transact", {

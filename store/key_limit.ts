@@ -1,0 +1,50 @@
+/**
+ * The limit on the length of the keys that clients store. The key index holds whole keys in its
+ * pages and caches, so a few keys of megabytes would take a node beyond its memory.
+ *
+ * dkv 0.3.0 had no such limit, so its data may have longer keys. That is why the limit applies
+ * neither to keys that a request only reads or deletes, nor to keys that it brings back.
+ *
+ * A node checks a write before the log, and the store checks it again. A node that is behind may
+ * still pass on a long key after an upgrade. Without the store's check, that write could succeed
+ * after another node has told the client that the write was refused.
+ *
+ * @module
+ */
+
+import { LIMITS } from "../base/limits.ts";
+import { hasVersion14 } from "../base/version.ts";
+import type { Request } from "./command.ts";
+import { type Access, findIn, type Footprint } from "./footprint.ts";
+import type { Key } from "./range.ts";
+import { type ErrorResult, errorResult } from "./result.ts";
+import { printable } from "./validate.ts";
+
+/** Returns KEY_TOO_LARGE if any branch of a request stores a key above the limit, or null. */
+export function refusalOfLongKey(
+  request: Request,
+  { footprint, store }: {
+    footprint: Footprint;
+    store: { readonly clusterVersion: number };
+  },
+): ErrorResult | null {
+  // The keys of these requests come from the history, not from the client.
+  if (request.type === "revert" || request.type === "undo") return null;
+  const key = hasVersion14(store) ? findIn(footprint, longKeyOf) : null;
+  if (key === null) return null;
+  return errorResult(
+    "KEY_TOO_LARGE",
+    `The key ${printable(key)} is too large: ${key.length} bytes, ` +
+      `at most ${LIMITS.keyBytesMax} (keyBytesMax)`,
+  );
+}
+
+function longKeyOf(access: Access): Key | null {
+  if (access.type === "store") return isLong(access.key) ? access.key : null;
+  if (access.type !== "useDenoKv") return null;
+  return access.keysIfUndelivered?.find(isLong) ?? null;
+}
+
+function isLong(key: Key): boolean {
+  return key.length > LIMITS.keyBytesMax;
+}
