@@ -5,6 +5,7 @@
  * @module
  */
 
+import { checkCollectionPrefix } from "./collections/collection_prefix.ts";
 import { queuePath } from "../proto/formats/queue_path.ts";
 import { CALL_OPTIONS, checkBytes, checkOptions } from "./calls/arguments.ts";
 import { Indexes } from "./indexes/indexes.ts";
@@ -82,6 +83,7 @@ export class Keyspace extends KeyValue {
    * await kv.close();
    * ```
    *
+   * @throws {TypeError} unless the prefix is empty, or ends in `/` or `:`.
    * @throws {DkvError} CROSS_SHARD for indexes in a sharded database, unless the prefix determines
    *   the shard.
    */
@@ -94,7 +96,8 @@ export class Keyspace extends KeyValue {
     schema?: StandardSchema<Input, Output>,
     options: CollectionOptions<Output, Declared> = {},
   ): Collection<Input, Output, Declared> {
-    const requests = this.prefix(prefix).#requests;
+    checkCollectionPrefix(prefix);
+    const requests = this.#requests.within(prefix);
     checkSchema(schema);
     checkOptions(options, { indexes: "object", upgrades: "array" });
     const upgrades = upgradesOf(options.upgrades);

@@ -5,6 +5,7 @@
  * @module
  */
 
+import { checkCollectionPrefix } from "../collections/collection_prefix.ts";
 import { inSteps } from "../../base/outcome.ts";
 import { decodeUtf8 } from "../../base/text.ts";
 import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
@@ -12,7 +13,6 @@ import { KEY_VALUE_ERASE_TENANT } from "../../proto/generated/kvstore_client.ts"
 import {
   CALL_OPTIONS,
   type CallOptions,
-  checkArgument,
   checkOptions,
 } from "../calls/arguments.ts";
 import { Indexes } from "../indexes/indexes.ts";
@@ -131,7 +131,7 @@ export class Tenants {
     schema?: StandardSchema<Input, Output>,
     options: CollectionOptions<Output, Declared> = {},
   ): TenantCollections<Input, Output, Declared> {
-    checkArgument("prefix", { kind: "text", value: prefix });
+    checkCollectionPrefix(prefix);
     checkSchema(schema);
     checkOptions(options, { indexes: "object", upgrades: "array" });
     const { indexes = {} } = options;

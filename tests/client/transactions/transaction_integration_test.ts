@@ -437,7 +437,7 @@ clientSteps("transactions", {
       }),
     );
     assertEquals(await sharded.count(), 0);
-    assertThrows(() => sharded.collection("user", User, { indexes: INDEXES }));
+    assertThrows(() => sharded.collection("user:", User, { indexes: INDEXES }));
     const users = usersOf(sharded.prefix("ann/"));
     await users.put("a", { email: "a" });
     assertEquals((await users.by("email").get("a"))?.score, 0);

@@ -1,0 +1,18 @@
+/**
+ * The rule for the prefix of a collection: it ends in a separator. Without the rule, the collection
+ * `user` would also have all records of the collection `userInvite`.
+ *
+ * @module
+ */
+
+import { checkArgument, describe } from "../calls/arguments.ts";
+
+/** @throws {TypeError} unless the prefix is empty, or ends in `/` or `:`. @internal */
+export function checkCollectionPrefix(prefix: string): void {
+  checkArgument("prefix", { kind: "text", value: prefix });
+  if (prefix === "" || prefix.endsWith("/") || prefix.endsWith(":")) return;
+  const [given, advised] = [prefix, `${prefix}/`].map(describe);
+  throw new TypeError(
+    `A collection's prefix must end in "/" or ":", so use ${advised}. With ${given}, it would also have the records of each collection whose prefix begins like that`,
+  );
+}

@@ -1,0 +1,48 @@
+import { assertEquals, assertThrows } from "@std/assert";
+import { clientSteps } from "../helpers.ts";
+
+const indexes = { email: { unique: true } } as const;
+const ann = { email: "ann@example.com" };
+
+clientSteps("the prefix of a collection", {
+  async "ends in a separator, so that neighbours stay apart"(kv) {
+    for (const owner of [kv, kv.prefix("app/"), kv.tenants]) {
+      assertThrows(() => owner.collection("user"), TypeError, '"user/"');
+    }
+    for (const end of "/:") {
+      await kv.collection(`userInvite${end}`).put("1", ann);
+      assertEquals(await kv.collection(`user${end}`).count(), 0);
+    }
+  },
+
+  async "may be nested, or empty"(kv) {
+    await kv.collection("user/admin/").put("ann", ann);
+    assertEquals(await kv.collection("user/").get("admin/ann"), ann);
+    assertEquals(await kv.collection("").get("user/admin/ann"), ann);
+  },
+
+  async "another prefix stays reachable, with its index"(kv) {
+    await kv.put("user1", JSON.stringify(ann));
+    const users = kv.prefix("user").collection("", undefined, { indexes });
+    assertEquals((await users.by("email").getRecord(ann.email))?.key, "1");
+    await kv.indexes.drop((await kv.indexes.list())[0]!);
+  },
+
+  async "the records of all tenants can move to a valid prefix"(kv) {
+    const { tenants } = kv;
+    const index = { prefix: "user", name: "email", fields: ["email"] };
+    await tenants.indexes.create(index);
+    await kv.put("acme/user1", JSON.stringify(ann));
+    const old = tenants.of("acme").prefix("user").collection("");
+    const users = tenants.collection("user/", undefined, { indexes }).of(
+      "acme",
+    );
+    for (const { key, value } of await old.list().toArray()) {
+      await users.put(key, value);
+      await old.delete(key);
+    }
+    await tenants.indexes.drop(index);
+    assertEquals((await users.by("email").getRecord(ann.email))?.key, "1");
+    assertEquals(await kv.count(), 1);
+  },
+});
