@@ -98,7 +98,6 @@ export type { RewriteOptions } from "./collections/rewrite.ts";
 export type {
   ListenerStatus,
   ListMessagesOptions,
-  MessageChoice,
   Queue,
   QueueStatus,
   Schedule,

@@ -96,9 +96,9 @@ const DECLARED_ACTIONS: Readonly<
       ? listMessages(cli, queues)
       : listBacklogs(cli, { client, queues }),
   retry: async (cli, queues) =>
-    await printChange(cli, "retry", await queues.retry({ all: true })),
+    await printChange(cli, "retry", await queues.retryAll()),
   drop: async (cli, queues) =>
-    await printChange(cli, "drop", await queues.drop({ all: true })),
+    await printChange(cli, "drop", await queues.dropAll()),
   status: showStatus,
   listeners: listListeners,
   pause,
@@ -289,8 +289,10 @@ async function show(
 }
 
 function change(verb: Verb): Action {
-  return async (cli, queue, id) =>
-    await printChange(cli, verb, await queue[verb](id || { all: true }));
+  return async (cli, queue, id) => {
+    const count = await (id ? queue[verb](id) : queue[`${verb}All`]());
+    return await printChange(cli, verb, count);
+  };
 }
 
 async function printChange(cli: Cli, verb: Verb, count: number) {

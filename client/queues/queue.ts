@@ -152,9 +152,6 @@ export interface ListMessagesOptions extends CallOptions {
   readonly newestFirst?: boolean;
 }
 
-/** The id of one message, or all messages that a method can change. */
-export type MessageChoice = string | { readonly all: true };
-
 const SCHEDULE_OPTIONS = {
   ...CALL_OPTIONS,
   priority: "integer",
@@ -417,7 +414,7 @@ export class Queue<
    */
   async runSchedule(name: string, options: CallOptions = {}): Promise<boolean> {
     checkArgument("name", { kind: "name", value: name });
-    return await this.#change("runSchedule", name, options) > 0;
+    return await this.#changeOne("runSchedule", name, options) > 0;
   }
 
   /** Returns the first 1000 schedules, sorted by name. */
@@ -480,28 +477,43 @@ export class Queue<
     } while (start.length > 0);
   }
 
+  /** Removes one message that is ready, blocked or delayed. Returns 1, or 0 if there is none. */
+  cancel(id: string, options: CallOptions = {}): Promise<number> {
+    return this.#changeOne("cancel", id, options);
+  }
+
   /**
-   * Removes messages that are ready, blocked or delayed. Returns their number, and throws like
-   * `retry`.
+   * Removes all messages that are ready, blocked or delayed. Returns their number, and throws like
+   * `retryAll`.
    */
-  cancel(which: MessageChoice, options: CallOptions = {}): Promise<number> {
-    return this.#change("cancel", which, options);
+  cancelAll(options: CallOptions = {}): Promise<number> {
+    return this.#changeAll("cancel", options);
   }
 
-  /** Removes dead letters. Returns their number, and throws like `retry`. */
-  drop(which: MessageChoice, options: CallOptions = {}): Promise<number> {
-    return this.#change("drop", which, options);
+  /** Removes one dead letter. Returns 1, or 0 if there is none. */
+  drop(id: string, options: CallOptions = {}): Promise<number> {
+    return this.#changeOne("drop", id, options);
+  }
+
+  /** Removes all dead letters. Returns their number, and throws like `retryAll`. */
+  dropAll(options: CallOptions = {}): Promise<number> {
+    return this.#changeAll("drop", options);
+  }
+
+  /** Enqueues one dead letter again, with all its retries. Returns 1, or 0 if there is none. */
+  retry(id: string, options: CallOptions = {}): Promise<number> {
+    return this.#changeOne("retry", id, options);
   }
 
   /**
-   * Enqueues dead letters again, with all their retries. Returns their number. `{ all: true }`
-   * takes several writes, and leaves out the messages that fail after it has begun.
+   * Enqueues all dead letters again, with all their retries. Returns their number. It takes several
+   * writes, and leaves out the messages that fail after it has begun.
    *
    * @throws {OutcomeUnknownError} if it fails after some messages have been changed, or may have
    *   been.
    */
-  retry(which: MessageChoice, options: CallOptions = {}): Promise<number> {
-    return this.#change("retry", which, options);
+  retryAll(options: CallOptions = {}): Promise<number> {
+    return this.#changeAll("retry", options);
   }
 
   /**
@@ -512,10 +524,9 @@ export class Queue<
    * @throws {OutcomeUnknownError} if it fails after a part has been removed. Call it again then.
    */
   async clear(options: CallOptions = {}): Promise<void> {
-    const all = { all: true } as const;
     const schedules = await this.schedules(options);
     // The first write. If it is refused, as it is without the permission, nothing has changed.
-    await this.#change("clear", all, options);
+    await this.#changeAll("clear", options);
     const rest = async () => {
       for (let left = schedules; left.length > 0;) {
         await Promise.all(
@@ -524,27 +535,38 @@ export class Queue<
         left = await this.schedules(options);
       }
       // The schedules may have enqueued messages since the first write.
-      if (schedules.length > 0) await this.#change("clear", all, options);
+      if (schedules.length > 0) await this.#changeAll("clear", options);
       const none = changesOf({ rateLimit: null, defaults: null, keep: null });
       await this.#configure({ ...none, isPaused: false }, options);
     };
     await afterChange(rest(), `A part of the queue ${this.name} was cleared`);
   }
 
-  async #change(
+  async #changeOne(
     action: api.ChangeMessagesRequestAction,
-    which: MessageChoice,
+    id: string,
     options: CallOptions,
   ): Promise<number> {
+    // In the request, an empty id stands for all messages.
+    checkArgument("id", { kind: "name", value: id });
     checkOptions(options, CALL_OPTIONS);
-    const id = typeof which === "string" ? which : "";
-    // A missing id must not select all messages.
-    if (id === "" && Object(which).all !== true) {
-      throw new TypeError("Expected the id of a message, or { all: true }");
-    }
-    const allThrough = id === "" ? (await this.#describe(options)).sequence : 0;
+    return await this.#change({ action, id, allThrough: 0 }, options);
+  }
+
+  async #changeAll(
+    action: api.ChangeMessagesRequestAction,
+    options: CallOptions,
+  ): Promise<number> {
+    const { sequence: allThrough } = await this.#describe(options);
+    return await this.#change({ action, id: "", allThrough }, options);
+  }
+
+  async #change(
+    choice: Pick<api.ChangeMessagesRequest, "action" | "id" | "allThrough">,
+    options: CallOptions,
+  ): Promise<number> {
     const queue = this[QUEUE_PATH];
-    const request = { queue, action, id, allThrough };
+    const request = { queue, ...choice };
     for (let total = 0, start: Key = "";;) {
       const change: api.Operation = {
         type: "changeMessages",

@@ -238,33 +238,16 @@ export class TenantQueues<
     }
   }
 
-  /** Like {@linkcode Queue.retry}, for the dead letters of all tenants. */
-  retry(
-    which: { readonly all: true },
-    options: CallOptions = {},
-  ): Promise<number> {
-    return this.#change("retry", which, options);
+  /** Like {@linkcode Queue.retryAll}, for the dead letters of all tenants. */
+  async retryAll(options: CallOptions = {}): Promise<number> {
+    const queues = await this.#withDead(options);
+    return await changeEach(queues, (queue) => queue.retryAll(options));
   }
 
-  /** Like {@linkcode Queue.drop}, for the dead letters of all tenants. */
-  drop(
-    which: { readonly all: true },
-    options: CallOptions = {},
-  ): Promise<number> {
-    return this.#change("drop", which, options);
-  }
-
-  async #change(
-    verb: "retry" | "drop",
-    which: { readonly all: true },
-    options: CallOptions,
-  ): Promise<number> {
-    // An id means a message only within its tenant.
-    if (which?.all !== true) throw new TypeError("Expected { all: true }");
-    return await changeEach(
-      await this.#withDead(options),
-      (queue) => queue[verb](which, options),
-    );
+  /** Like {@linkcode Queue.dropAll}, for the dead letters of all tenants. */
+  async dropAll(options: CallOptions = {}): Promise<number> {
+    const queues = await this.#withDead(options);
+    return await changeEach(queues, (queue) => queue.dropAll(options));
   }
 
   async #withDead(options: CallOptions): Promise<AsyncIterable<Queue[]>> {

@@ -50,10 +50,12 @@ export function changeButton(verb: Verb, place: QueueAddress, id = ""): VNode {
         const queues = (await queuesIn(place.database)).declaration(
           place.queue,
         );
-        return void await queues[verb]({ all: true }, { signal });
+        return void await queues[`${verb}All`]({ signal });
       }
       const queue = await queueAt(place);
-      const count = await queue[verb](id || { all: true }, { signal });
+      const count = id
+        ? await queue[verb](id, { signal })
+        : await queue[`${verb}All`]({ signal });
       if (id && count === 0) {
         throw new Error(
           "Nothing was changed, because this message is gone or has another state by now.",

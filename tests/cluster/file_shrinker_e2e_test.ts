@@ -37,7 +37,7 @@ clusterTest(
     await eventually("the data is in the files", () => mib() > 20, TIMEOUT_MS);
     await shop.indexes.drop(index);
     await shop.deleteRange({ prefix: "items/" });
-    await shop.queue("mail").cancel({ all: true });
+    await shop.queue("mail").cancelAll();
     await eventually("the files are nearly empty", () => mib() < 5, TIMEOUT_MS);
 
     await admin.databases.create("events", { shards: 1 });

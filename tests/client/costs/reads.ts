@@ -157,13 +157,13 @@ const KEYS = [
       return mirror.list();
     },
     "Collection.mirror": async (kv) => {
-      using mirror = await kv.collection("user/m").mirror();
+      using mirror = await kv.prefix("user/m").collection("").mirror();
       return mirror.list();
     },
     "Collection.watch": (_, { users }) =>
       first(users.watch({ prefix: "m", withCurrent: true })),
     "Collection.update": (_, { users }) => users.update("m2", (user) => user!),
-    "Collection.migrate": (kv) => kv.collection("user/m").migrate(),
+    "Collection.migrate": (kv) => kv.prefix("user/m").collection("").migrate(),
     "Collection.migrate with a limit": (_, { users }) =>
       users.migrate(undefined, { limit: 3 }),
     "Indexes.list": (kv) => kv.indexes.list({ prefix: "indexed/m" }),
@@ -315,9 +315,9 @@ const QUEUES = [
     "Queue.schedules": (idle) => idle.schedules(),
     "Queue.status with many listeners": async (idle) =>
       (await idle.status()).ready === 0,
-    "Queue.cancel": async (idle) => await idle.cancel({ all: true }) === 0,
-    "Queue.retry": async (idle) => await idle.retry({ all: true }) === 0,
-    "Queue.drop": async (idle) => await idle.drop({ all: true }) === 0,
+    "Queue.cancelAll": async (idle) => await idle.cancelAll() === 0,
+    "Queue.retryAll": async (idle) => await idle.retryAll() === 0,
+    "Queue.dropAll": async (idle) => await idle.dropAll() === 0,
   }),
   ...reads(({ client }) => client, {
     "Keyspace.queues": (client) => all(client.prefix("app/").queues()),
@@ -339,10 +339,10 @@ const TENANTS = reads(({ client }) => client.tenants, {
   "TenantQueues.backlogs": (tenants) => tenants.queue("later").backlogs(),
   "TenantQueues.messages": async (tenants) =>
     (await all(tenants.queue("mail").messages("dead"))).length,
-  "TenantQueues.retry": async (tenants) =>
-    await tenants.queue("later").retry({ all: true }) === 0,
-  "TenantQueues.drop": async (tenants) =>
-    await tenants.queue("later").drop({ all: true }) === 0,
+  "TenantQueues.retryAll": async (tenants) =>
+    await tenants.queue("later").retryAll() === 0,
+  "TenantQueues.dropAll": async (tenants) =>
+    await tenants.queue("later").dropAll() === 0,
 });
 
 const SHARDS = reads(({ sharded }) => sharded, {

@@ -62,7 +62,8 @@ const EXEMPT: Record<string, Record<string, string>> = {
     LowLevel: "grant revoke keepAlive",
     MessageContext: "progress complete",
     Queue:
-      "enqueue listen pause resume configure schedule unschedule runSchedule clear",
+      "enqueue listen pause resume configure schedule unschedule runSchedule clear " +
+      "cancel drop retry",
     QueueListener: "stop",
     TenantCollections: "ready",
     TenantQueues: "listen configure pause resume undeclare",

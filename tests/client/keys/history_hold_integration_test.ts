@@ -169,7 +169,7 @@ clusterTest(
     await entries.next();
     const queue = kv.queue("mail");
     await queue.enqueue("x".repeat(3 * 2 ** 20));
-    await queue.cancel({ all: true });
+    await queue.cancelAll();
     await eventuallyMatches(
       status,
       /default: .*hold.* anonymous at 127\.0\.0\.1\ndefault: .*jobs take 3\S* MiB/,

@@ -57,7 +57,6 @@ function scenarios<Subject>(
 }
 
 const ttlMs = 600_000;
-const ALL = { all: true } as const;
 const UNIQUE = { prefix: "", name: "n", unique: true };
 const SESSION = { cookie: { originalMaxAge: null } };
 
@@ -263,23 +262,30 @@ const QUEUES = scenarios(async ({ kv }) => {
   "Queue.schedule": (queue) => queue.schedule("t", "", { cron: "0 0 29 2 *" }),
   "Queue.unschedule": (queue) => queue.unschedule("s"),
   "Queue.runSchedule": (queue) => queue.runSchedule("s"),
-  "Queue.cancel": (queue) => queue.cancel(ALL),
+  "Queue.cancelAll": (queue) => queue.cancelAll(),
   "Queue.clear": (queue) => queue.clear(),
 });
 
+const ONE_MESSAGE = scenarios(async ({ kv }) => {
+  const queue = kv.queue("q"), id = await queue.enqueue("");
+  return [{ queue, id }, () => stateOfQueue(queue)];
+}, { "Queue.cancel": ({ queue, id }) => queue.cancel(id) });
+
 const DEAD_LETTERS = scenarios(async ({ kv }) => {
   const queue = kv.queue("q"), delivered = Promise.withResolvers<void>();
-  await queue.enqueue("");
+  const id = await queue.enqueue("");
   await using _ = await queue.listen(() => {
     delivered.resolve();
     throw new GiveUpError("dead");
   }, { onError() {} });
   await delivered.promise;
-  return [queue, () => stateOfQueue(queue)];
+  return [{ queue, id }, () => stateOfQueue(queue)];
 }, {
-  "Queue.pause": (queue) => queue.pause(),
-  "Queue.drop": (queue) => queue.drop(ALL),
-  "Queue.retry": (queue) => queue.retry(ALL),
+  "Queue.pause": ({ queue }) => queue.pause(),
+  "Queue.drop": ({ queue, id }) => queue.drop(id),
+  "Queue.retry": ({ queue, id }) => queue.retry(id),
+  "Queue.dropAll": ({ queue }) => queue.dropAll(),
+  "Queue.retryAll": ({ queue }) => queue.retryAll(),
 });
 
 const HANDLERS = scenarios(async ({ kv, cleanup }) => {
@@ -348,8 +354,8 @@ const TENANT_DEAD_LETTERS = scenarios(async ({ client, name }) => {
   }
   return [queues, () => Promise.all(own.map(stateOfQueue))];
 }, {
-  "TenantQueues.retry": (queues) => queues.retry(ALL),
-  "TenantQueues.drop": (queues) => queues.drop(ALL),
+  "TenantQueues.retryAll": (queues) => queues.retryAll(),
+  "TenantQueues.dropAll": (queues) => queues.dropAll(),
 });
 
 const STOPS = scenarios(async ({ kv }) => {
@@ -688,6 +694,7 @@ export const WRITES: readonly (readonly [string, Scenario])[] = [
   ...LEASES,
   ...LOCKS,
   ...QUEUES,
+  ...ONE_MESSAGE,
   ...DEAD_LETTERS,
   ...HANDLERS,
   ...STARTS,

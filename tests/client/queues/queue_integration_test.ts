@@ -310,8 +310,8 @@ clientSteps("queue", {
       });
       await untilCounts(queue, [0, 0, 0, 1100]);
       await failing.stop();
-      assertEquals(await queue.retry({ all: true }), 1100);
-      assertEquals(await queue.cancel({ all: true }), 1100);
+      assertEquals(await queue.retryAll(), 1100);
+      assertEquals(await queue.cancelAll(), 1100);
       assertEquals(await counts(queue), [0, 0, 0, 0]);
     },
 
@@ -324,7 +324,7 @@ clientSteps("queue", {
         Array.from({ length: 600 }, () => queue.enqueue("", { priority })),
       );
     await fill(0);
-    const cancelled = queue.cancel({ all: true });
+    const cancelled = queue.cancelAll();
     // This read follows the read with which the cancellation begins.
     await queue.status();
     await fill(1);

@@ -20,7 +20,8 @@ async function assertConfined(
     (tx) => staff.of("globex").in(tx).put("ann", {}),
     (tx) => staff.of("globex").in(tx).by("n").count(),
     (tx) => staff.of("{acme}").in(tx).page(),
-    (tx) => kv.collection("a").in(tx).count({ range: { start: "cme/" } }),
+    (tx) =>
+      kv.prefix("a").collection("").in(tx).count({ range: { start: "cme/" } }),
     (tx) => tx.enqueue(mail.of("globex"), ""),
     (tx) => tx.guard(lock),
   ];
@@ -108,9 +109,9 @@ clientSteps("tenants", {
         ({ tenant }) => tenant,
       );
       assertEquals(dead.sort(), tenants);
-      assertEquals(await mail.retry({ all: true }), 70);
+      assertEquals(await mail.retryAll(), 70);
       await fail(mail, 70);
-      assertEquals(await mail.drop({ all: true }), 70);
+      assertEquals(await mail.dropAll(), 70);
       for (const queue of others) {
         assertEquals((await queue.status()).dead, 1);
       }

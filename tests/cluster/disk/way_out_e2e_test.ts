@@ -98,7 +98,7 @@ smallDisksTest(
     );
     await listener.stop();
     assertEquals(timesFull(cluster), 1);
-    assertEquals(await queue.drop({ all: true }), count);
+    assertEquals(await queue.dropAll(), count);
     assertEquals((await runOn(cluster, "compact")).code, 0);
     await eventually("writes succeed", () => kv.put("a", ""), TIMEOUT_MS);
   },
