@@ -96,7 +96,7 @@ export class Table {
    */
   async prepareIndexes(): Promise<void> {
     const queries = Object.keys(this.schema.indexes).map((name) =>
-      this.#collection.by(name).get([null], { timeoutMs: BUILD_WAIT_MS })
+      this.#collection.by(name).page({ limit: 1, timeoutMs: BUILD_WAIT_MS })
     );
     await Promise.allSettled(queries);
   }

@@ -121,6 +121,23 @@ export function queryOf(index: Declaration, options: UncheckedQuery): Query {
   };
 }
 
+/**
+ * Refuses a lookup that many records could match, of which it would return an arbitrary one. For
+ * example, a request without a token must not find a user without a token.
+ *
+ * @throws {TypeError}
+ * @internal
+ */
+export function checkLookup(index: Declaration, { equals = [] }: Query): void {
+  const isWhole = equals.length === index.fields.length;
+  if (isWhole && equals.some((value) => value !== null)) return;
+  throw new TypeError(
+    `A lookup needs a value for ${
+      index.fields.join(" and ")
+    }. To find nulls, or by fewer fields, use list({ equals })`,
+  );
+}
+
 /** Reads the indexes of a collection outside of a transaction. @internal */
 export class ClientIndexSource implements IndexSource {
   readonly #requests: Requests;

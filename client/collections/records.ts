@@ -35,6 +35,7 @@ import type { Tracing } from "../transport/tracing.ts";
 import type { DeclaredIndexes } from "./declared_indexes.ts";
 import type { IndexEquals, IndexRange, IndexValues } from "./index_types.ts";
 import {
+  checkLookup,
   FILTER,
   type IndexSource,
   type Query,
@@ -311,13 +312,9 @@ export class CollectionReader<
     };
     const first = (equals: unknown, options: GetOptions) => {
       checkOptions(options, this.#readKinds);
-      // A request without a token must not find a user without a token.
-      if (equals === null) {
-        throw new TypeError(
-          "A lookup needs a value. To find a null, pass [null]",
-        );
-      }
-      return source.first(queryOf(index, { ...options, equals }));
+      const query = queryOf(index, { ...options, equals });
+      checkLookup(index, query);
+      return source.first(query);
     };
     const calls: UncheckedIndex<Output> = {
       get: async (equals, options = {}) => {

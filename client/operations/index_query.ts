@@ -265,6 +265,8 @@ export function toIndexRange(
   >,
   prefix: Prefix,
 ): api.IndexRange {
+  // As with keys, an empty end selects nothing, whatever the start is.
+  const start = range?.end === "" ? "" : range?.start;
   return {
     index: toIndex(index, prefix),
     equals: [...equals].map(encodeFieldValue),
@@ -272,9 +274,7 @@ export function toIndexRange(
     startsWith: startsWith === undefined
       ? undefined
       : encodeFieldValue(startsWith),
-    start: range?.start === undefined
-      ? undefined
-      : encodeFieldValue(range.start),
+    start: start === undefined ? undefined : encodeFieldValue(start),
     end: range?.end === undefined ? undefined : encodeFieldValue(range.end),
   };
 }
@@ -292,6 +292,8 @@ function toAlternative(
   values: FieldValue | readonly FieldValue[],
 ): api.IndexAlternative {
   const all = Array.isArray(values) ? [...values] : [values];
+  // An alternative without a value would match all records.
+  if (all.length === 0) throw new TypeError("An element of anyOf has no value");
   return { equals: all.map(encodeFieldValue) };
 }
 
