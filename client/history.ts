@@ -31,6 +31,7 @@ import { HistoryHold } from "./keys/history_hold.ts";
 import { type KeyReader, requestsOf } from "./key_reader.ts";
 import {
   checkTarget,
+  isEmptyRange,
   type Key,
   rangeOf,
   TARGET,
@@ -214,6 +215,7 @@ export class History {
     const range = this.#checkedRange(options, { revision: "any" });
     const { revision, timeoutMs, signal } = options;
     checkArgument("revision", { kind: "count", value: revision });
+    if (isEmptyRange(range)) return { reverted: 0, revision: undefined };
     this.#checkMoment(revision, range);
     const { shards } = this.#requests;
     const undone = await shards.ownerOf(shards.hashOf(range)!)
@@ -288,6 +290,7 @@ export class History {
     options: Target & CallOptions & Pick<DiffOptions, "until">,
   ): Promise<WriteTime | null> {
     const range = this.#checkedRange(options, { until: "any" });
+    if (isEmptyRange(range)) return null;
     const { until: moment } = options;
     if (moment !== undefined) this.#checkMoment(moment, range);
     const findIn = async (shard: Shard, left: CallOptions) => {
@@ -303,7 +306,7 @@ export class History {
 
   /** Returns the revision at which `get` and `list` show some keys as they were at a time. */
   async revisionAt(time: Date, options: Target & CallOptions): Promise<number> {
-    const range = this.#checkedRange(options, {});
+    const range = routeOf(this.#checkedRange(options, {}));
     this.#checkMoment(time, range);
     this.#requests.shards.checkShardKeys([range]);
     const [located] = await this.#requests.across(
@@ -324,7 +327,7 @@ export class History {
     options: Target & CallOptions,
   ): Promise<{ oldestMs: number; nowMs: number }> {
     const all = await this.#requests.across(
-      this.#checkedRange(options, {}),
+      routeOf(this.#checkedRange(options, {})),
       options,
       locate,
     );
@@ -380,7 +383,7 @@ export class History {
       { timeoutMs, signal },
       planIn,
     );
-    return { range, visits, nowMs: visits[0]!.nowMs };
+    return { range, visits, nowMs: visits[0]?.nowMs ?? Date.now() };
   }
 
   /** Checks options with a target and with `others`, and returns the keys with their prefix. */
@@ -417,6 +420,11 @@ export class History {
   }
 
   #hasOneRevision(range: api.Range): boolean {
-    return this.#requests.shards.hashOf(range) !== null;
+    return this.#requests.shards.hashOf(routeOf(range)) !== null;
   }
+}
+
+/** The keys whose shards answer a question about time. An empty range has no shard of its own. */
+function routeOf(range: api.Range): api.Range {
+  return isEmptyRange(range) ? rangeOf(range.start) : range;
 }

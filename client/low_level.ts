@@ -5,6 +5,7 @@
  * @module
  */
 
+import { withoutEmptyRanges } from "./operations/empty_ranges.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import { isError } from "../base/realms.ts";
 import { KEY_VALUE_TIME_TO_LIVE } from "../proto/generated/kvstore_client.ts";
@@ -100,7 +101,10 @@ export class LowLevel {
   ): Promise<TransactResult> {
     checkTransaction(transaction);
     checkOptions(options, CALL_OPTIONS);
-    return await this.#requests.transact(transaction, options);
+    return await withoutEmptyRanges(
+      transaction,
+      (rest) => this.#requests.transact(rest, options),
+    );
   }
 
   /**

@@ -4,6 +4,7 @@
  * @module
  */
 
+import { compareBytes } from "../../base/byte_order.ts";
 import { DkvError } from "../../base/errors.ts";
 import { isBytes, isError } from "../../base/realms.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
@@ -50,9 +51,12 @@ export function json(value: unknown): string {
 }
 
 /**
- * The keys from `start` (inclusive) to `end` (exclusive), in byte order. A read ignores an
- * undefined bound. A delete and `History` throw a `TypeError` for an undefined bound, because they
- * could change more keys than the program intends.
+ * The keys from `start` (inclusive) to `end` (exclusive), in byte order. Only a missing bound is
+ * open: an empty `end` selects nothing, and so do equal bounds. Any other `end` before the `start`
+ * throws RANGE_INVERTED.
+ *
+ * A read ignores an undefined bound. A delete and `History` throw a `TypeError` for an undefined
+ * bound, because they could change more keys than the program intends.
  */
 export interface KeyRange {
   /** The first key of the range. Default: the first key of the store. */
@@ -134,6 +138,8 @@ export function isKey(target: Key | object): target is Key {
   return typeof target === "string" || isBytes(target);
 }
 
+const LOWEST_KEY = "\0";
+
 const encoder = new TextEncoder();
 
 /** Encodes text as UTF-8; returns bytes unchanged. */
@@ -141,14 +147,38 @@ export function toBytes(text: string | Uint8Array): Uint8Array {
   return typeof text === "string" ? encoder.encode(text) : text;
 }
 
-/** The bounds of `keys`. An empty `end` means no upper bound. */
+/**
+ * The bounds of `keys` as the protocols have them, where an empty `end` means no upper bound. If
+ * `keys` selects nothing, the bounds are equal: see {@linkcode isEmptyRange}.
+ */
 export function toRange(keys: Keys): api.Range {
   if ("prefix" in keys) {
     const start = toBytes(keys.prefix);
     return { start, end: prefixEnd(start) };
   }
-  const { start = "", end = "" } = keys.range;
-  return { start: toBytes(start), end: toBytes(end) };
+  const { start = "", end } = keys.range;
+  if (end?.length !== 0) {
+    return { start: toBytes(start), end: toBytes(end ?? "") };
+  }
+  const bound = toBytes(start.length > 0 ? start : LOWEST_KEY);
+  return { start: bound, end: bound };
+}
+
+/** Reverses {@linkcode toRange}. Passed on as it is, an open range would select nothing. */
+export function toKeys(
+  { start, end }: api.Range,
+): { readonly range: KeyRange } {
+  return { range: end.length === 0 ? { start } : { start, end } };
+}
+
+/** True for equal bounds. A node refuses such a range, so the client answers by itself. */
+export function isEmptyRange({ start, end }: api.Range): boolean {
+  return end.length > 0 && compareBytes(start, end) === 0;
+}
+
+/** True for a `range` with an empty end, or with equal bounds. */
+export function selectsNothing(keys: Keys): boolean {
+  return isEmptyRange(toRange(keys));
 }
 
 /** The range with all keys of a target. */

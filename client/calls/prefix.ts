@@ -57,11 +57,11 @@ export class Prefix {
 
   range(keys: Keys): api.Range {
     if ("prefix" in keys) return toRange({ prefix: this.add(keys.prefix) });
-    const { start = "", end = "" } = keys.range;
-    return {
-      start: toBytes(this.add(start)),
-      end: end.length === 0 ? prefixEnd(this.#bytes) : toBytes(this.add(end)),
-    };
+    const start = this.add(keys.range.start ?? ""), { end } = keys.range;
+    if (end === undefined) {
+      return { start: toBytes(start), end: prefixEnd(this.#bytes) };
+    }
+    return toRange({ range: { start, end: this.key(end) } });
   }
 
   // ---------------------------------------------------------------- from the cluster

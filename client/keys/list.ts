@@ -28,11 +28,13 @@ import { type HeldState, HistoryHold } from "./history_hold.ts";
 import {
   foreignCursor,
   fromBase64Url,
+  isEmptyRange,
   keyAfter,
   type KeyRange,
   KEYS,
   type Keys,
   toBase64Url,
+  toKeys,
   toRange,
 } from "../calls/keys.ts";
 import { responseReader, toInteger } from "../transport/messages.ts";
@@ -155,9 +157,8 @@ export async function* list(
       range = reverse
         ? { ...range, end: last }
         : { ...range, start: keyAfter(last) };
-      // A call that was cut off may have had the last possible key, and a node refuses an empty
-      // range.
-      if (compareBytes(range.start, range.end) === 0) return;
+      // A call that was cut off may have had the last possible key.
+      if (isEmptyRange(range)) return;
       const fitting = Math.floor(CALL_BYTES * 0.75 * entries / bytes);
       entriesMax = Math.max(1, Math.min(fitting, ENTRIES_MAX));
     }
@@ -291,7 +292,7 @@ const CURSOR_MARKS = { above: "k-", below: "b-" };
 
 /** @internal */
 export async function page<Item extends Pick<Entry, "keyBytes">>(
-  list: (options: ListOptions & { range: api.Range }) => AsyncIterable<Item>,
+  list: (options: ListOptions) => AsyncIterable<Item>,
   options: PageOptions,
 ): Promise<Page<Item>> {
   const { prefix: _, cursor, limit = PAGE_LIMIT, ...others } = options;
@@ -302,7 +303,7 @@ export async function page<Item extends Pick<Entry, "keyBytes">>(
   if (range === null) return { entries, cursor: null };
   // Asks for one entry more than the page holds, to learn whether there is another page.
   for await (
-    const entry of list({ ...others, range, limit: limit + 1 })
+    const entry of list({ ...others, ...toKeys(range), limit: limit + 1 })
   ) {
     if (entries.length === limit) {
       const { keyBytes } = entries.at(-1)!;

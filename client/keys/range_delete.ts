@@ -8,6 +8,7 @@
  * @module
  */
 
+import { isEmptyRange } from "../calls/keys.ts";
 import { DkvError, hasCode, OutcomeUnknownError } from "../../base/errors.ts";
 import { LeftoverError } from "../../base/outcome.ts";
 import { counted } from "../../base/text.ts";
@@ -68,6 +69,9 @@ export class RangeDelete {
   }
 
   async run(keys: api.Range): Promise<DeleteResult> {
+    if (isEmptyRange(keys)) {
+      return { revision: undefined, deleted: 0, previous: [] };
+    }
     const { shards } = this.#sender, { shardHash } = this.#options;
     const { connections } = shards.endpoints;
     // The program may reuse its buffers.

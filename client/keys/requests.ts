@@ -23,6 +23,7 @@ import type { QueryOperation, QueryResult } from "../operations/index_query.ts";
 import {
   describeKey,
   type FullTarget,
+  isEmptyRange,
   isKey,
   type Key,
   keyOf,
@@ -595,11 +596,12 @@ export class Requests {
   }
 
   /**
-   * The shards that can have some of these keys: one shard, or all shards.
+   * The shards that can have some of these keys: one shard, all shards, or none for an empty range.
    *
    * @throws {DkvError} CROSS_SHARD for a revision of several shards.
    */
   shardsWith(target: FullTarget, revision = 0): Shard[] {
+    if (!isKey(target) && isEmptyRange(target)) return [];
     const hash = this.#homeHash ?? this.shards.hashOf(target);
     if (hash !== null) return [this.shards.at(hash)];
     if (revision === 0) return this.shards.all;

@@ -54,6 +54,7 @@ import { afterFailure, shouldAvoidNode } from "../transport/retry.ts";
 import {
   checkKeys,
   type FullTarget,
+  isEmptyRange,
   isKey,
   type Key,
   rangeOf,
@@ -164,6 +165,11 @@ export class Watch<Item = Change>
   readonly #partOptions: Omit<ShardWatchOptions, "onReady">;
   /** False if the keys can be in different shards, and so have no common revisions. */
   readonly #isInOneShard: boolean;
+  /**
+   * True for an empty range, which a node refuses. The watch then follows the key at its bound, and
+   * drops each change, so that it starts, resumes and ends like any other watch.
+   */
+  readonly #isEmpty: boolean;
   readonly #convert: (change: Change) => Item | Promise<Item>;
   readonly #signal: AbortSignal | undefined;
   /** The parts that may have a change, in the order of arrival. */
@@ -199,9 +205,11 @@ export class Watch<Item = Change>
       throw new TypeError("A watch takes either `from` or `withCurrent`");
     }
     const { prefix } = requests;
-    const target = key === undefined
+    const selected = key === undefined
       ? prefix.range(listedKeys(options))
       : prefix.key(key);
+    this.#isEmpty = !isKey(selected) && isEmptyRange(selected);
+    const target = this.#isEmpty ? rangeOf(selected).start : selected;
     const owners = requests.shardsWith(target, revision);
     const shards = this.#shards = requests.shards;
     this.#isInOneShard = shards.hashOf(target) !== null;
@@ -270,6 +278,7 @@ export class Watch<Item = Change>
     while (true) {
       this.#checkSynced();
       const change = this.#take();
+      if (change && this.#isEmpty) continue;
       const item = change && this.#convert(change);
       if (isPromise(item)) {
         item.catch(() => this.return());

@@ -39,8 +39,11 @@ import {
   KEYS,
   type Keys,
   nameOf,
+  selectsNothing,
   TARGET,
   type Target,
+  toBytes,
+  toKeys,
   toRange,
   type Value,
 } from "../calls/keys.ts";
@@ -838,7 +841,8 @@ function compareRequest(
     key: FULL_KEY in compare ? compare.key : prefix.key(compare.key),
     end: compare.end === undefined
       ? undefined
-      : prefix.range({ range: { end: compare.end } }).end,
+      : prefix.range(toKeys({ start: NO_BYTES, end: toBytes(compare.end) }))
+        .end,
     relation: compare.relation ?? "equal",
     lease: "lease" in compare ? toLease(compare.lease) : undefined,
   };
@@ -990,9 +994,10 @@ export class Atomic {
     return this.#add({ type: "delete", key });
   }
 
-  /** Deletes all keys in a `{ prefix }` or `{ range }`. */
+  /** Deletes all keys in a `{ prefix }` or `{ range }`. An empty range adds no change. */
   deleteRange(keys: Keys): this {
     checkSelection(keys);
+    if (selectsNothing(keys)) return this;
     return this.#add({ type: "delete", ...keys });
   }
 

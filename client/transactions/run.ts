@@ -35,11 +35,13 @@ import {
 import {
   describeKey,
   type FullTarget,
+  isEmptyRange,
   isKey,
   type Key,
   keyOf,
   nameOf,
   toBytes,
+  toKeys,
   toRange,
   type Value,
 } from "../calls/keys.ts";
@@ -418,6 +420,7 @@ export class TransactionRun {
   }
 
   clear(range: Range): void {
+    if (isEmptyRange(range)) return;
     this.use(range);
     const span = spanOf(range);
     for (const name of this.#pendingIn(span)) {
@@ -472,6 +475,7 @@ export class TransactionRun {
    * writes. Writes made after the iteration has begun don't show.
    */
   async *list(range: Range, options: Scan): AsyncGenerator<Entry> {
+    if (isEmptyRange(range)) return;
     this.use(range);
     const { expected = Infinity, reverse = false } = options;
     const span = spanOf(range);
@@ -502,6 +506,7 @@ export class TransactionRun {
 
   /** Counts the keys that `list` would yield. */
   async count(range: Range): Promise<number> {
+    if (isEmptyRange(range)) return 0;
     this.use(range);
     const span = spanOf(range);
     this.#listed.push(span);
@@ -520,9 +525,14 @@ export class TransactionRun {
   }
 
   async #countStored(range: Range): Promise<number> {
-    await this.#pin({ type: "list", range, limit: 1, keysOnly: true });
+    await this.#pin({
+      type: "list",
+      ...toKeys(range),
+      limit: 1,
+      keysOnly: true,
+    });
     return await this.#readPinned((at) =>
-      this.requests.count({ range, ...at })
+      this.requests.count({ ...toKeys(range), ...at })
     );
   }
 
@@ -787,10 +797,15 @@ export class TransactionRun {
    * consumed, so that part grows with each entry.
    */
   async *#scan(range: Range, options: Scan): AsyncGenerator<Entry> {
-    await this.#pin({ type: "list", range, limit: 1, keysOnly: true });
+    await this.#pin({
+      type: "list",
+      ...toKeys(range),
+      limit: 1,
+      keysOnly: true,
+    });
     const span = spanOf(range);
     const seen = { ...span, count: 0 };
-    const scan = { ...options, ...this.#pinned, range, run: this };
+    const scan = { ...options, ...this.#pinned, ...toKeys(range), run: this };
     const entries = this.requests.list(scan);
     try {
       while (true) {
@@ -899,8 +914,7 @@ export class TransactionRun {
   #deleteAroundWrites(span: Span): void {
     let { start } = span;
     for (const end of [...this.#pendingIn(span), span.end]) {
-      const range = rangeOfSpan({ start, end });
-      if (start !== end || end === "") this.atomic.deleteRange({ range });
+      this.atomic.deleteRange(toKeys(rangeOfSpan({ start, end })));
       start = `${end}\0`;
     }
   }

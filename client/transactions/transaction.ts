@@ -162,7 +162,7 @@ export class Tx {
   async count(
     keys: Pick<ListOptions, "prefix" | "range"> = {},
   ): Promise<number> {
-    checkOptions(keys, KEYS);
+    checkKeys(keys, KEYS);
     return await this.run.count(this.#prefix.range(listedKeys(keys)));
   }
 

@@ -63,7 +63,8 @@ export function keyRange(key: Bytes): Range {
   return { start: key, end: `${key}\0` };
 }
 
-/** A range as the library takes it. */
+/** A range as the library takes it, where only a missing end is open. */
 export function keysIn({ start, end }: Range) {
-  return { range: { start: fromLatin1(start), end: fromLatin1(end) } };
+  const from = { start: fromLatin1(start) };
+  return { range: end === "" ? from : { ...from, end: fromLatin1(end) } };
 }

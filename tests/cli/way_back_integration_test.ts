@@ -30,6 +30,23 @@ clientSteps("way back", {
     assertEquals(wayBackIn(await dkv.run(`del --prefix none ${address}`)), "");
   },
 
+  async "an unset variable or equal bounds delete nothing"(kv, cluster) {
+    await kv.put("m", "");
+    const dkv = new CommandLine(cluster);
+    for (
+      const keys of ["--to=", "--from a --to=", "--prefix=", "--from m --to m"]
+    ) {
+      const outcome = await dkv.run(`del ${keys}`);
+      assert(outcome.code > 0, keys);
+      assertEquals(wayBackIn(outcome), "");
+      assertEquals(await kv.count(), 1, keys);
+    }
+    await dkv.prints(
+      "revert --from m --to m --revision 1",
+      "0 keys reverted\n",
+    );
+  },
+
   async "it covers a first batch whose response is lost"(kv, cluster) {
     await kv.put("lost/a", "");
     await using proxy = new Proxy(cluster.addresses[0]!);
