@@ -22,6 +22,8 @@ export interface Member {
   readonly owner: string;
   readonly name: string;
   readonly isMethod: boolean;
+  /** The names of a method's parameters, except for the destructured ones. */
+  readonly parameters: readonly string[];
   /** The text of the docstring, in one line. */
   readonly docstring: string;
 }
@@ -101,12 +103,19 @@ function findDeclaration(name: string, path: string): Declaration | null {
   )!;
   const own = [...body.matchAll(MEMBER)]
     .filter(([, docstring]) => !docstring?.includes("@internal"))
-    .map(([, docstring = "", modifiers = "", member = "", rest = ""]) => ({
-      owner: name,
-      name: member,
-      isMethod: !modifiers.includes("get") && /[(<]$/.test(rest),
-      docstring: docstring.replace(/\n +\*? */g, " "),
-    }));
+    .map((match) => {
+      const [all, docstring = "", modifiers = "", member = "", rest = ""] =
+        match;
+      const isMethod = !modifiers.includes("get") && /[(<]$/.test(rest);
+      const signature = body.slice(match.index + all.length - 1);
+      return {
+        owner: name,
+        name: member,
+        isMethod,
+        parameters: isMethod ? parametersIn(signature) : [],
+        docstring: docstring.replace(/\n +\*? */g, " "),
+      };
+    });
   const inherited = basesIn(head).flatMap((base) =>
     findDeclaration(base, path)?.members ?? []
   );
@@ -118,4 +127,20 @@ function basesIn(head: string): string[] {
   const typeArguments = /<[^<>]*>/;
   while (typeArguments.test(head)) head = head.replace(typeArguments, "");
   return head.split("implements")[0]!.split("extends")[1]?.match(/\w+/g) ?? [];
+}
+
+/** The names in the first parentheses of a text, which may begin with type parameters. */
+function parametersIn(signature: string): string[] {
+  let depth = 0, outermost = "";
+  for (const character of signature.replaceAll("=>", "")) {
+    if ("(<{[".includes(character)) depth++;
+    else if (")>}]".includes(character)) depth--;
+    else if (depth === 1) outermost += character;
+    if (depth > 0) continue;
+    if (character === ")") break;
+    outermost = "";
+  }
+  return outermost.split(",").flatMap((text) =>
+    text.match(/^\s*(\w+)/)?.[1] ?? []
+  );
 }

@@ -28,6 +28,47 @@ export interface Mutant {
 
 export const MUTANTS: readonly Mutant[] = [
   {
+    name: "id-selects-a-range",
+    test: "tests/client/single_arguments_integration_test.ts",
+    what: "an object as the id of a record deletes the whole collection",
+    file: "client/collections/collection.ts",
+    find: "this.raw.delete(key, options)",
+    replace:
+      'this.raw[typeof key === "string" ? "delete" : "deleteRange"](key, options)',
+  },
+  {
+    name: "id-selects-all-messages",
+    test: "tests/client/single_arguments_integration_test.ts",
+    what: "an object as the id of a message changes all messages",
+    file: "client/queues/queue.ts",
+    find: "    // In the request, an empty id stands for all messages.\n",
+    replace: "if (id?.all) return await this.#changeAll(action, options);",
+  },
+  {
+    name: "empty-end-is-open",
+    test: "tests/client/empty_ranges_integration_test.ts",
+    what: "a range with an empty end selects all keys from its start on",
+    file: "client/calls/prefix.ts",
+    find: "if (end === undefined) {",
+    replace: "if (!end?.length) {",
+  },
+  {
+    name: "open-span-selects-nothing",
+    test: "tests/client/empty_ranges_integration_test.ts",
+    what: "a commit leaves out the delete of a range without an end",
+    file: "client/transactions/run.ts",
+    find: "toKeys(rangeOfSpan({ start, end }))",
+    replace: "{ range: rangeOfSpan({ start, end }) }",
+  },
+  {
+    name: "collection-without-separator",
+    test: "tests/client/collections/collection_prefix_integration_test.ts",
+    what: "the collection user has the records of userInvite",
+    file: "client/collections/collection_prefix.ts",
+    find: 'prefix === "" ||',
+    replace: "true ||",
+  },
+  {
     name: "split-aborted-after-decision",
     test: "tests/store/catalogue_test.ts",
     what: "the catalogue gives up a split that its shard may already have made",
