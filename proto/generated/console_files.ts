@@ -86,6 +86,7 @@ import client_calls_signals_ts from "../../client/calls/signals.ts" with { type:
 import client_calls_span_ts from "../../client/calls/span.ts" with { type: "text" };
 import client_client_ts from "../../client/client.ts" with { type: "text" };
 import client_collections_collection_ts from "../../client/collections/collection.ts" with { type: "text" };
+import client_collections_collection_prefix_ts from "../../client/collections/collection_prefix.ts" with { type: "text" };
 import client_collections_declared_indexes_ts from "../../client/collections/declared_indexes.ts" with { type: "text" };
 import client_collections_difference_ts from "../../client/collections/difference.ts" with { type: "text" };
 import client_collections_edit_ts from "../../client/collections/edit.ts" with { type: "text" };
@@ -134,6 +135,7 @@ import client_keys_watch_ts from "../../client/keys/watch.ts" with { type: "text
 import client_keys_watch_token_ts from "../../client/keys/watch_token.ts" with { type: "text" };
 import client_keyspace_ts from "../../client/keyspace.ts" with { type: "text" };
 import client_low_level_ts from "../../client/low_level.ts" with { type: "text" };
+import client_operations_empty_ranges_ts from "../../client/operations/empty_ranges.ts" with { type: "text" };
 import client_operations_index_query_ts from "../../client/operations/index_query.ts" with { type: "text" };
 import client_operations_operation_ts from "../../client/operations/operation.ts" with { type: "text" };
 import client_operations_queue_limits_ts from "../../client/operations/queue_limits.ts" with { type: "text" };
@@ -337,6 +339,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/calls/span.ts": client_calls_span_ts,
   "client/client.ts": client_client_ts,
   "client/collections/collection.ts": client_collections_collection_ts,
+  "client/collections/collection_prefix.ts": client_collections_collection_prefix_ts,
   "client/collections/declared_indexes.ts": client_collections_declared_indexes_ts,
   "client/collections/difference.ts": client_collections_difference_ts,
   "client/collections/edit.ts": client_collections_edit_ts,
@@ -385,6 +388,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/keys/watch_token.ts": client_keys_watch_token_ts,
   "client/keyspace.ts": client_keyspace_ts,
   "client/low_level.ts": client_low_level_ts,
+  "client/operations/empty_ranges.ts": client_operations_empty_ranges_ts,
   "client/operations/index_query.ts": client_operations_index_query_ts,
   "client/operations/operation.ts": client_operations_operation_ts,
   "client/operations/queue_limits.ts": client_operations_queue_limits_ts,
