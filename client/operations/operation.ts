@@ -6,7 +6,7 @@
  */
 
 import { NO_BYTES } from "../../base/protobuf.ts";
-import { isPromise } from "../../base/realms.ts";
+import { isBytes, isPromise } from "../../base/realms.ts";
 import type { LeaseOrDeadline } from "../../proto/formats/deadline.ts";
 import { queuePath } from "../../proto/formats/queue_path.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
@@ -48,6 +48,7 @@ import {
   type Value,
 } from "../calls/keys.ts";
 import { toTtlMs } from "../transport/messages.ts";
+import { copyPlainData } from "../calls/plain_data.ts";
 import type { Prefix } from "../calls/prefix.ts";
 import {
   checkQueueName,
@@ -978,7 +979,7 @@ export class Atomic {
   /** Applies the changes only if a comparison holds, for example the `guard` of a lock. */
   guard(compare: Compare): this {
     checkCompare(compare);
-    this.#compares.push(compare);
+    this.#compares.push(withOwnBytes(compare));
     return this;
   }
 
@@ -1049,16 +1050,12 @@ export class Atomic {
   ): this {
     checkOptions(options, MESSAGE_OPTIONS);
     const stored = typeof queue === "object" ? queue[ENCODE](value) : value;
+    options = copyPlainData({ ...options });
     if (typeof queue === "object" && isPromise(stored)) {
       stored.catch(() => {}); // `commit` throws the error.
-      const enqueue = {
-        type: "enqueue",
-        queue,
-        value: "",
-        ...options,
-      } as const;
-      (this.#lateValues ??= new Map()).set(enqueue, stored);
-      return this.#add(enqueue);
+      this.#add({ type: "enqueue", queue, value: "", ...options });
+      (this.#lateValues ??= new Map()).set(this.#then.at(-1)!, stored);
+      return this;
     }
     checkBytes("value", stored);
     return this.#add({ type: "enqueue", queue, value: stored, ...options });
@@ -1066,7 +1063,7 @@ export class Atomic {
 
   #add(operation: Operation): this {
     checkOperation(operation);
-    this.#then.push(operation);
+    this.#then.push(withOwnBytes(operation));
     return this;
   }
 
@@ -1093,6 +1090,17 @@ export class Atomic {
       .#transact({ compares: this.#compares, then, lateMessages }, options);
     return { ok: succeeded, revision, results };
   }
+}
+
+/** Copies the binary keys and values of a step, because a program may reuse them before `commit`. */
+function withOwnBytes<Step extends object>(step: Step): Step {
+  let own = step;
+  for (const name in step) {
+    const field = step[name];
+    const hasBytes = isBytes(field) || name === "range";
+    if (hasBytes) own = { ...own, [name]: copyPlainData(field) };
+  }
+  return own;
 }
 
 /**

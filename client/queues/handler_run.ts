@@ -21,6 +21,7 @@ import {
   checkOptions,
 } from "../calls/arguments.ts";
 import type { Key, Value } from "../calls/keys.ts";
+import { copyPlainData } from "../calls/plain_data.ts";
 import {
   Atomic,
   type CheckedTransaction,
@@ -290,7 +291,10 @@ export class HandlerRun {
         committed(await this.#transaction(run, options), options),
       progress: async (progress, options) => {
         checkBytes("progress", progress);
-        await this.#commit({ ...this.#report(), progress }, { options });
+        await this.#commit({
+          ...this.#report(),
+          progress: copyPlainData(progress),
+        }, { options });
       },
       complete: async (result, options) => {
         await this.#commit(this.#completion(result), { options });
@@ -371,7 +375,8 @@ export class HandlerRun {
     } as const;
     if (encodeResult === null) {
       if (given !== undefined) checkBytes("result", given);
-      return { ...finish, result: given };
+      // The commit may come later or be repeated, when the program has reused its buffer.
+      return { ...finish, result: copyPlainData(given) };
     }
     const result = encodeResult(given);
     if (!isPromise(result)) return { ...finish, result };

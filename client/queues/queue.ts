@@ -25,6 +25,7 @@ import {
   type OptionKinds,
 } from "../calls/arguments.ts";
 import { type Key, toBytes, type Value } from "../calls/keys.ts";
+import { copyPlainData } from "../calls/plain_data.ts";
 import type { Requests } from "../keys/requests.ts";
 import { parseJson, type StandardSchema } from "../collections/schema.ts";
 import { routeOfQueue } from "./listener_route.ts";
@@ -398,8 +399,10 @@ export class Queue<
       throw new TypeError("A schedule needs one of everyMs and cron");
     }
     const encoded = this[ENCODE](value);
+    // The program may reuse its options while an asynchronous schema runs.
+    const { signal, ...settings } = options, own = copyPlainData(settings);
     const stored = isPromise(encoded) ? await encoded : encoded;
-    await this.#schedule(name, { ...options, value: stored });
+    await this.#schedule(name, { ...own, signal, value: stored });
   }
 
   /** Removes a schedule, but not the messages that it has enqueued. Returns whether it existed. */

@@ -195,9 +195,10 @@ export class Tx {
     checkBytes("key", key);
     checkBytes("value", value);
     checkOptions(options, EXPIRY);
-    // Copies the bytes, because the program may reuse its buffers during the read.
+    // Copies, because the program may reuse its buffers and options during the read.
     if (typeof key !== "string") key = new Uint8Array(key);
     if (typeof value !== "string") value = new Uint8Array(value);
+    options = { ...options };
     return this.run.track(this.inOrder(key, async () => {
       if (await this.get(key) !== null) return false;
       this.put(key, value, options);
