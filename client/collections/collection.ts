@@ -59,9 +59,9 @@ import {
   type CollectionChange,
   type CollectionRecord,
   toCollectionChange,
-  toRecordAtOnce,
 } from "./results.ts";
 import { REWRITE_OPTIONS, type RewriteOptions, updated } from "./rewrite.ts";
+import { MirroredRecords } from "./mirrored_records.ts";
 import { type Stored, toStored } from "./schema.ts";
 import type { MigrateFunction } from "./migration_plan.ts";
 import type { RecordUpgrade } from "./upgrades.ts";
@@ -89,8 +89,8 @@ export interface CollectionPutResult<Value> extends PutResult {
 }
 
 /**
- * A {@linkcode Mirror} of a collection. Its reads are synchronous, so reading a value throws a
- * `TypeError` if the schema isn't.
+ * A {@linkcode Mirror} of a collection. Its reads are synchronous, also if the schema isn't: the
+ * mirror then shows a change once the schema has checked the new value.
  */
 export interface CollectionMirror<Value>
   extends Pick<Mirror, "isStale" | "close">, Disposable {
@@ -217,6 +217,7 @@ export class Collection<Input, Output = Input, Declared = unknown>
       );
       return { ...result, value: stored.output };
     }
+    options = { ...options }; // The program may reuse its object while the write waits.
     return await this.#writeLater(
       { key, stored, options },
       async (keys, { text, output }, left) => {
@@ -254,6 +255,7 @@ export class Collection<Input, Output = Input, Declared = unknown>
         this.raw.putIfAbsent(key, stored.text, options),
       );
     }
+    options = { ...options }; // The program may reuse its object while the write waits.
     return await this.#writeLater(
       { key, stored, options },
       (keys, { text }, left) =>
@@ -279,6 +281,7 @@ export class Collection<Input, Output = Input, Declared = unknown>
     checkArgument("change", { kind: "callback", value: change });
     checkOptions(options, { ...COMMIT_OPTIONS, ...REWRITE_OPTIONS });
     const { format, indexes } = this.#definition;
+    options = { ...options }; // The program may reuse its object while the update runs.
     const rewrite = { ...options, format, change };
     let output: Output;
     const write = (limits: CallOptions) =>
@@ -403,9 +406,16 @@ export class Collection<Input, Output = Input, Declared = unknown>
   /** Keeps all records in memory, like `Client.mirror`. */
   async mirror(options: MirrorOptions = {}): Promise<CollectionMirror<Output>> {
     checkOptions(options, { ...CACHE_OPTIONS, ...CALL_OPTIONS });
-    const mirror = await Mirror.open(this.#requests, options);
-    const parse = (entry: Entry) =>
-      toRecordAtOnce(entry, this.#definition.format);
+    const requests = this.#requests;
+    const records = new MirroredRecords(
+      this.#definition.format,
+      () => requests.deadline({}),
+    );
+    const mirror = await Mirror.open(requests, {
+      ...options,
+      check: (entry) => records.check(entry),
+    });
+    const parse = (entry: Entry) => records.read(entry);
     return {
       get isStale() {
         return mirror.isStale;

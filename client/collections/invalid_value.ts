@@ -9,6 +9,10 @@ import { textOfKey } from "../../base/latin1.ts";
 import { nameOf } from "../calls/keys.ts";
 import type { Prefix } from "../calls/prefix.ts";
 
+/** A large array can have thousands of issues, and a library's message may quote a whole value. */
+const ISSUES_SHOWN_MAX = 10;
+const ISSUE_LENGTH_MAX = 500;
+
 /** What an error names: a record, or the queue of a message. @internal */
 export interface ValuePlace {
   readonly key: string;
@@ -27,7 +31,8 @@ export interface SchemaIssue {
 }
 
 /**
- * The VALUE_INVALID of a collection, or of a queue with a schema. Its message has the whole key.
+ * The VALUE_INVALID of a collection, or of a queue with a schema. Its message has the whole key,
+ * and the first 10 issues.
  *
  * ```ts
  * import { connect, InvalidValueError } from "@dkv/client";
@@ -53,7 +58,8 @@ export class InvalidValueError extends DkvError {
   /** @internal */
   constructor(
     { key, prefix }: ValuePlace,
-    { problem, issues, shownMax = Infinity, advice, ...options }: SchemaRefusal,
+    { problem, issues, shownMax = ISSUES_SHOWN_MAX, advice, ...options }:
+      SchemaRefusal,
   ) {
     const name = JSON.stringify(textOfKey(nameOf(prefix?.add(key) ?? key)));
     const details = issues.slice(0, shownMax).map(issueText);
@@ -78,15 +84,27 @@ export interface SchemaRefusal extends ErrorOptions {
   /** Continues the sentence "The value of KEY". */
   readonly problem: string;
   readonly issues: readonly SchemaIssue[];
-  /** The message has at most this many issues. Default: all. */
+  /** The message has at most this many issues. Default: 10. */
   readonly shownMax?: number;
   readonly advice?: string;
 }
 
-function issueText({ message, path = [] }: SchemaIssue): string {
-  const names = Array.from(
-    path,
+/** The names and positions on the path of an issue. @internal */
+export function stepsOf({ path }: SchemaIssue): string[] {
+  // Against the standard, VineJS reports a path as one text, such as `items.0.name`.
+  if (typeof path === "string") {
+    return path === "" ? [] : String(path).split(".");
+  }
+  return Array.from(
+    path ?? [],
     (step) => String(typeof step === "object" ? step.key : step),
   );
-  return names.length === 0 ? message : `${names.join(".")}: ${message}`;
+}
+
+function issueText(issue: SchemaIssue): string {
+  const field = stepsOf(issue).join("."), message = String(issue.message);
+  const text = field === "" ? message : `${field}: ${message}`;
+  return text.length > ISSUE_LENGTH_MAX
+    ? `${text.slice(0, ISSUE_LENGTH_MAX)}…`
+    : text;
 }

@@ -4,6 +4,7 @@
  * @module
  */
 
+import { isPromise } from "../../base/realms.ts";
 import type { Key } from "../calls/keys.ts";
 import type { Operation } from "../operations/operation.ts";
 import type { Entry } from "../calls/result.ts";
@@ -61,7 +62,9 @@ export async function planFor<Old>(
   let value = copyOfValue(old);
   if (change !== undefined) {
     const record = { key, text: entry.text(), error: old.error };
-    value = await change(value as Old, record);
+    value = change(value as Old, record);
+    // After a needless `await`, the next record's call might have changed a shared result.
+    if (isPromise(value)) value = await value;
   }
   if (value === DELETE_RECORD) {
     return { outcome: "deleted", writes: [{ type: "delete", key: wholeKey }] };

@@ -458,17 +458,17 @@ export class CollectionTx<Input, Output = Input, Declared = unknown>
     value: Input,
     options: Expiry & { readonly keepTtl?: boolean } = {},
   ): Promise<{ readonly value: Output }> {
-    return this.#inOrder(key, () => {
-      checkOptions(options, PUT);
-      const { format } = this.#definition;
-      const { keepTtl, ...expiry } = options;
-      const stored = toStored({ key, value }, format);
-      if (isPromise(stored) || keepTtl) {
-        return this.#putLater(key, stored, options);
-      }
-      this.#tx.put(key, stored.text, expiry);
-      return { value: stored.output };
-    });
+    return this.#store(
+      { key, value, options, kinds: PUT },
+      (stored, options) => {
+        const { keepTtl, ...expiry } = options;
+        if (isPromise(stored) || keepTtl) {
+          return this.#putLater(key, stored, options);
+        }
+        this.#tx.put(key, stored.text, expiry);
+        return { value: stored.output };
+      },
+    );
   }
 
   /** Stores a value unless the key exists, and returns whether it has, like `Tx.putIfAbsent`. */
@@ -477,14 +477,16 @@ export class CollectionTx<Input, Output = Input, Declared = unknown>
     value: Input,
     options: Expiry = {},
   ): Promise<boolean> {
-    return this.#inOrder(key, async () => {
-      checkOptions(options, EXPIRY);
-      const { text } = await toStored({ key, value }, this.#definition.format);
-      const entry = await this.#tx.get(key);
-      if (entry !== null) return false;
-      this.#tx.put(key, text, options);
-      return true;
-    });
+    return this.#store(
+      { key, value, options, kinds: EXPIRY },
+      async (stored, options) => {
+        const { text } = await stored;
+        const entry = await this.#tx.get(key);
+        if (entry !== null) return false;
+        this.#tx.put(key, text, options);
+        return true;
+      },
+    );
   }
 
   /**
@@ -497,6 +499,7 @@ export class CollectionTx<Input, Output = Input, Declared = unknown>
     change: (current: Output | null) => Input | Promise<Input>,
     options: RewriteOptions = {},
   ): Promise<Output> {
+    const { dropUnknownFields = false } = options ?? {};
     return this.#inOrder(key, async () => {
       checkArgument("change", { kind: "callback", value: change });
       checkOptions(options, REWRITE_OPTIONS);
@@ -504,7 +507,7 @@ export class CollectionTx<Input, Output = Input, Declared = unknown>
       const entry = await this.#tx.get(key);
       const old = { key, value: entry?.value ?? null };
       const { text, output } = await updated(old, {
-        ...options,
+        dropUnknownFields,
         format,
         change,
       });
@@ -532,6 +535,34 @@ export class CollectionTx<Input, Output = Input, Declared = unknown>
       );
     };
     return tx.run.track(deleteAll());
+  }
+
+  /**
+   * Like `#inOrder`, for a write of a value. It takes the value and the options at once, because
+   * the program may reuse both while the write waits for the earlier writes of its key.
+   */
+  #store<Options extends object, Result>(
+    { key, value, options, kinds }: {
+      key: string;
+      value: Input;
+      options: Options;
+      kinds: Kinds;
+    },
+    write: (
+      stored: Stored<Output> | Promise<Stored<Output>>,
+      options: Options,
+    ) => Result | Promise<Result>,
+  ): Promise<Result> {
+    try {
+      checkBytes("key", key);
+      checkOptions(options, kinds);
+      const stored = toStored({ key, value }, this.#definition.format);
+      if (isPromise(stored)) stored.catch(() => {}); // `write` throws the error.
+      const own = { ...options };
+      return this.#inOrder(key, () => write(stored, own));
+    } catch (error) {
+      return this.#tx.run.track(Promise.reject(error));
+    }
   }
 
   /** Runs a write after the earlier writes of its key, and makes the commit wait for it. */

@@ -51,22 +51,6 @@ export function toRecord<Output>(
   }
 }
 
-/**
- * Reads an entry for a mirror, which can't wait for a schema. A promise makes only this record
- * invalid, because Zod also returns a promise if a synchronous transform throws on one value.
- *
- * @internal
- */
-export function toRecordAtOnce<Output>(
-  entry: StoredJson,
-  format: ValueFormat<Output>,
-): CollectionRecord<Output> {
-  const record = toRecord(entry, format);
-  if (!isPromise(record)) return record;
-  const error = new TypeError("A mirror needs a synchronous schema");
-  return invalidRecord(entry.key, error);
-}
-
 /** Reads the entries of a change as values. @internal */
 export async function toCollectionChange<Output>(
   { type, key, revision, isExpired, entry, previous }: Change,
@@ -92,7 +76,11 @@ export async function toCollectionChange<Output>(
   return change as CollectionChange<Output>;
 }
 
-function invalidRecord(key: string, error: unknown): CollectionRecord<never> {
+/** A record whose `value` throws the error. @internal */
+export function invalidRecord(
+  key: string,
+  error: unknown,
+): CollectionRecord<never> {
   const record = {
     key,
     error,

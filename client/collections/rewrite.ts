@@ -6,10 +6,11 @@
  * @module
  */
 
-import { copyRecordValue, exactCopy, isEqual } from "./difference.ts";
+import { copyRecordValue, isEqual } from "./difference.ts";
 import { InvalidValueError, type ValuePlace } from "./invalid_value.ts";
 import {
-  checkUnchanged,
+  andThen,
+  checkReadable,
   CONVERT_RECORD,
   decode,
   decodeCurrent,
@@ -17,15 +18,16 @@ import {
   encodeOutput,
   isLeftAlone,
   outputOf,
+  runSchema,
   type StandardSchema,
   type Stored,
   type StoredJson,
   textOf,
   toStored,
-  validateSafely,
   type ValueFormat,
   withDefaults,
 } from "./schema.ts";
+import { snapshotOf } from "./snapshot.ts";
 import { checkNotStripped } from "./stripped_fields.ts";
 import { type OldVersions, withUnknownFields } from "./unknown_fields.ts";
 import { NewerRecordError, upgraded } from "./upgrades.ts";
@@ -71,24 +73,31 @@ export async function updated<Output>(
 ): Promise<Stored<Output>> {
   const { format } = rewrite;
   if (bytes === null) {
-    return await created({ key, value: await change(null) }, format);
+    return await andThen(
+      change(null),
+      (value) => created({ key, value }, format),
+    );
   }
   const old = await readOld({ key, value: bytes }, format);
   if (old.error !== null) throw old.error;
-  const value = await change(copyOfValue(old) as Output);
-  return await rewritten(old, { ...rewrite, value });
+  // After an `await`, another update's function might already have changed a shared result.
+  return await andThen(
+    change(copyOfValue(old) as Output),
+    (value) => rewritten(old, { ...rewrite, value }),
+  );
 }
 
 /** Computes what an update stores if the key doesn't exist. */
 async function created<Output>(
-  { key, value: input }: { key: string; value: unknown },
+  { key, value }: { key: string; value: unknown },
   format: ValueFormat<Output>,
 ): Promise<Stored<Output>> {
   const { schema, prefix } = format, place = { key, prefix };
   if (schema === undefined) {
-    return await toStored({ key, value: input }, format);
+    return await toStored({ key, value }, format);
   }
-  const result = await schema["~standard"].validate(input);
+  const run = await runSchema(value, { place, format, schema });
+  const { input, result } = run;
   if (result.issues !== undefined) {
     // `{ ...old, field }` lacks all other fields, and their list would hide the reason.
     throw new InvalidValueError(place, {
@@ -99,7 +108,7 @@ async function created<Output>(
       advice: "check the key, or return a whole record for null",
     });
   }
-  const stored = await encodeOutput(result.value, { place, format });
+  const stored = await encodeOutput(result.value, { place, format, run });
   await checkNotStripped(place, { schema, input, output: stored.output });
   return stored;
 }
@@ -177,29 +186,34 @@ export async function rewritten<Output>(
       output: value as Output,
     };
   }
-  if (old.error !== null) await checkRepair(place, { value, schema });
-  const input = exactCopy(value);
-  const output = outputOf(place, await schema["~standard"].validate(value));
+  if (old.error !== null) {
+    value = snapshotOf(value).value;
+    await checkRepair(place, { value, schema });
+  }
+  const run = await runSchema(value, { place, format, schema });
+  const { input } = run, output = outputOf(place, run.result);
   // If the schema changes neither the old nor the new value, no field can get lost.
   const isKnown = old.accepted && isEqual(old.stored, old.accepted.value);
-  if (isKnown && isLeftAlone(input, output)) {
-    return { text: encode(output, { place, format, old }), output: input };
+  if (isKnown && isLeftAlone(run, output)) {
+    return {
+      text: encode(output, { place, format, old }),
+      output: input as Output,
+    };
   }
   const { value: merged, unknown } = dropUnknownFields
     ? { value: output, unknown: [] }
     : await withUnknownFields(old, {
       schema,
-      input: value,
+      input,
       output,
       dropsOmittedFields,
     });
   const text = encode(merged, { place, format, old });
   const stored = decodeCurrent(text, { place, format });
-  const again = await validateSafely(copyRecordValue(stored), schema);
-  checkUnchanged(place, { output: stored, again, unknown });
+  await checkReadable(stored, { place, run, unknown });
   await checkNotStripped(place, {
     schema,
-    input: value,
+    input,
     output,
     old,
     stored,

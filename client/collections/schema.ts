@@ -14,6 +14,7 @@
  */
 
 import { isPromise } from "../../base/realms.ts";
+import { wallClockMs } from "../../base/timer.ts";
 import {
   decodeExtendedJson,
   encodeExtendedJson,
@@ -39,9 +40,17 @@ import { editJson } from "./edit.ts";
 import {
   InvalidValueError,
   type SchemaIssue,
+  stepsOf,
   type ValuePlace,
 } from "./invalid_value.ts";
-import { type RecordUpgrade, upgraded, withVersion } from "./upgrades.ts";
+import { snapshotOf } from "./snapshot.ts";
+import { currentTimesIn, SteadyFields } from "./steady_fields.ts";
+import {
+  checkNoVersion,
+  type RecordUpgrade,
+  upgraded,
+  withVersion,
+} from "./upgrades.ts";
 
 /** The part of a Standard Schema that {@linkcode Collection} uses. */
 export interface StandardSchema<Input = unknown, Output = Input> {
@@ -114,6 +123,17 @@ export const CONVERT_RECORD =
   "append an upgrade that converts the field to the collection's upgrades";
 const CONVERT_MESSAGE =
   "use a schema that accepts the stored value as it is, because queues have no upgrades";
+const STORE_DEFAULT =
+  "store the default with migrate(), or make the field optional";
+const FIX_DEFAULT =
+  "give the field a fixed default, or make the field optional";
+const MOVE_COMPUTATION =
+  "if the schema computes the field from the clock or by chance, compute it in your own code instead";
+
+/** The fields that a schema has made in a write, and has then accepted as they were. */
+const writtenFields = new SteadyFields();
+/** The fields for which a schema has added a default in a read. */
+const defaultFields = new SteadyFields();
 
 /**
  * Checks a value for a write, and encodes the schema's output.
@@ -129,50 +149,133 @@ export function toStored<Output>(
 ): Stored<Output> | Promise<Stored<Output>> {
   const { schema, prefix } = format, place = { key, prefix };
   if (schema === undefined) {
-    return encodeOutput(value as Output, { place, format });
+    return { text: encode(value, { place, format }), output: value as Output };
   }
-  const input = exactCopy(value);
-  return andThen(schema["~standard"].validate(value), (result) => {
-    const output = outputOf(place, result);
-    if (!isLeftAlone(input, output)) {
-      return encodeOutput(output, { place, format });
+  return andThen(runSchema(value, { place, format, schema }), (run) => {
+    const output = outputOf(place, run.result);
+    if (!isLeftAlone(run, output)) {
+      return encodeOutput(output, { place, format, run });
     }
     return { text: encode(output, { place, format }), output };
   });
 }
 
+/** What a schema has said about the value of a write. @internal */
+export interface SchemaRun<Output> {
+  readonly schema: StandardSchema<unknown, Output>;
+  /** The value as it was at the call, in a copy that neither the program nor the schema has. */
+  readonly input: unknown;
+  /** True if `input` is an {@linkcode exactCopy}. */
+  readonly isExact: boolean;
+  /** When the run began, as Unix time. */
+  readonly startMs: number;
+  readonly result: SchemaResult<Output>;
+}
+
+/**
+ * Runs a schema on a copy of a program's value, so the program may change the value as soon as this
+ * function has returned.
+ *
+ * @throws {InvalidValueError} if a record has the field `$v`. The schema might strip that field,
+ *   and an old record would be stored as the newest version.
+ * @internal
+ */
+export function runSchema<Output>(
+  value: unknown,
+  { place, format, schema }: {
+    place: ValuePlace;
+    format: ValueFormat<Output>;
+    schema: StandardSchema<unknown, Output>;
+  },
+): SchemaRun<Output> | Promise<SchemaRun<Output>> {
+  if (format.upgrades) checkNoVersion(value, place);
+  const startMs = wallClockMs();
+  const exact = exactCopy(value), isExact = exact !== undefined;
+  const input = isExact ? exact : snapshotOf(value).value;
+  const answer = isExact
+    ? schema["~standard"].validate(copyRecordValue(exact))
+    : validateSnapshot(value, schema);
+  return andThen(
+    answer,
+    (result) => ({ schema, input, isExact, startMs, result }),
+  );
+}
+
+/**
+ * A schema gets the program's own instances of classes, which may have `#private` fields. If the
+ * schema answers with a promise, its answer for copies of these instances counts instead, unless
+ * the copies make it throw.
+ */
+function validateSnapshot<Output>(
+  value: unknown,
+  { "~standard": standard }: StandardSchema<unknown, Output>,
+): SchemaResult<Output> | Promise<SchemaResult<Output>> {
+  const snapshot = snapshotOf(value);
+  const answer = standard.validate(snapshot.value);
+  if (!isPromise(answer) || !snapshot.hasInstances) return answer;
+  answer.catch(() => {}); // An unhandled rejection would end the program.
+  const copy = snapshotOf(value, { copiesInstances: true }).value;
+  return (async () => await standard.validate(copy))().catch(() => answer);
+}
+
 /**
  * True if the schema has returned a value as it was. It will then do so for the stored value, too,
- * and needs no second run. `input` is the {@linkcode exactCopy} from before the schema has run.
+ * and needs no second run.
  *
  * @internal
  */
-export function isLeftAlone<Output>(
-  input: unknown,
-  output: Output,
-): input is Output {
-  return input !== undefined && isEqual(input, output);
+export function isLeftAlone(run: SchemaRun<unknown>, output: unknown): boolean {
+  const { schema, input, isExact, startMs } = run;
+  return isExact && isEqual(input, output) &&
+    currentTimesIn(input, startMs).every((path) =>
+      writtenFields.isSteady(schema, path)
+    );
 }
 
-/** Like {@linkcode toStored}, for a value that the schema has returned. @internal */
+/** Like {@linkcode toStored}, for the output of a schema's `run`. @internal */
 export function encodeOutput<Output>(
   output: Output,
-  { place, format }: { place: ValuePlace; format: ValueFormat<Output> },
+  { place, format, run }: {
+    place: ValuePlace;
+    format: ValueFormat<Output>;
+    run: SchemaRun<Output>;
+  },
 ): Stored<Output> | Promise<Stored<Output>> {
   const text = encode(output, { place, format });
-  if (format.schema === undefined) return { text, output };
-  const read = () => decodeCurrent(text, { place, format }) as Output;
-  const again = validateSafely(read(), format.schema);
-  if (!isPromise(again)) {
-    checkUnchanged(place, { output, again });
-    return { text, output };
-  }
-  return again.then((again) => {
-    // Decodes a copy, because `output` may share objects with the caller's value, which the
-    // caller is free to change while the schema runs.
-    const output = read();
-    checkUnchanged(place, { output, again });
-    return { text, output };
+  const stored = decodeCurrent(text, { place, format });
+  return andThen(
+    checkReadable(stored, { place, run }),
+    () => ({ text, output }),
+  );
+}
+
+/**
+ * Refuses a write unless a second run of the schema returns the `stored` value as it is. The schema
+ * may leave out the `unknown` fields, which an update has added to that value.
+ *
+ * @throws {InvalidValueError}
+ * @internal
+ */
+export function checkReadable(
+  stored: unknown,
+  { place, run: { schema, input, isExact, startMs }, unknown = [] }: {
+    place: ValuePlace;
+    run: SchemaRun<unknown>;
+    unknown?: readonly Path[];
+  },
+): void | Promise<void> {
+  const made = [
+    ...differences(input, stored).filter(({ kind }) => kind !== "removed").map((
+      { path },
+    ) => path),
+    ...isExact ? currentTimesIn(input, startMs) : [],
+  ];
+  writtenFields.separateRuns(schema, made);
+  return andThen(validateSafely(copyRecordValue(stored), schema), (again) => {
+    checkUnchanged(place, { output: stored, again, unknown });
+    for (const path of made) {
+      writtenFields.note(schema, { path, isSteady: true });
+    }
   });
 }
 
@@ -181,7 +284,7 @@ export function encodeOutput<Output>(
  * with the schema's defaults for missing fields.
  *
  * @throws {InvalidValueError} if the value isn't JSON, can't be upgraded, doesn't match the schema,
- *   or matches only after a conversion.
+ *   matches only after a conversion, or lacks a field whose default differs in each read.
  * @internal
  */
 export function parseJson<Output>(
@@ -197,9 +300,50 @@ export function parseJson<Output>(
     schema["~standard"].validate(copyRecordValue(stored)),
     (result) => {
       const output = outputOf(place, result);
-      return withDefaults(place, { stored, output, schema, advice });
+      if (isEqual(stored, output)) return output;
+      return andThen(
+        findVaryingDefault(stored, { output, schema }),
+        (path) => {
+          if (path === undefined) {
+            return withDefaults(place, { stored, output, schema, advice });
+          }
+          const message =
+            "its default depends on the clock or on chance, so each read would differ";
+          throw new InvalidValueError(place, {
+            problem: "lacks a field",
+            issues: [{ message, path }],
+            advice: upgrades ? STORE_DEFAULT : FIX_DEFAULT,
+          });
+        },
+      );
     },
   );
+}
+
+/** A field that `stored` lacks, and for which the schema has another default in each run. */
+function findVaryingDefault(
+  stored: unknown,
+  { output, schema }: { output: unknown; schema: StandardSchema },
+): Path | undefined | Promise<Path | undefined> {
+  const added = pathsOf(differences(stored, output), "added");
+  const unchecked = added.filter((path) =>
+    defaultFields.isSteady(schema, path) === undefined
+  );
+  const known = added.find((path) =>
+    defaultFields.isSteady(schema, path) === false
+  );
+  if (known !== undefined || unchecked.length === 0) return known;
+  defaultFields.separateRuns(schema, unchecked);
+  return andThen(validateSafely(copyRecordValue(stored), schema), (again) => {
+    if (again.issues !== undefined) return undefined;
+    let varying: Path | undefined;
+    for (const path of unchecked) {
+      const isSteady = isEqual(partAt(output, path), partAt(again.value, path));
+      defaultFields.note(schema, { path, isSteady });
+      if (!isSteady) varying ??= path;
+    }
+    return varying;
+  });
 }
 
 /**
@@ -314,11 +458,11 @@ export function withDefaults<Output>(
   },
 ): Output | Promise<Output> {
   if (isEqual(stored, output)) return output;
-  const refuse = (issue: SchemaIssue) =>
+  const refuse = (issue: SchemaIssue, remedy = advice) =>
     new InvalidValueError(place, {
       problem: "isn't in the form that the schema gives it",
       issues: [issue],
-      advice,
+      advice: remedy,
     });
   const found = differences(stored, output);
   const change = found.find(({ path, kind }) =>
@@ -328,10 +472,11 @@ export function withDefaults<Output>(
     const { path } = change;
     const from = typeOf(partAt(stored, path)),
       to = typeOf(partAt(output, path));
-    const message = from === to
-      ? "the schema changes the value"
-      : `the schema converts ${from} to ${to}`;
-    throw refuse({ message, path });
+    if (from !== to) {
+      throw refuse({ message: `the schema converts ${from} to ${to}`, path });
+    }
+    const message = "the schema changes the value";
+    throw refuse({ message, path }, `${advice}; ${MOVE_COMPUTATION}`);
   }
   const added = pathsOf(found, "added"), unknown = pathsOf(found, "removed");
   const mayBeRenamed = added.length > 0 && unknown.length > 0;
@@ -341,10 +486,39 @@ export function withDefaults<Output>(
   return andThen(renamed, (path) => {
     const message = "the schema makes this field from other fields";
     if (path !== undefined) throw refuse({ message, path });
-    for (const path of added) {
-      setField(stored, { path, part: partAt(output, path) });
+    return andThen(findDropped(stored, { schema, unknown }), (path) => {
+      const message = "the schema turns this value into a missing field";
+      if (path !== undefined) throw refuse({ message, path });
+      for (const path of added) {
+        setField(stored, { path, part: partAt(output, path) });
+      }
+      return stored as Output;
+    });
+  });
+}
+
+/**
+ * Many libraries omit a field whose value counts as missing, such as null or empty text, just as
+ * they omit an unknown field. But a schema ignores an unknown field whatever its value is. Returns
+ * one of the seemingly `unknown` fields in which the schema notices another value.
+ */
+function findDropped(
+  stored: unknown,
+  { schema, unknown }: { schema: StandardSchema; unknown: readonly Path[] },
+): Path | undefined | Promise<Path | undefined> {
+  if (unknown.length === 0) return undefined;
+  const changed = copyRecordValue(stored);
+  for (const path of unknown) {
+    setField(changed, { path, part: [partAt(changed, path)] });
+  }
+  return andThen(validateSafely(changed, schema), (again) => {
+    if (again.issues === undefined) {
+      return unknown.find((path) => hasField(again.value, path));
     }
-    return stored as Output;
+    const named = again.issues[0] ? stepsOf(again.issues[0]) : [];
+    return unknown.find((path) =>
+      path.every((step, at) => String(step) === named[at])
+    ) ?? unknown[0];
   });
 }
 
@@ -408,15 +582,13 @@ function asRefusal(error: unknown): SchemaResult<never> {
 /**
  * Refuses a write unless `again`, the schema's result for its own `output`, equals `output`. The
  * schema may leave out the `unknown` fields, which an update has added to `output`.
- *
- * @internal
  */
-export function checkUnchanged(
+function checkUnchanged(
   place: ValuePlace,
-  { output, again, unknown = [] }: {
+  { output, again, unknown }: {
     output: unknown;
     again: SchemaResult<unknown>;
-    unknown?: readonly Path[];
+    unknown: readonly Path[];
   },
 ): void {
   const message = "the field would change with each update";
@@ -432,12 +604,12 @@ export function checkUnchanged(
     problem: `can't be stored, because the schema ${verb} its own output`,
     issues,
     advice:
-      "convert the value before the write, and use a schema that describes the converted value",
+      "convert the value before the write, and use a schema that describes the converted value; set a time or a random value in your own code, or as a default; and give each default a value that its field accepts unchanged",
   });
 }
 
-/** Like `then`, but calls `next` at once if the value isn't a promise. */
-function andThen<Value, Result>(
+/** Like `then`, but calls `next` at once if the value isn't a promise. @internal */
+export function andThen<Value, Result>(
   value: Value | Promise<Value>,
   next: (value: Value) => Result | Promise<Result>,
 ): Result | Promise<Result> {

@@ -20,7 +20,7 @@ import {
   isPlainObject,
 } from "../../proto/formats/extended_json.ts";
 import { checkArgument } from "../calls/arguments.ts";
-import { typeOf } from "./difference.ts";
+import { fieldOf, typeOf } from "./difference.ts";
 import { InvalidValueError, type ValuePlace } from "./invalid_value.ts";
 
 /**
@@ -95,18 +95,23 @@ export function withVersion(
     upgrades: readonly RecordUpgrade[];
   },
 ): unknown {
-  if (hasVersion(record)) {
-    throw new InvalidValueError(place, {
-      problem: "can't be stored",
-      issues: [{
-        message: "the field is reserved for the version",
-        path: ["$v"],
-      }],
-      advice: "leave the field out, or give it another name",
-    });
-  }
+  checkNoVersion(record, place);
   if (upgrades.length === 0) return record;
   return { ...asObject(record, place), $v: upgrades.length };
+}
+
+/** @throws {InvalidValueError} if a program's record has the field `$v`. @internal */
+export function checkNoVersion(record: unknown, place: ValuePlace): void {
+  if (fieldOf(record, "$v") === undefined) return;
+  throw new InvalidValueError(place, {
+    problem: "can't be stored",
+    issues: [{
+      message: "the field is reserved for the version",
+      path: ["$v"],
+    }],
+    advice:
+      "give the field another name; to restore stored JSON with its version, use the collection's raw.put",
+  });
 }
 
 function hasVersion(value: unknown): boolean {

@@ -1092,7 +1092,7 @@ export class Atomic {
   }
 }
 
-/** Copies the binary keys and values of a step, because a program may reuse them before `commit`. */
+/** Copies the binary keys and values of a step, which a program may reuse before `commit`. */
 function withOwnBytes<Step extends object>(step: Step): Step {
   let own = step;
   for (const name in step) {

@@ -57,6 +57,7 @@ import type { Requests } from "../keys/requests.ts";
 import type { Change, Entry } from "../calls/result.ts";
 import type { Shard, Shards } from "../databases/shards.ts";
 import { ShardWatch, sizeOf } from "../keys/watch.ts";
+import { ChangeBacklog } from "./change_backlog.ts";
 import { ClusterClock } from "./cluster_clock.ts";
 
 /** The options that a cache and a mirror share. */
@@ -98,6 +99,11 @@ export interface Copy {
   prepare?(): Promise<void>;
   /** Called when a node has sent the time of the cluster, which may be later than estimated. */
   onTime?(): void;
+  /**
+   * Called for each new entry. If it returns a promise, the feed applies the entry's revision and
+   * all later revisions only after that promise has resolved.
+   */
+  readonly check?: ((entry: Entry) => Promise<void> | undefined) | undefined;
   /** Applies changes to the copy. A call always has all changes of each of its revisions. */
   apply(feed: Feed, changes: readonly Change[]): void;
   /**
@@ -293,6 +299,8 @@ export class Feed {
   #from: string | null;
   /** True if the copy has the state from which the current watch began. */
   #isLoaded = false;
+  /** The changes of the current watch that wait for `Copy.check`. */
+  #backlog = new ChangeBacklog(0);
 
   /** With `from`, a {@linkcode position}, the feed continues there, and doesn't load the copy. */
   constructor(shard: Shard, feeds: Feeds, from: string | null = null) {
@@ -307,7 +315,7 @@ export class Feed {
     if (watch === null || !this.#isLoaded || watch.isWithinRevision) {
       return null;
     }
-    return watch.token;
+    return this.#backlog.isEmpty ? watch.token : null;
   }
 
   /** Resolves when the copy has all writes from before this call, or is stale until it has them. */
@@ -392,6 +400,7 @@ export class Feed {
     this.#isLoaded = from !== null;
     const watch = new ShardWatch(endpoints, { ...options, from: from ?? 0 });
     this.#watch = watch;
+    this.#backlog = new ChangeBacklog(this.#feeds.revisionBytesMax);
     watch.signal.onabort = () => this.#endPause();
     const first = await new Deadline({}, endpoints.connections)
       .wait(watch.started.promise, "The watch did not open");
@@ -416,7 +425,7 @@ export class Feed {
    * the watch.
    */
   #forwarder(watch: ShardWatch): () => void {
-    const { copy, revisionBytesMax } = this.#feeds;
+    const { revisionBytesMax } = this.#feeds;
     const changes: Change[] = [];
     let bytes = 0;
     return () => {
@@ -425,12 +434,30 @@ export class Feed {
         bytes += sizeOf(change);
         changes.push(change);
       }
-      if (!watch.isWithinRevision) return copy.apply(this, changes.splice(0));
+      if (!watch.isWithinRevision) return this.#apply(watch, changes.splice(0));
       if (bytes <= revisionBytesMax) return;
       // As after a compaction, the copy starts over.
       const text = `A revision has more than ${revisionBytesMax} bytes`;
       throw new DkvError("REVISION_COMPACTED", text);
     };
+  }
+
+  /** Applies the changes of complete revisions, at once unless the copy must check them first. */
+  #apply(watch: ShardWatch, changes: readonly Change[]): void {
+    const { copy } = this.#feeds, { check } = copy;
+    const checks = check
+      ? changes.flatMap(({ entry }) => (entry && check(entry)) ?? [])
+      : [];
+    if (checks.length === 0 && this.#backlog.isEmpty) {
+      return copy.apply(this, changes);
+    }
+    const bytes = changes.reduce((sum, change) => sum + sizeOf(change), 0);
+    this.#backlog.add(() => {
+      // The next watch loads a newer state, which these changes must not overwrite.
+      if (watch.signal.aborted) return false;
+      copy.apply(this, changes);
+      return true;
+    }, { checks, bytes });
   }
 
   /** Asks for one confirmation, and waits until the next one is due. */
@@ -444,6 +471,7 @@ export class Feed {
     if (wallMs !== null) {
       setTime(wallMs);
       copy.onTime?.();
+      if (!this.#backlog.isEmpty) await this.#backlog.applied;
       if (this.freshUntilMs <= elapsedMs()) await copy.prepare?.();
     }
     const counts = this.#askedUntilMs === untilMs && !watch.signal.aborted;

@@ -24,6 +24,7 @@ import { ExpiringKeys } from "./expiring_keys.ts";
 import {
   bytesOf,
   type CacheOptions,
+  type Copy,
   type Feed,
   Feeds,
   type LoadedState,
@@ -31,13 +32,16 @@ import {
 import { type Key, nameOf } from "../calls/keys.ts";
 import { list } from "../keys/list.ts";
 import type { Requests } from "../keys/requests.ts";
-import type { Entry } from "../calls/result.ts";
+import { Entry } from "../calls/result.ts";
 
 /**
  * Options of {@linkcode Client.mirror}. `timeoutMs` and `signal` end only the wait for the first
  * copy.
  */
 export interface MirrorOptions extends CacheOptions, CallOptions {}
+
+/** The options with which the client opens a mirror. */
+interface OpenOptions extends MirrorOptions, Pick<Copy, "check"> {}
 
 const BYTES_DEFAULT = 1024 * 1024 * 1024;
 /** How long before the end of its TTL a key is read again. */
@@ -82,10 +86,11 @@ export class Mirror implements Disposable {
   #renewAtMs = Infinity;
   #renewTimer: ReturnType<typeof after>;
 
-  private constructor(requests: Requests, options: MirrorOptions) {
+  private constructor(requests: Requests, { check, ...options }: OpenOptions) {
     this.#bytesMax = options.bytesMax ?? BYTES_DEFAULT;
     this.#feeds = new Feeds(requests, {
       keysOnly: false,
+      check,
       load: (feed, state) => this.#load(feed, state),
       prepare: () => this.#renew(),
       onTime: () => this.#scheduleRenewal(),
@@ -119,7 +124,7 @@ export class Mirror implements Disposable {
   /** @internal */
   static async open(
     requests: Requests,
-    options: MirrorOptions,
+    options: OpenOptions,
   ): Promise<Mirror> {
     const mirror = new Mirror(requests, options);
     try {
@@ -199,6 +204,8 @@ export class Mirror implements Disposable {
     for await (const entry of list(feed.shard.endpoints, options)) {
       entries.push(entry);
       this.#checkSize(bytes += bytesOf(nameOf(entry.keyBytes), entry));
+      const checked = this.#feeds.copy.check?.(entry);
+      if (checked !== undefined) await checked;
     }
     this.#forget(feed);
     this.#checkSize(this.#bytes + bytes);
@@ -296,7 +303,9 @@ export class Mirror implements Disposable {
       const item = this.#items.get(name);
       if (item?.entry.modRevision !== modRevision) return;
       if (entry?.modRevision === modRevision) {
-        this.#set(name, { ...item, entry });
+        // A collection finds its schema's answer by the old entry's bytes.
+        const { value } = item.entry;
+        this.#set(name, { ...item, entry: new Entry({ ...entry, value }) });
       }
       // The key can't be renewed any more, but the event of its expiry may take a while.
       if (entry === null) {

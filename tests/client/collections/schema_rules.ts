@@ -36,6 +36,12 @@ export interface Schemas {
   readonly lowerCase: StandardSchema;
   /** `{ at: string }`, which the schema turns into a Date. */
   readonly parsedDate: StandardSchema;
+  /** `{ at: Date }`, which the schema replaces with the current time. */
+  readonly stamped: StandardSchema;
+  /** `{ at: Date }`, whose default is the current time. */
+  readonly created: StandardSchema;
+  /** `{ note?: string }`, in which the schema turns empty text into a missing field. */
+  readonly clearing: StandardSchema;
   /** `Record<string, unknown>` */
   readonly dictionary: StandardSchema<unknown, Record<string, unknown>>;
 }
@@ -92,8 +98,12 @@ export const RULES: Record<string, (schemas: Schemas) => Promise<void>> = {
     { account, lowerCase },
   ) => {
     const stored = toStored({ key, value: KNOWN }, { schema: account });
-    ok(!(stored instanceof Promise));
-    deepStrictEqual(JSON.parse(stored.text), { ...KNOWN, plan: "free" });
+    const answer = account["~standard"].validate(KNOWN);
+    deepStrictEqual(stored instanceof Promise, answer instanceof Promise);
+    deepStrictEqual(JSON.parse((await stored).text), {
+      ...KNOWN,
+      plan: "free",
+    });
     const { text } = await write(lowerCase, { email: "Ann@B.c" });
     deepStrictEqual(text, '{"email":"ann@b.c"}');
   },

@@ -1,6 +1,7 @@
 /** The rules for values, with Zod. `schema_interop_test.ts` has other libraries. */
 
-import { assertEquals, assertRejects, assertThrows } from "@std/assert";
+import { assert, assertEquals, assertRejects, assertThrows } from "@std/assert";
+import { Buffer } from "node:buffer";
 import { z } from "zod";
 import { toBytes } from "../../../client/calls/keys.ts";
 import { updated } from "../../../client/collections/rewrite.ts";
@@ -10,34 +11,14 @@ import {
   type StandardSchema,
   toStored,
 } from "../../../client/collections/schema.ts";
-import { RULES, type Schemas } from "./schema_rules.ts";
-
-/** `object` either removes unknown fields, or lets them through. */
-function schemasOf(object: typeof z.object | typeof z.looseObject): Schemas {
-  return {
-    account: object({
-      logins: z.number(),
-      plan: z.string().default("free"),
-      nickname: z.string().optional(),
-      profile: object({ city: z.string() }),
-      cards: z.array(object({ last4: z.string() })),
-    }),
-    event: object({
-      at: z.date(),
-      count: z.bigint(),
-      bytes: z.instanceof(Uint8Array),
-    }),
-    cents: object({ price: z.number().transform((euros) => 100 * euros) }),
-    lowerCase: object({ email: z.string().toLowerCase() }),
-    parsedDate: object({ at: z.string().transform((text) => new Date(text)) }),
-    dictionary: z.record(z.string(), z.unknown()),
-  };
-}
+import { RULES } from "./schema_rules.ts";
+import { asynchronous, late, schemasOf } from "./zod_schemas.ts";
 
 for (const [rule, check] of Object.entries(RULES)) {
   Deno.test(`values: ${rule}`, async () => {
     await check(schemasOf(z.object));
     await check(schemasOf(z.looseObject));
+    await check(asynchronous(schemasOf(z.object)));
   });
 }
 
@@ -312,4 +293,127 @@ Deno.test("values: an element takes its unknown fields to another array, also a 
     JSON.parse(await replaced(JSON.stringify(before), { schema, value })),
     value,
   );
+});
+
+const write = async (schema: StandardSchema, value: unknown) =>
+  (await toStored({ key, value }, { schema })).text;
+
+Deno.test("values: a write takes maps, sets, buffers and instances of classes at the call", async () => {
+  class Shift {
+    days = [1];
+  }
+  class Price {
+    readonly #cents = 5;
+    get cents() {
+      return this.#cents;
+    }
+  }
+  const isBuffer = (value: unknown) => value instanceof Buffer;
+  const list = z.array(z.number());
+  const map = new Map([[1, [1]]]),
+    set = new Set([1]),
+    shift = new Shift(),
+    buffer = Buffer.of(1);
+  const writes = Promise.all([
+    write(
+      late(list.or(z.map(z.number(), list).transform((map) => map.get(1)))),
+      map,
+    ),
+    write(late(list.or(z.set(z.number()).transform((set) => [...set]))), set),
+    write(
+      late(
+        list.or(z.custom<Buffer>(isBuffer).transform((bytes) => [...bytes])),
+      ),
+      buffer,
+    ),
+    write(late(z.object({ days: list })), shift),
+    write(late(z.object({ cents: z.number() })), new Price()),
+    write(z.object({ cents: z.number() }), new Price()),
+  ]);
+  map.get(1)!.push(2);
+  set.add(2);
+  buffer[0] = 2;
+  shift.days.push(2);
+  assertEquals(await writes, [
+    "[1]",
+    "[1]",
+    "[1]",
+    '{"days":[1]}',
+    '{"cents":5}',
+    '{"cents":5}',
+  ]);
+});
+
+Deno.test("values: a schema can't change the program's value, and a cycle is refused", async () => {
+  const value: Record<string, unknown> = {};
+  await write(z.any().transform((own) => Object.assign(own, { n: 1 })), value);
+  assertEquals(value, {});
+  value["self"] = value;
+  await assertRejects(
+    () => write(z.any(), value),
+    InvalidValueError,
+    "contains itself",
+  );
+});
+
+Deno.test("values: each field that depends on the clock or on chance is refused, also after steady writes", async () => {
+  for (
+    const make of [
+      () => Date.now(),
+      () => Date.now() + 60_000,
+      () => new Date().toISOString(),
+      Math.random,
+    ]
+  ) {
+    const schema = z.object({
+      n: z.number().default(1),
+      items: z.array(z.object({ stamp: z.unknown().transform(() => make()) })),
+    });
+    await write(schema, { items: [] });
+    for (let round = 0; round < 20; round++) {
+      await assertRejects(
+        () => write(schema, { items: [{ stamp: 0 }] }),
+        InvalidValueError,
+        "items.0.stamp",
+      );
+    }
+    const lacking = z.object({ id: z.unknown().default(make) });
+    assertThrows(
+      () => read("{}", lacking),
+      InvalidValueError,
+      "id: its default",
+    );
+  }
+});
+
+Deno.test("values: errors name the clock and the default as causes", async () => {
+  const expiring = z.object({ endMs: z.number() })
+    .transform(({ endMs }) => ({ endMs, isExpired: endMs < Date.now() }));
+  assertThrows(
+    () => read('{"endMs":5,"isExpired":false}', expiring),
+    InvalidValueError,
+    "clock",
+  );
+  await assertRejects(
+    () => write(z.object({ url: z.url().default("") }), {}),
+    InvalidValueError,
+    "default",
+  );
+});
+
+Deno.test("values: a message is short, however many issues there are, and takes a path as text", async () => {
+  const many = await assertRejects(
+    () => write(z.array(z.string()), Array(3000).fill(1)),
+    InvalidValueError,
+    "2990 more",
+  );
+  assertEquals(many.issues.length, 3000);
+  const path = "items.0.name" as unknown as string[];
+  const validate = () => ({ issues: [{ message: "x".repeat(100_000), path }] });
+  const long = await assertRejects(
+    () => write({ "~standard": { validate } }, 1),
+    InvalidValueError,
+    " items.0.name: x",
+  );
+  assert(many.message.length < 1000 && long.message.length < 1000);
 });

@@ -1,14 +1,29 @@
 /**
- * Checks `schema_rules.ts` with Valibot, ArkType and Effect. Prints each library that passes.
+ * Checks `schema_rules.ts` and `schema_uses.ts` with six libraries, on the node whose address is
+ * the argument. Prints each library that passes.
  *
  * @module
  */
 
+import { rejects } from "node:assert/strict";
 import { type } from "arktype";
-import { Effect, Schema, SchemaTransformation } from "effect";
+import {
+  Effect,
+  Option,
+  Schema,
+  SchemaGetter,
+  SchemaTransformation,
+} from "effect";
+import Joi from "joi";
 import * as v from "valibot";
+import * as y from "yup";
+import { z } from "zod";
+import { connect } from "../../../client/client.ts";
 import { RULES, type Schemas } from "../../client/collections/schema_rules.ts";
+import { USES } from "../../client/collections/schema_uses.ts";
+import { schemasOf } from "../../client/collections/zod_schemas.ts";
 
+const now = () => new Date();
 const toCents = (euros: number) => 100 * euros;
 
 const valibot: Schemas = {
@@ -27,6 +42,14 @@ const valibot: Schemas = {
   cents: v.object({ price: v.pipe(v.number(), v.transform(toCents)) }),
   lowerCase: v.object({ email: v.pipe(v.string(), v.toLowerCase()) }),
   parsedDate: v.object({ at: v.pipe(v.string(), v.toDate()) }),
+  stamped: v.object({ at: v.pipe(v.date(), v.transform(now)) }),
+  created: v.object({ at: v.optional(v.date(), now) }),
+  clearing: v.object({
+    note: v.optional(v.pipe(
+      v.string(),
+      v.transform((note) => note || undefined),
+    )),
+  }),
   dictionary: v.record(v.string(), v.unknown()),
 };
 
@@ -42,6 +65,9 @@ const arktype: Schemas = {
   cents: type({ price: type("number").pipe(toCents) }),
   lowerCase: type({ email: "string.lower" }),
   parsedDate: type({ at: "string.date.parse" }),
+  stamped: type({ at: type("Date").pipe(now) }),
+  created: type({ at: type("Date").default(now) }),
+  clearing: type({ "note?": type("string").pipe((note) => note || undefined) }),
   dictionary: type("Record<string, unknown>"),
 };
 
@@ -77,14 +103,105 @@ const effect: Schemas = {
     ),
   })),
   parsedDate: standard(Schema.Struct({ at: Schema.DateFromString })),
+  stamped: standard(Schema.Struct({
+    at: Schema.Date.pipe(
+      Schema.decode(
+        SchemaTransformation.transform({ decode: now, encode: (at) => at }),
+      ),
+    ),
+  })),
+  created: standard(
+    Schema.Struct({
+      at: Schema.Date.pipe(Schema.withDecodingDefault(Effect.sync(now))),
+    }),
+  ),
+  clearing: standard(Schema.Struct({
+    note: Schema.optionalKey(Schema.String).pipe(Schema.decode({
+      decode: SchemaGetter.transformOptional(
+        Option.filter((note) => note !== ""),
+      ),
+      encode: SchemaGetter.passthrough(),
+    })),
+  })),
   dictionary: standard(Schema.Record(Schema.String, Schema.Unknown)),
 };
 
-for (const [library, schemas] of Object.entries({ valibot, arktype, effect })) {
+const text = y.string().strict().required();
+const yup: Schemas = {
+  account: y.object({
+    logins: y.number().strict().required(),
+    plan: y.string().default("free"),
+    nickname: y.string(),
+    profile: y.object({ city: text }),
+    cards: y.array(y.object({ last4: text })).required(),
+  }),
+  event: y.object({
+    at: y.date().required(),
+    count: y.mixed((count) => typeof count === "bigint"),
+    bytes: y.mixed((bytes) => bytes instanceof Uint8Array),
+  }),
+  cents: y.object({ price: y.number().transform(toCents) }),
+  lowerCase: y.object({ email: y.string().lowercase() }),
+  parsedDate: y.object({
+    at: y.mixed().transform((at) =>
+      typeof at === "string" ? new Date(at) : null
+    ),
+  }),
+  stamped: y.object({ at: y.date().transform(now) }),
+  created: y.object({ at: y.date().default(now) }),
+  clearing: y.object({
+    note: y.string().transform((note) => note || undefined),
+  }),
+  dictionary: y.object(),
+};
+
+const joi: Schemas = {
+  account: Joi.object({
+    logins: Joi.number(),
+    plan: Joi.string().default("free"),
+    nickname: Joi.string(),
+    profile: Joi.object({ city: Joi.string() }).unknown(),
+    cards: Joi.array().items(Joi.object({ last4: Joi.string() }).unknown()),
+  }).unknown(),
+  event: Joi.object({
+    at: Joi.date(),
+    count: Joi.any(),
+    bytes: Joi.object().instance(Uint8Array),
+  }),
+  cents: Joi.object({ price: Joi.number().custom(toCents) }),
+  lowerCase: Joi.object({ email: Joi.string().lowercase() }),
+  parsedDate: Joi.object({ at: Joi.string().custom((at) => new Date(at)) }),
+  stamped: Joi.object({ at: Joi.date().custom(now) }),
+  created: Joi.object({ at: Joi.date().default(now) }),
+  clearing: Joi.object({ note: Joi.string().empty("") }).unknown(),
+  dictionary: Joi.object(),
+};
+
+const zod = schemasOf(z.object);
+const libraries = { zod, valibot, arktype, effect, yup, joi };
+const kv = await connect(Deno.args, { timeoutMs: 30_000 });
+for (const [library, schemas] of Object.entries(libraries)) {
+  const fail = (rule: string) => (cause: unknown) => {
+    throw new Error(`${library}: ${rule}`, { cause });
+  };
   for (const [rule, check] of Object.entries(RULES)) {
-    await check(schemas).catch((cause) => {
-      throw new Error(`${library}: ${rule}`, { cause });
-    });
+    await check(schemas).catch(fail(rule));
+  }
+  for (const [at, [use, check]] of Object.entries(USES).entries()) {
+    await check(kv.prefix(`${library}${at}/`), schemas).catch(fail(use));
   }
   console.log(library);
 }
+
+// The guides warn of these two habits of Joi.
+const strict = kv.collection(
+  "strict/",
+  Joi.object({ at: Joi.date().default(Date.now) }),
+);
+await rejects(strict.put("1", {}), {
+  code: "VALUE_INVALID",
+  message: /default/,
+});
+await strict.raw.put("1", '{"at":{"$date":5},"stock":7}');
+await rejects(strict.get("1"), { code: "VALUE_INVALID", message: /stock/ });
+await kv.close();

@@ -1,0 +1,92 @@
+/**
+ * Remembers which fields of a schema don't depend on the clock or on chance.
+ *
+ * Only a second run of a schema shows such a field, and only if the clock has moved since the first
+ * run. Two runs usually fall into one millisecond, so the first check of each field waits for the
+ * next millisecond. That wait is no timer, because a mirror's read and a transaction's `put` must
+ * not become asynchronous. It takes less than a millisecond, once for each field of a schema.
+ *
+ * @module
+ */
+
+import { isDate } from "../../base/realms.ts";
+import { wallClockMs } from "../../base/timer.ts";
+import type { Path } from "../../proto/formats/extended_json.ts";
+import { type Container, isContainer } from "../../proto/formats/json_text.ts";
+import { idOf } from "./difference.ts";
+
+/** The keys of a dictionary are fields without end. Further fields are checked without a wait. */
+const FIELDS_MAX = 256;
+/** Some runtimes, such as Cloudflare Workers, stop the clock while code runs. */
+const CLOCK_READS_MAX = 100_000;
+const ISO_TIME_LENGTH = "2026-01-15T10:00:00.000Z".length;
+
+/** For each schema, the results of one kind of check of its fields. @internal */
+export class SteadyFields {
+  readonly #schemas = new WeakMap<object, Map<string, boolean>>();
+
+  /** Whether a field was the same in two runs of the schema; undefined before its first check. */
+  isSteady(schema: object, path: Path): boolean | undefined {
+    return this.#schemas.get(schema)?.get(fieldIdOf(path));
+  }
+
+  /** Call between the two runs. Returns in a later millisecond if a field has had no check yet. */
+  separateRuns(schema: object, paths: readonly Path[]): void {
+    if ((this.#schemas.get(schema)?.size ?? 0) >= FIELDS_MAX) return;
+    if (paths.every((path) => this.isSteady(schema, path) !== undefined)) {
+      return;
+    }
+    const startMs = wallClockMs();
+    for (let reads = 0; reads < CLOCK_READS_MAX; reads++) {
+      if (wallClockMs() !== startMs) return;
+    }
+  }
+
+  /** Notes the result of a field's check. */
+  note(
+    schema: object,
+    { path, isSteady }: { path: Path; isSteady: boolean },
+  ): void {
+    const fields = this.#schemas.get(schema) ?? new Map<string, boolean>();
+    this.#schemas.set(schema, fields);
+    if (fields.size < FIELDS_MAX) fields.set(fieldIdOf(path), isSteady);
+  }
+}
+
+/** All elements of an array have the same schema, so their positions don't matter. */
+function fieldIdOf(path: Path): string {
+  return idOf(path.map((step) => typeof step === "number" ? 0 : step));
+}
+
+/**
+ * The paths of the dates, Unix milliseconds and ISO texts in a value that lie between `sinceMs` and
+ * now. If the program and the schema have both read the clock for such a field, the schema only
+ * seems to have left the field alone. The value must be an `exactCopy`, which limits its depth.
+ *
+ * @internal
+ */
+export function currentTimesIn(value: unknown, sinceMs: number): Path[] {
+  const nowMs = wallClockMs();
+  const found: Path[] = [], path: (string | number)[] = [];
+  const visit = (part: unknown) => {
+    const ms = timeOf(part);
+    if (ms >= sinceMs && ms <= nowMs) found.push([...path]);
+    if (!isContainer(part)) return;
+    const isArray = Array.isArray(part);
+    for (const name of Object.keys(part)) {
+      path.push(isArray ? 0 : name);
+      visit((part as Container)[name]);
+      path.pop();
+    }
+  };
+  visit(value);
+  return found;
+}
+
+/** The Unix milliseconds that a part stands for; NaN if it is no time. */
+function timeOf(part: unknown): number {
+  if (typeof part === "number") return part;
+  if (typeof part !== "string") return isDate(part) ? part.getTime() : NaN;
+  const isIsoTime = part.length === ISO_TIME_LENGTH && part.endsWith("Z");
+  return isIsoTime ? Date.parse(part) : NaN;
+}
