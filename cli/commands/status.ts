@@ -14,6 +14,7 @@ import {
   type NodeRow,
   STALLED,
   summaryOf,
+  type Upgrade,
   upgradeOf,
 } from "../../client/admin/cluster_summary.ts";
 import { isLimited } from "../../proto/formats/node_status.ts";
@@ -403,6 +404,7 @@ export const upgrade = command({
     await using client = await connect(cli);
     if (finalizes) await new Admin(client).finalizeUpgrade();
     const { summary, ...json } = upgradeOf(await pollVersions(cli));
+    if (finalizes && json.isPending) throw stillPendingError(json.nodes);
     const cells = json.nodes.map(({ nodeId, release, clusterVersionMax }) =>
       release === null
         ? [nodeId, "unreachable"]
@@ -412,6 +414,24 @@ export const upgrade = command({
     await cli.print(json, [summary, ...finalizes ? [] : lines]);
   },
 });
+
+/**
+ * The error for an upgrade that a node of the old release was asked to finalize. That node knows no
+ * newer cluster version, so it reports success.
+ */
+function stillPendingError(nodes: Upgrade["nodes"]): DkvError {
+  const newest = Math.max(...nodes.map((node) => node.clusterVersionMax));
+  const obstacles = nodes.filter((node) => node.clusterVersionMax < newest)
+    .map(({ nodeId, release }) =>
+      release === null
+        ? `${nodeId} is unreachable`
+        : `${nodeId} runs dkv ${release}`
+    );
+  return new DkvError(
+    "UPGRADE_REQUIRED",
+    `Cannot finalize the upgrade: ${obstacles.join(", ")}`,
+  );
+}
 
 /** @throws {DkvError} AUTH_REQUIRED, UNREACHABLE */
 async function pollVersions(cli: Invocation): Promise<NodeRow[]> {

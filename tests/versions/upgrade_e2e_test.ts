@@ -2,11 +2,19 @@
  * Nodes of the next release work with the running nodes and the data directories of this release.
  */
 
-import { assert, assertEquals, assertRejects, fail } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertNotEquals,
+  assertRejects,
+  assertStringIncludes,
+  fail,
+} from "@std/assert";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../../base/version.ts";
 import { LowLevel } from "../../client/low_level.ts";
 import { openLoop } from "../../scripts/bench/open_loop.ts";
 import { Users } from "../../client/users.ts";
+import { CommandLine } from "../cli/command_line.ts";
 import { EtcdClient } from "../service/etcd/client.ts";
 import {
   eventually,
@@ -69,6 +77,12 @@ async function finalize(cluster: TestCluster, upgraded: Set<string>) {
   for (const id of ["node2", "node3"]) await restart(id, { isNew: false });
   await steps.until("finalize");
   await refused(`node3 runs dkv ${RELEASE}`);
+  // An old node knows no newer version, and so doesn't refuse.
+  const { code, err } = await new CommandLine(cluster).run(
+    `upgrade finalize --endpoints ${cluster.address("node3")}`,
+  );
+  assertNotEquals(code, 0);
+  assertStringIncludes(err, `node3 runs dkv ${RELEASE}`);
   await restart("node2", { isNew: true });
   await cluster.stop("node3");
   await refused("node3 is unreachable");
