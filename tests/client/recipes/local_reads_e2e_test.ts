@@ -367,7 +367,7 @@ clientSteps("local reads", {
     );
     using cache = kv.cache("c/", { ...PATIENT, bytesMax: 10_000 });
     await cached(cache, "hot");
-    await other.deleteRange({ prefix: "c/k" });
+    await other.atomic().deleteRange({ prefix: "c/k" }).commit();
     await eventually("the cache is empty", () => cache.bytes === 0);
     await cached(cache, "hot");
   },
