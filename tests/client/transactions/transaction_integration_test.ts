@@ -181,7 +181,7 @@ clientSteps("transactions", {
     await refuses("keysOnly", (options) => users.list(options).next());
     await refuses("cursor", (options) => users.by("score").list(options));
     await refuses("limit", (options) => users.by("score").count(options));
-    await refuses("limit", (options) => users.delete(options));
+    await refuses("limit", (options) => users.deleteRange(options));
     await refuses("commit", (options) => kv.transaction(() => {}, options));
     await kv.transaction(async (tx) => {
       const collection = users.in(tx);
