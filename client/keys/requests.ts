@@ -476,8 +476,10 @@ export class Requests {
    */
   changeQueue(
     queue: Key,
-    { change, transaction = {}, timeoutMs, signal }: CallOptions & {
+    { change, lateValue, transaction = {}, timeoutMs, signal }: CallOptions & {
       change: api.Operation;
+      /** Replaces the value of a schedule, while an asynchronous schema computes that value. */
+      lateValue?: Promise<Value> | undefined;
       transaction?: CheckedTransaction;
     },
   ): Promise<TransactResult & api.QueueChangeResponse> {
@@ -492,7 +494,12 @@ export class Requests {
       write: true,
       shardHash: this.shardHashOf(queue),
       targets,
-      complete: completion(transaction, 1),
+      complete: lateValue === undefined
+        ? completion(transaction, 1)
+        : async ({ then: [copy] }) => {
+          if (copy?.type !== "schedule" || copy.message === null) return;
+          Object.assign(copy.message, { value: await lateValue });
+        },
       convert: ({ results: [first, ...results], ...response }) => ({
         ...first && "count" in first ? first : { count: 0 },
         ...transactResult({ ...response, results }, this.prefix),

@@ -25,7 +25,6 @@ import {
   type OptionKinds,
 } from "../calls/arguments.ts";
 import { type Key, toBytes, type Value } from "../calls/keys.ts";
-import { copyPlainData } from "../calls/plain_data.ts";
 import type { Requests } from "../keys/requests.ts";
 import { parseJson, type StandardSchema } from "../collections/schema.ts";
 import { routeOfQueue } from "./listener_route.ts";
@@ -398,11 +397,13 @@ export class Queue<
     if ((options.everyMs === undefined) === (options.cron === undefined)) {
       throw new TypeError("A schedule needs one of everyMs and cron");
     }
-    const encoded = this[ENCODE](value);
-    // The program may reuse its options while an asynchronous schema runs.
-    const { signal, ...settings } = options, own = copyPlainData(settings);
-    const stored = isPromise(encoded) ? await encoded : encoded;
-    await this.#schedule(name, { ...own, signal, value: stored });
+    const stored = this[ENCODE](value);
+    if (!isPromise(stored)) {
+      await this.#schedule(name, { ...options, value: stored });
+      return;
+    }
+    stored.catch(() => {}); // The call may fail for another reason before it awaits the schema.
+    await this.#schedule(name, { ...options, value: "", lateValue: stored });
   }
 
   /** Removes a schedule, but not the messages that it has enqueued. Returns whether it existed. */
@@ -592,7 +593,10 @@ export class Queue<
 
   async #schedule(
     name: string,
-    options: Partial<ScheduleOptions> & CallOptions & { value: Value },
+    options: Partial<ScheduleOptions> & CallOptions & {
+      value: Value;
+      lateValue?: Promise<Value>;
+    },
   ): Promise<number> {
     checkArgument("name", { kind: "name", value: name });
     const { everyMs = 0, cron = "", timeZone = "", pileUp = false } = options;

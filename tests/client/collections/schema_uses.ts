@@ -159,6 +159,25 @@ export const USES: Record<
     ]);
   },
 
+  "a schedule keeps its place in the order of calls, and its value": async (
+    kv,
+    { event },
+  ) => {
+    const jobs = kv.queue("jobs", event), options = { everyMs: 1e12 };
+    const [, hasExisted] = await Promise.all([
+      jobs.schedule("gone", eventOf(1), options),
+      jobs.unschedule("gone"),
+    ]);
+    ok(hasExisted);
+    await rejects(jobs.schedule("invalid", { at: [] }, options), INVALID);
+    await writeEach((key, value) => jobs.schedule(key, value, options));
+    await jobs.runSchedule("2");
+    const delivered = Promise.withResolvers();
+    const listener = await jobs.listen(({ data }) => delivered.resolve(data));
+    deepStrictEqual(await delivered.promise, eventOf(2));
+    await listener.stop();
+  },
+
   "a schema that stamps the time gets nothing acknowledged": async (
     kv,
     { stamped },
