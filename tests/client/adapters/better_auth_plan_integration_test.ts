@@ -6,6 +6,17 @@ import { tablesOf } from "../../../client/adapters/better_auth_schema.ts";
 import { clientSteps } from "../helpers.ts";
 
 clientSteps("plans of Better Auth", {
+  async "an index that isn't unique is built before the first call"(kv) {
+    const fields = { day: { type: "date", index: true } };
+    const schemas = tablesOf(
+      { visit: { modelName: "visit", fields } },
+      "string",
+    );
+    await new Database(kv, { schemas, timeoutMs: 120_000 }).untilIndexed();
+    const indexes = await kv.indexes.list({ prefix: "visit/" });
+    assertEquals(indexes.map(({ state }) => state), ["ready"]);
+  },
+
   async "`in` with `sortBy` sorts by the column, and not by the ids"(kv) {
     const fields = {
       day: { type: "date", index: true },
