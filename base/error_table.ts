@@ -192,7 +192,8 @@ export const ERROR_TABLE = {
     class: "invalid",
     grpc: 3,
     http: 400,
-    advice: "combine both changes into one",
+    advice:
+      "combine both changes into one, or use `kv.transaction`, which can change a key several times",
   },
   /** Another record has the same value in a unique index. */
   UNIQUE_VIOLATION: {

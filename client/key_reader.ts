@@ -35,7 +35,7 @@ import {
 import { GET_OPTIONS, type GetOptions } from "./operations/operation.ts";
 import type { Requests } from "./keys/requests.ts";
 import type { Entry } from "./calls/result.ts";
-import { Watch, type WatchOptions } from "./keys/watch.ts";
+import { refuseCallback, Watch, type WatchOptions } from "./keys/watch.ts";
 import { type ListIterator, listIterator } from "./calls/list_iterator.ts";
 
 /** The key under which a client has its requests, for the other entry points of the library. */
@@ -258,7 +258,12 @@ export class KeyReader {
    * The iteration throws a {@linkcode DkvError} `REVISION_COMPACTED` if the history that it needs
    * has been deleted.
    */
-  watch(options: WatchOptions | (Target & WatchOptions) = {}): Watch {
+  watch(options?: WatchOptions | (Target & WatchOptions)): Watch;
+  watch(
+    options: WatchOptions | (Target & WatchOptions) = {},
+    ...others: unknown[]
+  ): Watch {
+    refuseCallback([options, ...others]);
     return new Watch(this.#requests, options, (change) => change);
   }
 }

@@ -12,6 +12,7 @@ import {
   checkArgument,
   checkBytes,
   checkOptions,
+  checkValue,
   splitOptions,
 } from "./calls/arguments.ts";
 import { deleteMany } from "./keys/batch.ts";
@@ -104,7 +105,7 @@ export class KeyValue extends KeyReader {
     // This method isn't `async`, because the extra promise of each put takes measurable CPU time.
     try {
       checkBytes("key", key);
-      checkBytes("value", value);
+      checkValue("value", value);
       checkOptions(options, PUT_OPTIONS);
       if (options.keepTtl) return this.#putKeepingTtl(key, value, options);
       return this.#requests.run({ type: "put", key, value, ...options });

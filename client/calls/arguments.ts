@@ -50,8 +50,15 @@ export interface CallOptions {
   readonly [STEP_OF]?: WholeCall | undefined;
 }
 
-/** What an argument must be, in words for the error message, and the function that checks it. */
-type KindCheck = readonly [string, (value: unknown) => boolean];
+/** What an argument must be, the function that checks it, and what to do instead. */
+type KindCheck = readonly [
+  expected: string,
+  accepts: (value: unknown) => boolean,
+  advice?: string,
+];
+
+const isTextOrBytes = (value: unknown) =>
+  typeof value === "string" || isBytes(value);
 
 const isObject = (value: unknown) =>
   typeof value === "object" && value !== null;
@@ -67,9 +74,11 @@ const oneOf = (...words: string[]): KindCheck => [
 ];
 
 const KINDS = {
-  bytes: [
+  bytes: ["text or a Uint8Array", isTextOrBytes],
+  value: [
     "text or a Uint8Array",
-    (value) => typeof value === "string" || isBytes(value),
+    isTextOrBytes,
+    "To store other data, pass json(data), or use a collection, or a queue with a schema",
   ],
   text: ["text", (value) => typeof value === "string"],
   name: [
@@ -161,7 +170,7 @@ export function checkArgument(
   name: string,
   { kind, value }: { kind: ArgumentKind; value: unknown },
 ): void {
-  const [expected, accepts] = KINDS[kind];
+  const [expected, accepts, advice]: KindCheck = KINDS[kind];
   if (accepts(value)) return;
   if (kind === "durations" && Array.isArray(value)) {
     // Names the wrong item. Otherwise the message would say "must be an array …, not an array".
@@ -175,7 +184,8 @@ export function checkArgument(
   const isSecret = name === "password" ||
     typeof value === "string" && kind === "object";
   const shown = isSecret ? `of the type ${typeof value}` : describe(value);
-  throw new TypeError(`${name} must be ${expected}, not ${shown}`);
+  const text = `${name} must be ${expected}, not ${shown}`;
+  throw new TypeError(advice === undefined ? text : `${text}. ${advice}`);
 }
 
 /** @throws {TypeError} if a key or value is neither text nor a `Uint8Array`. */
@@ -186,6 +196,14 @@ export function checkBytes(
   // A shortcut for the usual case, because every put and get calls this function.
   if (typeof value === "string" || isBytes(value)) return;
   checkArgument(name, { kind: "bytes", value });
+}
+
+/** Like {@linkcode checkBytes}, for a value to store. The error says how to store an object. */
+export function checkValue(
+  name: string,
+  value: unknown,
+): asserts value is string | Uint8Array {
+  if (!isTextOrBytes(value)) checkArgument(name, { kind: "value", value });
 }
 
 /** @throws {TypeError} if an option is unknown or isn't of its kind. */

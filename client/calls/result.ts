@@ -97,6 +97,22 @@ export class Entry {
   }
 
   /**
+   * The value as text, for a template literal or `String`. Unlike `text`, it replaces no bytes,
+   * because nothing in such code shows that the value is decoded.
+   *
+   * @throws {TypeError} if the value isn't valid UTF-8.
+   */
+  toString(): string {
+    const text = decodeUtf8(this.value);
+    if (text !== null) return text;
+    throw new TypeError(
+      `The value of the key ${
+        JSON.stringify(this.key)
+      } isn't text. Its bytes are in entry.value`,
+    );
+  }
+
+  /**
    * Parses the value as JSON. The type is what you expect it to be: nothing checks it.
    *
    * @throws {SyntaxError} if it isn't valid JSON.

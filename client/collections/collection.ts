@@ -40,7 +40,7 @@ import type { Entry } from "../calls/result.ts";
 import { Tx } from "../transactions/transaction.ts";
 import { Deadline } from "../transport/deadline.ts";
 import { update } from "../transactions/update.ts";
-import { Watch, type WatchOptions } from "../keys/watch.ts";
+import { refuseCallback, Watch, type WatchOptions } from "../keys/watch.ts";
 import type { DeclaredIndexes } from "./declared_indexes.ts";
 import type { CheckedIndexes } from "./index_types.ts";
 import { ClientIndexSource } from "./query.ts";
@@ -207,6 +207,7 @@ export class Collection<Input, Output = Input, Declared = unknown>
     value: Input,
     options: PutOptions = {},
   ): Promise<CollectionPutResult<Output>> {
+    checkBytes("key", key);
     checkOptions(options, PUT_OPTIONS);
     const stored = toStored({ key, value }, this.#definition.format);
     if (
@@ -246,6 +247,7 @@ export class Collection<Input, Output = Input, Declared = unknown>
     value: Input,
     options: PutIfAbsentOptions = {},
   ): Promise<boolean> {
+    checkBytes("key", key);
     checkOptions(options, { ...CALL_OPTIONS, ...EXPIRY });
     const stored = toStored({ key, value }, this.#definition.format);
     if (
@@ -393,8 +395,13 @@ export class Collection<Input, Output = Input, Declared = unknown>
    * has an `error`, and doesn't end the watch.
    */
   watch(
+    options?: WatchOptions | (Target & WatchOptions),
+  ): Watch<CollectionChange<Output>>;
+  watch(
     options: WatchOptions | (Target & WatchOptions) = {},
+    ...others: unknown[]
   ): Watch<CollectionChange<Output>> {
+    refuseCallback([options, ...others]);
     const { format } = this.#definition;
     return new Watch(
       this.#requests,

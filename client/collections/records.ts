@@ -11,6 +11,7 @@ import {
   checkArgument,
   checkBytes,
   checkOptions,
+  describe,
   type Kinds,
 } from "../calls/arguments.ts";
 import { cursorOf, type QueryDeleteResult } from "../operations/index_query.ts";
@@ -312,6 +313,13 @@ export class CollectionReader<
     };
     const first = (equals: unknown, options: GetOptions) => {
       checkOptions(options, this.#readKinds);
+      if (!index.unique) {
+        throw new TypeError(
+          `The index ${
+            describe(name)
+          } isn't unique, so several records can match. Use list({ equals }), with limit: 1 for the first record`,
+        );
+      }
       const query = queryOf(index, { ...options, equals });
       checkLookup(index, query);
       return source.first(query);

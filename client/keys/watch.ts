@@ -877,3 +877,16 @@ export async function* promptsOf(
     }
   }
 }
+
+/**
+ * Checks the arguments of `watch`. Other libraries take a callback, which would never be called.
+ *
+ * @throws {TypeError} if an argument is a function.
+ * @internal
+ */
+export function refuseCallback(given: readonly unknown[]): void {
+  if (!given.some((argument) => typeof argument === "function")) return;
+  throw new TypeError(
+    "watch takes no callback. Use a loop: for await (const change of kv.watch(options))",
+  );
+}

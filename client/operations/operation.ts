@@ -17,6 +17,7 @@ import {
   checkBytes,
   checkOptions,
   checkPresent,
+  checkValue,
   describe,
   type OptionKinds,
 } from "../calls/arguments.ts";
@@ -417,10 +418,10 @@ interface Definition<Type extends OperationType> {
 
 const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
   put: {
-    fields: { key: "bytes", value: "bytes", ...WRITE_OPTIONS },
+    fields: { key: "bytes", value: "value", ...WRITE_OPTIONS },
     check({ key, value }) {
       checkBytes("key", key);
-      checkBytes("value", value);
+      checkValue("value", value);
     },
     writes: true,
     request: (put: PutOperation & RequiredIndexes, prefix) => ({
@@ -586,12 +587,12 @@ const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
   },
 
   enqueue: {
-    fields: { queue: "any", value: "bytes", ...MESSAGE_OPTIONS },
+    fields: { queue: "any", value: "value", ...MESSAGE_OPTIONS },
     check({ queue, value }) {
       if (typeof queue === "object") {
         checkBytes("The path of queue", queue?.[QUEUE_PATH]);
       } else checkQueueName(queue);
-      checkBytes("value", value);
+      checkValue("value", value);
     },
     writes: true,
     request({ queue, ...message }, prefix) {
@@ -1024,7 +1025,7 @@ export class Atomic {
   /** Appends to the end of a value. A missing key counts as empty. */
   append(key: Key, value: Value): this {
     const operand = value;
-    checkBytes("value", operand);
+    checkValue("value", operand);
     return this.#add({ type: "modify", key, function: "append", operand });
   }
 
@@ -1057,7 +1058,7 @@ export class Atomic {
       (this.#lateValues ??= new Map()).set(this.#then.at(-1)!, stored);
       return this;
     }
-    checkBytes("value", stored);
+    checkValue("value", stored);
     return this.#add({ type: "enqueue", queue, value: stored, ...options });
   }
 

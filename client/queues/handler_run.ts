@@ -17,8 +17,8 @@ import {
   CALL_OPTIONS,
   type CallOptions,
   checkArgument,
-  checkBytes,
   checkOptions,
+  checkValue,
 } from "../calls/arguments.ts";
 import type { Key, Value } from "../calls/keys.ts";
 import { copyPlainData } from "../calls/plain_data.ts";
@@ -290,7 +290,7 @@ export class HandlerRun {
       transaction: async (run, options) =>
         committed(await this.#transaction(run, options), options),
       progress: async (progress, options) => {
-        checkBytes("progress", progress);
+        checkValue("progress", progress);
         await this.#commit({
           ...this.#report(),
           progress: copyPlainData(progress),
@@ -374,7 +374,7 @@ export class HandlerRun {
       goesOn: this.keepsKey || undefined,
     } as const;
     if (encodeResult === null) {
-      if (given !== undefined) checkBytes("result", given);
+      if (given !== undefined) checkValue("result", given);
       // The commit may come later or be repeated, when the program has reused its buffer.
       return { ...finish, result: copyPlainData(given) };
     }

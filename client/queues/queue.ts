@@ -20,8 +20,8 @@ import {
   CALL_OPTIONS,
   type CallOptions,
   checkArgument,
-  checkBytes,
   checkOptions,
+  checkValue,
   type OptionKinds,
 } from "../calls/arguments.ts";
 import { type Key, toBytes, type Value } from "../calls/keys.ts";
@@ -237,7 +237,7 @@ export class Queue<
   /** Checks a value. With a schema, the queue stores the schema's output. */
   [ENCODE](value: Input): Value | Promise<Value> {
     if (this.#schema === undefined) {
-      checkBytes("value", value);
+      checkValue("value", value);
       return value;
     }
     return toJson({ key: this.name, value }, this.#schema);
@@ -481,7 +481,10 @@ export class Queue<
     } while (start.length > 0);
   }
 
-  /** Removes one message that is ready, blocked or delayed. Returns 1, or 0 if there is none. */
+  /**
+   * Removes one message that is ready, blocked or delayed. Returns 1, or 0 if there is none. A
+   * running message stays, and is retried if its handler fails.
+   */
   cancel(id: string, options: CallOptions = {}): Promise<number> {
     return this.#changeOne("cancel", id, options);
   }

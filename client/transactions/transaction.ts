@@ -11,7 +11,12 @@
 
 import { delay, performance } from "../../base/timer.ts";
 import { queuePath } from "../../proto/formats/queue_path.ts";
-import { checkArgument, checkBytes, checkOptions } from "../calls/arguments.ts";
+import {
+  checkArgument,
+  checkBytes,
+  checkOptions,
+  checkValue,
+} from "../calls/arguments.ts";
 import { type Commit, type Observe, TransactionRun } from "./run.ts";
 import { backoffMs } from "../transport/retry.ts";
 import type { QueryOperation } from "../operations/index_query.ts";
@@ -168,7 +173,7 @@ export class Tx {
 
   /** Stores a value. The options mean the same as in `Client.put`. */
   put(key: Key, value: Value, options: Expiry = {}): void {
-    checkBytes("value", value);
+    checkValue("value", value);
     checkOptions(options, EXPIRY);
     this.run.put(this.#full(key), {
       value,
@@ -193,7 +198,7 @@ export class Tx {
    */
   putIfAbsent(key: Key, value: Value, options: Expiry = {}): Promise<boolean> {
     checkBytes("key", key);
-    checkBytes("value", value);
+    checkValue("value", value);
     checkOptions(options, EXPIRY);
     // Copies, because the program may reuse its buffers and options during the read.
     if (typeof key !== "string") key = new Uint8Array(key);
@@ -311,7 +316,7 @@ export class Tx {
   #queue(name: string): QueueTarget<unknown> {
     checkQueueName(name);
     const encode = (stored: unknown) => {
-      checkBytes("value", stored);
+      checkValue("value", stored);
       return stored;
     };
     return {

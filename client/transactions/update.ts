@@ -18,7 +18,7 @@
 
 import { isBytes } from "../../base/realms.ts";
 import { performance } from "../../base/timer.ts";
-import { type CallOptions, checkBytes } from "../calls/arguments.ts";
+import { type CallOptions, checkValue } from "../calls/arguments.ts";
 import {
   describeKey,
   type Key,
@@ -204,7 +204,7 @@ class Update {
       value = await this.#deadline.wait(Promise.resolve(value));
       isDone = true;
     }
-    checkBytes("The result of change", value);
+    checkValue("The result of change", value);
     return new Uint8Array(toBytes(value));
   }
 

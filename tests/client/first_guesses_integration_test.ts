@@ -1,13 +1,122 @@
 /** The calls that new users try without reading the documentation. */
 
-import { assertEquals } from "@std/assert";
+import {
+  assertEquals,
+  assertRejects,
+  assertStringIncludes,
+  assertThrows,
+} from "@std/assert";
 import { z } from "zod";
 import { History } from "../../client/history.ts";
+import { eventually } from "../harness/cluster.ts";
 import { clientSteps, inEachKind, rejectsWith } from "./helpers.ts";
 
 const Post = z.object({ author: z.string(), likes: z.int().default(0) });
 
+/** Calls a method as JavaScript may, whatever its types allow. */
+const call = (
+  target: object,
+  method: string,
+  given: unknown[],
+): Promise<unknown> =>
+  Reflect.apply(Reflect.get(target, method), target, given);
+
 clientSteps("first guesses", {
+  async "an entry in a template literal is its value, if that is text"(kv) {
+    await kv.put("name", "Zoë");
+    assertEquals(`${await kv.get("name")}`, "Zoë");
+    await kv.put("photo", new Uint8Array([0xff]));
+    const photo = await kv.get("photo");
+    assertThrows(() => `${photo}`, TypeError, '"photo"');
+  },
+
+  async "a record in place of its key is refused"(kv) {
+    const posts = kv.prefix("app/").collection("post/", Post, {
+      indexes: { author: {} },
+    });
+    for (const method of ["put", "putIfAbsent"]) {
+      const write = (target: object) => call(target, method, [{ author: "a" }]);
+      await assertRejects(() => write(posts), TypeError, "key");
+      await assertRejects(
+        () => kv.transaction((tx) => write(posts.in(tx))),
+        TypeError,
+        "key",
+      );
+    }
+  },
+
+  async "the error for an object as a value names json() and schemas"(kv) {
+    const object = { seats: 2 };
+    const writes = [
+      () => call(kv, "put", ["k", object]),
+      () => call(kv, "putIfAbsent", ["k", object]),
+      () => call(kv, "update", ["k", () => object]),
+      () => call(kv.atomic(), "put", ["k", object]),
+      () => call(kv.atomic(), "enqueue", ["mail", object]),
+      () => call(kv.queue("mail"), "enqueue", [object]),
+      () => kv.transaction((tx) => call(tx, "put", ["k", object])),
+      () => kv.transaction((tx) => call(tx, "enqueue", ["mail", object])),
+    ];
+    for (const write of writes) {
+      const error = await assertRejects(
+        async () => await write(),
+        TypeError,
+        "json(",
+      );
+      assertStringIncludes(error.message, "schema");
+    }
+  },
+
+  "watch refuses a callback"(kv) {
+    for (const keys of [kv, kv.collection("post/", Post)]) {
+      for (const given of [[{ prefix: "" }, () => {}], [() => {}]]) {
+        assertThrows(() => call(keys, "watch", given), TypeError, "for await");
+      }
+    }
+    return Promise.resolve();
+  },
+
+  async "only a unique index looks up one record"(kv) {
+    const posts = kv.collection("amy/", Post, { indexes: { author: {} } });
+    await posts.put("1", { author: "a" });
+    for (const method of ["get", "getRecord"]) {
+      const lookUp = (index: object) => call(index, method, ["a"]);
+      await assertRejects(() => lookUp(posts.by("author")), TypeError, "list(");
+      await assertRejects(
+        () => kv.transaction((tx) => lookUp(posts.in(tx).by("author"))),
+        TypeError,
+        "list(",
+      );
+    }
+  },
+
+  async "two changes of one key need a transaction, as the error says"(kv) {
+    const commit = kv.atomic().put("n", "1").increment("n").commit();
+    const { advice } = await rejectsWith("DUPLICATE_KEY", commit);
+    assertStringIncludes(advice, "kv.transaction");
+    await kv.transaction((tx) => {
+      tx.put("n", "1");
+      tx.increment("n");
+    });
+    assertEquals((await kv.get("n"))?.text(), "2");
+  },
+
+  async "cancel spares a running job, but removes it before its retry"(kv) {
+    const queue = kv.queue("exports");
+    await queue.enqueue("", { id: "one", backoffMs: [600_000] });
+    const whileRunning = Promise.withResolvers<number>();
+    await using _ = await queue.listen(async () => {
+      whileRunning.resolve(await queue.cancel("one"));
+      throw new Error("Failed");
+    }, { onError() {} });
+    assertEquals(await whileRunning.promise, 0);
+    await eventually(
+      "the wait for the retry",
+      async () => (await queue.status()).delayed === 1,
+    );
+    assertEquals(await queue.cancel("one"), 1);
+  },
+
   "ready() resolves when the indexes are built": inEachKind(async (kv) => {
     const RECORDS = 3000;
     await Promise.all(

@@ -234,7 +234,10 @@ clientSteps("indexes of collections", {
       ];
       await times(50, (at) => old.put(`${at}`, { email: `${at}` }));
       for (const collection of [old, next, old]) {
-        assertEquals(await collection.by("email").get("7"), { email: "7" });
+        assertEquals(
+          await keysOf(collection.by("email").list({ equals: "7" })),
+          ["7"],
+        );
       }
       await rejectsWith("UNIQUE_VIOLATION", old.put("twin", { email: "7" }));
       const index = {
