@@ -53,6 +53,21 @@ export const USES: Record<
     }
   },
 
+  "a put takes a value without bytes at the call, too": async (
+    kv,
+    { created },
+  ) => {
+    const records = kv.collection("record/", created), at = new Date(0);
+    await Promise.all(NUMBERS.map((n) => {
+      at.setTime(n);
+      return records.put(String(n), { at });
+    }));
+    deepStrictEqual(
+      await records.getMany(KEYS),
+      EVENTS.map(({ at }) => ({ at })),
+    );
+  },
+
   "a put takes its options at the call": async (kv, { event }) => {
     const events = kv.collection("event/", event);
     const options: { ttlMs?: number } = {};
