@@ -88,10 +88,10 @@ clientSteps("empty ranges", {
 
   "a watch starts, and delivers nothing": forEachRange(async (kv, range) => {
     await using watch = kv.watch({ range, withCurrent: true });
-    const next = watch.next();
-    await watch.synced();
-    await watch.return();
-    assertEquals((await next).done, true);
+    const ended = watch.synced().then(() => watch.return());
+    ended.catch(() => {}); // A delivery fails the test first, and then closes the watch.
+    assertEquals((await watch.next()).done, true);
+    await ended;
   }),
 
   async "an index finds nothing before an empty end"(kv) {

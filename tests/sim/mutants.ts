@@ -173,8 +173,8 @@ export const MUTANTS: readonly Mutant[] = [
     test: "tests/client/transactions/run_integration_test.ts",
     what: "a commit doesn't check the counts of keys",
     file: "client/transactions/run.ts",
-    find: ", ...this.#keyCounts.seen]",
-    replace: "]",
+    find: ", ...this.#keyCounts.seen]) {",
+    replace: "]) {",
   },
   {
     name: "replaced-key-counted-twice",
