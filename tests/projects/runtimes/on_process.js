@@ -1,14 +1,40 @@
 /** For Node, Bun and Deno: uses both builds of the client. The argument is a node's address. */
 
+import assert from "node:assert/strict";
+import { executionAsyncId } from "node:async_hooks";
 import process from "node:process";
 import * as overSockets from "./entries.js";
 // The test writes this copy of `entries.js`, which names `@dkv/client/web`.
 import * as overFetch from "./web_entries.js";
 import { useEveryFeature } from "./features.js";
 
+const RUNS_MAX = 5;
+
+/** How often a function runs that conflicts with itself, until it is stopped or stops doing so. */
+async function runsOfSelfConflict(kv) {
+  let runs = 0;
+  await kv.transaction(async (tx) => {
+    await tx.get("outside/read");
+    if (++runs < RUNS_MAX) await kv.increment("outside/read");
+    tx.put("outside/done", "");
+  }).catch((error) => assert.equal(error.code, "MALFORMED"));
+  return runs;
+}
+
+/** While Node 20 follows async contexts, it gives each promise an id, which slows the program. */
+async function tracksPromises() {
+  await null;
+  const id = executionAsyncId();
+  await null;
+  return executionAsyncId() !== id;
+}
+
 for (const dkv of [overSockets, overFetch]) {
   const kv = await dkv.connect(process.argv[2], { timeoutMs: 30_000 });
   await useEveryFeature(kv, dkv);
+  // The build for the web has no async context, and so can't stop the function.
+  assert.equal(await runsOfSelfConflict(kv), dkv === overFetch ? RUNS_MAX : 3);
+  assert.equal(await tracksPromises(), false);
   await kv.close();
 }
 console.log("done");
