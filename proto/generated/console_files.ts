@@ -95,12 +95,15 @@ import client_collections_migration_ts from "../../client/collections/migration.
 import client_collections_migration_batches_ts from "../../client/collections/migration_batches.ts" with { type: "text" };
 import client_collections_migration_cursor_ts from "../../client/collections/migration_cursor.ts" with { type: "text" };
 import client_collections_migration_plan_ts from "../../client/collections/migration_plan.ts" with { type: "text" };
+import client_collections_mirrored_records_ts from "../../client/collections/mirrored_records.ts" with { type: "text" };
 import client_collections_moved_fields_ts from "../../client/collections/moved_fields.ts" with { type: "text" };
 import client_collections_query_ts from "../../client/collections/query.ts" with { type: "text" };
 import client_collections_records_ts from "../../client/collections/records.ts" with { type: "text" };
 import client_collections_results_ts from "../../client/collections/results.ts" with { type: "text" };
 import client_collections_rewrite_ts from "../../client/collections/rewrite.ts" with { type: "text" };
 import client_collections_schema_ts from "../../client/collections/schema.ts" with { type: "text" };
+import client_collections_snapshot_ts from "../../client/collections/snapshot.ts" with { type: "text" };
+import client_collections_steady_fields_ts from "../../client/collections/steady_fields.ts" with { type: "text" };
 import client_collections_stripped_fields_ts from "../../client/collections/stripped_fields.ts" with { type: "text" };
 import client_collections_unknown_fields_ts from "../../client/collections/unknown_fields.ts" with { type: "text" };
 import client_collections_upgrades_ts from "../../client/collections/upgrades.ts" with { type: "text" };
@@ -169,6 +172,7 @@ import client_queues_suspect_gate_ts from "../../client/queues/suspect_gate.ts" 
 import client_queues_turn_budget_ts from "../../client/queues/turn_budget.ts" with { type: "text" };
 import client_recipes_cache_ts from "../../client/recipes/cache.ts" with { type: "text" };
 import client_recipes_candidate_ts from "../../client/recipes/candidate.ts" with { type: "text" };
+import client_recipes_change_backlog_ts from "../../client/recipes/change_backlog.ts" with { type: "text" };
 import client_recipes_cluster_clock_ts from "../../client/recipes/cluster_clock.ts" with { type: "text" };
 import client_recipes_election_ts from "../../client/recipes/election.ts" with { type: "text" };
 import client_recipes_expiring_keys_ts from "../../client/recipes/expiring_keys.ts" with { type: "text" };
@@ -348,12 +352,15 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/collections/migration_batches.ts": client_collections_migration_batches_ts,
   "client/collections/migration_cursor.ts": client_collections_migration_cursor_ts,
   "client/collections/migration_plan.ts": client_collections_migration_plan_ts,
+  "client/collections/mirrored_records.ts": client_collections_mirrored_records_ts,
   "client/collections/moved_fields.ts": client_collections_moved_fields_ts,
   "client/collections/query.ts": client_collections_query_ts,
   "client/collections/records.ts": client_collections_records_ts,
   "client/collections/results.ts": client_collections_results_ts,
   "client/collections/rewrite.ts": client_collections_rewrite_ts,
   "client/collections/schema.ts": client_collections_schema_ts,
+  "client/collections/snapshot.ts": client_collections_snapshot_ts,
+  "client/collections/steady_fields.ts": client_collections_steady_fields_ts,
   "client/collections/stripped_fields.ts": client_collections_stripped_fields_ts,
   "client/collections/unknown_fields.ts": client_collections_unknown_fields_ts,
   "client/collections/upgrades.ts": client_collections_upgrades_ts,
@@ -422,6 +429,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/queues/turn_budget.ts": client_queues_turn_budget_ts,
   "client/recipes/cache.ts": client_recipes_cache_ts,
   "client/recipes/candidate.ts": client_recipes_candidate_ts,
+  "client/recipes/change_backlog.ts": client_recipes_change_backlog_ts,
   "client/recipes/cluster_clock.ts": client_recipes_cluster_clock_ts,
   "client/recipes/election.ts": client_recipes_election_ts,
   "client/recipes/expiring_keys.ts": client_recipes_expiring_keys_ts,
