@@ -63,11 +63,6 @@ function optionsOf(args: readonly string[]): Options {
   if (positionals.length > 0 || afterDashes !== null) {
     throw new UsageError("compile takes only options");
   }
-  // The parser drops an empty value. With `--id "$UNSET"`, a script would get the general binary.
-  const empty = Object.keys(FLAGS).find((name) =>
-    !given.has(name) && args.some((arg) => arg.split("=")[0] === `--${name}`)
-  );
-  if (empty !== undefined) throw new UsageError(`--${empty} needs a value`);
   return parseFlags(FLAGS, given);
 }
 
