@@ -2,6 +2,7 @@ import { assert, assertEquals, assertGreater, assertLess } from "@std/assert";
 import type { Buffer } from "node:buffer";
 import { MIB } from "../../base/limits.ts";
 import { NO_BYTES } from "../../base/protobuf.ts";
+import { CLUSTER_VERSION_MIN } from "../../base/version.ts";
 import { leaseLayout } from "../../service/lease_keys.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import { ETCD_API, GrpcClient } from "../harness/grpc_client.ts";
@@ -18,7 +19,8 @@ const KEYS = Array.from(
 );
 
 async function startWithLease() {
-  const services = startSingle();
+  // Only an old cluster accepts the longest of the keys.
+  const services = startSingle({ clusterVersion: () => CLUSTER_VERSION_MIN });
   await services.service.write(grant(1n, 60_000), CALL);
   for (const key of KEYS) await services.service.write(put(key, "", 1n), CALL);
   return services;
