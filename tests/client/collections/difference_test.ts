@@ -45,7 +45,8 @@ Deno.test("values: a put runs a schema once, unless a read might see another val
     );
     return toStored({ key: "key", value }, { schema });
   };
-  put({ at: new Date(), tags: ["a"] }, () => true);
+  // The current time would get a second run, because the schema might have set it.
+  put({ at: new Date(0), tags: ["a"] }, () => true);
   assertEquals(runs, 1);
 
   class Day extends Date {}
