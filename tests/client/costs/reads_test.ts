@@ -23,7 +23,7 @@ const EXEMPT: Record<string, Record<string, string>> = {
     CollectionReader: "by",
     DkvRateLimitStore: "init",
     DkvSaver: "getNextVersion",
-    Entry: "text json toJSON",
+    Entry: "text json toJSON toString",
     KeyValue: "atomic",
     Keyspace: "prefix collection cache queue election seemsDown",
     Kv: "atomic commitVersionstamp",

@@ -21,7 +21,7 @@ const EXEMPT: Record<string, Record<string, string>> = {
     DkvSessionStore: "get all length",
     Driver: "hasItem getItem getMeta getKeys watch dispose",
     Election: "leader observe",
-    Entry: "text json toJSON",
+    Entry: "text json toJSON toString",
     Indexes: "list",
     IndexQueries: "query page count",
     CollectionReader: "get getMany list page count by",
