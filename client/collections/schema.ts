@@ -130,8 +130,13 @@ const FIX_DEFAULT =
 const MOVE_COMPUTATION =
   "if the schema computes the field from the clock or by chance, compute it in your own code instead";
 
-/** The fields that a schema has made in a write, and has then accepted as they were. */
-const writtenFields = new SteadyFields();
+/**
+ * The fields that a schema has made in a write, and has then accepted as they were. Each path ends
+ * in the value's type, or the check of `null` would also count for a date in the same field.
+ */
+const madeFields = new SteadyFields();
+/** The fields that held the current time in a write, and that the schema has accepted later. */
+const timeFields = new SteadyFields();
 /** The fields for which a schema has added a default in a read. */
 const defaultFields = new SteadyFields();
 
@@ -228,7 +233,7 @@ export function isLeftAlone(run: SchemaRun<unknown>, output: unknown): boolean {
   const { schema, input, isExact, startMs } = run;
   return isExact && isEqual(input, output) &&
     currentTimesIn(input, startMs).every((path) =>
-      writtenFields.isSteady(schema, path)
+      timeFields.isSteady(schema, path)
     );
 }
 
@@ -258,24 +263,22 @@ export function encodeOutput<Output>(
  */
 export function checkReadable(
   stored: unknown,
-  { place, run: { schema, input, isExact, startMs }, unknown = [] }: {
+  { place, run: { schema, input, startMs }, unknown = [] }: {
     place: ValuePlace;
     run: SchemaRun<unknown>;
     unknown?: readonly Path[];
   },
 ): void | Promise<void> {
-  const made = [
-    ...differences(input, stored).filter(({ kind }) => kind !== "removed").map((
-      { path },
-    ) => path),
-    ...isExact ? currentTimesIn(input, startMs) : [],
-  ];
-  writtenFields.separateRuns(schema, made);
+  const made = differences(input, stored)
+    .filter(({ kind }) => kind !== "removed")
+    .map(({ path }) => [...path, typeOf(partAt(stored, path))]);
+  const times = currentTimesIn(stored, startMs);
+  madeFields.separateRuns(schema, made);
+  timeFields.separateRuns(schema, times);
   return andThen(validateSafely(copyRecordValue(stored), schema), (again) => {
     checkUnchanged(place, { output: stored, again, unknown });
-    for (const path of made) {
-      writtenFields.note(schema, { path, isSteady: true });
-    }
+    for (const path of made) madeFields.note(schema, { path, isSteady: true });
+    for (const path of times) timeFields.note(schema, { path, isSteady: true });
   });
 }
 

@@ -4,14 +4,14 @@
  * Only a second run of a schema shows such a field, and only if the clock has moved since the first
  * run. Two runs usually fall into one millisecond, so the first check of each field waits for the
  * next millisecond. That wait is no timer, because a mirror's read and a transaction's `put` must
- * not become asynchronous. It takes less than a millisecond, once for each field of a schema.
+ * not become asynchronous. It takes less than a millisecond, and later checks don't wait.
  *
  * @module
  */
 
-import { isDate } from "../../base/realms.ts";
+import { isBytes, isDate } from "../../base/realms.ts";
 import { wallClockMs } from "../../base/timer.ts";
-import type { Path } from "../../proto/formats/extended_json.ts";
+import { MAX_DEPTH, type Path } from "../../proto/formats/extended_json.ts";
 import { type Container, isContainer } from "../../proto/formats/json_text.ts";
 import { idOf } from "./difference.ts";
 
@@ -61,7 +61,7 @@ function fieldIdOf(path: Path): string {
 /**
  * The paths of the dates, Unix milliseconds and ISO texts in a value that lie between `sinceMs` and
  * now. If the program and the schema have both read the clock for such a field, the schema only
- * seems to have left the field alone. The value must be an `exactCopy`, which limits its depth.
+ * seems to have left the field alone.
  *
  * @internal
  */
@@ -71,7 +71,8 @@ export function currentTimesIn(value: unknown, sinceMs: number): Path[] {
   const visit = (part: unknown) => {
     const ms = timeOf(part);
     if (ms >= sinceMs && ms <= nowMs) found.push([...path]);
-    if (!isContainer(part)) return;
+    // An update keeps unknown fields, which other programs may have stored at any depth.
+    if (!isContainer(part) || isBytes(part) || path.length > MAX_DEPTH) return;
     const isArray = Array.isArray(part);
     for (const name of Object.keys(part)) {
       path.push(isArray ? 0 : name);

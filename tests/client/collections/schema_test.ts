@@ -386,6 +386,43 @@ Deno.test("values: each field that depends on the clock or on chance is refused,
   }
 });
 
+Deno.test("values: a stamp is refused if the program has read the clock, too, whatever else the value has", async () => {
+  for (const other of [undefined, new Uint8Array(2), Object.create(null)]) {
+    const schema = z.object({
+      other: z.unknown().optional(),
+      at: z.date().transform(() => new Date()),
+    });
+    for (let round = 0; round < 20; round++) {
+      await assertRejects(
+        () => write(schema, { other, at: new Date() }),
+        InvalidValueError,
+        "changes its own output: at",
+      );
+    }
+  }
+});
+
+Deno.test("values: a stamp that only some records get is refused, also after writes without it", async () => {
+  for (
+    const [none, stamp] of [
+      [0, () => Date.now()],
+      [null, () => new Date()],
+      [null, () => new Date(Date.now() + 60_000)],
+    ] as const
+  ) {
+    const schema = z.object({ isDone: z.boolean() })
+      .transform(({ isDone }) => ({ isDone, at: isDone ? stamp() : none }));
+    await write(schema, { isDone: false });
+    for (let round = 0; round < 20; round++) {
+      await assertRejects(
+        () => write(schema, { isDone: true }),
+        InvalidValueError,
+        "changes its own output: at",
+      );
+    }
+  }
+});
+
 Deno.test("values: errors name the clock and the default as causes", async () => {
   const expiring = z.object({ endMs: z.number() })
     .transform(({ endMs }) => ({ endMs, isExpired: endMs < Date.now() }));
