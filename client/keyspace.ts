@@ -5,9 +5,9 @@
  * @module
  */
 
-import { checkCollectionPrefix } from "./collections/collection_prefix.ts";
 import { queuePath } from "../proto/formats/queue_path.ts";
 import { CALL_OPTIONS, checkBytes, checkOptions } from "./calls/arguments.ts";
+import { checkCollectionPrefix } from "./collections/collection_prefix.ts";
 import { Indexes } from "./indexes/indexes.ts";
 import { KeyValue } from "./key_value.ts";
 import type { Key, Value } from "./calls/keys.ts";

@@ -5,10 +5,10 @@
  * @module
  */
 
-import { withoutEmptyRanges } from "./operations/empty_ranges.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import { isError } from "../base/realms.ts";
 import { KEY_VALUE_TIME_TO_LIVE } from "../proto/generated/kvstore_client.ts";
+import { withoutEmptyRanges } from "./operations/empty_ranges.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,

@@ -8,7 +8,6 @@
  * @module
  */
 
-import { isEmptyRange } from "../calls/keys.ts";
 import { DkvError, hasCode, OutcomeUnknownError } from "../../base/errors.ts";
 import { LeftoverError } from "../../base/outcome.ts";
 import { counted } from "../../base/text.ts";
@@ -18,6 +17,7 @@ import type {
   DeleteRangeOptions,
   DeleteResult,
 } from "../operations/operation.ts";
+import { isEmptyRange } from "../calls/keys.ts";
 import { changesOf } from "./key_changes.ts";
 import { outsideWriteNoter } from "./outside_writes.ts";
 import type { Prefix } from "../calls/prefix.ts";

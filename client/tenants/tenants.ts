@@ -5,7 +5,6 @@
  * @module
  */
 
-import { checkCollectionPrefix } from "../collections/collection_prefix.ts";
 import { inSteps } from "../../base/outcome.ts";
 import { decodeUtf8 } from "../../base/text.ts";
 import { EVERY_TENANT } from "../../proto/formats/tenant.ts";
@@ -15,6 +14,7 @@ import {
   type CallOptions,
   checkOptions,
 } from "../calls/arguments.ts";
+import { checkCollectionPrefix } from "../collections/collection_prefix.ts";
 import { Indexes } from "../indexes/indexes.ts";
 import { keyOf } from "../calls/keys.ts";
 import type { DeleteRangeOptions } from "../operations/operation.ts";
