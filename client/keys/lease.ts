@@ -36,6 +36,7 @@ import { Condition } from "../waiting/condition.ts";
 import { backoffMs, isAnswer } from "../transport/retry.ts";
 import type { RetryOptions } from "../transport/endpoints.ts";
 import { closedError, type Connections } from "../transport/connections.ts";
+import { SpareRenewals } from "./spare_renewals.ts";
 
 /** Options of {@linkcode Client.lease}. */
 export interface LeaseOptions extends CallOptions {
@@ -67,6 +68,7 @@ export interface LeaseStatus {
 /** The calls that a {@linkcode Lease} makes. @internal */
 export interface Renewals {
   keepAlive(lease: bigint, options: CallOptions): Promise<unknown>;
+  sendSpare(lease: bigint, turn: number): Promise<boolean>;
   revoke(lease: bigint, options: RetryOptions): Promise<void>;
 }
 
@@ -96,6 +98,7 @@ export class Lease implements AsyncDisposable {
   readonly #dependents: Connections["dependents"];
   readonly #dependent = { close: () => this.fail(closedError()) };
   readonly #lost = new AbortController();
+  readonly #spares: SpareRenewals;
   readonly #renewals = new Condition();
   /**
    * Aborted when the store says that the lease and its keys are gone, or has refused to renew it
@@ -135,6 +138,11 @@ export class Lease implements AsyncDisposable {
     this.#dependents = dependents.add(this.#dependent);
     this.id = lease.id;
     this.ttlMs = lease.ttlMs;
+    this.#spares = new SpareRenewals({
+      ttlMs: lease.ttlMs,
+      send: (turn) => calls.sendSpare(lease.id, turn),
+      onRenewed: (sentMs) => this.#renewed(sentMs),
+    });
     this.#renewed(lease.sentMs);
   }
 
@@ -208,9 +216,15 @@ export class Lease implements AsyncDisposable {
     await this.revoke();
   }
 
+  /** True if a renewal that was sent after `sentMs` has already succeeded. */
+  #isOvertaken(sentMs: number): boolean {
+    return sentMs + this.ttlMs < this.#expiresMs;
+  }
+
   #renewed(sentMs: number): void {
-    // The renewal after a jump may overtake an earlier renewal.
-    this.#expiresMs = Math.max(this.#expiresMs, sentMs + this.ttlMs);
+    if (this.#isOvertaken(sentMs)) return;
+    this.#expiresMs = sentMs + this.ttlMs;
+    this.#spares.confirm(sentMs);
     this.#failures = 0;
     this.#refusedMs = Infinity;
     this.#renewals.notify();
@@ -236,6 +250,7 @@ export class Lease implements AsyncDisposable {
 
   async #renew(): Promise<void> {
     const sentMs = performance.now();
+    this.#spares.start();
     try {
       const timeoutMs = this.#hasLocalDeadline
         ? Math.max(1, this.#expiresMs - sentMs)
@@ -247,6 +262,7 @@ export class Lease implements AsyncDisposable {
       if (hasCode(error, "LEASE_NOT_FOUND", "CANCELLED")) {
         return this.fail(error);
       }
+      if (this.#isOvertaken(sentMs)) return;
       // A store that refuses the renewals, say of a deleted user, never says that the lease is
       // gone.
       this.#refusedMs = isAnswer(lastFailureOf(error))
@@ -266,6 +282,7 @@ export class Lease implements AsyncDisposable {
   #stop(): void {
     this.#isRenewing = false;
     this.#unwatchJumps();
+    this.#spares.close();
     clearTimeout(this.#renewal);
     clearTimeout(this.#expiry);
     this.#dependents.delete(this.#dependent);

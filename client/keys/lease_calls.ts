@@ -17,6 +17,7 @@ import { callOf, type RetryOptions } from "../transport/endpoints.ts";
 import { toBytes } from "../calls/keys.ts";
 import { errorOf, toInteger } from "../transport/messages.ts";
 import type { Requests } from "./requests.ts";
+import { sendSpare } from "./spare_renewals.ts";
 
 /** @internal */
 export class LeaseCalls {
@@ -61,6 +62,10 @@ export class LeaseCalls {
         ? last
         : error;
     });
+  }
+
+  sendSpare(lease: bigint, turn: number): Promise<boolean> {
+    return sendSpare(this.owner.endpoints, { lease, turn });
   }
 
   /**

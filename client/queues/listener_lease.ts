@@ -28,6 +28,7 @@ import {
 } from "../../base/timer.ts";
 import { KEY_VALUE_KEEP_ALIVE } from "../../proto/generated/kvstore_client.ts";
 import type { Owner } from "../databases/shard_owner.ts";
+import { sendSpare, SpareRenewals } from "../keys/spare_renewals.ts";
 import type { CallLimits } from "../transport/channel.ts";
 import { closedError } from "../transport/connections.ts";
 import { isJumpPending, watchJumps } from "../transport/elapsed_time.ts";
@@ -73,6 +74,7 @@ export class ListenerLease {
   readonly #owner: Owner;
   readonly #options: ListenerLeaseOptions;
   readonly #intervalMs: number;
+  readonly #spares: SpareRenewals;
   readonly #closed = new AbortController();
   readonly #dependent = { close: () => this.#lose(closedError()) };
   /** The machine may have been suspended. Only the store knows whether the lease has survived. */
@@ -100,7 +102,12 @@ export class ListenerLease {
     this.#owner = owner;
     this.#options = options;
     this.#intervalMs = options.leaseTtlMs / RENEWALS_PER_TTL;
-    const { since, leaseTtlMs } = options;
+    const { id: lease, since, leaseTtlMs } = options;
+    this.#spares = new SpareRenewals({
+      ttlMs: leaseTtlMs,
+      send: (turn) => sendSpare(owner.endpoints, { lease, turn }),
+      onRenewed: (sentMs) => this.#confirm(sentMs),
+    });
     if (typeof since === "number") {
       this.#confirmedMs = this.#sentMs = since;
       this.#doubtAt(since + grantedTtlMs(leaseTtlMs));
@@ -133,6 +140,7 @@ export class ListenerLease {
   close(): void {
     this.#closed.abort();
     this.#unwatchJumps();
+    this.#spares.close();
     clearTimeout(this.#renewalTimer);
     clearTimeout(this.#doubtTimer);
     this.#owner.endpoints.connections.dependents.delete(this.#dependent);
@@ -160,6 +168,7 @@ export class ListenerLease {
 
   async #renew(): Promise<void> {
     const { signal } = this.#closed;
+    this.#spares.start();
     try {
       await this.#owner.retry(
         (endpoint, limits) => this.#renewAt(endpoint, limits),
@@ -175,14 +184,21 @@ export class ListenerLease {
 
   /** One attempt to renew. The request leaves at once, because a handler may be about to block. */
   async #renewAt(endpoint: Endpoint, limits: CallLimits): Promise<void> {
-    const { id: lease, leaseTtlMs, onRenewed } = this.#options;
+    const { id: lease } = this.#options;
     const sentMs = performance.now();
     const call = callOf(KEY_VALUE_KEEP_ALIVE, { lease });
     const response = endpoint.call(call, limits);
     endpoint.connection.flush();
     const { error } = await response;
     if (error !== null) throw errorOf(error);
+    this.#confirm(sentMs);
+  }
+
+  /** Call when the renewal that was sent at `sentMs` has succeeded. */
+  #confirm(sentMs: number): void {
+    const { leaseTtlMs, onRenewed } = this.#options;
     if (this.#closed.signal.aborted || sentMs < this.#confirmedMs) return;
+    this.#spares.confirm(sentMs);
     this.#confirmedMs = sentMs;
     this.#isStoreDown = false;
     this.doubt = null;

@@ -88,7 +88,7 @@ const AVOID_MS = 2000;
 /** A node counts as near if a round trip takes at most this time, as it does within a region. */
 const NEAR_MS = 10;
 /** Timeout of the first attempt of a call; doubled with each attempt. */
-const ATTEMPT_MS = 1500;
+export const ATTEMPT_MS = 1500;
 /** How often a client asks one node for the members, even while the program makes no calls. */
 const MEMBERS_MS = 5000;
 /**

@@ -134,6 +134,7 @@ import client_keys_list_ts from "../../client/keys/list.ts" with { type: "text" 
 import client_keys_outside_writes_ts from "../../client/keys/outside_writes.ts" with { type: "text" };
 import client_keys_range_delete_ts from "../../client/keys/range_delete.ts" with { type: "text" };
 import client_keys_requests_ts from "../../client/keys/requests.ts" with { type: "text" };
+import client_keys_spare_renewals_ts from "../../client/keys/spare_renewals.ts" with { type: "text" };
 import client_keys_watch_ts from "../../client/keys/watch.ts" with { type: "text" };
 import client_keys_watch_token_ts from "../../client/keys/watch_token.ts" with { type: "text" };
 import client_keyspace_ts from "../../client/keyspace.ts" with { type: "text" };
@@ -391,6 +392,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/keys/outside_writes.ts": client_keys_outside_writes_ts,
   "client/keys/range_delete.ts": client_keys_range_delete_ts,
   "client/keys/requests.ts": client_keys_requests_ts,
+  "client/keys/spare_renewals.ts": client_keys_spare_renewals_ts,
   "client/keys/watch.ts": client_keys_watch_ts,
   "client/keys/watch_token.ts": client_keys_watch_token_ts,
   "client/keyspace.ts": client_keyspace_ts,

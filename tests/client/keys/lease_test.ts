@@ -15,6 +15,7 @@ function leaseOf(
   return new Lease(
     {
       keepAlive: () => Promise.reject(new DkvError("UNREACHABLE", "away")),
+      sendSpare: () => Promise.resolve(false),
       revoke: () => {
         const outcome = outcomes.shift();
         if (outcome === undefined) throw new Error("unexpected revoke");
@@ -67,6 +68,7 @@ for (const code of ["LEASE_NOT_FOUND", "PERMISSION_DENIED"] as const) {
     const lease = new Lease(
       {
         keepAlive: () => Promise.reject(error),
+        sendSpare: () => Promise.resolve(false),
         revoke: () => Promise.resolve(),
       },
       { id: 1n, ttlMs: 3000, sentMs: 0 },
@@ -118,6 +120,7 @@ Deno.test("lease: with a local deadline, it is lost one TTL after the last succe
             setTimeout(() => resolve({ ttlMs: 3000 }), 200)
           )
           : Promise.reject(new DkvError("UNREACHABLE", "away")),
+      sendSpare: () => Promise.resolve(false),
       revoke: () => Promise.resolve(),
     },
     { id: 1n, ttlMs: 3000, sentMs: 0 },
@@ -141,6 +144,7 @@ Deno.test("lease: after a jump of the wall clock it is renewed at once, and only
         const error = outcomes.shift();
         return error ? Promise.reject(error) : Promise.resolve();
       },
+      sendSpare: () => Promise.resolve(false),
       revoke: () => Promise.resolve(),
     },
     { id: 1n, ttlMs: 3000, sentMs: 0 },
@@ -163,6 +167,7 @@ for (const outcome of ["succeeds", "fails"]) {
     const lease = new Lease(
       {
         keepAlive: () => ++renewals === 1 ? renewal.promise : Promise.resolve(),
+        sendSpare: () => Promise.resolve(false),
         revoke: () => Promise.reject(away),
       },
       { id: 1n, ttlMs: 3000, sentMs: 0 },

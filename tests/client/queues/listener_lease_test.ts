@@ -10,7 +10,7 @@ Deno.test("listener lease: after a jump of the wall clock, no job starts until t
   let answer = Promise.withResolvers<{ error: null }>();
   const endpoint = { call: () => answer.promise, connection: { flush() {} } };
   const owner = {
-    endpoints: { connections: { dependents: new Set() } },
+    endpoints: { all: [endpoint], connections: { dependents: new Set() } },
     retry: (attempt: (endpoint: unknown) => unknown) => attempt(endpoint),
   };
   const events: string[] = [];

@@ -1,0 +1,147 @@
+/** Each kind of lease, with the client's real retries, and with simulated nodes and time. */
+
+import { assert, assertEquals, assertLessOrEqual } from "@std/assert";
+import { delay } from "../../../base/timer.ts";
+import { Owner } from "../../../client/databases/shard_owner.ts";
+import { Lease } from "../../../client/keys/lease.ts";
+import { LeaseCalls } from "../../../client/keys/lease_calls.ts";
+import type { Requests } from "../../../client/keys/requests.ts";
+import { SPARES_MAX } from "../../../client/keys/spare_renewals.ts";
+import { ListenerLease } from "../../../client/queues/listener_lease.ts";
+import { noResponse } from "../../../client/transport/channel.ts";
+import { Connections } from "../../../client/transport/connections.ts";
+import { type Call, Endpoints } from "../../../client/transport/endpoints.ts";
+import { KEY_VALUE_KEEP_ALIVE } from "../../../proto/generated/kvstore_client.ts";
+import { FakeTime } from "../fake_time.ts";
+
+const TTL_MS = 10_000;
+
+/**
+ * A client whose status queries all hang, so that no search for a node ever ends. `answerMs` tells
+ * how long a renewal takes; Infinity if it hangs, too.
+ */
+function clientOf(
+  addresses: string[],
+  answerMs: (renewal: { address: string; count: number }) => number,
+) {
+  const connections = new Connections(addresses);
+  const endpoints = new Endpoints(connections);
+  const sentMs: number[] = [], renewedMs = [0];
+  for (const endpoint of endpoints.all) {
+    const { address } = endpoint;
+    endpoint.call = async <Response>(
+      { method }: Call<Response>,
+      { timeoutMs = Infinity },
+    ) => {
+      const ms = method.path === KEY_VALUE_KEEP_ALIVE.path
+        ? answerMs({ address, count: sentMs.push(performance.now()) })
+        : Infinity;
+      await delay(Math.min(ms, timeoutMs));
+      if (ms > timeoutMs) throw noResponse(address);
+      renewedMs.push(performance.now());
+      return { error: null } as Response;
+    };
+  }
+  const owner = new Owner({
+    find: () => endpoints,
+    follow: (options, call) => call(endpoints, options),
+  });
+  /** Makes a node the current node, as the response of a leader does. */
+  const useFirstNode = () => {
+    Object.assign(endpoints.all[0]!, { nodeId: "node1", serving: true });
+    endpoints.follow("node1");
+  };
+  const close = () => connections.close();
+  return { owner, sentMs, renewedMs, useFirstNode, [Symbol.dispose]: close };
+}
+
+function leaseOf(owner: Owner): Lease {
+  const requests = { home: "", ownerOf: () => owner } as unknown as Requests;
+  const grant = { id: 1n, ttlMs: TTL_MS, sentMs: 0 };
+  const { connections } = owner.endpoints;
+  return new Lease(new LeaseCalls(requests), grant, connections);
+}
+
+/** Each function starts a lease, and returns the signal that tells its holder to stop. */
+const KINDS: Record<string, (owner: Owner) => AbortSignal> = {
+  "a plain lease": (owner) => leaseOf(owner).signal,
+  "the lease of a lock or an election": (owner) => {
+    const lease = leaseOf(owner);
+    lease.useLocalDeadline();
+    return lease.signal;
+  },
+  "the lease of a listener": (owner) => {
+    const stop = new AbortController();
+    new ListenerLease(owner, {
+      id: 1n,
+      leaseTtlMs: TTL_MS,
+      since: 0,
+      onRenewed() {},
+      onDoubt: (reason) => stop.abort(reason),
+      onLost: (reason) => stop.abort(reason),
+    });
+    return stop.signal;
+  },
+};
+
+/** Fails if the store could have let the lease expire. */
+function assertKept(renewedMs: number[]): void {
+  const untilMs = [...renewedMs.slice(1), performance.now()];
+  const gapsMs = untilMs.map((ms, at) => ms - renewedMs[at]!);
+  assertLessOrEqual(Math.max(...gapsMs), TTL_MS);
+}
+
+for (const [kind, start] of Object.entries(KINDS)) {
+  Deno.test(`spare renewals: ${kind} lasts if a proxy loses nine of ten renewals`, async () => {
+    using time = new FakeTime();
+    using client = clientOf(
+      ["proxy:1"],
+      ({ count }) => count % 10 === 0 ? 5 : Infinity,
+    );
+    client.useFirstNode();
+    const signal = start(client.owner);
+    await time.advance(10 * TTL_MS);
+    assertEquals(signal.reason, undefined);
+    assertKept(client.renewedMs);
+  });
+
+  Deno.test(`spare renewals: ${kind} lasts if only one of the addresses answers`, async () => {
+    using time = new FakeTime();
+    using client = clientOf(
+      ["node:1", "node:2", "node:3"],
+      ({ address }) => address === "node:3" ? 5 : Infinity,
+    );
+    client.useFirstNode();
+    const signal = start(client.owner);
+    await time.advance(10 * TTL_MS);
+    assertEquals(signal.reason, undefined);
+    assertKept(client.renewedMs);
+  });
+
+  Deno.test(`spare renewals: ${kind} needs none if the store is near, and few if it is slow`, async () => {
+    for (const [ms, sparesMax] of [[5, 0], [1200, 2]] as const) {
+      using time = new FakeTime();
+      // The regular renewals go to the first node.
+      let spares = 0;
+      using client = clientOf(["node:1", "node:2"], ({ address }) => {
+        if (address === "node:2") spares++;
+        return ms;
+      });
+      client.useFirstNode();
+      start(client.owner);
+      await time.advance(10 * TTL_MS);
+      assertLessOrEqual(spares, sparesMax);
+      assertKept(client.renewedMs);
+    }
+  });
+
+  Deno.test(`spare renewals: ${kind} sends a limited number in a long outage`, async () => {
+    using time = new FakeTime();
+    using client = clientOf(["proxy:1"], () => Infinity);
+    const signal = start(client.owner);
+    await time.advance(10 * TTL_MS);
+    assert(client.sentMs.length > 0);
+    assertLessOrEqual(client.sentMs.length, SPARES_MAX);
+    assertEquals(signal.aborted, kind !== "a plain lease");
+  });
+}
