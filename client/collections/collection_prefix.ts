@@ -13,6 +13,6 @@ export function checkCollectionPrefix(prefix: string): void {
   if (prefix === "" || prefix.endsWith("/") || prefix.endsWith(":")) return;
   const [given, advised] = [prefix, `${prefix}/`].map(describe);
   throw new TypeError(
-    `A collection's prefix must end in "/" or ":", so use ${advised}. With ${given}, it would also have the records of each collection whose prefix begins like that`,
+    `A collection's prefix must end in "/" or ":", so use ${advised}. With ${given}, it would also have the records of each collection whose prefix begins like that. Records that you have already stored stay reachable as prefix(${given}).collection("")`,
   );
 }

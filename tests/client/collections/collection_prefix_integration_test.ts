@@ -1,4 +1,4 @@
-import { assertEquals, assertThrows } from "@std/assert";
+import { assertEquals, assertNotEquals, assertThrows } from "@std/assert";
 import { clientSteps } from "../helpers.ts";
 
 const indexes = { email: { unique: true } } as const;
@@ -23,6 +23,11 @@ clientSteps("the prefix of a collection", {
 
   async "another prefix stays reachable, with its index"(kv) {
     await kv.put("user1", JSON.stringify(ann));
+    assertThrows(
+      () => kv.collection("user"),
+      TypeError,
+      'prefix("user").collection("")',
+    );
     const users = kv.prefix("user").collection("", undefined, { indexes });
     assertEquals((await users.by("email").getRecord(ann.email))?.key, "1");
     await kv.indexes.drop((await kv.indexes.list())[0]!);
@@ -30,19 +35,19 @@ clientSteps("the prefix of a collection", {
 
   async "the records of all tenants can move to a valid prefix"(kv) {
     const { tenants } = kv;
-    const index = { prefix: "user", name: "email", fields: ["email"] };
-    await tenants.indexes.create(index);
-    await kv.put("acme/user1", JSON.stringify(ann));
-    const old = tenants.of("acme").prefix("user").collection("");
-    const users = tenants.collection("user/", undefined, { indexes }).of(
-      "acme",
-    );
-    for (const { key, value } of await old.list().toArray()) {
-      await users.put(key, value);
-      await old.delete(key);
+    const index = { prefix: "user", name: "email", unique: true };
+    await tenants.indexes.create({ ...index, fields: ["email"] });
+    await kv.put("acme/user1", JSON.stringify(ann), { ttlMs: 600_000 });
+    const users = tenants.collection("user/", undefined, { indexes });
+    await users.ready();
+    const acme = tenants.of("acme");
+    for (const { key } of await acme.prefix("user").list().toArray()) {
+      await acme.rename(`user${key}`, `user/${key}`);
     }
-    await tenants.indexes.drop(index);
-    assertEquals((await users.by("email").getRecord(ann.email))?.key, "1");
+    await tenants.indexes.drop({ ...index, fields: ["email"] });
+    const found = await users.of("acme").by("email").getRecord(ann.email);
+    assertEquals(found?.key, "1");
+    assertNotEquals(await acme.ttl("user/1"), null);
     assertEquals(await kv.count(), 1);
   },
 });
