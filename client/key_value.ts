@@ -178,7 +178,7 @@ export class KeyValue extends KeyReader {
    * @throws {OutcomeUnknownError} if the key may or may not have been deleted.
    */
   async delete(key: Key, options: DeleteOptions = {}): Promise<DeleteResult> {
-    checkKeyToDelete(key);
+    checkKeyToDelete(key, options);
     checkOptions(options, DELETE_OPTIONS);
     return await this.#requests.run({ type: "delete", key, ...options });
   }
@@ -203,7 +203,7 @@ export class KeyValue extends KeyReader {
     keys: readonly Key[],
     options: DeleteOptions = {},
   ): Promise<DeleteResult> {
-    checkArgument("keys", { kind: "array", value: keys });
+    checkArgument("keys", { kind: "keysToDelete", value: keys });
     checkOptions(options, DELETE_OPTIONS);
     return await deleteMany(this.#requests, keys, options);
   }

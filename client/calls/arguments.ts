@@ -63,6 +63,9 @@ const isTextOrBytes = (value: unknown) =>
 const isObject = (value: unknown) =>
   typeof value === "object" && value !== null;
 
+/** An empty array has no unknown fields, so it would pass as a range without bounds. */
+const isRecord = (value: unknown) => isObject(value) && !Array.isArray(value);
+
 const isDuration = (value: unknown) => typeof value === "number" && value >= 0;
 
 const isFiniteDuration = (value: unknown) =>
@@ -134,7 +137,12 @@ const KINDS = {
     (value) => typeof value === "string" && /^[\da-f]{32}$/.test(value),
   ],
   array: ["an array", Array.isArray],
-  object: ["an object", isObject],
+  keysToDelete: [
+    "an array",
+    Array.isArray,
+    "To select by key, use deleteRange. To select by a field, use the delete of an index",
+  ],
+  object: ["an object", isRecord],
   setting: [
     "an object or null",
     (value) => typeof value === "object" && !Array.isArray(value),
@@ -220,6 +228,17 @@ export function checkOptions(options: object, kinds: Kinds): void {
     const value = (options as Record<string, unknown>)[name];
     if (value !== undefined) checkArgument(name, { kind, value });
   }
+}
+
+/**
+ * For a delete without options. If it ignored a second argument, such as a limit or another key, it
+ * would delete other keys than the program names.
+ *
+ * @throws {TypeError} if the method got more than one argument.
+ */
+export function checkOneArgument(method: string, count: number): void {
+  if (count <= 1) return;
+  throw new TypeError(`${method} takes one argument here, not ${count}`);
 }
 
 /** Shows a wrong value in an error message. Of an object or array, it shows only the type. */

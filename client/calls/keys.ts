@@ -124,8 +124,14 @@ export function checkSelection(keys: Keys): void {
   checkTarget(keys);
 }
 
-/** Checks the argument of a `delete`. The error leads to the methods for several keys. */
-export function checkKeyToDelete(key: Key): void {
+/**
+ * Checks the key of a `delete`, and that the `next` argument isn't another key. The errors lead to
+ * the methods for several keys.
+ */
+export function checkKeyToDelete(key: Key, next: unknown): void {
+  if (typeof next === "string" || isBytes(next)) {
+    throw new TypeError("delete takes one key. For several, use deleteMany");
+  }
   if (isKey(key)) return;
   throw new TypeError(
     `key must be text or a Uint8Array, not ${

@@ -10,6 +10,7 @@ import {
   type CallOptions,
   checkArgument,
   checkBytes,
+  checkOneArgument,
   checkOptions,
   describe,
   type Kinds,
@@ -347,7 +348,10 @@ export class CollectionReader<
           options.limit,
         ),
       count: async (options = {}) => await source.count(checked({}, options)),
-      delete: (options) => source.delete(index, options),
+      delete: (...given) => {
+        checkOneArgument("delete", given.length);
+        return source.delete(index, given[0]);
+      },
     };
     this.#source.tracing?.instrument(calls, {
       kind: "collection.by",
@@ -527,7 +531,8 @@ export class CollectionTx<Input, Output = Input, Declared = unknown>
   /** Deletes one record. */
   delete(key: string): Promise<void> {
     const deleteOne = async () => {
-      checkKeyToDelete(key);
+      checkKeyToDelete(key, arguments[1]);
+      checkOneArgument("delete", arguments.length);
       await this.#tx.inOrder(key, () => this.#tx.delete(key));
     };
     return this.#tx.run.track(deleteOne());
@@ -538,6 +543,7 @@ export class CollectionTx<Input, Output = Input, Declared = unknown>
     const tx = this.#tx;
     const deleteAll = async () => {
       tx.checkUsable(keys);
+      checkOneArgument("deleteMany", arguments.length);
       await Promise.all(
         keys.map((key) => tx.inOrder(key, () => tx.delete(key))),
       );

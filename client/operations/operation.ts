@@ -15,6 +15,7 @@ import {
   type CallOptions,
   checkArgument,
   checkBytes,
+  checkOneArgument,
   checkOptions,
   checkPresent,
   checkValue,
@@ -992,13 +993,15 @@ export class Atomic {
 
   /** Deletes one key. */
   delete(key: Key): this {
-    checkKeyToDelete(key);
+    checkKeyToDelete(key, arguments[1]);
+    checkOneArgument("delete", arguments.length);
     return this.#add({ type: "delete", key });
   }
 
   /** Deletes all keys in a `{ prefix }` or `{ range }`. An empty range adds no change. */
   deleteRange(keys: Keys): this {
     checkSelection(keys);
+    checkOneArgument("deleteRange", arguments.length);
     if (selectsNothing(keys)) return this;
     return this.#add({ type: "delete", ...keys });
   }

@@ -14,6 +14,7 @@ import { queuePath } from "../../proto/formats/queue_path.ts";
 import {
   checkArgument,
   checkBytes,
+  checkOneArgument,
   checkOptions,
   checkValue,
 } from "../calls/arguments.ts";
@@ -237,13 +238,15 @@ export class Tx {
 
   /** Deletes one key. */
   delete(key: Key): void {
-    checkKeyToDelete(key);
+    checkKeyToDelete(key, arguments[1]);
+    checkOneArgument("delete", arguments.length);
     this.run.delete(this.#full(key));
   }
 
   /** Deletes the keys of an array. */
   deleteMany(keys: readonly Key[]): void {
     this.checkUsable(keys);
+    checkOneArgument("deleteMany", arguments.length);
     for (const key of keys) this.delete(key);
   }
 
@@ -255,6 +258,7 @@ export class Tx {
    */
   deleteRange(keys: Keys): void {
     checkSelection(keys);
+    checkOneArgument("deleteRange", arguments.length);
     this.run.clear(this.#prefix.range(keys));
   }
 

@@ -67,6 +67,63 @@ clientSteps("first guesses", {
     }
   },
 
+  async "an array from a request is no range"(kv) {
+    const posts = kv.collection("ida/", Post, { indexes: { author: {} } });
+    await posts.put("1", { author: "a" });
+    const { range } = JSON.parse('{"range":[]}');
+    const deletes = [
+      () => posts.deleteRange({ range }),
+      () => posts.by("author").delete({ range }),
+      () => kv.atomic().deleteRange({ range }).commit(),
+      () => kv.transaction((tx) => tx.deleteRange({ range })),
+      () => kv.transaction((tx) => posts.in(tx).by("author").delete({ range })),
+    ];
+    for (const remove of deletes) {
+      await assertRejects(async () => await remove(), TypeError, "range");
+    }
+    assertEquals(await posts.count(), 1);
+  },
+
+  async "a delete doesn't ignore a second argument"(kv) {
+    const posts = kv.collection("max/", Post, { indexes: { author: {} } });
+    await posts.put("1", { author: "a" });
+    const limit = { limit: 1 };
+    const refuses = (target: object, method: string, given: unknown[]) =>
+      assertRejects(async () => await call(target, method, given), TypeError);
+    await refuses(posts.by("author"), "delete", [{ equals: "a" }, limit]);
+    await kv.transaction(async (tx) => {
+      for (const keys of [kv, kv.atomic(), tx]) {
+        await refuses(keys, "delete", ["max/1", "max/2"]);
+        await refuses(keys, "deleteRange", [{ prefix: "max/" }, limit]);
+      }
+      await refuses(tx, "deleteMany", [["max/1"], ["max/2"]]);
+    });
+    const inTransaction = (method: string, given: unknown[]) =>
+      kv.transaction((tx) => call(posts.in(tx), method, given));
+    await assertRejects(() => inTransaction("delete", ["1", "2"]), TypeError);
+    await assertRejects(
+      () => inTransaction("deleteMany", [["1"], limit]),
+      TypeError,
+    );
+    assertEquals(await posts.count(), 1);
+  },
+
+  async "the error for two keys, or for a filter, names the right delete"(kv) {
+    const posts = kv.collection("post/", Post);
+    for (const keys of [kv, kv.atomic(), posts]) {
+      await assertRejects(
+        async () => await call(keys, "delete", ["1", "2"]),
+        TypeError,
+        "deleteMany",
+      );
+    }
+    for (const keys of [kv, posts]) {
+      const remove = () => call(keys, "deleteMany", [{ where: { likes: 0 } }]);
+      await assertRejects(remove, TypeError, "deleteRange");
+      await assertRejects(remove, TypeError, "index");
+    }
+  },
+
   "watch refuses a callback"(kv) {
     for (const keys of [kv, kv.collection("post/", Post)]) {
       for (const given of [[{ prefix: "" }, () => {}], [() => {}]]) {
