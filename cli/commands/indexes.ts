@@ -43,6 +43,7 @@ import { EXIT, notFound, UsageError } from "../exit.ts";
 import {
   defined,
   invalid,
+  nonEmpty,
   number,
   repeated,
   text,
@@ -85,7 +86,8 @@ const FLAGS = {
   from: valued(
     "VALUE",
     "query, del: the lowest value of the next field",
-    valueOf,
+    // An unset variable of a shell is empty, and would select every text.
+    (word, flag) => valueOf(nonEmpty(word, flag), flag),
   ),
   to: valued("VALUE", "query, del: the end of that range, exclusive", valueOf),
   all: toggle("del: delete all records that are in the index"),

@@ -35,6 +35,7 @@ async function createQueryAndDrop({ kv, dkv }: Setting): Promise<void> {
     dkv.prints(`index query ${words} --prefix p/ --keys-only`, keys);
   await finds("code --equals 25", "p/ann\n");
   await finds(`code --equals '"25"'`, "p/bob\n");
+  await finds(`code --from '""'`, "p/bob\n");
   await finds("place --reverse --limit 2", "p/cem\np/bob\n");
   const bound = JSON.stringify(born(2000));
   await finds(`place --equals Oslo --from ${bound}`, "p/bob\n");
@@ -129,6 +130,7 @@ async function queryAndDeletePartially({ kv, dkv }: Setting): Promise<void> {
     const words of [
       "",
       "--starts-with=",
+      "--from=",
       "--all --to b",
       "--all --limit 1",
       "--all --count",
