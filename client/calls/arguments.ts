@@ -23,6 +23,10 @@ export const STEP_OF: unique symbol = Symbol();
 export interface WholeCall {
   /** True if the call has the client's timeout, which starts again while the call waits in line. */
   readonly isPatient: boolean;
+  /** The timeout of all steps together. */
+  readonly timeoutMs: number;
+  /** True once the store has answered a step. */
+  readonly hasBegun: boolean;
   /** Call when the store has answered a call ahead of the step, at `performance.now()`. */
   moveUp(atMs: number): void;
   /** Call when the store has answered the step. */

@@ -8,6 +8,7 @@
 import { DkvError } from "../../base/errors.ts";
 import { prefixEnd, textOfKey } from "../../base/latin1.ts";
 import { NO_BYTES } from "../../base/protobuf.ts";
+import { performance } from "../../base/timer.ts";
 import { pathOf } from "../../proto/formats/bookkeeping.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
@@ -209,7 +210,12 @@ export class Requests {
       if (turn.ready !== null) {
         await deadline.waitInLine(turn.ready, turn.lines);
       }
-      return await call(this.withTurn(), deadline, turn);
+      const startMs = performance.now();
+      const result = await call(this.withTurn(), deadline, turn);
+      for (const { shedder } of turn.lines) {
+        shedder.roundTripMs = performance.now() - startMs;
+      }
+      return result;
     } finally {
       turn.end();
     }

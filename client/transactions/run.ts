@@ -754,6 +754,8 @@ export class TransactionRun {
     // The other reads of the run must not fail because of `read`. So an empty request chooses the
     // revision, and the caller meets the error again when it repeats its read.
     const sendEmpty = (error: unknown) => {
+      // Overload has nothing to do with `read`, and another request would add to the load.
+      if (hasCode(error, "OVERLOADED")) throw error;
       const first = this.#first!;
       const inShard = this.requests.beside(isKey(first) ? first : first.start);
       return send(inShard, []).catch(() => Promise.reject(error));

@@ -10,13 +10,14 @@ import { SlidingMap } from "../../base/sliding_map.ts";
 import { performance } from "../../base/timer.ts";
 import type { Deadline } from "./deadline.ts";
 import { checkRoomInLine, type Line } from "./line.ts";
+import { LoadShedder } from "./load_shedder.ts";
 import { isAnswer } from "./retry.ts";
 
 const IN_FLIGHT_MAX = 128;
 
 /** @internal */
 export class CallSlots {
-  readonly #line: Line = { movedMs: 0 };
+  readonly #line: Required<Line> = { movedMs: 0, shedder: new LoadShedder() };
   /** For each waiting call, the function that hands it a slot, in the order of the calls. */
   readonly #waiting = new SlidingMap<() => void>();
   #lastTicket = 0;
@@ -32,8 +33,10 @@ export class CallSlots {
     deadline: Deadline,
   ): Promise<Result> {
     // An async function would take one of the ten places in an error's stack from the program.
-    const runInSlot = () =>
-      call().then((result) => {
+    const runInSlot = () => {
+      const startMs = performance.now();
+      return call().then((result) => {
+        this.#line.shedder.roundTripMs = performance.now() - startMs;
         this.#noteAnswer(deadline);
         this.#release();
         return result;
@@ -42,6 +45,7 @@ export class CallSlots {
         this.#release();
         throw error;
       });
+    };
     if (this.#inFlight === IN_FLIGHT_MAX) {
       return this.#waitForSlot(deadline).then(runInSlot);
     }
@@ -61,7 +65,7 @@ export class CallSlots {
     try {
       await deadline.waitInLine(slot, [this.#line]);
     } catch (error) {
-      // The call may have got its slot just after it had given up.
+      // The call may have got its slot too late.
       if (this.#waiting.get(ticket) === undefined) this.#release();
       else this.#waiting.delete(ticket);
       throw error;

@@ -22,6 +22,7 @@ import { FetchChannel } from "./fetch_channel.ts";
 import { type FullTarget, toBase64Url, toBytes } from "../calls/keys.ts";
 import { DefaultChannel, latestOf, setImmediate } from "./runtime.ts";
 import type { Tracing } from "./tracing.ts";
+import { connectionFailure } from "./unreachable.ts";
 import { MemberAddresses } from "./members.ts";
 
 /** The client doesn't log in again within this time after a login. */
@@ -58,6 +59,8 @@ export class NodeConnection {
    * The earliest time for the next query that only measures `roundTripMs`, by `performance.now()`.
    */
   measureAtMs = 0;
+  /** When a message of the node last arrived, for any call, by `performance.now()`. */
+  answeredMs = -Infinity;
   readonly #connecting: Connecting;
   #channel: Channel | null = null;
   /**
@@ -299,6 +302,20 @@ export class Connections {
       this.#connecting.token = toBase64Url(toBytes(this.#login!.user));
     }
     this.#connecting.mustLogIn = false;
+  }
+
+  /**
+   * The error for a call that ends with `error`. If that says that a node doesn't respond, but the
+   * node has responded to anything after `sinceMs`, by `performance.now()`, the node is only slow.
+   */
+  explainSilence(error: DkvError, sinceMs: number): DkvError {
+    const failure = connectionFailure(error);
+    if (failure?.kind !== "silent") return error;
+    const { address } = failure;
+    const answeredMs = this.#opened.get(address)?.answeredMs ?? -Infinity;
+    if (answeredMs <= sinceMs) return error;
+    const text = `${address} is up, but did not answer this call in time`;
+    return new DkvError("DEADLINE_EXCEEDED", text);
   }
 
   /** Counts a write, which {@linkcode finish} waits for, until `endWrite`. */

@@ -13,6 +13,7 @@ import {
 } from "../calls/arguments.ts";
 import { onAbort } from "../calls/signals.ts";
 import type { Line } from "./line.ts";
+import { overloadedError } from "./load_shedder.ts";
 import { watchDeadlines } from "./deadline_watcher.ts";
 import { attend } from "./worker_requests.ts";
 
@@ -60,6 +61,9 @@ export class Deadline implements WholeCall {
   #iteration: ClientTimeout["iteration"] | undefined;
   /** The lines in which other calls may wait for this call. */
   readonly #lines: Line[] = [];
+  #isAnswered = false;
+  /** True once the store has answered a call ahead of this call, and so is known to be up. */
+  #hasMovedUp = false;
   #lastPartMs = 0;
   #conflicts = 0;
   /** What the last conflict was about. */
@@ -87,6 +91,14 @@ export class Deadline implements WholeCall {
     return !this.#hasOwnTimeout && this.#conflicts < PATIENT_CONFLICTS_MAX;
   }
 
+  get timeoutMs(): number {
+    return this.#whole?.timeoutMs ?? this.#timeoutMs;
+  }
+
+  get hasBegun(): boolean {
+    return this.#whole?.hasBegun ?? this.#isAnswered;
+  }
+
   /** The time until the deadline; negative after it. */
   get leftMs(): number {
     return this.#leftAt(performance.now());
@@ -104,6 +116,7 @@ export class Deadline implements WholeCall {
   }
 
   moveUp(atMs: number): void {
+    this.#hasMovedUp = true;
     this.#whole?.moveUp(atMs);
     this.#moveLines(atMs);
     if (!this.isPatient) return;
@@ -112,6 +125,7 @@ export class Deadline implements WholeCall {
   }
 
   noteAnswer(): void {
+    this.#isAnswered = true;
     this.#whole?.noteAnswer();
     if (this.#lines.length > 0) this.#moveLines(performance.now());
   }
@@ -178,19 +192,43 @@ export class Deadline implements WholeCall {
     return this.#wait(step, { failure });
   }
 
-  /** Like {@linkcode wait}, but the client's timeout starts again whenever one of `lines` moves. */
+  /**
+   * Like {@linkcode wait}, but the client's timeout starts again whenever one of `lines` moves.
+   *
+   * @throws {DkvError} OVERLOADED if a line that moves is too long for the call's own timeout.
+   */
   async waitInLine(
     turn: Promise<unknown>,
     lines: readonly Line[],
   ): Promise<void> {
-    let seenMs = performance.now();
+    const startMs = performance.now();
+    let seenMs = startMs;
     const follow = () => {
       for (const { movedMs } of lines) {
         if (movedMs > seenMs) this.moveUp(seenMs = movedMs);
       }
     };
-    await this.#wait(turn, { beforeCheck: follow });
+    try {
+      await this.#wait(turn, { beforeCheck: follow });
+    } catch (error) {
+      if (!this.#signal?.aborted) this.#checkLoad(lines, startMs);
+      throw error;
+    }
     follow();
+    this.#checkLoad(lines, startMs);
+  }
+
+  /** @throws {DkvError} OVERLOADED if a line refuses the call, which has waited since `startMs`. */
+  #checkLoad(lines: readonly Line[], startMs: number): void {
+    if (this.isPatient) return;
+    const nowMs = performance.now();
+    const { timeoutMs, leftMs, hasBegun } = this;
+    const call = { timeoutMs, leftMs, hasBegun, waitedMs: nowMs - startMs };
+    for (const { movedMs, shedder } of lines) {
+      // A line that stands still is a sign of an outage, and not of overload.
+      const hasMoved = movedMs > startMs;
+      if (hasMoved && shedder?.refuses(call, nowMs)) throw overloadedError();
+    }
   }
 
   #wait<Result>(
@@ -228,6 +266,8 @@ export class Deadline implements WholeCall {
       ? `other writes kept changing ${this.#contested} (conflicts: ${this.#conflicts})`
       : this.#lastPartMs > 0
       ? "earlier updates of the key, or a function of the program, took too long"
+      : this.#hasMovedUp
+      ? "it waited for other calls, or a function of the program took too long"
       : "no node responded, or a function of the program took too long";
     const call = this.#describe?.() ?? "The call";
     const text = failure

@@ -226,7 +226,14 @@ export class Endpoint {
       database: this.#database,
       databaseId: this.#pin.id,
     };
-    return this.connection.channel.call(method, handlers, options);
+    const { connection } = this;
+    return connection.channel.call(method, {
+      ...handlers,
+      onMessage(bytes) {
+        connection.answeredMs = performance.now();
+        handlers.onMessage(bytes);
+      },
+    }, options);
   }
 
   /**
@@ -518,8 +525,11 @@ export class Endpoints {
     // The last attempt may have so little time that its node seems unreachable. If a node has said
     // before that it has no leader, the caller learns that instead.
     let noLeader: DkvError | undefined;
+    const startMs = performance.now();
     const explain = (error: unknown) =>
-      hasCode(error, "UNREACHABLE") ? noLeader ?? error : error;
+      error instanceof DkvError && error.code === "UNREACHABLE"
+        ? noLeader ?? this.connections.explainSilence(error, startMs)
+        : error;
     try {
       for (let attempts = 1;; attempts++) {
         signal?.throwIfAborted();

@@ -7,16 +7,21 @@
  *   call's own `timeoutMs` never starts again.
  * - A call is refused at once if its line is too long, in calls or in bytes.
  *
+ * `load_shedder.ts` says which calls with their own `timeoutMs` are refused under overload.
+ *
  * @module
  */
 
 import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import { DkvError } from "../../base/errors.ts";
+import type { LoadShedder } from "./load_shedder.ts";
 
 /** What the calls in one line share. @internal */
 export interface Line {
   /** When the store last answered a call at the front, by `performance.now()`; 0 if it hasn't. */
   movedMs: number;
+  /** Absent after a conflict, where `Deadline.reserveLastPart` keeps late calls from being sent. */
+  readonly shedder?: LoadShedder;
 }
 
 /**

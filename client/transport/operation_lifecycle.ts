@@ -172,6 +172,14 @@ export class OperationLifecycle {
   }
 
   /**
+   * Like {@linkcode fail}, for an operation that was never sent. The caller gets `error` itself:
+   * under overload, a copy with each caller's stack would cost more than sending the operation.
+   */
+  refuse(pending: PendingOperation, error: DkvError): void {
+    this.#settle(pending).reject(error);
+  }
+
+  /**
    * Ends an operation that has had no effect in this shard, but leaves its promise to `reroute`.
    * The calls that have waited for the operation go on, and are handed over in turn.
    */
@@ -184,8 +192,8 @@ export class OperationLifecycle {
   }
 
   /**
-   * Call before an operation that got OUT_OF_ORDER is sent again, once it has no blocker. Removes
-   * the settled operations from the operations that its request names.
+   * Call before sending an operation that got OUT_OF_ORDER or `namesUnsent`, once it has no
+   * blocker. Removes the settled operations from the operations that its request names.
    *
    * A write that a node has refused, say for a full disk, never reaches the store. The store would
    * wait for that write until all older writes of the client are settled, whatever their keys. So
@@ -200,6 +208,7 @@ export class OperationLifecycle {
     // session's first write is the least likely to hold it up.
     if (sequences.length === 0 && !pending.isWrite) sequences.push(1);
     this.#client.waitingBytes += pending.setFollowed(sequences);
+    pending.namesUnsent = false;
   }
 
   /** The sequence number for a write of `keys` that is about to be added. */

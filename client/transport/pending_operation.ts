@@ -125,6 +125,10 @@ export class PendingOperation implements OrderedCall<PendingOperation> {
   attempts = 0;
   /** The number of the message that carried its last attempt. */
   message = 0;
+  /** When that message was sent. */
+  sentMs = 0;
+  /** True if the request names an operation to follow that has ended without being sent. */
+  namesUnsent = false;
   /** If the last attempt has no response by this time, its stream counts as dead. */
   responseDueMs = Infinity;
   /** While the operation is paused: when to send it again. */

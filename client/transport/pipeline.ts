@@ -16,7 +16,8 @@
  *
  * Other modules make the remaining decisions: `operation_lifecycle.ts` numbers, orders and settles
  * the operations, `send_queue.ts` holds them while they wait, `retry.ts` says what follows an
- * error, and `parallel_get.ts` saves a single get a round trip.
+ * error, `load_shedder.ts` refuses the excess under overload, and `parallel_get.ts` saves a single
+ * get a round trip.
  *
  * nginx limits the total size of a stream. So after a response with a `server` header, the client
  * ends each stream before 1 MiB, and opens another.
@@ -39,6 +40,7 @@ import { cannotReach, type ClientCall, noResponse } from "./channel.ts";
 import { closedError, type Connections, type PlainPut } from "./connections.ts";
 import { CHECK_INTERVAL_MS, watchDeadlines } from "./deadline_watcher.ts";
 import type { Endpoint, Endpoints } from "./endpoints.ts";
+import { LoadShedder, overloadedError } from "./load_shedder.ts";
 import type { LogPosition } from "./log_positions.ts";
 import { errorOf, responseReader } from "./messages.ts";
 import {
@@ -120,6 +122,11 @@ export class Pipeline {
   #inFlight = 0;
   #parallelGet: ParallelGet<PendingOperation> | null = null;
   #lastMessage = 0;
+  readonly #shedder = new LoadShedder();
+  /** When an operation last had to wait for others, by `performance.now()`. */
+  #heldUpMs = -Infinity;
+  /** When the store last answered an operation, by `performance.now()`. */
+  #answeredMs = -Infinity;
   /**
    * Nothing times out before this time, by `performance.now()`, so earlier checks can be skipped.
    */
@@ -315,9 +322,11 @@ export class Pipeline {
       if (this.#session.unsettled.size > 0 && !this.#position.isFresh) {
         return this.#flushAfter(() => this.#endpoints.refreshPosition(current));
       }
-      if (!this.#dropFullStreams()) return;
-      const batch = this.#nextBatch();
-      if (batch.length === 0) return;
+      const batch = this.#dropFullStreams() ? this.#nextBatch() : [];
+      if (batch.length === 0) {
+        if (this.#queue.next !== undefined) this.#heldUpMs = performance.now();
+        return;
+      }
       if (batch.every(({ sequence }) => sequence === 0)) {
         this.#sendReads(batch, current);
       } else this.#send(this.#streamTo(current), batch);
@@ -349,21 +358,29 @@ export class Pipeline {
     const batch: PendingOperation[] = [];
     let bytes = 0;
     let hasWrite = false;
+    let refusal: DkvError | undefined;
+    const nowMs = performance.now();
     for (let pending = queue.next; pending; pending = queue.next) {
       if (pending.settled) {
         queue.shift();
+        continue;
+      }
+      if (this.#isRefused(pending, nowMs)) {
+        this.#lifecycle.refuse(pending, refusal ??= overloadedError());
         continue;
       }
       // An operation that is too far ahead of the oldest unsettled write stops the queue. If it
       // were parked instead, it could return to the front before older writes, and block them for
       // ever.
       if (pending.sequence >= this.#session.doneBelow + SEQUENCES_MAX) break;
+      pending.namesUnsent ||= pending.follows?.some(hasEndedUnsent) === true;
       const blocker = blockerOf(pending);
       if (blocker !== null) {
+        this.#heldUpMs = nowMs;
         queue.parkBehind(blocker);
         continue;
       }
-      if (pending.error?.code === "OUT_OF_ORDER") {
+      if (pending.namesUnsent || pending.error?.code === "OUT_OF_ORDER") {
         this.#lifecycle.stopFollowingSettled(pending);
       }
       const length = OPERATION_HEAD_BYTES + pending.encoded.length;
@@ -383,6 +400,21 @@ export class Pipeline {
     }
     queue.compact();
     return batch;
+  }
+
+  /** True if the operation is part of an overload's excess, and must fail without being sent. */
+  #isRefused(pending: PendingOperation, nowMs: number): boolean {
+    const { isPatient, attempts, startedMs, deadlineMs, whole } = pending;
+    if (isPatient || attempts > 0) return false;
+    // An operation that has waited for a node, or for a silent store, is no sign of overload.
+    const hasWaitedForOthers = this.#heldUpMs >= startedMs &&
+      this.#answeredMs > startedMs;
+    return hasWaitedForOthers && this.#shedder.refuses({
+      timeoutMs: (whole ?? pending).timeoutMs,
+      leftMs: deadlineMs - nowMs,
+      waitedMs: nowMs - startedMs,
+      hasBegun: whole?.hasBegun === true,
+    }, nowMs);
   }
 
   /**
@@ -435,6 +467,7 @@ export class Pipeline {
       for (const pending of batch) {
         stream.inFlight.set(pending.id, pending);
         pending.message = this.#lastMessage;
+        pending.sentMs = nowMs;
         stream.uploadDueMs = Math.max(
           stream.uploadDueMs,
           nowMs + pending.extraMs,
@@ -471,6 +504,7 @@ export class Pipeline {
       stream.endpoint.isWitness = isWitness;
       if (appliedIndex !== undefined) this.#position.learn(appliedIndex);
       const unsettled = this.#session.unsettled.size;
+      this.#measureRoundTrip(stream, results);
       let firstAnswered = Infinity;
       for (const result of results) {
         this.#onResult(stream, result);
@@ -498,6 +532,18 @@ export class Pipeline {
       this.#drop(stream);
     }
     if (this.#queue.next !== undefined) this.#schedule();
+  }
+
+  /** Call before the operations of `results` leave the stream. */
+  #measureRoundTrip(
+    { inFlight }: Stream,
+    results: readonly api.PipelineResult[],
+  ): void {
+    const first = results.find(isFinalResult);
+    const answered = first && inFlight.get(first.id);
+    if (answered === undefined) return;
+    this.#answeredMs = performance.now();
+    this.#shedder.roundTripMs = this.#answeredMs - answered.sentMs;
   }
 
   /**
@@ -718,9 +764,12 @@ export class Pipeline {
    * Fails the operations that have timed out, and gives up the streams whose responses are late.
    */
   #checkDeadlines(nowMs: number): void {
+    let refusal: DkvError | undefined;
     for (const pending of this.#unsettled()) {
       if (pending.deadlineMs > nowMs) continue;
-      this.#lifecycle.fail(pending, this.#timeoutError(pending));
+      if (this.#endpoints.current !== null && this.#isRefused(pending, nowMs)) {
+        this.#lifecycle.refuse(pending, refusal ??= overloadedError());
+      } else this.#lifecycle.fail(pending, this.#timeoutError(pending));
     }
     for (const stream of this.#streams) {
       // A large response is still arriving, which another attempt would have to begin again.
@@ -745,8 +794,8 @@ export class Pipeline {
   }
 
   /** The most helpful explanation of why an operation has no result at its deadline. */
-  #timeoutError({ error, attempts }: PendingOperation): DkvError {
-    if (error !== null) return error;
+  #timeoutError({ error, attempts, sentMs }: PendingOperation): DkvError {
+    if (error !== null) return this.#connections.explainSilence(error, sentMs);
     const hasNoNode = attempts === 0 && this.#endpoints.current === null;
     if (hasNoNode) return this.#endpoints.reason;
     const text = attempts > 0
@@ -777,6 +826,10 @@ function prolongUploads({ inFlight }: Stream): void {
   if (!mayWait) return;
   const nowMs = performance.now();
   for (const pending of operations) pending.awaitResponse(nowMs);
+}
+
+function hasEndedUnsent({ settled, attempts }: PendingOperation): boolean {
+  return settled && attempts === 0;
 }
 
 /** False for an error that the client would retry. */

@@ -13,6 +13,7 @@
 import { isPromise } from "../../base/realms.ts";
 import { type FullTarget, isKey, nameOf } from "../calls/keys.ts";
 import { checkRoomInLine, type Line } from "../transport/line.ts";
+import { LoadShedder } from "../transport/load_shedder.ts";
 import { keepRequestAlive } from "../transport/worker_requests.ts";
 
 /** The place of one call in the order of the calls on its keys. @internal */
@@ -20,7 +21,7 @@ export interface Turn {
   /** Resolves when all earlier turns on the keys have ended; null if there are none. */
   readonly ready: Promise<unknown> | null;
   /** One line for each key. */
-  readonly lines: readonly Line[];
+  readonly lines: readonly Required<Line>[];
   /** The number of later turns on the keys. Call it only before `end`. */
   countWaiting(): number;
   /** Call when later calls can no longer overtake the call, or when the call has failed. */
@@ -33,7 +34,7 @@ interface LastTurn {
   readonly ended: Promise<void>;
   /** Counts up from 0 while the key has turns. */
   readonly position: number;
-  readonly line: Line;
+  readonly line: Required<Line>;
 }
 
 /** @internal */
@@ -77,7 +78,9 @@ export class Turns {
       : null;
     const { promise: ended, resolve } = Promise.withResolvers<void>();
     const positions = earlier.map((turn) => turn ? turn.position + 1 : 0);
-    const lines = earlier.map((turn) => turn?.line ?? { movedMs: 0 });
+    const lines = earlier.map((turn) =>
+      turn?.line ?? { movedMs: 0, shedder: new LoadShedder() }
+    );
     names.forEach((name, at) =>
       this.#last.set(name, {
         ended,

@@ -213,6 +213,7 @@ import client_transport_endpoints_ts from "../../client/transport/endpoints.ts" 
 import client_transport_fetch_channel_ts from "../../client/transport/fetch_channel.ts" with { type: "text" };
 import client_transport_known_layout_ts from "../../client/transport/known_layout.ts" with { type: "text" };
 import client_transport_line_ts from "../../client/transport/line.ts" with { type: "text" };
+import client_transport_load_shedder_ts from "../../client/transport/load_shedder.ts" with { type: "text" };
 import client_transport_log_positions_ts from "../../client/transport/log_positions.ts" with { type: "text" };
 import client_transport_members_ts from "../../client/transport/members.ts" with { type: "text" };
 import client_transport_messages_ts from "../../client/transport/messages.ts" with { type: "text" };
@@ -471,6 +472,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/transport/fetch_channel.ts": client_transport_fetch_channel_ts,
   "client/transport/known_layout.ts": client_transport_known_layout_ts,
   "client/transport/line.ts": client_transport_line_ts,
+  "client/transport/load_shedder.ts": client_transport_load_shedder_ts,
   "client/transport/log_positions.ts": client_transport_log_positions_ts,
   "client/transport/members.ts": client_transport_members_ts,
   "client/transport/messages.ts": client_transport_messages_ts,

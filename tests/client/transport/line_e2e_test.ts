@@ -119,7 +119,7 @@ clusterTest(
     const hasty = kv.put("hasty", "", { timeoutMs: 1000 });
     assertEquals(
       (await hasty.catch((error) => error)).code,
-      "DEADLINE_EXCEEDED",
+      "OVERLOADED",
     );
     proxy.pause();
     const calls = Object.values(BURSTS).flatMap((burst) => burst(kv));

@@ -1,0 +1,60 @@
+/**
+ * Decides which calls of a line (`line.ts`) are refused, unsent, when more calls arrive than the
+ * store can serve. Otherwise, each call would leave the line just before its deadline, and the
+ * store would work only for callers who have given up. Only calls with a fixed timeout are refused.
+ *
+ * A waiting call is refused if it has less than two round trips left. Such a call proves that the
+ * line is too long for its timeout, so the line is then kept short until the refusals end. In a
+ * line that stayed almost as long as the timeout, a transaction would have no time for its second
+ * step, and each slow response would leave a write with an unknown outcome. That makes the store
+ * refuse the client's other writes in flight (`Session.givenUp`).
+ *
+ * @module
+ */
+
+import { DkvError } from "../../base/errors.ts";
+
+/** In an overloaded line, a new call waits for at most this share of the missed timeout. */
+const WAIT_SHARE_MAX = 0.1;
+/** A line is no longer overloaded when it has refused no call for this long. */
+const CALM_MS = 1000;
+
+/** A call with a fixed timeout that has waited in a line. @internal */
+export interface WaitingCall {
+  /** The timeout of the whole call, with all its steps. */
+  readonly timeoutMs: number;
+  /** The time until the deadline; negative after it. */
+  readonly leftMs: number;
+  /** The time in this line. */
+  readonly waitedMs: number;
+  /** True if the store has answered an earlier step, whose work a refusal would waste. */
+  readonly hasBegun: boolean;
+}
+
+/** Serves one line. @internal */
+export class LoadShedder {
+  /** How long the last answered call took after it had left the line. */
+  roundTripMs = 0;
+  /** The longest timeout that a call has missed in this overload; 0 without an overload. */
+  #missedMs = 0;
+  #refusedAtMs = 0;
+
+  /** True if the call must fail with OVERLOADED. `nowMs` is `performance.now()`. */
+  refuses(call: WaitingCall, nowMs: number): boolean {
+    const { timeoutMs, leftMs, waitedMs, hasBegun } = call;
+    if (nowMs - this.#refusedAtMs > CALM_MS) this.#missedMs = 0;
+    // Without `waitedMs`, one slow response would refuse all calls, and none would measure again.
+    const isLate = leftMs <= Math.min(2 * this.roundTripMs, waitedMs);
+    if (isLate) this.#missedMs = Math.max(this.#missedMs, timeoutMs);
+    const isExcess = !hasBegun && timeoutMs <= this.#missedMs &&
+      waitedMs > WAIT_SHARE_MAX * this.#missedMs;
+    if (isLate || isExcess) this.#refusedAtMs = nowMs;
+    return isLate || isExcess;
+  }
+}
+
+export function overloadedError(): DkvError {
+  const text =
+    "The call was not sent: more calls wait in this client than the store can serve within their timeouts";
+  return new DkvError("OVERLOADED", text);
+}

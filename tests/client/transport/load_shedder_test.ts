@@ -1,0 +1,207 @@
+/**
+ * Offers a fake node of a known capacity more calls than it can serve. The clock advances only when
+ * the client and the node have read each other's messages, so the machine's speed doesn't matter.
+ */
+
+import { assert, assertEquals, assertGreater, assertLess } from "@std/assert";
+import { DkvError } from "../../../base/errors.ts";
+import { type Client, connect } from "../../../client/client.ts";
+import { requestsOf } from "../../../client/key_reader.ts";
+import { needs, NODE_NEEDS } from "../../harness/needs.ts";
+import { type FakeCall, serveFake } from "../fake_node.ts";
+import { FakeTime } from "../fake_time.ts";
+
+const TICK_MS = 100;
+const timeoutMs = 3000;
+const HEADER = { revision: 1, leader: "x", nodeId: "x" };
+const STATUS = { role: "leader", leader: "x", clusterId: "c", memberCount: 1 };
+
+interface Message {
+  readonly operations?: { id: number; put?: object; after: number }[];
+}
+
+/** `n` differs between calls. */
+type Call = (kv: Client, n: number) => Promise<unknown>;
+
+/** A node that serves its requests in order, and a client of that node. */
+class Scene {
+  /** The requests that the node serves in each tick. */
+  perTick = 0;
+  /** For each operation that has reached the node, the sequence number that it follows. */
+  readonly followed: number[] = [];
+  kv!: Client;
+  readonly time: FakeTime;
+  /** A call, and the result of one of its operations; no result for a list. */
+  readonly #waiting: [FakeCall<Message>, object?][] = [];
+
+  constructor(time: FakeTime) {
+    this.time = time;
+  }
+
+  receive({ operations }: Message, call: FakeCall<Message>): void {
+    if (call.getPath().endsWith("/List")) this.#waiting.push([call]);
+    else if (operations === undefined) {
+      call.write({ header: HEADER, ...STATUS }, () => call.end());
+    }
+    for (const { id, put, after } of operations ?? []) {
+      const transact = { succeeded: true, results: [{ get: {} }] };
+      this.followed.push(after);
+      this.#waiting.push([call, put ? { id, put: {} } : { id, transact }]);
+    }
+  }
+
+  async tick(): Promise<void> {
+    await this.#exchange();
+    await this.time.advance(TICK_MS);
+    const served = this.#waiting.splice(0, this.perTick);
+    for (const [call, all] of Map.groupBy(served, ([call]) => call)) {
+      const results = all.flatMap(([, result]) => result ?? []);
+      call.write({ header: HEADER, results });
+      if (results.length === 0) call.end();
+    }
+    await this.#exchange();
+  }
+
+  /** Waits for round trips on the connection, which follow the messages that are under way. */
+  async #exchange(): Promise<void> {
+    const [endpoint] = requestsOf(this.kv).shards.endpoints.all;
+    for (let trips = 0; trips < 3; trips++) await endpoint!.status({});
+  }
+
+  /** Starts `perTick` calls in each of some ticks. Returns how each call will end. */
+  async offer(
+    call: Call,
+    { perTick, ticks }: { perTick: number; ticks: number },
+  ): Promise<Promise<string>[]> {
+    const ends = [];
+    for (let tick = 0; tick < ticks; tick++) {
+      for (let at = 0; at < perTick; at++) {
+        ends.push(call(this.kv, ++lastCall).then(() => "ok", codeOf));
+      }
+      await this.tick();
+    }
+    return ends;
+  }
+
+  /** Lets time pass until all calls have ended, and counts their ends. */
+  async count(ends: Promise<string>[]): Promise<Record<string, number>> {
+    let all: string[] | undefined;
+    Promise.all(ends).then((known) => all = known);
+    while (all === undefined) await this.tick();
+    const counts: Record<string, number> = {};
+    for (const end of all) counts[end] = (counts[end] ?? 0) + 1;
+    return counts;
+  }
+}
+
+let lastCall = 0;
+
+function codeOf(error: unknown): string {
+  assert(error instanceof DkvError, `${error}`);
+  if (error.code === "OVERLOADED") assert(error.noEffect);
+  return error.code;
+}
+
+function test(name: string, fn: (scene: Scene) => Promise<void>): void {
+  needs(NODE_NEEDS, `overload: ${name}`, async () => {
+    using time = new FakeTime();
+    const scene = new Scene(time);
+    using node = await serveFake<Message>((...got) => scene.receive(...got));
+    scene.kv = await connect(node.address, { timeoutMs });
+    try {
+      await fn(scene);
+    } finally {
+      await time.advanceUntil(scene.kv.close());
+    }
+    // grpc-js closes its connections a moment after `close` returns.
+  }, { sanitizeOps: false, sanitizeResources: false });
+}
+
+const put = (kv: Client, n: number) => kv.put(`${n}`, "", { timeoutMs });
+const page = (kv: Client) => kv.page({ timeoutMs });
+const transaction = (kv: Client, n: number) =>
+  kv.transaction(async (tx) => {
+    await tx.get(`${n}`);
+    tx.put(`${n}`, "");
+  }, { timeoutMs });
+
+/** Each kind of call, the requests that the node serves in a tick, and the calls that they make. */
+const LOADS = {
+  "pages": [page, 30, 30],
+  "puts": [put, 400, 400],
+  "puts of a few keys": [(kv, n) => put(kv, n % 7), 400, 400],
+  "transactions": [transaction, 400, 200],
+  "puts between transactions": [
+    (kv, n) => n % 3 === 0 ? transaction(kv, n) : put(kv, n),
+    400,
+    300,
+  ],
+} satisfies Record<string, [Call, number, number]>;
+
+for (const [name, [call, requests, capacity]] of Object.entries(LOADS)) {
+  test(`at twice the capacity, only the excess of ${name} fails`, async (scene) => {
+    scene.perTick = requests;
+    const perTick = 2 * capacity, ticks = 20;
+    await scene.offer(call, { perTick, ticks: 60 });
+    const during = await scene.offer(call, { perTick, ticks });
+    await scene.offer(call, { perTick, ticks: 5 });
+    await scene.offer(call, { perTick: capacity / 2, ticks: 20 });
+    const after = await scene.offer(call, { perTick: capacity / 2, ticks: 5 });
+    const counts = await scene.count(during);
+    assertEquals(Object.keys(counts).sort(), ["OVERLOADED", "ok"]);
+    assertGreater(counts.ok!, 0.7 * capacity * ticks);
+    assertEquals(await scene.count(after), { ok: after.length });
+  });
+}
+
+test("a burst that fits into its timeout succeeds, also beside a call that doesn't", async (scene) => {
+  scene.perTick = 1000;
+  const burst = { perTick: 10_000, ticks: 1 };
+  const first = await scene.offer(put, burst);
+  const hasty = scene.kv.put("a", "", { timeoutMs: 300 }).catch(codeOf);
+  const second = await scene.offer(put, burst);
+  assertEquals(await scene.count([...first, ...second]), { ok: 20_000 });
+  assertEquals(await hasty, "OVERLOADED");
+});
+
+test("a refused call is never sent, and a call without a timeout is never refused", async (scene) => {
+  scene.perTick = 400;
+  const fixed = await scene.offer(put, { perTick: 15_000, ticks: 1 });
+  const patient = await scene.offer((kv, n) => kv.put(`${n}`, ""), {
+    perTick: 5000,
+    ticks: 1,
+  });
+  const { OVERLOADED: refused = 0 } = await scene.count(fixed);
+  assertGreater(refused, 0);
+  assertEquals(await scene.count(patient), { ok: 5000 });
+  assertEquals(scene.followed.length, 20_000 - refused);
+});
+
+test("a write doesn't make the store wait for a refused write of its key", async (scene) => {
+  scene.perTick = 400;
+  const ahead = await scene.offer(put, { perTick: 4000, ticks: 1 });
+  const refused = scene.kv.put("a", "", { timeoutMs: 200 }).catch(codeOf);
+  const next = scene.kv.put("a", "").then(() => "ok");
+  await scene.count([...ahead, next]);
+  assertEquals(await refused, "OVERLOADED");
+  assertEquals(scene.followed.at(-1), 0);
+});
+
+test("calls that wait for their turn on a key are refused in time", async (scene) => {
+  scene.perTick = 1;
+  const inTurn = (kv: Client) =>
+    requestsOf(kv).inTurn(
+      { targets: ["a"], timeoutMs },
+      (requests, deadline) =>
+        requests.run({ type: "put", key: "a", value: "", ...deadline.left() }),
+    );
+  const ends = await scene.offer(inTurn, { perTick: 2, ticks: 100 });
+  const counts = await scene.count(ends);
+  assertEquals(Object.keys(counts).sort(), ["OVERLOADED", "ok"]);
+  assertLess(counts.OVERLOADED!, 130);
+});
+
+test("a node that answers other calls is not called unreachable", async (scene) => {
+  const ends = await scene.offer(page, { perTick: 1, ticks: 1 });
+  assertEquals(await scene.count(ends), { DEADLINE_EXCEEDED: 1 });
+});
