@@ -67,6 +67,15 @@ export class Keyspace extends KeyValue {
   }
 
   /**
+   * The same keys, for whose calls the client's timeout is a fixed limit.
+   *
+   * @internal
+   */
+  withFixedTimeout(): Keyspace {
+    return new Keyspace(this.#requests.withFixedTimeout());
+  }
+
+  /**
    * Returns the keys that start with `prefix` as JSON values of one type. The schema checks each
    * value that is written or read, and may be from any library that implements Standard Schema.
    * With `indexes`, `by` finds records by their fields. With `upgrades`, reads convert the records

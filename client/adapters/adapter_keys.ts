@@ -23,6 +23,9 @@ export interface AdapterOptions {
 /**
  * Returns a function that resolves with the adapter's keys: the keys of `client` with `prefix`.
  *
+ * For all calls on these keys, the client's timeout is a fixed limit. Adapters run in servers, and
+ * their users can't pass a timeout, so each second of overload would add a second to every wait.
+ *
  * @throws {TypeError} without a client, or for an empty prefix, with which `clear` would delete
  *   everything.
  */
@@ -41,7 +44,7 @@ export function keysOf(
   let connectAgain: (() => Promise<Keyspace>) | undefined;
   const open = () => {
     const opened = Promise.resolve(connectAgain?.() ?? client)
-      .then((keyspace) => keyspace.prefix(prefix));
+      .then((keyspace) => keyspace.prefix(prefix).withFixedTimeout());
     // The calls that are waiting get the error, and the next call opens the keys again. An error of
     // `connect` carries a function that connects again with the same arguments.
     opened.catch((error) => {

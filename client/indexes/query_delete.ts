@@ -26,7 +26,7 @@ export function deleteMatches(
   const range = toIndexRange(query, requests.prefix);
   // `{ range: {} }` is how a program asks for all records.
   const all = query.range !== undefined;
-  const { timeoutMs, signal } = query;
+  const { timeoutMs, signal } = requests.limited(query);
   const options = { timeoutMs, signal, hasTurn: requests.hasTurn };
   const note = outsideWriteNoter(requests.shards);
   return inSteps(async (noteChange) => {

@@ -69,6 +69,13 @@ export type BatchOperation = Extract<
   { readonly type: "put" | "get" | "delete" }
 >;
 
+type Scope = Partial<
+  Pick<
+    Requests,
+    "prefix" | "home" | "hasTurn" | "tenantPrefix" | "hasFixedTimeout"
+  >
+>;
+
 /** @internal */
 export class Requests {
   readonly shards: Shards;
@@ -88,6 +95,8 @@ export class Requests {
    * For the client of a tenant: the tenant's prefix as latin1, such as `acme/`. Otherwise empty.
    */
   readonly tenantPrefix: string;
+  /** True if the client's timeout never starts again for these requests (`transport/line.ts`). */
+  readonly hasFixedTimeout: boolean;
   #root: Requests | undefined;
   #withTurn: Requests | undefined;
 
@@ -99,8 +108,8 @@ export class Requests {
       home = homeOf(shards, prefix),
       hasTurn = false,
       tenantPrefix = "",
-    }: Partial<Pick<Requests, "prefix" | "home" | "hasTurn" | "tenantPrefix">> =
-      {},
+      hasFixedTimeout = false,
+    }: Scope = {},
   ) {
     this.shards = shards;
     this.connections = shards.endpoints.connections;
@@ -109,12 +118,32 @@ export class Requests {
     this.#homeHash = home === null ? null : shards.hashOf(home);
     this.hasTurn = hasTurn;
     this.tenantPrefix = tenantPrefix;
+    this.hasFixedTimeout = hasFixedTimeout;
+  }
+
+  /** Requests with another scope, and with the same kind of timeout. */
+  #derive(scope: Scope): Requests {
+    const { shards, hasFixedTimeout } = this;
+    return new Requests(shards, { hasFixedTimeout, ...scope });
+  }
+
+  /** The same requests, for which the client's timeout is a fixed limit. */
+  withFixedTimeout(): Requests {
+    const { prefix, home, tenantPrefix } = this;
+    return this.#derive({ prefix, home, tenantPrefix, hasFixedTimeout: true });
+  }
+
+  /** With {@linkcode hasFixedTimeout}, adds the client's timeout to options that have none. */
+  limited<Options extends CallOptions>(options: Options): Options {
+    return this.hasFixedTimeout && options.timeoutMs === undefined
+      ? { ...options, timeoutMs: this.connections.timeoutMs }
+      : options;
   }
 
   /** The requests for the keys that start with `start`. */
   within(start: Key): Requests {
     const prefix = new Prefix(this.prefix.add(start));
-    return new Requests(this.shards, {
+    return this.#derive({
       prefix,
       tenantPrefix: this.tenantPrefix,
     });
@@ -122,7 +151,7 @@ export class Requests {
 
   /** The requests of the tenant whose keys begin with `start`, such as `acme/`. */
   forTenant(start: Key): Requests {
-    return new Requests(this.shards, {
+    return this.#derive({
       prefix: new Prefix(start),
       tenantPrefix: nameOf(start),
     });
@@ -146,25 +175,25 @@ export class Requests {
    * their keys. Neither `key` nor `prefix` gets the prefix of this client.
    */
   beside(key: Key, prefix: Prefix = new Prefix("")): Requests {
-    return new Requests(this.shards, { prefix, home: key });
+    return this.#derive({ prefix, home: key });
   }
 
   /** The same requests without copies of entries, for a reader that keeps none of their bytes. */
   forParser(): Requests {
-    const { shards, home, hasTurn, tenantPrefix } = this;
+    const { home, hasTurn, tenantPrefix } = this;
     const prefix = new Prefix(this.prefix.add(""), { keepsViews: true });
-    return new Requests(shards, { prefix, home, hasTurn, tenantPrefix });
+    return this.#derive({ prefix, home, hasTurn, tenantPrefix });
   }
 
   /** The same requests without the prefix. */
   get root(): Requests {
-    return this.#root ??= new Requests(this.shards, { hasTurn: this.hasTurn });
+    return this.#root ??= this.#derive({ hasTurn: this.hasTurn });
   }
 
   /** The same requests for a call whose turn has come: see {@linkcode hasTurn}. */
   withTurn(): Requests {
-    const { shards, prefix, home, tenantPrefix } = this;
-    return this.#withTurn ??= new Requests(shards, {
+    const { prefix, home, tenantPrefix } = this;
+    return this.#withTurn ??= this.#derive({
       prefix,
       home,
       tenantPrefix,
@@ -173,7 +202,7 @@ export class Requests {
   }
 
   deadline(limits: CallOptions): Deadline {
-    return new Deadline(limits, this.connections);
+    return new Deadline(this.limited(limits), this.connections);
   }
 
   /**
@@ -237,6 +266,7 @@ export class Requests {
       },
   ): Promise<Result> {
     const { shards } = this, { turns } = shards;
+    options = this.limited(options);
     const note = options.write && outsideWriteNoter(shards);
     if (note) {
       // The program may reuse its buffers before the response arrives.
@@ -301,7 +331,9 @@ export class Requests {
   deleteRange(options: Keys & BatchedDeleteOptions): Promise<DeleteResult> {
     const range = this.prefix.range(options);
     const shardHash = this.#homeHash ?? this.shards.hashOf(range);
-    return new RangeDelete(this, { ...options, shardHash }).run(range);
+    return new RangeDelete(this, { ...this.limited(options), shardHash }).run(
+      range,
+    );
   }
 
   /**
@@ -392,7 +424,7 @@ export class Requests {
   ): Promise<QueryResult> {
     const request = definitionOf(query).request(query, this.prefix);
     const owner = this.ownerOfIndex(request.range.index);
-    const { timeoutMs, signal } = query;
+    const { timeoutMs, signal } = this.limited(query);
     const call = { timeoutMs, signal, read: { allowStale: true, affinity } };
     const response = await owner.call(INDEXES_QUERY, request, call);
     return this.#convertQuery({ type: "query", ...response });
@@ -564,15 +596,18 @@ export class Requests {
   list(options: ScanOptions): AsyncGenerator<Entry, void, undefined> {
     const { prefix, shards } = this;
     const range = prefix.range(listedKeys(options));
+    const limited = this.limited(options);
     const listIn = (parts: Shard[]): AsyncGenerator<Entry, void, undefined> => {
       const lists = parts.map((shard) =>
         list(shard.endpoints, {
-          ...options,
+          ...limited,
           prefix,
           range,
           async instead(error) {
             if (!shards.isSplit(error)) throw error;
-            return listIn(await shards.successors(shard, range, options));
+            return listIn(
+              await shards.successors(shard, range, limited),
+            );
           },
         })
       );
@@ -605,7 +640,11 @@ export class Requests {
     call: ShardCall<Result>,
   ): Promise<Result[]> {
     const shards = this.shardsWith(target, options.revision);
-    return this.shards.across(shards, { ...options, target }, call);
+    return this.shards.across(
+      shards,
+      { ...this.limited(options), target },
+      call,
+    );
   }
 
   /**

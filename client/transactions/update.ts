@@ -90,7 +90,7 @@ class Update {
     this.#requests = requests;
     this.#key = key;
     this.#name = nameOf(requests.prefix.key(key));
-    const { timeoutMs, signal } = options;
+    const { timeoutMs, signal } = requests.limited(options);
     const describe = () => `The update of ${describeKey(this.#name)}`;
     this.#deadline = new Deadline({ timeoutMs, signal, describe });
     this.#hasOwnTimeout = timeoutMs !== undefined;

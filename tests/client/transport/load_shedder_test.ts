@@ -5,6 +5,8 @@
 
 import { assert, assertEquals, assertGreater, assertLess } from "@std/assert";
 import { DkvError } from "../../../base/errors.ts";
+import { keysOf } from "../../../client/adapters/adapter_keys.ts";
+import { KeyvDkv } from "../../../client/adapters/keyv.ts";
 import { type Client, connect } from "../../../client/client.ts";
 import { requestsOf } from "../../../client/key_reader.ts";
 import { needs, NODE_NEEDS } from "../../harness/needs.ts";
@@ -199,6 +201,47 @@ test("calls that wait for their turn on a key are refused in time", async (scene
   const counts = await scene.count(ends);
   assertEquals(Object.keys(counts).sort(), ["OVERLOADED", "ok"]);
   assertLess(counts.OVERLOADED!, 130);
+});
+
+test("each call of an adapter has the client's timeout as a fixed limit", async (scene) => {
+  const { kv } = scene;
+  const keys = await keysOf(kv, "adapter/")();
+  const records = keys.collection<number>("record/");
+  // These calls keep both lines moving for longer than the timeout.
+  scene.perTick = 200;
+  const puts = await scene.offer((kv, n) => kv.put(`${n}`, ""), {
+    perTick: 12_000,
+    ticks: 1,
+  });
+  const pages = await scene.offer((kv) => kv.page(), {
+    perTick: 1500,
+    ticks: 1,
+  });
+  const calls = {
+    keyv: new KeyvDkv({ client: kv }).set("a", ""),
+    get: keys.get("a"),
+    getMany: keys.getMany(["b", "c"]),
+    ttl: keys.ttl("d"),
+    atomic: keys.atomic().put("e", "").commit(),
+    update: keys.update("f", () => ""),
+    transaction: keys.transaction((tx) => tx.get("g")),
+    deleteMany: keys.deleteMany(["h", "i"]),
+    deleteRange: keys.deleteRange({ prefix: "j" }),
+    list: Array.fromAsync(keys.prefix("k").list()),
+    count: keys.count(),
+    record: records.get("l"),
+  };
+  const waiting = new Set(Object.keys(calls));
+  for (const [name, call] of Object.entries(calls)) {
+    call.catch(() => waiting.delete(name));
+  }
+  const ownTimeout = keys.put("m", "", { timeoutMs: 60_000 }).then(() => "ok");
+  for (let ms = 0; ms <= timeoutMs + TICK_MS; ms += TICK_MS) await scene.tick();
+  assertEquals([...waiting], []);
+  scene.perTick = Infinity;
+  assertEquals(await scene.count([...puts, ...pages, ownTimeout]), {
+    ok: 13_501,
+  });
 });
 
 test("a node that answers other calls is not called unreachable", async (scene) => {
