@@ -11,6 +11,7 @@ import { withCleanup } from "./cleanup.ts";
 import { compare } from "./compare.ts";
 import { indexes } from "./indexes.ts";
 import { BadOption, Options } from "./options.ts";
+import { overload } from "./overload.ts";
 import { queue } from "./queue.ts";
 import { scale } from "./scale.ts";
 import { shards } from "./shards.ts";
@@ -26,6 +27,7 @@ const BENCHMARKS = new Map(
     scale,
     shards,
     stall,
+    overload,
     queue,
     indexes,
     tenants,

@@ -72,6 +72,7 @@ needs(CLUSTER_NEEDS, "bench: an interrupted run cleans up", async () => {
 
 for (
   const [line, expected] of Object.entries({
+    "overload --seconds=0.2": /Succeeded ÷ capacity[^]*transactions/,
     "tenants --tenants=200 --signups=10 --rounds=1":
       /job, both( +[\d.,]+){3}[^]*elapsed( +[\d.,]+){3}/,
     "tenants --tenants=100 --signups=10 --rounds=1 --against=.":
