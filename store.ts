@@ -35,6 +35,7 @@ import { assert } from "./base/errors.ts";
 import type { Steps } from "./base/scheduler.ts";
 import type { StepTimer } from "./base/step_timer.ts";
 import { WORK } from "./base/work.ts";
+import { hasVersion14 } from "./base/version.ts";
 import type { WriteId } from "./proto/generated/kvstore.ts";
 import { refusalOf, usesData } from "./store/authorization.ts";
 import type { Caller } from "./store/caller.ts";
@@ -355,8 +356,13 @@ export class Store {
     this.#setLimits(batch);
 
     const lastTimeMs = this.#state.timeMs;
+    const hadVersion14 = hasVersion14(this);
     if (batch !== null) this.#advance(batch);
     digest.number(this.#state.timeMs);
+    if (!hadVersion14 && hasVersion14(this) && !this.restore.isLoading) {
+      this.#visible.markComplete();
+      yield* queues.releaseEarlySuspects();
+    }
 
     if (batch !== null) yield* expiry.beginEntry(lastTimeMs);
     sessions.expire(this.#state.timeMs);

@@ -114,7 +114,7 @@ export class TenantQueues<
    * shards; afterwards, an unavailable shard holds up only its own tenants. A job doesn't count for
    * `concurrency` while the store refuses it, or leaves a call of its context unanswered.
    *
-   * A job whose listeners were lost twice has a listener to itself. So run two listeners, and
+   * A job whose listeners were lost four times has a listener to itself. So run two listeners, and
    * declare a `timeLimitMs`, or such a job holds up the other tenants for as long as it runs.
    */
   async listen(

@@ -5,7 +5,7 @@
  * @module
  */
 
-import type { Head } from "./head.ts";
+import type { Head, Versioned } from "./head.ts";
 import type { ListenerLoad } from "./listener_loads.ts";
 import { firstReady, type QueueIndex } from "./queue_index.ts";
 
@@ -37,10 +37,10 @@ export class QueueBacklog implements Backlog {
   #nextSuspect: Head | undefined;
 
   /** `allowed` is how many messages the queue's rate limit lets through. */
-  constructor(queue: QueueIndex, allowed: number) {
+  constructor(queue: QueueIndex, allowed: number, store: Versioned) {
     this.size = Math.min(queue.count("ready"), allowed);
-    this.#unsuspected = queue.unsuspected();
-    this.#suspects = queue.suspects();
+    this.#unsuspected = queue.unsuspected(store);
+    this.#suspects = queue.suspects(store);
     this.#nextUnsuspected = this.#unsuspected.next().value;
     this.#nextSuspect = this.#suspects.next().value;
     this.hasSuspects = this.#nextSuspect !== undefined;

@@ -29,7 +29,7 @@ const SUSPECT_TENANTS_MAX = 100;
 
 /** The other parts of the queues that {@linkcode Capacities} uses. */
 export interface CapacitiesNeeds {
-  readonly index: Pick<MessageIndex, "lines">;
+  readonly index: Pick<MessageIndex, "lines" | "clusterVersion">;
   readonly settings: Pick<StoredQueueSettings, "of">;
   readonly topics: Pick<Topics, "add">;
   readonly stepBudget: StepBudget;
@@ -105,7 +105,8 @@ export class Capacities {
     listener: ListenerLoad,
   ): boolean {
     if (listener.isIsolating) return false;
-    const { lines } = this.#parts.index;
+    const { index } = this.#parts;
+    const { lines } = index;
     let passed = 0;
     for (let queue = lines.first(path); queue; queue = lines.after(queue)) {
       this.#parts.stepBudget.spend(WORK.visit);
@@ -113,7 +114,8 @@ export class Capacities {
         listeners.heldOfTenant(listener, queue.queue) >= listener.tenantCredits
       ) continue;
       if (
-        acceptsSuspect(listeners, listener) || !queue.unsuspected().next().done
+        acceptsSuspect(listeners, listener) ||
+        !queue.unsuspected(index).next().done
       ) return true;
       if (++passed === SUSPECT_TENANTS_MAX) return true;
     }

@@ -4,15 +4,19 @@
  * are served before any listener prefetches. A paused queue hands out nothing, and a queue with a
  * rate limit no more than that allows (`rate_window.ts`).
  *
- * A "suspect" is a message whose listeners were lost more than once, so it may be what crashes
+ * A "suspect" is a message whose listeners were lost four times, so it may be what crashes
  * them. When its turn comes, it runs alone on an empty listener: if that listener is lost too, the
  * store knows which message to blame. At most half of the listeners do so at once, while the others
  * skip the suspects.
  *
  * If no listener is empty, the least busy listener gets nothing for two seconds, so that it can
- * become empty. After that, a suspect runs beside the messages that the listener still holds. From
- * the suspect's fourth loss on, that listener gets nothing new while the suspect runs, and the
- * suspect is blamed if the listener is lost (`listeners.ts`).
+ * become empty. After that, a suspect runs beside the messages that the listener still holds. That
+ * listener gets nothing new while the suspect runs, and the suspect is blamed if the listener is
+ * lost (`listeners.ts`). In a busy queue with long jobs, a message that crashes its listeners would
+ * otherwise never be blamed, and would crash them for ever.
+ *
+ * Before cluster version 14, a message with two or three losses is an "early suspect". It is
+ * isolated only on an empty listener, and otherwise runs like any message after the two seconds.
  *
  * The work grows with the messages that are handed out, not with the backlog or the listeners.
  *
@@ -23,7 +27,7 @@
 import { LIMITS } from "../../base/limits.ts";
 import type { QueueSettings } from "../../proto/generated/kvstore.ts";
 import { type Backlog, QueueBacklog } from "./backlog.ts";
-import { type Head, isSuspect } from "./head.ts";
+import { type Head, isSuspect, suspicionOf } from "./head.ts";
 import type {
   ListenerLimits,
   ListenerLoad,
@@ -35,13 +39,6 @@ import { advanceWindow, countDeliveries, reopensAtMs } from "./rate_window.ts";
 
 /** How long a listener gets no messages, so that it becomes empty and can run a suspect alone. */
 const DRAIN_MS = 2000;
-/**
- * A suspect with this many losses is isolated even if no listener becomes empty: its listener
- * finishes the messages that it holds, but gets no new messages. In a busy queue whose jobs take
- * longer than `DRAIN_MS`, a message that crashes its listeners would otherwise never be blamed, and
- * would crash them for ever. Fewer losses may well be accidents, which shouldn't slow a queue down.
- */
-const ALWAYS_ISOLATED_LOSSES_MIN = 4;
 /** A job is quick if it completes within this time after its hand-out. */
 const QUICK_JOB_MS = 50;
 /**
@@ -72,6 +69,8 @@ export interface HandOutInput {
   readonly nowMs: number;
   /** The Raft term of the log entry. */
   readonly term: number;
+  /** The store's cluster version, which decides which messages are suspects. */
+  readonly clusterVersion: number;
   /**
    * Chooses among equally busy listeners. It must vary between entries, but not between replicas.
    */
@@ -125,7 +124,7 @@ export function planHandOut(
   const ready = queue.count("ready");
   const allowed = rateLimit ? advanceWindow(state, rateLimit, input) : Infinity;
   const isServed = ready > 0 && input.listeners.length > 0;
-  const backlog = isServed ? new QueueBacklog(queue, allowed) : null;
+  const backlog = isServed ? new QueueBacklog(queue, allowed, input) : null;
   const assignments = assign(queue, { input, backlog });
   if (rateLimit && isServed && canHandOut(queue, input)) {
     countDeliveries(state, rateLimit, { nowMs, count: assignments.length });
@@ -176,6 +175,7 @@ export function acceptsSuspect(
 /** One hand-out to the listeners of one queue or declaration, while it is being planned. */
 class Plan {
   readonly #queue: QueueIndex;
+  readonly #input: HandOutInput;
   readonly #nowMs: number;
   /** Of equally busy listeners, the listener with this rank is served first. */
   readonly #firstRank: number;
@@ -188,6 +188,7 @@ class Plan {
   ) {
     const { nowMs, rotation } = input;
     this.#queue = queue;
+    this.#input = input;
     this.#backlog = backlog;
     this.#nowMs = nowMs;
     // Scrambles the rotation. If it grew in steps of the number of listeners, the same listener
@@ -222,7 +223,7 @@ class Plan {
         state.wakeAtMs = nowMs;
         break;
       }
-      if (isSuspect(head)) this.#placeSuspect(listener, head);
+      if (isSuspect(head, this.#input)) this.#placeSuspect(listener, head);
       else this.#assignBatch(listener, batchSize);
     }
     if (!backlog.hasSuspects) state.drainingSinceMs = 0;
@@ -237,7 +238,7 @@ class Plan {
     let count = 0;
     for (; count < countMax && count < free; count++) {
       const head = this.#backlog.peek(listener);
-      if (head === undefined || isSuspect(head)) break;
+      if (head === undefined || isSuspect(head, this.#input)) break;
       this.#assignments.push({ head, holder, isAlone: false });
       this.#backlog.take(listener);
     }
@@ -263,7 +264,7 @@ class Plan {
       state.drainingSinceMs = this.#nowMs;
     }
     const endMs = state.drainingSinceMs + DRAIN_MS;
-    const isAlone = head.losses >= ALWAYS_ISOLATED_LOSSES_MIN;
+    const isAlone = suspicionOf(head) === "full";
     if (this.#nowMs < endMs) state.wakeAtMs = endMs;
     else if (!isAlone || listener.held < listener.credits) {
       // An isolated suspect needs a free handler, or it could be blamed before it has started. The

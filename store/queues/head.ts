@@ -7,6 +7,7 @@
 
 import sortedBtree from "sorted-btree";
 import { type Mutable, NO_BYTES } from "../../base/protobuf.ts";
+import { hasVersion14 } from "../../base/version.ts";
 import {
   type MessageHead,
   readMessageHead,
@@ -21,15 +22,32 @@ export type MessageState = Head["state"];
 export const EMPTY_HEAD: MessageHead = decodeRow(readMessageHead, NO_BYTES);
 /**
  * A message is a "suspect" once this many listeners were lost while they held it: it may be what
- * crashes them. A single loss is usually an accident, such as a deployment.
+ * crashes them. Fewer losses are usually accidents, such as deployments during a long job, and
+ * isolating all those jobs would make them run one by one.
  */
-export const SUSPECT_LOSSES_MIN = 2;
+const SUSPECT_LOSSES_MIN = 4;
+/** Before cluster version 14, a message is an "early suspect" from this many losses on. */
+const EARLY_SUSPECT_LOSSES_MIN = 2;
 /** About how much memory a head and its entries in the index take, besides its texts. */
 const HEAD_OVERHEAD_BYTES = 300;
 
+/** How much its losses count against a message. That doesn't depend on the cluster version. */
+export function suspicionOf(
+  { losses }: MessageHead,
+): "none" | "early" | "full" {
+  if (losses >= SUSPECT_LOSSES_MIN) return "full";
+  return losses >= EARLY_SUSPECT_LOSSES_MIN ? "early" : "none";
+}
+
+/** The state of a store, as far as it decides which messages are suspects. */
+export interface Versioned {
+  readonly clusterVersion: number;
+}
+
 /** True if a message may be what crashes its listeners. */
-export function isSuspect(head: MessageHead): boolean {
-  return head.losses >= SUSPECT_LOSSES_MIN;
+export function isSuspect(head: MessageHead, store: Versioned): boolean {
+  const suspicion = suspicionOf(head);
+  return suspicion === "full" || suspicion === "early" && !hasVersion14(store);
 }
 
 /** About how much memory a message takes on each replica. */

@@ -32,7 +32,7 @@ import type { Key } from "../range.ts";
 import type { Capacities } from "./capacities.ts";
 import type { QueueChanges } from "./changes.ts";
 import type { Declarations } from "./declarations.ts";
-import { compareTexts, isSuspect } from "./head.ts";
+import { compareTexts, isSuspect, type Versioned } from "./head.ts";
 import {
   baseOf,
   firstKeys,
@@ -107,10 +107,13 @@ function heldMessage(
  * The listener of a declaration shares its handlers among all shards, so its only message here may
  * have waited while a message of another shard crashed it. It must have reported the start.
  */
-function culpritAmong(held: ReadonlySet<Head>): Head | undefined {
+function culpritAmong(
+  held: ReadonlySet<Head>,
+  store: Versioned,
+): Head | undefined {
   const heads = [...held];
   if (heads.length === 1 && !heads[0]!.hasSharedHolder) return heads[0];
-  const [suspect, ...others] = heads.filter(isSuspect);
+  const [suspect, ...others] = heads.filter((head) => isSuspect(head, store));
   if (!suspect?.isAlone || others.length > 0) return undefined;
   return suspect.hasStarted || !suspect.hasSharedHolder ? suspect : undefined;
 }
@@ -230,7 +233,7 @@ export class Listeners {
    */
   *lose(queueName: Key, name: string): Steps<void> {
     const queue = this.#changes.open(queueName);
-    const culprit = culpritAmong(queue.listeners.heldBy(name));
+    const culprit = culpritAmong(queue.listeners.heldBy(name), this.#index);
     const reasonOf = (head: Head) => head === culprit ? "crashed" : "lost";
     yield* this.#release(queue, name, reasonOf);
     this.#remove(queue, name);

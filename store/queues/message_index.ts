@@ -66,7 +66,10 @@ export interface MessageIndexParts {
   readonly digest: Digest;
   readonly stepBudget: Pick<StepBudget, "spend">;
   readonly state:
-    & Pick<StoreState, "appliedIndex" | "revision" | "restore">
+    & Pick<
+      StoreState,
+      "appliedIndex" | "revision" | "restore" | "clusterVersion"
+    >
     & Mutable<Pick<StoreState, "sequence">>;
 }
 
@@ -94,6 +97,11 @@ export class MessageIndex {
     this.#state = state;
     this.heads = this.#heads = heads;
     this.lines = heads.lines;
+  }
+
+  /** The store's cluster version, which decides which messages are suspects (`head.ts`). */
+  get clusterVersion(): number {
+    return this.#state.clusterVersion;
   }
 
   /** The last number that {@linkcode nextSequence} has returned. */

@@ -9,6 +9,7 @@
 import { assert } from "../../base/errors.ts";
 import { type Mutable, NO_BYTES } from "../../base/protobuf.ts";
 import { SegmentedMap } from "../../base/segmented_map.ts";
+import { hasVersion14 } from "../../base/version.ts";
 import { declarationOf } from "../../proto/formats/tenant.ts";
 import {
   type QueueState,
@@ -22,12 +23,13 @@ import {
   EMPTY_HEAD,
   type Head,
   headAtCursor,
-  isSuspect,
   keptBytesOf,
   type MessageState,
   newSortedSet,
   ORDER,
   type SortedSet,
+  suspicionOf,
+  type Versioned,
 } from "./head.ts";
 import { type ListenerLimits, ListenerLoads } from "./listener_loads.ts";
 import type { ResultPool } from "./result_pools.ts";
@@ -39,11 +41,11 @@ import type { ResultPool } from "./result_pools.ts";
 const AGED_PRIORITIES_MAX = 16;
 
 /**
- * The sorted sets of a queue: one for each state, and four more. All queues share these empty
+ * The sorted sets of a queue: one for each state, and five more. All queues share these empty
  * sets, and copy a set before they add to it, because a tenant's queue rarely needs more than two.
  */
 const EMPTY_SETS = {
-  /** Without the suspects. */
+  /** Without the suspects and the early suspects. */
   ready: newSortedSet<Head>(ORDER.ready),
   delayed: newSortedSet<Head>(ORDER.delayed),
   blocked: newSortedSet<Head>(ORDER.blocked),
@@ -53,6 +55,11 @@ const EMPTY_SETS = {
   completed: newSortedSet<Head>(ORDER.turn),
   /** The ready suspects. They are apart, so that a hand-out can skip any number of them at once. */
   suspects: newSortedSet<Head>(ORDER.ready),
+  /**
+   * The ready messages that are suspects only before cluster version 14. They are apart, so that no
+   * message has to move when the version rises, and loading a message needs no version.
+   */
+  earlySuspects: newSortedSet<Head>(ORDER.ready),
   /** The completed messages with `isResultOnly`. They are apart, because `keep` ignores them. */
   results: newSortedSet<Head>(ORDER.turn),
   /** The "bare ids": completed messages of which only the id is kept. */
@@ -61,6 +68,23 @@ const EMPTY_SETS = {
   orderingKeyOwners: newSortedSet<Head>(ORDER.orderingKey),
 };
 type SetName = keyof typeof EMPTY_SETS;
+
+/** The set of a ready message, by its suspicion. */
+const READY_SET = {
+  none: "ready",
+  early: "earlySuspects",
+  full: "suspects",
+} as const;
+
+/** The sets that together hold the messages in a state. */
+const SETS_OF: Record<MessageState, readonly SetName[]> = {
+  ready: Object.values(READY_SET),
+  delayed: ["delayed"],
+  blocked: ["blocked"],
+  running: ["running"],
+  dead: ["dead"],
+  completed: ["completed", "results"],
+};
 
 export class QueueIndex {
   /** The name of the queue. */
@@ -143,22 +167,27 @@ export class QueueIndex {
    * The number of messages in a state. A completed message doesn't count if only its id is kept.
    */
   count(state: MessageState): number {
-    return this.#sets[state].size + (this.#secondSet(state)?.size ?? 0);
-  }
-
-  /** The messages in a state that aren't in the set with the name of that state. */
-  #secondSet(state: MessageState): SortedSet<Head> | undefined {
-    if (state === "ready") return this.#sets.suspects;
-    return state === "completed" ? this.#sets.results : undefined;
+    let count = 0;
+    for (const name of SETS_OF[state]) count += this.#sets[name].size;
+    return count;
   }
 
   /** The first message that {@linkcode inOrder} would yield. */
   first(state: MessageState): Head | undefined {
+    return this.#firstAmong(state, (set) => set.minKey());
+  }
+
+  /** Picks a message from each set of a state, and returns the message that comes first. */
+  #firstAmong(
+    state: MessageState,
+    pick: (set: SortedSet<Head>) => Head | undefined,
+  ): Head | undefined {
     const firstOf = state === "ready" ? firstReady : firstEnded;
-    return firstOf(
-      this.#sets[state].minKey(),
-      this.#secondSet(state)?.minKey(),
-    );
+    let first: Head | undefined;
+    for (const name of SETS_OF[state]) {
+      first = firstOf(first, pick(this.#sets[name]));
+    }
+    return first;
   }
 
   /**
@@ -191,7 +220,9 @@ export class QueueIndex {
 
   #before(state: "dead" | "completed", position: Head): Head | undefined {
     const a = this.#sets[state].nextLowerKey(position);
-    const b = this.#secondSet(state)?.nextLowerKey(position);
+    const b = state === "completed"
+      ? this.#sets.results.nextLowerKey(position)
+      : undefined;
     if (a === undefined || b === undefined) return a ?? b;
     return ORDER.turn(a, b) > 0 ? a : b;
   }
@@ -221,11 +252,7 @@ export class QueueIndex {
   }
 
   #after(state: MessageState, position: Head): Head | undefined {
-    const firstOf = state === "ready" ? firstReady : firstEnded;
-    return firstOf(
-      this.#sets[state].nextHigherKey(position),
-      this.#secondSet(state)?.nextHigherKey(position),
-    );
+    return this.#firstAmong(state, (set) => set.nextHigherKey(position));
   }
 
   /** The position of a message within its state, for {@linkcode inOrder}. */
@@ -234,13 +261,22 @@ export class QueueIndex {
   }
 
   /** The ready messages that are suspects, in order. The queue must not change meanwhile. */
-  suspects(): IterableIterator<Head> {
-    return this.#sets.suspects.keys();
+  suspects(store: Versioned): IterableIterator<Head> {
+    const { suspects, earlySuspects } = this.#sets;
+    return hasVersion14(store)
+      ? suspects.keys()
+      : merged(suspects, earlySuspects);
   }
 
   /** The ready messages that aren't suspects, in order. The queue must not change meanwhile. */
-  unsuspected(): IterableIterator<Head> {
-    return this.#sets.ready.keys();
+  unsuspected(store: Versioned): IterableIterator<Head> {
+    const { ready, earlySuspects } = this.#sets;
+    return hasVersion14(store) ? merged(ready, earlySuspects) : ready.keys();
+  }
+
+  /** True if a ready message is a suspect only before cluster version 14. */
+  get hasEarlySuspects(): boolean {
+    return this.#sets.earlySuspects.size > 0;
   }
 
   /** True if a message with this ordering key is ready, delayed or running. */
@@ -349,6 +385,19 @@ export function firstReady(
   return ORDER.ready(a, b) < 0 ? a : b;
 }
 
+/** Yields the ready messages of two sets in the order of their turns. */
+function* merged(a: SortedSet<Head>, b: SortedSet<Head>): Generator<Head> {
+  let other = b.minKey();
+  for (const head of a.keys()) {
+    while (other !== undefined && ORDER.ready(other, head) < 0) {
+      yield other;
+      other = b.nextHigherKey(other);
+    }
+    yield head;
+  }
+  if (other !== undefined) yield* b.keys(other);
+}
+
 /** Like {@linkcode firstReady}, for messages that have ended. */
 function firstEnded(
   a: Head | undefined,
@@ -360,7 +409,7 @@ function firstEnded(
 
 function setNameOf(head: Head): SetName {
   if (head.isResultOnly) return "results";
-  return head.state === "ready" && isSuspect(head) ? "suspects" : head.state;
+  return head.state === "ready" ? READY_SET[suspicionOf(head)] : head.state;
 }
 
 /** True if later messages with the ordering key of this message must wait for it. */

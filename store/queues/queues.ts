@@ -309,6 +309,23 @@ export class Queues {
     }
   }
 
+  /**
+   * Call in the log entry that raises the cluster version to 14. Early suspects (`head.ts`) are
+   * ordinary messages from then on, and would otherwise wait until something changes their queue.
+   * Only queues with listeners are served, so the writes don't grow with the number of tenants.
+   */
+  *releaseEarlySuspects(): Steps<void> {
+    const { heads } = this.#index;
+    for (const name of heads.names("")) {
+      if (this.#keys.stepBudget.meter(WORK.lookup)) yield;
+      const queue = heads.queue(name)!;
+      const mayHaveAny = queue.hasEarlySuspects || isDeclaration(name);
+      if (mayHaveAny && this.listeners.limits(queue).length > 0) {
+        this.#changes.open(name);
+      }
+    }
+  }
+
   /** Call at a split. Both successors would otherwise report the totals of each declaration. */
   resetDeclaredTotals(): void {
     for (const name of this.#index.heads.names(EVERY_TENANT)) {
@@ -418,6 +435,7 @@ export class Queues {
       settings: this.#settings.of(queue),
       nowMs: this.writer.nowMs,
       term: entry.term,
+      clusterVersion: this.#index.clusterVersion,
       rotation: entry.index,
     };
   }

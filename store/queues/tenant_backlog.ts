@@ -25,7 +25,10 @@ const PASSES_MAX = 20_000;
 
 /** What {@linkcode TenantBacklog} needs from the other parts of the queues. */
 export interface TenantBacklogNeeds {
-  readonly index: Pick<MessageIndex, "lines" | "nextSequence">;
+  readonly index: Pick<
+    MessageIndex,
+    "lines" | "nextSequence" | "clusterVersion"
+  >;
   /** How many messages of a tenant's queue may be handed out now. */
   readonly allowanceOf: (queue: QueueIndex) => number;
 }
@@ -68,7 +71,8 @@ export class TenantBacklog implements Backlog {
 
   get hasSuspects(): boolean {
     const next = this.#index.lines.first(this.#declaration)?.first("ready");
-    return this.#suspectWait !== null || next !== undefined && isSuspect(next);
+    return this.#suspectWait !== null ||
+      next !== undefined && isSuspect(next, this.#index);
   }
 
   peek(listener: ListenerLoad): Head | undefined {
@@ -95,7 +99,9 @@ export class TenantBacklog implements Backlog {
         queue.state.lineTurn = this.#index.nextSequence();
       }
       const head = backlog.peek();
-      if (head && (this.#suspectWait === null || !isSuspect(head))) return head;
+      if (
+        head && (this.#suspectWait === null || !isSuspect(head, this.#index))
+      ) return head;
       lines.unfile(queue);
     }
     return undefined;
@@ -128,7 +134,11 @@ export class TenantBacklog implements Backlog {
   }
 
   #visit(queue: QueueIndex): QueueBacklog {
-    const backlog = new QueueBacklog(queue, this.#allowanceOf(queue));
+    const backlog = new QueueBacklog(
+      queue,
+      this.#allowanceOf(queue),
+      this.#index,
+    );
     this.visited.set(queue, backlog);
     if (backlog.size === 0) this.#drops++;
     return backlog;

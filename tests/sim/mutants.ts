@@ -1641,6 +1641,22 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "true || ",
   },
   {
+    name: "early-suspects-cleared-early",
+    test: "tests/store/queues/hand_out_test.ts",
+    what: "a replica hands out other messages than a replica of dkv 0.3.0",
+    file: "store/queues/head.ts",
+    find: " && !hasVersion14(store)",
+    replace: " && false",
+  },
+  {
+    name: "early-suspects-left-waiting",
+    test: "tests/store/queues/declarations_test.ts",
+    what: "jobs that are no longer suspects wait although a listener is idle",
+    file: "store.ts",
+    find: "yield* queues.releaseEarlySuspects();",
+    replace: "",
+  },
+  {
     name: "pause-ignored",
     options: "--groups 1 --queues",
     what: "a paused queue hands out messages",

@@ -185,6 +185,13 @@ export function applyEntry(
   });
 }
 
+/** Applies a log entry that only raises the cluster version. */
+export function raiseVersion(store: Store, clusterVersion: number): void {
+  const { timeMs, wallTimeMs, appliedIndex } = store;
+  const batch = { timeMs, wallTimeMs, clusterVersion, commands: [] };
+  applyAtOnce(store, { index: appliedIndex + 1, term: 1, batch });
+}
+
 /** Applies a log entry with one request, and returns its result. */
 export function applyOne(store: Store, request: Request): Result {
   return applyEntry(store, [request]).results[0]!.result;

@@ -17,8 +17,8 @@ clusterTest(
     const poison = kv.queue("poison"), long = kv.queue("long");
     for (const queue of [poison, long]) {
       await queue.enqueue("");
-      // Three listeners take the message, and are lost.
-      for (const lease of [1n, 2n, 3n]) {
+      // Four listeners take the message, and are lost.
+      for (const lease of [1n, 2n, 3n, 4n]) {
         const listen = {
           queue: `queue:${queue.name}/`,
           lease,
@@ -61,7 +61,7 @@ clusterTest(
     assertEquals(events, [
       "poison starts",
       "poison ends",
-      "long runs, attempt 4",
+      "long runs, attempt 5",
     ]);
   },
 );

@@ -18,6 +18,7 @@ import {
   applyEntry,
   enqueue,
   outcome,
+  raiseVersion,
   restoreSteps,
   transact,
 } from "../requests.ts";
@@ -343,6 +344,25 @@ Deno.test("declarations: a crash counts only against a suspect whose start was r
     shard.apply(...starts, { type: "revoke", lease: 1n });
   }
   assertEquals([shard.status("p").dead, shard.status("i").dead], [1, 0]);
+});
+
+Deno.test("declarations: at version 14, the jobs that were lost twice start side by side", () => {
+  for (const queue of [DECLARED, queueOf("a")]) {
+    const [steady, restarted] = [new Shard(), new Shard()];
+    for (const shard of [steady, restarted]) {
+      shard.apply(...send("aaaaaa"));
+      for (const lease of [1n, 2n]) {
+        shard.apply(listen(9, { lease, queue }));
+        shard.apply({ type: "revoke", lease });
+      }
+      shard.apply(...[3n, 4n].map((lease) => listen(9, { lease, queue })));
+      assertEquals(shard.status("a").running, 1);
+      if (shard === restarted) shard.restart();
+      raiseVersion(shard.store, 14);
+      assertEquals(shard.status("a").running, 6);
+    }
+    assertEquals(restarted.store.state.hash, steady.store.state.hash);
+  }
 });
 
 Deno.test("declarations: after a split, each half serves only its own tenants", () => {

@@ -1,7 +1,8 @@
 /**
  * The rules for handing out messages: pause, rate limit, order, prefetch, spreading, and the
- * isolation of "suspects", which are messages whose listeners were lost at least twice. The store
- * has some freedom here, so this model doesn't predict its choices, but checks each of them.
+ * isolation of "suspects", which are messages whose listeners were lost four times, or twice before
+ * cluster version 14. The store has some freedom here, so this model doesn't predict its choices,
+ * but checks each of them.
  *
  * @module
  */
@@ -28,10 +29,6 @@ interface Load extends ListenerRoom {
 
 /** How long the queue waits for a listener to become empty. */
 const DRAIN_MS = 2000;
-
-export function isSuspect({ losses }: Message): boolean {
-  return losses >= 2;
-}
 
 /** True if a suspect is isolated even on a listener that holds other messages. */
 function isAlwaysIsolated({ losses }: Message): boolean {
@@ -65,6 +62,9 @@ export class HandOutModel {
     this.rate = new RateModel(situation);
   }
 
+  readonly isSuspect = ({ losses }: Message): boolean =>
+    losses >= (this.#situation.clusterVersion >= 14 ? 4 : 2);
+
   /** Call when a listener completes a message. */
   completed({ delivery }: Message): void {
     const { nowMs } = this.#situation;
@@ -75,7 +75,7 @@ export class HandOutModel {
   follow(deliveries: readonly [Message, Delivery][], term: number): void {
     this.rate.beginEntry(term);
     const { nowMs } = this.#situation;
-    const hasSuspects = this.#messages.inState("ready").some(isSuspect);
+    const hasSuspects = this.#messages.inState("ready").some(this.isSuspect);
     if (hasSuspects) {
       this.#suspectsSinceMs = Math.min(this.#suspectsSinceMs, nowMs);
     } else if (deliveries.length > 0) this.#suspectsSinceMs = Infinity;
@@ -87,6 +87,9 @@ export class HandOutModel {
       assert(load !== undefined, `${delivery.lease} takes no messages`);
       this.#checkListener(load, { hasSuspects });
       this.#checkIsolation(message, load, delivery);
+      if (message.losses >= 2 && !this.isSuspect(message)) {
+        this.#situation.count("lost twice, but no suspect");
+      }
       message.state = "running";
       message.delivery = delivery;
     }
@@ -113,9 +116,9 @@ export class HandOutModel {
   /** Only suspects may be overtaken, and only by other messages. */
   #checkOrder(message: Message): void {
     const ready = this.#messages.inState("ready");
-    const first = isSuspect(message)
+    const first = this.isSuspect(message)
       ? ready[0]
-      : ready.find((other) => !isSuspect(other));
+      : ready.find((other) => !this.isSuspect(other));
     assert(message === first, `${message.id} overtakes ${first?.id}`);
   }
 
@@ -138,7 +141,9 @@ export class HandOutModel {
   }
 
   #checkIsolation(message: Message, load: Load, { isAlone }: Delivery): void {
-    if (!isSuspect(message)) return assert(!isAlone, "Only suspects run alone");
+    if (!this.isSuspect(message)) {
+      return assert(!isAlone, "Only suspects run alone");
+    }
     if (isAlone) {
       this.#situation.count("isolated");
       assert(hasFreeHandler(load), "An isolated suspect is prefetched");
@@ -163,10 +168,11 @@ export class HandOutModel {
     const [first] = ready;
     if (first === undefined) return;
     const loads = this.#loads();
-    const suspects = ready.filter(isSuspect).length;
+    const suspects = ready.filter(this.isSuspect).length;
     const canRun = suspects < ready.length &&
       loads.filter(hasFreeHandler).length > Math.min(suspects, 1);
-    const canIsolate = isSuspect(first) && this.#isolated().length === 0 &&
+    const canIsolate = this.isSuspect(first) &&
+      this.#isolated().length === 0 &&
       loads.some(({ held }) => held === 0);
     const canPrefetch = suspects === 0 &&
       loads.some((load) => load.held < load.concurrency + load.prefetch);
@@ -179,7 +185,8 @@ export class HandOutModel {
   #checkDrainEnds({ hasDelivered }: { hasDelivered: boolean }): void {
     const { nowMs, settings: { isPaused, rateLimit } } = this.#situation;
     const [first] = this.#messages.inState("ready");
-    const isDraining = first !== undefined && isSuspect(first) && !isPaused &&
+    const isDraining = first !== undefined && this.isSuspect(first) &&
+      !isPaused &&
       rateLimit === null && this.#isolated().length === 0 &&
       this.#loads().some(hasFreeHandler);
     if (!isDraining || hasDelivered) this.#drainingSinceMs = null;

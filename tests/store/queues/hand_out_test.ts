@@ -9,7 +9,7 @@ import { NO_SETTINGS } from "../../../store/queues/settings.ts";
 import { IndexedQueues } from "./indexed_queues.ts";
 
 const START_MS = 1_000_000;
-const SUSPECT = { losses: 2 };
+const SUSPECT = { losses: 4 };
 
 /** One queue, whose listeners are named `a`, `b` and so on, and its hand-outs. */
 class Dispatcher extends IndexedQueues {
@@ -17,6 +17,7 @@ class Dispatcher extends IndexedQueues {
   settings: QueueSettings = NO_SETTINGS;
   nowMs = START_MS;
   term = 1;
+  clusterVersion = 14;
   #entries = 0;
 
   constructor(count: number, concurrency: number, prefetch = 0) {
@@ -52,6 +53,7 @@ class Dispatcher extends IndexedQueues {
       settings,
       nowMs,
       term,
+      clusterVersion: this.clusterVersion,
       rotation,
     });
     for (const { head, holder, isAlone } of plan) {
@@ -221,10 +223,19 @@ Deno.test("hand_out: clocks that are set back stop a limited queue for one perio
   assertEquals(dispatcher.handOut().length, 2);
 });
 
-Deno.test("hand_out: messages that were lost once run together", () => {
+Deno.test("hand_out: messages that were lost up to three times run together, in their order", () => {
   const dispatcher = new Dispatcher(1, 30);
-  const heads = dispatcher.enqueue(30, { losses: 1 });
+  const heads = [3, 0, 2, 1, 2, 3].flatMap((losses) =>
+    dispatcher.enqueue(5, { losses })
+  );
   assertEquals(dispatcher.handOut(), heads);
+});
+
+Deno.test("hand_out: before version 14, a message that was lost twice runs alone", () => {
+  const dispatcher = new Dispatcher(1, 30);
+  dispatcher.clusterVersion = 13;
+  const heads = dispatcher.enqueue(30, { losses: 2 });
+  assertEquals(dispatcher.handOut(), heads.slice(0, 1));
 });
 
 Deno.test("hand_out: half of the listeners run suspects alone, and the others go on", () => {
@@ -264,11 +275,15 @@ Deno.test("hand_out: one of equally busy listeners is emptied for a suspect", ()
   assertEquals(dispatcher.index.heads.nextDueMs, Infinity);
 });
 
-Deno.test("hand_out: a long job lets a suspect hold the queue up for two seconds only", () => {
+Deno.test("hand_out: a long job lets an early suspect hold the queue up for two seconds only", () => {
   const dispatcher = new Dispatcher(1, 10);
+  dispatcher.clusterVersion = 13;
   const long = dispatcher.enqueue(1);
   dispatcher.handOut();
-  const waiting = [...dispatcher.enqueue(2, SUSPECT), ...dispatcher.enqueue(2)];
+  const waiting = [
+    ...dispatcher.enqueue(2, { losses: 2 }),
+    ...dispatcher.enqueue(2),
+  ];
   assertEquals(dispatcher.handOut(), []);
   assertEquals(dispatcher.index.heads.nextDueMs, START_MS + 2000);
   dispatcher.nowMs += 2000;
@@ -335,6 +350,7 @@ Deno.test("hand_out: a replica that restarts before each entry makes the same ch
           const { listeners, queue } = dispatcher;
           const { concurrency, rate } = step;
           dispatcher.nowMs += step.elapsedMs;
+          dispatcher.clusterVersion = at < 20 ? 13 : 14;
           for (const fields of step.messages) dispatcher.add(fields);
           for (const choice of step.completions) {
             const running = [...queue.inOrder("running")];

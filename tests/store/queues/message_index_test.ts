@@ -68,8 +68,18 @@ function checkAnswers({ index, rows }: IndexedQueues): void {
     checkLists(queue, { state, expected: inState(state) });
   }
   const ready = inState("ready");
-  const suspects = ready.filter(({ losses }) => losses >= 2);
-  assertEquals(numbers(queue.suspects()), numbers(suspects));
+  for (const [clusterVersion, lossesMin] of [[13, 2], [14, 4]] as const) {
+    const suspects = ready.filter(({ losses }) => losses >= lossesMin);
+    const others = ready.filter(({ losses }) => losses < lossesMin);
+    assertEquals(
+      numbers(queue.suspects({ clusterVersion })),
+      numbers(suspects),
+    );
+    assertEquals(
+      numbers(queue.unsuspected({ clusterVersion })),
+      numbers(others),
+    );
+  }
   for (const head of heads) {
     const { id, isRerun } = head;
     assertEquals(isRerun ? queue.rerunOf(id) : queue.find(id), head);
@@ -124,7 +134,7 @@ Deno.test("message_index: answers like a search through its rows, also after a r
       priority: fc.integer({ min: -1, max: 1 }),
       orderingKey: fc.constantFrom("", ...ORDER_KEYS),
       dueAtMs: fc.nat(50),
-      losses: fc.nat(2),
+      losses: fc.nat(5),
       holder: fc.constantFrom(...HOLDERS),
       delivery: fc.nat(20),
       keepIdMs: fc.nat(5),

@@ -57,6 +57,7 @@ export interface Delivery {
 export interface Situation {
   readonly nowMs: number;
   readonly isFull: boolean;
+  readonly clusterVersion: number;
   readonly settings: api.QueueSettings;
   /** True if the store shows a completed message with this id after the entry. */
   isKept(id: string): boolean;

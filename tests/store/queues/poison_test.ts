@@ -4,7 +4,7 @@ import { assert, assertEquals } from "@std/assert";
 import type { QueueMessage } from "../../../proto/generated/kvstore.ts";
 import type { Request } from "../../../store/command.ts";
 import { emptyStore } from "../fake_rows.ts";
-import { applyEntry, enqueue, transact } from "../requests.ts";
+import { applyEntry, enqueue, raiseVersion, transact } from "../requests.ts";
 
 const queue = "queue:jobs/";
 const TICK_MS = 500;
@@ -170,10 +170,19 @@ const FLEETS: readonly Fleet[] = [
 ];
 
 Deno.test("poison: a message that crashes its workers becomes the only dead letter", () => {
-  for (const fleet of FLEETS) {
+  // The cluster version rises at the start, among the first crashes, or never.
+  const runs = [0, 3, Infinity].flatMap((raisedAtCrashes) =>
+    FLEETS.map((fleet) => ({ ...fleet, raisedAtCrashes }))
+  );
+  for (const fleet of runs) {
     const run = new Run(fleet);
     const { poisons = 1 } = fleet;
     for (let tick = 0; tick < 5000 && run.status.dead < poisons; tick++) {
+      if (
+        run.crashes >= fleet.raisedAtCrashes && run.store.clusterVersion < 14
+      ) {
+        raiseVersion(run.store, 14);
+      }
       run.tick({ isSending: true });
     }
     const what = `${JSON.stringify(fleet)} after ${run.crashes} crashes`;

@@ -22,11 +22,7 @@ import { baseOf, KIND } from "../../../store/queues/keys.ts";
 import { FakeRows } from "../fake_rows.ts";
 import { dueLeases, leasesEndedByEntry } from "../lease_ends.ts";
 import { outcome } from "../requests.ts";
-import {
-  HandOutModel,
-  isSuspect,
-  type ListenerRoom,
-} from "./hand_out_model.ts";
+import { HandOutModel, type ListenerRoom } from "./hand_out_model.ts";
 import {
   type Delivery,
   type Message,
@@ -107,6 +103,7 @@ export class QueueModel {
   readonly #situation = {
     nowMs: 0,
     isFull: false as boolean,
+    clusterVersion: 0,
     settings: NO_SETTINGS,
     isKept: (id: string): boolean =>
       this.store.queues.message(QUEUE, id)?.state === "completed",
@@ -133,9 +130,9 @@ export class QueueModel {
   apply(entry: AppliedEntry): Applied {
     const lastTimeMs = this.store.timeMs;
     const applied = applyAtOnce(this.store, entry);
-    const { timeMs, wallTimeMs: nowMs } = this.store;
+    const { timeMs, wallTimeMs: nowMs, clusterVersion } = this.store;
     const isFull = entry.batch?.isFull ?? false;
-    Object.assign(this.#situation, { nowMs, isFull });
+    Object.assign(this.#situation, { nowMs, isFull, clusterVersion });
     const isExpiryPaused = entry.batch?.isExpiryPaused ?? false;
     const times = { lastTimeMs, timeMs, isExpiryPaused };
     this.#endLeases(leasesEndedByEntry(this.#leases, times));
@@ -402,7 +399,7 @@ export class QueueModel {
 
   #endLease(lease: bigint): void {
     const held = this.#messages.heldBy(lease);
-    const suspects = held.filter(isSuspect).length;
+    const suspects = held.filter(this.#handOut.isSuspect).length;
     for (const message of held) {
       const isBlamed = held.length === 1 ||
         message.delivery!.isAlone && suspects === 1;

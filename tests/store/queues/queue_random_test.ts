@@ -20,13 +20,16 @@ const COVERED = [
   ...["ready", "running", "dead", "completed"].map((at) => `rerun when ${at}`),
   ...["succeeded", "occurred", "overdue", "run now", "restored"],
   ...["refused for keys", "refused for bytes", "in margin", "beyond margin"],
-  ...["held after election", "enqueue command"],
+  ...["held after election", "enqueue command", "lost twice, but no suspect"],
 ];
 
 /** Returns the names of what has happened. */
 function run(seed: number, newRows: () => Rows): Iterable<string> {
   const run = new QueueRun(seed, { newRows });
+  // The runs have the new cluster version from the start, from halfway, or never.
+  const raisedAtStep = [1, ENTRIES / 2, Infinity][seed % 3];
   for (let step = 1; step <= ENTRIES; step++) {
+    if (step === raisedAtStep) run.clusterVersion = 14;
     try {
       run.step();
     } catch (cause) {

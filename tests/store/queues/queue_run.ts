@@ -48,12 +48,15 @@ export class QueueRun {
   #timeMs: number;
   #wallTimeMs: number;
   #isDiskFull = false;
+  /** The cluster version of the next log entries. It may only rise. */
+  clusterVersion: number;
 
   constructor(
     seed: number,
     { newRows, model = new QueueModel() }: QueueRunOptions,
   ) {
     this.model = model;
+    this.clusterVersion = model.store.clusterVersion || 13;
     this.#term = model.store.state.appliedTerm || 1;
     this.#timeMs = model.store.timeMs;
     this.#wallTimeMs = model.store.wallTimeMs || START_MS;
@@ -141,6 +144,7 @@ export class QueueRun {
       timeMs: this.#timeMs,
       wallTimeMs: this.#wallTimeMs,
       isFull: this.#isDiskFull || this.#admission.isUsedUp,
+      clusterVersion: this.clusterVersion,
       commands,
     };
     return { index: store.appliedIndex + 1, term: this.#term, batch };
