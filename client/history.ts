@@ -44,6 +44,7 @@ import { type ListIterator, listIterator } from "./calls/list_iterator.ts";
 
 export type { Diff, Difference, RevertResult } from "./history/diff.ts";
 export type {
+  RecreatedKeys,
   RefusedKey,
   RevertCounts,
   RevertOptions,
@@ -67,7 +68,9 @@ export type DiffOptions = Target & CallOptions & {
   readonly until?: Moment | undefined;
   /**
    * Selects only the keys whose newest change between the two moments is a delete, each with its
-   * value just before that delete. A revert then never deletes or overwrites a key.
+   * value just before that delete. A revert then never deletes or overwrites a key. Both also
+   * report the keys that have lost their old value because they were created again: see
+   * `recreated`.
    */
   readonly deletedOnly?: boolean | undefined;
 };

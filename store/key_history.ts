@@ -120,14 +120,16 @@ export class KeyHistory {
 
   /**
    * Finds the keys of a range that have different versions at two revisions; with `deletedOnly`,
-   * the changed keys that are deleted at the second revision. One call examines at most `keysMax`
-   * keys, and `rest` is the part of the range that it hasn't examined, or null.
+   * the changed keys that are deleted at the second revision, and with `withRecreated` also the
+   * keys that exist at both, but were created in between. One call examines at most `keysMax` keys,
+   * and `rest` is the part of the range that it hasn't examined, or null.
    */
   changedKeys(
     range: Range,
-    { revisions, deletedOnly, ...search }: Search & {
+    { revisions, deletedOnly, withRecreated, ...search }: Search & {
       revisions: [number, number];
       deletedOnly?: boolean | undefined;
+      withRecreated?: boolean | undefined;
     },
   ): { keys: Key[]; rest: Range | null } {
     const index = this.#index;
@@ -138,9 +140,12 @@ export class KeyHistory {
       record?.version ? record.position : 0;
     const rest = this.visitChanged(range, { ...search, after }, (_, newest) => {
       const last = index.asOf(newest, b);
+      const firstPosition = putPosition(index.asOf(newest, a));
+      const isRecreated = firstPosition !== 0 &&
+        (last?.createRevision ?? 0) > a;
       const isSelected = deletedOnly
-        ? last?.version === 0
-        : putPosition(index.asOf(newest, a)) !== putPosition(last);
+        ? last?.version === 0 || withRecreated && isRecreated
+        : firstPosition !== putPosition(last);
       if (isSelected) keys.push(newest.key);
     });
     return { keys, rest };

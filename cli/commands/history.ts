@@ -11,6 +11,7 @@ import {
   type Diff,
   type Difference,
   History,
+  type RecreatedKeys,
   type Version,
 } from "../../client/history.ts";
 import type { Target } from "../../client/calls/keys.ts";
@@ -122,20 +123,24 @@ export const diff = command({
 
 function printDifference(
   cli: Invocation,
-  { type, keyBytes: key, from, to, mayRevert }: Difference,
+  { type, keyBytes: key, from, to, recreated, mayRevert }: Difference,
 ): Promise<void> {
   const paint = { created: green, deleted: red, changed: yellow }[type];
   const isExpiryChanged = from && to && from.lease !== to.lease;
   const values = [from, to].filter((entry) => entry !== null).map((entry) =>
     isExpiryChanged ? `${shown(entry)} (${expiryText(entry)})` : shown(entry)
   );
+  const remark = recreated === undefined
+    ? ""
+    : `\t(created again${to ? "" : ` as ${shown(recreated)}`})`;
   return cli.print({
     type,
     ...bytesField("key", key),
     from: jsonOf(from),
     to: jsonOf(to),
+    ...recreated && { recreated: jsonOf(recreated) },
     mayRevert,
-  }, `${paint(type)}\t${bold(shownKey(key))}\t${values.join(" -> ")}`);
+  }, `${paint(type)}\t${bold(shownKey(key))}\t${values.join(" -> ")}${remark}`);
 }
 
 export const revert = command({
@@ -143,7 +148,7 @@ export const revert = command({
   about: "undo the changes since a moment",
   details: [
     "Undoes what dkv diff prints for the same arguments, with new writes, so a revert can be reverted: it prints the moment before its first write. Keys get their old values and expiry times back. Up to 100 keys change in one transaction. If the command is interrupted, repeat it with the same time or revision, and with the time of its start as --until.",
-    "With --deleted, it only brings back deleted keys, whoever has deleted them, each with its last value. It then never deletes or overwrites a key.",
+    "With --deleted, it only brings back deleted keys, whoever has deleted them, each with its last value. It then never deletes or overwrites a key. If a key existed at --at and was created again in the period, its old value doesn't come back: the command names the key and exits with 1, and dkv diff --deleted prints that value.",
     "It leaves keys alone that have changed after --until, or while it runs; the exit code is then 1. It also leaves alone keys with a lease, and old values whose TTL has ended. It never changes queues, locks or users.",
     "Indexes follow the keys. If an old value would be a duplicate in a unique index at the end, the command leaves that key alone, names it, and exits with 1. --dry-run doesn't find such keys.",
   ],
@@ -160,28 +165,58 @@ export const revert = command({
     const diff = await selectedDiff(cli, { client, target });
     if (!dryRun) await noteMomentBefore(cli, client);
     const result = await diff.revert({ dryRun });
-    const { reverted, conflicts, skipped, leftOut } = result;
+    const { reverted, conflicts, skipped, recreated, leftOut } = result;
+    const changedLater = conflicts - (recreated?.count ?? 0);
     const refused = result.refused.map(({ keyBytes, error }) => ({
       key: keyBytes,
       error,
     }));
     const parts = [
       `${counted(reverted, "key")} ${dryRun ? "would be " : ""}reverted`,
-      conflicts > 0 && `${conflicts} left alone because of later changes`,
+      changedLater > 0 && `${changedLater} left alone because of later changes`,
+      recreated && `${recreated.count} created again, without the old value`,
       skipped > 0 &&
       `${skipped} left alone because of a lease, a TTL or their size`,
       refused.length > 0 && `${refused.length} left alone because of an index`,
     ];
     await cli.print(
-      { reverted, conflicts, skipped, ...refusedJson(refused) },
+      {
+        reverted,
+        conflicts,
+        skipped,
+        ...recreatedJson(recreated),
+        ...refusedJson(refused),
+      },
       parts.filter(Boolean).join("; "),
     );
+    if (recreated) noteRecreated(recreated);
     noteRefused(refused);
     const untouched = leftOut.map(({ description }) => description).join("; ");
     if (untouched !== "") note(`dkv: a revert leaves out ${untouched}`);
     return conflicts + refused.length > 0 ? EXIT.notFound : EXIT.done;
   },
 });
+
+/** The field `recreated` for the output of `--json`; no field if no key was created again. */
+function recreatedJson(recreated: RecreatedKeys | undefined): object {
+  if (recreated === undefined) return {};
+  const keys = recreated.keys.map(({ keyBytes }) =>
+    bytesField("key", keyBytes)
+  );
+  return { recreated: { count: recreated.count, keys } };
+}
+
+function noteRecreated({ count, keys }: RecreatedKeys): void {
+  for (const { keyBytes } of keys) {
+    note(
+      `dkv: ${shownKey(keyBytes)} was created again, and lacks its old value`,
+    );
+  }
+  if (count > keys.length) {
+    note(`dkv: likewise ${counted(count - keys.length, "more key")}`);
+  }
+  note("To see the old values, run dkv diff with the same arguments");
+}
 
 /** Checks the flags of `diff` or `revert`, and returns the keys that they select. */
 function checkedTarget(cli: Invocation<typeof PERIOD_FLAGS>): Target {

@@ -34,13 +34,21 @@ export interface Difference {
   /** The key as bytes. */
   readonly keyBytes: Uint8Array;
   /**
-   * The entry at the first moment, or with `deletedOnly` just before the delete; null if the key
-   * was created later.
+   * The entry at the first moment, or with `deletedOnly` just before the delete, unless the key is
+   * `recreated`; null if the key was created later.
    */
   readonly from: Entry | null;
   /** The entry at the second moment; null if the key was deleted. */
   readonly to: Entry | null;
-  /** False if a revert skips the key: it has a lease, its old TTL has ended, or it is too large. */
+  /**
+   * Only with `deletedOnly`, for a key that existed at the first moment, and was deleted and
+   * created again: its last entry. A revert keeps this entry or brings it back, instead of `from`.
+   */
+  readonly recreated?: Entry;
+  /**
+   * False if a revert leaves the key alone: it has a lease, its old TTL has ended, it is too large,
+   * or it is `recreated` and exists.
+   */
   readonly mayRevert: boolean;
 }
 
@@ -98,6 +106,7 @@ export class Diff {
   ): AsyncGenerator<Difference, void, undefined> {
     checkOptions(options, CALL_OPTIONS);
     const { prefix } = this.#requests;
+    const deletedOnly = this.#plan.visits[0]?.progress.deletedOnly;
     for await (const { differences } of this.#pages(options)) {
       for (const { mayRevert, ...entries } of differences) {
         options.signal?.throwIfAborted();
@@ -109,7 +118,18 @@ export class Diff {
           : to === null
           ? "deleted"
           : "changed";
-        yield { type, key, keyBytes, from, to, mayRevert };
+        const difference = {
+          type,
+          key,
+          keyBytes,
+          from,
+          to,
+          mayRevert,
+        } as const;
+        const last = entries.last ? prefix.entry(entries.last) : to;
+        yield deletedOnly && last
+          ? { ...difference, recreated: last }
+          : difference;
       }
     }
   }

@@ -42,12 +42,25 @@ export interface RefusedKey {
   readonly error: DkvError;
 }
 
+/** The keys whose old values a revert with `deletedOnly` doesn't restore. */
+export interface RecreatedKeys {
+  /** How many keys existed at the first moment, and were deleted and created again. */
+  readonly count: number;
+  /** The first 100 of these keys. `Diff.list` has all of them, with their old values. */
+  readonly keys: readonly Pick<RefusedKey, "key" | "keyBytes">[];
+}
+
 /** The outcome for the changed keys. Keys that already have their old state aren't counted. */
 export interface RevertCounts {
-  /** How many keys have their old state back. */
+  /** How many keys have an earlier state back. */
   readonly reverted: number;
-  /** How many keys were left alone because a later write changed them again. */
+  /** How many keys were left alone because a later write changed them, or are `recreated`. */
   readonly conflicts: number;
+  /**
+   * Absent if there is no such key. A recreated key keeps its new value. If it was deleted again,
+   * it gets its last value back, and so also counts as reverted.
+   */
+  readonly recreated?: RecreatedKeys;
   /** How many keys were left alone because of a lease, a TTL that has ended, or their size. */
   readonly skipped: number;
   /** The keys that were left alone because of an index. */
@@ -63,6 +76,8 @@ export const REVERT_OPTIONS = {
 
 /** A revert holds only one page in memory, and at most this many keys that indexes refused. */
 const REFUSED_KEYS_MAX = 100_000;
+/** The result counts all recreated keys, but names only this many. */
+const RECREATED_KEYS_MAX = 100;
 
 interface Progress extends Period {
   /** The keys that an index refused, as latin1. The revert retries them after the last page. */
@@ -76,6 +91,10 @@ export class Reverter {
   readonly #options: RevertOptions;
   readonly #counts = { reverted: 0, conflicts: 0, skipped: 0 };
   readonly #refused: RefusedKey[] = [];
+  readonly #recreated = {
+    count: 0,
+    keys: [] as RecreatedKeys["keys"][number][],
+  };
 
   constructor(
     requests: Requests,
@@ -109,12 +128,14 @@ export class Reverter {
       }`;
       throw new OutcomeUnknownError(error, known);
     }
-    return { ...this.#counts, refused: this.#refused };
+    const counts = { ...this.#counts, refused: this.#refused };
+    const recreated = this.#recreated;
+    return recreated.count > 0 ? { ...counts, recreated } : counts;
   }
 
   /** Yields the keys that indexes refuse in any order. */
   async *#revertShard(visit: ShardVisit<Progress>): AsyncGenerator<RefusedKey> {
-    const { shards, prefix } = this.#requests;
+    const { shards } = this.#requests;
     const { shard, progress } = visit;
     while (progress.rest !== null) {
       turnPage(progress, await this.#revertPage(visit));
@@ -128,9 +149,14 @@ export class Reverter {
     );
     progress.postponed.clear();
     for (const [key, error] of refused) {
-      const keyBytes = prefix.strip(fromLatin1(key));
-      yield { key: textOfKey(toLatin1(keyBytes)), keyBytes, error };
+      yield { ...this.#named(fromLatin1(key)), error };
     }
+  }
+
+  /** A key as the caller knows it, without the prefix of the client. */
+  #named(key: Uint8Array): Pick<RefusedKey, "key" | "keyBytes"> {
+    const keyBytes = this.#requests.prefix.strip(key);
+    return { key: textOfKey(toLatin1(keyBytes)), keyBytes };
   }
 
   /** Returns where the next page begins. */
@@ -178,6 +204,11 @@ export class Reverter {
     this.#counts.reverted += response.reverted;
     this.#counts.conflicts += response.conflicts;
     this.#counts.skipped += response.skipped;
+    for (const key of response.recreated) {
+      if (++this.#recreated.count > RECREATED_KEYS_MAX) continue;
+      // A copy, because the key is a view that would keep its whole response in memory.
+      this.#recreated.keys.push(this.#named(Uint8Array.from(key)));
+    }
     onProgress?.(this.#counts.reverted);
     return response;
   }

@@ -4410,8 +4410,9 @@ export interface ListenRequest {
   /**
    * The lease that identifies the listener in its queue. When the lease ends, the stream fails with
    * LEASE_NOT_FOUND, and the listener's messages go to other listeners. A message that was lost
-   * twice may be what crashes the program, so it then runs alone on a listener. It is dead after 10
-   * listeners were lost while they held only that message, or got no new messages because of it.
+   * four times (twice before cluster version 14) may be what crashes the program, so it then runs
+   * alone on a listener. It is dead after 10 listeners were lost while they held only that message,
+   * or got no new messages because of it.
    */
   readonly lease: bigint;
   /** Create the lease with this TTL, unless it exists; 0 if it must exist. The call renews it. */
@@ -6386,7 +6387,11 @@ export interface DiffRequest {
   readonly countOnly: boolean;
   /**
    * Return only the keys whose newest change up to `to_revision` is a delete after `from_revision`.
-   * The `from` of such a difference is the entry just before that delete.
+   * The `from` of such a difference is the entry just before that delete. From cluster version 14
+   * on, also return the "recreated" keys, which existed at `from_revision` and were deleted and
+   * created again up to `to_revision`. Their `from` is the entry at `from_revision`, which Revert
+   * doesn't bring back, and they have a `to` or a `last`. A key doesn't count as recreated if that
+   * entry has a lease or a TTL that has ended, or equals the key's last entry.
    */
   readonly deletedOnly?: boolean | undefined;
 }
@@ -6478,9 +6483,14 @@ export interface Difference {
   readonly to: Entry | null;
   /**
    * True if Revert can undo this difference. False if either entry has a lease, the TTL of `from`
-   * has ended, or the key is too large for a transaction.
+   * has ended, or the key is too large for a transaction. False for a recreated key that exists.
    */
   readonly mayRevert: boolean;
+  /**
+   * Only for a recreated key (see `deleted_only`) that was deleted again: the entry just before
+   * that delete. Revert brings back this entry instead of `from`, and `may_revert` is about it.
+   */
+  readonly last: Entry | null;
 }
 
 export function writeDifference(writer: pb.Writer, message: Difference): void {
@@ -6496,6 +6506,11 @@ export function writeDifference(writer: pb.Writer, message: Difference): void {
   }
   if (message.mayRevert !== false) {
     writer.boolean(3, message.mayRevert);
+  }
+  if (message.last !== null) {
+    const opened = writer.open(4, message.last.key.length + 2 + message.last.value.length + 2);
+    writeEntry(writer, message.last);
+    writer.close(opened);
   }
 }
 
@@ -6572,12 +6587,17 @@ export interface RevertResponse {
   readonly header?: Header | undefined;
   /** The number of keys that were put or deleted. */
   readonly reverted: number;
-  /** The number of keys that have changed since `to_revision`. */
+  /** The number of keys that have changed since `to_revision`, or are in `recreated`. */
   readonly conflicts: number;
-  /** The number of keys without `may_revert`. */
+  /** The number of keys without `may_revert`, except for recreated keys that exist. */
   readonly skipped: number;
   /** Where the next page starts; empty after the last one. */
   readonly next: string;
+  /**
+   * The recreated keys of this page (see `deleted_only` in DiffRequest). If such a key was deleted
+   * again, it gets its last value back, and so also counts as reverted.
+   */
+  readonly recreated: readonly (string)[];
 }
 
 export function writeRevertResponse(writer: pb.Writer, message: RevertResponse): void {
@@ -6597,6 +6617,9 @@ export function writeRevertResponse(writer: pb.Writer, message: RevertResponse):
   }
   if (message.next !== "") {
     writer.latin1(5, message.next);
+  }
+  for (const element of message.recreated) {
+    writer.latin1(6, element);
   }
 }
 

@@ -3343,8 +3343,9 @@ export interface ListenRequest {
   /**
    * The lease that identifies the listener in its queue. When the lease ends, the stream fails with
    * LEASE_NOT_FOUND, and the listener's messages go to other listeners. A message that was lost
-   * twice may be what crashes the program, so it then runs alone on a listener. It is dead after 10
-   * listeners were lost while they held only that message, or got no new messages because of it.
+   * four times (twice before cluster version 14) may be what crashes the program, so it then runs
+   * alone on a listener. It is dead after 10 listeners were lost while they held only that message,
+   * or got no new messages because of it.
    */
   readonly lease: bigint;
   /** Create the lease with this TTL, unless it exists; 0 if it must exist. The call renews it. */
@@ -5231,7 +5232,11 @@ export interface DiffRequest {
   readonly countOnly: boolean;
   /**
    * Return only the keys whose newest change up to `to_revision` is a delete after `from_revision`.
-   * The `from` of such a difference is the entry just before that delete.
+   * The `from` of such a difference is the entry just before that delete. From cluster version 14
+   * on, also return the "recreated" keys, which existed at `from_revision` and were deleted and
+   * created again up to `to_revision`. Their `from` is the entry at `from_revision`, which Revert
+   * doesn't bring back, and they have a `to` or a `last`. A key doesn't count as recreated if that
+   * entry has a lease or a TTL that has ended, or equals the key's last entry.
    */
   readonly deletedOnly?: boolean | undefined;
 }
@@ -5325,15 +5330,21 @@ export interface Difference {
   readonly to: Entry | null;
   /**
    * True if Revert can undo this difference. False if either entry has a lease, the TTL of `from`
-   * has ended, or the key is too large for a transaction.
+   * has ended, or the key is too large for a transaction. False for a recreated key that exists.
    */
   readonly mayRevert: boolean;
+  /**
+   * Only for a recreated key (see `deleted_only`) that was deleted again: the entry just before
+   * that delete. Revert brings back this entry instead of `from`, and `may_revert` is about it.
+   */
+  readonly last: Entry | null;
 }
 
 export function readDifference(reader: pb.Reader): Difference {
   let $from: Difference["from"] | null = null;
   let $to: Difference["to"] | null = null;
   let $mayRevert: Difference["mayRevert"] = false;
+  let $last: Difference["last"] | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -5348,10 +5359,14 @@ export function readDifference(reader: pb.Reader): Difference {
         $mayRevert = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, 3);
+      case 34: {
+        $last = reader.message(readEntry);
+        break;
+      }
+      default: reader.skipUnknown(tag, 4);
     }
   }
-  return { from: $from, to: $to, mayRevert: $mayRevert };
+  return { from: $from, to: $to, mayRevert: $mayRevert, last: $last };
 }
 
 export interface RevertRequest {
@@ -5411,12 +5426,17 @@ export interface RevertResponse {
   readonly header: Header | null;
   /** The number of keys that were put or deleted. */
   readonly reverted: number;
-  /** The number of keys that have changed since `to_revision`. */
+  /** The number of keys that have changed since `to_revision`, or are in `recreated`. */
   readonly conflicts: number;
-  /** The number of keys without `may_revert`. */
+  /** The number of keys without `may_revert`, except for recreated keys that exist. */
   readonly skipped: number;
   /** Where the next page starts; empty after the last one. */
   readonly next: Uint8Array;
+  /**
+   * The recreated keys of this page (see `deleted_only` in DiffRequest). If such a key was deleted
+   * again, it gets its last value back, and so also counts as reverted.
+   */
+  readonly recreated: readonly (Uint8Array)[];
 }
 
 export function readRevertResponse(reader: pb.Reader): RevertResponse {
@@ -5425,6 +5445,7 @@ export function readRevertResponse(reader: pb.Reader): RevertResponse {
   let $conflicts: RevertResponse["conflicts"] = 0;
   let $skipped: RevertResponse["skipped"] = 0;
   let $next: RevertResponse["next"] = pb.NO_BYTES;
+  const $recreated: RevertResponse["recreated"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -5447,10 +5468,15 @@ export function readRevertResponse(reader: pb.Reader): RevertResponse {
         $next = reader.copy();
         break;
       }
-      default: reader.skipUnknown(tag, 5);
+      case 50: {
+        reader.countElement($recreated);
+        $recreated.push(reader.copy());
+        break;
+      }
+      default: reader.skipUnknown(tag, 6);
     }
   }
-  return { header: $header, reverted: $reverted, conflicts: $conflicts, skipped: $skipped, next: $next };
+  return { header: $header, reverted: $reverted, conflicts: $conflicts, skipped: $skipped, next: $next, recreated: $recreated };
 }
 
 export interface UndoRequest {

@@ -308,14 +308,18 @@ function DifferenceRow(
   { difference, isOpen }: { difference: Difference; isOpen: boolean },
 ): VNode {
   const [open, setOpen] = useState(isOpen);
-  const { type, mayRevert } = difference;
+  const { type, mayRevert, recreated } = difference;
   const { from, to } = useMemo(() => ({
     from: difference.from && toShown(difference.from),
     to: difference.to && toShown(difference.to),
   }), [difference]);
   const entry = (to ?? from)!;
   const kind = badge(type, TONES[type]);
-  const text = mayRevert
+  const text = recreated
+    ? `created again as ${
+      preview(toShown(recreated))
+    }: a revert doesn't restore its old value`
+    : mayRevert
     ? preview(entry)
     : "can't be reverted: the key has a lease, its old value has expired, or it is too large";
   return details(
@@ -388,13 +392,16 @@ function inWords(report: (progress: string) => void) {
 
 /** The numbers of a revert in words. `verb` completes the first sentence. */
 function outcomeText(
-  { reverted, conflicts, skipped, refused, leftOut }: RevertResult,
+  { reverted, conflicts, recreated, skipped, refused, leftOut }: RevertResult,
   verb: string,
 ): string {
+  const changedLater = conflicts - (recreated?.count ?? 0);
   return [
     `${counted(reverted, "key")} ${verb}.`,
-    conflicts > 0 &&
-    `${conflicts} left alone because of changes after the selected period.`,
+    changedLater > 0 &&
+    `${changedLater} left alone because of changes after the selected period.`,
+    recreated &&
+    `${recreated.count} created again, without the old value, which the list of deleted keys shows.`,
     skipped > 0 &&
     `${skipped} left alone because the key has a lease, its old value has expired, or it is too large.`,
     ...leftOut.map(({ description }) =>

@@ -109,10 +109,14 @@ export const HISTORY: HandlersOf<typeof api.HISTORY_METHODS, Context> = {
   async Diff(request, { service }, options) {
     const page = await differences(service, request, options);
     const marked = page.differences
-      .map((difference) => ({
-        ...difference,
-        mayRevert: mayUndo(service, difference, options),
-      }));
+      .map((difference) => {
+        const { recreated } = difference;
+        const { from, to } = recreated ?? difference;
+        const last = recreated ? difference.from : null;
+        const mayRevert = !isKept(difference) &&
+          mayUndo(service, difference, options);
+        return { from, to, last, mayRevert };
+      });
     return { ...page, ...page.counts, differences: marked };
   },
 
@@ -241,14 +245,30 @@ async function revertPage(
       `Cannot go back from revision ${toRevision} to the later revision ${query.fromRevision}`;
     throw new DkvError("REVISION_INVALID", text);
   }
-  const wanted = some.filter((difference) =>
+  const undoable = some.filter((difference) => !isKept(difference));
+  const wanted = undoable.filter((difference) =>
     mayUndo(service, difference, options)
   );
   // A page with nothing to undo needs no log entry.
   const run = query.dryRun || wanted.length === 0 ? previewUndo : undoAll;
   const page = { wanted, range: query.range, toRevision };
-  const skipped = some.length - wanted.length;
-  return { ...await run(service, page, options), skipped, next };
+  const { reverted, conflicts } = await run(service, page, options);
+  const recreated = some.filter((difference) => difference.recreated).map((
+    { key },
+  ) => key);
+  return {
+    reverted,
+    // Clients of dkv 0.3.0 don't know `recreated`, and would otherwise report a full success.
+    conflicts: conflicts + recreated.length,
+    skipped: undoable.length - wanted.length,
+    next,
+    recreated,
+  };
+}
+
+/** True for a key that was created again and still exists. A revert only reports such a key. */
+function isKept({ recreated }: Difference): boolean {
+  return recreated !== undefined && recreated.to !== null;
 }
 
 /**
@@ -364,10 +384,11 @@ function differences(
   checkRevision(query.fromRevision);
   checkRevision(query.toRevision);
   const limit = countOnly ? 0 : PAGE_KEYS;
+  const { wallMs } = service.replica.clock;
   return service.reads.read(
     { type: "read", range: query.range },
     { ...options, bytesOf: pageBytes },
-    ({ history }) => history.diff({ ...query, limit }),
+    ({ history }) => history.diff({ ...query, limit, wallMs }),
   );
 }
 
@@ -408,10 +429,11 @@ function differencesOfKeys(
   }
   // A difference has two values, and only the old value goes into the request.
   const bytesMax = 2 * commandBytesMaxOf(service.settings);
+  const { wallMs } = service.replica.clock;
   return service.reads.read(
     { type: "read", range },
     { ...options, bytesOf: pageBytes },
-    ({ history }) => history.diffKeys({ ...query, bytesMax }),
+    ({ history }) => history.diffKeys({ ...query, bytesMax, wallMs }),
   );
 }
 
@@ -491,7 +513,8 @@ async function undoAll(
 
 /**
  * Counts the conflicts among the keys that a revert has left alone because they have changed since
- * `to`. A key that already equals `from` again doesn't count as a conflict.
+ * `to`. A key that already equals `from` again doesn't count as a conflict. Neither does a
+ * recreated key, which `revertPage` counts in any case.
  */
 function* countConflicts(
   keys: View,
@@ -501,7 +524,7 @@ function* countConflicts(
   const meter = stepsOf(PAGE_BYTES, keys.timer);
   for (const difference of changed) {
     const now = keys.get(difference.key);
-    if (!isSame(now, difference.from)) conflicts++;
+    if (!difference.recreated && !isSame(now, difference.from)) conflicts++;
     if (meter(now === null ? 0 : entryBytes(now))) yield;
   }
   return conflicts;

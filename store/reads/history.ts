@@ -11,6 +11,7 @@ import {
   isLease,
 } from "../../proto/formats/deadline.ts";
 import type { Steps } from "../../base/scheduler.ts";
+import { hasVersion14 } from "../../base/version.ts";
 import { KEYS_PER_STEP, stepsOf, WORK } from "../../base/work.ts";
 import type { Store } from "../../store.ts";
 import { VISITED_KEYS_MAX } from "./browse.ts";
@@ -18,7 +19,7 @@ import type { KeyFilter } from "../ownership.ts";
 import { isSame, type Key } from "../range.ts";
 import type { Entry, Range } from "../../proto/generated/kvstore.ts";
 import { PAGE_BYTES } from "./range_read.ts";
-import { entryBytes } from "../result.ts";
+import { sumBytes } from "../result.ts";
 
 /** A put, or a delete, whose `entry` is null. */
 export interface Version {
@@ -31,6 +32,17 @@ export interface Difference {
   readonly key: Key;
   readonly from: Entry | null;
   readonly to: Entry | null;
+  /**
+   * Only with `deletedOnly`, for a key that existed at the first revision and was created again
+   * since. `from` and `to` still say what a revert undoes, so both are null if the key exists.
+   */
+  readonly recreated?: Recreated;
+}
+
+/** The entries at both revisions of a key that was deleted and created again in between. */
+interface Recreated {
+  readonly from: Entry;
+  readonly to: Entry | null;
 }
 
 /** The two states that a diff compares. */
@@ -40,9 +52,21 @@ export interface DiffPeriod {
   readonly toRevision: number;
   /**
    * Selects only the keys whose newest change in the period is a delete. Their `from` is the entry
-   * just before that delete, even if it was written within the period.
+   * just before that delete, even if it was written within the period. From cluster version 14 on,
+   * it also selects the keys that have lost their old value because they were created again.
    */
   readonly deletedOnly?: boolean | undefined;
+  /** The current Unix time. An old value whose TTL has ended by then isn't lost. */
+  readonly wallMs: number;
+}
+
+/** A period without the revision 0. */
+interface ResolvedPeriod extends DiffPeriod {
+  /**
+   * Recreated keys take room on a page, and a retry of a revert may reach another node. If that
+   * node ran dkv 0.3.0, its page would end later, and the revert would miss the keys in between.
+   */
+  readonly withRecreated: boolean;
 }
 
 export interface DiffQuery extends DiffPeriod {
@@ -96,7 +120,12 @@ const ONLY_KEYS = {
 /** What the history is read from. */
 export type HistorySource = Pick<
   Store,
-  "keys" | "keyHistory" | "eventHistory" | "compactRevision" | "timer"
+  | "keys"
+  | "keyHistory"
+  | "eventHistory"
+  | "compactRevision"
+  | "timer"
+  | "clusterVersion"
 >;
 
 /**
@@ -235,6 +264,7 @@ export class HistoryView {
     const page = (next: Key) => ({ differences, counts, toRevision, next });
     let rest: Range | null = query.range;
     const meter = stepsOf(KEYS_PER_STEP, this.#store().timer);
+    let pageKeys = 0;
     let pageBytes = 0;
     let stepBytes = 0;
     for (let steps = 0; rest !== null; steps++) {
@@ -245,6 +275,7 @@ export class HistoryView {
         : Infinity;
       const part = this.#store().keyHistory.changedKeys(rest, {
         revisions: [fromRevision, toRevision],
+        withRecreated: period.withRecreated,
         deletedOnly: query.deletedOnly,
         filter,
         keysMax: Math.min(wanted, KEYS_PER_STEP),
@@ -253,21 +284,23 @@ export class HistoryView {
       for (const key of part.keys) {
         if (steps >= STEPS_MAX) return page(key);
         if (meter(WORK.lookup)) yield;
-        const difference = this.#differenceOf(key, period);
-        const bytes = differenceBytes(difference);
-        if (!isSame(difference.from, difference.to)) {
-          if (query.limit > 0) {
-            pageBytes += bytes;
-            const isFull = differences.length === query.limit ||
-              differences.length > 0 && pageBytes > PAGE_BYTES;
-            if (isFull) return page(key);
-            differences.push(difference);
-          }
-          counts[
-            !difference.from ? "created" : difference.to ? "changed" : "deleted"
-          ]++;
+        const found = this.#differenceOf(key, period);
+        const bytes = differenceBytes(found);
+        // The end of a page must not depend on the time, or a retry of a revert could miss keys.
+        if (query.limit > 0 && differs(found)) {
+          pageBytes += bytes;
+          const isFull = pageKeys === query.limit ||
+            pageKeys > 0 && pageBytes > PAGE_BYTES;
+          if (isFull) return page(key);
+          pageKeys++;
         }
-        stepBytes += bytes + readCostBytes(difference);
+        const difference = withoutHarmlessRecreation(found, query.wallMs);
+        if (differs(difference)) {
+          if (query.limit > 0) differences.push(difference);
+          const { from, to } = difference.recreated ?? difference;
+          counts[!from ? "created" : to ? "changed" : "deleted"]++;
+        }
+        stepBytes += bytes + readCostBytes(found);
         if (stepBytes < PAGE_BYTES) continue;
         stepBytes = 0;
         steps++;
@@ -298,8 +331,9 @@ export class HistoryView {
     let totalBytes = 0;
     for (const key of new Set(query.keys)) {
       if (filter !== null && !filter(key)) continue;
-      const difference = this.#differenceOf(key, period);
-      if (!isSame(difference.from, difference.to)) {
+      const found = this.#differenceOf(key, period);
+      const difference = withoutHarmlessRecreation(found, query.wallMs);
+      if (differs(difference)) {
         differences.push(difference);
         totalBytes += differenceBytes(difference);
       }
@@ -308,7 +342,7 @@ export class HistoryView {
           `The old and new values of the keys have more than ${query.bytesMax} bytes`;
         throw new DkvError("REQUEST_TOO_LARGE", text);
       }
-      if (meter(differenceBytes(difference) + readCostBytes(difference))) yield;
+      if (meter(differenceBytes(found) + readCostBytes(found))) yield;
     }
     return { differences, toRevision, next: "" };
   }
@@ -368,19 +402,24 @@ export class HistoryView {
   }
 
   /** Checks the revisions of a period, and replaces 0 with the current revision. */
-  #resolve({ fromRevision, toRevision, deletedOnly }: DiffPeriod): DiffPeriod {
+  #resolve(
+    { fromRevision, toRevision, deletedOnly, wallMs }: DiffPeriod,
+  ): ResolvedPeriod {
     const { keys } = this.#store();
     return {
       fromRevision: keys.pointOf(fromRevision).revision,
       toRevision: keys.pointOf(toRevision).revision,
       deletedOnly,
+      wallMs,
+      withRecreated: hasVersion14(this.#store()),
     };
   }
 
   #differenceOf(
     key: Key,
-    { fromRevision, toRevision, deletedOnly }: DiffPeriod,
+    period: ResolvedPeriod,
   ): Difference {
+    const { fromRevision, toRevision, deletedOnly } = period;
     if (!deletedOnly) {
       const from = this.#entryAt(key, fromRevision);
       return { key, from, to: this.#entryAt(key, toRevision) };
@@ -389,7 +428,12 @@ export class HistoryView {
     const from = deleted > fromRevision
       ? this.#entryAt(key, deleted - 1)
       : null;
-    return { key, from, to: null };
+    const difference = { key, from, to: null };
+    if (!period.withRecreated) return difference;
+    const to = deleted > 0 ? null : this.#entryAt(key, toRevision);
+    const isNew = ((to ?? from)?.createRevision ?? 0) > fromRevision;
+    const old = isNew ? this.#entryAt(key, fromRevision) : null;
+    return old ? { ...difference, recreated: { from: old, to } } : difference;
   }
 
   /**
@@ -420,13 +464,36 @@ export function adviceToRevert(revision: number): string {
   } to ${revision}`;
 }
 
-export function differenceBytes({ from, to }: Difference): number {
-  return (from ? entryBytes(from) : 0) + (to ? entryBytes(to) : 0);
+function differs({ from, to, recreated }: Difference): boolean {
+  return recreated !== undefined || !isSame(from, to);
+}
+
+/**
+ * Removes `recreated` if nothing is lost: the key was created again with its old value, as by an
+ * earlier revert, or no revert would bring that value back.
+ */
+function withoutHarmlessRecreation(
+  difference: Difference,
+  wallMs: number,
+): Difference {
+  const { key, from, to, recreated } = difference;
+  if (recreated === undefined) return difference;
+  const isLost = !isSame(recreated.from, recreated.to ?? from) &&
+    mayRevert({ key, from: recreated.from, to: null }, wallMs);
+  return isLost ? difference : { key, from, to };
+}
+
+function entriesOf({ from, to, recreated }: Difference): Entry[] {
+  return [from, to, recreated?.from, recreated?.to].filter((entry) => !!entry);
+}
+
+export function differenceBytes(difference: Difference): number {
+  return sumBytes(entriesOf(difference));
 }
 
 /** The work of reading both entries. A deadline takes further reads, of the later versions. */
-function readCostBytes({ from, to }: Difference): number {
-  const hasTtl = isDeadline(from?.lease ?? 0n) || isDeadline(to?.lease ?? 0n);
+function readCostBytes(difference: Difference): number {
+  const hasTtl = entriesOf(difference).some(({ lease }) => isDeadline(lease));
   return hasTtl ? 4 * READ_COST_BYTES : READ_COST_BYTES;
 }
 

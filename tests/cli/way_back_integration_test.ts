@@ -1,6 +1,6 @@
 /** The lines that deletes print. `way_back_e2e_test.ts` runs them under faults. */
 
-import { assert, assertEquals } from "@std/assert";
+import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { shellWord } from "../../cli/terminal.ts";
 import { DELETE_IN_BATCHES } from "../../store/operations/delete_in_batches.ts";
 import { clientSteps } from "../client/helpers.ts";
@@ -28,6 +28,31 @@ clientSteps("way back", {
       await dkv.prints(line, "1 key reverted\n");
     }
     assertEquals(wayBackIn(await dkv.run(`del --prefix none ${address}`)), "");
+  },
+
+  async "it names a key that was created again, and fails"(kv, cluster) {
+    const dkv = new CommandLine(cluster);
+    await kv.put("paid/ann", "100");
+    const { revision } = await kv.put("paid/bob", "100");
+    await kv.deleteRange({ prefix: "paid/" });
+    for (const key of ["paid/ann", "paid/bob"]) await kv.put(key, "5");
+    await kv.delete("paid/bob");
+    const period = `--deleted --prefix paid/ --revision ${revision}`;
+    await dkv.prints(
+      `diff ${period}`,
+      "changed\tpaid/ann\t100 -> 5\t(created again)\n" +
+        "deleted\tpaid/bob\t100\t(created again as 5)\n",
+    );
+    for (const flags of ["--dry-run", ""]) {
+      const { code, err } = await dkv.run(`revert ${period} ${flags}`.trim());
+      assertEquals(code, 1);
+      assertStringIncludes(err, "paid/ann");
+      assertStringIncludes(err, "paid/bob");
+    }
+    const { code, out } = await dkv.run(`revert ${period} --json`);
+    const keys = [{ key: "paid/ann" }, { key: "paid/bob" }];
+    assertEquals([code, JSON.parse(out).recreated], [1, { count: 2, keys }]);
+    await kv.deleteRange({ prefix: "paid/" });
   },
 
   async "an unset variable or equal bounds delete nothing"(kv, cluster) {

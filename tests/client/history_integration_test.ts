@@ -59,13 +59,16 @@ clientSteps("history", {
         until,
         deletedOnly: true,
       });
-      assertEquals(await diff.count(), { created: 0, changed: 0, deleted: 5 });
+      assertEquals(await diff.count(), { created: 0, changed: 1, deleted: 5 });
       assertEquals(
         await Array.fromAsync(
           diff.list(),
           ({ key, mayRevert }) => [key, mayRevert],
         ),
-        [["expired", false], ["leased", false], ["moved", true], [
+        [["again", false], ["expired", false], ["leased", false], [
+          "moved",
+          true,
+        ], [
           "short",
           true,
         ], ["updated", true]],
@@ -73,6 +76,11 @@ clientSteps("history", {
       assertEquals(await diff.revert(), {
         ...NOTHING,
         reverted: 3,
+        conflicts: 1,
+        recreated: {
+          count: 1,
+          keys: [{ key: "again", keyBytes: new TextEncoder().encode("again") }],
+        },
         skipped: 2,
         leftOut: [],
       });
@@ -93,6 +101,102 @@ clientSteps("history", {
       );
     },
   ),
+
+  "deletedOnly reports the keys that were created again, and restores no more":
+    inEachKind(
+      async (kv) => {
+        const eve = kv.tenants.of("eve");
+        const history = new History(eve);
+        await using lease = await eve.lease({ ttlMs: 60_000 });
+        const plain = ["gone", "kept", "later", "now leased", "same"];
+        await Promise.all(plain.map((key) => eve.put(key, "100")));
+        await eve.put("leased", "100", { lease: lease.id });
+        await eve.put("ttl", "100", { ttlMs: 600_000 });
+        const { revision: since } = await eve.put("expired", "100", {
+          ttlMs: 1,
+        });
+        await eventually(
+          "the expiry",
+          async () => await eve.get("expired") === null,
+        );
+        await eve.put("new", "100");
+        await eve.deleteRange({ prefix: "" });
+        for (
+          const key of [
+            "expired",
+            "gone",
+            "kept",
+            "later",
+            "leased",
+            "new",
+            "ttl",
+          ]
+        ) {
+          await eve.put(key, "5");
+        }
+        await eve.put("now leased", "5", { lease: lease.id });
+        await eve.put("same", "100");
+        await eve.deleteMany(["gone", "later"]);
+        const diff = await history.diff({
+          prefix: "",
+          since,
+          deletedOnly: true,
+        });
+        await eve.put("later", "6");
+
+        assertEquals(
+          await Array.fromAsync(
+            diff.list(),
+            (
+              { type, key, from, recreated },
+            ) => [type, key, from?.text(), recreated?.text()],
+          ),
+          [
+            ["deleted", "gone", "100", "5"],
+            ["changed", "kept", "100", "5"],
+            ["deleted", "later", "100", "5"],
+            ["changed", "now leased", "100", "5"],
+            ["changed", "ttl", "100", "5"],
+          ],
+        );
+        assertEquals(await diff.count(), {
+          created: 0,
+          changed: 3,
+          deleted: 2,
+        });
+        for (const dryRun of [true, false]) {
+          const { reverted, conflicts, skipped, recreated } = await diff.revert(
+            { dryRun },
+          );
+          assertEquals([reverted, conflicts, skipped], [1, 5, 0]);
+          assertEquals(
+            recreated?.keys.map(({ key }) => key),
+            ["gone", "kept", "later", "now leased", "ttl"],
+          );
+        }
+        for (const key of ["gone", "kept"]) {
+          assertEquals((await eve.get(key))?.text(), "5");
+        }
+      },
+    ),
+
+  "deletedOnly counts the recreated keys of all pages and shards, and names 100":
+    inEachKind(
+      async (kv) => {
+        const keys = Array.from({ length: 500 }, (_, at) => `many${at}/a`);
+        await Promise.all(keys.map((key) => kv.put(key, "100")));
+        const since = await passedMoment(kv);
+        await kv.deleteRange({ prefix: "many" });
+        await Promise.all(keys.slice(150).map((key) => kv.put(key, "5")));
+        const { reverted, recreated } = await new History(kv)
+          .revert({ prefix: "many", since, deletedOnly: true });
+        assertEquals([reverted, recreated?.count, recreated?.keys.length], [
+          150,
+          350,
+          100,
+        ]);
+      },
+    ),
 
   "deletedOnly leaves a key deleted whose unique value is taken": inEachKind(
     async (kv) => {

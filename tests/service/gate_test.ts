@@ -108,7 +108,7 @@ Deno.test("gate: views from before a split keep their keys, and refuse the newes
   const query = { range: ALL, fromRevision: 1, toRevision: 0, limit: 10 };
   for (
     const read of [
-      () => allSteps(history.diff(query)),
+      () => allSteps(history.diff({ ...query, wallMs: 0 })),
       () => views.queues,
       () => views.leases.find(1n),
     ]

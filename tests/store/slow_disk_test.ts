@@ -250,6 +250,7 @@ const READERS: Record<string, (store: Store) => Steps<unknown>> = {
     scanTenants(viewOf(store), { prefix: "", start: "", limit: 0 }),
   "differences": (store) =>
     new HistoryView(() => store, () => null).diffKeys({
+      wallMs: 0,
       keys: KEYS,
       fromRevision: 2,
       toRevision: 0,

@@ -27,7 +27,11 @@ export function diffAt(
 ): DiffReply {
   using views = gate.open({ type: "read", range: RECORDS }, reader);
   const query = { range: RECORDS, fromRevision, toRevision: 0, limit: 100 };
-  return { type: "diff", fromRevision, ...allSteps(views.history.diff(query)) };
+  return {
+    type: "diff",
+    fromRevision,
+    ...allSteps(views.history.diff({ ...query, wallMs: 0 })),
+  };
 }
 
 /**

@@ -2,11 +2,19 @@
 
 import { assertEquals } from "@std/assert";
 import { allSteps } from "../../../base/scheduler.ts";
+import { leaseOfDeadline } from "../../../proto/formats/deadline.ts";
 import { EMPTY_STATE } from "../../../store.ts";
-import type { Key } from "../../../store/range.ts";
+import { type Key, rangeOf } from "../../../store/range.ts";
 import { HistoryView } from "../../../store/reads/history.ts";
 import { FakeRows, TEST_LIMITS } from "../fake_rows.ts";
-import { ALL, applyEntry, put } from "../requests.ts";
+import {
+  ALL,
+  applyEntry,
+  bytes,
+  put,
+  raiseVersion,
+  transact,
+} from "../requests.ts";
 import { loadStore } from "../../harness/store.ts";
 
 const PAGE_KEYS = 10;
@@ -26,7 +34,7 @@ function firstPage(secondValueOf: (key: Key) => string) {
   };
   const history = new HistoryView(() => store, () => filter);
   const query = { range: ALL, fromRevision, toRevision: 0, limit: PAGE_KEYS };
-  const { differences, next } = allSteps(history.diff(query));
+  const { differences, next } = allSteps(history.diff({ ...query, wallMs: 0 }));
   return { keys: differences.map(({ key }) => key), next, searched };
 }
 
@@ -44,4 +52,41 @@ Deno.test("diff: a page searches further if the first keys still have their old 
   );
   assertEquals(keys, changed);
   assertEquals(next, "");
+});
+
+Deno.test("diff: recreated keys take room on a page only from version 14 on, at any time", () => {
+  const store = loadStore(new FakeRows(), EMPTY_STATE, TEST_LIMITS);
+  const lease = leaseOfDeadline(1000);
+  applyEntry(
+    store,
+    KEYS.map((key) =>
+      transact({
+        type: "put",
+        key,
+        value: bytes("old"),
+        lease,
+        returnPrevious: false,
+      })
+    ),
+  );
+  const fromRevision = store.revision;
+  applyEntry(
+    store,
+    KEYS.map((key) =>
+      transact({ type: "delete", range: rangeOf(key), returnPrevious: false })
+    ),
+  );
+  applyEntry(store, KEYS.slice(0, 3).map((key) => put(key, "new")));
+  const history = new HistoryView(() => store, () => null);
+  const query = { range: ALL, fromRevision, toRevision: 0, limit: PAGE_KEYS };
+  const pageAt = (wallMs: number) => {
+    const { counts, next } = allSteps(
+      history.diff({ ...query, deletedOnly: true, wallMs }),
+    );
+    return [counts.changed, next];
+  };
+  assertEquals(pageAt(0), [0, KEYS[PAGE_KEYS + 3]]);
+  raiseVersion(store, 14);
+  assertEquals(pageAt(0), [3, KEYS[PAGE_KEYS]]);
+  assertEquals(pageAt(1000), [0, KEYS[PAGE_KEYS]]);
 });

@@ -186,7 +186,9 @@ function checkShard(shard: TestShard, owns: (key: Key) => boolean): void {
     const later = writes.filter((write) => write.revision > revision);
     const now = shard.keysAt(Infinity).filter(owns);
     const query = { range: ALL, fromRevision: revision, toRevision: 0 };
-    const { differences } = allSteps(history.diff({ ...query, limit: 100 }));
+    const { differences } = allSteps(
+      history.diff({ ...query, limit: 100, wallMs: 0 }),
+    );
     assertEquals(
       differences.map(({ key }) => key),
       KEYS.filter((key) => then.includes(key) !== now.includes(key)),
