@@ -4,19 +4,27 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { Subprocess } from "../../cli/launch/launcher.ts";
 import { type Client, connect } from "../../client/client.ts";
+import type { Keyspace } from "../../client/keyspace.ts";
+import { LowLevel } from "../../client/low_level.ts";
 import { Users } from "../../client/users.ts";
 import { start } from "../service/denokv/process.ts";
 import { addTokenUser } from "../service/denokv/token.ts";
-import { eventually, TestCluster } from "../harness/cluster.ts";
+import { eventually, ONE_NODE, TestCluster } from "../harness/cluster.ts";
 import { run } from "../harness/dkv.ts";
-import { programTest } from "../harness/programs.ts";
+import { freeAddresses } from "../harness/ports.ts";
+import { programTest, run as runProgram } from "../harness/programs.ts";
+import { Proxy } from "../harness/proxy.ts";
 import { type LoadBalancer, startLoadBalancer } from "./load_balancer.ts";
 import { LIMITS } from "../../base/limits.ts";
 
 const LOGIN = { user: "root", password: "correct horse battery staple" };
 const TIMEOUT_MS = 30_000;
+/** The default of locks, elections and listeners. */
+const TTL_MS = 10_000;
 /** In the logs, when a quiet watch has reached the idle timeout. */
 const TIMED_OUT = { haproxy: / [cs]D-- .*Watch/, nginx: /Watch HTTP/ };
+
+type Program = "haproxy" | "nginx";
 
 interface Setup {
   readonly cluster: TestCluster;
@@ -129,9 +137,8 @@ async function writeDuring(
   return increments;
 }
 
-async function check(name: "haproxy" | "nginx", setup: Setup): Promise<void> {
-  const { cluster, balancer, stack } = setup;
-  const { process } = balancer;
+/** One client for each mode. The second logs in with a password, and its database has shards. */
+async function connectAll({ cluster, balancer, stack }: Setup) {
   const options = { tls: cluster.tls, timeoutMs: TIMEOUT_MS };
   // Not through the load balancer, because these calls can outlast its short idle timeout.
   const admin = stack.use(await connect(cluster.addresses, options));
@@ -146,6 +153,13 @@ async function check(name: "haproxy" | "nginx", setup: Setup): Promise<void> {
       database: "events",
     }),
   );
+  return { admin, tcp, grpc };
+}
+
+async function checkLimits(name: Program, setup: Setup): Promise<void> {
+  const { cluster, balancer } = setup;
+  const { process } = balancer;
+  const { tcp, grpc } = await connectAll(setup);
   const clients = [tcp, grpc];
 
   // Retries would hide these.
@@ -190,11 +204,71 @@ async function check(name: "haproxy" | "nginx", setup: Setup): Promise<void> {
   for (const check of checks) await check(increments);
 }
 
+/** Holds a lease of each kind, and returns the check that the client still has all of them. */
+async function holdLeases(kv: Keyspace, stack: AsyncDisposableStack) {
+  const lock = await kv.lock("lock");
+  const leadership = await kv.election("election").campaign("me");
+  const lease = await kv.lease({ ttlMs: TTL_MS });
+  await kv.put("alive", "", { lease: lease.id });
+  const queue = kv.queue("jobs");
+  await queue.enqueue("long");
+  const runs: AbortSignal[] = [];
+  const end = Promise.withResolvers<void>();
+  stack.use(
+    await queue.listen((_, { signal }) => {
+      runs.push(signal);
+      return end.promise;
+    }, { concurrency: 2, onError() {} }),
+  );
+  stack.defer(end.resolve);
+  await eventually("the job runs", () => runs.length > 0);
+  return async () => {
+    const signals = [lock.signal, leadership.signal, lease.signal, ...runs];
+    assertEquals(signals.filter(({ aborted }) => aborted), []);
+    assert(await kv.get("alive"));
+    end.resolve();
+    await eventually("the job is completed", async () => {
+      const { ready, running } = await queue.status();
+      return ready + running === 0;
+    });
+    assertEquals(runs.length, 1);
+  };
+}
+
+/** Waits until the store has ended a lease that nobody renews. */
+async function outlastTtl(kv: Client): Promise<void> {
+  const { lease } = await new LowLevel(kv).grant({ ttlMs: 1.5 * TTL_MS });
+  await kv.put("clock", "", { lease });
+  await eventually("the lease ends", async () => !await kv.get("clock"));
+}
+
+async function checkLeases(_: Program, setup: Setup): Promise<void> {
+  const { cluster, balancer, stack } = setup;
+  const { admin, tcp, grpc } = await connectAll(setup);
+  const checks = [];
+  for (const kv of [tcp, grpc]) {
+    for (const prefix of ["a/", "b/", "c/", "d/", "e/"]) {
+      checks.push(await holdLeases(kv.prefix(prefix), stack));
+    }
+  }
+  const [follower = ""] = await cluster.followers();
+  cluster.freeze(follower);
+  await outlastTtl(admin).finally(() => cluster.thaw(follower));
+  await balancer.reload();
+  await outlastTtl(admin);
+  for (const check of checks) await check();
+}
+
+const CHECKS = {
+  "clients outlast its limits, its timeouts, a reload and a killed leader":
+    checkLimits,
+  "locks, elections, leases and long jobs outlast a hung node and a reload":
+    checkLeases,
+};
+
 for (const name of ["haproxy", "nginx"] as const) {
-  programTest(
-    [name, "bash", "etcdctl"],
-    `${name}: clients outlast its limits, its timeouts, a reload and a killed leader`,
-    async () => {
+  for (const [promise, check] of Object.entries(CHECKS)) {
+    programTest([name, "bash", "etcdctl"], `${name}: ${promise}`, async () => {
       await using cluster = await TestCluster.start({
         secure: true,
         kvConnect: {},
@@ -205,6 +279,47 @@ for (const name of ["haproxy", "nginx"] as const) {
         const log = balancer.process.lines.slice(-15).join("\n");
         throw new Error(`The log of ${name}:\n${log}`, { cause });
       });
-    },
-  );
+    });
+  }
 }
+
+programTest(
+  ["haproxy", "etcdctl"],
+  "haproxy: if its link breaks after a put, only mode http repeats it, and only for etcd's client",
+  async () => {
+    await using cluster = await TestCluster.start(ONE_NODE);
+    await using direct = await connect(cluster.addresses);
+    await using link = new Proxy(cluster.addresses[0]!);
+    const [tcp = "", http = ""] = freeAddresses(2);
+    Deno.writeTextFileSync(
+      cluster.path("haproxy.cfg"),
+      `global\n maxconn 100
+      listen tcp\n mode tcp\n bind ${tcp}\n server node1 ${link.address}
+      listen http\n mode http\n bind ${http} proto h2\n server node1 ${link.address} proto h2\n`,
+    );
+    await using _ = new Subprocess("haproxy", {
+      args: ["-db", "-f", cluster.path("haproxy.cfg")],
+    });
+    await using kv = await connect(http, { timeoutMs: TIMEOUT_MS });
+    const etcdPut = (address: string) => (key: string) =>
+      runProgram("etcdctl", [`--endpoints=${address}`, "put", key, "1"]);
+    const puts = {
+      etcdTcp: etcdPut(tcp),
+      etcdHttp: etcdPut(http),
+      dkvHttp: (key: string) => kv.put(key, "1"),
+    };
+    const versions: Record<string, number | undefined> = {};
+    for (const [key, put] of Object.entries(puts)) {
+      let isBroken = false;
+      link.before("back", async () => {
+        if (isBroken || !await direct.get(key)) return;
+        isBroken = true;
+        link.drop();
+      });
+      await put(key);
+      assert(isBroken);
+      versions[key] = (await direct.get(key))?.version;
+    }
+    assertEquals(versions, { etcdTcp: 1, etcdHttp: 2, dkvHttp: 1 });
+  },
+);
