@@ -1,6 +1,11 @@
 /** Each kind of lease, with the client's real retries, and with simulated nodes and time. */
 
-import { assert, assertEquals, assertLessOrEqual } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertLess,
+  assertLessOrEqual,
+} from "@std/assert";
 import { delay } from "../../../base/timer.ts";
 import { Owner } from "../../../client/databases/shard_owner.ts";
 import { Lease } from "../../../client/keys/lease.ts";
@@ -133,6 +138,26 @@ for (const [kind, start] of Object.entries(KINDS)) {
       assertLessOrEqual(spares, sparesMax);
       assertKept(client.renewedMs);
     }
+  });
+
+  Deno.test(`spare renewals: ${kind} lasts while other calls wait in the client's line`, async () => {
+    using time = new FakeTime();
+    using client = clientOf(["node:1"], () => 5);
+    client.useFirstNode();
+    const end = Promise.withResolvers<void>();
+    let started = 0;
+    const calls = Array.from({ length: 1000 }, () =>
+      client.owner.retry(() => {
+        started++;
+        return end.promise;
+      }, { needsSlot: true, timeoutMs: Infinity }));
+    const signal = start(client.owner);
+    await time.advance(10 * TTL_MS);
+    assertLess(started, calls.length);
+    assertEquals(signal.reason, undefined);
+    assertKept(client.renewedMs);
+    end.resolve();
+    await Promise.all(calls);
   });
 
   Deno.test(`spare renewals: ${kind} sends a limited number in a long outage`, async () => {
