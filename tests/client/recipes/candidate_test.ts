@@ -29,7 +29,8 @@ class Scene {
         const sentMs = performance.now();
         await this.#call(limits);
         const call = (_: bigint, limits: CallOptions) => this.#call(limits);
-        const calls = { keepAlive: call, revoke: call };
+        const sendSpare = () => Promise.resolve(false);
+        const calls = { keepAlive: call, revoke: call, sendSpare };
         return new Lease(calls, { id: 1n, ttlMs, sentMs }, {
           dependents: new Set(),
         });
