@@ -68,7 +68,8 @@ clusterTest(
     await using _adapters: Client = await Reflect.get(error, "connectAgain")();
     assertEquals(await sharded.count(), 2);
 
-    const disturb = async () => (await kv.put("json/a", "0"), 1);
+    await using rival = await connect(addresses, { timeoutMs });
+    const disturb = async () => (await rival.put("json/a", "0"), 1);
     const update = kv.collection("json/").update("a", disturb, {
       timeoutMs: 1000,
     });
