@@ -507,7 +507,10 @@ export class ShardWatch {
    * The last characters of the id of the watched cluster and shard; empty until a node has sent it.
    */
   #clusterId: string;
-  /** The revision of the store when the last stream was opened. */
+  /**
+   * The highest revision that the store is known to have had. A node opens a watch only once it has
+   * all acknowledged writes, so a lower revision at a later opening means that writes were lost.
+   */
   #revision = 0;
   #hasOpened = false;
   #openMs = OPEN_MS;
@@ -524,14 +527,17 @@ export class ShardWatch {
     endpoints.connections.dependents.add(this);
     this.#endpoints = endpoints;
     this.#options = options;
-    const [revision, changes = 0, clusterId = "", isInCurrent] = `${
-      options.from ?? 0
-    }`.split(".");
+    const [revision, changes = 0, clusterId = "", mark] = `${options.from ?? 0}`
+      .split(".");
     this.#next = Number(revision);
     this.#skipped = Number(changes);
     this.#consumed = { revision: this.#next, changes: this.#skipped };
     this.#clusterId = clusterId;
-    this.isInCurrent = !!(this.#next === 0 ? options.withCurrent : isInCurrent);
+    this.isInCurrent = this.#next === 0 ? !!options.withCurrent : mark === "c";
+    if (clusterId !== "" && mark !== "f") {
+      const isWithin = this.#skipped > 0 && !this.isInCurrent;
+      this.#revision = isWithin ? this.#next : this.#next - 1;
+    }
     const close = (error: unknown) => this.close(error);
     this.started.promise.then((first) => this.#readCurrent(first)).catch(close);
     this.#run().catch(close);
@@ -619,7 +625,8 @@ export class ShardWatch {
     const revision = this.isInCurrent ? consumed.revision : next;
     if (revision === 0) return "";
     const changes = revision === consumed.revision ? consumed.changes : 0;
-    const end = this.isInCurrent ? ".c" : "";
+    const isFuture = this.#clusterId !== "" && revision > this.#revision + 1;
+    const end = this.isInCurrent ? ".c" : isFuture ? ".f" : "";
     return `${revision}.${changes}.${this.#clusterId}${end}`;
   }
 
@@ -812,9 +819,15 @@ export class ShardWatch {
         return null;
       case "confirmed":
         answered();
+        this.#revision = Math.max(this.#revision, header.revision);
         this.#onAnswer(response.isCurrent ? response.wallMs : null);
         return null;
       case "events":
+        this.#revision = Math.max(
+          this.#revision,
+          header.revision,
+          response.throughRevision,
+        );
         for (const event of response.events) {
           const change = this.#options.prefix.change(event);
           this.#buffer.push(change);
@@ -836,14 +849,14 @@ export class ShardWatch {
   }
 
   /**
-   * True if the cluster or the database was created again since the watch began. A cluster
-   * has no id in its first moment, but its revisions never decrease.
+   * True if the cluster or the database was created again since the watch began, or if its disks
+   * were rolled back. The id doesn't show the latter, but revisions never decrease otherwise.
    */
   #isOtherCluster(clusterId: string, revision: number): boolean {
     const isOther = revision < this.#revision ||
       !clusterId.endsWith(this.#clusterId);
     this.#clusterId ||= clusterId.slice(-ID_CHARACTERS);
-    this.#revision = revision;
+    this.#revision = Math.max(this.#revision, revision);
     return isOther;
   }
 }

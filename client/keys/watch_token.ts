@@ -5,6 +5,7 @@
  *   42.1.9f3a07cg12         from revision 42, of which 1 change was delivered; the end of the
  *                           id of the shard's history follows
  *   42.7.9f3a07cg12.c       still delivering the existing entries (`withCurrent`), 7 so far
+ *   42.0.9f3a07cg12.f       from a future revision: the store had not reached revision 41 yet
  *   2/5/1:42.1.9f3a07cg12   with the name of the shard, once a watched shard has split
  * ```
  *
@@ -42,7 +43,7 @@ export interface WatchedKeys {
 }
 
 const PART =
-  /^(?:(\d{1,4})\/(\d{1,4})\/(\d{1,4}):)?((?:\d{1,15}\.\d{1,15}\.\w*(?:\.c)?)?)$/;
+  /^(?:(\d{1,4})\/(\d{1,4})\/(\d{1,4}):)?((?:\d{1,15}\.\d{1,15}\.\w*(?:\.[cf])?)?)$/;
 
 /** Joins the positions of all watched shards. Before any split, their order implies the names. */
 export function joinToken(parts: readonly TokenPart[]): string {
@@ -93,10 +94,10 @@ export function fitsSplits(
     ranges.every(({ start }, at) => start === (ranges[at - 1]?.end ?? 0));
 }
 
-/** The error for a token, or a running watch, from another cluster or database. */
+/** The error for a token, or a running watch, whose history the store no longer has. */
 export function replacedHistory(cause?: unknown): DkvError {
   const text =
-    "The cluster or the database was replaced, so the history that this watch needs is gone";
+    "The cluster or the database was replaced or rolled back, so the history that this watch needs is gone";
   return new DkvError("REVISION_COMPACTED", text, cause ? { cause } : {});
 }
 
