@@ -34,6 +34,7 @@
 import { assert } from "./base/errors.ts";
 import type { Steps } from "./base/scheduler.ts";
 import type { StepTimer } from "./base/step_timer.ts";
+import { hasVersion14 } from "./base/version.ts";
 import { WORK } from "./base/work.ts";
 import { hasVersion14 } from "./base/version.ts";
 import type { WriteId } from "./proto/generated/kvstore.ts";
@@ -399,7 +400,7 @@ export class Store {
       if (keys.hasUpkeep) yield* keys.finishUpkeep();
       budget.end();
 
-      if (writeId !== null && earlier === null && !isProvisional(result)) {
+      if (writeId !== null && earlier === null && this.#isFinal(result)) {
         sessions.remember(writeId, { result, at });
       }
       if (keys.hasEndedBookkeeping) yield* queues.followExpiries();
@@ -482,6 +483,16 @@ export class Store {
 
   get #writtenBytes(): number {
     return this.#parts.mvcc.writtenBytes + this.#parts.budget.copiedBytes;
+  }
+
+  /**
+   * True if every retry of a write must get this result. A write whose login has ended on its way
+   * to the log is sent again after a new login, and would otherwise get the old refusal.
+   */
+  #isFinal(result: Result): boolean {
+    const awaitsLogin = result.type === "error" &&
+      result.code === "AUTH_TOKEN_INVALID" && hasVersion14(this);
+    return !awaitsLogin && !isProvisional(result);
   }
 
   /** See `Sessions.admit`. The entries of a result are read from the history, which is work. */
