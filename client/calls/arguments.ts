@@ -136,6 +136,10 @@ const KINDS = {
     "true, false, an object or a function",
     (value) => /boolean|function/.test(typeof value) || isObject(value),
   ],
+  password: [
+    "text or a function",
+    (value) => /string|function/.test(typeof value),
+  ],
   clusterId: [
     "32 hexadecimal digits",
     (value) => typeof value === "string" && /^[\da-f]{32}$/.test(value),

@@ -265,7 +265,8 @@ export class Lease implements AsyncDisposable {
       if (this.#isOvertaken(sentMs)) return;
       // A store that refuses the renewals, say of a deleted user, never says that the lease is
       // gone.
-      this.#refusedMs = isAnswer(lastFailureOf(error))
+      const failure = lastFailureOf(error);
+      this.#refusedMs = isAnswer(failure) || hasCode(failure, "AUTH_FAILED")
         ? Math.min(this.#refusedMs, sentMs)
         : Infinity;
       const isRefused = sentMs - this.#refusedMs >= this.ttlMs;

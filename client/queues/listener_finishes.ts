@@ -11,7 +11,7 @@ import { CLIENT_LIMITS } from "../../base/client_limits.ts";
 import { delay } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import type { Requests } from "../keys/requests.ts";
-import { backoffMs } from "../transport/retry.ts";
+import { backoffMs, isOutage } from "../transport/retry.ts";
 
 export type Finish = Extract<api.Operation, { type: "finish" }>;
 
@@ -101,9 +101,11 @@ export class Finishes {
         if (hasCode(error, "MESSAGE_NOT_HELD", "CANCELLED")) break;
         onError(error);
         const failure = lastFailureOf(error);
-        if (hasClass(failure, "denied")) finishes = finishes.map(keepingRetry);
+        // A login that waits for a new password says nothing about the user's permissions.
+        const isDenied = hasClass(failure, "denied") && !isOutage(failure);
+        if (isDenied) finishes = finishes.map(keepingRetry);
         const random = Math.random();
-        if (hasCode(failure, "DISK_FULL") || hasClass(failure, "denied")) {
+        if (hasCode(failure, "DISK_FULL") || isDenied) {
           // These refusals last until an operator acts. A listener that is being stopped doesn't
           // wait for that: the message goes back when the listener leaves, or its lease ends.
           const pauseMs = backoffMs(attempts, { cause: "refusal", random });

@@ -10,6 +10,7 @@
  */
 
 import { DkvError, OutcomeUnknownError } from "../../base/errors.ts";
+import { PendingLoginError } from "./retry.ts";
 
 /**
  * Copies an error. In the `catch` block behind an `await`, the stack of the copy contains the
@@ -24,6 +25,9 @@ export function withCaller(error: unknown): unknown {
     return Object.assign(new OutcomeUnknownError(cause), { message });
   }
   const options = { violation, advice, ...cause !== undefined && { cause } };
+  if (error instanceof PendingLoginError) {
+    return new PendingLoginError(message, options);
+  }
   return new DkvError(code, message, options);
 }
 

@@ -30,8 +30,12 @@ export interface ConnectOptions extends CallOptions {
   readonly tls?: boolean | TlsOptions | (() => TlsOptions);
   /** The user to log in as. */
   readonly user?: string;
-  /** The password of the user. */
-  readonly password?: string;
+  /**
+   * The password of the user. A function is called for each login, so it can return a rotated
+   * password. If that password is refused, or the function throws or hangs, the client tries again
+   * with pauses. Meanwhile, calls wait, and fail with AUTH_FAILED at their timeouts.
+   */
+  readonly password?: string | (() => string | Promise<string>);
   /** The database to use. {@linkcode Databases.create} creates one. Default: `default`. */
   readonly database?: string;
   /** The id of the only cluster to use. Default: the cluster at a majority of the addresses. */
@@ -82,7 +86,7 @@ export const CONNECT_OPTIONS = {
   ...CALL_OPTIONS,
   tls: "tls",
   user: "text",
-  password: "text",
+  password: "password",
   database: "text",
   clusterId: "clusterId",
   followMembers: "boolean",
@@ -103,8 +107,9 @@ export const TLS_OPTIONS = {
 export interface ConnectTarget extends
   Pick<
     ConnectOptions,
-    "user" | "password" | "database" | "clusterId" | "followMembers"
+    "user" | "database" | "clusterId" | "followMembers"
   > {
+  readonly password?: string;
   /** True for TLS without files, or a function that reads the certificates from their files. */
   readonly tls?: true | (() => TlsOptions);
   readonly addresses: readonly string[];

@@ -6,7 +6,7 @@
  * @module
  */
 
-import { DkvError, hasCode } from "../../base/errors.ts";
+import { DkvError } from "../../base/errors.ts";
 import { performance } from "../../base/timer.ts";
 import type * as api from "../../proto/generated/kvstore_client.ts";
 import {
@@ -19,14 +19,13 @@ import { ClusterChoice } from "./cluster_choice.ts";
 import type { TlsOptions } from "./connect_target.ts";
 import type { CallOptions } from "../calls/arguments.ts";
 import { FetchChannel } from "./fetch_channel.ts";
-import { type FullTarget, toBase64Url, toBytes } from "../calls/keys.ts";
+import type { FullTarget } from "../calls/keys.ts";
 import { DefaultChannel, latestOf, setImmediate } from "./runtime.ts";
 import type { Tracing } from "./tracing.ts";
 import { connectionFailure } from "./unreachable.ts";
+import { type Credentials, Login, type LogInCall } from "./login.ts";
 import { MemberAddresses } from "./members.ts";
 
-/** The client doesn't log in again within this time after a login. */
-const LOGIN_MS_MIN = 1000;
 const TIMEOUT_MS = 5000;
 
 /** How a client identifies itself to the nodes, and the nodes to the client. */
@@ -35,7 +34,7 @@ interface Identity {
   readonly tls?: TlsOptions | (() => TlsOptions) | null;
   readonly clusterId?: string | undefined;
   readonly followMembers?: boolean | undefined;
-  readonly login?: api.LogInRequest | null;
+  readonly login?: Credentials | null;
   /** The token of an earlier login, for a client that keeps no password, such as the console. */
   readonly token?: string;
   /**
@@ -191,10 +190,8 @@ export class Connections {
   readonly #connecting: Connecting;
   /** By address. It includes former members, whose calls may still be open. */
   readonly #opened = new Map<string, NodeConnection>();
-  readonly #login: api.LogInRequest | null;
+  readonly #login: Login | null;
   #loggingIn: Promise<void> | null = null;
-  /** When the client last logged in, by `performance.now()`. */
-  #loggedInMs = -Infinity;
   #iteration = { endMs: 0 };
 
   constructor(
@@ -213,7 +210,7 @@ export class Connections {
       mustLogIn: login !== null,
       setupMsMax: timeoutMs,
     };
-    this.#login = login;
+    this.#login = login && new Login(login);
     this.members = new MemberAddresses(addresses, {
       follows: options.followMembers,
       onChange: (addresses) => this.#use(addresses),
@@ -270,38 +267,28 @@ export class Connections {
    * probably had the old token.
    */
   endLogin(): boolean {
-    if (this.#login === null) return false;
-    if (performance.now() - this.#loggedInMs <= LOGIN_MS_MIN) return false;
+    if (this.#login === null || this.#login.isRecent) return false;
     return this.#connecting.mustLogIn = true;
   }
 
+  /** See `Login.failure`. */
+  get loginFailure(): DkvError | null {
+    return this.#login?.failure ?? null;
+  }
+
   /**
-   * Logs in if that is necessary. `call` calls the method `LogIn` of a node.
+   * Logs in if that is necessary. Concurrent calls share one attempt.
    *
    * @throws {DkvError} AUTH_FAILED
    */
-  logIn(
-    call: (login: api.LogInRequest) => Promise<api.LogInResponse>,
-  ): Promise<void> {
+  logIn(call: LogInCall): Promise<void> {
     if (this.#login === null || !this.#connecting.mustLogIn) {
       return Promise.resolve();
     }
-    return this.#loggingIn ??= this.#logIn(call(this.#login))
-      .finally(() => this.#loggingIn = null);
-  }
-
-  async #logIn(response: Promise<api.LogInResponse>): Promise<void> {
-    try {
-      this.#connecting.token = (await response).token;
-      this.#loggedInMs = performance.now();
-    } catch (error) {
-      // Without authentication, everyone may do everything.
-      if (!hasCode(error, "AUTH_DISABLED")) throw error;
-      // Calls then carry a token with only the user's name. Once authentication is enabled, nodes
-      // refuse that token, which makes the client log in.
-      this.#connecting.token = toBase64Url(toBytes(this.#login!.user));
-    }
-    this.#connecting.mustLogIn = false;
+    return this.#loggingIn ??= this.#login.attempt(call).then((token) => {
+      this.#connecting.token = token;
+      this.#connecting.mustLogIn = false;
+    }).finally(() => this.#loggingIn = null);
   }
 
   /**
@@ -336,6 +323,7 @@ export class Connections {
   /** Rejects everything that is pending. */
   close(): void {
     this.#isClosed = true;
+    this.#login?.close(closedError());
     for (const feeds of this.feeds) feeds.close();
     for (const dependent of [...this.dependents].reverse()) dependent.close();
     for (const connection of this.#opened.values()) connection.close();

@@ -363,6 +363,8 @@ export class Endpoints {
    * node will do that is about as near as the nearest node.
    */
   nextReader({ allowStale = false } = {}): Endpoint | null {
+    // Every node would refuse the read, and only the search for a node logs the client in.
+    if (this.connections.mustLogIn) return this.#current;
     const limitMs = NEAR_MS + (allowStale ? this.#nearestMs : 0);
     for (let tries = 0; tries < this.all.length; tries++) {
       this.#readerAt = (this.#readerAt + 1) % this.all.length;
@@ -438,7 +440,9 @@ export class Endpoints {
 
   /** Why no node was found. */
   get reason(): DkvError {
-    return this.#reason ?? this.#unreachable();
+    const hasNode = this.all.some(({ serving }) => serving);
+    const loginFailure = hasNode ? this.connections.loginFailure : null;
+    return loginFailure ?? this.#reason ?? this.#unreachable();
   }
 
   /**
@@ -737,7 +741,7 @@ export class Endpoints {
   followMembers(): void {
     if (this.#isClosed) return;
     this.#cancelMembersQuery = inBackground(MEMBERS_MS, () => {
-      // After a refused login, further queries would only add to the user's failed logins.
+      // After a final refusal, further queries would only add to the user's failed logins.
       this.#queryMembers().then(() => this.followMembers(), () => {});
     });
   }
@@ -753,7 +757,7 @@ export class Endpoints {
       const serves = status.clusterId === cluster.id && status.leader !== "";
       if (serves) return members.learn(status);
     } catch (error) {
-      if (hasCode(error, "AUTH_FAILED")) throw error;
+      if (hasCode(error, "AUTH_FAILED") && !isTransient(error)) throw error;
     }
     // If the node fails this query, too, another node gets the next one.
     this.#refresh(endpoint);
@@ -810,6 +814,8 @@ export class Endpoints {
         found.isWitness = false;
         return found;
       }
+      // A refusal came in time, so it is no reason to wait longer for the next node.
+      if (this.connections.loginFailure !== null) logins = 0;
       const isLast = rounds >= OUTNUMBERED_ROUNDS_MAX;
       if (isLast && this.connections.cluster.isOutnumbered) throw this.reason;
       if (performance.now() > endMs) throw this.reason;

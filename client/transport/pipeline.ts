@@ -795,6 +795,10 @@ export class Pipeline {
 
   /** The most helpful explanation of why an operation has no result at its deadline. */
   #timeoutError({ error, attempts, sentMs }: PendingOperation): DkvError {
+    const { loginFailure } = this.#connections;
+    if (hasCode(error, "AUTH_TOKEN_INVALID") && loginFailure) {
+      return loginFailure;
+    }
     if (error !== null) return this.#connections.explainSilence(error, sentMs);
     const hasNoNode = attempts === 0 && this.#endpoints.current === null;
     if (hasNoNode) return this.#endpoints.reason;

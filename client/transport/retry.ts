@@ -54,6 +54,16 @@ const DEPENDS_ON: Record<ErrorClass, "request" | "node" | "state"> = {
   unknown: "state",
 };
 
+/**
+ * The AUTH_FAILED of a client with a password function. The function may return the right password
+ * next time, so whatever outlasts an outage, such as a lease or a listener, outlasts this error.
+ */
+export class PendingLoginError extends DkvError {
+  constructor(message: string, options: { cause?: unknown } = {}) {
+    super("AUTH_FAILED", message, options);
+  }
+}
+
 /** What is known about a call when one of its attempts has failed. */
 export interface FailedCall {
   /** True if the call changes something. Default: false. */
@@ -193,7 +203,8 @@ export function shouldAvoidNode(error: DkvError): boolean {
 
 /** True if a retry, perhaps on another node, may succeed after this error. */
 export function isTransient(error: DkvError): boolean {
-  return shouldAvoidNode(error) || hasClass(error, "busy");
+  return shouldAvoidNode(error) || hasClass(error, "busy") ||
+    error instanceof PendingLoginError;
 }
 
 /** True if a call or an attempt that has ended with this error may succeed if it is made again. */

@@ -215,6 +215,7 @@ import client_transport_known_layout_ts from "../../client/transport/known_layou
 import client_transport_line_ts from "../../client/transport/line.ts" with { type: "text" };
 import client_transport_load_shedder_ts from "../../client/transport/load_shedder.ts" with { type: "text" };
 import client_transport_log_positions_ts from "../../client/transport/log_positions.ts" with { type: "text" };
+import client_transport_login_ts from "../../client/transport/login.ts" with { type: "text" };
 import client_transport_members_ts from "../../client/transport/members.ts" with { type: "text" };
 import client_transport_messages_ts from "../../client/transport/messages.ts" with { type: "text" };
 import client_transport_node_affinity_ts from "../../client/transport/node_affinity.ts" with { type: "text" };
@@ -474,6 +475,7 @@ export const MODULES: Readonly<Record<string, string>> = {
   "client/transport/line.ts": client_transport_line_ts,
   "client/transport/load_shedder.ts": client_transport_load_shedder_ts,
   "client/transport/log_positions.ts": client_transport_log_positions_ts,
+  "client/transport/login.ts": client_transport_login_ts,
   "client/transport/members.ts": client_transport_members_ts,
   "client/transport/messages.ts": client_transport_messages_ts,
   "client/transport/node_affinity.ts": client_transport_node_affinity_ts,

@@ -103,6 +103,12 @@ const USERS: Drill[] = [{
   fills: "node1",
   after: [["dkv user", /^backup .* shop$/m]],
 }, {
+  line: "dkv user del backup",
+  before: ["dkv user add backup --no-password"],
+  again: /USER_NOT_FOUND/,
+  fills: "node1",
+  after: [["dkv user", /^(?![^]*^backup )USER/m]],
+}, {
   line: "echo secret | dkv user password root",
   fills: "node1",
   after: [["dkv user", /^root +password/m]],
