@@ -36,7 +36,6 @@ import type { Steps } from "./base/scheduler.ts";
 import type { StepTimer } from "./base/step_timer.ts";
 import { hasVersion14 } from "./base/version.ts";
 import { WORK } from "./base/work.ts";
-import { hasVersion14 } from "./base/version.ts";
 import type { WriteId } from "./proto/generated/kvstore.ts";
 import { refusalOf, usesData } from "./store/authorization.ts";
 import type { Caller } from "./store/caller.ts";
