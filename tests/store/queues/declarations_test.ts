@@ -365,6 +365,25 @@ Deno.test("declarations: at version 14, the jobs that were lost twice start side
   }
 });
 
+Deno.test("declarations: the new half of a split has the suspects of its cluster version", () => {
+  const tenant = manyTenants(20).find((name) =>
+    positionOfLatin1(name, 1) >= CUT
+  )!;
+  for (const [clusterVersion, running] of [[13, 1], [14, 3]] as const) {
+    const shard = new Shard();
+    shard.apply(...send([tenant, tenant, tenant]));
+    for (const lease of [1n, 2n, 3n]) {
+      shard.apply(listen(9, { lease }));
+      shard.apply({ type: "revoke", lease });
+    }
+    raiseVersion(shard.store, clusterVersion);
+    shard.apply(SPLIT);
+    shard.restart(childState(shard.store.state));
+    shard.apply(listen(9));
+    assertEquals(shard.status(tenant).running, running);
+  }
+});
+
 Deno.test("declarations: after a split, each half serves only its own tenants", () => {
   // Each half has more foreign tenants in a row than one log entry drops.
   const isLower = (tenant: string) => positionOfLatin1(tenant, 1) < CUT;
