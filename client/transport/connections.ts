@@ -27,6 +27,8 @@ import { type Credentials, Login, type LogInCall } from "./login.ts";
 import { MemberAddresses } from "./members.ts";
 
 const TIMEOUT_MS = 5000;
+/** A node that has sent nothing for this long is silent, whatever it has answered before. */
+const SILENT_MS_MIN = 1500;
 
 /** How a client identifies itself to the nodes, and the nodes to the client. */
 interface Identity {
@@ -293,15 +295,17 @@ export class Connections {
 
   /**
    * The error for a call that ends with `error`. If that says that a node doesn't respond, but the
-   * node has responded to anything after `sinceMs`, by `performance.now()`, the node is only slow.
+   * node has just responded, and after `sinceMs` by `performance.now()`, the node is only slow.
    */
   explainSilence(error: DkvError, sinceMs: number): DkvError {
     const failure = connectionFailure(error);
     if (failure?.kind !== "silent") return error;
     const { address } = failure;
     const answeredMs = this.#opened.get(address)?.answeredMs ?? -Infinity;
-    if (answeredMs <= sinceMs) return error;
-    const text = `${address} is up, but did not answer this call in time`;
+    const isSilent = performance.now() - answeredMs >= SILENT_MS_MIN;
+    if (isSilent || answeredMs <= sinceMs) return error;
+    const text =
+      `${address} has answered other calls, but not this call in time`;
     return new DkvError("DEADLINE_EXCEEDED", text);
   }
 

@@ -832,6 +832,11 @@ export class Endpoints {
    * @throws {DkvError} AUTH_FAILED
    */
   async #logIn(endpoint: Endpoint, timeoutMs: number): Promise<boolean> {
+    // The node has just told its status, so calls that time out now must not call it unreachable.
+    if (this.connections.mustLogIn && hasCode(this.reason, "UNREACHABLE")) {
+      const text = `The login at ${endpoint.address} did not end in time`;
+      this.#reason = new DkvError("DEADLINE_EXCEEDED", text);
+    }
     try {
       await this.connections.logIn((login) =>
         endpoint.call(callOf(USERS_LOG_IN, login), { timeoutMs })

@@ -25,12 +25,15 @@ interface Message {
 /** `n` differs between calls. */
 type Call = (kv: Client, n: number) => Promise<unknown>;
 
-/** A node that serves its requests in order, and a client of that node. */
+/** A node that serves its requests in order and never answers a login, and its client. */
 class Scene {
   /** The requests that the node serves in each tick. */
   perTick = 0;
   /** For each operation that has reached the node, the sequence number that it follows. */
   readonly followed: number[] = [];
+  /** While true, the node answers nothing. */
+  isFrozen = false;
+  address = "";
   kv!: Client;
   readonly time: FakeTime;
   /** A call, and the result of one of its operations; no result for a list. */
@@ -41,6 +44,7 @@ class Scene {
   }
 
   receive({ operations }: Message, call: FakeCall<Message>): void {
+    if (this.isFrozen || call.getPath().endsWith("/LogIn")) return;
     if (call.getPath().endsWith("/List")) this.#waiting.push([call]);
     else if (operations === undefined) {
       call.write({ header: HEADER, ...STATUS }, () => call.end());
@@ -109,6 +113,7 @@ function test(name: string, fn: (scene: Scene) => Promise<void>): void {
     using time = new FakeTime();
     const scene = new Scene(time);
     using node = await serveFake<Message>((...got) => scene.receive(...got));
+    scene.address = node.address;
     scene.kv = await connect(node.address, { timeoutMs });
     try {
       await fn(scene);
@@ -247,4 +252,16 @@ test("each call of an adapter has the client's timeout as a fixed limit", async 
 test("a node that answers other calls is not called unreachable", async (scene) => {
   const ends = await scene.offer(page, { perTick: 1, ticks: 1 });
   assertEquals(await scene.count(ends), { DEADLINE_EXCEEDED: 1 });
+});
+
+test("a node that has stopped answering during a call is called unreachable", async (scene) => {
+  const [end] = await scene.offer(page, { perTick: 1, ticks: 1 });
+  scene.isFrozen = true;
+  assertEquals(await scene.time.advanceUntil(end!), "UNREACHABLE");
+});
+
+test("a node that is slow to check a password is not called unreachable", async ({ time, address }) => {
+  const login = { user: "ann", password: "secret", timeoutMs: 1000 };
+  const end = connect(address, login).catch(codeOf);
+  assertEquals(await time.advanceUntil(end), "DEADLINE_EXCEEDED");
 });
