@@ -5,7 +5,7 @@
  */
 
 /** The SHA-256 of the `.proto` files. With it, a test needs no compiler to notice a change. */
-export const SOURCES_HASH: string = "386c07d1661fef98b06c7020d5c993b23064362184c3c1cd33148444029be398";
+export const SOURCES_HASH: string = "419e9bc9deaf48c3a3323614e646f7df907d6ce180cb793427f82518b4263fc6";
 
 /** A `google.protobuf.FileDescriptorSet`, in base64 with line breaks. */
 export const DESCRIPTOR_SET: string = `

@@ -6391,7 +6391,7 @@ export interface DiffRequest {
    * on, also return the "recreated" keys, which existed at `from_revision` and were deleted and
    * created again up to `to_revision`. Their `from` is the entry at `from_revision`, which Revert
    * doesn't bring back, and they have a `to` or a `last`. A key doesn't count as recreated if that
-   * entry has a lease or a TTL that has ended, or equals the key's last entry.
+   * entry has a lease or a TTL that has ended.
    */
   readonly deletedOnly?: boolean | undefined;
 }

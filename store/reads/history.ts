@@ -469,8 +469,8 @@ function differs({ from, to, recreated }: Difference): boolean {
 }
 
 /**
- * Removes `recreated` if nothing is lost: the key was created again with its old value, as by an
- * earlier revert, or no revert would bring that value back.
+ * Removes `recreated` if no revert would bring the old value back anyway. An equal new value
+ * doesn't show that nothing is lost: a deleted balance of 5 that gets a payment of 5 should be 10.
  */
 function withoutHarmlessRecreation(
   difference: Difference,
@@ -478,8 +478,7 @@ function withoutHarmlessRecreation(
 ): Difference {
   const { key, from, to, recreated } = difference;
   if (recreated === undefined) return difference;
-  const isLost = !isSame(recreated.from, recreated.to ?? from) &&
-    mayRevert({ key, from: recreated.from, to: null }, wallMs);
+  const isLost = mayRevert({ key, from: recreated.from, to: null }, wallMs);
   return isLost ? difference : { key, from, to };
 }
 

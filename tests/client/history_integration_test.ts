@@ -156,22 +156,23 @@ clientSteps("history", {
             ["changed", "kept", "100", "5"],
             ["deleted", "later", "100", "5"],
             ["changed", "now leased", "100", "5"],
+            ["changed", "same", "100", "100"],
             ["changed", "ttl", "100", "5"],
           ],
         );
         assertEquals(await diff.count(), {
           created: 0,
-          changed: 3,
+          changed: 4,
           deleted: 2,
         });
         for (const dryRun of [true, false]) {
           const { reverted, conflicts, skipped, recreated } = await diff.revert(
             { dryRun },
           );
-          assertEquals([reverted, conflicts, skipped], [1, 5, 0]);
+          assertEquals([reverted, conflicts, skipped], [1, 6, 0]);
           assertEquals(
             recreated?.keys.map(({ key }) => key),
-            ["gone", "kept", "later", "now leased", "ttl"],
+            ["gone", "kept", "later", "now leased", "same", "ttl"],
           );
         }
         for (const key of ["gone", "kept"]) {
