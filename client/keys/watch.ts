@@ -512,6 +512,8 @@ export class ShardWatch {
    * all acknowledged writes, so a lower revision at a later opening means that writes were lost.
    */
   #revision = 0;
+  /** The first revision, if the program has chosen it and it may be in the future; otherwise 0. */
+  readonly #chosenRevision: number;
   #hasOpened = false;
   #openMs = OPEN_MS;
   /**
@@ -534,7 +536,9 @@ export class ShardWatch {
     this.#consumed = { revision: this.#next, changes: this.#skipped };
     this.#clusterId = clusterId;
     this.isInCurrent = this.#next === 0 ? !!options.withCurrent : mark === "c";
-    if (clusterId !== "" && mark !== "f") {
+    const isChosen = clusterId === "" || mark === "f";
+    this.#chosenRevision = isChosen ? this.#next : 0;
+    if (!isChosen) {
       const isWithin = this.#skipped > 0 && !this.isInCurrent;
       this.#revision = isWithin ? this.#next : this.#next - 1;
     }
@@ -707,6 +711,8 @@ export class ShardWatch {
         continue;
       }
       if (hasCode(error, "WRONG_SHARD")) {
+        // The two halves count on separately, so the other half may not have reached this revision.
+        if (this.#next === this.#chosenRevision) this.#revision = 0;
         await this.#finishCurrent();
         throw error;
       }

@@ -81,6 +81,34 @@ clientSteps("split", {
     );
   },
 
+  async "a future revision of the new shard is no sign of a rollback"(
+    admin,
+    cluster,
+  ) {
+    await using writer = await create(cluster, "future", { shards: 1 });
+    await using unaware = await connect(cluster.addresses, {
+      database: "future",
+    });
+    await admin.databases.split("future", { shards: 2 });
+    const kept = USERS.find((user) => ownerOf(user, HALVES) === 0)!;
+    let from = 0;
+    for (let at = 0; at < 5; at++) {
+      from = (await writer.put(`${kept}/key`, "")).revision;
+    }
+    // The watch first opens at the old shard, which has reached the revision.
+    await using watch = unaware.watch({ key: `${MOVED}/key`, from });
+    await eventually("the new shard's watch", () => watch.token.includes(":"));
+    await using resumed = writer.watch({
+      key: `${MOVED}/key`,
+      from: watch.token,
+    });
+    await resumed.started();
+    while ((await writer.put(`${MOVED}/key`, "")).revision < from);
+    for (const one of [watch, resumed]) {
+      assertEquals((await one.next()).value?.revision, from);
+    }
+  },
+
   async "tokens from before a split go on"(admin, cluster) {
     await using kv = await create(cluster, "tokens", { shards: 1 });
     await putAll(kv, "old");

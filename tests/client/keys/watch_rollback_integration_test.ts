@@ -73,3 +73,23 @@ clusterTest(
     assertEquals((await watch.next()).value?.entry?.text(), "3");
   },
 );
+
+clusterTest(
+  "watch: a node that lags behind is no sign of a rollback",
+  { inProcess: true },
+  async (cluster) => {
+    const [lagging = ""] = await cluster.followers();
+    await cluster.stop(lagging);
+    await using kv = await connect(cluster.addresses, { timeoutMs });
+    await Promise.all(Array.from({ length: 500 }, () => kv.put("key", "old")));
+    await using first = kv.watch({ key: "key" });
+    await first.started();
+    const options = { timeoutMs, lazy: true };
+    await using late = await cluster.connectTo(lagging, options);
+    await using watch = late.watch({ key: "key", from: first.token });
+    await cluster.restart(lagging);
+    await watch.started();
+    await kv.put("key", "new");
+    assertEquals((await watch.next()).value?.entry?.text(), "new");
+  },
+);
