@@ -57,18 +57,19 @@ needs(
     );
 
     for (const line of users.trimEnd().split("\n")) await dkv(line, admin);
-    const [program = ""] = blocksOf(page, "ts");
     const path = `${dir.path}/program.ts`;
     const local = (text: string) =>
       text.replaceAll("data/certs", certs)
         .replaceAll("127.0.0.1:50051", nodes[0]!.address);
-    await Deno.writeTextFile(
-      path,
-      local(program).replace("@dkv/client", `${ROOT}mod.ts`),
-    );
-    const flags = ["--allow-net", "--allow-read", "--allow-env"];
-    const outcome = await outcomeOf(["run", "-q", "--lock", ...flags, path]);
-    assertEquals(outcome.code, 0, outcome.stderr);
+    for (const program of blocksOf(page, "ts")) {
+      await Deno.writeTextFile(
+        path,
+        local(program).replace("@dkv/client", `${ROOT}mod.ts`),
+      );
+      const flags = ["--allow-net", "--allow-read", "--allow-env"];
+      const outcome = await outcomeOf(["run", "-q", "--lock", ...flags, path]);
+      assertEquals(outcome.code, 0, outcome.stderr);
+    }
     assertStringIncludes(
       await dkv("dkv get orders/1", admin),
       "two pizzas",

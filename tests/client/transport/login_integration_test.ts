@@ -1,7 +1,7 @@
 /** A password that changes while programs run, on real nodes. */
 
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import { DkvError } from "../../../base/errors.ts";
+import { DkvError, hasCode } from "../../../base/errors.ts";
 import {
   type Client,
   connect,
@@ -56,6 +56,7 @@ async function startProgram(client: Client): Promise<() => Promise<void>> {
   const nextLock = client.lock("nightly", { ttlMs });
   nextLock.catch(() => {}); // If a check fails, closing the client must not hide that error.
   const lease = await kv.lease({ ttlMs });
+  const leadership = await client.election("boss").campaign("me", { ttlMs });
   const watch = client.watch({ prefix: "", noDeletes: true });
   await watch.started();
   const mirror = await client.mirror("flags/"), cache = client.cache("flags/");
@@ -79,7 +80,7 @@ async function startProgram(client: Client): Promise<() => Promise<void>> {
     await kv.queue("mail").enqueue("after");
     await eventually("two jobs", () => jobs.length >= 2);
     assertEquals(jobs, ["before", "after"]);
-    assertEquals([lock.signal.aborted, lease.signal.aborted], [false, false]);
+    for (const held of [lock, lease, leadership]) held.signal.throwIfAborted();
     await lock.release();
     await (await nextLock).release();
   };
@@ -193,5 +194,13 @@ clusterTest(
     await aborted(lease.signal);
     secret.value = "new";
     assertEquals(await kv.get("key"), null);
+
+    const password = () => new Promise<string>(() => {});
+    const hanging = { user: "app", password, timeoutMs, lazy: true };
+    await using stuck = await connect(cluster.addresses, hanging);
+    await eventually("a node has answered", async () => {
+      const error = await stuck.get("key", limits).catch((error) => error);
+      return hasCode(error, "AUTH_FAILED");
+    });
   },
 );
