@@ -39,10 +39,20 @@ export class LoadShedder {
   #missedMs = 0;
   #refusedAtMs = 0;
 
+  /**
+   * Call when a call with this fixed timeout has found the line full. A fast store fills the line
+   * before any call is late, and the line would then stay full for as long as the overload lasts.
+   */
+  noteFull(timeoutMs: number, nowMs: number): void {
+    this.#forgetIfCalm(nowMs);
+    this.#missedMs = Math.max(this.#missedMs, timeoutMs);
+    this.#refusedAtMs = nowMs;
+  }
+
   /** True if the call must fail with OVERLOADED. `nowMs` is `performance.now()`. */
   refuses(call: WaitingCall, nowMs: number): boolean {
     const { timeoutMs, leftMs, waitedMs, hasBegun } = call;
-    if (nowMs - this.#refusedAtMs > CALM_MS) this.#missedMs = 0;
+    this.#forgetIfCalm(nowMs);
     // Without `waitedMs`, one slow response would refuse all calls, and none would measure again.
     const isLate = leftMs <= Math.min(2 * this.roundTripMs, waitedMs);
     if (isLate) this.#missedMs = Math.max(this.#missedMs, timeoutMs);
@@ -50,6 +60,10 @@ export class LoadShedder {
       waitedMs > WAIT_SHARE_MAX * this.#missedMs;
     if (isLate || isExcess) this.#refusedAtMs = nowMs;
     return isLate || isExcess;
+  }
+
+  #forgetIfCalm(nowMs: number): void {
+    if (nowMs - this.#refusedAtMs > CALM_MS) this.#missedMs = 0;
   }
 }
 

@@ -21,6 +21,7 @@ import {
   type Response,
 } from "./pending_operation.ts";
 import { checkRoomInLine } from "./line.ts";
+import type { LoadShedder } from "./load_shedder.ts";
 import { finalError, isAnswer } from "./retry.ts";
 import type { SendQueue } from "./send_queue.ts";
 import { SEQUENCES_MAX, type Session } from "./session.ts";
@@ -69,6 +70,7 @@ export interface LifecycleOptions {
   readonly client: ClientState;
   readonly session: Session;
   readonly queue: Pick<SendQueue, "size" | "push" | "unparkBehind">;
+  readonly shedder: Pick<LoadShedder, "noteFull">;
   /**
    * Takes over an operation that belongs in another shard, and settles its promise. Without this
    * function, the caller gets WRONG_SHARD.
@@ -80,14 +82,16 @@ export class OperationLifecycle {
   readonly #client: ClientState;
   readonly #session: Session;
   readonly #queue: LifecycleOptions["queue"];
+  readonly #shedder: LifecycleOptions["shedder"];
   readonly #reroute: LifecycleOptions["reroute"];
   readonly #order = new CallOrder<PendingOperation>();
   #lastId = 0;
 
-  constructor({ client, session, queue, reroute }: LifecycleOptions) {
+  constructor({ client, session, queue, shedder, reroute }: LifecycleOptions) {
     this.#client = client;
     this.#session = session;
     this.#queue = queue;
+    this.#shedder = shedder;
     this.#reroute = reroute;
   }
 
@@ -103,8 +107,9 @@ export class OperationLifecycle {
   ): Promise<unknown> {
     return new Promise((resolve, reject) => {
       options.signal?.throwIfAborted();
-      checkRoomInLine(this.#queue.size, this.#client.waitingBytes);
       const { timeoutMs, [STEP_OF]: whole } = options;
+      const isPatient = timeoutMs === undefined || whole?.isPatient === true;
+      this.#checkRoom(isPatient ? undefined : whole?.timeoutMs ?? timeoutMs);
       const id = this.#lastId + 1;
       const keys = namesOf(options.targets);
       const sequence = options.write ? this.#nextSequence(keys) : 0;
@@ -122,7 +127,7 @@ export class OperationLifecycle {
         id,
         sequence,
         timeoutMs: timeoutMs ?? this.#client.timeoutMs,
-        isPatient: timeoutMs === undefined || whole?.isPatient === true,
+        isPatient,
         whole,
         convert: options.convert,
         resolve,
@@ -209,6 +214,18 @@ export class OperationLifecycle {
     if (sequences.length === 0 && !pending.isWrite) sequences.push(1);
     this.#client.waitingBytes += pending.setFollowed(sequences);
     pending.namesUnsent = false;
+  }
+
+  /** @throws {DkvError} OVERLOADED if the send queue is full. */
+  #checkRoom(fixedTimeoutMs: number | undefined): void {
+    try {
+      checkRoomInLine(this.#queue.size, this.#client.waitingBytes);
+    } catch (error) {
+      if (fixedTimeoutMs !== undefined) {
+        this.#shedder.noteFull(fixedTimeoutMs, performance.now());
+      }
+      throw error;
+    }
   }
 
   /** The sequence number for a write of `keys` that is about to be added. */

@@ -155,6 +155,7 @@ export class Pipeline {
       client: connections,
       session,
       queue,
+      shedder: this.#shedder,
       reroute,
     });
     connections.dependents.add(this);

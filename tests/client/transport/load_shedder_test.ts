@@ -171,6 +171,21 @@ test("a burst that fits into its timeout succeeds, also beside a call that doesn
   assertEquals(await hasty, "OVERLOADED");
 });
 
+test("a line that is full before any call is late becomes short, too", async (scene) => {
+  scene.perTick = 100;
+  const small = new Uint8Array(), large = new Uint8Array(1_000_000);
+  // All small puts would fit into their timeout, but the large puts behind them fill the line.
+  const ends = Array.from(
+    { length: 4300 },
+    (_, n) =>
+      scene.kv.put(`${n}`, n < 4000 ? small : large, { timeoutMs: 8000 })
+        .then(() => "ok", codeOf),
+  );
+  const counts = await scene.count(ends);
+  assertEquals(Object.keys(counts).sort(), ["OVERLOADED", "ok"]);
+  assertLess(counts.ok!, 4000);
+});
+
 test("a refused call is never sent, and a call without a timeout is never refused", async (scene) => {
   scene.perTick = 400;
   const fixed = await scene.offer(put, { perTick: 15_000, ticks: 1 });
@@ -240,7 +255,10 @@ test("each call of an adapter has the client's timeout as a fixed limit", async 
   for (const [name, call] of Object.entries(calls)) {
     call.catch(() => waiting.delete(name));
   }
-  const ownTimeout = keys.put("m", "", { timeoutMs: 60_000 }).then(() => "ok");
+  const ownTimeout = keys.put("m", "", { timeoutMs: 60_000 }).then(
+    () => "ok",
+    codeOf,
+  );
   for (let ms = 0; ms <= timeoutMs + TICK_MS; ms += TICK_MS) await scene.tick();
   assertEquals([...waiting], []);
   scene.perTick = Infinity;
