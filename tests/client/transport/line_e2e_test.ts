@@ -131,6 +131,19 @@ clusterTest(
 );
 
 clusterTest(
+  "line: a Promise.all of 100,000 puts succeeds",
+  ONE_NODE,
+  async (cluster) => {
+    await using kv = await connect(cluster.addresses);
+    assertEquals(
+      await errorsOf(times(100_000, (at) => kv.put(`${at}`, ""))),
+      [],
+    );
+    assertEquals(await kv.count(), 100_000);
+  },
+);
+
+clusterTest(
   "line: the time in which a program makes its calls doesn't count",
   ONE_NODE,
   async (cluster) => {
