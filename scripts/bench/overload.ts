@@ -11,6 +11,7 @@ import { TestCluster } from "../../tests/harness/cluster.ts";
 import { connectTo } from "./dkv.ts";
 import type { Benchmark } from "./options.ts";
 import * as report from "./report.ts";
+import { VALUE } from "./workloads.ts";
 
 /** The timeout of each call under overload: the client's default, but as a fixed limit. */
 const TIMEOUT_MS = 5000;
@@ -21,7 +22,6 @@ const CAPACITY_MS_MAX = 5000;
 const RECOVERY = { share: 0.25, settleMs: 2000, countedMs: 2000 };
 const KEYS = 100_000;
 const ARTICLES = 20;
-const VALUE = "x".repeat(1000);
 
 interface Workload {
   readonly name: string;
