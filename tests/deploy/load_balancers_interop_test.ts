@@ -137,29 +137,32 @@ async function writeDuring(
   return increments;
 }
 
-/** One client for each mode. The second logs in with a password, and its database has shards. */
-async function connectAll({ cluster, balancer, stack }: Setup) {
+/** A client for gRPC mode logs in with a password, and its database has shards. */
+async function prepare({ cluster, balancer, stack }: Setup) {
   const options = { tls: cluster.tls, timeoutMs: TIMEOUT_MS };
   // Not through the load balancer, because these calls can outlast its short idle timeout.
   const admin = stack.use(await connect(cluster.addresses, options));
   await new Users(admin).setPassword(LOGIN.user, LOGIN.password);
   await admin.databases.create("events", { shards: 2 });
-  const tcp = stack.use(await connect(balancer.tcp, options));
-  const grpc = stack.use(
-    await connect(balancer.grpc, {
-      ...options,
-      ...LOGIN,
-      tls: { ca: cluster.tls.ca },
-      database: "events",
-    }),
-  );
-  return { admin, tcp, grpc };
+  const connectTcp = async () =>
+    stack.use(await connect(balancer.tcp, options));
+  const connectGrpc = async () =>
+    stack.use(
+      await connect(balancer.grpc, {
+        ...options,
+        ...LOGIN,
+        tls: { ca: cluster.tls.ca },
+        database: "events",
+      }),
+    );
+  return { admin, connectTcp, connectGrpc };
 }
 
 async function checkLimits(name: Program, setup: Setup): Promise<void> {
   const { cluster, balancer } = setup;
   const { process } = balancer;
-  const { tcp, grpc } = await connectAll(setup);
+  const { connectTcp, connectGrpc } = await prepare(setup);
+  const tcp = await connectTcp(), grpc = await connectGrpc();
   const clients = [tcp, grpc];
 
   // Retries would hide these.
@@ -224,7 +227,7 @@ async function holdLeases(kv: Keyspace, stack: AsyncDisposableStack) {
   await eventually("the job runs", () => runs.length > 0);
   return async () => {
     const signals = [lock.signal, leadership.signal, lease.signal, ...runs];
-    assertEquals(signals.filter(({ aborted }) => aborted), []);
+    assertEquals(signals.flatMap(({ reason }) => reason?.message ?? []), []);
     assert(await kv.get("alive"));
     end.resolve();
     await eventually("the job is completed", async () => {
@@ -237,19 +240,19 @@ async function holdLeases(kv: Keyspace, stack: AsyncDisposableStack) {
 
 /** Waits until the store has ended a lease that nobody renews. */
 async function outlastTtl(kv: Client): Promise<void> {
-  const { lease } = await new LowLevel(kv).grant({ ttlMs: 1.5 * TTL_MS });
+  const { lease } = await new LowLevel(kv).grant({ ttlMs: 2 * TTL_MS });
   await kv.put("clock", "", { lease });
   await eventually("the lease ends", async () => !await kv.get("clock"));
 }
 
 async function checkLeases(_: Program, setup: Setup): Promise<void> {
   const { cluster, balancer, stack } = setup;
-  const { admin, tcp, grpc } = await connectAll(setup);
+  const { admin, connectTcp, connectGrpc } = await prepare(setup);
   const checks = [];
-  for (const kv of [tcp, grpc]) {
-    for (const prefix of ["a/", "b/", "c/", "d/", "e/"]) {
-      checks.push(await holdLeases(kv.prefix(prefix), stack));
-    }
+  // The leases of one client share its searches, so a single client could just be lucky.
+  for (let at = 0; at < 15; at++) {
+    const kv = await (at < 3 ? connectTcp() : connectGrpc());
+    checks.push(await holdLeases(kv.prefix(`${at}/`), stack));
   }
   const [follower = ""] = await cluster.followers();
   cluster.freeze(follower);
