@@ -409,7 +409,7 @@ clientSteps("queue", {
       await rejectsWith("MESSAGE_NOT_HELD", atomic().put("late", "").commit());
     },
 
-  "after the loss of two leases, their messages run one at a time": async (
+  "after the loss of four leases, their messages run one at a time": async (
     kv,
     cluster,
   ) => {
@@ -418,7 +418,7 @@ clientSteps("queue", {
     const signals: AbortSignal[] = [];
     const running: number[] = [];
     await using _ = await queue.listen(async ({ attempt }, { signal }) => {
-      if (attempt > 2) return running.push((await queue.status()).running);
+      if (attempt > 4) return running.push((await queue.status()).running);
       signals.push(signal);
       await aborted(signal);
     }, { ...quiet, concurrency: 3, leaseTtlMs: 600_000 });
@@ -426,7 +426,7 @@ clientSteps("queue", {
       cluster.address("node1"),
       ETCD_API,
     );
-    for (const started of [3, 6]) {
+    for (const started of [3, 6, 9, 12]) {
       await eventually("all handlers run", () => signals.length === started);
       const { leases } = await etcd.unary<{ leases: { ID: unknown }[] }>(
         "Lease.LeaseLeases",
