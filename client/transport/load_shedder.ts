@@ -13,9 +13,12 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
+import { performance } from "../../base/timer.ts";
 
 /** In an overloaded line, a new call waits for at most this share of the missed timeout. */
 const WAIT_SHARE_MAX = 0.1;
+/** An overloaded line takes no new call while its first call has waited for this share. */
+const ADMISSION_SHARE_MAX = 0.02;
 /** A line is no longer overloaded when it has refused no call for this long. */
 const CALM_MS = 1000;
 
@@ -47,6 +50,22 @@ export class LoadShedder {
     this.#forgetIfCalm(nowMs);
     this.#missedMs = Math.max(this.#missedMs, timeoutMs);
     this.#refusedAtMs = nowMs;
+  }
+
+  /**
+   * True if a new call with this fixed timeout must not even join the line, whose first call has
+   * waited since `firstStartedMs`. Encoding and keeping calls only to refuse them later would take
+   * the CPU time that the client needs for the other calls.
+   */
+  refusesNew(timeoutMs: number, firstStartedMs: number): boolean {
+    if (timeoutMs > this.#missedMs) return false;
+    const nowMs = performance.now();
+    this.#forgetIfCalm(nowMs);
+    // With a longer wait, the line stands still, and an outage must not prolong the overload.
+    const share = (nowMs - firstStartedMs) / this.#missedMs;
+    const isExcess = share > ADMISSION_SHARE_MAX && share <= WAIT_SHARE_MAX;
+    if (isExcess) this.#refusedAtMs = nowMs;
+    return isExcess;
   }
 
   /** True if the call must fail with OVERLOADED. `nowMs` is `performance.now()`. */

@@ -21,7 +21,7 @@ import {
   type Response,
 } from "./pending_operation.ts";
 import { checkRoomInLine } from "./line.ts";
-import type { LoadShedder } from "./load_shedder.ts";
+import { type LoadShedder, overloadedError } from "./load_shedder.ts";
 import { finalError, isAnswer } from "./retry.ts";
 import type { SendQueue } from "./send_queue.ts";
 import { SEQUENCES_MAX, type Session } from "./session.ts";
@@ -69,8 +69,8 @@ export interface ClientState {
 export interface LifecycleOptions {
   readonly client: ClientState;
   readonly session: Session;
-  readonly queue: Pick<SendQueue, "size" | "push" | "unparkBehind">;
-  readonly shedder: Pick<LoadShedder, "noteFull">;
+  readonly queue: Pick<SendQueue, "size" | "next" | "push" | "unparkBehind">;
+  readonly shedder: Pick<LoadShedder, "noteFull" | "refusesNew">;
   /**
    * Takes over an operation that belongs in another shard, and settles its promise. Without this
    * function, the caller gets WRONG_SHARD.
@@ -86,6 +86,8 @@ export class OperationLifecycle {
   readonly #reroute: LifecycleOptions["reroute"];
   readonly #order = new CallOrder<PendingOperation>();
   #lastId = 0;
+  /** The error that consecutive refused calls share, as in {@linkcode refuse}. */
+  #refusal: DkvError | undefined;
 
   constructor({ client, session, queue, shedder, reroute }: LifecycleOptions) {
     this.#client = client;
@@ -109,7 +111,15 @@ export class OperationLifecycle {
       options.signal?.throwIfAborted();
       const { timeoutMs, [STEP_OF]: whole } = options;
       const isPatient = timeoutMs === undefined || whole?.isPatient === true;
-      this.#checkRoom(isPatient ? undefined : whole?.timeoutMs ?? timeoutMs);
+      const fixedMs = isPatient ? undefined : whole?.timeoutMs ?? timeoutMs;
+      const isExcess = fixedMs !== undefined && !whole?.hasBegun &&
+        this.#shedder.refusesNew(
+          fixedMs,
+          this.#queue.next?.startedMs ?? Infinity,
+        );
+      if (isExcess) return reject(this.#refusal ??= overloadedError());
+      this.#refusal = undefined;
+      this.#checkRoom(fixedMs);
       const id = this.#lastId + 1;
       const keys = namesOf(options.targets);
       const sequence = options.write ? this.#nextSequence(keys) : 0;

@@ -161,6 +161,22 @@ for (const [name, [call, requests, capacity]] of Object.entries(LOADS)) {
   });
 }
 
+test("during an overload, most of the excess fails without waiting", async (scene) => {
+  scene.perTick = 400;
+  await scene.offer(put, { perTick: 800, ticks: 60 });
+  let atOnce = 0;
+  const timed: Call = (kv, n) => {
+    const startMs = performance.now();
+    return put(kv, n).catch((error) => {
+      if (performance.now() === startMs) atOnce++;
+      throw error;
+    });
+  };
+  const ends = await scene.offer(timed, { perTick: 800, ticks: 20 });
+  const { OVERLOADED: refused = 0 } = await scene.count(ends);
+  assertGreater(atOnce, refused / 2);
+});
+
 test("a burst that fits into its timeout succeeds, also beside a call that doesn't", async (scene) => {
   scene.perTick = 1000;
   const burst = { perTick: 10_000, ticks: 1 };
