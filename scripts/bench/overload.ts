@@ -4,7 +4,7 @@
  * @module
  */
 
-import { setTimeout as delay } from "node:timers/promises";
+import { setImmediate, setTimeout as delay } from "node:timers/promises";
 import { closedLoop } from "../../cli/load.ts";
 import type { CallOptions, Client } from "../../client/client.ts";
 import { TestCluster } from "../../tests/harness/cluster.ts";
@@ -20,6 +20,8 @@ const CALLERS = 4096;
 const CAPACITY_MS_MAX = 5000;
 /** After the overload, a quarter of the capacity is offered, and counted after `settleMs`. */
 const RECOVERY = { share: 0.25, settleMs: 2000, countedMs: 2000 };
+/** As in a server, the client reads its sockets after at most this many new calls. */
+const BURST_MAX = 256;
 const KEYS = 100_000;
 const ARTICLES = 20;
 
@@ -124,15 +126,17 @@ class Offer {
   ): Promise<number> {
     const startMs = performance.now(), before = this.started;
     let peakBytes = 0;
-    for (let ms = 0; ms < forMs; await delay(5)) {
-      ms = Math.min(forMs, performance.now() - startMs);
-      for (; this.started < before + perSecond * ms / 1000; this.started++) {
+    for (let ms = 0; ms < forMs; ms = performance.now() - startMs) {
+      const due = before + perSecond * ms / 1000;
+      const end = Math.min(due, this.started + BURST_MAX);
+      for (; this.started < end; this.started++) {
         this.#issue().then(() => this.succeeded++, ({ code }) => {
           this.#failed.set(code, (this.#failed.get(code) ?? 0) + 1);
         });
       }
       const { heapUsed, external } = Deno.memoryUsage();
       peakBytes = Math.max(peakBytes, heapUsed + external);
+      await (this.started < due ? setImmediate() : delay(1));
     }
     return peakBytes;
   }
