@@ -4,7 +4,7 @@
  * @module
  */
 
-import { setImmediate, setTimeout as delay } from "node:timers/promises";
+import { setTimeout as delay } from "node:timers/promises";
 import { closedLoop } from "../../cli/load.ts";
 import type { CallOptions, Client } from "../../client/client.ts";
 import { TestCluster } from "../../tests/harness/cluster.ts";
@@ -21,7 +21,7 @@ const CAPACITY_MS_MAX = 5000;
 /** After the overload, a quarter of the capacity is offered, and counted after `settleMs`. */
 const RECOVERY = { share: 0.25, settleMs: 2000, countedMs: 2000 };
 /** As in a server, the client reads its sockets after at most this many new calls. */
-const BURST_MAX = 256;
+const BURST_MAX = 1024;
 const KEYS = 100_000;
 const ARTICLES = 20;
 
@@ -136,7 +136,7 @@ class Offer {
       }
       const { heapUsed, external } = Deno.memoryUsage();
       peakBytes = Math.max(peakBytes, heapUsed + external);
-      await (this.started < due ? setImmediate() : delay(1));
+      await delay(1);
     }
     return peakBytes;
   }
